@@ -12,7 +12,7 @@ import { taskArgs } from "../../cli/launch.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { TestCluster } from "./cluster.ts";
-import { measure, median, VALUE } from "./workload.ts";
+import { measure, shown, VALUE } from "./workload.ts";
 
 const IN_FLIGHT = 256;
 const ANN = { user: "ann", password: "secret" };
@@ -27,14 +27,6 @@ async function puts(client: Client): Promise<number> {
   const run = (key: string) => client.put(key, VALUE);
   const workload = { name: "put", inFlight: IN_FLIGHT, run };
   return (await measure(workload, measureMs)).perSecond;
-}
-
-function shown(values: readonly number[], digits: number): string {
-  const [low, high] = [Math.min(...values), Math.max(...values)];
-  const [mid, from, to] = [median(values), low, high].map((value) =>
-    value.toFixed(digits)
-  );
-  return `${mid} (${from} to ${to})`;
 }
 
 async function main(): Promise<void> {

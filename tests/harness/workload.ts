@@ -41,7 +41,7 @@ export async function measure(
 }
 
 /** Keeps `inFlight` operations in flight and returns their latencies. */
-async function loops(
+export async function loops(
   { inFlight, run }: Workload,
   forMs: number,
 ): Promise<number[]> {
@@ -62,4 +62,13 @@ async function loops(
 
 export function median(values: readonly number[]): number {
   return values.toSorted((a, b) => a - b)[values.length >> 1] ?? NaN;
+}
+
+/** The median and the range: `0.9 (0.8 to 1.1)`. */
+export function shown(values: readonly number[], digits: number): string {
+  const [low, high] = [Math.min(...values), Math.max(...values)];
+  const [mid, from, to] = [median(values), low, high].map((value) =>
+    value.toFixed(digits)
+  );
+  return `${mid} (${from} to ${to})`;
 }

@@ -4,28 +4,31 @@
  * @module
  */
 
+import { LIMITS } from "../../base/limits.ts";
 import { EtcdClient, type WireMember } from "../etcd/client.ts";
 import { eventually, type TestCluster } from "../harness/cluster.ts";
 
 /** On a busy machine, a new node needs half a minute to start. */
 const CHANGE_MS_MAX = 90_000;
 
-/** Starts a new node, and waits until it is a voter. */
+/** Starts a new node, and waits until it is a voter, or a learner if the cluster has enough voters. */
 export async function addNode(
   cluster: TestCluster,
-  { id, onStart }: { id: string; onStart: (id: string) => void },
+  { id, onStart }: { id: string; onStart?: (id: string) => void },
 ): Promise<void> {
   const address = await cluster.relocate(id);
   cluster.launch(id);
-  onStart(id);
+  onStart?.(id);
   const peerURLs = [`http://${address}`];
   await change(cluster, `the invitation of ${id}`, async (client, members) => {
     if (members.some((one) => one.peerURLs.join() === peerURLs.join())) return;
     await client.call("Cluster.MemberAdd", { peerURLs });
   });
-  await change(cluster, `${id} as a voter`, (_client, members) => {
+  await change(cluster, `${id} as a member`, (_client, members) => {
     const member = members.find(({ name }) => name === id);
-    if (member === undefined || member.isLearner) throw new Error("not yet");
+    const voters = members.filter(({ isLearner }) => !isLearner).length;
+    const isWaiting = member?.isLearner && voters < LIMITS.votersMax;
+    if (member === undefined || isWaiting) throw new Error("not yet");
   });
 }
 
