@@ -88,6 +88,12 @@ const SLICES_MAX = 16;
  */
 export class RowRemoval {
   #isForced = false;
+  #isRunning = false;
+
+  /** True if the next tick continues a removal. */
+  get isRunning(): boolean {
+    return this.#isRunning;
+  }
 
   /**
    * Starts the removal no matter how little there is to delete, because a client is waiting for it.
@@ -104,7 +110,8 @@ export class RowRemoval {
     const rows = revisions * state.position / state.revision;
     const rowsPerKey = rows / Math.max(metrics.keys, 1);
     const hasBegun = state.physicalPosition > 0;
-    if (!hasBegun && rowsPerKey < 1 && !this.#isForced) return;
+    this.#isRunning = hasBegun || rowsPerKey >= 1 || this.#isForced;
+    if (!this.#isRunning) return;
     const slices = Math.min(1 + Math.floor(rowsPerKey), SLICES_MAX);
     if (!store.removeCompacted(slices * SLICE_ROWS)) this.#isForced = false;
   }

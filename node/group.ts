@@ -213,7 +213,7 @@ export class Group {
 
   /** Call every `settings.tickMs`. */
   tick(): void {
-    if (this.sleep.tick()) return;
+    if (this.sleep.tick()) return this.#onSleepingTick();
     this.#inbox.push({ type: "tick" });
     this.#out.wake();
   }
@@ -502,19 +502,15 @@ export class Group {
         });
         return this.#out.sendSnapshot(effect.member, this.#core.term);
       case "configureRefused":
-        this.#out.log("info", effect.message);
-        return;
+        return this.#out.log("info", effect.message);
       case "installSnapshot":
         return this.#install(effect.meta);
       case "role":
         return this.#onRole(effect);
-      case "configuration":
-        this.#out.log(
-          "info",
-          "configuration in effect",
-          describeConfiguration(effect.configuration),
-        );
-        return;
+      case "configuration": {
+        const fields = describeConfiguration(effect.configuration);
+        return this.#out.log("info", "configuration in effect", fields);
+      }
       default:
         unreachable(effect);
     }
@@ -745,29 +741,31 @@ export class Group {
     this.stateCheck.tick(this, (message) => this.#out.send(message));
     if (this.#core.role === "leader") this.#onLeaderTick();
     if (this.#ticks % HOUSEKEEPING_TICKS === 0) this.#doHousekeeping();
-    if (this.#committed.length === 0) {
-      this.rowRemoval.tick(this.#store);
-      this.#disk.saveStoreState(this.#store.state);
-    }
+    if (this.#committed.length === 0) this.#removeRows();
+  }
+
+  /** The history ages during sleep, too. A compaction wakes the group. */
+  #onSleepingTick(): void {
+    this.#clock.tick({ hasLeader: true });
+    this.watchers.tick(true);
+    if (!this.sleep.isHousekeepingDue && !this.rowRemoval.isRunning) return;
+    this.#removeRows();
+    this.#disk.commitSoon();
+    if (this.#core.role === "leader") this.#compactHistory();
+  }
+
+  #removeRows(): void {
+    this.rowRemoval.tick(this.#store);
+    this.#disk.saveStoreState(this.#store.state);
   }
 
   #doHousekeeping(): void {
     this.#dropLog();
-    this.#stepDownIfUnfit();
+    this.#stepDown.check(this, { isFull: this.#out.writeRefusal() !== null });
     if (this.#core.role !== "leader") return;
     const promote = promotableLearners(this.#core);
     if (promote.length > 0) this.configure({ promote });
     this.#compactHistory();
-  }
-
-  /** Lets another replica lead if the disk is full, or if the data is wrong: snapshots would spread it. */
-  #stepDownIfUnfit(): void {
-    const { role, configuration: { voters } } = this.#core;
-    const isLeader = role === "leader" && voters.length > 1;
-    const isFit = this.#out.writeRefusal() === null &&
-      this.stateCheck.verdict !== "minority";
-    const isDue = this.#stepDown.isDue({ isLeader, isFit, tick: this.#ticks });
-    if (isDue) this.transferLeadership(null);
   }
 
   /** Repeats read rounds and forwarded proposals without a response. */

@@ -1,5 +1,5 @@
 /**
- * Lets an idle group sleep, so that thousands of them cost nothing: its replicas have no ticks, send
+ * Lets an idle group sleep, so that thousands of them cost nothing: its replicas have no turns, send
  * no heartbeats, and start no elections.
  *
  * ```text
@@ -19,6 +19,8 @@ import type { GroupOutputs } from "./group_options.ts";
 
 /** How long a group must be idle. */
 const IDLE_TICKS = 60;
+/** How often a sleeping replica looks for old versions and uncommitted rows. */
+const HOUSEKEEPING_TICKS = 20;
 /** Messages that an idle group exchanges, too. */
 const ROUTINE: ReadonlySet<Message["type"]> = new Set([
   "appendReply",
@@ -69,6 +71,10 @@ export class GroupSleep {
       if (!isLed) this.disturb();
     } else if (role === "leader" && this.#mayBegin()) this.#begin();
     return this.#isAsleep;
+  }
+
+  get isHousekeepingDue(): boolean {
+    return this.#idleTicks % HOUSEKEEPING_TICKS === 0;
   }
 
   /** Call when there is work to do. */

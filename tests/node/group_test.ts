@@ -931,3 +931,16 @@ Deno.test("Group: a sleeping one replaces its leader when the node of the leader
   assertEquals(leader.core.leader, world.leader.member);
   assertEquals(leader.core.lastIndex, world.leader.core.lastIndex);
 });
+
+Deno.test("Group: a sleeping one deletes old versions when they are due", () => {
+  const settings = { historyMs: 30_000, historyRevisionsMax: 1000 };
+  const world = new World(settings, [], { maySleep: true });
+  const leader = world.elect();
+  for (let count = 0; count < 200; count++) world.put(leader, "a");
+  const removed = () =>
+    [...world.groups.values()].map(({ store }) => store.state.physicalRevision);
+  world.tick(500);
+  assertEquals(removed(), [0, 0, 0]);
+  world.tick(300);
+  assertEquals(removed(), [201, 201, 201]);
+});

@@ -251,8 +251,8 @@ export const MUTANTS: readonly Mutant[] = [
     name: "sleep-through-requests",
     what: "a request doesn't wake a sleeping replica",
     file: "node/group.ts",
-    find: "this.sleep.disturb();\n    if (!this.#isClosed) return;",
-    replace: "if (!this.#isClosed) return;",
+    find: "this.sleep.disturb();\n    if (!this.isClosed) return;",
+    replace: "if (!this.isClosed) return;",
   },
   {
     name: "second-cluster",
