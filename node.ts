@@ -18,7 +18,11 @@ import type { RelayedCall } from "./grpc/relay.ts";
 import { GrpcServer } from "./grpc/server.ts";
 import { GrpcServices } from "./grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
-import { Databases } from "./node/databases.ts";
+import {
+  Databases,
+  type RelayTarget,
+  targetForDefault,
+} from "./node/databases.ts";
 import type { OpenReplica } from "./node/hosted_groups.ts";
 import { Member } from "./node/member.ts";
 import { NodeMetrics } from "./node/metrics.ts";
@@ -141,6 +145,7 @@ export class Node {
       readable: directory,
       tls: this.#certificate,
       relayTo: (call) => this.#relayTo(call),
+      checkEpoch: (epoch) => this.#databases?.checkEpoch(epoch),
       databaseOf: (credentials) => this.#databases?.ofUser(credentials),
     });
     this.#server.notReady = `${id} is starting`;
@@ -244,16 +249,16 @@ export class Node {
     this.#services?.grpc.writeMetrics(text);
   }
 
-  /** The address of the node that must serve a call; null for this one. */
+  /** The node that must serve a call; null for this one. */
   #relayTo(
     { path, credentials, database = "default" }: RelayedCall,
-  ): string | null {
+  ): RelayTarget | null {
     const member = this.#member;
     // This node refuses strangers itself, so that they can't take the place of others.
     const isStranger = this.#databases?.main.isStranger(credentials) ?? true;
     if (member === null || isStranger) return null;
     // Only the leader of `default` knows how busy the databases are.
-    if (path === LIST_DATABASES) return member.leaderAddress;
+    if (path === LIST_DATABASES) return targetForDefault(member.leaderAddress);
     return this.#databases?.relayTo(database) ?? null;
   }
 
@@ -413,6 +418,7 @@ export class Node {
       });
     const service = makeService(member, "default");
     const databases = new Databases({
+      nodeId: id,
       main: service,
       relayMainTo: () => member.relayTo,
       catalogue: () => member.group.store.catalogue,

@@ -212,6 +212,7 @@ export function decodeStatus(bytes: Uint8Array): NodeStatus {
     shards: 0,
     weakestShard: "",
     spareReplicas: 0,
+    relays: false,
     members,
   };
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -238,6 +239,7 @@ export function decodeStatus(bytes: Uint8Array): NodeStatus {
     else if (tag === 21 << 3) status.shards = reader.int64();
     else if (tag === (22 << 3 | 2)) status.weakestShard = reader.string();
     else if (tag === 23 << 3) status.spareReplicas = reader.int64();
+    else if (tag === 24 << 3) status.relays = reader.int64() !== 0;
     else reader.skip(tag);
   }
   return status;

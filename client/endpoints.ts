@@ -89,6 +89,8 @@ export class Endpoint {
   nodeId = "";
   /** True if its last status named a leader and it hasn't been avoided since. */
   serving = false;
+  /** True if it has no replica of the database, and would pass reads on. */
+  relays = false;
   /** When it was last avoided, by `performance.now()`. */
   avoidedMs = -Infinity;
   readonly #connection: NodeConnection;
@@ -190,14 +192,15 @@ export class Endpoints {
   }
 
   /**
-   * The node for the next read; null if none is known. Round-robin over all serving nodes except
-   * the current one, which handles all writes and is used only if there is no other.
+   * The node for the next read; null if none is known. Round-robin over the serving nodes with a
+   * replica, except the current one, which handles all writes and is used only if there is no other.
    */
   nextReader(): Endpoint | null {
     for (let tries = 0; tries < this.all.length; tries++) {
       this.#readerAt = (this.#readerAt + 1) % this.all.length;
       const endpoint = this.all[this.#readerAt] as Endpoint;
-      if (endpoint.serving && endpoint !== this.#current) return endpoint;
+      const hasData = endpoint.serving && !endpoint.relays;
+      if (hasData && endpoint !== this.#current) return endpoint;
     }
     return this.#current;
   }
@@ -438,6 +441,7 @@ export class Endpoints {
   ): Promise<{ leads: boolean; serves: boolean }> {
     const status = await endpoint.status({ timeoutMs: PROBE_MS });
     endpoint.nodeId = status.nodeId;
+    endpoint.relays = status.relays;
     this.shards = status.shards;
     const serves = status.leader !== "";
     this.#setServing(endpoint, { serving: serves });
@@ -450,14 +454,17 @@ export class Endpoints {
     this.#recheck ??= setInterval(() => this.#queryAvoided(), AVOID_MS);
   }
 
-  /** Queries the nodes that are not serving, and stops the timer when there are none. */
+  /**
+   * Queries the nodes that are not serving, and stops the timer when there are none. Their replica may
+   * have moved, so it also queries the nodes that had none.
+   */
   #queryAvoided(): void {
-    const avoided = this.all.filter(({ serving }) => !serving);
-    if (avoided.length === 0) {
+    if (this.all.every(({ serving }) => serving)) {
       clearInterval(this.#recheck);
       this.#recheck = undefined;
     }
-    for (const endpoint of avoided) {
+    for (const endpoint of this.all) {
+      if (endpoint.serving && !endpoint.relays) continue;
       this.#query(endpoint).catch(() => endpoint.reset());
     }
   }

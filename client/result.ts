@@ -336,6 +336,8 @@ export interface NodeStatus {
   readonly weakestShard: string;
   /** How many nodes it can lose before it refuses writes; negative if it already does. */
   readonly spareReplicas: number;
+  /** True if the node passes requests for the client's database on to another node. */
+  readonly relays: boolean;
   /** All members of the cluster, including this node. */
   readonly members: readonly MemberStatus[];
 }

@@ -51,7 +51,8 @@ import {
   type StoredDenoKvValue,
   toVersionstamp,
 } from "../store/denokv_value.ts";
-import { isRelayed, relay } from "./relay.ts";
+import type { RelayTarget } from "../node/databases.ts";
+import { epochNeeded, isRelayed, relay } from "./relay.ts";
 import { SnapshotReads } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
 import type {
@@ -81,8 +82,10 @@ export interface ClusterDatabases {
   /** The id of the group with the data. */
   groupOf(name: string): string;
   serviceOf(name: string): Service;
-  /** The address of the node to which requests must be passed on; null if this one serves them. */
-  relayTo(name: string): string | null;
+  /** The node to which requests must be passed on; null if this one serves them. */
+  relayTo(name: string): RelayTarget | null;
+  /** Throws if the catalogue of this node is older. */
+  checkEpoch(epoch: number): void;
   /** Those whose groups this node leads, except `default`. */
   led(): Iterable<{ readonly name: string; readonly service: Service }>;
 }
@@ -257,12 +260,13 @@ export class KvConnect {
       }
       const { databases } = this.#options;
       const { home } = access.database;
-      const address = isRelayed(request) ? null : databases.relayTo(home);
-      return address === null
+      databases.checkEpoch(epochNeeded(request));
+      const target = isRelayed(request) ? null : databases.relayTo(home);
+      return target === null
         ? await handler.call(this, access, body, client)
         : await relay(request, {
+          ...target,
           body,
-          address,
           tls: this.#options.relayTls(),
         });
     };

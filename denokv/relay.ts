@@ -18,9 +18,9 @@ import type {
   HttpRequest,
   HttpResponse,
 } from "../grpc/http_routes.ts";
+import { EPOCH, RELAYED } from "../grpc/relay.ts";
+import type { RelayTarget } from "../node/databases.ts";
 
-/** Marks requests that were passed on, so that two nodes can't pass one back and forth. */
-const RELAYED = "dkv-relayed";
 const HEADERS: readonly string[] = [
   "authorization",
   "x-denokv-version",
@@ -33,9 +33,14 @@ export function isRelayed(request: HttpRequest): boolean {
   return request.header(RELAYED) !== null && request.header("origin") === null;
 }
 
-/** Where the other node is, and how to connect to it; `tls` is null without encryption. */
-export interface RelayTarget {
-  readonly address: string;
+/** The epoch of the catalogue that a request needs; 0 unless another node has passed it on. */
+export function epochNeeded(request: HttpRequest): number {
+  return Number(request.header(EPOCH) ?? 0);
+}
+
+interface RelayOptions extends RelayTarget {
+  readonly body: Uint8Array;
+  /** Null without encryption. */
   readonly tls: PeerTlsOptions | null;
 }
 
@@ -46,11 +51,11 @@ export interface RelayTarget {
  */
 export async function relay(
   request: HttpRequest,
-  { body, ...target }: RelayTarget & { body: Uint8Array },
+  options: RelayOptions,
 ): Promise<HttpResponse> {
-  const { address } = target;
+  const { address } = options;
   try {
-    const response = await send(request, { body, ...target });
+    const response = await send(request, options);
     const isStream = response.headers["content-length"] === undefined;
     return {
       status: response.statusCode ?? 502,
@@ -71,10 +76,11 @@ export async function relay(
 
 function send(
   { method, path, header }: HttpRequest,
-  { body, address, tls }: RelayTarget & { body: Uint8Array },
+  { body, address, epoch, tls }: RelayOptions,
 ): Promise<IncomingMessage> {
   const headers: Record<string, string | number> = {
     [RELAYED]: "1",
+    [EPOCH]: epoch,
     "content-length": body.length,
   };
   for (const name of HEADERS) {

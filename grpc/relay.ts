@@ -13,6 +13,7 @@ import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { targetOf } from "../base/name_resolver.ts";
 import type { Credentials } from "../node/authentication.ts";
+import type { RelayTarget } from "../node/databases.ts";
 import { type PeerCredentials, SERVER_NAME } from "../tls/peer_credentials.ts";
 import { headerOf } from "../http2/headers.ts";
 import {
@@ -34,8 +35,18 @@ export interface RelayedCall {
   readonly database: string | undefined;
 }
 
+/** `node/databases.ts` decides which node serves a call. */
+export interface RelayRoutes {
+  /** The node to which a call must be passed on; null if this one serves it. */
+  readonly relayTo: (call: RelayedCall) => RelayTarget | null;
+  /** Throws a {@linkcode DkvError} if the catalogue of this node is older. */
+  readonly checkEpoch: (epoch: number) => void;
+}
+
 /** Marks calls that were passed on, so that two nodes can't pass one back and forth. */
-const RELAYED = "dkv-relayed";
+export const RELAYED = "dkv-relayed";
+/** See {@linkcode RelayTarget.epoch}. */
+export const EPOCH = "dkv-epoch";
 /** The user in the certificate of the client. */
 export const RELAYED_USER = "dkv-user";
 /** Connections to one node. Further calls are refused. */
@@ -52,45 +63,38 @@ interface Connection {
 }
 
 export class Relay {
-  readonly #target: (call: RelayedCall) => string | null;
+  readonly #routes: RelayRoutes;
   readonly #credentials: PeerCredentials;
   /** By address. */
   readonly #connections = new Map<string, Connection[]>();
   #queuedBytes = 0;
 
-  /**
-   * `target` returns the address to which a call must be passed on; null if this node serves it.
-   */
-  constructor(
-    target: (call: RelayedCall) => string | null,
-    credentials: PeerCredentials,
-  ) {
-    this.#target = target;
+  constructor(routes: RelayRoutes, credentials: PeerCredentials) {
+    this.#routes = routes;
     this.#credentials = credentials;
   }
 
   /** Returns the call that passes this one on, or the same one if this node can serve it. */
   route(info: CallInfo): CallInfo {
+    if (headerOf(info.headers, RELAYED) !== undefined) {
+      return this.#accept(info);
+    }
     const { path } = info.method.definition;
     const { credentials, database } = info;
-    const address = this.#target({ path, credentials, database });
-    if (address === null) return info;
-    const isRelayed = headerOf(info.headers, RELAYED) !== undefined;
-    if (isRelayed || !PATH_REGEXP.test(path)) return info;
-    const method: ServerMethod = {
-      ...info.method,
-      definition: {
-        path,
-        requestStream: true,
-        responseStream: true,
-        requestSerialize: (bytes) => bytes as Buffer,
-        requestDeserialize: itself,
-        responseSerialize: (bytes) => bytes as Buffer,
-        responseDeserialize: itself,
-      },
-      handler: (call: DuplexStream) => this.#passOn(call, { address, info }),
-    };
-    return { ...info, method };
+    const target = this.#routes.relayTo({ path, credentials, database });
+    if (target === null || !PATH_REGEXP.test(path)) return info;
+    return withHandler(info, (call) => this.#passOn(call, { ...target, info }));
+  }
+
+  /** Serves or refuses a call that another node has passed on. */
+  #accept(info: CallInfo): CallInfo {
+    try {
+      this.#routes.checkEpoch(Number(headerOf(info.headers, EPOCH) ?? 0));
+      return info;
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      return withHandler(info, (call) => call.emit("error", toStatus(error)));
+    }
   }
 
   close(): void {
@@ -125,7 +129,7 @@ export class Relay {
 
   #passOn(
     call: DuplexStream,
-    { address, info }: { address: string; info: CallInfo },
+    { address, epoch, info }: RelayTarget & { info: CallInfo },
   ): void {
     const refuse = (reason: string) => {
       const text = `The node at ${address} is overloaded: ${reason}`;
@@ -139,7 +143,7 @@ export class Relay {
       call.getPath(),
       itself,
       itself,
-      metadataOf(info),
+      metadataOf(info, epoch),
       { deadline: call.getDeadline() },
     );
     connection.calls++;
@@ -167,20 +171,43 @@ export class Relay {
     other.on("status", (status: grpc.StatusObject) => {
       connection.calls--;
       count(-queuedBytes);
-      if (status.code === grpc.status.OK) call.end();
-      else call.emit("error", status);
+      if (status.code !== grpc.status.OK) call.emit("error", status);
+      // The status overtakes responses that wait for a slow client.
+      else if (other.readableEnded) call.end();
+      else other.once("end", () => call.end());
     });
   }
+}
+
+/** The same call, with a handler that gets its messages as bytes. */
+function withHandler(
+  info: CallInfo,
+  handler: (call: DuplexStream) => void,
+): CallInfo {
+  const definition: ServerMethod["definition"] = {
+    path: info.method.definition.path,
+    requestStream: true,
+    responseStream: true,
+    requestSerialize: (bytes) => bytes as Buffer,
+    requestDeserialize: itself,
+    responseSerialize: (bytes) => bytes as Buffer,
+    responseDeserialize: itself,
+  };
+  return { ...info, method: { ...info.method, definition, handler } };
 }
 
 /**
  * What the other node needs to know. Other headers of the client could break the connection, which all
  * clients of this node share.
  */
-function metadataOf({ database, credentials }: CallInfo): grpc.Metadata {
+function metadataOf(
+  { database, credentials }: CallInfo,
+  epoch: number,
+): grpc.Metadata {
   const { token, user } = credentials;
   const metadata = new grpc.Metadata();
   metadata.set(RELAYED, "1");
+  metadata.set(EPOCH, String(epoch));
   if (database !== undefined) metadata.set(DATABASE_HEADER, database);
   if (token !== undefined) metadata.set(TOKEN_HEADER, token);
   // The other node trusts it, because it comes from a node.

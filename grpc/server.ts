@@ -23,7 +23,7 @@ import {
 import type { Credentials } from "../node/authentication.ts";
 import type { NodeCertificate } from "../tls/node_certificate.ts";
 import { PeerCredentials } from "../tls/peer_credentials.ts";
-import { Relay, type RelayedCall } from "./relay.ts";
+import { Relay, type RelayRoutes } from "./relay.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
 
 /** How often connections are checked for timeouts. */
@@ -36,11 +36,9 @@ const FREE_DESCRIPTORS = 128;
 /** How many connections are accepted until the free descriptors are counted again. */
 const DESCRIPTOR_CHECK_INTERVAL = 16;
 
-export interface GrpcServerOptions {
+export interface GrpcServerOptions extends Partial<RelayRoutes> {
   /** Its methods are served even if there are too many connections: those for other nodes. */
   readonly vital?: grpc.ServiceDefinition;
-  /** The address of the leader if calls must be passed on to it, otherwise null. */
-  readonly relayTo?: (call: RelayedCall) => string | null;
   /** The database for calls that don't name one; undefined for `default`. */
   readonly databaseOf?: (credentials: Credentials) => string | undefined;
   /** A file or directory to open, to find out how many descriptors are free. */
@@ -99,6 +97,7 @@ export class GrpcServer {
       vital = {},
       readable,
       relayTo = () => null,
+      checkEpoch = () => {},
       databaseOf = () => undefined,
       tls = null,
       connectionsPerAddressMax = LIMITS.connectionsPerAddressMax,
@@ -106,7 +105,7 @@ export class GrpcServer {
   ) {
     this.#tls = tls;
     this.#connectionsPerAddressMax = connectionsPerAddressMax;
-    this.#relay = new Relay(relayTo, new PeerCredentials(tls));
+    this.#relay = new Relay({ relayTo, checkEpoch }, new PeerCredentials(tls));
     this.#databaseOf = databaseOf;
     this.#vitalPaths = Object.values(vital).map(({ path }) => path);
     this.#readable = readable;

@@ -303,8 +303,8 @@ function readStatus(
   { service, options: { caller } }: { service: Service; options: CallOptions },
 ) {
   if (service.isAllowed({ type: "look" }, caller)) return Promise.resolve(all);
-  const { role, leader, notReady, shards } = all;
-  return Promise.resolve({ role, leader, notReady, shards });
+  const { role, leader, notReady, shards, relays } = all;
+  return Promise.resolve({ role, leader, notReady, shards, relays });
 }
 
 async function transferLeadership(

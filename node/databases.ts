@@ -10,14 +10,24 @@ import { nodeOfMember } from "../peer/identity.ts";
 import {
   type CatalogueReader,
   DEFAULT,
+  epochOf,
   type GroupId,
+  type Replica,
 } from "../store/catalogue.ts";
 import type { Credentials } from "./authentication.ts";
 import type { Readiness } from "./readiness.ts";
 import type { Service } from "./service.ts";
 import { printable } from "./validate.ts";
 
+/** The node to which a request is passed on. */
+export interface RelayTarget {
+  readonly address: string;
+  /** The request carries it, so that the node notices if its catalogue is older. */
+  readonly epoch: number;
+}
+
 export interface DatabasesOptions {
+  readonly nodeId: string;
   /** The service for `default`. */
   readonly main: Service;
   /** The address to which this node passes requests for `default` on; null if it serves them. */
@@ -90,31 +100,47 @@ export class Databases {
     );
   }
 
-  /**
-   * The address of a node that can serve requests for a database; null if this node can, or if
-   * {@linkcode serviceOf} throws.
-   */
-  relayTo(name: string): string | null {
+  /** The node that serves requests for a database; null for this one, or if {@linkcode serviceOf} throws. */
+  relayTo(name: string): RelayTarget | null {
     const { catalogue, addressOf, relayMainTo } = this.#options;
-    if (name === DEFAULT) return relayMainTo();
+    if (name === DEFAULT) return targetForDefault(relayMainTo());
     const group = groupOf(name, catalogue());
-    if (typeof group !== "string" || this.#services.has(group)) return null;
-    const node = this.#connectedReplica(group);
-    return node === undefined ? null : addressOf(node) ?? null;
+    const replica = typeof group === "string" && this.#betterReplica(group);
+    if (!replica) return null;
+    const address = addressOf(nodeOfMember(replica.host));
+    return address === undefined ? null : { address, epoch: epochOf(replica) };
+  }
+
+  /**
+   * Call for a request that another node has passed on. With an older catalogue, this node would report
+   * that a new database doesn't exist, or serve a deleted one with the same name.
+   *
+   * @throws {DkvError} NO_LEADER, after which clients retry
+   */
+  checkEpoch(epoch: number): void {
+    const { nodeId, catalogue } = this.#options;
+    const { epoch: own } = catalogue();
+    if (epoch > own) {
+      throw new DkvError(
+        "NO_LEADER",
+        `The catalogue of ${nodeId} is stale: it has epoch ${own}, and the request needs ${epoch}`,
+      );
+    }
   }
 
   /**
    * Which node leads the group of a database, for clients that look for it. If this node has no
    * replica, it names one that has.
    */
-  leadership(name: string): { role: "leader" | "follower"; leader: string } {
+  leadership(
+    name: string,
+  ): { role: "leader" | "follower"; leader: string; relays: boolean } {
     const group = this.groupOf(name);
-    const service = this.#services.get(group);
-    if (service === undefined) {
-      return { role: "follower", leader: this.#connectedReplica(group) ?? "" };
-    }
-    const { leader, isLeader } = service;
-    return { role: isLeader ? "leader" : "follower", leader };
+    const better = this.#betterReplica(group);
+    const { leader, isLeader } = this.#services.get(group) ??
+      { leader: better ? nodeOfMember(better.host) : "", isLeader: false };
+    const role = isLeader ? "leader" : "follower";
+    return { role, leader, relays: better !== undefined };
   }
 
   /** The databases whose groups this node leads, except `default`. */
@@ -132,12 +158,29 @@ export class Databases {
     return database?.isSharded ? database.groups.length : 0;
   }
 
-  #connectedReplica(group: GroupId): string | undefined {
-    const { catalogue, isConnected } = this.#options;
-    return catalogue().group(group)?.replicas
-      .map(({ host }) => nodeOfMember(host))
-      .find(isConnected);
+  /**
+   * A replica on another node that should serve new calls. During a move, the replicas that stay are
+   * best: the new one has no data yet, and the old one never learns the results of its last writes.
+   */
+  #betterReplica(group: GroupId): Replica | undefined {
+    const { catalogue, isConnected, nodeId } = this.#options;
+    const placement = catalogue().group(group);
+    if (placement === null) return undefined;
+    const { replicas, former, epoch } = placement;
+    const isOwn = ({ host }: Replica) => nodeOfMember(host) === nodeId;
+    const hasData = this.#services.get(group)?.isVoter ?? false;
+    if (hasData && !former.some(isOwn)) return undefined;
+    const staying = replicas.filter((one) => epochOf(one) < epoch);
+    const ranked = hasData ? staying : [...staying, ...former, ...replicas];
+    return ranked.find((one) =>
+      !isOwn(one) && isConnected(nodeOfMember(one.host))
+    );
   }
+}
+
+/** Every node has `default`, whatever its epoch. */
+export function targetForDefault(address: string | null): RelayTarget | null {
+  return address === null ? null : { address, epoch: 0 };
 }
 
 /** The group of a database. That of a shard has a number after its name: `events#12`. */

@@ -181,6 +181,11 @@ export class Service {
     return this.#group.core.role === "leader";
   }
 
+  /** False while a new replica copies the data. */
+  get isVoter(): boolean {
+    return this.#group.configuration.voters.includes(this.#group.member);
+  }
+
   /** The latest revision that this node has applied. */
   get revision(): number {
     return this.#group.store.revision;

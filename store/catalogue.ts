@@ -473,6 +473,11 @@ function newReplica(host: HostId, epoch: number): Replica {
   return { id: `${node}/${epoch}`, host };
 }
 
+/** The epoch in which a replica was placed on its host. */
+export function epochOf({ id }: Replica): number {
+  return Number(id.slice(id.indexOf("/") + 1));
+}
+
 /** Compares the numbers, which are in the order of the groups' creation. */
 function compareGroups(a: GroupId, b: GroupId): number {
   return Number(a.slice(1)) - Number(b.slice(1));

@@ -4,6 +4,7 @@ import { assertEquals, assertGreater } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
 import type { Service } from "../../node/service.ts";
+import { targetForDefault } from "../../node/databases.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { Wire } from "./wire.ts";
 
@@ -46,7 +47,8 @@ async function start(revision: number, relayTo: () => string | null) {
     databases: {
       groupOf: (name) => name,
       serviceOf: () => service as Service,
-      relayTo,
+      relayTo: () => targetForDefault(relayTo()),
+      checkEpoch: () => {},
       led: () => [],
     },
     config: CONFIG,

@@ -4,6 +4,8 @@ import { assertEquals } from "@std/assert";
 import type * as Grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
 import { LIMITS } from "../../base/limits.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { RelayTarget } from "../../node/databases.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 
@@ -32,9 +34,14 @@ needs(
   async () => {
     const grpc = await import("@grpc/grpc-js");
     const { GrpcServer } = await import("../../grpc/server.ts");
-    let target: string | null = null;
+    let target: RelayTarget | null = null;
     const start = async (name: string) => {
-      const server = new GrpcServer({ relayTo: () => target });
+      const server = new GrpcServer({
+        relayTo: () => target,
+        checkEpoch: (epoch) => {
+          if (epoch > 5) throw new DkvError("NO_LEADER", `${name} ${epoch}`);
+        },
+      });
       const respond = (
         { request }: Grpc.ServerUnaryCall<Buffer, Buffer>,
         callback: Grpc.sendUnaryData<Buffer>,
@@ -77,7 +84,9 @@ needs(
     try {
       assertEquals(await call("Get"), "follower");
       // Both nodes point to the leader, which must serve the call and not pass it on.
-      target = leader.address;
+      target = { address: leader.address, epoch: 6 };
+      assertEquals(await call("Get"), "leader 6 NO_LEADER");
+      target = { ...target, epoch: 5 };
       assertEquals(await call("Get"), "leader");
       assertEquals(await call("Get", ""), "leader KEY_EMPTY");
       assertEquals(await call("Status"), "follower");
@@ -104,6 +113,50 @@ needs(
       client.close();
       follower.server.destroy();
       leader.server.destroy();
+    }
+  },
+  { sanitizeOps: false, sanitizeResources: false },
+);
+
+needs(
+  NODE_NEEDS,
+  "relay: a slow client gets all responses of a stream that has ended",
+  async () => {
+    const grpc = await import("@grpc/grpc-js");
+    const { GrpcServer } = await import("../../grpc/server.ts");
+    const path = "/kvstore.v1.KeyValue/List";
+    const service = { List: { ...method(path), responseStream: true } };
+    const [host, pages] = ["127.0.0.1", 12];
+    const List = (call: Grpc.ServerWritableStream<Buffer, Buffer>) => {
+      for (let at = 0; at < pages; at++) call.write(Buffer.alloc(500_000));
+      call.end();
+    };
+    const start = async (relayTo: () => RelayTarget | null) => {
+      const server = new GrpcServer({ relayTo });
+      server.addService(service, { List });
+      const port = await server.listen({ address: host, host, port: 0 });
+      return { server, address: `${host}:${port}` };
+    };
+    const replica = await start(() => null);
+    const other = await start(() => ({ address: replica.address, epoch: 0 }));
+    // The small window makes this client slower than the node that passes its call on.
+    const credentials = grpc.credentials.createInsecure();
+    const client = new grpc.Client(other.address, credentials, {
+      "grpc-node.flow_control_window": 4096,
+    });
+    try {
+      const request = Buffer.alloc(1);
+      const call = client.makeServerStreamRequest(
+        path,
+        itself,
+        itself,
+        request,
+      );
+      assertEquals((await Array.fromAsync(call)).length, pages);
+    } finally {
+      client.close();
+      other.server.destroy();
+      replica.server.destroy();
     }
   },
   { sanitizeOps: false, sanitizeResources: false },

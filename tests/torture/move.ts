@@ -1,16 +1,18 @@
 /**
- * `deno task move`: moves a database to another node while clients write to it. Takes about two minutes.
+ * `deno task move`: moves a database to another node while clients use it. Takes about two minutes.
  *
  *     deno task move -- --keys 1000000 --clients 64
  *
- * The node that leads the database is drained, so the leadership moves, too. Fails if a write fails,
- * or if a key is missing afterwards. Prints the longest wait of a client.
+ * The node that leads the database is drained, so the leadership moves, too. Fails if a request fails,
+ * or if a key is missing afterwards. Prints the longest wait of each kind of client. Those with plain gRPC
+ * stay with one node and never retry.
  *
  * @module
  */
 
 import { assert, assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
+import { Buffer } from "node:buffer";
 import { type Client, connect } from "../../client/client.ts";
 import { taskArgs } from "../../cli/launch.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
@@ -35,19 +37,23 @@ async function fill(kv: Client): Promise<void> {
   }
 }
 
-/** Writes until `signal` is aborted. */
-async function load(kv: Client, signal: AbortSignal) {
-  const seen = { writes: 0, longestMs: 0 };
+/** Keeps `inFlight` requests in flight until `signal` is aborted. */
+async function load(
+  request: (key: string) => Promise<unknown>,
+  { inFlight, signal }: { inFlight: number; signal: AbortSignal },
+): Promise<string> {
+  let [count, longestMs] = [0, 0];
   const loop = async (_: unknown, at: number) => {
     while (!signal.aborted) {
       const startMs = performance.now();
-      await kv.put(`busy/${at}`, String(seen.writes));
-      seen.longestMs = Math.max(seen.longestMs, performance.now() - startMs);
-      seen.writes++;
+      await request(`busy/${at}`);
+      longestMs = Math.max(longestMs, performance.now() - startMs);
+      count++;
     }
   };
-  await Promise.all(Array.from({ length: clients }, loop));
-  return seen;
+  await Promise.all(Array.from({ length: inFlight }, loop));
+  assert(count > 0);
+  return `${count} requests, longest wait ${Math.round(longestMs)} ms`;
 }
 
 await using cluster = await TestCluster.start({ nodes: 4 });
@@ -65,7 +71,19 @@ const shard = async () => {
 };
 const leader = (await shard()).nodes[0]!;
 const stop = new AbortController();
-const loaded = load(kv, stop.signal);
+const many = { inFlight: clients, signal: stop.signal };
+const loads = new Map([
+  ["writes", load((key) => kv.put(key, key), many)],
+  ["reads", load((key) => kv.get(key), many)],
+]);
+for (const id of cluster.ids) {
+  const put = (key: string) =>
+    cluster.call(id, "KeyValue.Put", { key: Buffer.from(key) }, {
+      database: DATABASE,
+      timeoutMs: TIMEOUT_MS,
+    });
+  loads.set(`plain gRPC to ${id}`, load(put, { ...many, inFlight: 1 }));
+}
 const startMs = performance.now();
 await admin.databases.drain(leader, true);
 await eventually("the move", async () => {
@@ -74,10 +92,6 @@ await eventually("the move", async () => {
 }, 300_000);
 const seconds = ((performance.now() - startMs) / 1000).toFixed(1);
 stop.abort();
-const { writes, longestMs } = await loaded;
-assert(writes > 0);
+console.log(`moved ${keys} keys from ${leader} in ${seconds} s`);
+for (const [name, result] of loads) console.log(`  ${name}: ${await result}`);
 assertEquals(await kv.count({ prefix: "key/" }), keys);
-console.log(
-  `moved ${keys} keys from ${leader} in ${seconds} s; ${writes} writes during the move, none failed, ` +
-    `longest wait ${Math.round(longestMs)} ms`,
-);
