@@ -209,6 +209,7 @@ export const COMMANDS = {
     details: [
       "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
       "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
+      "A second table shows the databases, if there are others than default.",
     ],
     options: ["watch", "interval", ...CLIENT],
     meanings: { timeout: "time limit for each node; at most 2s, the default" },

@@ -94,10 +94,7 @@ async function list(
   await using client = await connectClient(invocation.args);
   const all = await client.databases.list();
   if (name === undefined) {
-    const draining = all.drainingNodes.map((node) =>
-      drainingText(node, all.databases)
-    );
-    const text = [...databaseTable(all.databases), ...draining].join("\n");
+    const text = overviewOf(all).join("\n");
     return await printResult(invocation, { json: all, text });
   }
   const found = find(all, name);
@@ -114,19 +111,26 @@ async function list(
   await printResult(invocation, { json: found, text });
 }
 
-/** Whether the node can be removed. */
+/** A table of the databases, and whether draining nodes can be removed. */
+export function overviewOf(list: DatabaseList): string[] {
+  return [
+    ...databaseTable(list.databases),
+    ...list.drainingNodes.map((node) => drainingText(node, list.databases)),
+  ];
+}
+
 function drainingText(
   node: string,
   databases: readonly DatabaseInfo[],
 ): string {
   const left = databases.flatMap(({ shards }) => shards)
-    .filter(({ nodes }) => nodes.includes(node));
+    .filter(({ nodes, leaving }) => [...nodes, ...leaving].includes(node));
   if (left.length === 0) return `${node} is drained`;
   const state =
     `${node} is draining: databases and shards left: ${left.length}`;
   return left.some(({ isMoving }) => isMoving)
     ? state
-    : `${state}, which need another node`;
+    : `${state}, which wait for another node`;
 }
 
 function databaseTable(databases: readonly DatabaseInfo[]): string[] {

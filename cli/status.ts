@@ -15,6 +15,7 @@ import {
 } from "./cluster_summary.ts";
 import type { Client, NodeStatus } from "../client/client.ts";
 import { DkvError, type ErrorCode } from "../base/errors.ts";
+import { overviewOf } from "./databases.ts";
 import { identityOf } from "./identity.ts";
 import {
   connectClient,
@@ -60,6 +61,9 @@ export async function status(invocation: Invocation): Promise<number> {
   do {
     rows = await monitor.poll();
     await show(invocation, rows);
+    if (!args.flag("json")) {
+      for (const line of await monitor.databases(rows)) await out.line(line);
+    }
     await out.flush();
     if (isLive) await stop.sleep(intervalMs);
   } while (isLive && stop.received === null);
@@ -137,6 +141,18 @@ class Monitor {
     // The client takes its addresses when it connects.
     await this.close();
     return [...rows, ...await this.#statuses(discovered)];
+  }
+
+  /** A table of the databases; nothing if `default` is the only one, or has no leader. */
+  async databases(rows: readonly Row[]): Promise<string[]> {
+    const hasOthers = rows.some(({ status }) => status?.weakestShard);
+    if (!hasOthers || this.#client === null) return [];
+    try {
+      return ["", ...overviewOf(await this.#client.databases.list())];
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      return ["", `Cannot list the databases: ${oneLine(error.message)}`];
+    }
   }
 
   async close(): Promise<void> {

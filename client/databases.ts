@@ -44,6 +44,8 @@ export interface ShardPlace {
   readonly nodes: readonly string[];
   /** True while the data is being copied to other nodes. */
   readonly isMoving: boolean;
+  /** The ids of the nodes that keep the data until it has been copied. */
+  readonly leaving: readonly string[];
   /** The id of the node that leads the group; empty if there is none. */
   readonly leader: string;
   /** What the shard needs on its leader, in percent of a CPU core; an estimate. */
@@ -267,6 +269,7 @@ function readQuota(reader: Reader): Required<Quota> {
 function readShard(reader: Reader): ShardPlace {
   let group = "";
   const nodes: string[] = [];
+  const leaving: string[] = [];
   let isMoving = false;
   let leader = "";
   let loadPercent = 0;
@@ -278,7 +281,8 @@ function readShard(reader: Reader): ShardPlace {
     else if (tag === (4 << 3 | 2)) leader = reader.string();
     else if (tag === 5 << 3) loadPercent = reader.int64();
     else if (tag === 6 << 3) bytes = reader.int64();
+    else if (tag === (7 << 3 | 2)) leaving.push(reader.string());
     else reader.skip(tag);
   }
-  return { group, nodes, isMoving, leader, loadPercent, bytes };
+  return { group, nodes, leaving, isMoving, leader, loadPercent, bytes };
 }

@@ -43,7 +43,8 @@ export interface ShardInfo {
   readonly group: string;
   /** Nodes. */
   readonly replicas: readonly string[];
-  /** Nodes that are to have a replica instead of others, or the other way around. */
+  /** Nodes that keep their replica until the move is complete. */
+  readonly leaving: readonly string[];
   readonly isMoving: boolean;
   /** A node; empty if none leads, or if this node doesn't know. */
   readonly leader: string;
@@ -248,6 +249,7 @@ function shardInfo(
   return {
     group: id,
     replicas: replicas.map(({ host }) => nodeOfMember(host)),
+    leaving: former.map(({ host }) => nodeOfMember(host)),
     isMoving: former.length > 0,
     leader: leader === null ? "" : nodeOfMember(leader),
     loadPercent: Math.round(leaderLoad * 100),

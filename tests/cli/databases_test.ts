@@ -1,7 +1,8 @@
 /** `dkv database`, and the option `--database` of other commands. */
 
 import { assertEquals, assertMatch } from "@std/assert";
-import { clusterTest } from "../harness/cluster.ts";
+import { overviewOf } from "../../cli/databases.ts";
+import { clusterTest, eventually } from "../harness/cluster.ts";
 import { endpoints, run, runOn } from "../harness/dkv.ts";
 
 clusterTest(
@@ -47,10 +48,16 @@ clusterTest(
     assertEquals(unsure.code, 2);
     assertMatch(unsure.err, /deletes all keys of the database orders/);
 
-    const [all, one, json] = await Promise.all([
+    await eventually(
+      "the reports of the new leaders",
+      async () =>
+        !(await on("database", "list", "events")).out.includes("none"),
+    );
+    const [all, one, json, status] = await Promise.all([
       on("database"),
       on("database", "list", "events"),
       on("database", "list", "--json"),
+      on("status"),
     ]);
     assertMatch(
       all.out,
@@ -64,8 +71,9 @@ clusterTest(
     );
     assertMatch(
       all.out,
-      /^node1 is draining: .* left: 4, which need another node$/m,
+      /^node1 is draining: .* left: 4, which wait for another node$/m,
     );
+    assertMatch(status.out, /^events +3 +node1 +\d+ % +\d+ KiB +0$/m);
     assertMatch(one.out, /^SHARD +LEADER +NODES +LOAD +SIZE +STATE\n/);
     assertMatch(one.out, /^2 +node1 +node1 +\d+ % +\d+ KiB$/m);
     assertEquals(JSON.parse(json.out).databases.length, 3);
@@ -75,3 +83,19 @@ clusterTest(
     assertEquals((await run(["get", "a"], { env })).code, 4);
   },
 );
+
+Deno.test("cli: a node isn't drained while its last replica is being copied", () => {
+  const lastLine = (leaving: string[]) => {
+    const place = { nodes: ["node2"], leaving, isMoving: leaving.length > 0 };
+    const shard = { group: "g1", leader: "", loadPercent: 0, bytes: 0 };
+    const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+    const shards = [{ ...shard, ...place }];
+    const databases = [{ name: "orders", isSharded: false, quota, shards }];
+    return overviewOf({ databases, drainingNodes: ["node1"] }).at(-1);
+  };
+  assertEquals(
+    lastLine(["node1"]),
+    "node1 is draining: databases and shards left: 1",
+  );
+  assertEquals(lastLine([]), "node1 is drained");
+});
