@@ -65,6 +65,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       warning: node.warning ?? "",
       certificateWarning: "",
       shards: 0,
+      relays: false,
       weakestShard: node.weakestShard ?? "",
       spareReplicas: node.spareReplicas ?? 0,
       members: members.map((member) => ({
