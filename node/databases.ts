@@ -169,7 +169,7 @@ export class Databases {
     const { replicas, former, epoch } = placement;
     const isOwn = ({ host }: Replica) => nodeOfMember(host) === nodeId;
     const hasData = this.#services.get(group)?.isVoter ?? false;
-    if (hasData && !former.some(isOwn)) return undefined;
+    if (hasData && replicas.some(isOwn)) return undefined;
     const staying = replicas.filter((one) => epochOf(one) < epoch);
     const ranked = hasData ? staying : [...staying, ...former, ...replicas];
     return ranked.find((one) =>
