@@ -101,13 +101,13 @@ export class Replica {
 
   constructor(options: ReplicaOptions) {
     checkOptions(options);
-    const { storage, hardState, applied } = options;
+    const { storage, hardState } = options;
     this.#id = options.id;
     this.#options = options;
     this.#term = hardState.term;
     this.#vote = hardState.vote;
     this.#emittedHardState = hardState;
-    this.#log = new Log(storage, { applied, commit: hardState.commit });
+    this.#log = new Log(storage, { ...options, commit: hardState.commit });
     assert(
       this.#log.lastTerm <= hardState.term,
       `The log ends in term ${this.#log.lastTerm}, but the hard state is at ${hardState.term}`,
@@ -363,7 +363,7 @@ export class Replica {
   #receive(message: CoreMessage): void {
     assert(
       message.to === this.#id,
-      `${this.#id} received a message for ${message.to}`,
+      () => `${this.#id} received a message for ${message.to}`,
     );
     if (!this.#checkTerm(message)) return;
     const { from } = message;
@@ -446,7 +446,8 @@ export class Replica {
   #follow(leader: MemberId): void {
     assert(
       this.#leaderId === null || this.#leaderId === leader,
-      `Two leaders in term ${this.#term}: ${this.#leaderId} and ${leader}`,
+      () =>
+        `Two leaders in term ${this.#term}: ${this.#leaderId} and ${leader}`,
     );
     if (this.#role !== "follower" || this.#leaderId === null) {
       this.#becomeFollower(this.#term, leader);
@@ -716,7 +717,8 @@ export class Replica {
   }
 
   #messageTo(to: MemberId, body: MessageBody, term: Term): Message {
-    return { ...body, from: this.#id, to, term } as Message;
+    // Not a spread, which is slow for objects of many shapes.
+    return Object.assign({ from: this.#id, to, term }, body) as Message;
   }
 
   /**

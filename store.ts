@@ -5,9 +5,9 @@
  *
  * @module
  */
+import type { Applied, AppliedEntry, AppliedResult } from "./store/applied.ts";
 import {
   type Command,
-  type CommandBatch,
   type DeleteOperation,
   type Key,
   type KeyRange,
@@ -82,6 +82,7 @@ export type {
   WatchEvent,
 };
 export type { OperationResult, Result } from "./store/result.ts";
+export type { Applied, AppliedEntry, AppliedResult };
 export { EMPTY_STATE } from "./store/rows.ts";
 export type { Rows, StoreState } from "./store/rows.ts";
 
@@ -96,28 +97,6 @@ export interface StoreLimits
   readonly valueBytesMax: number;
   /** Maximum size of the entries in the result of one command. */
   readonly responseBytesMax: number;
-}
-
-/** A decoded log entry; `batch` is null for an empty or a configuration entry. */
-export interface AppliedEntry {
-  readonly index: number;
-  readonly term: number;
-  readonly batch: CommandBatch | null;
-}
-
-/** The result of one command, with the `origin` and `id` of its {@linkcode Command}. */
-export interface AppliedResult {
-  readonly origin: number;
-  readonly id: number;
-  readonly result: Result;
-}
-
-/** The effects of one log entry. */
-export interface Applied {
-  /** One per command, in order. */
-  readonly results: readonly AppliedResult[];
-  /** All changes, in order. Pass them to `Watchers.publish` before the next `apply`. */
-  readonly events: readonly WatchEvent[];
 }
 
 export interface LeaseInfo {
@@ -202,16 +181,24 @@ export class Store {
 
   /** Must be committed together with the rows, after each `apply` and each `removeCompacted`. */
   get state(): StoreState {
+    // Without spreads, which would cost as much as a put.
+    const mvcc = this.#mvcc.state;
+    const { users, catalogue: { state: catalogue } } = this.#administration;
     return {
-      ...this.#mvcc.state,
+      revision: mvcc.revision,
+      position: mvcc.position,
+      compactRevision: mvcc.compactRevision,
+      physicalRevision: mvcc.physicalRevision,
+      physicalPosition: mvcc.physicalPosition,
       appliedIndex: this.#appliedIndex,
       appliedTerm: this.#appliedTerm,
       timeMs: this.#timeMs,
       hash: this.#hash,
       clusterId: this.#clusterId,
-      userRevision: this.#administration.users.revision,
-      tokenSecret: this.#administration.users.tokenSecret,
-      ...this.#administration.catalogue.state,
+      userRevision: users.revision,
+      tokenSecret: users.tokenSecret,
+      catalogueEpoch: catalogue.catalogueEpoch,
+      lastGroup: catalogue.lastGroup,
     };
   }
 
@@ -260,7 +247,7 @@ export class Store {
   apply({ index, term, batch }: AppliedEntry): Applied {
     assert(
       index === this.#appliedIndex + 1,
-      `Entry ${index} applied after entry ${this.#appliedIndex}`,
+      () => `Entry ${index} applied after entry ${this.#appliedIndex}`,
     );
     this.#digest.number(index);
     this.#digest.number(term);

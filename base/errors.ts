@@ -10,9 +10,16 @@ export class AssertionError extends Error {
   override name = "AssertionError";
 }
 
-/** Throws an {@linkcode AssertionError} if the condition is false. */
-export function assert(condition: unknown, message: string): asserts condition {
-  if (!condition) throw new AssertionError(message);
+/**
+ * Throws an {@linkcode AssertionError} if the condition is false. On hot paths, pass a function, so
+ * that the message is only built then.
+ */
+export function assert(
+  condition: unknown,
+  message: string | (() => string),
+): asserts condition {
+  if (condition) return;
+  throw new AssertionError(typeof message === "string" ? message : message());
 }
 
 /** Marks a branch that the type checker proves unreachable, such as the default of a `switch`. */

@@ -146,6 +146,8 @@ export const LIMITS = {
   groupWalReserveBytes: 4 * MIB,
   /** What SQLite caches of each of these groups: a node can have hundreds. */
   groupCacheBytes: 4 * MIB,
+  /** Their applied entries in memory. Each keeps the whole frame alive in which it arrived. */
+  groupRecentBytesMax: 256,
 
   /** One frame between nodes. */
   peerFrameBytesMax: FRAME_BYTES,

@@ -419,13 +419,16 @@ export class Pipeline {
   #landed(pending: PendingOperation): void {
     this.#inFlight--;
     this.#inFlightBytes -= pending.encoded.length;
-    assert(this.#inFlight >= 0, `${this.#inFlight} operations are in flight`);
+    assert(
+      this.#inFlight >= 0,
+      () => `${this.#inFlight} operations are in flight`,
+    );
   }
 
   // ---------------------------------------------------------------- settling
 
   #settle(pending: PendingOperation): PendingOperation {
-    assert(!pending.settled, `Operation ${pending.id} is settled twice`);
+    assert(!pending.settled, () => `Operation ${pending.id} is settled twice`);
     pending.settled = true;
     pending.unlisten?.();
     if (pending.sequence > 0) this.#writes.delete(pending.sequence);

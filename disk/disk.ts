@@ -223,7 +223,7 @@ export class Disk implements LogStorage {
     for (const entry of entries) {
       assert(
         entry.index === this.lastIndex + 1,
-        `Log entry ${entry.index} does not follow ${this.lastIndex}`,
+        () => `Log entry ${entry.index} does not follow ${this.lastIndex}`,
       );
       this.#log.append(entry);
       this.#uncommittedBytes += entryBytes(entry);
@@ -268,7 +268,8 @@ export class Disk implements LogStorage {
   saveHardState(hardState: HardState): void {
     assert(
       hardState.term >= this.#hardState.term,
-      `The term must not decrease: ${this.#hardState.term} to ${hardState.term}`,
+      () =>
+        `The term must not decrease: ${this.#hardState.term} to ${hardState.term}`,
     );
     this.#hardState = hardState;
     this.#log.saveHardState(hardState);
@@ -623,6 +624,7 @@ export class Disk implements LogStorage {
 }
 
 function isSameState(a: StoreState, b: StoreState): boolean {
+  if (a.appliedIndex !== b.appliedIndex) return false;
   const names = Object.keys(a) as (keyof StoreState)[];
   return names.every((name) => a[name] === b[name]);
 }

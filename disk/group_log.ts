@@ -135,6 +135,9 @@ export class GroupLog {
     last: Index,
     { entriesMax, bytesMax }: { entriesMax: number; bytesMax: number },
   ): Index {
+    if (this.#bytes <= bytesMax) {
+      return Math.max(this.#first - 1, last - entriesMax);
+    }
     let index = last;
     let bytes = 0;
     while (index >= this.#first && last - index < entriesMax) {
@@ -197,7 +200,8 @@ export class GroupLog {
     const slot = this.#slots[index - this.#first];
     assert(
       slot !== undefined,
-      `No log entry ${index}: the log holds ${this.#first} to ${this.lastIndex}`,
+      () =>
+        `No log entry ${index}: the log holds ${this.#first} to ${this.lastIndex}`,
     );
     return slot;
   }

@@ -527,7 +527,7 @@ export class Group {
     this.#step({ type: "flush", announceCommit: this.#dueCommit });
     if (commit > this.#dueCommit && this.#scheduledCommit === null) {
       this.#scheduledCommit = commit;
-      this.#out.announceCommitAfter(ANNOUNCE_COMMIT_MS);
+      this.#out.announceCommitAfter?.(ANNOUNCE_COMMIT_MS);
     }
   }
 
@@ -548,7 +548,8 @@ export class Group {
         if (this.#isOutdatedAck(message)) continue;
         this.#out.send(this.fullDisks.report(message));
       }
-      this.#step({ type: "persisted", ...this.#written });
+      const { term, index } = this.#written;
+      this.#step({ type: "persisted", term, index });
       this.#flush();
     }
     if (this.#disk.isCommitOverdue) this.#disk.commit();
@@ -670,10 +671,10 @@ export class Group {
     if (entries.length > 0) {
       for (const entry of entries) this.#applyEntry(entry);
       this.#disk.saveStoreState(this.#store.state);
-      this.#step({ type: "applied", index: this.#store.state.appliedIndex });
+      this.#step({ type: "applied", index: this.#store.appliedIndex });
       this.#flush();
     }
-    this.#reads.applied(this.#store.state.appliedIndex);
+    this.#reads.applied(this.#store.appliedIndex);
     if (this.watchers.deliverHistory()) this.#out.wake();
   }
 
@@ -689,9 +690,9 @@ export class Group {
     const batch = entry.type === "batch"
       ? decodeCommandBatch(entry.data)
       : null;
-    const { userRevision } = this.#store.state;
+    const { revision } = this.#store.users;
     const applied = this.#store.apply({ index, term, batch });
-    if (this.#store.state.userRevision !== userRevision) {
+    if (this.#store.users.revision !== revision) {
       this.watchers.checkPermissions();
       this.#out.usersChanged?.();
     }

@@ -24,8 +24,11 @@ export interface GroupOutputs {
   wake(): void;
   /** Whole milliseconds since the last tick. Absent in tests without a clock. */
   sinceTickMs?(): number;
-  /** Calls {@linkcode Group.announceCommit} after a delay. */
-  announceCommitAfter(delayMs: number): void;
+  /**
+   * Calls {@linkcode Group.announceCommit} after a delay. Without it, followers whose clients aren't
+   * waiting get the commit index with the next entry or heartbeat, which halves the messages of shards.
+   */
+  announceCommitAfter?(delayMs: number): void;
   /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
   sendSnapshot(to: MemberId, term: Term): void;
   /** Replaces the state on disk with the snapshot that was received for `meta`. */
@@ -68,7 +71,7 @@ export interface GroupOptions {
 
 /** The options of the group's Raft core, which continues from the disk. */
 export function replicaOptions(
-  { member, disk, seed, settings }: GroupOptions,
+  { id, member, disk, seed, settings }: GroupOptions,
 ): ReplicaOptions {
   return {
     id: member,
@@ -85,6 +88,7 @@ export function replicaOptions(
     inflightBytesMax: LIMITS.inflightBytesMax,
     uncommittedBytesMax: LIMITS.uncommittedBytesMax,
     applyBytesMax: LIMITS.applyBytesMax,
+    ...id !== "default" && { recentBytesMax: LIMITS.groupRecentBytesMax },
   };
 }
 

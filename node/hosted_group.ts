@@ -83,15 +83,18 @@ export class HostedGroup {
           isReachable: (member: MemberId) =>
             host.peers().connected(nodeOfMember(member)),
         },
-        announceCommitAfter: (delayMs) => {
-          this.#commitTimer = setTimeout(
-            () => this.group.announceCommit(),
-            delayMs,
-          );
-        },
+        ...id === "default" &&
+          {
+            usersChanged: host.onUsersChanged,
+            announceCommitAfter: (delayMs: number) => {
+              this.#commitTimer = setTimeout(
+                () => this.group.announceCommit(),
+                delayMs,
+              );
+            },
+          },
         sendSnapshot: (to, term) => void this.#sender.send(to, term),
         installSnapshot: (own, meta) => this.snapshots.install(own, meta),
-        ...id === "default" && { usersChanged: host.onUsersChanged },
         refused: ({ from }, reason) => {
           host.onImpossible(reason);
           const text = `Impossible message: ${reason}`;

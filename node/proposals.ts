@@ -168,7 +168,7 @@ export class Proposals {
     const last = proposals.length - 1;
     assert(
       proposals[last] === this.#queue[last],
-      `${proposals.length} writes were submitted out of order`,
+      () => `${proposals.length} writes were submitted out of order`,
     );
     this.#queue = this.#queue.slice(proposals.length);
     for (const proposal of proposals) {

@@ -364,15 +364,18 @@ function readPlain(
   >,
   { head, values }: { head: Head; values: readonly (number | undefined)[] },
 ): Message {
+  const { from, to, term } = head; // A spread would be several times slower.
   const [, first = 0, second = 0, third = 0, fourth = 0] = values;
   switch (type) {
     case "appendReply":
       return second === 0
-        ? { ...head, type, index: first }
-        : { ...head, type, index: first, awaitsCommit: true };
+        ? { from, to, term, type, index: first }
+        : { from, to, term, type, index: first, awaitsCommit: true };
     case "appendReject":
       return {
-        ...head,
+        from,
+        to,
+        term,
         type,
         index: first,
         hintIndex: second,
@@ -380,14 +383,16 @@ function readPlain(
         lastIndex: fourth,
       };
     case "heartbeat":
-      return { ...head, type, commit: first, readRound: second };
+      return { from, to, term, type, commit: first, readRound: second };
     case "heartbeatReply":
       return second === 0
-        ? { ...head, type, readRound: first }
-        : { ...head, type, readRound: first, diskFull: true };
+        ? { from, to, term, type, readRound: first }
+        : { from, to, term, type, readRound: first, diskFull: true };
     case "vote":
       return {
-        ...head,
+        from,
+        to,
+        term,
         type,
         preVote: first !== 0,
         lastIndex: second,
@@ -395,17 +400,24 @@ function readPlain(
         transfer: fourth !== 0,
       };
     case "voteReply":
-      return { ...head, type, preVote: first !== 0, granted: second !== 0 };
+      return {
+        from,
+        to,
+        term,
+        type,
+        preVote: first !== 0,
+        granted: second !== 0,
+      };
     case "timeoutNow":
-      return { ...head, type };
+      return { from, to, term, type };
     case "readIndex":
-      return { ...head, type, id: first };
+      return { from, to, term, type, id: first };
     case "readIndexReply":
-      return { ...head, type, id: first, index: values[2] ?? null };
+      return { from, to, term, type, id: first, index: values[2] ?? null };
     case "stateHash":
-      return { ...head, type, index: first, hash: second };
+      return { from, to, term, type, index: first, hash: second };
     case "sleep":
-      return { ...head, type, index: first };
+      return { from, to, term, type, index: first };
     default:
       unreachable(type);
   }
@@ -420,7 +432,7 @@ function readIntegers(reader: Reader): (number | undefined)[] {
   return values;
 }
 
-function readAppend(head: Head, reader: Reader): Message {
+function readAppend({ from, to, term }: Head, reader: Reader): Message {
   const entries: Entry[] = [];
   let previousIndex = 0;
   let previousTerm = 0;
@@ -440,7 +452,9 @@ function readAppend(head: Head, reader: Reader): Message {
     }
   }
   return {
-    ...head,
+    from,
+    to,
+    term,
     type: "append",
     previousIndex,
     previousTerm,

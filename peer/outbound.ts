@@ -168,7 +168,8 @@ export class Outbound {
     const { limits } = this.#options;
     assert(
       bytes <= limits.peerFrameBytesMax,
-      `Message is too large: ${bytes} bytes, at most ${limits.peerFrameBytesMax}`,
+      () =>
+        `Message is too large: ${bytes} bytes, at most ${limits.peerFrameBytesMax}`,
     );
     if (this.#state !== "open" || !this.#hasRoom(bytes)) {
       this.#dropped = true;

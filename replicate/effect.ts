@@ -82,6 +82,8 @@ export interface ReplicaOptions {
   readonly uncommittedBytesMax: number;
   /** Per apply effect. A larger entry is emitted in its own effect. */
   readonly applyBytesMax: number;
+  /** Applied entries that stay in memory; older ones are read from `storage`. Default: 8 MiB. */
+  readonly recentBytesMax?: number;
 }
 
 /** An event for the core to process. */

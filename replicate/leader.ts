@@ -165,7 +165,7 @@ export class Leader {
   propose(data: Uint8Array): RefusedReason | null {
     if (this.#transfer !== null) return "TRANSFERRING";
     const payload = { type: "batch", data } as const;
-    const bytes = entryBytes({ ...payload, index: 0, term: 0 });
+    const bytes = entryBytes({ index: 0, term: 0, type: "batch", data });
     // Accept a single batch of any size. Otherwise, a large one could never be proposed.
     if (
       this.#uncommitted.count > 0 &&

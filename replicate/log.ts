@@ -145,7 +145,8 @@ export class Log {
     const term = this.term(index);
     assert(
       term !== null,
-      `No term at ${index}: the log is ${this.firstIndex}..${this.lastIndex}`,
+      () =>
+        `No term at ${index}: the log is ${this.firstIndex}..${this.lastIndex}`,
     );
     return term;
   }
@@ -172,9 +173,10 @@ export class Log {
   entries(from: Index, to: Index, bytesMax: number): Entry[] {
     assert(
       from >= this.firstIndex && to <= this.lastIndex + 1,
-      `Entries ${from}..${
-        to - 1
-      } outside ${this.firstIndex}..${this.lastIndex}`,
+      () =>
+        `Entries ${from}..${
+          to - 1
+        } outside ${this.firstIndex}..${this.lastIndex}`,
     );
     if (from >= to) return [];
     if (from < this.#recentFirst) {
@@ -232,17 +234,18 @@ export class Log {
     if (from === undefined) return;
     assert(
       from > this.#commit,
-      `Entry ${from} would replace one that is committed (up to ${this.#commit})`,
+      () =>
+        `Entry ${from} would replace one that is committed (up to ${this.#commit})`,
     );
     assert(
       from <= this.lastIndex + 1,
-      `Entry ${from} would leave a hole after ${this.lastIndex}`,
+      () => `Entry ${from} would leave a hole after ${this.lastIndex}`,
     );
     if (from <= this.lastIndex) this.#truncate(from);
     for (const entry of entries) {
       assert(
         entry.index === this.lastIndex + 1,
-        `Entry ${entry.index} does not follow ${this.lastIndex}`,
+        () => `Entry ${entry.index} does not follow ${this.lastIndex}`,
       );
       this.#recent.push(entry);
       this.#recentBytes += entryBytes(entry);
@@ -277,7 +280,7 @@ export class Log {
     if (index <= this.#commit) return false;
     assert(
       index <= this.lastIndex,
-      `Commit ${index} is beyond the last entry ${this.lastIndex}`,
+      () => `Commit ${index} is beyond the last entry ${this.lastIndex}`,
     );
     this.#commit = index;
     return true;
@@ -286,6 +289,7 @@ export class Log {
   /** Returns the next committed entries to apply; none while earlier ones are being applied. */
   takeCommitted(bytesMax: number): Entry[] {
     if (this.#applying !== this.#applied) return [];
+    if (this.#applying === this.#commit) return [];
     const entries = this.entries(
       this.#applying + 1,
       this.#commit + 1,
@@ -300,7 +304,7 @@ export class Log {
     if (index < this.#applied) return; // A snapshot was installed in the meantime.
     assert(
       index <= this.#applying,
-      `Applied ${index}, but only ${this.#applying} was emitted`,
+      () => `Applied ${index}, but only ${this.#applying} was emitted`,
     );
     this.#applied = index;
     this.#trimRecent();

@@ -55,7 +55,10 @@ export class Inflights {
   /** Adds an item that is settled once `index` is acknowledged or committed. */
   add(index: Index, bytes: number): void {
     const last = this.count > 0 ? this.#queue.at(-1)!.index : 0;
-    assert(index > last, `Index ${index} is not above the last one, ${last}`);
+    assert(
+      index > last,
+      () => `Index ${index} is not above the last one, ${last}`,
+    );
     this.#queue.push({ index, bytes });
     this.#bytes += bytes;
   }
@@ -171,7 +174,7 @@ export class Progress {
     assert(this.#state !== "snapshot", "Append sent while a snapshot is due");
     assert(
       last >= this.#next - 1,
-      `Append up to ${last} sent, but next is ${this.#next}`,
+      () => `Append up to ${last} sent, but next is ${this.#next}`,
     );
     this.#mustSendEmpty = false;
     this.#ticksSinceAppend = 0;

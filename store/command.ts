@@ -348,7 +348,7 @@ export function encodeCommandBatch(
   timeMs: number,
   commands: readonly Uint8Array[],
 ): Uint8Array {
-  assert(timeMs >= 0, `Log time is negative: ${timeMs}`);
+  assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
   writer.reset();
   if (timeMs !== 0) writer.int64(1, timeMs);
   for (const command of commands) writer.bytes(2, command);

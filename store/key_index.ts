@@ -41,7 +41,7 @@ export interface KeyRecord {
 }
 
 /** Records are allocated in chunks, so that they never have to be copied. */
-const CHUNK_BITS = 13;
+const CHUNK_BITS = 10;
 const CHUNK_RECORDS = 1 << CHUNK_BITS;
 /** Ids are positive 32-bit integers. Memory runs out long before. */
 const RECORDS_MAX = 2 ** 31 - 1;

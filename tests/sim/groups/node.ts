@@ -317,11 +317,15 @@ export class SimNode {
           isReachable: (member: MemberId) =>
             this.#host.isConnected(this, nodeOfMember(member)),
         },
-        announceCommitAfter: (delayMs) =>
-          clock.after(delayMs, () => {
-            const isAlive = generation === this.generation && !open.isHalted;
-            if (isAlive) group.announceCommit();
-          }),
+        ...id === DEFAULT &&
+          {
+            announceCommitAfter: (delayMs: number) =>
+              clock.after(delayMs, () => {
+                const isAlive = generation === this.generation &&
+                  !open.isHalted;
+                if (isAlive) group.announceCommit();
+              }),
+          },
         sendSnapshot: (to, term) => this.#host.ship(replica, to, term),
         installSnapshot: (_disk, meta) => {
           disk.installCopy(this.#arrived.get(nameOf(id, meta))!, meta);
