@@ -444,10 +444,10 @@ export class Node {
     const grpc = new GrpcServices({
       ...context,
       settings,
-      status: (database = "default") => ({
+      status: async (database = "default") => ({
         ...this.#status(member, identity),
         ...database !== "default" &&
-          databaseStatus(database, { databases, member }),
+          await databaseStatus(database, { databases, member }),
       }),
     });
     const etcd = new EtcdServices({
@@ -553,10 +553,11 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 }
 
 /** What the status says about the database that a client uses, in place of `default`. */
-function databaseStatus(
+async function databaseStatus(
   name: string,
   { databases, member }: { databases: Databases; member: Member },
-): Record<string, unknown> {
+): Promise<Record<string, unknown>> {
+  await databases.learnOf(name);
   const shards = databases.shardsOf(name);
   // The client then asks for the leader of each shard.
   if (shards > 0) return { shards };

@@ -39,8 +39,6 @@ import type { NodeStatus } from "./result.ts";
 const PROBE_MS = 1000;
 /** How long `find` waits for the leader to respond once another node has. */
 const PREFER_LEADER_MS = 150;
-/** Some nodes learn of a new database this much later than others. */
-const NEW_DATABASE_MS = 500;
 /** How long an endpoint is avoided if there is another. */
 const AVOID_MS = 2000;
 /** Timeout of the first attempt of a call; doubled with each attempt. */
@@ -178,7 +176,6 @@ export class Endpoints {
   readonly connections: Connections;
   /** Empty for `default`. */
   readonly database: string;
-  readonly #createdMs = performance.now();
 
   constructor(connections: Connections, database = "") {
     this.database = database;
@@ -418,7 +415,7 @@ export class Endpoints {
           if (error.cause === undefined) final = error; // A node's message.
           else reject(this.#forbidden(error));
         } else if (error.code !== "DATABASE_NOT_FOUND") endpoint.reset();
-        else if (now - this.#createdMs > NEW_DATABASE_MS) final = error;
+        else final = error;
         this.#reason = this.#unreachable(error);
       } finally {
         if (--open === 0) finish();

@@ -46,7 +46,7 @@ export interface GrpcOptions {
   readonly isSecure: boolean;
   settings: Settings;
   /** With a database, `role` and `leader` are those of its group. */
-  status(database?: string): Record<string, unknown>;
+  status(database?: string): Promise<Record<string, unknown>>;
   /** Called after a failed assertion or if data is corrupt; stops the node. */
   onDefect(error: unknown): void;
   log(text: string, fields: Record<string, unknown>): void;

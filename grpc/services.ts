@@ -290,8 +290,8 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
     const { service } = context;
     const handler = unaryHandler(
       context,
-      (_wire, { status }, options) =>
-        readStatus(status(database), { service, options }),
+      async (_wire, { status }, options) =>
+        readStatus(await status(database), { service, options }),
     );
     return handler(call, callback);
   };
@@ -302,9 +302,9 @@ function readStatus(
   all: Record<string, unknown>,
   { service, options: { caller } }: { service: Service; options: CallOptions },
 ) {
-  if (service.isAllowed({ type: "look" }, caller)) return Promise.resolve(all);
+  if (service.isAllowed({ type: "look" }, caller)) return all;
   const { role, leader, notReady, shards, relays } = all;
-  return Promise.resolve({ role, leader, notReady, shards, relays });
+  return { role, leader, notReady, shards, relays };
 }
 
 async function transferLeadership(

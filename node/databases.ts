@@ -19,6 +19,9 @@ import type { Readiness } from "./readiness.ts";
 import type { Service } from "./service.ts";
 import { printable } from "./validate.ts";
 
+/** Clients wait a second for the status of a node. */
+const CATCH_UP_MS = 800;
+
 /** The node to which a request is passed on. */
 export interface RelayTarget {
   readonly address: string;
@@ -43,6 +46,7 @@ export class Databases {
   readonly #options: DatabasesOptions;
   /** For the groups that this node has replicas of. */
   readonly #services = new Map<GroupId, Service>();
+  #catchingUp: Promise<void> | null = null;
 
   constructor(options: DatabasesOptions) {
     this.#options = options;
@@ -72,6 +76,22 @@ export class Databases {
   /** How many reads of clients a replica has served. */
   readsOf(group: GroupId): number {
     return this.#services.get(group)?.quota.reads ?? 0;
+  }
+
+  /**
+   * Resolves at once if this node knows the database. Otherwise, it resolves when the node knows all
+   * databases that were created before this call.
+   *
+   * @throws {DkvError} NO_LEADER
+   */
+  async learnOf(name: string): Promise<void> {
+    const { catalogue, main } = this.#options;
+    if (catalogue().database(name.split("#", 1)[0]!) !== null) return;
+    // Callers share a read, because strangers call this, too. One that has already begun is too old.
+    await this.#catchingUp;
+    const read = async () =>
+      await main.ready({ timeoutMs: CATCH_UP_MS, serializable: false });
+    await (this.#catchingUp ??= read().finally(() => this.#catchingUp = null));
   }
 
   /** @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER */

@@ -1,6 +1,6 @@
 /** Databases on real nodes: their data is separate, on disk, and reachable through every node. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { assertRefused, Rpc } from "../harness/rpc.ts";
@@ -178,5 +178,29 @@ clusterTest(
     await Deno.remove(directory, { recursive: true });
     cluster.launch("node1");
     await eventually(() => cluster.agreed(database));
+  },
+);
+
+clusterTest(
+  "databases: a node that is behind doesn't tell a client that a new one doesn't exist",
+  { proxied: true },
+  async (cluster) => {
+    const leader = await cluster.leader();
+    const [behind = ""] = await cluster.followers();
+    await eventually(async () =>
+      assertEquals((await cluster.status(behind)).notReady, "")
+    );
+    cluster.isolate(behind);
+    const database = "orders";
+    await cluster.call(leader, "Databases.ChangeDatabases", {
+      create: { name: database },
+    });
+    await assertRejects(
+      () => cluster.status(behind, { database }),
+      Error,
+      "UNAVAILABLE",
+    );
+    cluster.reconnect(behind);
+    await eventually(() => cluster.status(behind, { database }));
   },
 );
