@@ -133,14 +133,14 @@ export class Pipeline {
   #searching = false;
   /** True if a write got no response: the store may still receive it. */
   #hasLostWrites = false;
-  #sweeper: ReturnType<typeof setInterval>;
+  /** Runs only while there are operations: a client has a pipeline for each shard. */
+  #sweeper: ReturnType<typeof setInterval> | undefined;
   #closed = false;
 
   constructor(endpoints: Endpoints, client: Uint8Array) {
     this.#endpoints = endpoints;
     this.#all = endpoints.connections;
     this.#client = client;
-    this.#sweeper = setInterval(() => this.#sweep(), SWEEP_MS);
   }
 
   /**
@@ -175,6 +175,7 @@ export class Pipeline {
         this.#writes.set(sequence, pending);
       }
       if (options.signal !== undefined) this.#listen(pending, options.signal);
+      this.#sweeper ??= setInterval(() => this.#sweep(), SWEEP_MS);
       this.#queue.push(pending);
       this.#all.waitingBytes += sizeOf(pending);
       this.#schedule();
@@ -492,6 +493,10 @@ export class Pipeline {
 
   /** Fails operations that time out, and resends those whose pause is over. */
   #sweep(): void {
+    if (this.#inFlight + this.#queue.length + this.#paused.length === 0) {
+      clearInterval(this.#sweeper);
+      this.#sweeper = undefined;
+    }
     const now = performance.now();
     if (now >= this.#checkAtMs) this.#checkDeadlines(now);
     // While a node is reachable, `#nextBatch` removes them.

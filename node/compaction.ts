@@ -92,7 +92,7 @@ export class RowRemoval {
 
   /** True if the next tick continues a removal. */
   get isRunning(): boolean {
-    return this.#isRunning;
+    return this.#isRunning || this.#isForced;
   }
 
   /**

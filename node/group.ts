@@ -741,8 +741,9 @@ export class Group {
     if (this.#ticks % RETRY_TICKS === 0) this.#retry();
     this.stateCheck.tick(this, (message) => this.#out.send(message));
     if (this.#core.role === "leader") this.#onLeaderTick();
-    if (this.#ticks % HOUSEKEEPING_TICKS === 0) this.#doHousekeeping();
-    if (this.#committed.length === 0) this.#removeRows();
+    const isDue = this.#ticks % HOUSEKEEPING_TICKS === 0;
+    if (isDue) this.#doHousekeeping();
+    if (isDue || this.rowRemoval.isRunning) this.#removeRows();
   }
 
   /** The history ages during sleep, too. A compaction wakes the group. */
@@ -756,6 +757,7 @@ export class Group {
   }
 
   #removeRows(): void {
+    if (this.#committed.length > 0) return;
     this.rowRemoval.tick(this.#store);
     this.#disk.saveStoreState(this.#store.state);
   }

@@ -114,7 +114,10 @@ export class HostedGroups<T extends OpenReplica> {
     const isSender = ({ id, host: own }: Replica) =>
       id === message.from && own === host;
     const { replicas, former, founders } = placement;
-    if ([replicas, former, founders].some((some) => some.some(isSender))) {
+    if (
+      replicas.some(isSender) || former.some(isSender) ||
+      founders.some(isSender)
+    ) {
       group.receive(message);
     }
   }

@@ -21,8 +21,8 @@ import type { Replicas } from "./hosted_groups.ts";
  * at most this much of the journal for each group.
  */
 const COMMIT_BYTES = 1024 * 1024;
-/** The group calls `commitSoon` twice a second, so it commits after about ten seconds. */
-const COMMIT_CALLS = 20;
+/** The group calls `commitSoon` twice a second, so it commits after half a minute. */
+const COMMIT_CALLS = 60;
 
 export interface ReplicaFilesOptions {
   /** The replica of `default`, whose journal the others share. */

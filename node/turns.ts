@@ -98,7 +98,7 @@ export class Turns {
   #respond(groups: readonly TurningGroup[]): void {
     const leaders = groups.filter(({ core }) => core.role === "leader");
     if (leaders.length === 0) return this.#continue(groups);
-    const others = groups.filter((group) => !leaders.includes(group));
+    const others = groups.filter(({ core }) => core.role !== "leader");
     this.#continue(leaders, others);
   }
 

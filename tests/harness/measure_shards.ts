@@ -18,8 +18,8 @@ import { loops, shown, VALUE } from "./workload.ts";
 const SHARDS = 64;
 const TIMEOUT_MS = 60_000;
 /** Until the leaders of a new database are where they should be, and its code is optimized. */
-const WARM_MS = 8000;
-/** Until new groups sleep and have committed their rows. */
+const WARM_MS = 15_000;
+/** Until new groups sleep, and V8 has collected the garbage of their start. */
 const SETTLE_MS = 30_000;
 const IDLE_MS = 30_000;
 const GROWTH_MS = 180_000;
@@ -132,8 +132,10 @@ async function idle(): Promise<void> {
 
 /** `default` on one cluster and shards on another take turns; each ratio is from one round. */
 async function rate(): Promise<void> {
-  await using one = await TestCluster.start();
-  await using many = await TestCluster.start();
+  // Otherwise, only the single group would have enough revisions to delete old ones.
+  const settings = { historyRevisionsMax: 1_000_000_000 };
+  await using one = await TestCluster.start({ settings });
+  await using many = await TestCluster.start({ settings });
   await using single = await connectTo(one, "default");
   await using events = await sharded(many, SHARDS);
   const both = async (inFlight: number, forMs: number) =>
