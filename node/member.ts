@@ -25,6 +25,7 @@ import { Peers } from "../peer/peers.ts";
 import { futureMembersOf, simpleConfiguration } from "../replicate/members.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
 import { Balancing } from "./balancing.ts";
+import { CommitSchedule } from "./commit_schedule.ts";
 import type { Group } from "./group.ts";
 import { NodeHealth } from "./health.ts";
 import { KnownUsers } from "./known_users.ts";
@@ -89,6 +90,7 @@ export class Member {
   readonly #main: HostedGroup;
   /** Those of the other groups. */
   readonly groups: HostedGroups<HostedGroup>;
+  readonly #commits = new CommitSchedule(() => this.groups.all);
   readonly #balancing: Balancing;
   readonly #addresses: PeerAddresses;
   #ticker: ReturnType<typeof setInterval> | undefined;
@@ -129,7 +131,7 @@ export class Member {
     if (this.disk.bytes <= VERIFY_BYTES_MAX) this.disk.verify();
     this.#turns = new Turns({
       flush: () => this.peers.flush(),
-      onIdle: () => this.#tidy(),
+      onIdle: () => this.disk.tidy(),
       onFailure: (error) => this.#fail(error),
     });
     this.#host = this.#hostOptions();
@@ -184,13 +186,6 @@ export class Member {
   *#hosted(): Iterable<HostedGroup> {
     yield this.#main;
     yield* this.groups.all;
-  }
-
-  #tidy(): void {
-    for (const { disk } of this.#hosted()) {
-      // One commit at a time: clients wait for it.
-      if (disk.dirty && disk.tidy()) return;
-    }
   }
 
   /** Why this node refuses writes; null if it accepts them. */
@@ -380,6 +375,7 @@ export class Member {
     this.health.tick();
     if (!this.users.tick()) this.groups.checkPermissions(this.users);
     this.#endIfRemoved();
+    if (!this.#isHalted) this.#try(() => this.#commits.tick());
   }
 
   /** Idle groups must not keep the log entries of all others on the disk. */
