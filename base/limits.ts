@@ -148,6 +148,12 @@ export const LIMITS = {
   groupCacheBytes: 4 * MIB,
   /** Their applied entries in memory. Each keeps the whole frame alive in which it arrived. */
   groupRecentBytesMax: 256,
+  /**
+   * Their appends to one follower. When a node returns, all groups read its entries from disk in the
+   * same turn, and send them over the same connection.
+   */
+  groupAppendBytesMax: 16 * KIB,
+  groupInflightMessagesMax: 16,
 
   /** One frame between nodes. */
   peerFrameBytesMax: FRAME_BYTES,

@@ -8,8 +8,11 @@
 import { assert } from "../base/errors.ts";
 import { entryBytes } from "../replicate/log.ts";
 import type { Entry, HardState, Index, Term } from "../replicate/message.ts";
-import type { JournalRecord } from "./journal_frame.ts";
-import type { Segment } from "./journal_segments.ts";
+import {
+  type EntryLocation,
+  type JournalRecord,
+  readEntry,
+} from "./journal_frame.ts";
 
 /** What the last commit of a group's SQLite file recorded about the journal. */
 export interface JournalMark {
@@ -27,17 +30,9 @@ export interface JournalMark {
   readonly voidFrame: number;
 }
 
-/** The location of a frame. */
-export interface FrameLocation {
-  readonly segment: Segment;
-  readonly at: number;
-  readonly bytes: number;
-  readonly number: number;
-}
-
 /** A record that was read when the journal was opened; without the data of entries. */
 export type ReplayedRecord =
-  & { readonly location: FrameLocation }
+  & { readonly frame: number }
   & (
     | { readonly type: "state"; readonly hardState: HardState }
     | { readonly type: "truncate"; readonly index: Index }
@@ -46,6 +41,7 @@ export type ReplayedRecord =
       readonly index: Index;
       readonly term: Term;
       readonly bytes: number;
+      readonly location: EntryLocation;
     }
   );
 
@@ -53,12 +49,8 @@ export type ReplayedRecord =
 export interface GroupLogOptions {
   readonly group: string;
   readonly mark: JournalMark;
-  /** The records of this group in the journal, in order. */
-  readonly records: readonly ReplayedRecord[];
   /** Adds a record to the next frame. */
   readonly write: (record: JournalRecord) => void;
-  /** The entries of this group in a frame. */
-  readonly read: (location: FrameLocation) => readonly Entry[];
   /** Throws an error about a damaged journal. */
   readonly fail: (what: string) => never;
 }
@@ -68,7 +60,7 @@ interface LogSlot {
   readonly term: Term;
   readonly bytes: number;
   /** Null until the entry is written. */
-  location: FrameLocation | null;
+  location: EntryLocation | null;
   /** Null once the entry is written. */
   entry: Entry | null;
 }
@@ -85,12 +77,12 @@ export class GroupLog {
   #slots: LogSlot[] = [];
   #bytes = 0;
 
-  /** Continues from the records in the journal. */
-  constructor(options: GroupLogOptions) {
+  /** Continues from the records of this group in the journal. */
+  constructor(records: readonly ReplayedRecord[], options: GroupLogOptions) {
     this.group = options.group;
     this.mark = options.mark;
     this.#options = options;
-    for (const record of options.records) this.#replay(record);
+    for (const record of records) this.#replay(record);
     this.#dropAgain(options.mark.start);
   }
 
@@ -120,12 +112,15 @@ export class GroupLog {
   entry(index: Index): Entry {
     const { location, entry } = this.#slotOf(index);
     if (entry !== null) return entry;
-    assert(location !== null, `Entry ${index} was neither written nor kept`);
-    const entries = this.#options.read(location);
-    const found = entries[index - entries[0]!.index];
     assert(
-      found?.index === index,
-      `Frame ${location.number} has no entry ${index}`,
+      location !== null,
+      () => `Entry ${index} was neither written nor kept`,
+    );
+    const found = readEntry(location) ??
+      this.#options.fail(`entry ${index} of its journal fails its checksum`);
+    assert(
+      found.index === index,
+      () => `Read entry ${found.index}, not ${index}`,
     );
     return found;
   }
@@ -170,7 +165,7 @@ export class GroupLog {
   }
 
   /** Records where an entry was written, and drops it from memory. */
-  written(index: Index, location: FrameLocation): void {
+  written(index: Index, location: EntryLocation): void {
     const slot = this.#slots[index - this.#first];
     // A truncated or dropped entry has no slot, or its slot belongs to a later entry of this frame.
     if (slot === undefined) return;
@@ -207,15 +202,15 @@ export class GroupLog {
   }
 
   #replay(record: ReplayedRecord): void {
-    const { location } = record;
+    const { frame } = record;
     const { mark } = this;
-    if (location.number <= mark.voidFrame) return;
+    if (frame <= mark.voidFrame) return;
     if (record.type === "state") {
-      if (location.number > mark.frame) this.#hardState = record.hardState;
+      if (frame > mark.frame) this.#hardState = record.hardState;
     } else if (record.type === "truncate") {
       this.#slots.splice(Math.max(0, record.index - this.#first));
     } else {
-      const { index, term, bytes } = record;
+      const { index, term, bytes, location } = record;
       if (this.#slots.length === 0) this.#first = index;
       if (index !== this.lastIndex + 1) {
         this.#options.fail(

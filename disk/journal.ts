@@ -25,16 +25,17 @@ import { DkvError } from "../base/errors.ts";
 import {
   decodeFrame,
   encodeFrame,
+  type EntryLocation,
   hasLaterFrame,
   type JournalFrame,
   type JournalRecord,
+  locateEntries,
 } from "./journal_frame.ts";
 import { entryBytes } from "../replicate/log.ts";
-import type { Entry, Index } from "../replicate/message.ts";
+import type { Index } from "../replicate/message.ts";
 import type { Segment, Segments } from "./journal_segments.ts";
 import { corruptError } from "./errors.ts";
 import {
-  type FrameLocation,
   GroupLog,
   type JournalMark,
   type ReplayedRecord,
@@ -92,12 +93,6 @@ export class Journal {
   /** The records of groups that have not been opened yet. */
   readonly #unopened = new Map<string, ReplayedRecord[]>();
   #unwritten: JournalRecord[] = [];
-  /** The frame that was read last. Most reads go through the entries of a group in order. */
-  #read: {
-    readonly location: FrameLocation;
-    readonly group: string;
-    readonly entries: readonly Entry[];
-  } | null = null;
   #isFull = false;
 
   /** @throws {DkvError} DATA_CORRUPT if frames are damaged or missing */
@@ -128,12 +123,10 @@ export class Journal {
           `${mark.frame}`,
       );
     }
-    const log = new GroupLog({
+    const log = new GroupLog(this.#unopened.get(group) ?? [], {
       group,
       mark,
-      records: this.#unopened.get(group) ?? [],
       write: (record) => this.#unwritten.push(record),
-      read: (location) => this.#entriesAt(location, group),
       fail,
     });
     this.#unopened.delete(group);
@@ -152,7 +145,6 @@ export class Journal {
   /** Discards what a group has written since the last sync. */
   discard(group: string): void {
     this.#unwritten = this.#unwritten.filter((one) => one.group !== group);
-    if (this.#read?.group === group) this.#read = null;
   }
 
   /** The groups with records in the journal that have not been opened. */
@@ -200,13 +192,7 @@ export class Journal {
     segment.sync();
     live.end += frame.length;
     this.#lastFrame++;
-    const bytes = frame.length;
-    this.#noteLocations(live, {
-      segment,
-      at: end,
-      bytes,
-      number: this.#lastFrame,
-    });
+    this.#noteLocations(live, locateEntries(frame, { segment, start: end }));
     // While clients are always waiting, nobody calls `reserve`.
     const lowBytes = this.#reserveBytes * 3 / 4;
     while (!this.#isFull && this.#allocatedBytes < lowBytes) this.reserve();
@@ -308,21 +294,6 @@ export class Journal {
 
   // ---------------------------------------------------------------- private
 
-  #entriesAt(location: FrameLocation, group: string): readonly Entry[] {
-    const read = this.#read;
-    if (read?.location === location && read.group === group) {
-      return read.entries;
-    }
-    const { segment, at, bytes, number } = location;
-    const frame = decodeFrame(segment.read(at, bytes), 0);
-    if (frame?.number !== number) {
-      throw this.#corrupt(`frame ${number} of its journal fails its checksum`);
-    }
-    const entries = entriesOf(frame, group);
-    this.#read = { location, group, entries };
-    return entries;
-  }
-
   get #current(): LiveSegment {
     return this.#live.at(-1)!;
   }
@@ -355,12 +326,14 @@ export class Journal {
     return this.#current;
   }
 
-  /** Records where the last frame was written. */
-  #noteLocations(live: LiveSegment, location: FrameLocation): void {
+  /** Records where the entries of the last frame were written. */
+  #noteLocations(live: LiveSegment, locations: readonly EntryLocation[]): void {
+    let next = 0;
     for (const record of this.#unwritten) {
-      const use = noteUse(live, record.group, location.number);
+      const use = noteUse(live, record.group, this.#lastFrame);
       if (record.type !== "entry") continue;
       const { index } = record.entry;
+      const location = locations[next++]!;
       this.#logs.get(record.group)?.written(index, location);
       use.index = Math.max(use.index, index);
     }
@@ -415,12 +388,14 @@ export class Journal {
       const isNext = frame !== null &&
         (this.#lastFrame === 0 || frame.number === this.#lastFrame + 1);
       if (!isNext) break;
-      const at = live.end;
+      const start = live.end;
       live.end += frame.bytes;
       this.#lastFrame = frame.number;
-      const { number } = frame;
-      const location = { segment, at, bytes: frame.bytes, number };
-      this.#replay(frame, { location, live });
+      const locations = locateEntries(bytes.subarray(start), {
+        segment,
+        start,
+      });
+      this.#replay(frame, { locations, live });
     }
     this.#checkInterrupted(bytes, live.end);
   }
@@ -437,24 +412,29 @@ export class Journal {
 
   /** Keeps the records until their group is opened. */
   #replay(
-    { number, records }: JournalFrame,
-    { location, live }: { location: FrameLocation; live: LiveSegment },
+    { number: frame, records }: JournalFrame,
+    { locations, live }: {
+      locations: readonly EntryLocation[];
+      live: LiveSegment;
+    },
   ): void {
+    let next = 0;
     for (const record of records) {
       const { group } = record;
-      const use = noteUse(live, group, number);
+      const use = noteUse(live, group, frame);
       let replayed = this.#unopened.get(group);
       if (replayed === undefined) {
         replayed = [];
         this.#unopened.set(group, replayed);
       }
       if (record.type !== "entry") {
-        replayed.push({ ...record, location });
+        replayed.push({ ...record, frame });
         continue;
       }
       const { index, term } = record.entry;
       const bytes = entryBytes(record.entry);
-      replayed.push({ type: "entry", index, term, bytes, location });
+      const location = locations[next++]!;
+      replayed.push({ type: "entry", frame, index, term, bytes, location });
       use.index = Math.max(use.index, index);
     }
   }
@@ -477,17 +457,4 @@ function noteUse(
   }
   use.frame = frame;
   return use;
-}
-
-/** The consecutive entries of a group that remain after all records of a frame. */
-function entriesOf({ records }: JournalFrame, group: string): Entry[] {
-  const entries: Entry[] = [];
-  for (const record of records) {
-    if (record.group !== group) continue;
-    const [first] = entries;
-    if (record.type === "truncate" && first !== undefined) {
-      entries.length = Math.max(0, record.index - first.index);
-    } else if (record.type === "entry") entries.push(record.entry);
-  }
-  return entries;
 }

@@ -24,6 +24,8 @@ import {
   decodeConfiguration,
   encodeConfiguration,
 } from "../replicate/entry_codec.ts";
+import { toBuffer } from "../base/buffer.ts";
+import type { Segment } from "./journal_segments.ts";
 import { unreachable } from "../base/errors.ts";
 import type { Entry, HardState, Index } from "../replicate/message.ts";
 
@@ -110,7 +112,7 @@ export function decodeFrame(
   bytes: Uint8Array,
   at: number,
 ): JournalFrame | null {
-  const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  const buffer = toBuffer(bytes);
   const number = numberAt(buffer, at);
   if (number === null) return null;
   const length = buffer.readUInt32LE(at + 4);
@@ -121,12 +123,52 @@ export function decodeFrame(
   return { number, records, bytes: aligned(length) };
 }
 
+/**
+ * Where an entry is in a segment. With a checksum of its own, which only exists in memory, it can be read
+ * without the rest of its frame: the entries of all other groups.
+ */
+export interface EntryLocation {
+  readonly segment: Segment;
+  readonly at: number;
+  readonly bytes: number;
+  readonly crc: number;
+}
+
+/** The locations of all entries of an intact frame, which begins at `start` in `segment`. */
+export function locateEntries(
+  frame: Uint8Array,
+  { segment, start }: { segment: Segment; start: number },
+): EntryLocation[] {
+  const buffer = toBuffer(frame);
+  const length = buffer.readUInt32LE(4);
+  const locations: EntryLocation[] = [];
+  for (let at = HEADER_BYTES; at < length;) {
+    const bytes = recordBytes(buffer, at);
+    if (buffer[at] === ENTRY) {
+      const crc = crc32(
+        new Uint8Array(frame.buffer, frame.byteOffset + at, bytes),
+      );
+      locations.push({ segment, at: start + at, bytes, crc });
+    }
+    at += bytes;
+  }
+  return locations;
+}
+
+/** Null if the entry fails its checksum. */
+export function readEntry(
+  { segment, at, bytes, crc }: EntryLocation,
+): Entry | null {
+  const record = toBuffer(segment.read(at, bytes));
+  return crc32(record) === crc ? entryOf(record) : null;
+}
+
 /** True if there is an intact frame with a higher number after offset `from`. */
 export function hasLaterFrame(
   bytes: Uint8Array,
   { from, number }: { from: number; number: number },
 ): boolean {
-  const buffer = Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length);
+  const buffer = toBuffer(bytes);
   for (let at = from; at < buffer.length; at += FRAME_ALIGNMENT) {
     const found = numberAt(buffer, at);
     // The number alone rules out nearly all positions.
@@ -227,47 +269,49 @@ function readAll(body: Buffer): JournalRecord[] {
   const records: JournalRecord[] = [];
   let group = FIRST_GROUP;
   for (let at = 0; at < body.length;) {
-    switch (body[at]) {
-      case GROUP: {
-        const end = at + GROUP_HEADER_BYTES + (body[at + 1] ?? 0);
-        group = body.toString("latin1", at + GROUP_HEADER_BYTES, end);
-        at = end;
+    const record = body.subarray(at, at + recordBytes(body, at));
+    at += record.length;
+    switch (record[0]) {
+      case GROUP:
+        group = record.toString("latin1", GROUP_HEADER_BYTES);
         break;
-      }
       case STATE: {
-        const end = at + STATE_HEADER_BYTES + body.readUInt32LE(at + 1);
-        const text = body.toString("utf8", at + STATE_HEADER_BYTES, end);
+        const text = record.toString("utf8", STATE_HEADER_BYTES);
         records.push({ group, type: "state", hardState: JSON.parse(text) });
-        at = end;
         break;
       }
       case TRUNCATE:
         records.push({
           group,
           type: "truncate",
-          index: body.readDoubleLE(at + 1),
+          index: record.readDoubleLE(1),
         });
-        at += TRUNCATE_BYTES;
         break;
-      default: {
-        const dataAt = at + ENTRY_HEADER_BYTES;
-        const end = dataAt + body.readUInt32LE(at + 18);
-        const entry = entryOf(body, { at, data: body.subarray(dataAt, end) });
-        records.push({ group, type: "entry", entry });
-        at = end;
-      }
+      default:
+        records.push({ group, type: "entry", entry: entryOf(record) });
     }
   }
   return records;
 }
 
-function entryOf(
-  body: Buffer,
-  { at, data }: { at: number; data: Uint8Array },
-): Entry {
-  const index = body.readDoubleLE(at + 1);
-  const term = body.readDoubleLE(at + 9);
-  const type = ENTRY_TYPES[body[at + 17] ?? -1];
+function recordBytes(frame: Buffer, at: number): number {
+  switch (frame[at]) {
+    case GROUP:
+      return GROUP_HEADER_BYTES + frame.readUInt8(at + 1);
+    case STATE:
+      return STATE_HEADER_BYTES + frame.readUInt32LE(at + 1);
+    case TRUNCATE:
+      return TRUNCATE_BYTES;
+    default:
+      return ENTRY_HEADER_BYTES + frame.readUInt32LE(at + 18);
+  }
+}
+
+function entryOf(record: Buffer): Entry {
+  const index = record.readDoubleLE(1);
+  const term = record.readDoubleLE(9);
+  const type = ENTRY_TYPES[record.readUInt8(17)];
+  const data = record.subarray(ENTRY_HEADER_BYTES);
   switch (type) {
     case "empty":
       return { index, term, type };
@@ -277,7 +321,7 @@ function entryOf(
       return { index, term, type, configuration: decodeConfiguration(data) };
     case undefined:
       throw new RangeError(
-        `Entry ${index} has the unknown type ${body[at + 17]}`,
+        `Entry ${index} has the unknown type ${record[17]}`,
       );
     default:
       return unreachable(type);

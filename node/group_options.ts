@@ -88,7 +88,11 @@ export function replicaOptions(
     inflightBytesMax: LIMITS.inflightBytesMax,
     uncommittedBytesMax: LIMITS.uncommittedBytesMax,
     applyBytesMax: LIMITS.applyBytesMax,
-    ...id !== "default" && { recentBytesMax: LIMITS.groupRecentBytesMax },
+    ...id !== "default" && {
+      recentBytesMax: LIMITS.groupRecentBytesMax,
+      appendBytesMax: LIMITS.groupAppendBytesMax,
+      inflightMessagesMax: LIMITS.groupInflightMessagesMax,
+    },
   };
 }
 

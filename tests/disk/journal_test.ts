@@ -654,3 +654,24 @@ Deno.test("journal: a removed group keeps no segments, and its records don't com
   assertEquals([log.lastIndex, log.term(1), log.hardState], [1, 7, null]);
   assertEquals(again.unopened, []);
 });
+
+Deno.test("journal: reading the log of a group doesn't read the entries of others", () => {
+  const segments = new SegmentsInMemory();
+  const journal = openJournal(segments, { segmentBytes: MIB });
+  const logs = Array.from(
+    { length: 64 },
+    (_, at) => journal.open(`g${at}`, NEW),
+  );
+  for (const [at, log] of logs.entries()) log.append(batch(1, at + 1, 100));
+  journal.sync();
+  const replayed = openJournal(segments).open("g9", NEW);
+  const segment = segments.open(1);
+  const read = segment.read.bind(segment);
+  const lengths: number[] = [];
+  segment.read = (at, length) => {
+    lengths.push(length);
+    return read(at, length);
+  };
+  assertEquals([logs[6]!.entry(1).term, replayed.entry(1).term], [7, 10]);
+  assertEquals(lengths.map((length) => length < 200), [true, true]);
+});
