@@ -230,8 +230,7 @@ export class Group {
     switch (message.type) {
       case "forward":
         this.#inbox.push({ type: "forward", message });
-        this.#out.wake();
-        return;
+        return this.#out.wake();
       case "forwardRefused":
         if (message.origin !== this.#options.origin) return;
         for (const id of message.ids) {

@@ -15,7 +15,7 @@ import type { Peers } from "../peer/peers.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import { Group } from "./group.ts";
-import { SnapshotSender } from "./snapshot_sender.ts";
+import { type SnapshotQueue, SnapshotSender } from "./snapshot_sender.ts";
 import type { Turns } from "./turns.ts";
 
 /** What a replica shares with the others of its node. */
@@ -23,6 +23,7 @@ export interface HostOptions {
   readonly directory: string;
   readonly settings: Settings;
   readonly turns: Turns;
+  readonly snapshotQueue: SnapshotQueue;
   readonly peers: () => Peers;
   readonly logger: Logger;
   /** Whole milliseconds since the last tick. */
@@ -109,6 +110,7 @@ export class HostedGroup {
       },
     });
     this.#sender = new SnapshotSender({
+      queue: host.snapshotQueue,
       group: this.group,
       disk,
       snapshots: this.snapshots,

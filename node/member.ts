@@ -36,6 +36,7 @@ import { mayReach, PeerAddresses } from "./peer_addresses.ts";
 import { HostedGroup, type HostOptions } from "./hosted_group.ts";
 import { HostedGroups } from "./hosted_groups.ts";
 import { ReplicaFiles } from "./replica_files.ts";
+import { SnapshotQueue } from "./snapshot_sender.ts";
 import { removed } from "./start_decision.ts";
 import type { WeakestShard } from "./status.ts";
 import { Turns } from "./turns.ts";
@@ -409,6 +410,7 @@ export class Member {
       directory,
       settings: config.settings,
       turns: this.#turns,
+      snapshotQueue: new SnapshotQueue(),
       peers: () => this.peers,
       logger,
       sinceTickMs: () => this.#sinceTickMs(),

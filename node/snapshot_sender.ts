@@ -18,7 +18,26 @@ import type { Peers } from "../peer/peers.ts";
 import type { Index, MemberId, Term } from "../replicate/message.ts";
 import type { Group } from "./group.ts";
 
+/**
+ * Lets the groups of a node take turns, because another node accepts one snapshot at a time. Each group
+ * has at most one place per member in it.
+ */
+export class SnapshotQueue {
+  /** By node: resolves when its last snapshot has been sent, or has failed. */
+  readonly #last = new Map<string, Promise<unknown>>();
+
+  run(nodeId: string, send: () => Promise<boolean>): Promise<boolean> {
+    const sent = this.#last.get(nodeId)?.then(send) ?? send();
+    const last = sent.catch(() => {}).then(() => {
+      if (this.#last.get(nodeId) === last) this.#last.delete(nodeId);
+    });
+    this.#last.set(nodeId, last);
+    return sent;
+  }
+}
+
 export interface SnapshotSenderOptions {
+  readonly queue: SnapshotQueue;
   readonly group: Group;
   readonly disk: Disk;
   readonly snapshots: Snapshots;
@@ -43,12 +62,16 @@ export class SnapshotSender {
   async send(to: MemberId, term: Term): Promise<void> {
     if (this.#sending.has(to)) return;
     this.#sending.add(to);
-    const { logger, onSent, onDefect } = this.#options;
+    const { group, queue, logger, onSent, onDefect } = this.#options;
     const progress = { index: 0 };
     let ok = false;
     try {
-      ok = await this.#send(to, { term, progress });
+      ok = await queue.run(
+        nodeOfMember(to),
+        () => this.#send(to, { term, progress }),
+      );
     } catch (error) {
+      if (group.isClosed) return; // Its file may have been deleted during the copy.
       if (error instanceof DkvError && error.code === "DATA_CORRUPT") {
         return onDefect(error);
       }
@@ -66,6 +89,7 @@ export class SnapshotSender {
     { term, progress }: { term: Term; progress: { index: Index } },
   ): Promise<boolean> {
     const { group, disk, snapshots, peers, logger } = this.#options;
+    if (group.isClosed || group.core.term !== term) return false;
     const snapshot = await snapshots.make(disk.path);
     try {
       const { meta, bytes } = snapshot;

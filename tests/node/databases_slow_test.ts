@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { connect } from "../../client/client.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { assertRefused, Rpc } from "../harness/rpc.ts";
 
@@ -202,5 +203,31 @@ clusterTest(
     );
     cluster.reconnect(behind);
     await eventually(() => cluster.status(behind, { database }));
+  },
+);
+
+clusterTest(
+  "databases: a node that returns gets the snapshots of its shards one after the other",
+  { settings: { catchUpEntries: 10 } },
+  async (cluster) => {
+    const shards = Array.from({ length: 8 }, (_, at) => `events#${at}`);
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await admin.databases.create("events", { shards: shards.length });
+    await cluster.stop("node3");
+    const put = { key: bytes("a"), value: Buffer.alloc(100_000) };
+    await Promise.all(shards.map((database) =>
+      eventually(async () => {
+        await cluster.call("node1", "KeyValue.Put", put, { database });
+        const states = await cluster.agreed(database);
+        assert(states.every(({ firstIndex }) => firstIndex > 10));
+      })
+    ));
+    await cluster.restart("node3");
+    for (const database of shards) await cluster.agreed(database);
+    const lines = cluster.ids.flatMap((id) => cluster.node(id).lines);
+    const linesWith = (text: string) =>
+      lines.filter((one) => one.includes(text));
+    assert(linesWith("installing a snapshot").length >= shards.length);
+    assertEquals(linesWith("already being sent"), []);
   },
 );
