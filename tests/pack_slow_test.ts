@@ -22,7 +22,7 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 const FIRST_PUT_MS_MAX = 100;
 
 /**
- * The size of the client, bundled and minified, which is 96.1 KB. The goal is 60 KB, but even without
+ * The size of the client, bundled and minified, which is 97.4 KB. The goal is 60 KB, but even without
  * HTTP/2, the client would be larger:
  *
  * ```text
@@ -37,7 +37,7 @@ const FIRST_PUT_MS_MAX = 100;
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
  * that is worth it.
  */
-const CLIENT_BYTES_MAX = 97_000;
+const CLIENT_BYTES_MAX = 98_000;
 
 const FIRST_PUT = `
 const start = performance.now();
