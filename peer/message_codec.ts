@@ -364,7 +364,7 @@ function readPlain(
   >,
   { head, values }: { head: Head; values: readonly (number | undefined)[] },
 ): Message {
-  const { from, to, term } = head; // A spread would be several times slower.
+  const { from, to, term } = head; // For frequent messages, a spread is too slow.
   const [, first = 0, second = 0, third = 0, fourth = 0] = values;
   switch (type) {
     case "appendReply":
@@ -373,9 +373,7 @@ function readPlain(
         : { from, to, term, type, index: first, awaitsCommit: true };
     case "appendReject":
       return {
-        from,
-        to,
-        term,
+        ...head,
         type,
         index: first,
         hintIndex: second,
@@ -390,9 +388,7 @@ function readPlain(
         : { from, to, term, type, readRound: first, diskFull: true };
     case "vote":
       return {
-        from,
-        to,
-        term,
+        ...head,
         type,
         preVote: first !== 0,
         lastIndex: second,
@@ -401,9 +397,7 @@ function readPlain(
       };
     case "voteReply":
       return {
-        from,
-        to,
-        term,
+        ...head,
         type,
         preVote: first !== 0,
         granted: second !== 0,

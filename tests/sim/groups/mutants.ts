@@ -55,7 +55,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     name: "move-to-dead-node",
     what: "the balancer waits forever for a new replica on a dead node",
     file: "node/balancing.ts",
-    find: "!isCurrent || report.voters.includes(id)",
-    replace: "!isCurrent || id !== null",
+    find: "report === undefined || report.voters.includes(id)",
+    replace: 'id !== ""',
   },
 ];
