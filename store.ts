@@ -6,6 +6,7 @@
  * @module
  */
 import type { Applied, AppliedEntry, AppliedResult } from "./store/applied.ts";
+import { KeyLoader } from "./store/key_loader.ts";
 import {
   type Command,
   type DeleteOperation,
@@ -143,11 +144,12 @@ export class Store {
     return new Store(rows, { state, limits });
   }
 
-  private constructor(
+  /** Like {@linkcode Store.load}, with a `loader` that may have read some of the rows already. */
+  constructor(
     rows: Rows,
-    options: { state: StoreState; limits: StoreLimits },
+    options: { state: StoreState; limits: StoreLimits; loader?: KeyLoader },
   ) {
-    const { state, limits } = options;
+    const { state, limits, loader = new KeyLoader() } = options;
     this.#limits = limits;
     this.#digest = new Digest(state.hash);
     this.#leases = new Leases(rows, {
@@ -161,7 +163,7 @@ export class Store {
       catalogue: new Catalogue(rows, shared),
     };
     const attach = (key: Key, lease: bigint) => this.#leases.attach(key, lease);
-    this.#mvcc = new Mvcc(rows, { state, attach });
+    this.#mvcc = new Mvcc(rows, { state, loader, attach });
     this.#transactionStore = {
       mvcc: this.#mvcc,
       responseBytesMax: limits.responseBytesMax,

@@ -447,7 +447,7 @@ export class Disk implements LogStorage {
   /**
    * Replaces all rows with those in `file`, and keeps this replica's term and vote. The switch is
    * one rename, so a crash leaves either the old state or the new one. The new rows mark the frames
-   * of the old journal as void.
+   * of the old journal as void. The file must have passed {@linkcode Disk.verifyCopy}.
    */
   installSnapshot(file: string, meta: SnapshotMeta): void {
     assert(
@@ -477,6 +477,7 @@ export class Disk implements LogStorage {
       "Only a disk in memory can install a copy",
     );
     const incoming = this.#openCopy({ path: this.#path, image });
+    incoming.verify();
     incoming.#becomeSnapshot(meta, this);
     this.rows.adopt(incoming.rows);
     this.#loadInstalled();
@@ -555,7 +556,6 @@ export class Disk implements LogStorage {
           `but index ${index} of term ${term} was announced`,
       );
     }
-    this.verify();
     const { frame } = own.#journal;
     this.rows.save("start", { index, term, frame, voidFrame: frame });
     this.rows.save("hard", { ...own.#hardState, commit: index });

@@ -13,6 +13,9 @@ import type {
   Index,
   SnapshotMeta,
 } from "../replicate/message.ts";
+import { nextTurn } from "../base/next_turn.ts";
+import { KeyLoader } from "../store/key_loader.ts";
+import { SqliteRows } from "./sqlite.ts";
 import type { CopyRequest, CopyResult } from "./snapshot_worker.ts";
 
 /** A snapshot to send. Remove its file afterwards, with {@linkcode removeSnapshot}. */
@@ -37,6 +40,8 @@ export interface IncomingSnapshot {
 const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 /** After this time, the worker is considered hung: it copies a gigabyte in a few seconds. */
 const COPY_TIMEOUT_MS = 10 * 60_000;
+/** The sender waits for a minute. The keys that are left after this time are loaded in one step. */
+const LOAD_MS_MAX = 30_000;
 
 /** The snapshot files of one replica. */
 export class Snapshots {
@@ -44,6 +49,8 @@ export class Snapshots {
   readonly #bootstrap: Configuration;
   /** Complete incoming files that haven't been installed yet, by term and index. */
   readonly #arrived = new Map<string, { path: string; index: Index }>();
+  /** The keys of the file that arrived last. */
+  #loaded: { path: string; loader: KeyLoader } | null = null;
 
   constructor(directory: string, bootstrap: Configuration) {
     this.#directory = directory;
@@ -99,6 +106,7 @@ export class Snapshots {
         await file.sync();
         file.close();
         await this.#verify(path, meta);
+        this.#loaded = { path, loader: await loadKeys(path) };
         const before = this.#arrived.get(nameOf(meta));
         this.#arrived.set(nameOf(meta), { path, index: meta.index });
         if (before !== undefined) await remove(before.path);
@@ -127,8 +135,8 @@ export class Snapshots {
     throw new DkvError("MALFORMED", `The snapshot is unusable: ${reason}`);
   }
 
-  /** Replaces the state of the disk with the snapshot that was received for `meta`. */
-  install(disk: Disk, meta: SnapshotMeta): void {
+  /** Replaces the state of the disk with the snapshot that was received for `meta`, and returns its keys. */
+  install(disk: Disk, meta: SnapshotMeta): KeyLoader {
     const arrived = this.#arrived.get(nameOf(meta));
     assert(
       arrived !== undefined,
@@ -142,6 +150,21 @@ export class Snapshots {
       this.#arrived.delete(name);
       void remove(path);
     }
+    const loaded = this.#loaded;
+    this.#loaded = null;
+    return loaded?.path === arrived.path ? loaded.loader : new KeyLoader();
+  }
+}
+
+async function loadKeys(path: string): Promise<KeyLoader> {
+  const loader = new KeyLoader();
+  const rows = new SqliteRows({ path });
+  try {
+    const endMs = performance.now() + LOAD_MS_MAX;
+    while (loader.step(rows) && performance.now() < endMs) await nextTurn();
+    return loader;
+  } finally {
+    rows.abandon();
   }
 }
 

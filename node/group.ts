@@ -706,9 +706,10 @@ export class Group {
   #install(meta: SnapshotMeta): void {
     const { index, term } = meta;
     this.#out.log("info", "installing a snapshot", { index, term });
-    this.#out.installSnapshot(this.#disk, meta);
-    this.#store = Store.load(this.#disk.rows, this.#disk.storeState, LIMITS);
-    const { appliedIndex } = this.#store.state;
+    const loader = this.#out.installSnapshot(this.#disk, meta);
+    const { rows, storeState: state } = this.#disk;
+    this.#store = new Store(rows, { state, limits: LIMITS, loader });
+    const { appliedIndex } = state;
     assert(appliedIndex === index, `Snapshot at ${appliedIndex}, not ${index}`);
     this.#committed = [];
     this.#appliedTerm = term;
@@ -788,8 +789,7 @@ export class Group {
   /** Proposes the id of a new cluster, and log time when it is due, which makes leases expire. */
   #onLeaderTick(): void {
     if (!this.#core.canPropose || !this.#core.hasCommittedInTerm) return;
-    const { clusterId } = this.#store.state;
-    if (clusterId === "" && !this.#hasIdentified) {
+    if (!this.#hasIdentified && this.#store.state.clusterId === "") {
       this.#hasIdentified = true;
       foundingRequests(this.#options).forEach((one) => this.#proposeOwn(one));
     }

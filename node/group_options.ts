@@ -15,6 +15,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../replicate/message.ts";
+import type { KeyLoader } from "../store/key_loader.ts";
 
 /** How a group reaches the network, timers and files. */
 export interface GroupOutputs {
@@ -31,8 +32,8 @@ export interface GroupOutputs {
   announceCommitAfter?(delayMs: number): void;
   /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
   sendSnapshot(to: MemberId, term: Term): void;
-  /** Replaces the state on disk with the snapshot that was received for `meta`. */
-  installSnapshot(disk: Disk, meta: SnapshotMeta): void;
+  /** Replaces the state on disk with the snapshot that was received for `meta`, and returns its keys. */
+  installSnapshot(disk: Disk, meta: SnapshotMeta): KeyLoader;
   /** Whether the node of a member is up. Absent for a group that never sleeps. */
   isReachable?(member: MemberId): boolean;
   /** Called when users or roles may have changed. Only `default` has any. */

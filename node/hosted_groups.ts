@@ -27,8 +27,8 @@ import { placementChange } from "./placement_change.ts";
 const OPENED_PER_TICK = 4;
 /** How long a node leads a group at least, unless it fails. */
 const LEAD_TICKS_MIN = 40;
-/** How often a leader continues a move. */
-const MOVE_TICKS = 10;
+/** How often a leader continues a move. Reads on a replica that has left wait until the move ends. */
+const MOVE_TICKS = 4;
 
 /** A running replica. */
 export interface OpenReplica {

@@ -7,7 +7,8 @@
  */
 import { assert, DkvError } from "../base/errors.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
-import { KeyIndex, type KeyRecord } from "./key_index.ts";
+import type { KeyIndex, KeyRecord } from "./key_index.ts";
+import type { KeyLoader } from "./key_loader.ts";
 import type { RangeOperation, RangeResult } from "./range.ts";
 import { type PartOptions, type RangePart, RangeRead } from "./range_read.ts";
 import { entryBytes } from "./result.ts";
@@ -18,8 +19,6 @@ import type {
   VersionRows,
 } from "./rows.ts";
 
-/** How many rows to read at a time when all are needed. */
-const SCAN_ROWS = 4096;
 /** How many rows of history to read at a time. Most pages are short. */
 const HISTORY_SCAN_ROWS = 256;
 /**
@@ -113,7 +112,7 @@ export function entryAfter(event: WatchEvent): StoredEntry {
 
 export class Mvcc {
   readonly #rows: VersionRows;
-  readonly #keys = new KeyIndex();
+  readonly #keys: KeyIndex;
   #revision: number;
   #position: number;
   #compactRevision: number;
@@ -121,29 +120,26 @@ export class Mvcc {
   #physicalPosition: number;
 
   /**
-   * Builds the index from the rows without their values. Calls `attach` for each key with a lease.
+   * Completes the index of `loader`. Calls `attach` for each key with a lease.
    */
   constructor(rows: VersionRows, options: {
     state: StoreState;
+    loader: KeyLoader;
     attach: (key: Key, lease: bigint) => void;
   }) {
-    const { state, attach } = options;
+    const { state, loader, attach } = options;
     this.#rows = rows;
     this.#revision = state.revision;
     this.#position = state.position;
     this.#compactRevision = state.compactRevision;
     this.#physicalRevision = state.physicalRevision;
     this.#physicalPosition = state.physicalPosition;
-    for (let from = 1, count = SCAN_ROWS; count === SCAN_ROWS;) {
-      const page = rows.scanVersions(from, SCAN_ROWS);
-      for (const row of page) this.#keys.append(row, this.#keys.get(row.key));
-      count = page.length;
-      from = (page.at(-1)?.position ?? 0) + 1;
-      assert(
-        from <= this.#position + 1,
-        `Row ${from - 1} is after the last position ${this.#position}`,
-      );
-    }
+    while (loader.step(rows));
+    assert(
+      loader.position <= this.#position,
+      `Row ${loader.position} is after the last position ${this.#position}`,
+    );
+    this.#keys = loader.keys;
     this.#keys.visitLeased(attach);
   }
 

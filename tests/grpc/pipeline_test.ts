@@ -8,6 +8,7 @@ import { setImmediate } from "node:timers";
 import type { Context, DuplexStream } from "../../grpc/handler.ts";
 import { defaultSettings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
 import { Disk } from "../../disk/disk.ts";
 import { Group } from "../../node/group.ts";
 import { OperationStatistics } from "../../grpc/operation_statistics.ts";
@@ -53,7 +54,7 @@ class Fixture {
         wake: () => {},
         announceCommitAfter: () => {},
         sendSnapshot: () => {},
-        installSnapshot: () => {},
+        installSnapshot: () => new KeyLoader(),
         refused: () => {},
         writeRefusal: () => null,
         diskExhausted: () => false,

@@ -11,6 +11,7 @@ import {
 import type { Request, WriteId } from "../../store/command.ts";
 import { defaultSettings, type Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
 import { Disk } from "../../disk/disk.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Group } from "../../node/group.ts";
@@ -79,7 +80,7 @@ class World {
             this.#delayed.add(member);
           },
           sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
-          installSnapshot: () => {},
+          installSnapshot: () => new KeyLoader(),
           refused: (_, reason) => this.refusals.push(reason),
           writeRefusal: () => this.full.has(member) ? "no space" : null,
           diskExhausted: () => false,

@@ -8,6 +8,7 @@ import type { RangeResult } from "../../store/range.ts";
 import { defaultSettings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../store/user_change.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
 import { Disk } from "../../disk/disk.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { Group } from "../../node/group.ts";
@@ -43,7 +44,7 @@ function startSingle(): { service: Service; group: Group } {
       },
       announceCommitAfter: () => {},
       sendSnapshot: () => {},
-      installSnapshot: () => {},
+      installSnapshot: () => new KeyLoader(),
       refused: () => {},
       writeRefusal: () => null,
       diskExhausted: () => false,

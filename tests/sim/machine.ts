@@ -6,6 +6,7 @@
  * @module
  */
 
+import { KeyLoader } from "../../store/key_loader.ts";
 import type { JoinRequest } from "../../node/join.ts";
 import { defaultSettings, type Settings } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
@@ -267,7 +268,10 @@ export class Machine {
         },
         announceCommitAfter: (delayMs) => this.#remind(generation, delayMs),
         sendSnapshot: (to, term) => this.#host.ship(this, to, term),
-        installSnapshot: (_disk, meta) => this.#install(meta),
+        installSnapshot: (_disk, meta) => {
+          this.#install(meta);
+          return new KeyLoader();
+        },
         refused: (message, reason) => {
           throw new Error(`${reason}: ${JSON.stringify(message)}`);
         },

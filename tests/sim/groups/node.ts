@@ -5,6 +5,7 @@
  * @module
  */
 
+import { KeyLoader } from "../../../store/key_loader.ts";
 import type { Settings } from "../../../base/config.ts";
 import { Balancing } from "../../../node/balancing.ts";
 import type { BalancerOptions } from "../../../node/balancer.ts";
@@ -330,6 +331,7 @@ export class SimNode {
         installSnapshot: (_disk, meta) => {
           disk.installCopy(this.#arrived.get(nameOf(id, meta))!, meta);
           this.#arrived.delete(nameOf(id, meta));
+          return new KeyLoader();
         },
         refused: (message, reason) => {
           throw new Error(`${reason}: ${JSON.stringify(message)}`);
