@@ -87,6 +87,16 @@ export class Admission {
     );
   }
 
+  /**
+   * False if a write needs {@linkcode checkNow}. The permission to revoke a lease depends on its current
+   * keys, and the replicas of other databases than `default` don't check it again.
+   */
+  allowsAtOnce(write: Access, caller: Caller): boolean {
+    const needsKeys = write.type === "revoke" && caller.type === "user" &&
+      this.#options.users !== null;
+    return !needsKeys && this.refusalOf(write, caller) === null;
+  }
+
   /** Resolves when the current state can be read. Then throws unless the caller may do this. */
   async checkNow(access: Access, options: CallOptions): Promise<void> {
     await this.readyFor(access, { ...options, serializable: false });

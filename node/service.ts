@@ -228,14 +228,14 @@ export class Service {
     this.#propose(request, waiter);
   }
 
-  /** Proposes a write. Every replica checks the permissions for it; this only saves a log entry. */
+  /** Proposes a write. In `default`, every replica checks the permissions again. */
   #propose(request: Request, waiter: WriteWaiter): void {
     const { caller, timeoutMs } = waiter;
     const propose = () => {
       this.quota.checkWrite(request);
       this.#writes.propose(request, waiter);
     };
-    if (this.#admission.refusalOf(request, caller) === null) return propose();
+    if (this.#admission.allowsAtOnce(request, caller)) return propose();
     // The state may be stale, and the user new.
     this.#admission.checkNow(request, { caller, timeoutMs })
       .then(propose)

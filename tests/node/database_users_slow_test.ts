@@ -133,3 +133,34 @@ clusterTest(
     assertEquals(await read(admin), "ok");
   },
 );
+
+clusterTest(
+  "database users: a node that is behind lets nobody revoke a lease with the keys of others",
+  { secure: true, proxied: true },
+  async (cluster) => {
+    const { root, login, connect } = await setUp(cluster);
+    await using _root = root;
+    const database = "orders";
+    const leader = (await root.databases.list()).databases[1]!.shards[0]!
+      .nodes[0]!;
+    await eventually(
+      "the final leader",
+      async () =>
+        (await cluster.status(leader, { database })).role === "leader",
+    );
+    const behind = cluster.ids.find((id) => id !== leader)!;
+    await using owner = await connect([cluster.address(leader)], {
+      tls: cluster.tls,
+      database,
+    });
+    await using ann = await connect([cluster.address(behind)], login);
+    await ann.put("a", "");
+    const { lease } = await owner.grant({ ttlMs: 600_000 });
+    // The node can still forward writes, but receives no entries.
+    cluster.proxy(leader, behind).pause();
+    await owner.put("b", "of root", { lease });
+    await assertRejects(() => ann.revoke(lease, { timeoutMs: 500 }));
+    cluster.reconnect(behind);
+    assertEquals((await owner.get("b"))?.text(), "of root");
+  },
+);
