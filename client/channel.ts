@@ -86,6 +86,8 @@ export interface Connecting {
   readonly tls: TlsOptions | null;
   /** Sent with every call; empty before the login, and without one. */
   token: string;
+  /** True before the login, and after it has ended. */
+  mustLogIn?: boolean;
 }
 
 /** The error of a call that got no response from the node itself. */
@@ -182,7 +184,10 @@ export class Channel {
     stream.owner = call;
     this.#calls.add(call);
     const ms = Math.max(1, Math.ceil(timeoutMs));
-    const { token } = this.#connecting;
+    // Nodes refuse every call with an expired token, also those that lead to the next login.
+    const isLogin = this.#connecting.mustLogIn &&
+      (method === "Cluster/Status" || method === "Users/LogIn");
+    const token = isLogin ? "" : this.#connecting.token;
     http2.sendHeaders(stream, {
       constant: [
         ...[":method", "POST", ":scheme", "http"],

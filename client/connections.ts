@@ -82,7 +82,6 @@ export class Connections {
   #senders: (() => void)[] = [];
   readonly #connecting: Connecting;
   readonly #login: Login | null;
-  #mustLogIn: boolean;
   #loggingIn: Promise<void> | null = null;
   /** When the client last logged in, by `performance.now()`. */
   #loggedInMs = -Infinity;
@@ -91,9 +90,8 @@ export class Connections {
     addresses: readonly string[],
     { tls = null, login = null }: Identity = {},
   ) {
-    this.#connecting = { tls, token: "" };
+    this.#connecting = { tls, token: "", mustLogIn: login !== null };
     this.#login = login;
-    this.#mustLogIn = login !== null;
     this.all = addresses.map((address) =>
       new NodeConnection(address, this.#connecting)
     );
@@ -115,7 +113,7 @@ export class Connections {
 
   /** True before the login, and after it has ended. */
   get mustLogIn(): boolean {
-    return this.#mustLogIn;
+    return this.#connecting.mustLogIn === true;
   }
 
   /**
@@ -124,7 +122,7 @@ export class Connections {
    */
   endLogin(): boolean {
     if (performance.now() - this.#loggedInMs <= LOGIN_MS_MIN) return false;
-    return this.#mustLogIn = true;
+    return this.#connecting.mustLogIn = true;
   }
 
   /**
@@ -133,7 +131,9 @@ export class Connections {
    * @throws {DkvError} AUTH_FAILED
    */
   logIn(call: (request: Uint8Array) => Promise<Uint8Array>): Promise<void> {
-    if (this.#login === null || !this.#mustLogIn) return Promise.resolve();
+    if (this.#login === null || !this.#connecting.mustLogIn) {
+      return Promise.resolve();
+    }
     return this.#loggingIn ??= this.#logIn(call(encodeLogIn(this.#login)))
       .finally(() => this.#loggingIn = null);
   }
@@ -148,7 +148,7 @@ export class Connections {
         error.code === "AUTH_DISABLED";
       if (!isDisabled) throw error;
     }
-    this.#mustLogIn = false;
+    this.#connecting.mustLogIn = false;
   }
 
   close(): void {

@@ -213,6 +213,7 @@ export function decodeStatus(bytes: Uint8Array): NodeStatus {
     weakestShard: "",
     spareReplicas: 0,
     relays: false,
+    database: "",
     members,
   };
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -240,6 +241,7 @@ export function decodeStatus(bytes: Uint8Array): NodeStatus {
     else if (tag === (22 << 3 | 2)) status.weakestShard = reader.string();
     else if (tag === 23 << 3) status.spareReplicas = reader.int64();
     else if (tag === 24 << 3) status.relays = reader.int64() !== 0;
+    else if (tag === (25 << 3 | 2)) status.database = reader.string();
     else reader.skip(tag);
   }
   return status;

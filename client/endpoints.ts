@@ -174,11 +174,10 @@ export class Endpoints {
   /** The number of shards of the database, once a node was found; 0 if it isn't sharded. */
   shards = 0;
   readonly connections: Connections;
-  /** Empty for `default`. */
-  readonly database: string;
+  /** The name of the database if it is sharded, which may be that of the user. */
+  shardedDatabase = "";
 
   constructor(connections: Connections, database = "") {
-    this.database = database;
     this.connections = connections;
     this.all = connections.all.map((one) => new Endpoint(one, database));
   }
@@ -345,9 +344,11 @@ export class Endpoints {
     let backoffMs = BACKOFF_MS_MIN;
     while (true) {
       if (signal.aborted) throw closedError();
+      const isAnonymous = this.connections.mustLogIn;
       const found = await this.#probe();
       if (signal.aborted) throw closedError();
       if (found !== null && await this.#logIn(found)) {
+        if (isAnonymous) continue; // The user may have a database of its own.
         this.#reason = null;
         this.#current = found;
         return found;
@@ -383,7 +384,7 @@ export class Endpoints {
    *
    * @throws {DkvError} CONFIG_INVALID if the program has no permission to connect to one of the nodes,
    * because it would fail later, when it needs that node; or if no node responds, and one of the
-   * addresses is a port for HTTP. DATABASE_NOT_FOUND if no node knows the database.
+   * addresses is a port for HTTP. DATABASE_NOT_FOUND or DATABASE_INVALID if no node has the database.
    */
   #probe(): Promise<Endpoint | null> {
     const { promise, resolve, reject } = Promise.withResolvers<
@@ -409,12 +410,12 @@ export class Endpoints {
         if (rank === 2) return finish();
         if (!avoided) timer ??= setTimeout(finish, PREFER_LEADER_MS);
       } catch (error) {
-        this.avoid(endpoint);
         if (!(error instanceof DkvError)) throw error;
+        this.avoid(endpoint, error);
         if (error.code === "CONFIG_INVALID") {
           if (error.cause === undefined) final = error; // A node's message.
           else reject(this.#forbidden(error));
-        } else if (error.code !== "DATABASE_NOT_FOUND") endpoint.reset();
+        } else if (!error.code.startsWith("DATABASE_")) endpoint.reset();
         else final = error;
         this.#reason = this.#unreachable(error);
       } finally {
@@ -439,7 +440,10 @@ export class Endpoints {
     const status = await endpoint.status({ timeoutMs: PROBE_MS });
     endpoint.nodeId = status.nodeId;
     endpoint.relays = status.relays;
-    this.shards = status.shards;
+    if (status.shards > 0) {
+      this.shards = status.shards;
+      this.shardedDatabase = status.database;
+    }
     const serves = status.leader !== "";
     this.#setServing(endpoint, { serving: serves });
     return { leads: status.role === "leader", serves };
@@ -462,7 +466,10 @@ export class Endpoints {
     }
     for (const endpoint of this.all) {
       if (endpoint.serving && !endpoint.relays) continue;
-      this.#query(endpoint).catch(() => endpoint.reset());
+      this.#query(endpoint).catch((error) => {
+        this.avoid(endpoint, error);
+        endpoint.reset();
+      });
     }
   }
 

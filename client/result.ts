@@ -338,6 +338,8 @@ export interface NodeStatus {
   readonly spareReplicas: number;
   /** True if the node passes requests for the client's database on to another node. */
   readonly relays: boolean;
+  /** The name of the client's database if it is sharded; otherwise empty. */
+  readonly database: string;
   /** All members of the cluster, including this node. */
   readonly members: readonly MemberStatus[];
 }

@@ -461,6 +461,6 @@ export function splitToken(token: string, shards: number): string[] {
 function replaced(): DkvError {
   return new DkvError(
     "REVISION_COMPACTED",
-    "The nodes have started again without their data, so the history that this watch needs is gone",
+    "The cluster or the database was replaced, so the history that this watch needs is gone",
   );
 }

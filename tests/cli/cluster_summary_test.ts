@@ -66,6 +66,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       certificateWarning: "",
       shards: 0,
       relays: false,
+      database: "",
       weakestShard: node.weakestShard ?? "",
       spareReplicas: node.spareReplicas ?? 0,
       members: members.map((member) => ({

@@ -29,6 +29,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     weakestShard: "",
     spareReplicas: 0,
     relays: false,
+    database: "",
     compactRevision: 0,
     commitIndex: appliedIndex + 1,
     firstIndex: 1,

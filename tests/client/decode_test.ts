@@ -177,6 +177,7 @@ needs(["read"], "decode: the status of a node", () => {
     shards: 0,
     weakestShard: "orders#2",
     relays: true,
+    database: "events",
   };
   const numbers = {
     spareReplicas: -1,
