@@ -506,6 +506,11 @@ export class Store {
     return this.#mvcc.get(key, revision);
   }
 
+  /** Whether a key exists now. Doesn't read the disk. */
+  has(key: Key): boolean {
+    return (this.#mvcc.record(key)?.version ?? 0) > 0;
+  }
+
   /** Runs a read-only transaction on the current state, without a log entry. */
   query(request: TransactRequest): Result {
     assert(onlyReads(request), "A query must not write");

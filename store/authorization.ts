@@ -14,11 +14,16 @@
  */
 
 import { unreachable } from "../base/errors.ts";
-import type { AtomicOperation, Operation, Request } from "./command.ts";
+import type {
+  AtomicOperation,
+  LeaseRequest,
+  Operation,
+  Request,
+} from "./command.ts";
 import { entryRange } from "./denokv_keys.ts";
-import type { Grant } from "./grant.ts";
+import { covers, type Grant } from "./grant.ts";
 import type { Key, KeyRange } from "./range.ts";
-import type { ErrorResult } from "./result.ts";
+import { type ErrorResult, errorResult } from "./result.ts";
 import type { PutOperation, TransactRequest } from "./transaction.ts";
 
 /** What a caller wants to do: change something with a command, or one of these. */
@@ -49,12 +54,19 @@ export function refusalOf(
   grant: Grant,
   leases: LeaseRules,
 ): ErrorResult | null {
+  if (access.type === "revoke" && !isWithinWritable(access, leases)) {
+    const text =
+      `The user has no permission to write all keys of lease ${access.lease}`;
+    return errorResult("PERMISSION_DENIED", text);
+  }
   if (grant.isRoot) return null;
   switch (access.type) {
     case "put":
     case "delete":
-    case "transact":
       return refusalOfOperation(access, grant, leases);
+    case "transact":
+      return refusalOfOperation(access, grant, leases) ??
+        refusalOfDatabase(grant);
     case "read":
       return grant.refusal("read", access.range);
     case "readLease":
@@ -63,7 +75,8 @@ export function refusalOf(
         ? null
         : grant.denied(`read all keys of lease ${access.lease}`);
     case "revoke":
-      return refusalOfLease(access.lease, grant, leases);
+      return refusalOfLeases(grant) ??
+        refusalOfLease(access.lease, grant, leases);
     case "readUser":
       return access.user === grant.user
         ? null
@@ -73,9 +86,10 @@ export function refusalOf(
         ? null
         : grant.denied("read roles of others");
     case "look":
+      return refusalOfDatabase(grant);
     case "grant":
     case "keepAlive":
-      return null;
+      return refusalOfLeases(grant);
     case "administer":
       return grant.denied(access.action);
     case "changeUsers":
@@ -100,6 +114,22 @@ export function refusalOf(
     default:
       return unreachable(access);
   }
+}
+
+function refusalOfDatabase(grant: Grant): ErrorResult | null {
+  return grant.mayUse() ? null : grant.denied("do anything");
+}
+
+function refusalOfLeases(grant: Grant): ErrorResult | null {
+  return grant.mayUseLeases ? null : grant.denied("use leases");
+}
+
+function isWithinWritable(
+  { lease, writable }: LeaseRequest,
+  leases: LeaseRules,
+): boolean {
+  return writable === undefined ||
+    leases.keys(lease).every((key) => covers(writable, oneKey(key)));
 }
 
 function refusalOfOperation(

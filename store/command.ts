@@ -6,7 +6,7 @@
  */
 import { assert, unreachable } from "../base/errors.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "./caller.ts";
-import type { Key } from "./range.ts";
+import { type Key, type KeyRange, readRange, writeRange } from "./range.ts";
 import {
   type DeleteOperation,
   type PutOperation,
@@ -55,6 +55,16 @@ export type { AtomicWriteRequest } from "./denokv_atomic_write.ts";
 export type { CatalogueChange } from "./catalogue_change.ts";
 export type { Permission, UserChange } from "./user_change.ts";
 
+export interface LeaseRequest {
+  readonly type: "revoke" | "keepAlive";
+  readonly lease: bigint;
+  /**
+   * The keys that the user who revokes the lease may write; never empty. Only groups other than
+   * `default` need it, since they don't have the users.
+   */
+  readonly writable?: readonly KeyRange[];
+}
+
 /** The change that a command makes. */
 export type Request =
   | PutOperation
@@ -69,7 +79,7 @@ export type Request =
     readonly lease: bigint;
     readonly ttlMs: number;
   }
-  | { readonly type: "revoke" | "keepAlive"; readonly lease: bigint }
+  | LeaseRequest
   | {
     /** Discards the history before `revision`: reads at older revisions fail from then on. */
     readonly type: "compact";
@@ -172,6 +182,7 @@ function writeRequest(request: Request): void {
     case "keepAlive": {
       const start = writer.open(request.type === "revoke" ? 10 : 11);
       if (request.lease !== 0n) writer.sfixed64(1, request.lease);
+      for (const range of request.writable ?? []) writeRange(writer, 2, range);
       return writer.close(start);
     }
     case "compact": {
@@ -301,14 +312,8 @@ function readRequestBody(reader: Reader, field: number): Request {
       return { type: "grant", lease, ttlMs };
     }
     case 10:
-    case 11: {
-      let lease = 0n;
-      for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-        if (tag === (1 << 3 | 1)) lease = reader.sfixed64();
-        else throw reader.unexpected(tag);
-      }
-      return { type: field === 10 ? "revoke" : "keepAlive", lease };
-    }
+    case 11:
+      return readLeaseRequest(reader, field === 10 ? "revoke" : "keepAlive");
     case 12: {
       let revision = 0;
       let raise = false;
@@ -338,6 +343,20 @@ function readRequestBody(reader: Reader, field: number): Request {
     default:
       throw reader.unexpected(field << 3 | 2);
   }
+}
+
+function readLeaseRequest(
+  reader: Reader,
+  type: LeaseRequest["type"],
+): LeaseRequest {
+  let lease = 0n;
+  const writable: KeyRange[] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag === (1 << 3 | 1)) lease = reader.sfixed64();
+    else if (tag === (2 << 3 | 2)) writable.push(readRange(reader));
+    else throw reader.unexpected(tag);
+  }
+  return writable.length === 0 ? { type, lease } : { type, lease, writable };
 }
 
 /**

@@ -62,6 +62,26 @@ export class Grant {
     return this.#ranges === null;
   }
 
+  /**
+   * Whether the user has any permission for a database, which need not exist. As in etcd, all users may
+   * use `default`.
+   */
+  mayUse(database = this.#database): boolean {
+    const { permissions } = this.#options;
+    return permissions === null || database === DEFAULT ||
+      permissions.some((one) => one.database === database);
+  }
+
+  /** Outside of `default`, leases are for users who may write some keys. */
+  get mayUseLeases(): boolean {
+    return this.#database === DEFAULT || this.writable?.length !== 0;
+  }
+
+  /** Sorted and without overlaps; null if everything is allowed. */
+  get writable(): readonly KeyRange[] | null {
+    return this.#ranges?.write ?? null;
+  }
+
   mayWriteKey(key: Key): boolean {
     return this.#ranges === null ||
       covers(this.#ranges.write, { start: key, end: key + "\0" });
@@ -111,7 +131,8 @@ function isBefore(end: Key | null, other: Key | null): boolean {
   return end !== null && (other === null || end < other);
 }
 
-function covers(
+/** True if one of the sorted `ranges` contains the other range. */
+export function covers(
   ranges: readonly KeyRange[],
   { start, end }: KeyRange,
 ): boolean {

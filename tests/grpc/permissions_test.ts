@@ -205,7 +205,8 @@ clusterTest(
     assertEquals(sorted(allowed["stranger"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["user"]), sorted([...PUBLIC, ...FOR_USERS]));
     const elsewhere = sorted(allowed["user elsewhere"]);
-    assertEquals(elsewhere, sorted([...PUBLIC, ...FOR_USERS]));
+    const lists = FOR_USERS.filter((name) => name.includes("List"));
+    assertEquals(elsewhere, sorted([...PUBLIC, ...lists]));
     assertEquals(sorted(allowed["denoKv"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["impostor"]), sorted(PUBLIC));
     const peers = Object.keys(peerMethods(PEER_SERVICE));
