@@ -21,6 +21,7 @@ import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
 import {
   Databases,
   type RelayTarget,
+  shardOfGroup,
   targetForDefault,
 } from "./node/databases.ts";
 import type { OpenReplica } from "./node/hosted_groups.ts";
@@ -254,12 +255,20 @@ export class Node {
     { path, credentials, database = "default" }: RelayedCall,
   ): RelayTarget | null {
     const member = this.#member;
+    const databases = this.#databases;
+    if (member === null || databases === null) return null;
     // This node refuses strangers itself, so that they can't take the place of others.
-    const isStranger = this.#databases?.main.isStranger(credentials) ?? true;
-    if (member === null || isStranger) return null;
+    if (databases.main.isStranger(credentials)) return null;
     // Only the leader of `default` knows how busy the databases are.
-    if (path === LIST_DATABASES) return targetForDefault(member.leaderAddress);
-    return this.#databases?.relayTo(database) ?? null;
+    const target = path === LIST_DATABASES
+      ? targetForDefault(member.leaderAddress)
+      : databases.relayTo(database);
+    if (target === null) return null;
+    const { authentication } = databases.main;
+    return {
+      ...target,
+      isDoubtful: !authentication.mayUse(credentials, database),
+    };
   }
 
   // ---------------------------------------------------------------- start
@@ -389,12 +398,13 @@ export class Node {
 
   #serviceOptions(
     member: Member,
-    { disk }: Omit<OpenReplica, "halt">,
+    { disk, group }: Omit<OpenReplica, "halt">,
   ): ServiceOptions {
     const { config, id, logger } = this.#options;
     return {
+      shard: shardOfGroup(group.id, member.group.store.catalogue),
       catalogue: () => member.group.store.catalogue,
-      bytes: () => disk.bytes - disk.freeBytes,
+      bytes: () => disk.rows.usedBytes,
       clusterState: () => member.clusterState,
       load: this.#server.load,
       isExposed: !config.isInsecure && !isLocal(config, id),
@@ -560,7 +570,7 @@ async function databaseStatus(
   await databases.learnOf(name);
   const shards = databases.shardsOf(name);
   // The client then asks for the leader of each shard.
-  if (shards > 0) return { shards };
+  if (shards > 0) return { shards, database: name };
   return {
     ...replicaStatus(member.groups.get(databases.groupOf(name))?.group),
     ...databases.leadership(name),

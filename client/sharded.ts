@@ -153,8 +153,11 @@ export class ShardedRequests implements Requests {
   }
 
   #open(shard: number): StoreRequests {
-    const { connections, database } = this.#endpoints;
-    const endpoints = new Endpoints(connections, `${database}#${shard}`);
+    const { connections, shardedDatabase: database } = this.#endpoints;
+    const endpoints = new Endpoints(
+      connections,
+      `${database}#${shard}/${this.#shards.length}`,
+    );
     return new ShardRequests(endpoints, this.#timeoutMs);
   }
 

@@ -253,6 +253,11 @@ export class SqliteRows implements Rows {
     return this.#pragma("page_count") * this.#pragma("page_size");
   }
 
+  /** Size of the data, including the versions that wait in the buffer. */
+  get usedBytes(): number {
+    return this.bytes - this.freeBytes + this.#versions.bufferBytes;
+  }
+
   /** Size of the free pages. */
   get freeBytes(): number {
     return this.#pragma("freelist_count") * this.#pragma("page_size");

@@ -63,6 +63,10 @@ export class VersionTable {
     this.#bufferBytes += row.value.length;
   }
 
+  get bufferBytes(): number {
+    return this.#bufferBytes;
+  }
+
   /** True if the buffer has reached its limit. */
   get mustFlush(): boolean {
     return this.#buffer.length >= BUFFER_VERSIONS_MAX ||

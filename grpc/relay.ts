@@ -24,9 +24,13 @@ import {
 } from "./handler.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
 
-/** Methods that need the current state of the store, and not that of this node. */
+/**
+ * Methods that need the current state of the store, and not that of this node. Logins stay here, where
+ * the address of the client limits its attempts.
+ */
 const PATH_REGEXP =
-  /^\/(kvstore\.v1\.(KeyValue|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\//;
+  /^\/(kvstore\.v1\.(KeyValue|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
+
 /** Which method is called, by whom, and for which database. */
 export interface RelayedCall {
   readonly path: string;
@@ -51,6 +55,8 @@ export const EPOCH = "dkv-epoch";
 export const RELAYED_USER = "dkv-user";
 /** Connections to one node. Further calls are refused. */
 const CONNECTIONS_MAX = 16;
+/** Calls of clients without permissions, which must not take the place of others. */
+const DOUBTFUL_MAX = 100;
 /** What all calls together may have waiting for other nodes. */
 const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
 /** A message without its content, approximately. */
@@ -68,6 +74,7 @@ export class Relay {
   /** By address. */
   readonly #connections = new Map<string, Connection[]>();
   #queuedBytes = 0;
+  #doubtful = 0;
 
   constructor(routes: RelayRoutes, credentials: PeerCredentials) {
     this.#routes = routes;
@@ -129,13 +136,14 @@ export class Relay {
 
   #passOn(
     call: DuplexStream,
-    { address, epoch, info }: RelayTarget & { info: CallInfo },
+    { address, epoch, isDoubtful, info }: RelayTarget & { info: CallInfo },
   ): void {
     const refuse = (reason: string) => {
       const text = `The node at ${address} is overloaded: ${reason}`;
       call.emit("error", toStatus(new DkvError("OVERLOADED", text)));
     };
-    const connection = this.#connectionTo(address);
+    const isFull = isDoubtful && this.#doubtful >= DOUBTFUL_MAX;
+    const connection = isFull ? null : this.#connectionTo(address);
     if (connection === null) {
       return refuse("too many calls are passed on to it");
     }
@@ -147,6 +155,7 @@ export class Relay {
       { deadline: call.getDeadline() },
     );
     connection.calls++;
+    if (isDoubtful) this.#doubtful++;
     let queuedBytes = 0;
     const count = (bytes: number) => {
       queuedBytes += bytes;
@@ -170,6 +179,7 @@ export class Relay {
     other.on("error", () => {}); // "status" follows.
     other.on("status", (status: grpc.StatusObject) => {
       connection.calls--;
+      if (isDoubtful) this.#doubtful--;
       count(-queuedBytes);
       if (status.code !== grpc.status.OK) call.emit("error", status);
       // The status overtakes responses that wait for a slow client.

@@ -283,28 +283,26 @@ async function compact(
   return {};
 }
 
-/** Serves the status of the node, with its replica of the database that the client uses. */
+/**
+ * Serves the status of the node, with its replica of the database that the client uses. Clients look for
+ * the leader before they log in, so those without permissions get a part of it.
+ */
 function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
   return (call, callback) => {
-    const { database } = call as { database?: string };
-    const { service } = context;
+    const { database: name, credentials } = call as AnyCall;
     const handler = unaryHandler(
       context,
-      async (_wire, { status }, options) =>
-        readStatus(await status(database), { service, options }),
+      async (_wire, { service, status }, { caller }) => {
+        const all = await status(name);
+        const mayUse = name === undefined || credentials === undefined ||
+          service.authentication.mayUse(credentials, name);
+        if (mayUse && service.isAllowed({ type: "look" }, caller)) return all;
+        const { role, leader, notReady, shards, relays, database } = all;
+        return { role, leader, notReady, shards, relays, database };
+      },
     );
     return handler(call, callback);
   };
-}
-
-/** Clients look for the leader before they log in, so strangers get an answer, too. */
-function readStatus(
-  all: Record<string, unknown>,
-  { service, options: { caller } }: { service: Service; options: CallOptions },
-) {
-  if (service.isAllowed({ type: "look" }, caller)) return all;
-  const { role, leader, notReady, shards, relays } = all;
-  return { role, leader, notReady, shards, relays };
 }
 
 async function transferLeadership(

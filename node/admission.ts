@@ -8,6 +8,7 @@
 import { DkvError } from "../base/errors.ts";
 import type { Access } from "../store/authorization.ts";
 import { type Caller, isRootCertificate } from "../store/caller.ts";
+import type { Request } from "../store/command.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { Group } from "./group.ts";
 import type { KnownUsers } from "./known_users.ts";
@@ -88,13 +89,16 @@ export class Admission {
   }
 
   /**
-   * False if a write needs {@linkcode checkNow}. The permission to revoke a lease depends on its current
-   * keys, and the replicas of other databases than `default` don't check it again.
+   * Completes a write that has passed {@linkcode check}. A lease can get further keys until it is revoked,
+   * so replicas without the users need the permissions in the request.
    */
-  allowsAtOnce(write: Access, caller: Caller): boolean {
-    const needsKeys = write.type === "revoke" && caller.type === "user" &&
-      this.#options.users !== null;
-    return !needsKeys && this.refusalOf(write, caller) === null;
+  withPermissions(write: Request, caller: Caller): Request {
+    const { users, database } = this.#options;
+    if (write.type !== "revoke" || users === null) return write;
+    const grant = users.grantOf(caller);
+    if ("type" in grant) throw new DkvError(grant.code, grant.message);
+    const { writable } = grant.in(database);
+    return writable === null ? write : { ...write, writable };
   }
 
   /** Resolves when the current state can be read. Then throws unless the caller may do this. */

@@ -100,6 +100,17 @@ export class Authentication {
     }
   }
 
+  /** False if the client may do nothing in a database or shard, as far as this node knows. */
+  mayUse(credentials: Credentials, name: string): boolean {
+    try {
+      const grant = this.#users().grantOf(this.callerOf(credentials));
+      return !("type" in grant) && grant.mayUse(name.split("#", 1)[0]!);
+    } catch (error) {
+      if (error instanceof DkvError) return false;
+      throw error;
+    }
+  }
+
   /**
    * Checks a password and returns a token. `address` is that of the client, without the port.
    *

@@ -18,6 +18,7 @@ import type { Credentials } from "./authentication.ts";
 import type { Readiness } from "./readiness.ts";
 import type { Service } from "./service.ts";
 import { printable } from "./validate.ts";
+import type { Shard } from "./written_entries.ts";
 
 /** Clients wait a second for the status of a node. */
 const CATCH_UP_MS = 800;
@@ -27,6 +28,8 @@ export interface RelayTarget {
   readonly address: string;
   /** The request carries it, so that the node notices if its catalogue is older. */
   readonly epoch: number;
+  /** True if this node knows no permission of the client. The other node decides: the user may be new. */
+  readonly isDoubtful?: boolean;
 }
 
 export interface DatabasesOptions {
@@ -79,14 +82,15 @@ export class Databases {
   }
 
   /**
-   * Resolves at once if this node knows the database. Otherwise, it resolves when the node knows all
+   * Resolves at once if this node knows the database or shard. Otherwise, it resolves when the node knows all
    * databases that were created before this call.
    *
    * @throws {DkvError} NO_LEADER
    */
   async learnOf(name: string): Promise<void> {
     const { catalogue, main } = this.#options;
-    if (catalogue().database(name.split("#", 1)[0]!) !== null) return;
+    const isKnown = typeof groupOf(name, catalogue()) === "string";
+    if (isKnown || this.shardsOf(name) > 0) return;
     // Callers share a read, because strangers call this, too. One that has already begun is too old.
     await this.#catchingUp;
     const read = async () =>
@@ -203,12 +207,26 @@ export function targetForDefault(address: string | null): RelayTarget | null {
   return address === null ? null : { address, epoch: 0 };
 }
 
-/** The group of a database. That of a shard has a number after its name: `events#12`. */
+/** Null if the database of the group has no shards. */
+export function shardOfGroup(
+  id: GroupId,
+  catalogue: CatalogueReader,
+): Shard | null {
+  const database = catalogue.database(catalogue.group(id)?.database ?? DEFAULT);
+  if (!database?.isSharded) return null;
+  return { number: database.groups.indexOf(id), count: database.groups.length };
+}
+
+/**
+ * The group of a database. That of a shard has a number after its name: `events#12`. With `events#12/64`,
+ * the client also says how many shards it expects.
+ */
 function groupOf(
   name: string,
   catalogue: CatalogueReader,
 ): GroupId | DkvError {
-  const [, databaseName = name, shard] = name.match(/^(.*)#(\d{1,4})$/) ?? [];
+  const [, databaseName = name, shard, count] =
+    name.match(/^(.*)#(\d{1,4})(?:\/(\d{1,4}))?$/) ?? [];
   const database = catalogue.database(databaseName);
   if (database === null) {
     const text = `Database not found: ${printable(databaseName)}`;
@@ -218,8 +236,14 @@ function groupOf(
   if (shard === undefined && isSharded) {
     return new DkvError(
       "DATABASE_INVALID",
-      `Database ${databaseName} has ${groups.length} shards: this client can only use one of them, ` +
-        `such as ${databaseName}#0`,
+      `Database ${databaseName} has ${groups.length} shards: connect with dkv's client, or name ` +
+        `one of them, such as ${databaseName}#0`,
+    );
+  }
+  if (count !== undefined && Number(count) !== groups.length) {
+    return new DkvError(
+      "DATABASE_INVALID",
+      `Database ${databaseName} was created again, with ${groups.length} shards instead of ${count}: connect again`,
     );
   }
   return groups[Number(shard ?? 0)] ?? new DkvError(

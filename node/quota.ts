@@ -1,7 +1,7 @@
 /**
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that it
- * has applied: writes that are in flight can exceed the quota a little. Each shard of a database gets
- * the same part of it.
+ * has applied and their writes in flight. So writes through several nodes at once can exceed the quota.
+ * Each shard of a database gets the same part of it.
  *
  * @module
  */
@@ -11,7 +11,9 @@ import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../store/catalogue_change.ts";
 import type { Request } from "../store/command.ts";
 import type { Store } from "../store.ts";
-import { growsStore } from "./proposals.ts";
+import type { WriteWaiter } from "./proposals.ts";
+import type { ReturningWrites } from "./returning_writes.ts";
+import { writtenEntries, type WrittenEntry } from "./written_entries.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
@@ -28,7 +30,7 @@ const EXEMPT: ReadonlySet<Request["type"]> = new Set([
 export interface QuotaCheckOptions {
   readonly database: string;
   readonly catalogue: () => CatalogueReader;
-  readonly store: () => Pick<Store, "get" | "metrics">;
+  readonly store: () => Pick<Store, "has" | "metrics">;
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** Default: the real time. */
@@ -44,6 +46,9 @@ export class QuotaCheck {
   #limits: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
   #epoch = -1;
   #bytes = 0;
+  /** What the writes in flight may add. */
+  #pendingKeys = 0;
+  #pendingBytes = 0;
   #measuredMs = -Infinity;
   /** How many requests are allowed at once. Refilled with time, up to those of one second. */
   #tokens = Infinity;
@@ -62,19 +67,51 @@ export class QuotaCheck {
   }
 
   /**
-   * Requests that free space stay possible.
+   * Reserves room for a write; call the result when the write has ended. Null if it needs no room, so
+   * requests that free space stay possible.
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
-  checkWrite(request: Request): void {
+  checkWrite(request: Request): (() => void) | null {
     this.#update();
     const { bytes, keys, requestsPerSecond } = this.#limits;
-    if (bytes + keys + requestsPerSecond === 0) return;
-    if (EXEMPT.has(request.type)) return;
+    if (bytes + keys + requestsPerSecond === 0) return null;
+    if (EXEMPT.has(request.type)) return null;
     if (requestsPerSecond !== 0) this.#takeToken();
-    if (!growsStore(request)) return;
-    if (keys !== 0) this.#checkKeys(request);
-    if (bytes !== 0) this.#checkBytes();
+    const entries = writtenEntries(request);
+    if (entries.length === 0 && request.type !== "grant") return null;
+    const newKeys = keys === 0 ? 0 : this.#checkKeys(entries);
+    const newBytes = bytes === 0 ? 0 : this.#checkBytes(entries);
+    this.#pendingKeys += newKeys;
+    this.#pendingBytes += newBytes;
+    return () => {
+      this.#pendingKeys -= newKeys;
+      this.#pendingBytes -= newBytes;
+      this.#bytes += newBytes; // Until the next measurement.
+    };
+  }
+
+  /**
+   * Proposes a write if the quota has room for it.
+   *
+   * @throws {DkvError} QUOTA_EXCEEDED, and the errors of `writes`
+   */
+  propose(
+    request: Request,
+    { waiter, writes }: { waiter: WriteWaiter; writes: ReturningWrites },
+  ): void {
+    const release = this.checkWrite(request);
+    if (release === null) return writes.propose(request, waiter);
+    const settle: WriteWaiter["settle"] = (outcome) => {
+      release();
+      waiter.settle(outcome);
+    };
+    try {
+      writes.propose(request, { ...waiter, settle });
+    } catch (error) {
+      release();
+      throw error;
+    }
   }
 
   #update(): void {
@@ -106,25 +143,34 @@ export class QuotaCheck {
     this.#tokens--;
   }
 
-  #checkKeys(request: Request): void {
+  /** Returns the number of new keys. */
+  #checkKeys(entries: readonly WrittenEntry[]): number {
     const store = this.#options.store();
-    const { keys } = store.metrics;
+    const added =
+      [...new Set(entries.map(({ key }) => key))].filter((key) =>
+        !store.has(key)
+      ).length;
+    const keys = store.metrics.keys + this.#pendingKeys;
     const limit = this.#limits.keys;
-    if (keys < limit) return;
-    const isUpdate = request.type === "put" &&
-      store.get(request.key, 0) !== null;
-    if (!isUpdate) throw this.#exceeded(`${keys} keys, at most ${limit}`);
+    if (added === 0 || keys + added <= limit) return added;
+    throw this.#exceeded(`${keys} keys and ${added} more, at most ${limit}`);
   }
 
-  #checkBytes(): void {
+  /** Returns the size of the entries. */
+  #checkBytes(entries: readonly WrittenEntry[]): number {
     const nowMs = this.#nowMs();
     if (nowMs - this.#measuredMs >= MEASURE_MS) {
       this.#bytes = this.#options.bytes();
       this.#measuredMs = nowMs;
     }
+    const added = entries.reduce(
+      (sum, { key, value }) => sum + key.length + value.length,
+      0,
+    );
+    const bytes = this.#bytes + this.#pendingBytes;
     const limit = this.#limits.bytes;
-    if (this.#bytes < limit) return;
-    throw this.#exceeded(`${this.#bytes} bytes, at most ${limit}`);
+    if (bytes + added < limit) return added;
+    throw this.#exceeded(`${bytes} bytes and ${added} more, at most ${limit}`);
   }
 
   #exceeded(what: string): DkvError {

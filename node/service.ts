@@ -57,6 +57,7 @@ import { QuotaCheck } from "./quota.ts";
 import { ReturningWrites } from "./returning_writes.ts";
 import { type RangeCall, RangeReads } from "./range_reads.ts";
 import { ReadQueue, type ReadQueueOptions } from "./read_queue.ts";
+import { checkShard, type Shard } from "./written_entries.ts";
 import type { WriteWaiter } from "./proposals.ts";
 import {
   entryBytes,
@@ -108,6 +109,7 @@ export class Service {
   readonly #keyReads: ReadQueue;
   readonly #rangeReads: ReadQueue;
   readonly #ranges: RangeReads;
+  readonly #shard: Shard | null;
   readonly #writes: ReturningWrites;
 
   constructor(
@@ -115,6 +117,7 @@ export class Service {
     settings: Settings,
     {
       database = DEFAULT,
+      shard = null,
       users = null,
       catalogue = null,
       bytes = () => 0,
@@ -162,6 +165,7 @@ export class Service {
         write({ type: "changeCatalogue", change }, options),
     });
     this.#group = group;
+    this.#shard = shard;
     this.#settings = settings;
     this.load = load;
     const queue = (bytesMax: number) => new ReadQueue({ load, bytesMax });
@@ -232,10 +236,11 @@ export class Service {
   #propose(request: Request, waiter: WriteWaiter): void {
     const { caller, timeoutMs } = waiter;
     const propose = () => {
-      this.quota.checkWrite(request);
-      this.#writes.propose(request, waiter);
+      if (this.#shard !== null) checkShard(request, this.#shard);
+      const write = this.#admission.withPermissions(request, caller);
+      this.quota.propose(write, { waiter, writes: this.#writes });
     };
-    if (this.#admission.allowsAtOnce(request, caller)) return propose();
+    if (this.#admission.refusalOf(request, caller) === null) return propose();
     // The state may be stale, and the user new.
     this.#admission.checkNow(request, { caller, timeoutMs })
       .then(propose)
@@ -420,7 +425,7 @@ export class Service {
     options: StoreListOptions & { caller: Caller },
   ): ListPage {
     this.#admission.check({ type: "read", range }, options.caller);
-    this.quota.checkRead();
+    if (options.caller.type !== "trusted") this.quota.checkRead();
     return this.#group.store.list(range, options);
   }
 
@@ -433,9 +438,9 @@ export class Service {
       serializable: false,
       ...options,
     });
-    this.quota.checkRead();
     const query = () => {
       this.#admission.check(request, options.caller);
+      this.quota.checkRead();
       return this.#group.store.query(request);
     };
     const result = await this.#rangeReads.run(query, {
@@ -461,10 +466,11 @@ export class Service {
     const { range } = operation;
     const access = { type: "read", range } as const;
     await this.#admission.readyFor(access, options);
-    this.quota.checkRead();
     const isOneKey = range.end === keyAfter(range.start);
     const queue = isOneKey ? this.#keyReads : this.#rangeReads;
     const check = () => this.#admission.check(access, options.caller);
+    check();
+    this.quota.checkRead();
     return await this.#ranges.run(operation, { ...options, queue, check });
   }
 

@@ -4,6 +4,7 @@
  * @module
  */
 
+import type { Shard } from "./written_entries.ts";
 import type { Caller } from "../store/caller.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { KeyRange, StoredEntry, WriteId } from "../store/command.ts";
@@ -19,6 +20,8 @@ export type AuditLog = (
 export interface ServiceOptions {
   /** Default: `default`. */
   readonly database?: string;
+  /** Default: the database has no shards. */
+  readonly shard?: Shard | null;
   /** The catalogue, if it belongs to another group than the one that is served. */
   readonly catalogue?: (() => CatalogueReader) | null;
   /** The size of the data on disk. Default: unknown, so it isn't limited. */

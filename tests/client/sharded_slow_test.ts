@@ -2,6 +2,8 @@
 
 import { assertEquals, assertGreaterOrEqual } from "@std/assert";
 import { type Change, connect } from "../../client/client.ts";
+import { shardOf } from "../../base/shard_key.ts";
+import { rejectsWith } from "./helpers.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { open } from "./helpers.ts";
 
@@ -70,5 +72,32 @@ clusterTest(
     await events.put("end", "");
     await watching;
     assertEquals(await events.count(), LOOPS + 1);
+  },
+);
+
+clusterTest(
+  "sharded: no key gets into the wrong shard, also if the database is created again",
+  { nodes: 1 },
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses);
+    await admin.databases.create("events", { shards: 2 });
+    await using old = await connect(cluster.addresses, { database: "events" });
+    await old.put("a", "");
+    await admin.databases.delete("events");
+    await admin.databases.create("events", { shards: 3 });
+    for (const key of "abcd") {
+      await rejectsWith("DATABASE_INVALID", old.get(key));
+      await rejectsWith("DATABASE_INVALID", old.put(key, ""));
+    }
+    await using first = await connect(cluster.addresses, {
+      database: "events#0",
+    });
+    for (const key of "abcdäöüéèß") {
+      if (shardOf(key, 3) === 0) await first.put(key, "");
+      else {
+        await rejectsWith("CROSS_SHARD", first.put(key, ""));
+        await rejectsWith("CROSS_SHARD", first.increment(key));
+      }
+    }
   },
 );

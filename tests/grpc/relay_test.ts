@@ -107,6 +107,17 @@ needs(
         await one.flush();
       }
       assertEquals(await call("Get"), "leader");
+      // Clients without permissions get only a few places.
+      target = { ...target, isDoubtful: true };
+      using doubtful = await RawClient.connect(follower.address);
+      for (let count = 0; count < 100; count++) {
+        doubtful.call(SERVICE.Get.path, null, { isEnd: false });
+      }
+      const refused = doubtful.call(SERVICE.Get.path, message);
+      await doubtful.flush();
+      assertEquals((await doubtful.response(refused)).status, "8");
+      target = { ...target, isDoubtful: false };
+      assertEquals(await call("Get"), "leader");
       target = null;
       assertEquals(await call("Get"), "follower");
     } finally {

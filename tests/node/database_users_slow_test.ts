@@ -164,3 +164,78 @@ clusterTest(
     assertEquals((await owner.get("b"))?.text(), "of root");
   },
 );
+
+clusterTest(
+  "database users: the client logs in again when the nodes no longer accept its token",
+  { secure: true, nodes: 1 },
+  async (cluster) => {
+    const { root, users, login, connect } = await setUp(cluster);
+    await using _root = root;
+    await using ann = await connect(cluster.addresses, login);
+    await using other = await connect(cluster.addresses, login);
+    await ann.put("a", "1");
+    // Nodes now refuse the tokens with the same error as after an hour.
+    await users.disableAuth();
+    await users.enableAuth();
+    assertEquals(await other.count({ prefix: "a" }), 1);
+    // This client first uses its token to look for a node.
+    await cluster.stop("node1");
+    await cluster.restart("node1");
+    await ann.put("a", "2", { timeoutMs: 20_000 });
+  },
+);
+
+clusterTest(
+  "database users: the database of a user can have shards",
+  { secure: true, nodes: 1 },
+  async (cluster) => {
+    const { root, users, login, connect } = await setUp(cluster);
+    await using _root = root;
+    await root.databases.delete("orders");
+    await root.databases.create("orders", { shards: 2 });
+    await users.grantPermission("r", "readWrite", { prefix: "" }, {
+      database: "orders",
+    });
+    await using ann = await connect(cluster.addresses, login);
+    await Promise.all([..."abcdef"].map((key) => ann.put(key, "")));
+    assertEquals([await ann.count(), await root.count()], [6, 0]);
+  },
+);
+
+clusterTest(
+  "database users: without permissions for a database, a user can't use its leases or its quota",
+  { secure: true, nodes: 1 },
+  async (cluster) => {
+    const { root, users, login, connect } = await setUp(cluster);
+    await using _root = root;
+    const database = "shop";
+    await root.databases.create(database);
+    await using owner = await connect(cluster.addresses, {
+      tls: cluster.tls,
+      database,
+    });
+    await using ann = await connect(cluster.addresses, { ...login, database });
+    const { lease } = await owner.grant({ ttlMs: 600_000 });
+    await owner.put("b", "");
+    await root.databases.setQuota(database, { requestsPerSecond: 1 });
+    const writes = [
+      () => ann.grant({ ttlMs: 5000 }),
+      () => ann.keepAlive(lease),
+      () => ann.revoke(lease),
+    ];
+    const reads = [
+      () => ann.timeToLive(lease),
+      () => ann.transact({}),
+      () => ann.count(),
+    ];
+    for (const call of [...writes, ...reads]) {
+      assertEquals(await outcomeOf(call), "PERMISSION_DENIED", String(call));
+    }
+    assertEquals((await ann.status()).keys, 0);
+    await owner.get("b");
+    await users.grantPermission("r", "read", { prefix: "" }, { database });
+    for (const call of writes) {
+      assertEquals(await outcomeOf(call), "PERMISSION_DENIED", String(call));
+    }
+  },
+);

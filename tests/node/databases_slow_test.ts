@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { shardOf } from "../../base/shard_key.ts";
 import { connect } from "../../client/client.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { assertRefused, Rpc } from "../harness/rpc.ts";
@@ -214,9 +215,11 @@ clusterTest(
     await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
     await admin.databases.create("events", { shards: shards.length });
     await cluster.stop("node3");
-    const put = { key: bytes("a"), value: Buffer.alloc(100_000) };
-    await Promise.all(shards.map((database) =>
+    const keys = Array.from({ length: 100 }, (_, at) => bytes(String(at)));
+    await Promise.all(shards.map((database, at) =>
       eventually(async () => {
+        const key = keys.find((key) => shardOf(key, shards.length) === at);
+        const put = { key, value: Buffer.alloc(100_000) };
         await cluster.call("node1", "KeyValue.Put", put, { database });
         const states = await cluster.agreed(database);
         assert(states.every(({ firstIndex }) => firstIndex > 10));

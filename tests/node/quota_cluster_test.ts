@@ -1,6 +1,6 @@
 /** Quotas on a real node. */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertLess } from "@std/assert";
 import { rejectsWith } from "../client/helpers.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 
@@ -20,14 +20,22 @@ clusterTest(
     await small.put("b", "1");
     const error = await rejectsWith("QUOTA_EXCEEDED", small.put("c", "1"));
     assertEquals(
-      error.message.includes("small has reached its quota: 2 keys, at most 2"),
+      error.message.includes(
+        "small has reached its quota: 2 keys and 1 more, at most 2",
+      ),
       true,
       error.message,
     );
     await main.put("c", "1");
     await small.put("b", "2");
-    await small.delete("b");
-    await small.put("c", "1");
+    await small.increment("b");
+    await small.atomic().delete("b").commit();
+    await rejectsWith(
+      "QUOTA_EXCEEDED",
+      small.atomic().put("c", "").put("d", "").commit(),
+    );
+    await Promise.allSettled([..."cdefg"].map((key) => small.put(key, "1")));
+    assertEquals(await small.count(), 2, "writes in flight count, too");
 
     const value = new Uint8Array(100_000);
     await databases.setQuota("small", { bytes: 1_000_000 });
@@ -35,6 +43,7 @@ clusterTest(
       for (let at = 0; at < 100; at++) await small.put(`fill/${at}`, value);
     };
     await rejectsWith("QUOTA_EXCEEDED", fill());
+    assertLess(await small.count({ prefix: "fill/" }), 10);
     await main.put("d", value);
     await small.delete("a");
 

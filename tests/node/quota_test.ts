@@ -2,7 +2,8 @@ import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { QuotaCheck } from "../../node/quota.ts";
 import type { CatalogueReader } from "../../store/catalogue.ts";
-import type { Request, StoredEntry } from "../../store/command.ts";
+import type { Request } from "../../store/command.ts";
+import type { Mutation } from "../../store/denokv_atomic_write.ts";
 
 const PUT: Request = {
   type: "put",
@@ -40,7 +41,7 @@ class Fixture {
       }) as unknown as CatalogueReader,
     store: () => ({
       metrics: { keys: this.keys, sessions: 0, leases: 0 },
-      get: (key) => key === "old" ? {} as StoredEntry : null,
+      has: (key) => key === "old",
     }),
     bytes: () => {
       this.measured++;
@@ -55,7 +56,7 @@ class Fixture {
   }
 
   write(request: Request): string {
-    return outcomeOf(() => this.check.checkWrite(request));
+    return outcomeOf(() => this.check.checkWrite(request)?.());
   }
 
   read(): string {
@@ -83,7 +84,7 @@ Deno.test("quota: at the limit of keys, only updates and deletes are possible", 
   assertThrows(
     () => fixture.check.checkWrite(PUT),
     DkvError,
-    "Database orders has reached its quota: 10 keys, at most 10",
+    "Database orders has reached its quota: 10 keys and 1 more, at most 10",
   );
   assertEquals(fixture.write({ ...PUT, key: "old" }), "ok");
   assertEquals(fixture.write(DELETE), "ok");
@@ -133,6 +134,27 @@ Deno.test("quota: each shard gets its part", () => {
   assertThrows(
     () => fixture.check.checkWrite(PUT),
     DkvError,
-    "4 keys, at most 4 in each shard",
+    "4 keys and 1 more, at most 4 in each shard",
+  );
+});
+
+Deno.test("quota: a full Deno KV database can delete entries, and let them expire", () => {
+  const fixture = new Fixture();
+  fixture.limit({ keys: 1, bytes: 1 });
+  fixture.keys = fixture.bytes = 1;
+  const write = (mutation: Mutation) =>
+    fixture.write({
+      type: "atomicWrite",
+      database: "orders",
+      nowMs: 0,
+      checks: [],
+      mutations: [mutation],
+    });
+  const value = { encoding: "bytes", data: new Uint8Array(1) } as const;
+  assertEquals(write({ type: "delete", key: "a" }), "ok");
+  assertEquals(write({ type: "expire", key: "a", expireAtMs: 1 }), "ok");
+  assertEquals(
+    write({ type: "set", key: "a", value, expireAtMs: 0 }),
+    "QUOTA_EXCEEDED",
   );
 });

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { shardOf as shardOfKey } from "../../base/shard_key.ts";
 import {
   eventually,
   type Status,
@@ -130,7 +131,7 @@ export class Databases {
     const name = `other${++this.#created}`;
     const shards = this.#random.pick([0, 0, 1, 3]);
     await this.#change({ create: { name, shards } });
-    const database = shards === 0 ? name : `${name}#${shards - 1}`;
+    const database = shards === 0 ? name : `${name}#${shardOfKey("a", shards)}`;
     const key = new TextEncoder().encode("a");
     for (const id of this.#cluster.running()) {
       await this.#cluster.call(id, "KeyValue.Put", { key, value: key }, {
