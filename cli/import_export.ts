@@ -17,7 +17,12 @@
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
 import type { Client, Entry, PutOperation } from "../client/client.ts";
 import { LIMITS } from "../base/limits.ts";
-import { connectClient, exitCodeOf, type Invocation } from "./invocation.ts";
+import {
+  connectClient,
+  exitCodeOf,
+  type Invocation,
+  mapShards,
+} from "./invocation.ts";
 import { listedKeys, openFile, readOptions } from "./keys.ts";
 import {
   formatRecord,
@@ -59,7 +64,10 @@ export async function exportRecords(invocation: Invocation): Promise<number> {
   const keys = listedKeys(args);
   const isAll = "prefix" in keys && keys.prefix === "";
   await using client = await connectClient(args, { timeoutMs: TIMEOUT_MS });
-  const stores = await statusOfShards(client, args);
+  const stores = await mapShards(
+    { client, args, timeoutMs: TIMEOUT_MS },
+    (one) => one.status(),
+  );
   const current = Math.max(...stores.map(({ revision }) => revision));
   const count = stores.reduce((sum, { keys }) => sum + keys, 0);
   const total = isAll ? count : null;
@@ -89,22 +97,6 @@ export async function exportRecords(invocation: Invocation): Promise<number> {
     );
   }
   return records > 0 ? EXIT.done : EXIT.notFound;
-}
-
-/** The keys and revisions of the database, or of each shard, which has its own. */
-async function statusOfShards(
-  client: Client,
-  args: Arguments,
-): Promise<{ keys: number; revision: number }[]> {
-  const status = await client.status();
-  if (status.shards === 0) return [status];
-  const all = [];
-  for (let shard = 0; shard < status.shards; shard++) {
-    const options = { timeoutMs: TIMEOUT_MS, shard };
-    await using one = await connectClient(args, options);
-    all.push(await one.status());
-  }
-  return all;
 }
 
 /**
@@ -179,7 +171,12 @@ export async function importRecords(invocation: Invocation): Promise<number> {
     const progress = new ProgressBar("importing");
     let isFirst = true;
     await source.each(stop.abortSignal, async (record, line) => {
-      if (isFirst) await continueAllAfter(source.revision, { client, args });
+      if (isFirst) {
+        await mapShards(
+          { client, args, timeoutMs: TIMEOUT_MS },
+          (one) => continueAfter(source.revision, one),
+        );
+      }
       isFirst = false;
       await writer.add(record, line);
       progress.update(writer.records, source.fraction);
@@ -200,19 +197,6 @@ export async function importRecords(invocation: Invocation): Promise<number> {
   } catch (error) {
     if (source.doneLine > 0) note(`dkv: ${source.hint()}`);
     throw error;
-  }
-}
-
-async function continueAllAfter(
-  revision: number,
-  { client, args }: { client: Client; args: Arguments },
-): Promise<void> {
-  const { shards } = await client.status();
-  if (shards === 0) return await continueAfter(revision, client);
-  for (let shard = 0; shard < shards; shard++) {
-    const options = { timeoutMs: TIMEOUT_MS, shard };
-    await using one = await connectClient(args, options);
-    await continueAfter(revision, one);
   }
 }
 

@@ -53,14 +53,14 @@ export function endpointsOf(args: Arguments): string[] {
  * Connects to the cluster.
  *
  * @param options `timeoutMs` replaces the client's default, but not `--timeout`. With `stop`, a
- * signal ends the wait for a connection. `shard` is a number, for one shard of the database.
+ * signal ends the wait for a connection. `shard` is the name of one, in place of the database.
  */
 export async function connectClient(
   args: Arguments,
   { timeoutMs, stop, shard }: {
     timeoutMs?: number;
     stop?: StopSignals;
-    shard?: number;
+    shard?: string;
   } = {},
 ): Promise<Client> {
   const limitMs = args.duration("timeout") ?? timeoutMs;
@@ -68,8 +68,7 @@ export async function connectClient(
   const { connect } = await import("../client/client.ts");
   const endpoints = endpointsOf(args);
   const identity = await identityOf(args);
-  const name = databaseOf(args);
-  const database = shard === undefined ? name : `${name}#${shard}`;
+  const database = shard ?? databaseOf(args);
   try {
     return await connect(endpoints, {
       ...identity,
@@ -83,6 +82,26 @@ export async function connectClient(
     if (!isUnreachable) throw error;
     throw new DkvError("UNREACHABLE", noResponseText(endpoints, error.message));
   }
+}
+
+/** Calls `run` with a client for each shard, one after the other; with `client` if there are none. */
+export async function mapShards<T>(
+  { client, args, ...options }: {
+    client: Client;
+    args: Arguments;
+    timeoutMs?: number;
+  },
+  run: (shard: Client) => Promise<T>,
+): Promise<T[]> {
+  const { shards, database } = await client.status();
+  if (shards === 0) return [await run(client)];
+  const results: T[] = [];
+  for (let at = 0; at < shards; at++) {
+    const shard = `${database}#${at}`;
+    await using one = await connectClient(args, { ...options, shard });
+    results.push(await run(one));
+  }
+  return results;
 }
 
 /** `--database` or DKV_DATABASE; undefined for commands that concern the whole cluster. */

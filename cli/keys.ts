@@ -18,6 +18,7 @@ import { assert, DkvError } from "../base/errors.ts";
 import {
   connectClient,
   type Invocation,
+  mapShards,
   notFound,
   printResult,
 } from "./invocation.ts";
@@ -167,6 +168,28 @@ export async function del(invocation: Invocation): Promise<number> {
 export async function compact(invocation: Invocation): Promise<number> {
   invocation.args.expect();
   await using client = await connectClient(invocation.args);
+  const revisions = await mapShards(
+    { client, args: invocation.args },
+    compactAll,
+  );
+  const [revision] = revisions;
+  await printResult(
+    invocation,
+    revisions.length === 1
+      ? {
+        json: { revision },
+        text: `old versions before revision ${revision} deleted`,
+      }
+      : {
+        json: { revisions },
+        text: `old versions deleted in ${revisions.length} shards`,
+      },
+  );
+  return EXIT.done;
+}
+
+/** Returns the current revision. */
+async function compactAll(client: Client): Promise<number> {
   // Unlike the status of a node, which may be behind, a transaction has the current revision.
   const read = { type: "get", key: "any" } as const;
   const { revision } = await client.transact({ then: [read] });
@@ -178,11 +201,7 @@ export async function compact(invocation: Invocation): Promise<number> {
       error.code === "REVISION_COMPACTED";
     if (!isDone) throw error;
   }
-  await printResult(invocation, {
-    json: { revision },
-    text: `old versions before revision ${revision} deleted`,
-  });
-  return EXIT.done;
+  return revision;
 }
 
 /** Mentions `--prefix` if a key doesn't exist, but looks like the prefix of others. */

@@ -196,7 +196,7 @@ async function changed(
   const { args } = invocation;
   const { command } = args;
   const [name, ...names] = args.positionals;
-  if (name === undefined) return false;
+  if (name === undefined || name === "list" && names.length === 0) return false;
   const action = Object.hasOwn(actions, name) ? actions[name] : undefined;
   if (action === undefined) {
     const known = Object.keys(actions).join(", ");

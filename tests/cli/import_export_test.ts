@@ -118,9 +118,13 @@ async function sharded(cluster: TestCluster): Promise<void> {
   await on("database", "create", "events", "--shards", "2");
   await on("import", path, ...database);
   assertEquals(await on("list", ...database), listed);
-  const put = await on("put", "a", "1", "--database", "events#1", "--json");
+  const put = await on("put", "a", "1", ...database, "--json");
   // So no fencing token from before recurs.
   assertGreater(JSON.parse(put).revision, 1_000_000_000);
+  assertEquals(
+    await on("compact", ...database),
+    "old versions deleted in 2 shards\n",
+  );
 }
 
 async function interrupted(cluster: TestCluster): Promise<void> {
