@@ -33,7 +33,7 @@ const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
 /** The folder of the certificate for the user root. */
 const ADMIN = "admin";
 
-/** `dkv certs init`, `node`, `client`, `renew` and `show`. */
+/** `dkv certs init`, `node`, `client`, `renew`, `drop-old-ca` and `show`. */
 export async function certs(invocation: Invocation): Promise<number> {
   const { args } = invocation;
   const [action, ...names] = args.positionals;
@@ -60,6 +60,10 @@ export async function certs(invocation: Invocation): Promise<number> {
       if (args.flag("ca")) await folder.renewAuthority();
       else await folder.renew();
       break;
+    case "drop-old-ca":
+      expectNames(names, []);
+      folder.dropOldAuthority();
+      break;
     case "show":
     case undefined:
       expectNames(names, []);
@@ -67,7 +71,7 @@ export async function certs(invocation: Invocation): Promise<number> {
       return EXIT.done;
     default:
       throw new UsageError(
-        `certs takes init, node, client, renew or show, not ${action}`,
+        `certs takes init, node, client, renew, drop-old-ca or show, not ${action}`,
       );
   }
   return EXIT.done;
@@ -186,17 +190,35 @@ class CertificateFolder {
     this.#write(CA, { ...both, "ca.key": authority.key });
     for (const name of this.#names()) this.#write(name, both);
     note(
-      "Now copy each folder to its node or client. Then run dkv certs renew, and copy them again",
+      "Now copy each folder to its node or client. Then run dkv certs renew, and copy them again. " +
+        "The old CA stays valid until you do the same with dkv certs drop-old-ca",
     );
   }
 
+  /** Completes the change of the CA: certificates of the old one are refused from now on. */
+  dropOldAuthority(): void {
+    const { publicKey } = this.#certificateOf(CA);
+    const names = this.#names();
+    const old = names.find((name) =>
+      !this.#certificateOf(name).verify(publicKey)
+    );
+    if (old !== undefined) {
+      throw new CommandError(
+        `${this.path}/${old} still needs the old CA. First run: dkv certs renew`,
+      );
+    }
+    const [current = ""] = pemsIn(this.#read(`${CA}/ca.crt`));
+    for (const name of [CA, ...names]) this.#write(name, { "ca.crt": current });
+  }
+
   list(): ListedCertificate[] {
+    const hasOld = pemsIn(this.#read(`${CA}/ca.crt`)).length > 1;
     const authority = this.#certificateOf(CA);
     return [CA, ...this.#names()].map((name) => {
       const certificate = name === CA ? authority : this.#certificateOf(name);
       const { nodeId, user } = namesOf(certificate);
       const owner = name === CA
-        ? "certificate authority"
+        ? `certificate authority${hasOld ? ", and the old one" : ""}`
         : nodeId === null
         ? `user ${user}`
         : `node ${nodeId}`;

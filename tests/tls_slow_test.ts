@@ -120,8 +120,10 @@ clusterTest(
       }),
     ];
     const certs = ["--certs", cluster.path("data/certs")];
-    for (const [at, args] of [["--ca"], []].entries()) {
-      const { code, err } = await run(["certs", "renew", ...args, ...certs]);
+    const first = cluster.tls;
+    const steps = [["renew", "--ca"], ["renew"], ["drop-old-ca"]];
+    for (const [at, args] of steps.entries()) {
+      const { code, err } = await run(["certs", ...args, ...certs]);
       assertEquals(code, 0, err);
       const replaced = (id: string) =>
         cluster.node(id).lines.filter((line) =>
@@ -137,6 +139,12 @@ clusterTest(
     isDone = true;
     await Promise.all(loads);
     assertEquals(failures, []);
+    const tls = { ...first, ca: cluster.tls.ca };
+    await assertRejects(
+      () => connect(cluster.addresses, { tls, timeoutMs: 3000 }),
+      Error,
+      "certificate of the client",
+    );
   },
 );
 

@@ -52,7 +52,9 @@ needs(
     await Deno.remove(`${folder}/ca/ca.key`);
     await refused(["renew"], "ca/ca.key", "dkv certs renew --ca");
     await succeeds("renew", "--ca");
+    await refused(["drop-old-ca"], "still needs the old CA");
     await succeeds("renew");
+    assertStringIncludes((await certs("show")).out, "and the old one");
 
     const key = `${folder}/admin/client.key`;
     await Deno.copyFile(`${folder}/node1/node.key`, key);
