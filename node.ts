@@ -432,7 +432,7 @@ export class Node {
       main: service,
       relayMainTo: () => member.relayTo,
       catalogue: () => member.group.store.catalogue,
-      isConnected: (nodeId) => member.peers.connected(nodeId),
+      isConnected: (host) => member.isUp(host),
       addressOf: (nodeId) => member.addressOf(nodeId),
       readiness: () => member.health.readiness,
     });

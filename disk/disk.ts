@@ -87,6 +87,8 @@ export interface DiskOptions {
   readonly group?: string;
   /** The journal, if the replica shares it with those of other groups. Default: its own. */
   readonly journal?: Journal;
+  /** With `journal`: the replica has run before, so an empty file has lost its votes and entries. */
+  readonly mustExist?: boolean;
   /** The journal of a disk in memory. */
   readonly segments?: SegmentsInMemory;
   /** True for a copy of another replica's rows, which has no journal. */
@@ -604,6 +606,9 @@ export class Disk implements LogStorage {
 
   /** An earlier replica of this group may have left records in the journal. They are void. */
   #begin(): void {
+    if (this.#options.mustExist) {
+      throw corruptError(this.#path, "it has lost its contents");
+    }
     const { frame } = this.#journal;
     this.#start = { ...EMPTY_START, frame, voidFrame: frame };
     this.rows.save("start", this.#start);

@@ -24,7 +24,7 @@ import type { WeakestShard } from "./status.ts";
 import { weakestGroup } from "./weakest_group.ts";
 
 const REPORT_TICKS = 40;
-const DECIDE_TICKS = 100;
+const DECIDE_TICKS = REPORT_TICKS;
 /** A report that is older than this doesn't count: the group has another leader, or none. */
 const REPORT_TICKS_MAX = 3 * REPORT_TICKS;
 /** Measured with small values: what a write costs the nodes of the leader and of each follower. */
@@ -144,7 +144,7 @@ export class Balancing {
         group: id,
         writes: Math.round((now.writes - before.writes) / seconds),
         reads: Math.round((now.reads - before.reads) / seconds),
-        bytes: disk.bytes,
+        bytes: disk.rows.usedBytes,
         voters: [...voters, ...votersOutgoing],
       });
     }

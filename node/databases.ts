@@ -12,6 +12,7 @@ import {
   DEFAULT,
   epochOf,
   type GroupId,
+  type HostId,
   type Replica,
 } from "../store/catalogue.ts";
 import type { Credentials } from "./authentication.ts";
@@ -39,7 +40,8 @@ export interface DatabasesOptions {
   /** The address to which this node passes requests for `default` on; null if it serves them. */
   readonly relayMainTo: () => string | null;
   readonly catalogue: () => CatalogueReader;
-  readonly isConnected: (nodeId: string) => boolean;
+  /** False also if the node has lost the disk of this host. */
+  readonly isConnected: (host: HostId) => boolean;
   readonly addressOf: (nodeId: string) => string | undefined;
   /** Until the node is ready, its catalogue may lack databases. */
   readonly readiness: () => Readiness;
@@ -196,9 +198,7 @@ export class Databases {
     if (hasData && replicas.some(isOwn)) return undefined;
     const staying = replicas.filter((one) => epochOf(one) < epoch);
     const ranked = hasData ? staying : [...staying, ...former, ...replicas];
-    return ranked.find((one) =>
-      !isOwn(one) && isConnected(nodeOfMember(one.host))
-    );
+    return ranked.find((one) => !isOwn(one) && isConnected(one.host));
   }
 }
 

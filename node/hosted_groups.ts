@@ -38,18 +38,31 @@ export interface OpenReplica {
   halt(): void;
 }
 
+/** This node's replica of a group. */
+export interface OwnReplica {
+  readonly member: MemberId;
+  /** False if it has run before. */
+  readonly isNew: boolean;
+}
+
 /** The files of a node's replicas. */
 export interface Replicas<T extends OpenReplica> {
   /** Returns what was saved last: the ids of the replicas that have been created. */
   load(): Map<GroupId, MemberId>;
   /** Makes them durable. */
   save(created: ReadonlyMap<GroupId, MemberId>): void;
-  /** Whether a replica has a file with rows. */
+  /** Whether a replica has a file. */
   exists(id: GroupId): boolean;
   /** Deletes the files of a replica, if there are any. */
   remove(id: GroupId): void;
-  /** Starts a replica, from its files if there are any. */
-  open(placement: GroupPlacement, member: MemberId): T;
+  /** Whether the disk has space for another replica. Default: always. */
+  hasSpace?(): boolean;
+  /**
+   * Starts a replica; from its files unless it is new. Null if the disk is full.
+   *
+   * @throws {DkvError} DATA_CORRUPT
+   */
+  open(placement: GroupPlacement, replica: OwnReplica): T | null;
 }
 
 export interface HostedGroupsOptions<T extends OpenReplica> {
@@ -81,6 +94,9 @@ export class HostedGroups<T extends OpenReplica> {
   readonly #open = new Map<GroupId, T>();
   /** The replicas that have been created, by group. */
   readonly #created: Map<GroupId, MemberId>;
+  /** Groups whose files could not be opened, because the disk was full. */
+  readonly #withoutSpace = new Set<GroupId>();
+  #lacksSpace = false;
   #observer: GroupObserver | null = null;
   /** The tick on which this node was first seen to lead a group. */
   readonly #leadingSince = new WeakMap<Group, number>();
@@ -134,6 +150,11 @@ export class HostedGroups<T extends OpenReplica> {
     if (hasId && this.#epoch !== this.#catalogue.epoch) this.#update();
   }
 
+  /** True while replicas wait for space on the disk. */
+  get lacksSpace(): boolean {
+    return this.#lacksSpace;
+  }
+
   /** How many reads of clients a replica has served. */
   readsOf(group: Group): number {
     return this.#observer?.readsOf(group) ?? 0;
@@ -174,7 +195,7 @@ export class HostedGroups<T extends OpenReplica> {
 
   #update(): void {
     const { epoch } = this.#catalogue;
-    const { host, hasTime = () => true } = this.#options;
+    const { host, main, replicas, hasTime = () => true } = this.#options;
     const placements = new Map(
       this.#catalogue.groupsOf(host).map((one) => [one.id, one]),
     );
@@ -187,25 +208,31 @@ export class HostedGroups<T extends OpenReplica> {
       this.#remove(id);
     }
     let opened = 0;
+    let isComplete = true;
+    const hasSpace = () => !main.disk.full && (replicas.hasSpace?.() ?? true);
     for (const placement of placements.values()) {
       const open = this.#open.get(placement.id);
       if (open !== undefined) {
         if (placement.epoch > this.#epoch) open.group.sleep.disturb();
         continue;
       }
-      // A new replica needs space. The leader of its group waits for it.
-      const isFull = this.#options.main.disk.full;
-      if (isFull && !this.#created.has(placement.id)) return;
       if (opened === OPENED_PER_TICK || !hasTime()) return;
-      this.#openReplica(placement);
-      opened++;
+      const { id } = placement;
+      const needsSpace = !this.#created.has(id) || this.#withoutSpace.has(id);
+      if (needsSpace && (!isComplete || !hasSpace())) isComplete = false;
+      else if (this.#openReplica(placement)) opened++;
+      else isComplete = false;
     }
-    const { journal } = this.#options.main.disk;
+    this.#lacksSpace = !isComplete;
+    if (!isComplete) return;
+    this.#withoutSpace.clear();
+    const { journal } = main.disk;
     for (const id of journal.unopened) journal.remove(id);
     this.#epoch = epoch;
   }
 
-  #openReplica(placement: GroupPlacement): void {
+  /** False if the disk is full. The other replicas of the group serve it until there is space. */
+  #openReplica(placement: GroupPlacement): boolean {
     const { id } = placement;
     const { host, replicas } = this.#options;
     const replica = replicaOn(placement, host)!;
@@ -219,7 +246,11 @@ export class HostedGroups<T extends OpenReplica> {
         `The data of group ${id} is missing. Start the node with an empty data directory`,
       );
     }
-    const hosted = replicas.open(placement, replica.id);
+    const hosted = replicas.open(placement, { member: replica.id, isNew });
+    if (hosted === null) {
+      this.#withoutSpace.add(id);
+      return false;
+    }
     if (isNew) {
       // After the files exist, so that a crash in between doesn't look like their loss, and before the
       // replica can vote.
@@ -228,6 +259,7 @@ export class HostedGroups<T extends OpenReplica> {
     }
     this.#open.set(id, hosted);
     this.#observer?.opened(hosted, placement);
+    return true;
   }
 
   /**

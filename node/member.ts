@@ -217,7 +217,10 @@ export class Member {
     return this.#balancing.weakest;
   }
 
-  #isUp(host: MemberId): boolean {
+  /** False also for a former member, whose node runs with another disk. */
+  isUp(host: MemberId): boolean {
+    const { voters, learners } = this.group.configuration;
+    if (!voters.includes(host) && !learners.includes(host)) return false;
     return host === this.#options.identity.memberId ||
       this.peers.connected(nodeOfMember(host));
   }
@@ -432,7 +435,7 @@ export class Member {
       readsOf: (group) => this.groups.readsOf(group),
       tickMs: config.settings.tickMs,
       locations: () => this.#locations,
-      isUp: (host) => this.#isUp(host),
+      isUp: (host) => this.isUp(host),
       isDiskFull: () => this.#writeRefusal !== null,
       send: (message) =>
         this.peers.send(nodeOfMember(message.to), GROUP, message),
@@ -501,9 +504,13 @@ export class Member {
     const wasFull = this.#writeRefusal !== null;
     const disks = [...this.#hosted()].map(({ disk }) => disk);
     if (wasFull && this.group.ticks % SPACE_RETRY_TICKS === 0) {
-      for (const disk of disks) disk.makeSpace();
+      for (const disk of disks) {
+        const isIdle = disk !== this.disk && !disk.rows.full &&
+          !disk.rows.dirty;
+        if (!isIdle) disk.makeSpace();
+      }
     }
-    const isFull = disks.some(({ full }) => full);
+    const isFull = this.groups.lacksSpace || disks.some(({ full }) => full);
     if (wasFull === isFull) return;
     this.#writeRefusal = isFull
       ? `no space left on the disk of ${this.#options.directory}`

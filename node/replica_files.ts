@@ -5,16 +5,17 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import { damaged, readJson, writeJson } from "../base/json_file.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { BackgroundCheckpointer } from "../disk/checkpointer.ts";
 import { Disk, type DiskTimes } from "../disk/disk.ts";
+import { availableBytes } from "../disk/free_space.ts";
 import { simpleConfiguration } from "../replicate/members.ts";
 import type { MemberId } from "../replicate/message.ts";
 import type { GroupId, GroupPlacement } from "../store/catalogue.ts";
 import { HostedGroup, type HostOptions } from "./hosted_group.ts";
-import type { Replicas } from "./hosted_groups.ts";
+import type { OwnReplica, Replicas } from "./hosted_groups.ts";
 
 /**
  * Each commit of a group costs syncs of its own, so they are rarer than those of `default`. A node replays
@@ -80,7 +81,25 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
     }
   }
 
-  open({ id, founders }: GroupPlacement, member: MemberId): HostedGroup {
+  hasSpace(): boolean {
+    // The other groups must still be able to copy their write-ahead logs.
+    const wantedBytes = LIMITS.groupWalReserveBytes + LIMITS.walReserveBytes;
+    return availableBytes(this.#host.directory) >= wantedBytes;
+  }
+
+  open(placement: GroupPlacement, replica: OwnReplica): HostedGroup | null {
+    try {
+      return this.#open(placement, replica);
+    } catch (error) {
+      if (hasCode(error, "DISK_FULL")) return null;
+      throw error;
+    }
+  }
+
+  #open(
+    { id, founders }: GroupPlacement,
+    { member, isNew }: OwnReplica,
+  ): HostedGroup {
     const { main, checkpointer, times } = this.#options;
     // A replica that was added later receives the configuration from the leader.
     const bootstrap = simpleConfiguration(founders.map(({ id }) => id));
@@ -88,6 +107,7 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
       path: this.#pathOf(id),
       bootstrap,
       group: id,
+      mustExist: !isNew,
       journal: main.disk.journal,
       reserve: { walBytes: LIMITS.groupWalReserveBytes, journalBytes: 0 },
       cacheBytes: LIMITS.groupCacheBytes,

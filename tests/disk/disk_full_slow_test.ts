@@ -300,3 +300,42 @@ if (has([...CLUSTER_NEEDS, "mount"]) && !mayMount()) {
     { sanitizeOps: false, sanitizeResources: false },
   );
 }
+
+needs(
+  [...CLUSTER_NEEDS, "mount"],
+  "full disk: a node without space for its shards keeps running, also after a restart",
+  async () => {
+    const { connect } = await import("../../client/client.ts");
+    await using dir = await tempDir();
+    await using small = await SmallCluster.start(dir.path);
+    const { cluster, disks } = small;
+    const options = { timeoutMs: 30_000 };
+    await using admin = await connect(cluster.addresses, options);
+    await admin.databases.create("old", { shards: 4 });
+    await cluster.agreed("old#3");
+    disks.addBallast("node3", 10 * MIB);
+    await admin.databases.create("new", { shards: 12 });
+    const useNode3 = async (database: string) => {
+      await using kv = await connect(cluster.address("node3"), {
+        ...options,
+        database,
+      });
+      assertEquals(await kv.count(), 0);
+    };
+    await useNode3("new");
+    // Stopping frees the reserves. Other programs take all but that of default.
+    assertEquals((await cluster.stop("node3")).code, 0);
+    disks.dropBallast("node3");
+    disks.addBallast("node3", 33 * MIB);
+    await cluster.restart("node3");
+    await useNode3("old");
+    disks.dropBallast("node3");
+    for (const shard of ["old#3", "new#11"]) {
+      await cluster.agreed(
+        shard,
+        cluster.ids,
+      );
+    }
+  },
+  { sanitizeOps: false, sanitizeResources: false, ignore: !mayMount() },
+);

@@ -234,3 +234,17 @@ clusterTest(
     assertEquals(linesWith("already being sent"), []);
   },
 );
+
+clusterTest(
+  "databases: a node with a truncated file stops, instead of voting without its data",
+  { nodes: 1 },
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses);
+    await admin.databases.create("orders");
+    await cluster.stop("node1");
+    await Deno.truncate(`${cluster.dataDir("node1")}/g1.db`);
+    cluster.launch("node1");
+    await cluster.node("node1").waitForLine("it has lost its contents", 20_000);
+    await cluster.node("node1").exited;
+  },
+);

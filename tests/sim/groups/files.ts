@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Replicas } from "../../../node/hosted_groups.ts";
+import type { OwnReplica, Replicas } from "../../../node/hosted_groups.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import type { MemberId } from "../../../replicate/message.ts";
 import type { GroupId, GroupPlacement } from "../../../store/catalogue.ts";
@@ -65,7 +65,10 @@ export class SimFiles implements Replicas<OpenNodeReplica> {
     this.#node.onWrite("after");
   }
 
-  open({ id, founders }: GroupPlacement, member: MemberId): OpenNodeReplica {
+  open(
+    { id, founders }: GroupPlacement,
+    { member }: OwnReplica,
+  ): OpenNodeReplica {
     const closed = this.#closed.get(id);
     if (closed === undefined) this.#node.onWrite("before");
     const bootstrap = simpleConfiguration(founders.map(({ id }) => id));
