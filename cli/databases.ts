@@ -119,6 +119,14 @@ export function overviewOf(list: DatabaseList): string[] {
   ];
 }
 
+/** A line that names the databases with a shard without a known leader, if there are any. */
+export function leaderlessOf({ databases }: DatabaseList): string[] {
+  const names = databases.filter(({ shards }) =>
+    shards.some(({ leader }) => leader === "")
+  ).map(({ name }) => name);
+  return names.length === 0 ? [] : [`no leader known for: ${names.join(", ")}`];
+}
+
 function drainingText(
   node: string,
   databases: readonly DatabaseInfo[],
@@ -130,7 +138,7 @@ function drainingText(
     `${node} is draining: databases and shards left: ${left.length}`;
   return left.some(({ isMoving }) => isMoving)
     ? state
-    : `${state}, which wait for another node`;
+    : `${state}, none of them moving yet`;
 }
 
 function databaseTable(databases: readonly DatabaseInfo[]): string[] {

@@ -15,7 +15,7 @@ import {
 } from "./cluster_summary.ts";
 import type { Client, NodeStatus } from "../client/client.ts";
 import { DkvError, type ErrorCode } from "../base/errors.ts";
-import { overviewOf } from "./databases.ts";
+import { leaderlessOf, overviewOf } from "./databases.ts";
 import { identityOf } from "./identity.ts";
 import {
   connectClient,
@@ -148,7 +148,8 @@ class Monitor {
     const hasOthers = rows.some(({ status }) => status?.weakestShard);
     if (!hasOthers || this.#client === null) return [];
     try {
-      return ["", ...overviewOf(await this.#client.databases.list())];
+      const list = await this.#client.databases.list();
+      return ["", ...overviewOf(list), ...leaderlessOf(list).map(yellow)];
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       return ["", `Cannot list the databases: ${oneLine(error.message)}`];

@@ -1,7 +1,7 @@
 /** `dkv database`, and the option `--database` of other commands. */
 
 import { assertEquals, assertMatch } from "@std/assert";
-import { overviewOf } from "../../cli/databases.ts";
+import { leaderlessOf, overviewOf } from "../../cli/databases.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { endpoints, run, runOn } from "../harness/dkv.ts";
 
@@ -71,11 +71,12 @@ clusterTest(
     );
     assertMatch(
       all.out,
-      /^node1 is draining: .* left: 4, which wait for another node$/m,
+      /^node1 is draining: .* left: 4, none of them moving yet$/m,
     );
     assertMatch(status.out, /^events +3 +node1 +\d+ % +\d+ KiB +0$/m);
     assertMatch(one.out, /^SHARD +LEADER +NODES +LOAD +SIZE +STATE\n/);
     assertMatch(one.out, /^2 +node1 +node1 +\d+ % +\d+ KiB$/m);
+    assertEquals(await on("user", "list"), await on("user"));
     assertEquals(JSON.parse(json.out).databases.length, 3);
     assertEquals(await on("database", "drain", "node1", "--undo"), done);
 
@@ -91,7 +92,9 @@ Deno.test("cli: a node isn't drained while its last replica is being copied", ()
     const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
     const shards = [{ ...shard, ...place }];
     const databases = [{ name: "orders", isSharded: false, quota, shards }];
-    return overviewOf({ databases, drainingNodes: ["node1"] }).at(-1);
+    const list = { databases, drainingNodes: ["node1"] };
+    assertEquals(leaderlessOf(list), ["no leader known for: orders"]);
+    return overviewOf(list).at(-1);
   };
   assertEquals(
     lastLine(["node1"]),
