@@ -200,13 +200,25 @@ export class Balancing {
     const { state } = this;
     if (state.groups.length === 0) return;
     this.#balancer ??= new Balancer(this.#options.balancer);
-    const decisions = this.#balancer.decide(state);
+    const groups = state.groups.map((group) => this.#afterTransfer(group));
+    const decisions = this.#balancer.decide({ ...state, groups });
     const { epoch } = catalogue;
     for (const decision of decisions) {
       const { group } = decision;
       const hosts = hostsAfter(decision, catalogue.group(group)!);
       change({ type: "placeGroup", group, hosts, epoch });
     }
+  }
+
+  /**
+   * The group with the leader that it will soon have. Transfers take seconds to be reported, and the
+   * balancer would meanwhile correct the same imbalance again.
+   */
+  #afterTransfer(group: BalancerGroup): BalancerGroup {
+    const { hosts: [first = ""], leader } = group;
+    const willLead = leader !== null && this.#options.isUp(first) &&
+      !this.#fullDisks.has(first);
+    return willLead ? { ...group, leader: first } : group;
   }
 
   #nodeAt(location: NodeLocation): BalancerNode {
@@ -252,9 +264,13 @@ function hostsAfter(
   decision: Decision,
   { replicas }: GroupPlacement,
 ): readonly MemberId[] {
-  if (decision.type === "place") return decision.hosts;
-  const { target } = decision;
-  const others = replicas.map(({ host }) => host)
-    .filter((host) => host !== target);
-  return [target, ...others];
+  const before = replicas.map(({ host }) => host);
+  if (decision.type === "transferLeadership") {
+    const { target } = decision;
+    return [target, ...before.filter((host) => host !== target)];
+  }
+  // The new host is the last one. The balancer expects it to lead if it replaces the leader.
+  const { hosts, reason } = decision;
+  const replacesLeader = reason === "balance" && hosts[0] !== before[0];
+  return replacesLeader ? [...hosts.slice(-1), ...hosts.slice(0, -1)] : hosts;
 }
