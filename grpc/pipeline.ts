@@ -211,7 +211,9 @@ class PipelineStream {
       else this.#write(operation, sender);
     }
     if (gets.length > 0) this.#read(gets, sender);
-    if (endsSession) this.#context.service.endSession(sender.session);
+    if (endsSession && refusal === null) {
+      this.#context.service.endSession(sender.session);
+    }
   }
 
   /**

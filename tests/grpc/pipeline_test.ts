@@ -7,6 +7,7 @@ import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";
 import type { Context, DuplexStream } from "../../grpc/handler.ts";
 import { defaultSettings } from "../../base/config.ts";
+import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
 import { Disk } from "../../disk/disk.ts";
@@ -98,6 +99,15 @@ class Fixture {
         timeoutMs: 0,
         ...operation,
       })),
+    });
+  }
+
+  endSession(): void {
+    this.#call.emit("data", {
+      client: "c",
+      doneBelow: 0,
+      operations: [],
+      endsSession: true,
     });
   }
 
@@ -254,3 +264,15 @@ needs(
     assertEquals(results.map(outcome), ["1 AUTH_REQUIRED", "2 AUTH_REQUIRED"]);
   },
 );
+
+needs(["env"], "pipeline: a stranger can't end a session", () => {
+  const fixture = new Fixture();
+  let ended = 0;
+  fixture.service.endSession = () => void ended++;
+  fixture.endSession();
+  assertEquals(ended, 1);
+  fixture.service.refusalOfStranger = () =>
+    new DkvError("AUTH_REQUIRED", "Log in");
+  fixture.endSession();
+  assertEquals(ended, 1);
+});
