@@ -110,6 +110,22 @@ export const LIMITS = {
   unsentBytesMax: 64 * MIB,
   /** Compressed requests of all clients of a node, after decompression. */
   inflatedBytesPerSecond: 128 * MIB,
+  /** Fields of one protobuf message, without those of nested ones. Each element of a list counts. */
+  messageFieldsMax: 65_536,
+  /** Elements of all lists of a request. Well above `nestedOperationsMax`, whose error says more. */
+  requestElementsMax: 16_384,
+  /** Fields of a request, with nested ones. */
+  requestFieldsMax: 150_000,
+  /** The same for `Pipeline`: the client sends up to 1 MiB of operations, and then one more. */
+  pipelineElementsMax: 220_000,
+  pipelineFieldsMax: 750_000,
+  /** After decoding requests for this long, a node does its other work first. */
+  decodeTurnMs: 20,
+  /** Requests on a stream whose client is behind: enough to create and cancel all of its watches. */
+  unreadRequestsMax: 20_000,
+  /** The same for reflection, whose responses are whole `.proto` files. */
+  reflectionUnreadMax: 100,
+  reflectionRequestBytesMax: 4 * KIB,
   /** The HTTP/2 window of a client's connection, and of each call on it. */
   receiveWindowBytes: 4 * MIB,
   /** Operations in flight on one `Pipeline` stream. */

@@ -6,6 +6,7 @@
 
 import type { Key } from "../store/command.ts";
 import { type DenoKvValue, encodingNumber } from "../store/denokv_value.ts";
+import { LIMITS } from "../base/limits.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 
 /** An entry as clients receive it: its key doesn't have the prefix that dkv adds in the store. */
@@ -59,8 +60,15 @@ export function readSnapshotRead(data: Uint8Array): ReadRange[] {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === (1 << 3 | 2)) ranges.push(readRange(reader));
     else reader.skip(tag, 1);
+    checkElements(reader, ranges.length);
   }
   return ranges;
+}
+
+/** Stops reading far above the limits of any configuration, which are checked afterwards. */
+function checkElements(reader: Reader, count: number): void {
+  const max = LIMITS.messageFieldsMax;
+  if (count > max) throw reader.malformed(`too many elements, at most ${max}`);
 }
 
 function readRange(reader: Reader): ReadRange {
@@ -91,6 +99,7 @@ export function readAtomicWrite(data: Uint8Array): AtomicWrite {
       reader.skip(tag);
       enqueues++;
     } else reader.skip(tag, 3);
+    checkElements(reader, checks.length + mutations.length);
   }
   return { checks, mutations, enqueues };
 }
@@ -158,6 +167,7 @@ export function readWatch(data: Uint8Array): Key[] {
     }
     reader.leave(outer);
     keys.push(key);
+    checkElements(reader, keys.length);
   }
   return keys;
 }

@@ -294,6 +294,9 @@ export function checkedDefinition(
       try {
         return method.requestDeserialize(bytes);
       } catch (cause) {
+        if (cause instanceof DkvError && cause.code === "TOO_MANY_OPERATIONS") {
+          return new InvalidRequest(cause);
+        }
         const text = `The request is not a ${name} message: ${
           (cause as Error).message
         }`;

@@ -17,6 +17,9 @@
 import type { Buffer } from "node:buffer";
 import type { Key, PutOperation, StoredEntry } from "../store/command.ts";
 import type { WireHeader } from "./handler.ts";
+import { toBuffer } from "../base/buffer.ts";
+import { joinBytes } from "../base/bytes.ts";
+import { LIMITS } from "../base/limits.ts";
 import {
   type fromDelete,
   fromOptionalEntry,
@@ -117,12 +120,12 @@ export class PipelineCodec {
   decode(bytes: Buffer): WirePipelineRequest {
     const request = readOrNull((bytes) => this.#decode(bytes), bytes);
     if (request !== null) return request;
-    // Either malformed, so that the fallback throws, or it has a number beyond the safe integers.
+    // Either the fallback throws, too, or the request has a number beyond the safe integers.
     const decoded = this.#fallback.decode(bytes);
     return { ...decoded, client: toKey(decoded.client) };
   }
 
-  #decode(bytes: Buffer): WirePipelineRequest {
+  #decode(bytes: Buffer): WirePipelineRequest | null {
     const request: WirePipelineRequest = {
       client: "",
       doneBelow: 0,
@@ -130,8 +133,13 @@ export class PipelineCodec {
       endsSession: false,
     };
     const reader = new Reader(bytes);
+    // The fallback gets its operations together, so that its limit of fields applies to their sum.
+    const others: Uint8Array[] = [];
+    const positions: number[] = [];
+    let fields = 0;
     let start = 0;
     for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+      if (++fields > LIMITS.messageFieldsMax) return null;
       if (tag === REQUEST_OPERATIONS) {
         const outer = reader.enter();
         const { end } = reader;
@@ -139,8 +147,8 @@ export class PipelineCodec {
         reader.moveTo(end, outer); // `readPlain` may have stopped anywhere inside the operation.
         if (plain !== null) request.operations.push(plain);
         else {
-          const alone = bytes.subarray(start, reader.at);
-          request.operations.push(...this.#fallback.decode(alone).operations);
+          others.push(bytes.subarray(start, reader.at));
+          positions.push(request.operations.length++);
         }
       } else if (tag === REQUEST_CLIENT) request.client = reader.latin1();
       else if (tag === REQUEST_DONE_BELOW) request.doneBelow = reader.int64();
@@ -149,6 +157,10 @@ export class PipelineCodec {
       } else reader.skip(tag);
       start = reader.at;
     }
+    if (others.length === 0) return request;
+    const { operations } = this.#fallback.decode(toBuffer(joinBytes(others)));
+    if (operations.length !== others.length) return null;
+    positions.forEach((to, from) => request.operations[to] = operations[from]!);
     return request;
   }
 

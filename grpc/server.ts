@@ -24,6 +24,7 @@ import type { Credentials } from "../node/authentication.ts";
 import type { NodeCertificate } from "../tls/node_certificate.ts";
 import { PeerCredentials } from "../tls/peer_credentials.ts";
 import { Relay, type RelayRoutes } from "./relay.ts";
+import { RequestPacer } from "./request_pacer.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
 
 /** How often connections are checked for timeouts. */
@@ -78,6 +79,7 @@ export class GrpcServer {
     inflatedBytes: 0,
   };
   readonly #clock = new BatchClock();
+  readonly #pacer = new RequestPacer();
   /** The response to unknown methods while some services are still to be added; null afterwards. */
   notReady: string | null = null;
   readonly #methods = new Map<string, ServerMethod>();
@@ -227,6 +229,7 @@ export class GrpcServer {
       relay: (info) => this.#relay.route(this.#withDatabase(info)),
       load: this.load,
       clock: this.#clock,
+      pacer: this.#pacer,
       isSpare,
       isVital: (path) => this.#vitalPaths.includes(path),
       isSecure: this.#tls !== null,

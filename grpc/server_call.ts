@@ -17,6 +17,8 @@ import type { BatchClock } from "./batch_clock.ts";
 import type { CallStatistics } from "./call_statistics.ts";
 import { toStatus } from "./handler.ts";
 import { RequestDecompressor } from "./request_decompressor.ts";
+import type { PacedCall, RequestPacer } from "./request_pacer.ts";
+import { RequestQueue } from "./request_queue.ts";
 import type { CallStream, StreamOwner } from "./stream_owner.ts";
 
 /** A method that the server offers. */
@@ -53,6 +55,10 @@ export interface CallSender {
   end(stream: CallStream, trailers: HeaderList): void;
   /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
   mayInflate(bytes: number): boolean;
+  /** Null for methods that never wait: those for other nodes. */
+  pacerOf(path: string): RequestPacer | null;
+  /** Called when input that had to wait was handled, which changes the memory of the request. */
+  onResumed(stream: CallStream): void;
   /** Called once for each call, when it is over. */
   onDone(call: StreamOwner): void;
 }
@@ -69,6 +75,8 @@ const CALL_BYTES = 2048;
 const REQUEST_TICKS_MAX = 60;
 /** `write` returns false when this much of a call is unsent. */
 const QUEUED_BYTES_MAX = 256 * 1024;
+/** A unary request up to this size costs little more than its call, and never waits. */
+const SMALL_REQUEST_BYTES = 512;
 const MESSAGE_CHARACTERS_MAX = 2048;
 /** Not part of the metadata that handlers get. */
 const PROTOCOL_HEADERS: ReadonlySet<string> = new Set([
@@ -88,7 +96,7 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = {
   n: 0.000_001,
 };
 
-export class ServerCall extends EventEmitter implements StreamOwner {
+export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
   request: unknown;
   cancelled = false;
   /** The part of {@linkcode requestBytes} that the connection has counted. */
@@ -100,12 +108,23 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   readonly #decompressor: RequestDecompressor | null;
   readonly #deadline: number;
   readonly #startedMs: number;
+  /** Both null while the call needs no pacing. */
+  #queue: RequestQueue | null = null;
+  #pacer: RequestPacer | null = null;
+  /** True while the pacer has more steps to run. */
+  #isWaiting = false;
+  /** True once the client has sent everything. */
+  #hasEnd = false;
+  #receivedBytes = 0;
+  /** Requests since the client has fallen behind with reading. */
+  #unreadRequests = 0;
+  /** The message of a unary call, until the request is complete. Decoded, it may be far larger. */
+  #message: Uint8Array | null = null;
   /** The size of the message of a unary call. */
   #messageBytes = 0;
   /** How long the request has been incomplete. */
   #requestTicks = 0;
   #isRunning = false;
-  #hasRequest = false;
   #hasSentHeaders = false;
   #isDone = false;
   #needsDrain = false;
@@ -141,7 +160,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   /** The memory that the request takes. */
   get requestBytes(): number {
     return CALL_BYTES + this.#info.bytes + this.#messageBytes +
-      this.#reader.partialBytes;
+      this.#reader.partialBytes + (this.#queue?.bytes ?? 0);
   }
 
   /** What the client has not read yet of all responses on its connection. */
@@ -168,20 +187,50 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   /** Takes data from the client. */
   receive(data: Uint8Array, isEnd: boolean): void {
     if (this.#isDone) return;
+    this.#receivedBytes += data.length;
+    this.#hasEnd ||= isEnd;
+    const { requestStream, path } = this.#info.method.definition;
+    const isCheap = !requestStream &&
+      this.#receivedBytes <= SMALL_REQUEST_BYTES &&
+      (this.#info.encoding ?? "identity") === "identity";
+    if (!isCheap) this.#pacer ??= this.#sender.pacerOf(path);
+    if (this.#pacer === null) return this.#receiveNow(data);
+    this.#queue ??= new RequestQueue(this.#reader);
+    this.#queue.push(data);
+    if (this.#isWaiting) return;
+    this.#isWaiting = !this.#pacer.run(this, this.#sender);
+    if (this.#isWaiting) this.#queue.detach();
+  }
+
+  #receiveNow(data: Uint8Array): void {
     try {
       if (data.length > 0) {
         const messages = this.#reader.read(data);
         this.#limitInflated();
         for (const message of messages) this.#onMessage(message);
       }
+      if (this.#hasEnd) this.#onEnd();
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
-      return this.fail(error);
+      this.fail(error);
     }
-    if (!isEnd || this.#isDone) return;
-    if (this.#info.method.definition.requestStream) this.emit("end");
-    else if (this.#hasRequest) this.#run();
-    else this.fail(new DkvError("MALFORMED", "The request has no message"));
+  }
+
+  step(): boolean {
+    const queue = this.#queue!;
+    if (this.#isWaiting) this.#sender.clock.expire();
+    try {
+      const message = queue.shift();
+      this.#limitInflated();
+      if (message !== undefined) this.#onMessage(message);
+      if (this.#hasEnd && queue.isEmpty) this.#onEnd();
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      this.fail(error);
+    }
+    if (this.#isWaiting && !this.#isDone) this.#sender.onResumed(this.#stream);
+    this.#isWaiting &&= !queue.isEmpty;
+    return !queue.isEmpty;
   }
 
   /** A few compressed bytes can take long to decompress. */
@@ -214,6 +263,9 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   #close(status: number): void {
     const seconds = (this.#sender.clock.nowMs - this.#startedMs) / 1000;
     this.#info.method.statistics.handled(status, seconds);
+    this.#message = null;
+    this.#queue?.clear();
+    if (this.#isWaiting) this.#pacer?.remove(this, this.#sender);
     this.#sender.onDone(this);
     this.emit("close");
   }
@@ -243,31 +295,61 @@ export class ServerCall extends EventEmitter implements StreamOwner {
       !this.#sender.hasRoom(this.#stream, QUEUED_BYTES_MAX / 2)
     ) return;
     this.#needsDrain = false;
+    this.#unreadRequests = 0;
     this.emit("drain");
   }
 
+  /** Ends the call, and tells its handler to stop. */
   fail(error: DkvError): void {
+    if (this.#isDone) return;
+    this.cancelled = true;
     this.#fail(toStatus(error));
+    this.emit("cancelled", "cancelled");
   }
 
   #onMessage(bytes: Uint8Array): void {
-    const { requestStream, requestDeserialize } = this.#info.method.definition;
-    if (!requestStream && this.#hasRequest) {
+    if (this.#isDone) return;
+    if (this.#message !== null) {
       throw new DkvError("MALFORMED", "The request has more than one message");
     }
-    this.#hasRequest = true;
     this.#info.method.statistics.received++;
-    let message: unknown;
+    if (this.#info.method.definition.requestStream) {
+      if (this.#needsDrain) this.#limitUnread();
+      return void this.emit("data", this.#decode(bytes));
+    }
+    this.#message = bytes;
+    this.#messageBytes = bytes.length;
+  }
+
+  /** Handlers respond to each request, even if the client reads nothing. */
+  #limitUnread(): void {
+    const max = LIMITS.unreadRequestsMax;
+    if (++this.#unreadRequests <= max) return;
+    const text = `Too many unread responses on this stream: at most ${max}`;
+    throw new DkvError("OVERLOADED", text);
+  }
+
+  #onEnd(): void {
+    if (this.#isDone) return;
+    if (this.#info.method.definition.requestStream) {
+      return void this.emit("end");
+    }
+    if (this.#message === null) {
+      throw new DkvError("MALFORMED", "The request has no message");
+    }
+    this.request = this.#decode(this.#message);
+    this.#message = null;
+    this.#run();
+  }
+
+  #decode(bytes: Uint8Array): unknown {
     try {
-      message = requestDeserialize(toBuffer(bytes));
+      return this.#info.method.definition.requestDeserialize(toBuffer(bytes));
     } catch (cause) {
       throw new DkvError("MALFORMED", "The request can't be decoded", {
         cause,
       });
     }
-    if (requestStream) return void this.emit("data", message);
-    this.request = message;
-    this.#messageBytes = bytes.length;
   }
 
   #run(): void {

@@ -22,6 +22,7 @@ import { TOKEN_HEADER } from "./handler.ts";
 import type { HttpRoutes } from "./http_routes.ts";
 import { DATABASE_HEADER } from "./handler.ts";
 import { RELAYED_USER } from "./relay.ts";
+import type { RequestPacer } from "./request_pacer.ts";
 import {
   type CallInfo,
   type CallSender,
@@ -51,6 +52,7 @@ export interface ServerConnectionOptions {
   readonly relay: (info: CallInfo) => CallInfo;
   readonly load: ServerLoad;
   readonly clock: BatchClock;
+  readonly pacer: RequestPacer;
   /** True for a connection above the limits: it serves only vital calls. */
   readonly isSpare: boolean;
   readonly isVital: (path: string) => boolean;
@@ -408,6 +410,14 @@ export class ServerConnection implements CallSender, HttpSender {
   onDone(call: StreamOwner): void {
     this.#calls.delete(call);
     this.#countRequest(call);
+  }
+
+  pacerOf(path: string): RequestPacer | null {
+    return this.#options.isVital(path) ? null : this.#options.pacer;
+  }
+
+  onResumed(stream: CallStream): void {
+    this.#limitRequests(stream);
   }
 
   mayInflate(bytes: number): boolean {

@@ -8,7 +8,6 @@
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
-import { ReflectionService } from "@grpc/reflection";
 import { LIMITS } from "../base/limits.ts";
 import {
   fromDelete,
@@ -72,6 +71,7 @@ import {
   type WireListResponse,
 } from "./codec.ts";
 import { definitionsOf } from "./proto.ts";
+import { addReflection } from "./reflection.ts";
 import { databaseHandlers } from "./databases.ts";
 import { userHandlers } from "./users.ts";
 import { serveWatch } from "./watch.ts";
@@ -126,8 +126,7 @@ export class GrpcServices {
       server.addService(checked, handlers);
     }
     this.#health.addTo(server);
-    new ReflectionService({ ...this.#definition, ...reflectAlso })
-      .addToServer(server as grpc.Server);
+    addReflection(server, { ...this.#definition, ...reflectAlso });
   }
 
   writeMetrics(text: MetricsText): void {

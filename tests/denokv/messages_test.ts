@@ -204,3 +204,10 @@ Deno.test("denokv messages: skips unknown fields, and refuses malformed bytes wi
   // Field 1 with the wire type of a number.
   assertThrows(() => readWatch(Uint8Array.of(1 << 3, 1)), DkvError);
 });
+
+Deno.test("denokv messages: stops reading at too many elements", () => {
+  const body = new Uint8Array(200_000).map((_, at) => at % 2 ? 0 : 1 << 3 | 2);
+  for (const read of [readAtomicWrite, readSnapshotRead, readWatch]) {
+    assertThrows(() => read(body), DkvError, "too many elements");
+  }
+});

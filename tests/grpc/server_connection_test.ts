@@ -10,6 +10,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { BatchClock } from "../../grpc/batch_clock.ts";
 import { CallStatistics } from "../../grpc/call_statistics.ts";
 import { HttpRoutes } from "../../grpc/http_routes.ts";
+import { RequestPacer } from "../../grpc/request_pacer.ts";
 import type { ServerMethod } from "../../grpc/server_call.ts";
 import type { ServerConnection } from "../../grpc/server_connection.ts";
 import * as frame from "../../http2/frame.ts";
@@ -81,6 +82,7 @@ class FakeClient extends EventEmitter {
           onDefect: () => {},
         }),
         clock: new BatchClock(),
+        pacer: new RequestPacer({ nowMs: () => 0, after: () => {} }),
         load: this.load,
         isSecure: false,
         isSpare: false,
