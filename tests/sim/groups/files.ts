@@ -59,7 +59,8 @@ export class SimFiles implements Replicas<OpenNodeReplica> {
   remove(id: GroupId): void {
     if (!this.exists(id)) return;
     this.#node.onWrite("before");
-    this.#node.removed(id);
+    // A file that was never listed is from a crash before its replica started.
+    if (this.load().has(id)) this.#node.removed(id);
     this.#open.delete(id);
     this.#closed.delete(id);
     this.#node.onWrite("after");
