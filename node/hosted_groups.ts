@@ -15,7 +15,12 @@ import { DkvError } from "../base/errors.ts";
 import type { Disk } from "../disk/disk.ts";
 import { PROMOTION_LAG_MAX } from "../replicate/leader.ts";
 import { membersOf } from "../replicate/members.ts";
-import type { MemberId, Message } from "../replicate/message.ts";
+import type {
+  ConfigurationChange,
+  MemberId,
+  Message,
+  Term,
+} from "../replicate/message.ts";
 import type { GroupId, GroupPlacement, Replica } from "../store/catalogue.ts";
 import type { CatalogueChange } from "../store/catalogue_change.ts";
 import { TRUSTED } from "../store/caller.ts";
@@ -29,6 +34,7 @@ const OPENED_PER_TICK = 4;
 const LEAD_TICKS_MIN = 40;
 /** How often a leader continues a move. Reads on a replica that has left wait until the move ends. */
 const MOVE_TICKS = 4;
+const READ_TIMEOUT_MS = 2000;
 
 /** A running replica. */
 export interface OpenReplica {
@@ -100,6 +106,8 @@ export class HostedGroups<T extends OpenReplica> {
   #observer: GroupObserver | null = null;
   /** The tick on which this node was first seen to lead a group. */
   readonly #leadingSince = new WeakMap<Group, number>();
+  /** The term of a group in which this node has brought its catalogue up to date. */
+  readonly #informedTerm = new WeakMap<Group, Term>();
   /** The epoch of the catalogue that {@linkcode update} has completed; -1 at first. */
   #epoch = -1;
 
@@ -297,7 +305,7 @@ export class HostedGroups<T extends OpenReplica> {
       group.core,
       placement.replicas.map(({ id }) => id),
     );
-    if (change !== null) return group.configure(change);
+    if (change !== null) return this.#configure(group, change);
     this.#handOver(group, placement);
     if (placement.former.length === 0) return;
     group.sleep.disturb(); // Until the report has been accepted.
@@ -306,7 +314,25 @@ export class HostedGroups<T extends OpenReplica> {
       placement.replicas.every(({ id }) => members.includes(id));
     if (!isThere) return;
     const { epoch } = this.#catalogue;
-    this.propose({ type: "settleGroup", group: group.id, members, epoch });
+    const { term } = group.core;
+    // Nodes delete their data after this report, so it must not come from a deposed leader.
+    afterRead(group, () => {
+      if (group.core.role !== "leader" || group.core.term !== term) return;
+      this.propose({ type: "settleGroup", group: group.id, members, epoch });
+    });
+  }
+
+  /**
+   * Changes the members, once this node knows the catalogue at least as well as earlier leaders did.
+   * Otherwise, it could move the group back to replicas that are about to be deleted.
+   */
+  #configure(group: Group, change: ConfigurationChange): void {
+    const { term } = group.core;
+    if (this.#informedTerm.get(group) === term) return group.configure(change);
+    afterRead(
+      this.#options.main.group,
+      () => this.#informedTerm.set(group, term),
+    );
   }
 
   /** Transfers leadership to the first replica if it can lead. */
@@ -336,6 +362,15 @@ export class HostedGroups<T extends OpenReplica> {
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
     }
+  }
+}
+
+/** Calls `done` if a linearizable read succeeds. Otherwise, the next attempt follows soon. */
+function afterRead(group: Group, done: () => void): void {
+  try {
+    group.read((error) => error === null && done(), READ_TIMEOUT_MS);
+  } catch (error) {
+    if (!(error instanceof DkvError)) throw error;
   }
 }
 

@@ -6,6 +6,7 @@ import {
   type HostedGroupsOptions,
   type OpenReplica,
 } from "../../node/hosted_groups.ts";
+import type { ReadCallback } from "../../node/pending_reads.ts";
 import type { GroupPlacement } from "../../store/catalogue.ts";
 
 const HOST = "node1";
@@ -76,30 +77,37 @@ Deno.test("hosted_groups: a node opens and deletes many replicas only while it h
   assertEquals(open(), 0);
 });
 
-Deno.test("hosted_groups: a leader doesn't hand over to a node with a full disk", () => {
+/** A node that leads a group which node2 should lead. */
+function leadingNode() {
   const replicas = ["node2", HOST].map((host) => ({ id: `${host}/1`, host }));
   const wanted = { ...placement("g1"), replicas };
   const catalogue = { epoch: 1, group: () => wanted, groupsOf: () => [wanted] };
-  let isFull = true;
+  const disk = { isFull: true };
+  const changes: unknown[] = [];
+  const reads: ReadCallback[] = [];
   const transfers: (string | null)[] = [];
   const voters = replicas.map(({ id }) => id);
   const group = {
     ...{ id: "g1", member: `${HOST}/1`, ticks: 0 },
     core: {
-      ...{ role: "leader", lastIndex: 9 },
+      ...{ role: "leader", lastIndex: 9, term: 1 },
       configuration: { voters, votersOutgoing: [], learners: [] },
       progress: () => new Map([["node2/1", { isActive: true, match: 9 }]]),
     },
     tick() {
       this.ticks++;
     },
-    fullDisks: { has: () => isFull },
+    configure: (change: unknown) => changes.push(change),
+    fullDisks: { has: () => disk.isFull },
     transferLeadership: (to: string | null) => transfers.push(to),
   };
   const hosted = new HostedGroups({
     host: HOST,
     main: {
-      group: { store: { catalogue, state: { clusterId: "c" } } },
+      group: {
+        read: (done: ReadCallback) => reads.push(done),
+        store: { catalogue, state: { clusterId: "c" } },
+      },
       disk: { commit() {}, journal: { unopened: [], remove() {} } },
     } as unknown as HostedGroupsOptions<OpenReplica>["main"],
     replicas: {
@@ -113,9 +121,26 @@ Deno.test("hosted_groups: a leader doesn't hand over to a node with a full disk"
   const tick = () => {
     for (let at = 0; at < 100; at++) hosted.tick();
   };
+  return { tick, disk, transfers, changes, reads, voters, core: group.core };
+}
+
+Deno.test("hosted_groups: a leader doesn't hand over to a node with a full disk", () => {
+  const { tick, disk, transfers } = leadingNode();
   tick();
   assertEquals(transfers, []);
-  isFull = false;
+  disk.isFull = false;
   tick();
   assertEquals(transfers[0], "node2/1");
+});
+
+Deno.test("hosted_groups: a leader changes no members until its catalogue is current", () => {
+  const { tick, changes, reads, voters, core } = leadingNode();
+  voters.push("node3/2");
+  for (core.term of [1, 2]) {
+    tick();
+    assertEquals(changes, []);
+    reads.pop()!(null);
+    tick();
+    assertEquals(changes.splice(0)[0], { promote: [], remove: ["node3/2"] });
+  }
 });
