@@ -13,7 +13,6 @@ import type {
   Index,
   SnapshotMeta,
 } from "../replicate/message.ts";
-import { nextTurn } from "../base/next_turn.ts";
 import { KeyLoader } from "../store/key_loader.ts";
 import { SqliteRows } from "./sqlite.ts";
 import type { CopyRequest, CopyResult } from "./snapshot_worker.ts";
@@ -42,6 +41,7 @@ const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 const COPY_TIMEOUT_MS = 10 * 60_000;
 /** The sender waits for a minute. The keys that are left after this time are loaded in one step. */
 const LOAD_MS_MAX = 30_000;
+const LOAD_PAUSE_MS = 3;
 
 /** The snapshot files of one replica. */
 export class Snapshots {
@@ -161,7 +161,10 @@ async function loadKeys(path: string): Promise<KeyLoader> {
   const rows = new SqliteRows({ path });
   try {
     const endMs = performance.now() + LOAD_MS_MAX;
-    while (loader.step(rows) && performance.now() < endMs) await nextTurn();
+    while (loader.step(rows) && performance.now() < endMs) {
+      // Not `setImmediate`: Deno runs dozens of those in a row before it reads its sockets.
+      await new Promise((resolve) => setTimeout(resolve, LOAD_PAUSE_MS));
+    }
     return loader;
   } finally {
     rows.abandon();
