@@ -116,9 +116,9 @@ export const LIMITS = {
   requestElementsMax: 16_384,
   /** Fields of a request, with nested ones. */
   requestFieldsMax: 150_000,
-  /** The same for `Pipeline`: the client sends up to 1 MiB of operations, and then one more. */
-  pipelineElementsMax: 220_000,
-  pipelineFieldsMax: 750_000,
+  /** The same for `Pipeline`: the client sends up to 128 KiB of operations, and then one more. */
+  pipelineElementsMax: 48_000,
+  pipelineFieldsMax: 250_000,
   /** After decoding requests for this long, a node does its other work first. */
   decodeTurnMs: 20,
   /** Requests on a stream whose client is behind: enough to create and cancel all of its watches. */

@@ -63,8 +63,8 @@ const SEQUENCES_MAX = 4000;
 const WAITING_BYTES_MAX = 256 * 1024 * 1024;
 /** Approximate memory of a waiting operation, besides its encoded bytes. */
 const OPERATION_OVERHEAD_BYTES = 400;
-/** No operation is added to a message that has reached this size. */
-const MESSAGE_BYTES = 1024 * 1024;
+/** No operation is added to a message that has reached this size: see `LIMITS.pipelineElementsMax`. */
+const MESSAGE_BYTES = 128 * 1024;
 
 /**
  * Timeout of the first attempt; doubled with each attempt. With `GRACE_MS`, it is as long as that of

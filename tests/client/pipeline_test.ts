@@ -192,7 +192,7 @@ test("closing the client ends its session, unless a write got no response", asyn
   assertEquals(ends(), [1, 1, 1, "end"]);
 });
 
-test("messages are split at 1 MiB, and at most 2048 operations are in flight", async () => {
+test("messages are split at 128 KiB, and at most 2048 operations are in flight", async () => {
   await using node = await FakeNode.start({
     role: "leader",
     behave: noResponse,
@@ -206,7 +206,7 @@ test("messages are split at 1 MiB, and at most 2048 operations are in flight", a
     "2048 operations in flight",
     () => node.operations.length >= 2048,
   );
-  assertGreaterOrEqual(node.messages.length, 2);
+  assertGreaterOrEqual(node.messages.length, 15);
   // The client sends no more until there is a response.
   await kv.status();
   assertEquals(node.operations.length, 2048);

@@ -73,10 +73,10 @@ needs(["env"], "field limit: applies to a pipeline message as a whole", () => {
   for (const bytes of [repeat([26, 0], 70_000), repeat(empty, 800)]) {
     assertThrows(() => codec.decode(bytes), DkvError, "Too many fields");
   }
-  // The client fills a message up to 1 MiB.
+  // The client fills a message up to 128 KiB.
   const dense = encode({
     then: Array(128).fill({ put: { key: Buffer.of(1) } }),
   });
-  const count = Math.ceil(2 ** 20 / dense.length);
+  const count = Math.ceil(2 ** 17 / dense.length);
   assertEquals(codec.decode(repeat(dense, count)).operations.length, count);
 });
