@@ -47,5 +47,6 @@ export class CommitSchedule {
       this.#first = at + 1;
       return;
     }
+    this.#pausedUntilMs = this.#nowMs() + PAUSE_MS_MIN;
   }
 }

@@ -749,7 +749,7 @@ export class Group {
   /** The history ages during sleep, too. A compaction wakes the group. */
   #onSleepingTick(): void {
     this.#clock.tick({ hasLeader: true });
-    this.watchers.tick(true);
+    if (this.watchers.size > 0) this.watchers.tick(true);
     if (!this.sleep.isHousekeepingDue && !this.rowRemoval.isRunning) return;
     this.#removeRows();
     this.#disk.commitSoon();

@@ -19,6 +19,8 @@ import type { GroupOutputs } from "./group_options.ts";
 
 /** How long a group must be idle. */
 const IDLE_TICKS = 60;
+/** How often a sleeping follower checks its connection to the leader. */
+const LEADER_CHECK_TICKS = 4;
 /** How often a sleeping replica looks for old versions and uncommitted rows. */
 const HOUSEKEEPING_TICKS = 20;
 /** Messages that an idle group exchanges, too. */
@@ -67,9 +69,14 @@ export class GroupSleep {
     this.#idleTicks++;
     if (this.#isAsleep) {
       const isLed = role === "leader" ||
+        this.#idleTicks % LEADER_CHECK_TICKS !== 0 ||
         leader !== null && this.#out.isReachable?.(leader);
       if (!isLed) this.disturb();
     } else if (role === "leader" && this.#mayBegin()) this.#begin();
+    return this.#isAsleep;
+  }
+
+  get isAsleep(): boolean {
     return this.#isAsleep;
   }
 

@@ -150,6 +150,7 @@ export class HostedGroups<T extends OpenReplica> {
   tick(): void {
     for (const { group } of this.#open.values()) {
       group.tick();
+      if (group.sleep.isAsleep) continue;
       if (group.core.role !== "leader") this.#leadingSince.delete(group);
       else if (group.ticks % MOVE_TICKS === 0) this.#move(group);
     }

@@ -88,7 +88,7 @@ function leadingNode() {
   const transfers: (string | null)[] = [];
   const voters = replicas.map(({ id }) => id);
   const group = {
-    ...{ id: "g1", member: `${HOST}/1`, ticks: 0 },
+    ...{ id: "g1", member: `${HOST}/1`, ticks: 0, sleep: {} },
     core: {
       ...{ role: "leader", lastIndex: 9, term: 1 },
       configuration: { voters, votersOutgoing: [], learners: [] },
