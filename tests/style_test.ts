@@ -184,7 +184,7 @@ function areaOf(path: string): string | undefined {
   return isModule && area in AREAS ? area : undefined;
 }
 
-/** Examples in docstrings make nothing longer to read: `tests/examples_test.ts` reads them. */
+/** Examples in docstrings make nothing longer to read: `tests/examples_slow_test.ts` reads them. */
 function withoutExamples(text: string): string {
   return text.replace(/^( *\* )```ts\n(?: *\*.*\n)*?\1```\n/gm, "");
 }

@@ -1,6 +1,6 @@
 /**
  * Clients in other languages and on other runtimes. `etcdctl`, which uses grpc-go, is tested in
- * `tests/etcd/etcdctl_test.ts`.
+ * `tests/etcd/etcdctl_slow_test.ts`.
  */
 
 import { assertEquals } from "@std/assert";

@@ -197,7 +197,7 @@ needs(["read"], "docs: errors.md has the error codes of the source", () => {
   if (isRewriting()) {
     Deno.writeTextFileSync(`${ROOT}docs/errors.md`, current);
   } else {
-    const command = "REWRITE=1 deno task test tests/examples_test.ts";
+    const command = "REWRITE=1 deno task test tests/examples_slow_test.ts";
     assert(text === current, `docs/errors.md is outdated. Run: ${command}`);
   }
 });
