@@ -1,4 +1,4 @@
-/** Tests of the client with real nodes. `faults_test.ts` has those with network and node failures. */
+/** Tests of the client with real nodes. `faults_slow_test.ts` has those with network and node failures. */
 
 import {
   assert,
