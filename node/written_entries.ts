@@ -13,7 +13,7 @@ import { printable } from "./validate.ts";
 
 export interface WrittenEntry {
   readonly key: Key;
-  /** The new value, or what is added to the current one. */
+  /** The new value, or the operand of an atomic operation. */
   readonly value: Uint8Array;
 }
 
@@ -25,7 +25,7 @@ export interface Shard {
   readonly count: number;
 }
 
-/** Stands for the versionstamp in a key, which is only known when the write is applied. */
+/** A placeholder for the versionstamp in a key, which is only known when the write is applied. */
 const NEW_SUFFIX = "\xff".repeat(22);
 
 /** Includes both branches of a transaction. */
