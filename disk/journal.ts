@@ -18,6 +18,9 @@
  * was interrupted by a crash and never acknowledged, while a broken frame before an intact one is
  * damage.
  *
+ * A segment is released once the SQLite files have what it contains. To detect a file that loses those
+ * commits later, each segment begins with what every group has last written to the earlier ones.
+ *
  * @module
  */
 
@@ -30,6 +33,7 @@ import {
   type JournalFrame,
   type JournalRecord,
   locateEntries,
+  type SegmentUse,
 } from "./journal_frame.ts";
 import { entryBytes } from "../replicate/log.ts";
 import type { Index } from "../replicate/message.ts";
@@ -62,13 +66,6 @@ interface LiveSegment {
   readonly uses: Map<string, SegmentUse>;
 }
 
-/** The last record of a group in a segment. */
-interface SegmentUse {
-  frame: number;
-  /** The highest index of its entries; 0 if there is none. */
-  index: Index;
-}
-
 const SEGMENT_BYTES = 8 * 1024 * 1024;
 /** No record is added to a frame that has reached this size. */
 const FRAME_BYTES_MAX = 2 * 1024 * 1024;
@@ -92,6 +89,10 @@ export class Journal {
   readonly #logs = new Map<string, GroupLog>();
   /** The records of groups that have not been opened yet. */
   readonly #unopened = new Map<string, ReplayedRecord[]>();
+  /** Of each group, in the last segment that it has written to. */
+  readonly #lastUses = new Map<string, SegmentUse>();
+  /** The same for the segments that had been released when the journal was opened. */
+  readonly #releasedUses = new Map<string, SegmentUse>();
   #unwritten: JournalRecord[] = [];
   #isFull = false;
 
@@ -123,6 +124,12 @@ export class Journal {
           `${mark.frame}`,
       );
     }
+    const released = this.#releasedUses.get(group);
+    if (released !== undefined && !covers(mark, released)) {
+      fail(
+        `it has lost its last commits, or its journal has lost frame ${released.frame}`,
+      );
+    }
     const log = new GroupLog(this.#unopened.get(group) ?? [], {
       group,
       mark,
@@ -139,6 +146,7 @@ export class Journal {
     this.discard(group);
     this.#logs.delete(group);
     this.#unopened.delete(group);
+    this.#lastUses.delete(group);
     for (const { uses } of this.#live) uses.delete(group);
   }
 
@@ -185,9 +193,15 @@ export class Journal {
   }
 
   #writeFrame(): void {
-    const frame = encodeFrame(this.#lastFrame + 1, this.#unwritten);
+    const number = this.#lastFrame + 1;
+    let frame = encodeFrame(number, this.#unwritten);
     const live = this.#segmentFor(frame.length);
     const { segment, end } = live;
+    if (end === 0) {
+      const lastUses = [...this.#lastUses]
+        .map(([group, use]) => ({ group, type: "lastUse", use } as const));
+      frame = encodeFrame(number, [...lastUses, ...this.#unwritten]);
+    }
     segment.write(end, frame);
     segment.sync();
     live.end += frame.length;
@@ -212,10 +226,9 @@ export class Journal {
     return [...uses].some(([group, use]) => this.#isNeededBy(group, use));
   }
 
-  #isNeededBy(group: string, { frame, index }: SegmentUse): boolean {
+  #isNeededBy(group: string, use: SegmentUse): boolean {
     const mark = this.#logs.get(group)?.mark;
-    if (mark === undefined || frame > mark.frame) return true;
-    return index > mark.start && frame > mark.voidFrame;
+    return mark === undefined || !covers(mark, use);
   }
 
   /** The groups that keep the journal from releasing segments which more than `bytesMax` follow. */
@@ -330,7 +343,7 @@ export class Journal {
   #noteLocations(live: LiveSegment, locations: readonly EntryLocation[]): void {
     let next = 0;
     for (const record of this.#unwritten) {
-      const use = noteUse(live, record.group, this.#lastFrame);
+      const use = this.#noteUse(live, record.group);
       if (record.type !== "entry") continue;
       const { index } = record.entry;
       const location = locations[next++]!;
@@ -338,6 +351,18 @@ export class Journal {
       use.index = Math.max(use.index, index);
     }
     this.#unwritten = [];
+  }
+
+  /** Records that a group has written to the last frame. */
+  #noteUse({ uses }: LiveSegment, group: string): SegmentUse {
+    let use = uses.get(group);
+    if (use === undefined) {
+      use = { frame: 0, index: 0 };
+      uses.set(group, use);
+      this.#lastUses.set(group, use);
+    }
+    use.frame = this.#lastFrame;
+    return use;
   }
 
   #recycle({ number, segment }: LiveSegment): void {
@@ -421,12 +446,17 @@ export class Journal {
     let next = 0;
     for (const record of records) {
       const { group } = record;
-      const use = noteUse(live, group, frame);
       let replayed = this.#unopened.get(group);
       if (replayed === undefined) {
         replayed = [];
         this.#unopened.set(group, replayed);
       }
+      if (record.type === "lastUse") {
+        this.#lastUses.set(group, record.use);
+        if (live === this.#live[0]) this.#releasedUses.set(group, record.use);
+        continue;
+      }
+      const use = this.#noteUse(live, group);
       if (record.type !== "entry") {
         replayed.push({ ...record, frame });
         continue;
@@ -444,17 +474,8 @@ export class Journal {
   }
 }
 
-/** Records that a group has written to a segment. */
-function noteUse(
-  { uses }: LiveSegment,
-  group: string,
-  frame: number,
-): SegmentUse {
-  let use = uses.get(group);
-  if (use === undefined) {
-    use = { frame, index: 0 };
-    uses.set(group, use);
-  }
-  use.frame = frame;
-  return use;
+/** True if a SQLite file with this mark doesn't need these records. */
+function covers(mark: JournalMark, { frame, index }: SegmentUse): boolean {
+  return frame <= mark.frame &&
+    (index <= mark.start || frame <= mark.voidFrame);
 }

@@ -9,6 +9,7 @@
  *             2 truncate   index 8                     removes the entries from this index on
  *             3 entry      index 8 │ term 8 │ type 1 │ length 4 │ data
  *             4 group      length 1 │ id                the next records belong to this group
+ *             5 last use   frame 8 │ index 8           the group's last records in earlier segments
  * ```
  *
  * Each field is followed by its size in bytes. Numbers are little-endian; those of 8 bytes are
@@ -29,6 +30,13 @@ import type { Segment } from "./journal_segments.ts";
 import { unreachable } from "../base/errors.ts";
 import type { Entry, HardState, Index } from "../replicate/message.ts";
 
+/** The last records of a group in a segment. */
+export interface SegmentUse {
+  frame: number;
+  /** The highest index of its entries; 0 if there is none. */
+  index: Index;
+}
+
 /** A change of a group's log, or of its term, vote and commit index. */
 export type JournalRecord =
   & { readonly group: string }
@@ -36,6 +44,7 @@ export type JournalRecord =
     | { readonly type: "state"; readonly hardState: HardState }
     | { readonly type: "truncate"; readonly index: Index }
     | { readonly type: "entry"; readonly entry: Entry }
+    | { readonly type: "lastUse"; readonly use: SegmentUse }
   );
 
 /** A decoded frame. */
@@ -55,10 +64,12 @@ const STATE = 1;
 const TRUNCATE = 2;
 const ENTRY = 3;
 const GROUP = 4;
+const LAST_USE = 5;
 const STATE_HEADER_BYTES = 5;
 const TRUNCATE_BYTES = 9;
 const ENTRY_HEADER_BYTES = 22;
 const GROUP_HEADER_BYTES = 2;
+const LAST_USE_BYTES = 17;
 const FIRST_GROUP = "default";
 const ENTRY_TYPES = ["empty", "batch", "configuration"] as const;
 const EMPTY = new Uint8Array(0);
@@ -194,6 +205,7 @@ function dataOf(record: JournalRecord): Uint8Array {
     case "state":
       return Buffer.from(JSON.stringify(record.hardState));
     case "truncate":
+    case "lastUse":
       return EMPTY;
     case "entry":
       return entryData(record.entry);
@@ -221,6 +233,8 @@ function headerBytes({ type }: JournalRecord): number {
       return STATE_HEADER_BYTES;
     case "truncate":
       return TRUNCATE_BYTES;
+    case "lastUse":
+      return LAST_USE_BYTES;
     case "entry":
       return ENTRY_HEADER_BYTES;
     default:
@@ -246,6 +260,11 @@ function write(frame: Buffer, at: number, { record, data }: Prepared): number {
     case "truncate":
       frame[at] = TRUNCATE;
       frame.writeDoubleLE(record.index, at + 1);
+      break;
+    case "lastUse":
+      frame[at] = LAST_USE;
+      frame.writeDoubleLE(record.use.frame, at + 1);
+      frame.writeDoubleLE(record.use.index, at + 9);
       break;
     case "entry": {
       const { index, term, type } = record.entry;
@@ -287,6 +306,12 @@ function readAll(body: Buffer): JournalRecord[] {
           index: record.readDoubleLE(1),
         });
         break;
+      case LAST_USE: {
+        const frame = record.readDoubleLE(1);
+        const index = record.readDoubleLE(9);
+        records.push({ group, type: "lastUse", use: { frame, index } });
+        break;
+      }
       default:
         records.push({ group, type: "entry", entry: entryOf(record) });
     }
@@ -302,6 +327,8 @@ function recordBytes(frame: Buffer, at: number): number {
       return STATE_HEADER_BYTES + frame.readUInt32LE(at + 1);
     case TRUNCATE:
       return TRUNCATE_BYTES;
+    case LAST_USE:
+      return LAST_USE_BYTES;
     default:
       return ENTRY_HEADER_BYTES + frame.readUInt32LE(at + 18);
   }

@@ -406,7 +406,7 @@ Deno.test("journal: a missing segment is damage", () => {
     assertThrows(
       () => open(copy),
       DkvError,
-      number === 1 ? "its journal begins at entry" : "fails its checksum",
+      number === 1 ? "its journal has lost frame" : "fails its checksum",
     );
   }
 });
@@ -674,4 +674,28 @@ Deno.test("journal: reading the log of a group doesn't read the entries of other
   };
   assertEquals([logs[6]!.entry(1).term, replayed.entry(1).term], [7, 10]);
   assertEquals(lengths.map((length) => length < 200), [true, true]);
+});
+
+Deno.test("journal: a group that has lost commits is refused, even if its records were released", () => {
+  const segments = new SegmentsInMemory();
+  const first = openJournal(segments);
+  first.open("g1", NEW).append(batch(1));
+  first.sync();
+  const committed = { ...NEW, start: 1, frame: 1 };
+  let busy = NEW;
+  for (let restarts = 0; restarts < 3; restarts++) {
+    const journal = openJournal(segments);
+    journal.open("g1", committed);
+    const log = journal.open("g2", busy);
+    for (let count = 0; count < 30; count++) {
+      log.append(batch(log.lastIndex + 1, 1, 500));
+      journal.sync();
+    }
+    release({ journal, log }, log.lastIndex);
+    busy = log.mark;
+    for (const older of [NEW, { ...committed, start: 0 }]) {
+      const reopen = () => openJournal(segments).open("g1", older);
+      assertThrows(reopen, DkvError, "has lost its last commits");
+    }
+  }
 });
