@@ -21,7 +21,12 @@ import type {
   Message,
   Term,
 } from "../replicate/message.ts";
-import type { GroupId, GroupPlacement, Replica } from "../store/catalogue.ts";
+import {
+  epochOf,
+  type GroupId,
+  type GroupPlacement,
+  type Replica,
+} from "../store/catalogue.ts";
 import type { CatalogueChange } from "../store/catalogue_change.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { UserDirectory } from "../store/users.ts";
@@ -213,7 +218,9 @@ export class HostedGroups<T extends OpenReplica> {
       const isWanted = placement !== undefined &&
         replicaOn(placement, host)?.id === created;
       if (isWanted) continue;
-      if (!hasTime()) return;
+      // If the file of `default` has lost commits, the catalogue catches up from the log.
+      const isNewer = epochOf({ id: created, host }) > epoch;
+      if (isNewer || !hasTime()) return;
       this.#remove(id);
     }
     let opened = 0;

@@ -68,7 +68,11 @@ Deno.test("hosted_groups: a node opens and deletes many replicas only while it h
   hosted.tick();
   assertEquals(open(), 3);
   groups = [];
-  epoch++;
+  epoch = 0;
+  steps = 1;
+  hosted.tick();
+  assertEquals(open(), 3, "deletes none that are newer than the catalogue");
+  epoch = 2;
   steps = 0;
   hosted.tick();
   assertEquals(open(), 3, "deletes none without time");
