@@ -78,6 +78,8 @@ export class Connections {
   readonly all: readonly NodeConnection[];
   /** The size of the operations that wait in all pipelines of the client. */
   waitingBytes = 0;
+  /** The same for the operations in flight. */
+  inFlightBytes = 0;
   /** Called at the end of this turn of the event loop. */
   #senders: (() => void)[] = [];
   readonly #connecting: Connecting;

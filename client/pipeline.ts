@@ -50,7 +50,8 @@ import { PendingOperation } from "./pending_operation.ts";
 
 /** Operations in flight, on all streams together. A node allows twice as many on one stream. */
 const IN_FLIGHT_MAX = 2048;
-const IN_FLIGHT_BYTES_MAX = 8 * 1024 * 1024;
+/** For all shards together, which share the limits of a node. Each may still send one operation. */
+const IN_FLIGHT_BYTES_MAX = 7 * 1024 * 1024;
 /**
  * How far the sequence number of a write may be ahead of the oldest unsettled one. The store
  * remembers the results of 4096 writes of a client; a retry further back would not be recognized.
@@ -124,7 +125,6 @@ export class Pipeline {
   /** No operation times out before, by `performance.now()`. */
   #checkAtMs = Infinity;
   #inFlight = 0;
-  #inFlightBytes = 0;
   #lastId = 0;
   #lastSequence = 0;
   /** Unsettled writes by sequence number. */
@@ -252,14 +252,16 @@ export class Pipeline {
     while (this.#head < this.#queue.length && bytes < MESSAGE_BYTES) {
       const pending = this.#queue[this.#head] as PendingOperation;
       const { length } = pending.encoded;
-      const full = this.#inFlight + batch.length >= IN_FLIGHT_MAX ||
-        this.#inFlightBytes + bytes > IN_FLIGHT_BYTES_MAX ||
+      const count = this.#inFlight + batch.length;
+      const full = count >= IN_FLIGHT_MAX ||
+        count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX ||
         pending.sequence >= this.#doneBelow() + SEQUENCES_MAX;
       if (full && !pending.settled) break;
       this.#head++;
       this.#all.waitingBytes -= sizeOf(pending);
       if (pending.settled) continue;
       batch.push(pending);
+      this.#all.inFlightBytes += sizeOf(pending);
       bytes += length;
     }
     if (this.#head > 1024 && this.#head > this.#queue.length / 2) {
@@ -282,7 +284,6 @@ export class Pipeline {
       firstDueMs = Math.min(firstDueMs, pending.responseDueMs);
       pending.attempts++;
       stream.inFlight.set(id, pending);
-      this.#inFlightBytes += encoded.length;
       parts.push(encoded);
     }
     this.#checkAtMs = firstDueMs;
@@ -419,7 +420,7 @@ export class Pipeline {
   /** Updates the counters for an operation that is no longer in flight. */
   #landed(pending: PendingOperation): void {
     this.#inFlight--;
-    this.#inFlightBytes -= pending.encoded.length;
+    this.#all.inFlightBytes -= sizeOf(pending);
     assert(
       this.#inFlight >= 0,
       () => `${this.#inFlight} operations are in flight`,
