@@ -37,6 +37,7 @@ import {
 } from "./journal_segments.ts";
 import { EMPTY_STATE, type StoreState } from "../store/rows.ts";
 import { corruptError, translateErrors } from "./errors.ts";
+import type { SharedReserve } from "./shared_reserve.ts";
 import type { Checkpointer } from "./wal.ts";
 
 /**
@@ -101,6 +102,8 @@ export interface DiskOptions {
   readonly commitCalls?: number;
   /** Default: none. */
   readonly reserve?: Reserve;
+  /** Instead of `reserve`, for a replica that shares the journal. */
+  readonly sharedReserve?: SharedReserve;
   /** See {@linkcode SqliteRowsOptions}. */
   readonly cacheBytes?: number;
   /** Makes the checkpoints. The disk closes it. Default: commits make them. */
@@ -150,7 +153,7 @@ export class Disk implements LogStorage {
    */
   constructor(options: DiskOptions) {
     const { path, image, checkpointer, reserve, isCopy = false } = options;
-    const { cacheBytes } = options;
+    const { cacheBytes, sharedReserve } = options;
     this.#options = options;
     this.#path = path;
     this.#commitBytes = options.commitBytes ?? COMMIT_BYTES;
@@ -160,6 +163,7 @@ export class Disk implements LogStorage {
       path,
       image,
       walReserveBytes,
+      sharedReserve,
       cacheBytes,
       checkpointer,
     });
@@ -325,7 +329,8 @@ export class Disk implements LogStorage {
   }
 
   /**
-   * Makes everything written so far durable.
+   * Makes everything written so far durable. If the rows have to wait for space, the journal keeps
+   * their entries.
    *
    * @throws {DkvError} as {@linkcode Disk.sync}
    */
@@ -355,7 +360,8 @@ export class Disk implements LogStorage {
 
   /** True if a commit is overdue: without it, a restart would have too much to replay. */
   get isCommitOverdue(): boolean {
-    return this.#uncommittedBytes >= LATE_COMMITS * this.#commitBytes;
+    return this.#uncommittedBytes >= LATE_COMMITS * this.#commitBytes ||
+      this.rows.isCommitOverdue;
   }
 
   /**
@@ -366,7 +372,8 @@ export class Disk implements LogStorage {
     this.rows.tidy();
     // On a full disk, only `makeSpace` retries this, because it costs more than a sync.
     if (!this.#journal.full) this.#run(() => this.#journal.reserve());
-    const isDue = this.#uncommittedBytes >= this.#commitBytes;
+    const isDue = this.#uncommittedBytes >= this.#commitBytes ||
+      this.rows.isCommitOverdue;
     if (!isDue && !this.#isCommitWanted) return false;
     this.commit();
     return true;
@@ -428,7 +435,8 @@ export class Disk implements LogStorage {
   /** Commits, then tries to allocate the reserve again. For a disk that was full. */
   makeSpace(): void {
     this.sync();
-    this.#markFrame();
+    // Otherwise, each attempt would use a page of the reserve.
+    if (this.rows.dirty) this.#markFrame();
     this.rows.checkpoint();
     this.#afterCommit();
     this.#run(() => this.#journal.reserve());
@@ -530,6 +538,7 @@ export class Disk implements LogStorage {
   }
 
   #afterCommit(): void {
+    if (this.rows.isCommitPostponed) return;
     this.#uncommittedBytes = 0;
     this.#isCommitWanted = false;
     this.#commitCalls = 0;
@@ -613,6 +622,9 @@ export class Disk implements LogStorage {
     this.#start = { ...EMPTY_START, frame, voidFrame: frame };
     this.rows.save("start", this.#start);
     this.rows.commit();
+    if (!this.rows.isCommitPostponed) return;
+    this.rows.abandon();
+    throw new DkvError("DISK_FULL", `No space left to create ${this.#path}`);
   }
 
   #loadRows(): void {

@@ -1,5 +1,5 @@
 /**
- * How much space the file system has left.
+ * How much space the file system has left, and how much a file takes.
  *
  * @module
  */
@@ -12,4 +12,14 @@ export function availableBytes(path: string): number {
   if (state !== "granted") return Infinity;
   const { bavail, bsize } = statfsSync(path);
   return bavail * bsize;
+}
+
+/** 0 if the file doesn't exist. */
+export function fileBytes(path: string): number {
+  try {
+    return Deno.statSync(path).size;
+  } catch (error) {
+    if (error instanceof Deno.errors.NotFound) return 0;
+    throw error;
+  }
 }

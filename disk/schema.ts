@@ -7,6 +7,7 @@
 
 import { DatabaseSync, type StatementSync } from "node:sqlite";
 import { DkvError } from "../base/errors.ts";
+import type { RedoLog, WriteStatement } from "./redo_log.ts";
 
 /** The version of the tables below. A file with another version is refused. */
 const FORMAT = 4;
@@ -49,6 +50,9 @@ export const PAGE_BYTES = 8192;
  */
 export const CACHE_PRAGMA = "PRAGMA cache_size=-16384;";
 
+/** How many free pages a file returns at a time. As many may have to move, through the write-ahead log. */
+const SHRINK_PAGES = 256;
+
 /** Methods of Deno's `DatabaseSync` that its types lack. */
 interface Serializable {
   serialize(): Uint8Array;
@@ -64,23 +68,29 @@ export function imageOf(db: DatabaseSync): Uint8Array {
  * Opens a file or creates it with its tables. Every commit is synced, and SQLite's automatic
  * checkpoints are off.
  *
- * @param image What a database in memory starts with.
  * @throws {DkvError} DATA_CORRUPT if the file has another format.
  */
 export function openDatabase(
   path: string,
-  image: Uint8Array | undefined,
+  { image, canShrink }: {
+    /** What a database in memory starts with. */
+    readonly image: Uint8Array | undefined;
+    /** A new file can later return its free pages to the file system. */
+    readonly canShrink: boolean;
+  },
 ): DatabaseSync {
   const db = new DatabaseSync(path);
   if (image !== undefined) (db as unknown as Serializable).deserialize(image);
+  db.exec(`PRAGMA page_size=${PAGE_BYTES}`);
+  if (canShrink && pragmaOf(db, "page_count") === 0) {
+    db.exec("PRAGMA auto_vacuum=INCREMENTAL");
+  }
   db.exec(
-    `PRAGMA page_size=${PAGE_BYTES}; ` +
-      "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0; " +
+    "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0; " +
       "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON; " +
       CACHE_PRAGMA,
   );
-  const version =
-    Object.values(db.prepare("PRAGMA user_version").get() ?? {})[0];
+  const version = pragmaOf(db, "user_version");
   if (version !== 0 && version !== FORMAT) {
     throw new DkvError(
       "DATA_CORRUPT",
@@ -94,11 +104,19 @@ export function openDatabase(
   return db;
 }
 
+/** The value of a numeric pragma. */
+export function pragmaOf(db: DatabaseSync, name: string): number {
+  return Number(Object.values(db.prepare(`PRAGMA ${name}`).get() ?? {})[0]);
+}
+
 /** See {@linkcode prepareStatements}. */
 export type Statements = ReturnType<typeof prepareStatements>;
 
 /** Prepares every statement that runs more than once. */
-export function prepareStatements(db: DatabaseSync) {
+export function prepareStatements(db: DatabaseSync, redo: RedoLog | null) {
+  const recorded = (statement: WriteStatement) =>
+    redo?.recording(statement) ?? statement;
+  const write = (text: string) => recorded(db.prepare(text));
   const rows = (text: string): StatementSync => {
     const statement = db.prepare(text);
     // Reading a row as an array takes a third less time than as an object.
@@ -111,12 +129,17 @@ export function prepareStatements(db: DatabaseSync) {
     commit: db.prepare("COMMIT"),
     rollback: db.prepare("ROLLBACK"),
     checkpoint: rows("PRAGMA wal_checkpoint(PASSIVE)"),
+    truncateWal: rows("PRAGMA wal_checkpoint(TRUNCATE)"),
+    // `run` and `exec` would stop after the first page.
+    shrink: recorded({
+      run: () => db.prepare(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`).all(),
+    }),
     walFrames: rows("PRAGMA wal_checkpoint(NOOP)"),
     freePages: rows("PRAGMA freelist_count"),
     stateGet: rows("SELECT data, crc FROM state WHERE name = ?"),
-    statePut: db.prepare("INSERT OR REPLACE INTO state VALUES (?, ?, ?)"),
-    eventInsert: db.prepare("INSERT INTO event VALUES (?, ?, ?, ?, ?)"),
-    eventPut: db.prepare("INSERT OR REPLACE INTO event VALUES (?, ?, ?, ?, ?)"),
+    statePut: write("INSERT OR REPLACE INTO state VALUES (?, ?, ?)"),
+    eventInsert: write("INSERT INTO event VALUES (?, ?, ?, ?, ?)"),
+    eventPut: write("INSERT OR REPLACE INTO event VALUES (?, ?, ?, ?, ?)"),
     eventGet: rows(
       "SELECT position, crc, value_crc, meta, value FROM event " +
         "WHERE position <= ? ORDER BY position DESC LIMIT 1",
@@ -126,20 +149,20 @@ export function prepareStatements(db: DatabaseSync) {
         "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) ORDER BY position",
     ),
     eventAll: rows("SELECT position, crc, value_crc, meta, value FROM event"),
-    eventRemove: db.prepare("DELETE FROM event WHERE position = ?"),
-    leasePut: db.prepare("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?)"),
-    leaseRemove: db.prepare("DELETE FROM lease WHERE id = ?"),
+    eventRemove: write("DELETE FROM event WHERE position = ?"),
+    leasePut: write("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?)"),
+    leaseRemove: write("DELETE FROM lease WHERE id = ?"),
     leaseAll: rows("SELECT id, ttl_ms, deadline_ms, crc FROM lease"),
-    sessionPut: db.prepare("INSERT OR REPLACE INTO session VALUES (?, ?, ?)"),
-    sessionRemove: db.prepare("DELETE FROM session WHERE client = ?"),
+    sessionPut: write("INSERT OR REPLACE INTO session VALUES (?, ?, ?)"),
+    sessionRemove: write("DELETE FROM session WHERE client = ?"),
     sessionAll: rows("SELECT client, crc, data FROM session"),
-    userPut: db.prepare("INSERT OR REPLACE INTO user VALUES (?, ?, ?, ?)"),
-    userRemove: db.prepare("DELETE FROM user WHERE kind = ? AND name = ?"),
+    userPut: write("INSERT OR REPLACE INTO user VALUES (?, ?, ?, ?)"),
+    userRemove: write("DELETE FROM user WHERE kind = ? AND name = ?"),
     userAll: rows("SELECT kind, name, crc, data FROM user"),
-    cataloguePut: db.prepare(
+    cataloguePut: write(
       "INSERT OR REPLACE INTO catalogue VALUES (?, ?, ?, ?)",
     ),
-    catalogueRemove: db.prepare(
+    catalogueRemove: write(
       "DELETE FROM catalogue WHERE kind = ? AND name = ?",
     ),
     catalogueAll: rows("SELECT kind, name, crc, data FROM catalogue"),

@@ -33,10 +33,13 @@ import type { LeaseRow } from "../store/leases.ts";
 import type { Rows, VersionMeta, VersionRow } from "../store/rows.ts";
 import type { SessionRow } from "../store/sessions.ts";
 import type { UserRow } from "../store/users.ts";
-import { corruptError, translateErrors } from "./errors.ts";
+import { corruptError, isFull, translateErrors } from "./errors.ts";
+import { RedoLog } from "./redo_log.ts";
+import type { SharedReserve } from "./shared_reserve.ts";
 import {
   imageOf,
   openDatabase,
+  pragmaOf,
   prepareStatements,
   type Statements,
 } from "./schema.ts";
@@ -50,6 +53,8 @@ export interface SqliteRowsOptions {
   readonly image?: Uint8Array | undefined;
   /** How much space to reserve for SQLite's write-ahead log. Default: none. */
   readonly walReserveBytes?: number | undefined;
+  /** Instead of `walReserveBytes`. Once it is used up, commits are postponed. */
+  readonly sharedReserve?: SharedReserve | undefined;
   /** How much of the file SQLite caches. Default: 16 MiB. */
   readonly cacheBytes?: number | undefined;
   /** Makes the checkpoints. It is closed with the file. Default: commits make them. */
@@ -75,6 +80,9 @@ export class SqliteRows implements Rows {
   readonly #unsaved = new Map<SavedName, unknown>();
   /** True if something was written since the last commit. */
   #dirty = false;
+  /** Null for a file with its own reserve, whose commits always have space. */
+  readonly #redo: RedoLog | null;
+  #isCommitPostponed = false;
 
   /**
    * Opens or creates the file.
@@ -85,6 +93,7 @@ export class SqliteRows implements Rows {
   constructor(options: SqliteRowsOptions) {
     this.#options = options;
     this.#path = options.path;
+    this.#redo = options.sharedReserve === undefined ? null : new RedoLog();
     const { db, sql, wal } = this.#open();
     this.#db = db;
     this.#sql = sql;
@@ -202,21 +211,53 @@ export class SqliteRows implements Rows {
     return this.#dirty;
   }
 
-  /** Makes everything written so far durable, and starts or makes a checkpoint if one is due. */
+  /** True if the last commit found no space, not even in the shared reserve. */
+  get isCommitPostponed(): boolean {
+    return this.#isCommitPostponed;
+  }
+
+  /** About how much space the next commit needs; 0 if the file has a reserve of its own for it. */
+  get unreservedBytes(): number {
+    if (this.#redo === null) return 0;
+    return this.#redo.bytes + this.#versions.bufferBytes;
+  }
+
+  /** True if the open transaction takes too much memory. */
+  get isCommitOverdue(): boolean {
+    return this.#redo?.isFull ?? false;
+  }
+
+  /**
+   * Makes everything written so far durable, unless {@linkcode isCommitPostponed} afterwards. Starts or
+   * makes a checkpoint if one is due.
+   */
   commit(): void {
     this.#run(() => {
-      this.#end();
-      this.#wal.checkpointIfDue();
-      this.#sql.begin.run();
+      if (this.#end()) {
+        this.#wal.checkpointIfDue();
+        this.#sql.begin.run();
+      }
+      this.#options.sharedReserve?.refill();
     });
   }
 
-  /** Commits, and copies SQLite's write-ahead log into the file if the disk has space for it. */
+  /**
+   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for it. With a
+   * shared reserve, it also returns the space of the log, and some free pages, to the other files.
+   */
   checkpoint(): void {
+    const { sharedReserve } = this.#options;
     this.#run(() => {
-      this.#end();
-      this.#wal.checkpoint();
-      this.#sql.begin.run();
+      const isShared = sharedReserve !== undefined;
+      if (isShared && !this.#isCommitPostponed && this.freeBytes > 0) {
+        this.#sql.shrink.run();
+      }
+      if (this.#end()) {
+        if (isShared) this.#wal.truncate();
+        else this.#wal.checkpoint();
+        this.#sql.begin.run();
+      }
+      sharedReserve?.refill();
     });
   }
 
@@ -268,12 +309,12 @@ export class SqliteRows implements Rows {
    * of the write-ahead log.
    */
   get full(): boolean {
-    return this.#wal.full;
+    return this.#wal.full || this.#isCommitPostponed || this.#isReserveInUse;
   }
 
   /** True if, in addition, the reserved space is nearly used up. */
   get exhausted(): boolean {
-    return this.#wal.exhausted;
+    return this.#redo === null ? this.#wal.exhausted : this.#isCommitPostponed;
   }
 
   /**
@@ -352,14 +393,19 @@ export class SqliteRows implements Rows {
     const { image, walReserveBytes = 0, cacheBytes, checkpointer = null } =
       this.#options;
     const { db, sql, reserveBytes } = this.#run(() => {
-      const db = openDatabase(this.#path, image);
+      const db = openDatabase(this.#path, {
+        image,
+        canShrink: this.#redo !== null,
+      });
       const reserveBytes = this.#path === ":memory:"
         ? 0
         : reserveWal(db, this.#path, walReserveBytes);
       if (cacheBytes !== undefined) {
         db.exec(`PRAGMA cache_size=-${cacheBytes / 1024}`);
       }
-      const sql = prepareStatements(db);
+      // Then only a commit writes to the disk, so no other statement can fail for lack of space.
+      if (this.#redo !== null) db.exec("PRAGMA cache_spill=OFF");
+      const sql = prepareStatements(db, this.#redo);
       sql.begin.run();
       return { db, sql, reserveBytes };
     });
@@ -375,11 +421,18 @@ export class SqliteRows implements Rows {
     this.#versions = new VersionTable(this.#sql, this.#path);
     this.#sessions.clear();
     this.#unsaved.clear();
+    this.#redo?.clear();
+    this.#isCommitPostponed = false;
     this.#dirty = false;
   }
 
-  /** Writes everything that is buffered and commits the open transaction. */
-  #end(): void {
+  get #isReserveInUse(): boolean {
+    return (this.#options.sharedReserve?.missingBytes ?? 0) > 0;
+  }
+
+  /** Writes everything that is buffered and commits. False if the transaction stays open. */
+  #end(): boolean {
+    if (this.#isCommitPostponed && this.#isReserveInUse) return false;
     this.#versions.flush();
     this.#writeSessions();
     for (const [name, value] of this.#unsaved) {
@@ -387,8 +440,30 @@ export class SqliteRows implements Rows {
       this.#sql.statePut.run(name, data, crc32(data));
     }
     this.#unsaved.clear();
-    this.#sql.commit.run();
+    while (!this.#tryCommit()) {
+      if (this.#options.sharedReserve?.release()) continue;
+      this.#isCommitPostponed = true;
+      return false;
+    }
+    this.#redo?.clear();
+    this.#isCommitPostponed = false;
     this.#dirty = false;
+    return true;
+  }
+
+  /** False if the disk has no space. The transaction is then open as before. */
+  #tryCommit(): boolean {
+    try {
+      this.#sql.commit.run();
+      return true;
+    } catch (error) {
+      if (this.#redo === null || !isFull(error)) throw error;
+      if (this.#db.isTransaction) this.#sql.rollback.run();
+      this.#wal.truncate();
+      this.#sql.begin.run();
+      this.#redo.replay();
+      return false;
+    }
   }
 
   #flushVersions(): void {
@@ -417,8 +492,7 @@ export class SqliteRows implements Rows {
   }
 
   #pragma(name: string): number {
-    const row = this.#db.prepare(`PRAGMA ${name}`).get();
-    return Number(Object.values(row ?? {})[0] ?? 0);
+    return pragmaOf(this.#db, name);
   }
 }
 

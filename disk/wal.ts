@@ -22,7 +22,7 @@
 
 import type { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../base/errors.ts";
-import { availableBytes } from "./free_space.ts";
+import { availableBytes, fileBytes } from "./free_space.ts";
 import { isFull, translateErrors } from "./errors.ts";
 import { CACHE_PRAGMA, PAGE_BYTES, type Statements } from "./schema.ts";
 
@@ -117,15 +117,6 @@ function indexedBytes(path: string): number {
     FRAME_BYTES;
 }
 
-function fileBytes(path: string): number {
-  try {
-    return Deno.statSync(path).size;
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return 0;
-    throw error;
-  }
-}
-
 /** The log of an open file. */
 export class WriteAheadLog {
   readonly #path: string;
@@ -215,6 +206,12 @@ export class WriteAheadLog {
       }
       this.#full = true;
     }
+  }
+
+  /** Makes a checkpoint, and then returns the space of the log to the file system. */
+  truncate(): void {
+    this.checkpoint();
+    if (!this.#full && this.#measure() === 0) this.#sql.truncateWal.get();
   }
 
   #measureRoom(): void {

@@ -1,7 +1,14 @@
 /** Nodes on full disks: they refuse writes, continue to do everything else, and recover. */
 
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertRejects,
+  assertStringIncludes,
+} from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
+import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import { CLUSTER_NEEDS, has, needs, tempDir } from "../harness/needs.ts";
 import { Refusal, Rpc } from "../harness/rpc.ts";
@@ -336,6 +343,51 @@ needs(
         cluster.ids,
       );
     }
+  },
+  { sanitizeOps: false, sanitizeResources: false, ignore: !mayMount() },
+);
+
+needs(
+  [...CLUSTER_NEEDS, "mount"],
+  "full disk: 64 shards share one reserve, and deleting their data makes space for others",
+  async () => {
+    const { connect } = await import("../../client/client.ts");
+    await using dir = await tempDir();
+    using disks = new SmallDisks(dir.path, {
+      ids: ["node1"],
+      bytes: 200 * MIB,
+    });
+    await using cluster = await TestCluster.start({
+      nodes: 1,
+      dataDir: (id) => disks.dataDir(id),
+    });
+    const options = { timeoutMs: 30_000 };
+    await using admin = await connect(cluster.addresses, options);
+    await admin.databases.create("events", { shards: 64 });
+    await using kv = await connect(cluster.addresses, {
+      ...options,
+      database: "events",
+    });
+    let count = 0;
+    const value = new Uint8Array(100_000);
+    const putUntilRefused = async () => {
+      for (;; count++) await kv.put(String(count), value);
+    };
+    // In between, commits and the journal make space again.
+    await eventually("the data takes most of the disk", async () => {
+      const refusal = await assertRejects(putUntilRefused, DkvError);
+      assertEquals(refusal.code, "DISK_FULL");
+      return count * value.length > 64 * MIB;
+    }, 60_000);
+    disks.addBallast("node1", 0);
+    await cluster.kill("node1");
+    await cluster.restart("node1");
+    assertEquals(await kv.count(), count);
+
+    for (let at = 0; at < count; at++) await kv.delete(String(at));
+    const compacted = await runOn(cluster, "compact", "--database", "events");
+    assertStringIncludes(compacted.out, "in 64 shards");
+    await eventually("default accepts writes", () => admin.put("a", value));
   },
   { sanitizeOps: false, sanitizeResources: false, ignore: !mayMount() },
 );

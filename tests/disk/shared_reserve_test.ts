@@ -1,0 +1,117 @@
+/** Commits on a real, full file system. */
+
+import { assert, assertEquals } from "@std/assert";
+import { MIB } from "../../base/limits.ts";
+import { Disk } from "../../disk/disk.ts";
+import { fileBytes } from "../../disk/free_space.ts";
+import { SharedReserve } from "../../disk/shared_reserve.ts";
+import { SqliteRows } from "../../disk/sqlite.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+import { needs, tempDir } from "../harness/needs.ts";
+import { mayMount, SmallDisks } from "../harness/small_disks.ts";
+import { commitRow, countOf } from "./sqlite_rows.ts";
+
+const ROW_BYTES = 60_000;
+const RESERVE_BYTES = 6 * MIB;
+const bootstrap = simpleConfiguration(["a"]);
+
+interface SmallDisk {
+  readonly path: string;
+  readonly sharedReserve: SharedReserve;
+  readonly disks: SmallDisks;
+}
+
+function smallDiskTest(name: string, run: (disk: SmallDisk) => void): void {
+  needs(["read", "write", "mount"], name, async () => {
+    await using dir = await tempDir();
+    using disks = new SmallDisks(dir.path, { ids: ["a"], bytes: 32 * MIB });
+    const path = disks.dataDir("a");
+    const sharedReserve = new SharedReserve(`${path}.reserve`, RESERVE_BYTES);
+    sharedReserve.refill();
+    run({ path, sharedReserve, disks });
+  }, { ignore: !mayMount() });
+}
+
+smallDiskTest(
+  "shared reserve: commits use it up, then wait for space and lose nothing",
+  ({ path, sharedReserve, disks }) => {
+    const files = [1, 2].map((at) =>
+      new SqliteRows({ path: path + at, sharedReserve, cacheBytes: 16_384 })
+    );
+    disks.addBallast("a", 0);
+    while (!files.some(({ exhausted }) => exhausted)) {
+      for (const rows of files) commitRow(rows, ROW_BYTES);
+      assert(files.every(({ full }) => full));
+    }
+    const rows = files.find(({ exhausted }) => exhausted)!;
+    const count = countOf(rows);
+    assert(count * ROW_BYTES > RESERVE_BYTES / 8, `${count} commits`);
+    const waiting = rows.readVersion(count);
+    disks.dropBallast("a");
+    // The first round refills the reserve.
+    for (const one of [...files, ...files]) one.checkpoint();
+    assertEquals(files.map(({ full }) => full), [false, false]);
+    rows.rollback();
+    assertEquals(rows.readVersion(count), waiting);
+    rows.verify();
+    for (const one of files) one.close();
+  },
+);
+
+smallDiskTest(
+  "shared reserve: the journal keeps the entries of a postponed commit",
+  ({ path, sharedReserve, disks }) => {
+    const main = new Disk({ path: ":memory:", bootstrap, segmentBytes: 64 });
+    const open = () => {
+      const { journal } = main;
+      return new Disk({ path, bootstrap, group: "g1", journal, sharedReserve });
+    };
+    const disk = open();
+    disk.makeSpace();
+    // Another program takes what the reserve releases.
+    while (sharedReserve.release());
+    disks.addBallast("a", 0);
+    for (let index = 1; index <= 10; index++) {
+      disk.appendEntries([{ index, term: 1, type: "empty" }], null);
+      disk.saveStoreState({ ...disk.storeState, appliedIndex: index });
+      disk.dropEntries(index);
+      disk.commit();
+    }
+    assert(disk.exhausted);
+    disk.close();
+    disks.dropBallast("a");
+    main.reopen();
+    const restarted = open();
+    assertEquals([restarted.firstIndex, restarted.lastIndex], [1, 10]);
+    restarted.close();
+    main.close();
+  },
+);
+
+smallDiskTest(
+  "shared reserve: a file returns the space of deleted rows",
+  ({ path, sharedReserve, disks }) => {
+    const rows = new SqliteRows({ path, sharedReserve });
+    const positions = Array.from({ length: 200 }, (_, at) => at + 1);
+    for (const _ of positions) commitRow(rows, ROW_BYTES);
+    disks.addBallast("a", 0);
+    rows.removeVersions(positions.slice(0, -10));
+    for (let steps = 0; steps < 10; steps++) rows.checkpoint();
+    assert(fileBytes(path) + fileBytes(`${path}-wal`) < 20 * ROW_BYTES);
+    rows.verify();
+    rows.close();
+  },
+);
+
+smallDiskTest(
+  "full disk: waiting for space doesn't use up the reserve of default",
+  ({ path, disks }) => {
+    const reserve = { walBytes: 2 * MIB, journalBytes: 0 };
+    const disk = new Disk({ path, bootstrap, reserve });
+    disks.addBallast("a", 0);
+    commitRow(disk.rows, ROW_BYTES);
+    for (let attempts = 0; attempts < 1000; attempts++) disk.makeSpace();
+    assertEquals([disk.full, disk.exhausted], [true, false]);
+    disk.abandon();
+  },
+);
