@@ -88,7 +88,7 @@ export const LIMITS = {
 
   /** Watches in one gRPC stream. etcd's client for Go uses one stream for all. */
   watchersPerStreamMax: 10_000,
-  /** Watches on one node. */
+  /** Watches of one database on one node. */
   watchersMax: 50_000,
   /** How much a watch that is behind reads from disk at a time. */
   watchSliceBytes: 256 * KIB,
@@ -131,10 +131,10 @@ export const LIMITS = {
   /** Operations in flight on one `Pipeline` stream. */
   pipelineInFlightMax: 4096,
   pipelineInFlightBytesMax: 16 * MIB,
-  /** Pending writes of all clients of a node. */
+  /** Pending writes to one database on one node. */
   pendingProposalsMax: 20_000,
   pendingProposalBytesMax: 64 * MIB,
-  /** Reads of all clients of a node that wait for their read index. */
+  /** Reads of one database on one node that wait for their read index. */
   pendingReadsMax: 20_000,
 
   /** An encoded command. */
@@ -158,10 +158,10 @@ export const LIMITS = {
   /** Disk space allocated on startup, so that a node can still commit when the disk is full. */
   walReserveBytes: 32 * MIB,
   journalReserveBytes: 24 * MIB,
-  /** The same, for each group except `default`. */
-  groupWalReserveBytes: 4 * MIB,
+  /** The same, for all groups except `default` together. */
+  sharedReserveBytes: 32 * MIB,
   /** What SQLite caches of each of these groups: a node can have hundreds. */
-  groupCacheBytes: 4 * MIB,
+  groupCacheBytes: 2 * MIB,
   /** Their applied entries in memory. Each keeps the whole frame alive in which it arrived. */
   groupRecentBytesMax: 256,
   /**

@@ -35,6 +35,7 @@ import {
   type GroupInput,
   type GroupOptions,
   type GroupOutputs,
+  proposalsOptions,
   replicaOptions,
 } from "./group_options.ts";
 import {
@@ -134,7 +135,7 @@ export class Group {
   readonly #logRetention = new LogRetention();
 
   constructor(options: GroupOptions) {
-    const { disk, settings } = options;
+    const { disk, settings, load } = options;
     this.id = options.id;
     this.member = options.member;
     this.#options = options;
@@ -146,20 +147,16 @@ export class Group {
       sinceTickMs: options.outputs.sinceTickMs ?? null,
       timeMs: newestTimeMs(disk, disk.storeState),
     });
-    this.#proposals = new Proposals({
-      origin: options.origin,
-      proposalsMax: LIMITS.pendingProposalsMax,
-      bytesMax: LIMITS.pendingProposalBytesMax,
-      commandBytesMax: settings.requestBytesMax,
-    });
+    this.#proposals = new Proposals(proposalsOptions(options));
     this.#batches = new Batches(this.#proposals, this.#forwarded);
     this.#reads = new PendingReads({
+      load,
       readsMax: LIMITS.pendingReadsMax,
       // Responses to an earlier process must not confirm reads of this one.
       firstId: (options.origin % 2 ** 20) * 2 ** 32,
     });
     this.#store = Store.load(disk.rows, disk.storeState, LIMITS);
-    this.watchers = new Watchers(this.#store, { ...LIMITS, ...settings });
+    this.watchers = new Watchers(this.#store, { ...LIMITS, ...settings }, load);
     this.#appliedTerm = disk.storeState.appliedTerm;
     this.#written = { term: disk.term(disk.lastIndex), index: disk.lastIndex };
     this.#core = new Replica(replicaOptions(options));
@@ -757,7 +754,7 @@ export class Group {
   }
 
   #removeRows(): void {
-    if (this.#committed.length > 0) return;
+    if (this.#committed.length > 0 || this.#disk.rows.isCommitOverdue) return;
     this.rowRemoval.tick(this.#store);
     this.#disk.saveStoreState(this.#store.state);
   }

@@ -4,10 +4,12 @@
  * @module
  */
 
+import type { DatabaseLoad } from "../base/database_load.ts";
 import type { Settings } from "../base/config.ts";
 import type { Disk } from "../disk/disk.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { ChangeRefusal } from "./membership_changes.ts";
+import type { ProposalsOptions } from "./proposals.ts";
 import type { Input, ReplicaOptions } from "../replicate/effect.ts";
 import type {
   MemberId,
@@ -68,6 +70,8 @@ export interface GroupOptions {
    */
   tokenSecret: string;
   outputs: GroupOutputs;
+  /** Shared with the other shards of its database. */
+  load?: DatabaseLoad | undefined;
 }
 
 /** The options of the group's Raft core, which continues from the disk. */
@@ -94,6 +98,18 @@ export function replicaOptions(
       appendBytesMax: LIMITS.groupAppendBytesMax,
       inflightMessagesMax: LIMITS.groupInflightMessagesMax,
     },
+  };
+}
+
+export function proposalsOptions(
+  { origin, settings, load }: GroupOptions,
+): ProposalsOptions {
+  return {
+    origin,
+    load,
+    proposalsMax: LIMITS.pendingProposalsMax,
+    bytesMax: LIMITS.pendingProposalBytesMax,
+    commandBytesMax: settings.requestBytesMax,
   };
 }
 

@@ -4,9 +4,10 @@
  * @module
  */
 
+import type { DatabaseLoad } from "../base/database_load.ts";
 import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import type { LogFields, Logger } from "../base/log.ts";
+import type { Logger } from "../base/log.ts";
 import { randomHex } from "../base/random.ts";
 import type { Disk } from "../disk/disk.ts";
 import { Snapshots } from "../disk/snapshots.ts";
@@ -46,6 +47,7 @@ export interface HostedGroupOptions {
   /** See {@linkcode GroupOptions}. */
   readonly clusterId: string;
   readonly tokenSecret: string;
+  readonly load?: DatabaseLoad;
 }
 
 export class HostedGroup {
@@ -59,21 +61,18 @@ export class HostedGroup {
   #isHalted = false;
 
   constructor(
-    { id, member, disk, bootstrap, clusterId, tokenSecret }: HostedGroupOptions,
+    options: HostedGroupOptions,
     host: HostOptions,
   ) {
+    const { id, disk, bootstrap } = options;
     this.#host = host;
     this.disk = disk;
     this.snapshots = new Snapshots(host.directory, bootstrap);
     this.group = new Group({
-      id,
-      member,
-      disk,
+      ...options,
       settings: host.settings,
       seed: Number.parseInt(randomHex(4), 16),
       origin: Number.parseInt(randomHex(6), 16),
-      clusterId,
-      tokenSecret,
       outputs: {
         send: (message) => this.#send(message),
         wake: () => {
@@ -106,7 +105,7 @@ export class HostedGroup {
         },
         writeRefusal: host.writeRefusal,
         diskExhausted: () => disk.exhausted,
-        log: (level, text, fields) => this.#log(level, text, fields),
+        log: (level, text, fields) => host.logger[level](text, fields),
       },
     });
     this.#sender = new SnapshotSender({
@@ -143,15 +142,5 @@ export class HostedGroup {
     // Some members have no connection: those with an unknown address, and the former member of this
     // node, which stays in the configuration until this one has replaced it.
     if (peers.has(nodeId)) peers.send(nodeId, this.group.id, message);
-  }
-
-  #log(
-    level: "debug" | "info" | "warn",
-    text: string,
-    fields: LogFields = {},
-  ): void {
-    const { id } = this.group;
-    const group = id === "default" ? {} : { group: id };
-    this.#host.logger[level](text, { ...fields, ...group });
   }
 }

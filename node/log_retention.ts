@@ -26,6 +26,11 @@ const HOLD_TICKS_MAX = 1200;
 /** On a full disk, this is enough for the followers that are up. */
 const FULL_BYTES = 1024 * 1024;
 
+/** Groups drop the entries that so much of the journal follows. */
+export function journalBytesMax(isFull: boolean): number {
+  return isFull ? FULL_BYTES : LIMITS.logBytesMax;
+}
+
 /** Which entries to keep for which member. Leader only. */
 export class LogRetention {
   readonly #held = new Map<MemberId, { index: Index; untilTick: number }>();
@@ -71,7 +76,7 @@ export class LogRetention {
     });
     const { firstIndex, storeState: { appliedIndex } } = disk;
     // An idle group must not keep the entries of all others on the disk.
-    const outdated = disk.outdatedIndex(LIMITS.logBytesMax);
+    const outdated = disk.outdatedIndex(journalBytesMax(isFull));
     if (disk.logBytes <= LIMITS.logBytesMax) {
       return Math.max(target, Math.min(outdated, appliedIndex));
     }

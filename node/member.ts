@@ -13,6 +13,7 @@ import type { LogFields, Logger } from "../base/log.ts";
 import { randomHex } from "../base/random.ts";
 import { BackgroundCheckpointer } from "../disk/checkpointer.ts";
 import { Disk } from "../disk/disk.ts";
+import { availableBytes } from "../disk/free_space.ts";
 import { Snapshots } from "../disk/snapshots.ts";
 import {
   isInvited,
@@ -29,6 +30,7 @@ import { CommitSchedule } from "./commit_schedule.ts";
 import type { Group } from "./group.ts";
 import { NodeHealth } from "./health.ts";
 import { KnownUsers } from "./known_users.ts";
+import { journalBytesMax } from "./log_retention.ts";
 import type { NodeMetrics } from "./metrics.ts";
 import type { NodeLocation } from "./placement.ts";
 import type { ClusterState } from "./planned_cluster.ts";
@@ -53,6 +55,8 @@ const LATE_TIMERS_MAX = 10;
 const JOIN_RETRY_TICKS = 10;
 /** How often new positions of the other members' journals are saved. */
 const SAVE_TICKS = 200;
+/** How often groups are made to release old parts of the journal. */
+const RELEASE_TICKS = 100;
 /** A node that isn't a member, and has had no leader for this long, has been removed. */
 const REMOVAL_TICKS = 60;
 /** How often a full disk is checked for free space. */
@@ -103,6 +107,7 @@ export class Member {
   /** True if something took so long that other work has to wait. */
   #isLate = false;
   #lateTimers = 0;
+  #fullTicks = 0;
   #writeRefusal: string | null = null;
   /** How long this former member has been without a leader; null until it was a member. */
   #outsideTicks: number | null = null;
@@ -373,8 +378,8 @@ export class Member {
     }
     if (this.group.ticks % SAVE_TICKS === 0 && this.#writeRefusal === null) {
       this.#try(() => this.#options.known.save());
-      this.#releaseJournal();
     }
+    if (this.group.ticks % RELEASE_TICKS === 0) this.#releaseJournal();
     this.#options.metrics.tick(this.group.core);
     this.health.tick();
     if (!this.users.tick()) this.groups.checkPermissions(this.users);
@@ -384,11 +389,12 @@ export class Member {
 
   /** Idle groups must not keep the log entries of all others on the disk. */
   #releaseJournal(): void {
-    const holders = this.disk.journal.holders(LIMITS.logBytesMax);
+    const bytesMax = journalBytesMax(this.#writeRefusal !== null);
+    const holders = this.disk.journal.holders(bytesMax);
     for (const { group, disk } of this.#hosted()) {
       if (!holders.has(group.id)) continue;
       group.sleep.disturb(); // It drops its old entries.
-      disk.releaseJournal();
+      if (!disk.rows.exhausted) disk.releaseJournal();
     }
   }
 
@@ -503,14 +509,15 @@ export class Member {
   #checkSpace(): void {
     const wasFull = this.#writeRefusal !== null;
     const disks = [...this.#hosted()].map(({ disk }) => disk);
-    if (wasFull && this.group.ticks % SPACE_RETRY_TICKS === 0) {
-      for (const disk of disks) {
-        const isIdle = disk !== this.disk && !disk.rows.full &&
-          !disk.rows.dirty;
-        if (!isIdle) disk.makeSpace();
+    if (wasFull) {
+      // A few on each tick, because each may cost several syncs.
+      const due = this.#fullTicks++ % SPACE_RETRY_TICKS;
+      for (let at = due; at < disks.length; at += SPACE_RETRY_TICKS) {
+        disks[at]!.makeSpace();
       }
     }
-    const isFull = this.groups.lacksSpace || disks.some(({ full }) => full);
+    const isFull = this.groups.lacksSpace || disks.some(({ full }) => full) ||
+      !this.#hasRoomToCommit(disks);
     if (wasFull === isFull) return;
     this.#writeRefusal = isFull
       ? `no space left on the disk of ${this.#options.directory}`
@@ -521,6 +528,19 @@ export class Member {
       const text = "the disk is full: refusing writes until it has space";
       this.#log("warn", text);
     }
+  }
+
+  /**
+   * Many groups have more to commit than their reserve holds. Without these commits, the journal could
+   * release nothing, and deleting keys would free no space.
+   */
+  #hasRoomToCommit(disks: readonly Disk[]): boolean {
+    const bytes = disks.reduce(
+      (sum, { rows }) => sum + rows.unreservedBytes,
+      0,
+    );
+    // Rows are written twice: to the write-ahead log, and then to the file.
+    return bytes === 0 || 2 * bytes <= availableBytes(this.#options.directory);
   }
 }
 

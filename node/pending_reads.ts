@@ -12,6 +12,7 @@
  * @module
  */
 
+import { DatabaseLoad } from "../base/database_load.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Index } from "../replicate/message.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
@@ -33,6 +34,7 @@ interface Round {
 /** The linearizable reads that wait for a read index, or for this replica to apply it. */
 export class PendingReads {
   readonly #readsMax: number;
+  readonly #load: DatabaseLoad;
   /** These share the next round. */
   #waiting: Read[] = [];
   /** Rounds without a response, by id. */
@@ -42,7 +44,14 @@ export class PendingReads {
   #lastId: number;
   #size = 0;
 
-  constructor(options: { readsMax: number; firstId: number }) {
+  constructor(
+    options: {
+      readsMax: number;
+      firstId: number;
+      load?: DatabaseLoad | undefined;
+    },
+  ) {
+    this.#load = options.load ?? new DatabaseLoad();
     this.#readsMax = options.readsMax;
     this.#lastId = options.firstId;
   }
@@ -59,13 +68,14 @@ export class PendingReads {
 
   /** @throws {DkvError} OVERLOADED */
   add(done: ReadCallback, deadlineTick: number): void {
-    if (this.#size >= this.#readsMax) {
+    if (this.#load.reads >= this.#readsMax) {
       throw new DkvError(
         "OVERLOADED",
-        `Too many reads are pending on this node: ${this.#size}, at most ${this.#readsMax}`,
+        `Too many reads are pending on this node: ${this.#load.reads}, at most ${this.#readsMax}`,
       );
     }
     this.#size++;
+    this.#load.reads++;
     this.#waiting.push({ done, deadlineTick });
   }
 
@@ -162,6 +172,7 @@ export class PendingReads {
 
   #end(read: Read, error: DkvError | null): void {
     this.#size--;
+    this.#load.reads--;
     read.done(error);
   }
 }

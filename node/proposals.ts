@@ -16,6 +16,7 @@
  * @module
  */
 
+import { DatabaseLoad } from "../base/database_load.ts";
 import type { Caller } from "../store/caller.ts";
 import { encodeCommand, type Request, type WriteId } from "../store/command.ts";
 import { assert, DkvError } from "../base/errors.ts";
@@ -60,11 +61,14 @@ export interface ProposalsOptions {
   bytesMax: number;
   /** The maximum size of an encoded command, which must fit into one message between nodes. */
   commandBytesMax: number;
+  /** What counts against `proposalsMax` and `bytesMax`. Default: only these proposals. */
+  load?: DatabaseLoad | undefined;
 }
 
 /** The writes of this node's clients that have no result yet. */
 export class Proposals {
   readonly #options: ProposalsOptions;
+  readonly #load: DatabaseLoad;
   /** All of them by id. Ids increase, so the first is the oldest. */
   readonly #all = new SlidingMap<Proposal>();
   /** The queued ones, in the order of submission. */
@@ -78,6 +82,7 @@ export class Proposals {
 
   constructor(options: ProposalsOptions) {
     this.#options = options;
+    this.#load = options.load ?? new DatabaseLoad();
   }
 
   get size(): number {
@@ -105,10 +110,11 @@ export class Proposals {
     { waiter, deadlineTick }: { waiter: WriteWaiter; deadlineTick: number },
   ): void {
     const { origin, proposalsMax, bytesMax, commandBytesMax } = this.#options;
-    if (this.#all.size >= proposalsMax) {
+    const load = this.#load;
+    if (load.proposals >= proposalsMax) {
       throw new DkvError(
         "OVERLOADED",
-        `Too many writes are pending on this node: ${this.#all.size}, at most ${proposalsMax}`,
+        `Too many writes are pending on this node: ${load.proposals}, at most ${proposalsMax}`,
       );
     }
     const id = this.#lastId + 1;
@@ -120,14 +126,16 @@ export class Proposals {
         `The write is too large: ${data.length} bytes, at most ${commandBytesMax}`,
       );
     }
-    if (this.#bytes + data.length > bytesMax) {
+    if (load.proposalBytes + data.length > bytesMax) {
       throw new DkvError(
         "OVERLOADED",
-        `Too many bytes are pending in writes on this node: ${this.#bytes}, at most ${bytesMax}`,
+        `Too many bytes are pending in writes on this node: ${load.proposalBytes}, at most ${bytesMax}`,
       );
     }
     this.#lastId = id;
     this.#bytes += data.length;
+    load.proposals++;
+    load.proposalBytes += data.length;
     const grows = growsStore(request);
     const proposal = {
       id,
@@ -283,6 +291,8 @@ export class Proposals {
   #forget({ id, data }: Proposal): void {
     this.#all.delete(id);
     this.#bytes -= data.length;
+    this.#load.proposals--;
+    this.#load.proposalBytes -= data.length;
   }
 
   /** Removes the settled ones from the queue. */

@@ -1,16 +1,18 @@
 /**
- * The files of a node's replicas: `g1.db` for the group `g1`, and `groups.json` with the replicas that
- * have been created.
+ * The files of a node's replicas: `g1.db` for the group `g1`, `groups.json` with the replicas that
+ * have been created, and `groups.reserve`.
  *
  * @module
  */
 
+import { DatabaseLoad } from "../base/database_load.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { damaged, readJson, writeJson } from "../base/json_file.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { BackgroundCheckpointer } from "../disk/checkpointer.ts";
 import { Disk, type DiskTimes } from "../disk/disk.ts";
 import { availableBytes } from "../disk/free_space.ts";
+import { SharedReserve } from "../disk/shared_reserve.ts";
 import { simpleConfiguration } from "../replicate/members.ts";
 import type { MemberId } from "../replicate/message.ts";
 import type { GroupId, GroupPlacement } from "../store/catalogue.ts";
@@ -35,10 +37,15 @@ export interface ReplicaFilesOptions {
 export class ReplicaFiles implements Replicas<HostedGroup> {
   readonly #options: ReplicaFilesOptions;
   readonly #host: HostOptions;
+  readonly #reserve: SharedReserve;
+  /** By the name of the database. */
+  readonly #loads = new Map<string, DatabaseLoad>();
 
   constructor(options: ReplicaFilesOptions, host: HostOptions) {
     this.#options = options;
     this.#host = host;
+    const path = `${host.directory}/groups.reserve`;
+    this.#reserve = new SharedReserve(path, LIMITS.sharedReserveBytes);
   }
 
   load(): Map<GroupId, MemberId> {
@@ -79,25 +86,32 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
       const path = this.#pathOf(id) + suffix;
       if (isFile(path)) Deno.removeSync(path);
     }
+    const { catalogue } = this.#options.main.group.store;
+    for (const name of this.#loads.keys()) {
+      if (catalogue.database(name) === null) this.#loads.delete(name);
+    }
   }
 
   hasSpace(): boolean {
     // The other groups must still be able to copy their write-ahead logs.
-    const wantedBytes = LIMITS.groupWalReserveBytes + LIMITS.walReserveBytes;
+    const wantedBytes = this.#reserve.missingBytes + LIMITS.walReserveBytes;
     return availableBytes(this.#host.directory) >= wantedBytes;
   }
 
   open(placement: GroupPlacement, replica: OwnReplica): HostedGroup | null {
-    try {
-      return this.#open(placement, replica);
-    } catch (error) {
-      if (hasCode(error, "DISK_FULL")) return null;
-      throw error;
-    }
+    do {
+      try {
+        return this.#open(placement, replica);
+      } catch (error) {
+        if (!hasCode(error, "DISK_FULL")) throw error;
+      }
+      // SQLite needs a little space even to read a file.
+    } while (!replica.isNew && this.#reserve.release());
+    return null;
   }
 
   #open(
-    { id, founders }: GroupPlacement,
+    { id, database, founders }: GroupPlacement,
     { member, isNew }: OwnReplica,
   ): HostedGroup {
     const { main, checkpointer, times } = this.#options;
@@ -109,16 +123,20 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
       group: id,
       mustExist: !isNew,
       journal: main.disk.journal,
-      reserve: { walBytes: LIMITS.groupWalReserveBytes, journalBytes: 0 },
+      sharedReserve: this.#reserve,
       cacheBytes: LIMITS.groupCacheBytes,
       commitBytes: COMMIT_BYTES,
       commitCalls: COMMIT_CALLS,
       checkpointer: checkpointer.sibling(),
       times,
     });
+    this.#reserve.refill();
     const { clusterId } = main.group.store.state;
     const options = { id, member, disk, bootstrap, clusterId, tokenSecret: "" };
-    return new HostedGroup(options, this.#host);
+    const load = this.#loads.get(database) ?? new DatabaseLoad();
+    this.#loads.set(database, load);
+    const logger = this.#host.logger.with({ database, group: id });
+    return new HostedGroup({ ...options, load }, { ...this.#host, logger });
   }
 
   get #listPath(): string {

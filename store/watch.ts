@@ -23,6 +23,7 @@
  *
  * @module
  */
+import { DatabaseLoad } from "../base/database_load.ts";
 import type { Caller } from "./caller.ts";
 import type { Key, KeyRange } from "./command.ts";
 import type { DatabaseUsers } from "./users.ts";
@@ -139,6 +140,7 @@ interface Watcher {
 export class Watchers {
   #store: WatchStore;
   readonly #limits: WatchLimits;
+  readonly #load: DatabaseLoad;
   /** All changes up to this revision have been published. */
   #published: number;
   /** Live watchers of a single key. */
@@ -161,7 +163,12 @@ export class Watchers {
   /** The revision at the last report, and the time since. */
   #reported: { revision: number; ticks: number };
 
-  constructor(store: WatchStore, limits: WatchLimits) {
+  constructor(
+    store: WatchStore,
+    limits: WatchLimits,
+    load: DatabaseLoad = new DatabaseLoad(),
+  ) {
+    this.#load = load;
     this.#store = store;
     this.#limits = limits;
     this.#published = store.revision;
@@ -191,7 +198,7 @@ export class Watchers {
       );
     }
     if (this.#isClosed) throw shuttingDown();
-    if (this.size >= this.#limits.watchersMax) {
+    if (this.#load.watches >= this.#limits.watchersMax) {
       throw new DkvError(
         "OVERLOADED",
         `Too many watches: at most ${this.#limits.watchersMax}`,
@@ -207,6 +214,7 @@ export class Watchers {
       state: "ended",
       pending: [],
     };
+    this.#load.watches++;
     this.#place(watcher);
     return {
       fromRevision: nextRevision,
@@ -434,6 +442,7 @@ export class Watchers {
   }
 
   #remove(watcher: Watcher): void {
+    if (watcher.state !== "ended") this.#load.watches--;
     this.#unplace(watcher);
     watcher.state = "ended";
   }

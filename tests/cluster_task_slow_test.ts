@@ -68,7 +68,7 @@ needs(
       assertEquals(created.code, 0, created.stderr);
       task.terminate();
       assertEquals(await task.code(), 0, task.output);
-      assertMatch(task.output, /became leader term=\d+ group=/);
+      assertMatch(task.output, /became leader database=\S+ group=/);
       const count = (regexp: RegExp) => task.output.match(regexp)?.length;
       assertEquals(
         count(/ is the leader \(/g),

@@ -3,9 +3,10 @@
 import { assertEquals, assertGreaterOrEqual } from "@std/assert";
 import { type Change, connect } from "../../client/client.ts";
 import { shardOf } from "../../base/shard_key.ts";
-import { rejectsWith } from "./helpers.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { Rpc } from "../harness/rpc.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
-import { open } from "./helpers.ts";
+import { open, rejectsWith } from "./helpers.ts";
 
 const SHARDS = 8;
 const LOOPS = 64;
@@ -99,5 +100,49 @@ clusterTest(
         await rejectsWith("CROSS_SHARD", first.increment(key));
       }
     }
+  },
+);
+
+clusterTest(
+  "sharded: the shards share the limits of their database, and other databases have their own",
+  { nodes: 1 },
+  async (cluster) => {
+    await using kv = await open(cluster);
+    await kv.databases.create("events", { shards: 32, timeoutMs: 60_000 });
+    await kv.databases.create("other");
+    await using events = await connect(cluster.addresses, {
+      database: "events",
+      timeoutMs: 60_000,
+    });
+    await events.count();
+    // One client stays within the limit. Writes that are refused and retried would change their order.
+    const keys = 1000;
+    const puts = Array.from(
+      { length: 5 * LIMITS.pendingProposalsMax },
+      async (_, at) => {
+        const { version } = await events.put(String(at % keys), "");
+        return version === 1 + Math.floor(at / keys);
+      },
+    );
+    assertEquals(new Set(await Promise.all(puts)), new Set([true]));
+
+    using rpc = await Rpc.open(cluster.address("node1"));
+    const createWatches = async (database: string, count: number) => {
+      const stream = rpc.duplex<{ created?: unknown }>("KeyValue.Watch", {
+        "dkv-database": database,
+      });
+      for (let watchId = 0; watchId < count; watchId++) {
+        stream.send({ create: { watchId, key: Uint8Array.of(1) } });
+      }
+      let created = 0;
+      while (count-- > 0) if ((await stream.expect()).created) created++;
+      return created;
+    };
+    const { watchersMax, watchersPerStreamMax: count } = LIMITS;
+    for (let shard = 0; shard < watchersMax / count; shard++) {
+      assertEquals(await createWatches(`events#${shard}`, count), count);
+    }
+    assertEquals(await createWatches("events#31", 1), 0);
+    assertEquals(await createWatches("other", 1), 1);
   },
 );

@@ -254,13 +254,17 @@ export class Rpc implements Disposable {
   }
 
   /** Opens a bidirectional stream. */
-  duplex<Response>(method: string): Duplex<Response> {
+  duplex<Response>(
+    method: string,
+    metadata: Readonly<Record<string, string>> = {},
+  ): Duplex<Response> {
     const { path, responseDeserialize } = this.#method(method);
     return new Duplex(
       this.#client.makeBidiStreamRequest<unknown, Response>(
         path,
         this.#serializer(method) as (value: unknown) => Buffer,
         responseDeserialize as (bytes: Buffer) => Response,
+        this.#metadataOf(metadata),
       ),
     );
   }

@@ -6,8 +6,13 @@ import {
   type Request,
   type UserChange,
 } from "../../store/command.ts";
+import { DatabaseLoad } from "../../base/database_load.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import { growsStore, Proposals } from "../../node/proposals.ts";
+import {
+  growsStore,
+  Proposals,
+  type ProposalsOptions,
+} from "../../node/proposals.ts";
 import type { Result } from "../../store/result.ts";
 
 const DONE: Result = { type: "done" };
@@ -28,7 +33,7 @@ class Fixture {
   /** The result of each write, by its key. */
   readonly results = new Map<string, string>();
 
-  constructor(options: { proposalsMax?: number; bytesMax?: number } = {}) {
+  constructor(options: Partial<ProposalsOptions> = {}) {
     this.proposals = new Proposals({
       origin: 7,
       proposalsMax: 100,
@@ -260,5 +265,17 @@ Deno.test("proposals: a full disk refuses only writes that need space", () => {
   ];
   for (const [request, expected] of grows) {
     assertEquals(growsStore(request), expected, request.type);
+  }
+});
+
+Deno.test("Proposals: the shards of a database share its limits", () => {
+  for (const limit of [{ proposalsMax: 1 }, { bytesMax: 150 }]) {
+    const options = { ...limit, load: new DatabaseLoad() };
+    const [first, second] = [new Fixture(options), new Fixture(options)];
+    first.add("a", { bytes: 100 });
+    const add = () => second.add("b", { bytes: 100 });
+    assertThrows(add, DkvError, "Too many");
+    first.proposals.close();
+    add();
   }
 });

@@ -1,0 +1,13 @@
+/**
+ * What the clients of one database have pending on a node. Its shards count together, so that the
+ * limits don't grow with their number.
+ *
+ * @module
+ */
+
+export class DatabaseLoad {
+  proposals = 0;
+  proposalBytes = 0;
+  reads = 0;
+  watches = 0;
+}
