@@ -39,8 +39,9 @@ smallDiskTest(
       new SqliteRows({ path: path + at, sharedReserve, cacheBytes: 16_384 })
     );
     disks.addBallast("a", 0);
-    while (!files.some(({ exhausted }) => exhausted)) {
+    for (let round = 1; !files.some(({ exhausted }) => exhausted); round++) {
       for (const rows of files) commitRow(rows, ROW_BYTES);
+      assertEquals(files.map(countOf), [round, round]);
       assert(files.every(({ full }) => full));
     }
     const rows = files.find(({ exhausted }) => exhausted)!;
