@@ -100,6 +100,20 @@ export class Authentication {
     }
   }
 
+  /**
+   * Throws if the caller's token is for a password that this node knows to be gone. A credential is the
+   * revision that set the password.
+   *
+   * @throws {DkvError} AUTH_TOKEN_INVALID
+   */
+  checkNotRevoked(caller: Caller): void {
+    if (caller.type !== "user" || caller.credential === 0) return;
+    const users = this.#users();
+    if (caller.credential > users.revision) return;
+    const grant = users.grantOf(caller);
+    if ("type" in grant) throw new DkvError(grant.code, grant.message);
+  }
+
   /** False if the client may do nothing in a database or shard, as far as this node knows. */
   mayUse(credentials: Credentials, name: string): boolean {
     try {

@@ -78,6 +78,22 @@ export class Databases {
     return this.#options.main.authentication.databaseOf(credentials);
   }
 
+  /**
+   * The error for a stranger, or for a token whose user has been deleted or has a new password. Null for
+   * a user whom this node may not know yet.
+   */
+  refusalOfLogin(credentials: Credentials): DkvError | null {
+    const { main } = this.#options;
+    try {
+      const caller = main.authentication.callerOf(credentials);
+      main.authentication.checkNotRevoked(caller);
+      return main.refusalOfStranger(caller);
+    } catch (error) {
+      if (error instanceof DkvError) return error;
+      throw error;
+    }
+  }
+
   /** How many reads of clients a replica has served. */
   readsOf(group: GroupId): number {
     return this.#services.get(group)?.quota.reads ?? 0;

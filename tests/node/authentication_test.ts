@@ -144,3 +144,14 @@ Deno.test("attempt_limiter: nobody can lock out a user where it has logged in be
   assertThrows(() => guess(100), DkvError, "Too many wrong passwords");
   attempts.begin(ann);
 });
+
+Deno.test("authentication: a token counts as revoked only if this node knows its revision", async () => {
+  const { authentication, users } = await start();
+  const check = (credential: number) =>
+    authentication.checkNotRevoked({ type: "user", name: "ann", credential });
+  const { credential } = users.passwordOf("ann")!;
+  check(credential);
+  users.apply({ type: "deleteUser", user: "ann" });
+  assertThrows(() => check(credential), DkvError, "has been deleted");
+  check(users.revision + 1);
+});
