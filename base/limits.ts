@@ -121,6 +121,12 @@ export const LIMITS = {
   pipelineFieldsMax: 250_000,
   /** After decoding requests for this long, a node does its other work first. */
   decodeTurnMs: 20,
+  /** The share of a node's time for all connections without a valid login. */
+  strangerTimePercent: 10,
+  /** A larger message on such a connection is refused without decoding it. */
+  strangerMessageBytesMax: 16 * KIB,
+  /** What it may have waiting before it is closed: more than the HTTP/2 window or an HTTP body. */
+  strangerInputBytesMax: 9 * MIB,
   /** Requests on a stream whose client is behind: enough to create and cancel all of its watches. */
   unreadRequestsMax: 20_000,
   /** The same for reflection, whose responses are whole `.proto` files. */

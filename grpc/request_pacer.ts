@@ -15,13 +15,15 @@ export interface PacedCall {
   step(): boolean;
 }
 
+export type Pacer = Pick<RequestPacer, "run" | "remove">;
+
 export interface PacerClock {
   nowMs(): number;
   /** Calls `resume` in a later turn of the event loop. */
   after(delayMs: number, resume: () => void): void;
 }
 
-const REAL_CLOCK: PacerClock = {
+export const REAL_CLOCK: PacerClock = {
   nowMs: () => performance.now(),
   after: (delayMs, resume) =>
     delayMs === 0 ? setImmediate(resume) : setTimeout(resume, delayMs),
