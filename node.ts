@@ -148,6 +148,10 @@ export class Node {
       relayTo: (call) => this.#relayTo(call),
       checkEpoch: (epoch) => this.#databases?.checkEpoch(epoch),
       databaseOf: (credentials) => this.#databases?.ofUser(credentials),
+      refusalOfLogin: (credentials) =>
+        this.#databases === null
+          ? new DkvError("NO_LEADER", `${id} is starting`)
+          : this.#databases.refusalOfLogin(credentials),
     });
     this.#server.notReady = `${id} is starting`;
     this.#metrics = new NodeMetrics(config.settings);

@@ -190,6 +190,7 @@ export class KvConnect {
     checkDevelopment(known, this.#options.service);
     return {
       name: "metadata",
+      hasLogin: known !== null,
       bytesMax: METADATA_BYTES_MAX,
       respond: async (body) => {
         try {
@@ -274,6 +275,7 @@ export class KvConnect {
     if (known === null && length > DOUBTFUL_BYTES_MAX) throw unauthorized();
     return {
       name,
+      hasLogin: known !== null,
       bytesMax: known === null ? DOUBTFUL_BYTES_MAX : LIMITS.httpBodyBytesMax,
       respond: (body, client) =>
         respond(body, client)

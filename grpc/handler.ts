@@ -269,8 +269,11 @@ export function serveRenewals<Request>(
 /** Passed to handlers in place of a request that is too large or cannot be decoded. */
 export class InvalidRequest {
   readonly error: DkvError;
+  /** The request, if it wasn't decoded only because its client has no valid login. */
+  readonly undecoded: Uint8Array | null;
 
-  constructor(error: DkvError) {
+  constructor(error: DkvError, undecoded: Uint8Array | null = null) {
+    this.undecoded = undecoded;
     this.error = error;
   }
 }

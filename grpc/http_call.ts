@@ -76,6 +76,11 @@ export class HttpCall implements StreamOwner, Reader {
     return this.#source !== null;
   }
 
+  /** True if the route has found a valid token in the head of the request. */
+  get hasLogin(): boolean {
+    return this.#accepted?.hasLogin ?? false;
+  }
+
   get requestBytes(): number {
     return CALL_BYTES + this.#bodyBytes;
   }

@@ -46,6 +46,8 @@ export interface AcceptedRequest {
   readonly bytesMax: number;
   /** Set if the request is served even while the node is stopping or has too many connections. */
   readonly isVital?: true;
+  /** True if the request has a valid token. */
+  readonly hasLogin?: boolean;
   /** Called with the whole body, and with the request's client. */
   respond(
     body: Uint8Array,

@@ -57,10 +57,12 @@ import {
 import type { OperationType } from "./operation_statistics.ts";
 import type { WriteWaiter } from "../node/proposals.ts";
 import { keyAfter } from "../node/service.ts";
-import type {
-  WirePipelineOperation,
-  WirePipelineRequest,
-  WirePipelineResult,
+import { readOrNull } from "./codec.ts";
+import {
+  readOperationIds,
+  type WirePipelineOperation,
+  type WirePipelineRequest,
+  type WirePipelineResult,
 } from "./pipeline_codec.ts";
 
 /** The common fields of all operations of a request. */
@@ -90,7 +92,7 @@ export function servePipeline(
 ): void {
   const stream = new PipelineStream(call, options);
   call.on("data", (request: WirePipelineRequest | InvalidRequest) => {
-    if (request instanceof InvalidRequest) stream.fail(request.error);
+    if (request instanceof InvalidRequest) stream.refuse(request);
     else stream.receive(request);
   });
   call.on("end", () => stream.end());
@@ -214,6 +216,16 @@ class PipelineStream {
     if (endsSession && refusal === null) {
       this.#context.service.endSession(sender.session);
     }
+  }
+
+  /** Refuses each operation if possible: when a stream fails, clients don't know what was applied. */
+  refuse({ error, undecoded }: InvalidRequest): void {
+    const ids = undecoded && readOrNull(readOperationIds, undecoded);
+    if (ids === null || this.#inFlight + ids.length > IN_FLIGHT_HARD_MAX) {
+      return this.fail(error);
+    }
+    this.#inFlight += ids.length;
+    for (const id of ids) this.#addError(id, error);
   }
 
   /**

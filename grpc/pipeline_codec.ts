@@ -177,6 +177,35 @@ export class PipelineCodec {
   }
 }
 
+/**
+ * Reads only the ids of a request's operations. Null if it has far more fields than those of a correct
+ * client.
+ *
+ * @throws {DkvError} MALFORMED
+ */
+export function readOperationIds(bytes: Uint8Array): number[] | null {
+  const reader = new Reader(bytes);
+  const ids: number[] = [];
+  let fields = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (++fields > LIMITS.messageFieldsMax) return null;
+    if (tag !== REQUEST_OPERATIONS) {
+      reader.skip(tag);
+      continue;
+    }
+    const outer = reader.enter();
+    let id = 0;
+    for (let inner = reader.tag(); inner !== 0; inner = reader.tag()) {
+      if (++fields > LIMITS.messageFieldsMax) return null;
+      if (inner === OPERATION_ID) id = reader.int64();
+      else reader.skip(inner);
+    }
+    reader.leave(outer);
+    if (ids.push(id) > LIMITS.pipelineInFlightMax) return null;
+  }
+  return ids;
+}
+
 /** Reads a plain put or get; null for any other operation. */
 function readPlain(reader: Reader): WirePipelineOperation | null {
   let id = 0;

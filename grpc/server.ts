@@ -25,6 +25,7 @@ import type { NodeCertificate } from "../tls/node_certificate.ts";
 import { PeerCredentials } from "../tls/peer_credentials.ts";
 import { Relay, type RelayRoutes } from "./relay.ts";
 import { RequestPacer } from "./request_pacer.ts";
+import { StrangerPacer } from "./stranger_pacer.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
 
 /** How often connections are checked for timeouts. */
@@ -42,6 +43,8 @@ export interface GrpcServerOptions extends Partial<RelayRoutes> {
   readonly vital?: grpc.ServiceDefinition;
   /** The database for calls that don't name one; undefined for `default`. */
   readonly databaseOf?: (credentials: Credentials) => string | undefined;
+  /** Default: nobody has to log in. */
+  readonly refusalOfLogin?: ServerConnectionOptions["refusalOfLogin"];
   /** A file or directory to open, to find out how many descriptors are free. */
   readonly readable?: string;
   /** Default: connections without TLS. */
@@ -71,6 +74,7 @@ export class GrpcServer {
   readonly #readable: string | undefined;
   readonly #relay: Relay;
   readonly #databaseOf: NonNullable<GrpcServerOptions["databaseOf"]>;
+  readonly #refusalOfLogin: ServerConnectionOptions["refusalOfLogin"];
   readonly #tls: NodeCertificate | null;
   readonly #connectionsPerAddressMax: number;
   readonly load: ServerLoad = {
@@ -80,6 +84,7 @@ export class GrpcServer {
   };
   readonly #clock = new BatchClock();
   readonly #pacer = new RequestPacer();
+  readonly #strangerPacer = new StrangerPacer();
   /** The response to unknown methods while some services are still to be added; null afterwards. */
   notReady: string | null = null;
   readonly #methods = new Map<string, ServerMethod>();
@@ -101,6 +106,7 @@ export class GrpcServer {
       relayTo = () => null,
       checkEpoch = () => {},
       databaseOf = () => undefined,
+      refusalOfLogin = () => null,
       tls = null,
       connectionsPerAddressMax = LIMITS.connectionsPerAddressMax,
     }: GrpcServerOptions = {},
@@ -109,6 +115,7 @@ export class GrpcServer {
     this.#connectionsPerAddressMax = connectionsPerAddressMax;
     this.#relay = new Relay({ relayTo, checkEpoch }, new PeerCredentials(tls));
     this.#databaseOf = databaseOf;
+    this.#refusalOfLogin = refusalOfLogin;
     this.#vitalPaths = Object.values(vital).map(({ path }) => path);
     this.#readable = readable;
   }
@@ -230,11 +237,13 @@ export class GrpcServer {
       load: this.load,
       clock: this.#clock,
       pacer: this.#pacer,
+      strangerPacer: this.#strangerPacer,
+      refusalOfLogin: this.#refusalOfLogin,
       isSpare,
       isVital: (path) => this.#vitalPaths.includes(path),
       isSecure: this.#tls !== null,
       notReady: () => this.notReady,
-      onOverload: () => this.#closeLargest(),
+      onOverload: () => connectionToClose(this.#connections)?.destroy(),
       scheduleFlush: () => {
         this.#unsent.push(connection);
         this.#flush ??= setImmediate(() => this.#flushAll());
@@ -283,15 +292,6 @@ export class GrpcServer {
     }
   }
 
-  /** Closes the connection whose requests take the most memory. */
-  #closeLargest(): void {
-    let largest: ServerConnection | undefined;
-    for (const one of this.#connections) {
-      if (one.requestBytes > (largest?.requestBytes ?? 0)) largest = one;
-    }
-    largest?.destroy();
-  }
-
   /** Responses that are ready at the same time leave each connection in one write. */
   #flushAll(): void {
     this.#flush = undefined;
@@ -300,4 +300,24 @@ export class GrpcServer {
     this.#unsent = [];
     for (const connection of connections) connection.flush();
   }
+}
+
+/**
+ * The connection whose requests take the most memory. If strangers take much of it, that is one of
+ * theirs: otherwise, many small connections could get those of users and nodes closed.
+ */
+export function connectionToClose<
+  T extends Pick<ServerConnection, "requestBytes" | "isStranger">,
+>(connections: ReadonlySet<T>): T | undefined {
+  let strangerBytes = 0;
+  for (const one of connections) {
+    if (one.isStranger) strangerBytes += one.requestBytes;
+  }
+  const sparesOthers = strangerBytes > LIMITS.requestBytesMax / 4;
+  let largest: T | undefined;
+  for (const one of connections) {
+    if (sparesOthers && !one.isStranger) continue;
+    if (one.requestBytes > (largest?.requestBytes ?? 0)) largest = one;
+  }
+  return largest;
 }

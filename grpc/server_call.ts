@@ -15,9 +15,9 @@ import { LIMITS } from "../base/limits.ts";
 import type { Credentials } from "../node/authentication.ts";
 import type { BatchClock } from "./batch_clock.ts";
 import type { CallStatistics } from "./call_statistics.ts";
-import { toStatus } from "./handler.ts";
+import { InvalidRequest, toStatus } from "./handler.ts";
 import { RequestDecompressor } from "./request_decompressor.ts";
-import type { PacedCall, RequestPacer } from "./request_pacer.ts";
+import type { PacedCall, Pacer } from "./request_pacer.ts";
 import { RequestQueue } from "./request_queue.ts";
 import type { CallStream, StreamOwner } from "./stream_owner.ts";
 
@@ -56,7 +56,9 @@ export interface CallSender {
   /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
   mayInflate(bytes: number): boolean;
   /** Null for methods that never wait: those for other nodes. */
-  pacerOf(path: string): RequestPacer | null;
+  pacerOf(path: string): Pacer | null;
+  /** The error for a large request if nobody has logged in on this connection; otherwise null. */
+  refusalOfStranger(info: CallInfo): DkvError | null;
   /** Called when input that had to wait was handled, which changes the memory of the request. */
   onResumed(stream: CallStream): void;
   /** Called once for each call, when it is over. */
@@ -110,7 +112,7 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
   readonly #startedMs: number;
   /** Both null while the call needs no pacing. */
   #queue: RequestQueue | null = null;
-  #pacer: RequestPacer | null = null;
+  #pacer: Pacer | null = null;
   /** True while the pacer has more steps to run. */
   #isWaiting = false;
   /** True once the client has sent everything. */
@@ -193,7 +195,8 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
     const isCheap = !requestStream &&
       this.#receivedBytes <= SMALL_REQUEST_BYTES &&
       (this.#info.encoding ?? "identity") === "identity";
-    if (!isCheap) this.#pacer ??= this.#sender.pacerOf(path);
+    // The pacer changes when the client logs in.
+    if (!isCheap && !this.#isWaiting) this.#pacer = this.#sender.pacerOf(path);
     if (this.#pacer === null) return this.#receiveNow(data);
     this.#queue ??= new RequestQueue(this.#reader);
     this.#queue.push(data);
@@ -343,6 +346,10 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
   }
 
   #decode(bytes: Uint8Array): unknown {
+    if (bytes.length > LIMITS.strangerMessageBytesMax) {
+      const refusal = this.#sender.refusalOfStranger(this.#info);
+      if (refusal !== null) return new InvalidRequest(refusal, bytes);
+    }
     try {
       return this.#info.method.definition.requestDeserialize(toBuffer(bytes));
     } catch (cause) {

@@ -22,7 +22,10 @@ import { TOKEN_HEADER } from "./handler.ts";
 import type { HttpRoutes } from "./http_routes.ts";
 import { DATABASE_HEADER } from "./handler.ts";
 import { RELAYED_USER } from "./relay.ts";
-import type { RequestPacer } from "./request_pacer.ts";
+import type { Credentials } from "../node/authentication.ts";
+import type { Pacer, RequestPacer } from "./request_pacer.ts";
+import { StrangerInput } from "./stranger_input.ts";
+import type { StrangerPacer } from "./stranger_pacer.ts";
 import {
   type CallInfo,
   type CallSender,
@@ -53,6 +56,9 @@ export interface ServerConnectionOptions {
   readonly load: ServerLoad;
   readonly clock: BatchClock;
   readonly pacer: RequestPacer;
+  readonly strangerPacer: StrangerPacer;
+  /** Why a client must log in first; null if it has, or doesn't have to. */
+  readonly refusalOfLogin: (credentials: Credentials) => DkvError | null;
   /** True for a connection above the limits: it serves only vital calls. */
   readonly isSpare: boolean;
   readonly isVital: (path: string) => boolean;
@@ -124,6 +130,9 @@ export class ServerConnection implements CallSender, HttpSender {
   readonly #calls = new Set<StreamOwner>();
   /** Of the last call: most calls of a client have equal headers. */
   #info: CallInfo | null = null;
+  /** True until the first valid login, and never again: streams outlive their tokens. */
+  #isStranger: boolean;
+  readonly #strangerInput: StrangerInput;
   #isScheduled = false;
   /** True while the socket does not take more bytes. */
   #isBlocked = false;
@@ -147,6 +156,20 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#subject = subjectOfPeer(socket);
     this.clock = options.clock;
     this.peer = `${socket.remoteAddress}:${socket.remotePort}`;
+    this.#isStranger = this.#subject.nodeId === null;
+    const credentials = { token: undefined, ...this.#subject };
+    this.#checkLogin(credentials);
+    this.#strangerInput = new StrangerInput({
+      pacer: options.strangerPacer,
+      connection: this,
+      isStranger: () => this.#isStranger,
+      handle: (bytes) => {
+        if (this.#isHungUp) return;
+        this.clock.expire();
+        this.#checkLogin(credentials); // Authentication may have been disabled.
+        this.#handleNow(bytes);
+      },
+    });
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("drain", () => {
       this.#isBlocked = false;
@@ -198,6 +221,10 @@ export class ServerConnection implements CallSender, HttpSender {
 
   destroy(): void {
     this.#socket.destroy();
+  }
+
+  get isStranger(): boolean {
+    return this.#isStranger;
   }
 
   get requestBytes(): number {
@@ -266,10 +293,31 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   #handle(bytes: Uint8Array): void {
+    const input = this.#strangerInput;
+    if (!this.#isStranger && input.waitingBytes === 0) {
+      return this.#handleNow(bytes);
+    }
+    if (this.#isClosed) return;
+    input.push(bytes);
+    this.#countPartial((this.#http?.partialBytes ?? 0) + input.memoryBytes);
+    if (input.waitingBytes > LIMITS.strangerInputBytesMax) this.destroy();
+  }
+
+  /** Returns the error for these credentials, if the client is still a stranger. */
+  #checkLogin(credentials: Credentials): DkvError | null {
+    if (!this.#isStranger) return null;
+    const refusal = this.#options.refusalOfLogin(credentials);
+    this.#isStranger = refusal !== null;
+    return refusal;
+  }
+
+  #handleNow(bytes: Uint8Array): void {
     if (this.#http === null) return;
     const events = this.#http.receive(bytes);
     for (const event of events) this.#onEvent(event);
-    this.#countPartial(this.#http.partialBytes);
+    this.#countPartial(
+      this.#http.partialBytes + this.#strangerInput.memoryBytes,
+    );
     if (events.length > 0 || this.#partialBytes === 0) this.#partialTicks = 0;
     this.#schedule();
   }
@@ -306,6 +354,7 @@ export class ServerConnection implements CallSender, HttpSender {
       return;
     }
     this.#info = info;
+    this.#checkLogin(info.credentials);
     const call = new ServerCall(this.#options.relay(info), {
       stream,
       sender: this,
@@ -331,6 +380,7 @@ export class ServerConnection implements CallSender, HttpSender {
     stream.owner = call;
     this.#calls.add(call);
     call.start();
+    this.#isStranger &&= !call.hasLogin;
     this.#limitRequests(stream);
   }
 
@@ -350,6 +400,7 @@ export class ServerConnection implements CallSender, HttpSender {
       return refusal(14, "The node has too many connections");
     }
     this.isVital = isSpare;
+    this.#isStranger &&= !isVital(path);
     const method = methods.get(path);
     if (method !== undefined) {
       return {
@@ -412,7 +463,16 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#countRequest(call);
   }
 
-  pacerOf(path: string): RequestPacer | null {
+  refusalOfStranger({ method, credentials }: CallInfo): DkvError | null {
+    const refusal = this.#checkLogin(credentials);
+    if (refusal === null) return null;
+    // The relay decodes nothing, and leaves the error to the other node.
+    const isOwn = this.#options.methods.get(method.definition.path) === method;
+    return isOwn ? refusal : null;
+  }
+
+  pacerOf(path: string): Pacer | null {
+    if (this.#isStranger) return this.#options.strangerPacer;
     return this.#options.isVital(path) ? null : this.#options.pacer;
   }
 
@@ -490,6 +550,7 @@ export class ServerConnection implements CallSender, HttpSender {
     if (this.#isClosed) return;
     this.#isClosed = true;
     for (const call of [...this.#calls]) call.cancel();
+    this.#strangerInput.clear();
     this.#countPartial(0);
     this.#countUnsent();
     this.#options.onClose();

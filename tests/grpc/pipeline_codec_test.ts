@@ -10,9 +10,11 @@ import {
 import {
   type FallbackCodec,
   PipelineCodec,
+  readOperationIds,
   type WirePipelineOperation,
   type WirePipelineResult,
 } from "../../grpc/pipeline_codec.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { needs } from "../harness/needs.ts";
 import {
   keyValueMethods,
@@ -281,3 +283,11 @@ needs(
     assert(fallback.results > count / 3 && fallback.results < count * 0.9);
   },
 );
+
+Deno.test("pipeline codec: reads the ids of a limited number of operations", () => {
+  const max = LIMITS.pipelineInFlightMax;
+  const idsOf = (count: number) =>
+    readOperationIds(Buffer.alloc(4 * count, Uint8Array.of(0x1a, 2, 8, 7)));
+  assertEquals(idsOf(max), Array(max).fill(7));
+  assertEquals(idsOf(max + 1), null);
+});

@@ -46,6 +46,7 @@ class Fixture {
       hasRoom: () => this.isReading,
       mayInflate: () => true,
       pacerOf: () => this.#pacer,
+      refusalOfStranger: () => null,
       sendHeaders: ignore,
       sendMessage: ignore,
       end: ignore,

@@ -6,18 +6,21 @@ import { gzipSync } from "node:zlib";
 import type { Socket } from "node:net";
 import type * as grpc from "@grpc/grpc-js";
 import { toBuffer } from "../../base/buffer.ts";
+import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { BatchClock } from "../../grpc/batch_clock.ts";
 import { CallStatistics } from "../../grpc/call_statistics.ts";
-import { HttpRoutes } from "../../grpc/http_routes.ts";
+import { HttpRoutes, textResponse } from "../../grpc/http_routes.ts";
 import { RequestPacer } from "../../grpc/request_pacer.ts";
 import type { ServerMethod } from "../../grpc/server_call.ts";
 import type { ServerConnection } from "../../grpc/server_connection.ts";
+import { StrangerPacer } from "../../grpc/stranger_pacer.ts";
 import * as frame from "../../http2/frame.ts";
 import { FrameReader } from "../../http2/frame_reader.ts";
 import { FrameWriter } from "../../http2/frame_writer.ts";
 import { headerOf } from "../../http2/headers.ts";
 import { HpackDecoder } from "../../http2/hpack.ts";
+import { ManualClock } from "./manual_clock.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { prefixed } from "../harness/raw_http2.ts";
 
@@ -56,6 +59,7 @@ class FakeClient extends EventEmitter {
   isReading = true;
   isClosed = false;
   pings = 0;
+  readonly clock = new ManualClock();
   /** `grpc-status` of the last response. */
   status = "";
   readonly load = { requestBytes: 0, unsentBytes: 0, inflatedBytes: 0 };
@@ -67,7 +71,7 @@ class FakeClient extends EventEmitter {
     onNuisance: () => {},
   });
 
-  constructor() {
+  constructor({ needsLogin = false } = {}) {
     super();
     this.connection = new grpcModule.ServerConnection(
       this as unknown as Socket,
@@ -76,13 +80,25 @@ class FakeClient extends EventEmitter {
         methods: new Map([[ECHO, METHOD]]),
         noGrpc: null,
         routes: new HttpRoutes({
-          routes: [],
+          routes: [
+            ({ path }) => ({
+              name: "",
+              bytesMax: 0,
+              hasLogin: path === "/valid",
+              respond: () => textResponse(200, ""),
+            }),
+          ],
           hostNames: null,
           notFound: "",
           onDefect: () => {},
         }),
         clock: new BatchClock(),
         pacer: new RequestPacer({ nowMs: () => 0, after: () => {} }),
+        strangerPacer: new StrangerPacer(this.clock),
+        refusalOfLogin: ({ token }) =>
+          needsLogin && token !== "valid"
+            ? new DkvError("AUTH_REQUIRED", "")
+            : null,
         load: this.load,
         isSecure: false,
         isSpare: false,
@@ -114,6 +130,23 @@ class FakeClient extends EventEmitter {
     const headers = { constant: [], variable };
     this.frames.headers(streamId, { headers, isEnd: false });
     this.flush();
+  }
+
+  /** Sends a whole call. Returns its status if the server responds at once. */
+  echo(
+    streamId: number,
+    { token, bytes = 1 }: { token: string; bytes?: number },
+  ): string {
+    this.status = "";
+    const variable = [":method", "POST", ":scheme", "http", ":path", ECHO];
+    variable.push("content-type", "application/grpc", "token", token);
+    const headers = { constant: [], variable };
+    this.frames.headers(streamId, { headers, isEnd: false });
+    const message = prefixed(new Uint8Array(bytes));
+    this.frames.dataHead(streamId, message.length, true);
+    this.frames.append(message);
+    this.flush();
+    return this.status;
   }
 
   /** The number of ticks until the server closes the connection, at most `max`. */
@@ -291,5 +324,73 @@ needs(
     other.frames.append(Uint8Array.of(...head, ...payload));
     other.flush();
     assert(other.load.requestBytes >= 9000);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: calls wait until the first login",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet();
+    for (const [at, token] of ["wrong", "wrong", "valid"].entries()) {
+      assertEquals(client.echo(2 * at + 1, { token, bytes: 5000 }), "");
+      await client.clock.finish();
+      assertEquals(client.status, "0");
+    }
+    assertEquals(client.echo(7, { token: "valid", bytes: 5000 }), "0");
+    assertEquals(client.echo(9, { token: "expired" }), "0");
+    assertEquals(client.load.requestBytes, 0);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: limits the waiting input of a stranger",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet();
+    await client.clock.finish();
+    client.emit("data", new Uint8Array(LIMITS.strangerInputBytesMax));
+    assertEquals(client.load.requestBytes, LIMITS.strangerInputBytesMax);
+    assert(!client.isClosed);
+    client.emit("data", new Uint8Array(1));
+    assert(client.isClosed);
+    await client.clock.finish();
+    assertEquals(client.load.requestBytes, 0);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: strangers who fill the memory are closed first",
+  async () => {
+    const { connectionToClose } = await import("../../grpc/server.ts");
+    const user = { isStranger: false, requestBytes: 60 * MIB };
+    for (const length of [1, 70]) {
+      const strangers = Array.from(
+        { length },
+        () => ({ isStranger: true, requestBytes: MIB }),
+      );
+      const closed = connectionToClose(new Set([user, ...strangers]));
+      assertEquals(closed?.isStranger, length > 1);
+    }
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: a valid token of an HTTP request is a login",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet();
+    for (const [at, path] of ["/wrong", "/valid"].entries()) {
+      const variable = [":method", "GET", ":scheme", "http", ":path", path];
+      const headers = { constant: [], variable };
+      client.frames.headers(2 * at + 1, { headers, isEnd: true });
+      client.flush();
+      await client.clock.finish();
+      assertEquals(client.connection.isStranger, path === "/wrong");
+    }
   },
 );

@@ -2,6 +2,8 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { clusterTest, eventually } from "../harness/cluster.ts";
+import { RawClient } from "../harness/raw_http2.ts";
+import { LIMITS } from "../../base/limits.ts";
 import {
   encodeFrame,
   encodeSnapshotChunk,
@@ -91,3 +93,29 @@ clusterTest(
     }
   },
 );
+
+clusterTest("strangers: a large request is refused without decoding it", {
+  secure: true,
+  nodes: 1,
+}, async (cluster) => {
+  const tls = { ca: cluster.tls.ca };
+  const max = LIMITS.strangerMessageBytesMax;
+  using raw = await RawClient.connect(cluster.address("node1"), { tls });
+  const statusOf = async (bytes: number) => {
+    const malformed = new Uint8Array(bytes).fill(255);
+    const id = raw.call("/kvstore.v1.KeyValue/Transact", malformed);
+    await raw.flush();
+    return (await raw.response(id)).status;
+  };
+  assertEquals(await statusOf(max), "3"); // INVALID_ARGUMENT
+  assertEquals(await statusOf(max + 1), "16"); // UNAUTHENTICATED
+
+  const { connect } = await import("../../mod.ts");
+  await using client = await connect(cluster.addresses, { tls });
+  for (const bytes of [1, LIMITS.valueBytesMax, 1]) {
+    assertEquals(
+      await client.put("k", new Uint8Array(bytes)).catch(({ code }) => code),
+      "AUTH_REQUIRED",
+    );
+  }
+});
