@@ -122,7 +122,7 @@ class EtcdWatchStream {
   /** When the last wait in `#ready` began. */
   #readyMs = -Infinity;
   #isStopped = false;
-  #isProgressRequested = false;
+  /** Set while a progress request waits. Further ones share its response. */
   #progressPoll: ReturnType<typeof setTimeout> | undefined;
   #progressTimer: ReturnType<typeof setInterval> | undefined;
 
@@ -315,18 +315,16 @@ class EtcdWatchStream {
 
   /** Responds once all watches have caught up, because the response must not overtake events. */
   #requestProgress(): void {
-    this.#isProgressRequested = true;
-    this.#pollProgress();
+    if (this.#progressPoll === undefined) this.#pollProgress();
   }
 
   #pollProgress(): void {
     this.#progressPoll = undefined;
-    if (!this.#isProgressRequested) return;
     let revision = this.#context.service.revision;
     for (const { watch } of this.#watches.values()) {
       const progress = watch.progress();
       if (progress === null) {
-        this.#progressPoll ??= setTimeout(
+        this.#progressPoll = setTimeout(
           () => this.#pollProgress(),
           PROGRESS_POLL_MS,
         );
@@ -334,7 +332,6 @@ class EtcdWatchStream {
       }
       revision = Math.min(revision, progress);
     }
-    this.#isProgressRequested = false;
     this.#write({
       header: this.#context.header(revision),
       watch_id: NO_WATCH,
