@@ -84,7 +84,9 @@ export class StrangerInput {
 
   #handle(bytesMax: number): void {
     // A copy, because a view would keep all of the data in memory.
-    const piece = this.#data.slice(this.#at, this.#at + bytesMax);
+    const piece = new Uint8Array(
+      this.#data.subarray(this.#at, this.#at + bytesMax),
+    );
     this.#at += piece.length;
     if (this.#at === this.#data.length) {
       this.#data = this.#later?.take() ?? EMPTY;
