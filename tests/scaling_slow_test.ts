@@ -1,9 +1,11 @@
 /** The commands and claims of `docs/scaling.md`, on four real nodes. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { hasCode } from "../base/errors.ts";
 import { connect } from "../client/client.ts";
 import { clusterTest, eventually, TestCluster } from "./harness/cluster.ts";
 import { ROOT, runInShell, runOn, terminalTest } from "./harness/dkv.ts";
+import { CLUSTER_NEEDS, needs } from "./harness/needs.ts";
 import { metricsOf } from "./harness/prometheus.ts";
 import { loseNode } from "./torture/new_nodes.ts";
 
@@ -54,3 +56,31 @@ clusterTest(
     assertEquals(await calls(other), null);
   },
 );
+
+clusterTest(
+  "scaling: a busy shard doesn't shorten the history of another",
+  { nodes: 1, settings: { historyRevisionsMax: 100 } },
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses);
+    await admin.databases.create("events", { shards: 8 });
+    await using kv = await connect(cluster.addresses, { database: "events" });
+    const { revision } = await kv.put("ann/1", "old");
+    await kv.put("ann/1", "new");
+    await eventually("the shard of bob is compacted", async () => {
+      for (let count = 0; count < 50; count++) await kv.put("bob/1", "");
+      const old = await kv.get("bob/1", { revision }).catch((error) => error);
+      return hasCode(old, "REVISION_COMPACTED");
+    });
+    assertEquals((await kv.get("ann/1", { revision }))?.text(), "old");
+  },
+);
+
+needs(CLUSTER_NEEDS, "scaling: the task measures the rates", async () => {
+  const args = "task measure:shards -- rate --seconds 0.2 --rounds 1";
+  const options = { args: args.split(" "), cwd: ROOT };
+  const { stdout } = await new Deno.Command(Deno.execPath(), options).output();
+  assertMatch(
+    new TextDecoder().decode(stdout),
+    /256 in flight.*\n +perSecond: [1-9].*\n +syncsPerSecond: [1-9]/,
+  );
+});

@@ -39,6 +39,10 @@ clusterTest(
     await assertRejects(() => patient, Error, "enough");
     assertEquals(held.signal.aborted, false);
 
+    // Any key with a TTL below the name counts as a holder.
+    await kv.put("jobs/1", "", { ttlMs: 60_000 });
+    await rejectsWith("DEADLINE_EXCEEDED", kv.lock("jobs", { waitMs: 50 }));
+
     const stopped = AbortSignal.abort(new Error("stopped"));
     const signal = stopped;
     await assertRejects(() => kv.lock("free", { signal }), Error, "stopped");

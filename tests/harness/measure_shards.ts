@@ -17,8 +17,6 @@ import { loops, shown, VALUE } from "./workload.ts";
 
 const SHARDS = 64;
 const TIMEOUT_MS = 60_000;
-/** Until the leaders of a new database are where they should be, and its code is optimized. */
-const WARM_MS = 15_000;
 /** Until new groups sleep, and V8 has collected the garbage of their start. */
 const SETTLE_MS = 30_000;
 const IDLE_MS = 30_000;
@@ -29,6 +27,8 @@ const options = parseArgs([...taskArgs(Deno.args)], {
   string: ["seconds", "rounds"],
 });
 const measureMs = 1000 * Number(options.seconds ?? 5);
+/** Until the leaders of a new database are where they should be, and its code is optimized. */
+const warmMs = 5 * measureMs;
 const rounds = Number(options.rounds ?? 7);
 
 /** What a node has used. */
@@ -143,7 +143,7 @@ async function rate(): Promise<void> {
       await puts(one, { kv: single, inFlight, forMs }),
       await puts(many, { kv: events, inFlight, forMs }),
     ] as const;
-  await both(4096, WARM_MS);
+  await both(4096, warmMs);
   for (const inFlight of [4096, 256]) {
     const pairs: (readonly [Puts, Puts])[] = [];
     while (pairs.length < rounds) pairs.push(await both(inFlight, measureMs));
@@ -168,7 +168,7 @@ async function cost(): Promise<void> {
     const shards = 8 * nodes;
     await using kv = await sharded(cluster, shards);
     const load = { kv, inFlight: 64 * shards };
-    await puts(cluster, { ...load, forMs: WARM_MS * nodes / 3 });
+    await puts(cluster, { ...load, forMs: warmMs * nodes / 3 });
     const us: number[] = [];
     while (us.length < rounds) {
       us.push((await puts(cluster, { ...load, forMs: measureMs })).cpuUsPerPut);
