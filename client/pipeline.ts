@@ -25,6 +25,7 @@
 import {
   assert,
   DkvError,
+  type ErrorCode,
   hasCode,
   OutcomeUnknownError,
 } from "../base/errors.ts";
@@ -85,6 +86,25 @@ const LAST_ATTEMPT_MS = 300;
 const SWEEP_MS = 25;
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 500;
+
+/**
+ * With these errors, the operation itself is at fault. An earlier attempt was then refused as well, so it
+ * certainly had no effect.
+ */
+const INVALID_CODES: readonly ErrorCode[] = [
+  "KEY_EMPTY",
+  "KEY_TOO_LARGE",
+  "VALUE_TOO_LARGE",
+  "VALUE_INVALID",
+  "REQUEST_TOO_LARGE",
+  "RANGE_INVERTED",
+  "REVISION_INVALID",
+  "LEASE_NOT_FOUND",
+  "LEASE_INVALID",
+  "TOO_MANY_OPERATIONS",
+  "DUPLICATE_KEY",
+  "MALFORMED",
+];
 
 /** How to submit an operation. */
 export interface SubmitOptions<Operation> {
@@ -440,7 +460,7 @@ export class Pipeline {
   /** Rejects an operation: with OUTCOME_UNKNOWN if it is a write that may have taken effect. */
   #fail(pending: PendingOperation, error: DkvError): void {
     const sent = pending.sequence > 0 && this.#mayTakeEffect(pending);
-    const unknown = sent && !isInvalidOperation(error) &&
+    const unknown = sent && !INVALID_CODES.includes(error.code) &&
       !(error instanceof OutcomeUnknownError);
     this.#settle(pending).resolve(
       rejected(unknown ? new OutcomeUnknownError(error) : error),
@@ -558,28 +578,4 @@ export class Pipeline {
 /** Approximate memory of a waiting operation, in bytes. */
 function sizeOf({ encoded }: PendingOperation): number {
   return OPERATION_OVERHEAD_BYTES + encoded.length;
-}
-
-/**
- * True if the operation itself is at fault. An earlier attempt was then refused as well, so it
- * certainly had no effect.
- */
-function isInvalidOperation(error: DkvError): boolean {
-  switch (error.code) {
-    case "KEY_EMPTY":
-    case "KEY_TOO_LARGE":
-    case "VALUE_TOO_LARGE":
-    case "VALUE_INVALID":
-    case "REQUEST_TOO_LARGE":
-    case "RANGE_INVERTED":
-    case "REVISION_INVALID":
-    case "LEASE_NOT_FOUND":
-    case "LEASE_INVALID":
-    case "TOO_MANY_OPERATIONS":
-    case "DUPLICATE_KEY":
-    case "MALFORMED":
-      return true;
-    default:
-      return false;
-  }
 }

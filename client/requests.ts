@@ -178,7 +178,7 @@ export class StoreRequests implements Requests {
   watch(
     options: Target & WatchOptions,
     convert: (change: Change) => Change,
-  ): Watch {
+  ): StoreWatch {
     if (this.#closed) throw closedError();
     const watch = new StoreWatch(options, {
       ...options,

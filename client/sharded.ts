@@ -123,7 +123,7 @@ export class ShardedRequests implements Requests {
       typeof from === "string" ? from : "",
       shards.length,
     );
-    return new ShardedWatch(tokens, (at, take) => {
+    return new ShardedWatch(shards.length, (at, take) => {
       const resumed = { ...options, from: tokens[at]! };
       return shards[at]!.watch(resumed, (change) => take(convert(change)));
     });

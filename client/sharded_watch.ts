@@ -8,16 +8,13 @@
 import { withCaller } from "./caller.ts";
 import type { CallOptions } from "./operation.ts";
 import type { Change } from "./result.ts";
-import type { Watch } from "./watch.ts";
+import type { StoreWatch, Watch } from "./watch.ts";
 
 /** The watch of one shard. */
 interface Part {
-  readonly watch: Watch;
+  readonly watch: StoreWatch;
   /** The next change, which the program hasn't consumed yet. */
   next: Change | null;
-  /** The last revision that the program has consumed changes of, and how many of them. */
-  revision: number;
-  consumed: number;
 }
 
 /** @internal */
@@ -28,29 +25,24 @@ export class ShardedWatch implements Watch {
   #waiters: (() => void)[] = [];
   #ended: { error: unknown } | null = null;
 
-  /**
-   * `tokens` are those of the shards, empty for a new watch. `open` opens the watch of a shard, which
-   * passes each change to `take` when it returns it.
-   */
+  /** `open` opens the watch of a shard, which passes each change to `take` when it returns it. */
   constructor(
-    tokens: readonly string[],
-    open: (shard: number, take: (change: Change) => Change) => Watch,
+    shards: number,
+    open: (shard: number, take: (change: Change) => Change) => StoreWatch,
   ) {
-    this.#parts = tokens.map((token, shard) => {
-      const [revision = 0, consumed = 0] = token.split(".").map(Number);
+    this.#parts = Array.from({ length: shards }, (_, shard) => {
       const take = (change: Change) => part.next = change;
       const watch = open(shard, take);
-      const part: Part = { watch, next: null, revision, consumed };
+      const part: Part = { watch, next: null };
       return part;
     });
     for (const part of this.#parts) this.#pull(part);
   }
 
   get token(): string {
-    return this.#parts.map(({ watch, next, revision, consumed }) => {
-      if (next === null || watch.token === "") return watch.token;
-      return `${next.revision}.${next.revision === revision ? consumed : 0}`;
-    }).join();
+    return this.#parts.map(({ watch, next }) =>
+      next === null ? watch.token : watch.previousToken
+    ).join();
   }
 
   async started(options: CallOptions = {}): Promise<number> {
@@ -63,9 +55,6 @@ export class ShardedWatch implements Watch {
       const part = this.#ready.shift();
       if (part?.next) {
         const change = part.next;
-        const isSame = change.revision === part.revision;
-        part.consumed = isSame ? part.consumed + 1 : 1;
-        part.revision = change.revision;
         part.next = null;
         this.#pull(part);
         return { done: false, value: change };

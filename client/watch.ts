@@ -79,6 +79,14 @@ const PAUSE_MS_MAX = 1000;
 const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
 /** Approximate memory of a change, besides its keys and values. */
 const CHANGE_BYTES = 200;
+/** How much of the id a token keeps for each shard. */
+const ID_CHARACTERS = 10;
+
+/** A revision, and how many of its changes were consumed. */
+interface Position {
+  revision: number;
+  changes: number;
+}
 
 /** Why a stream ended: the buffer is full, the watch ended, or an error. */
 type End =
@@ -127,8 +135,8 @@ export class StoreWatch implements Watch {
   #bufferBytes = 0;
   /** The first revision to request from the next stream; 0 means only new changes. */
   #next: number;
-  /** The revision of the last consumed change, and how many of its changes were consumed. */
-  #consumed: { revision: number; changes: number };
+  /** After the last consumed change. */
+  #consumed: Position;
   /** How many changes of that revision an earlier watch has delivered. */
   #skipped: number;
   /** Calls of `next` that wait for a change. */
@@ -136,12 +144,14 @@ export class StoreWatch implements Watch {
   /** Called when the buffer is empty, if a stream was closed because it was full. */
   #drained: (() => void) | null = null;
   #ended: { error: unknown } | null = null;
-  /** The id of the watched cluster; empty until the watch is open. */
-  #clusterId = "";
+  /** The end of the id of the watched cluster and shard; empty until it is known. */
+  #clusterId: string;
   /** The revision of the store when the last stream was opened. */
   #revision = 0;
   /** With `withCurrent`: the current entries. Null once they are consumed. */
   #current: AsyncGenerator<Entry, void> | null = null;
+  /** True until all of them are consumed. Meanwhile, `#consumed` counts them. */
+  #isInCurrent: boolean;
   /** Ends the current stream, or the pause before the next one. */
   #interrupt: () => void = () => {};
 
@@ -169,15 +179,16 @@ export class StoreWatch implements Watch {
     if (withCurrent && typeof from === "number" && from !== 0) {
       throw new TypeError("A watch takes either `from` or `withCurrent`");
     }
-    const [revision = 0, changes = 0] = typeof from === "number"
-      ? [from]
-      : splitToken(from, 1).join().split(".").map(Number);
-    this.#next = revision;
-    this.#consumed = { revision, changes };
-    this.#skipped = changes;
-    if (withCurrent && revision === 0) {
-      this.#current = this.#readCurrent(options.read);
-    }
+    const [revision, changes = 0, clusterId = "", isInCurrent] =
+      typeof from === "number"
+        ? [`${from}`]
+        : splitToken(from, 1).join().split(".");
+    this.#next = Number(revision);
+    this.#skipped = Number(changes);
+    this.#consumed = { revision: this.#next, changes: this.#skipped };
+    this.#clusterId = clusterId;
+    this.#isInCurrent = Boolean(this.#next === 0 ? withCurrent : isInCurrent);
+    if (this.#isInCurrent) this.#current = this.#readCurrent(options.read);
     this.#started.promise.catch(() => {}); // `started` is optional: no unhandled rejection.
     const { signal } = options;
     if (signal?.aborted) this.#end(signal.reason);
@@ -187,12 +198,24 @@ export class StoreWatch implements Watch {
     }
   }
 
-  /** Empty until the watch is open and the current entries are consumed. */
+  /** Empty until the watch is open. */
   get token(): string {
-    if (this.#next === 0 || this.#current !== null) return "";
+    if (this.#isInCurrent) return this.#tokenAt(this.#consumed);
     const revision = this.#buffer[0]?.revision ?? this.#next;
-    const { changes } = this.#consumed;
-    return `${revision}.${revision === this.#consumed.revision ? changes : 0}`;
+    const isBegun = revision === this.#consumed.revision;
+    return this.#tokenAt(isBegun ? this.#consumed : { revision, changes: 0 });
+  }
+
+  /** The token from which the last change is delivered again. */
+  get previousToken(): string {
+    const { revision, changes } = this.#consumed;
+    return this.#tokenAt({ revision, changes: changes - 1 });
+  }
+
+  #tokenAt({ revision, changes }: Position): string {
+    if (revision === 0) return "";
+    const end = this.#isInCurrent ? ".c" : "";
+    return `${revision}.${changes}.${this.#clusterId}${end}`;
   }
 
   async started(options: CallOptions = {}): Promise<number> {
@@ -232,6 +255,8 @@ export class StoreWatch implements Watch {
   }
 
   return(): Promise<IteratorResult<Change, undefined>> {
+    // The token must not skip the discarded changes.
+    this.#next = this.#buffer[0]?.revision ?? this.#next;
     this.#buffer = [];
     this.#end(undefined);
     return Promise.resolve({ done: true, value: undefined });
@@ -269,7 +294,13 @@ export class StoreWatch implements Watch {
   async *#readCurrent(
     read: (revision: number) => AsyncGenerator<Entry, void>,
   ): AsyncGenerator<Entry, void> {
-    yield* read(await this.started() - 1);
+    const revision = this.#consumed.revision = await this.started();
+    for await (const entry of read(revision - 1)) {
+      if (this.#skipped > 0) this.#skipped--;
+      else yield entry;
+    }
+    this.#isInCurrent = false;
+    this.#consumed.changes = 0;
   }
 
   /** The next of the current entries as a change; null after the last one. */
@@ -279,6 +310,7 @@ export class StoreWatch implements Watch {
     try {
       const { value: entry } = await current.next();
       if (entry && this.#ended === null) {
+        this.#consumed.changes++;
         const { keyBytes, modRevision: revision } = entry;
         const change = { type: "put", keyBytes, revision, entry } as const;
         return this.#convert(changeOf({ ...change, previous: null }));
@@ -286,6 +318,8 @@ export class StoreWatch implements Watch {
     } catch (error) {
       this.#end(error);
     }
+    // Changes must not follow incomplete entries.
+    if (this.#isInCurrent) this.#buffer = [];
     this.#current = null;
     return null;
   }
@@ -380,7 +414,7 @@ export class StoreWatch implements Watch {
   /** Handles one message; returns the reason if the stream must end. */
   #receive(bytes: Uint8Array, opened: () => void): End | null {
     const response = decodeWatchResponse(bytes);
-    if (response === null) return null;
+    if (response === null || this.#ended !== null) return null;
     switch (response.type) {
       case "created":
         opened();
@@ -410,15 +444,15 @@ export class StoreWatch implements Watch {
   }
 
   /**
-   * True if the nodes have lost their data and founded a new cluster since the watch began. A cluster
+   * True if the cluster or the database was created again since the watch began. A cluster
    * has no id in its first moment, but its revisions never decrease.
    */
   #isOtherCluster(
     { clusterId, revision }: { clusterId: string; revision: number },
   ): boolean {
     const isOther = revision < this.#revision ||
-      this.#clusterId !== "" && clusterId !== this.#clusterId;
-    this.#clusterId ||= clusterId;
+      !clusterId.endsWith(this.#clusterId);
+    this.#clusterId ||= clusterId.slice(-ID_CHARACTERS);
     this.#revision = revision;
     return isOther;
   }
@@ -444,15 +478,16 @@ function sizeOf({ entry, previous, keyBytes }: Change): number {
 }
 
 /**
- * The tokens of the shards in the token of a watch. Each is empty, or the revision to continue from
- * and how many of its changes were already delivered: `42.1`.
+ * The tokens of the shards in the token of a watch. Each is empty, or has the revision to continue from,
+ * how many of its changes were delivered, and the id of the shard: `42.1.9f3a07cg12`. With `.c` at the end,
+ * it counts the current entries before that revision instead.
  *
  * @throws {DkvError} MALFORMED
  */
 export function splitToken(token: string, shards: number): string[] {
   const tokens = token === "" ? Array(shards).fill("") : token.split(",");
   const isValid = tokens.length === shards &&
-    tokens.every((one) => /^(\d{1,15}\.\d{1,15})?$/.test(one));
+    tokens.every((one) => /^(\d{1,15}\.\d{1,15}\.\w*(\.c)?)?$/.test(one));
   if (isValid) return tokens;
   const text = "The token doesn't come from a watch of the same keys";
   throw new DkvError("MALFORMED", text);

@@ -130,7 +130,7 @@ class WatchStream {
       },
     });
     this.#watches.set(watchId, watch);
-    const { clusterId } = service.replica;
+    const clusterId = historyIdOf(this.#context);
     const created = { fromRevision: watch.fromRevision, clusterId };
     this.#write(watchId, { created });
   }
@@ -190,4 +190,12 @@ class WatchStream {
       ...response,
     });
   }
+}
+
+/** Ids of groups are never reused, so a database that is created again gets another one. */
+function historyIdOf({ service, serviceOf }: Context): string {
+  const { group, clusterId } = service.replica;
+  if (group === "default") return clusterId;
+  // A new group doesn't know the id of the cluster yet.
+  return serviceOf("default").replica.clusterId + group;
 }

@@ -202,6 +202,7 @@ export class Service {
   get replica(): ReplicaState {
     const { core, store, member, configuration } = this.#group;
     return {
+      group: this.#group.id,
       clusterId: store.state.clusterId,
       commitIndex: core.commit,
       appliedIndex: store.state.appliedIndex,

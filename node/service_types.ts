@@ -90,6 +90,7 @@ export interface Page {
 
 /** The progress of one replica. */
 export interface ReplicaState {
+  readonly group: string;
   /** Random, and new for each cluster; empty until the first leader has chosen it. */
   readonly clusterId: string;
   readonly commitIndex: number;

@@ -146,3 +146,38 @@ clusterTest(
     assertEquals(await createWatches("other", 1), 1);
   },
 );
+
+clusterTest(
+  "sharded: a token continues within the current entries, but not in another database",
+  { nodes: 1 },
+  async (cluster) => {
+    const timeoutMs = 60_000;
+    await using admin = await connect(cluster.addresses, { timeoutMs });
+    for (const layout of [{}, { shards: 3 }]) {
+      const database = "events";
+      await admin.databases.create(database, layout);
+      await using kv = await connect(cluster.addresses, { database });
+      const keys = Array.from({ length: 10 }, (_, at) => `user${at}`);
+      for (const key of keys) await kv.put(key, "");
+      const seen: string[] = [];
+      let from = "";
+      while (seen.length < 2 * keys.length) {
+        await using watch = kv.watch({ withCurrent: true, from });
+        await watch.started();
+        const change = (await watch.next()).value!;
+        await watch.return(); // As when a loop ends, and discards further changes.
+        from = watch.token;
+        assertEquals(from.split(",").includes(""), false);
+        seen.push(`${change.type} ${change.key}`);
+        await kv.delete(change.key);
+      }
+      const expected = keys.flatMap((key) => [`put ${key}`, `delete ${key}`]);
+      assertEquals(seen.sort(), expected.sort());
+
+      await admin.databases.delete(database);
+      await admin.databases.create(database, layout);
+      await rejectsWith("REVISION_COMPACTED", kv.watch({ from }).started());
+      await admin.databases.delete(database);
+    }
+  },
+);
