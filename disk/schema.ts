@@ -98,9 +98,10 @@ export function openDatabase(
         "data with the version of dkv that wrote it, and import it into an empty cluster",
     );
   }
-  // Also adds the tables that an older version of dkv didn't have.
-  db.exec(SCHEMA);
+  // Also adds the tables that an older version of dkv didn't have. One commit needs one sync.
+  db.exec(`BEGIN; ${SCHEMA}`);
   if (version === 0) db.exec(`PRAGMA user_version=${FORMAT}`);
+  db.exec("COMMIT");
   return db;
 }
 
