@@ -166,7 +166,10 @@ export const COMMANDS = {
       "grant creates a lease and prints its id; put --lease ID attaches a key to it. When the lease expires or is revoked, its keys are deleted. keep-alive renews it until Ctrl-C. ttl prints the time left.",
     ],
     actions: ["grant", "revoke", "keep-alive", "ttl"],
-    options: ["once", "keys", ...KEYS_CLIENT],
+    options: ["once", "keys", "prefix", ...KEYS_CLIENT],
+    meanings: {
+      prefix: "in a sharded database: for the keys that start with P",
+    },
     examples: [
       "id=$(dkv lease grant 60s)",
       "dkv put workers/7 busy --lease $id",

@@ -16,6 +16,7 @@
 
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
 import type { Client, Entry, PutOperation } from "../client/client.ts";
+import { hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   connectClient,
@@ -66,7 +67,12 @@ export async function exportRecords(invocation: Invocation): Promise<number> {
   await using client = await connectClient(args, { timeoutMs: TIMEOUT_MS });
   const stores = await mapShards(
     { client, args, timeoutMs: TIMEOUT_MS },
-    (one) => one.status(),
+    async (one) => {
+      const status = await one.status();
+      if (args.flag("serializable")) return status;
+      // The node may be behind, or have no replica.
+      return { ...status, revision: (await one.transact({})).revision };
+    },
   );
   const current = Math.max(...stores.map(({ revision }) => revision));
   const count = stores.reduce((sum, { keys }) => sum + keys, 0);
@@ -171,12 +177,7 @@ export async function importRecords(invocation: Invocation): Promise<number> {
     const progress = new ProgressBar("importing");
     let isFirst = true;
     await source.each(stop.abortSignal, async (record, line) => {
-      if (isFirst) {
-        await mapShards(
-          { client, args, timeoutMs: TIMEOUT_MS },
-          (one) => continueAfter(source.revision, one),
-        );
-      }
+      if (isFirst) await continueAfter(source.revision, { client, args });
       isFirst = false;
       await writer.add(record, line);
       progress.update(writer.records, source.fraction);
@@ -204,17 +205,38 @@ export async function importRecords(invocation: Invocation): Promise<number> {
  * Makes an empty cluster continue after the revisions of the exported one. Otherwise they would recur,
  * and with them the fencing tokens of its locks: writes of a former holder could then be accepted.
  */
-async function continueAfter(revision: number, client: Client): Promise<void> {
+async function continueAfter(
+  revision: number,
+  database: { client: Client; args: Arguments },
+): Promise<void> {
   if (revision === 0) return;
-  const { keys, revision: current } = await client.status();
-  if (keys === 0) {
-    await client.compact(revision + LATER_REVISIONS, { raise: true });
-  } else if (current < revision) {
-    note(
-      "dkv: the cluster already has keys, so its revisions don't continue after those of the " +
-        "export: tokens of locks can recur",
-    );
+  const obstacles = await mapShards(
+    { ...database, timeoutMs: TIMEOUT_MS },
+    (shard) => raiseRevision(shard, revision),
+  );
+  const obstacle = obstacles.find((one) => one !== null);
+  if (obstacle === undefined) return;
+  note(
+    `dkv: ${obstacle}, so its revisions don't continue after those of the export: tokens of locks can recur`,
+  );
+}
+
+/** Returns the reason if the revision stays below that of the export. */
+async function raiseRevision(
+  client: Client,
+  revision: number,
+): Promise<string | null> {
+  let obstacle = "the cluster already has keys";
+  try {
+    if (await client.count() === 0) {
+      await client.compact(revision + LATER_REVISIONS, { raise: true });
+      return null;
+    }
+  } catch (error) {
+    if (!hasCode(error, "PERMISSION_DENIED")) throw error;
+    obstacle = "this user doesn't administer the cluster";
   }
+  return (await client.transact({})).revision < revision ? obstacle : null;
 }
 
 /** The content of FILE.progress. */

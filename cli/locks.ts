@@ -13,7 +13,7 @@ import {
   parseLeaseId,
   UsageError,
 } from "./arguments.ts";
-import type { Client, Entry, Lock } from "../client/client.ts";
+import type { Client, Entry, Keyspace, Lock } from "../client/client.ts";
 import { bytesField } from "../client/result.ts";
 import { DkvError } from "../base/errors.ts";
 import {
@@ -55,11 +55,21 @@ export async function lease(invocation: Invocation): Promise<number> {
   try {
     return await run(invocation);
   } catch (error) {
-    const isUnknown = error instanceof DkvError &&
-      error.code === "LEASE_NOT_FOUND";
-    if (!isUnknown) throw error;
+    if (!(error instanceof DkvError)) throw error;
+    if (error.code === "CROSS_SHARD") {
+      throw new UsageError(
+        "In a sharded database, lease takes the shard key of its keys, such as --prefix ann/",
+      );
+    }
+    if (error.code !== "LEASE_NOT_FOUND") throw error;
     return notFound(oneLine(error.message));
   }
+}
+
+/** Each shard has its own leases. */
+function leasesOf(client: Client, args: Arguments): Keyspace {
+  const prefix = args.text("prefix");
+  return prefix === undefined ? client : client.prefix(prefix);
 }
 
 function leaseOf({ positionals }: Arguments): bigint {
@@ -70,7 +80,9 @@ async function grant(invocation: Invocation): Promise<number> {
   const { args } = invocation;
   const requestedMs = parseDurationMs(args.positionals[1] ?? "", "lease grant");
   await using client = await connectClient(args);
-  const { lease, ttlMs } = await client.grant({ ttlMs: requestedMs });
+  const { lease, ttlMs } = await leasesOf(client, args).grant({
+    ttlMs: requestedMs,
+  });
   await printResult(invocation, {
     json: { lease: lease.toString(), ttlMs },
     // Prints only the id, for scripts: id=$(dkv lease grant 60s).
@@ -82,7 +94,7 @@ async function grant(invocation: Invocation): Promise<number> {
 async function revoke(invocation: Invocation): Promise<number> {
   const lease = leaseOf(invocation.args);
   await using client = await connectClient(invocation.args);
-  await client.revoke(lease);
+  await leasesOf(client, invocation.args).revoke(lease);
   await printResult(invocation, {
     json: { lease: lease.toString() },
     text: `lease ${lease} revoked`,
@@ -97,7 +109,7 @@ async function keepAlive(invocation: Invocation): Promise<number> {
   await using client = await connectClient(args, { stop });
   const signal = stop.abortSignal;
   while (true) {
-    const { ttlMs } = await client.keepAlive(lease, { signal });
+    const { ttlMs } = await leasesOf(client, args).keepAlive(lease, { signal });
     await printResult(invocation, {
       json: { lease: lease.toString(), ttlMs },
       text: `lease ${lease} expires in ${ttlMs} ms`,
@@ -114,7 +126,7 @@ async function timeToLive(invocation: Invocation): Promise<number> {
   const lease = leaseOf(args);
   const withKeys = args.flag("keys");
   await using client = await connectClient(args);
-  const status = await client.timeToLive(lease, { withKeys });
+  const status = await leasesOf(client, args).timeToLive(lease, { withKeys });
   const { ttlMs: grantedTtlMs, remainingMs, keys } = status;
   const lines = keys.map((key) => `\n${printable(key)}`).join("");
   await printResult(invocation, {

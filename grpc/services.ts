@@ -291,11 +291,13 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
     const { database: name, credentials } = call as AnyCall;
     const handler = unaryHandler(
       context,
-      async (_wire, { service, status }, { caller }) => {
+      async (_wire, { service, status, header }, { caller }) => {
         const all = await status(name);
         const mayUse = name === undefined || credentials === undefined ||
           service.authentication.mayUse(credentials, name);
-        if (mayUse && service.isAllowed({ type: "look" }, caller)) return all;
+        if (mayUse && service.isAllowed({ type: "look" }, caller)) {
+          return { ...all, header: { ...header(), revision: all["revision"] } };
+        }
         const { role, leader, notReady, shards, relays, database } = all;
         return { role, leader, notReady, shards, relays, database };
       },

@@ -33,7 +33,7 @@ export interface WeakestShard {
   readonly spareReplicas: number;
 }
 
-/** A `StatusResponse` without its header. */
+/** A `StatusResponse` with `revision` in place of its header. */
 export function statusOf(parts: StatusParts) {
   const { leader } = parts.group.core;
   const { isReady, reason } = parts.readiness;
@@ -59,6 +59,7 @@ export function statusOf(parts: StatusParts) {
 export function replicaStatus(group: Group | undefined) {
   const { core, store } = group ?? {};
   return {
+    revision: store?.revision ?? 0,
     term: core?.term ?? 0,
     commitIndex: core?.commit ?? 0,
     appliedIndex: store?.state.appliedIndex ?? 0,

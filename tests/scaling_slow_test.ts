@@ -6,6 +6,7 @@ import { connect } from "../client/client.ts";
 import { clusterTest, eventually, TestCluster } from "./harness/cluster.ts";
 import { ROOT, runInShell, runOn, terminalTest } from "./harness/dkv.ts";
 import { CLUSTER_NEEDS, needs } from "./harness/needs.ts";
+import { outcomeOf } from "./harness/outcome.ts";
 import { metricsOf } from "./harness/prometheus.ts";
 import { loseNode } from "./torture/new_nodes.ts";
 
@@ -62,7 +63,7 @@ clusterTest(
   { nodes: 1, settings: { historyRevisionsMax: 100 } },
   async (cluster) => {
     await using admin = await connect(cluster.addresses);
-    await admin.databases.create("events", { shards: 8 });
+    await admin.databases.create("events", { shards: 8, timeoutMs: 60_000 });
     await using kv = await connect(cluster.addresses, { database: "events" });
     const { revision } = await kv.put("ann/1", "old");
     await kv.put("ann/1", "new");
@@ -77,10 +78,9 @@ clusterTest(
 
 needs(CLUSTER_NEEDS, "scaling: the task measures the rates", async () => {
   const args = "task measure:shards -- rate --seconds 0.2 --rounds 1";
-  const options = { args: args.split(" "), cwd: ROOT };
-  const { stdout } = await new Deno.Command(Deno.execPath(), options).output();
+  const { stdout: out } = await outcomeOf(args.split(" "));
   assertMatch(
-    new TextDecoder().decode(stdout),
+    out,
     /256 in flight.*\n +perSecond: [1-9].*\n +syncsPerSecond: [1-9]/,
   );
 });

@@ -121,6 +121,24 @@ async function sharded(cluster: TestCluster): Promise<void> {
   const put = await on("put", "a", "1", ...database, "--json");
   // So no fencing token from before recurs.
   assertGreater(JSON.parse(put).revision, 1_000_000_000);
+  Deno.writeTextFileSync(path, `{"revision":5000000000}\n${lines[0]}\n`);
+  await on("database", "create", "orders");
+  await on("import", path, "--database", "orders");
+  for (const options of [[], ["--serializable"]]) {
+    const exported = await on("export", "--database", "orders", ...options);
+    assertStringIncludes(exported, '{"revision":6000000001}');
+  }
+
+  const ann = ["--prefix", "ann/", ...database];
+  const lease = (await on("lease", "grant", "60s", ...ann)).trim();
+  await on("put", "ann/online", "yes", "--lease", lease, ...database);
+  await on("lease", "revoke", lease, ...ann);
+  assertEquals(
+    (await runOn(cluster, "get", "ann/online", ...database)).code,
+    1,
+  );
+  const { err } = await runOn(cluster, "lease", "grant", "60s", ...database);
+  assertStringIncludes(err, "--prefix ann/");
   assertEquals(
     await on("compact", ...database),
     "old versions deleted in 2 shards\n",

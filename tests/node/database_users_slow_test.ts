@@ -7,7 +7,7 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-
+import { endpoints, run as runDkv } from "../harness/dkv.ts";
 import { missingProgram, run } from "../harness/programs.ts";
 
 const PASSWORD = "secret";
@@ -237,5 +237,22 @@ clusterTest(
     for (const call of writes) {
       assertEquals(await outcomeOf(call), "PERMISSION_DENIED", String(call));
     }
+  },
+);
+
+clusterTest(
+  "database users: a user imports into its empty database, and is told that revisions can recur",
+  { secure: true, nodes: 1 },
+  async (cluster) => {
+    await using _root = (await setUp(cluster)).root;
+    const ca = cluster.path("ann-ca.crt");
+    await Deno.writeTextFile(ca, cluster.tls.ca);
+    const login = { DKV_CA: ca, DKV_USER: "ann", DKV_PASSWORD: PASSWORD };
+    const env = { ...endpoints(cluster), ...login };
+    const input = '{"revision":9}\n{"key":"a","value":"1"}\n';
+    const { code, err } = await runDkv(["import", "-"], { env, input });
+    assertEquals([code, err.includes("can recur")], [0, true], err);
+    const { out } = await runDkv(["export", "a"], { env });
+    assertEquals(out, input.replace("9", "2"));
   },
 );
