@@ -41,8 +41,9 @@ import type { WatchEvent } from "../store.ts";
 const SESSION_TTL_MS = 60_000;
 /** How often that lease is renewed while the request waits. */
 const RENEW_MS = 20_000;
-/** How many events are buffered for a slow client. */
-const EVENTS_MAX = 1000;
+/** How much is buffered for a slow client. Each event counts with the overhead. */
+const EVENT_BYTES_MAX = 256 * 1024;
+const EVENT_OVERHEAD_BYTES = 256;
 /** The hexadecimal digits of the largest lease id. */
 const LEASE_DIGITS = 16;
 
@@ -155,8 +156,7 @@ async function leader(
   options: CallOptions,
 ) {
   const client = clientOf(context, options);
-  const { entries } = await queueOf(client, toKey(wire.name));
-  const first = firstOf(entries);
+  const { first } = await firstOf(client, { name: toKey(wire.name) });
   if (first === null) throw new EtcdError("electionNoLeader");
   return { kv: fromEntry(first) };
 }
@@ -168,27 +168,28 @@ async function* observe(
 ): Responses {
   const client = clientOf(context, call);
   const name = toKey(wire.name);
-  const { entries, revision } = await queueOf(client, name);
-  const queue = new Map(entries.map((entry) => [entry.key, entry]));
-  let sent = firstOf(entries);
+  let { first, revision } = await firstOf(client, { name });
   const response = (kv: StoredEntry) => ({
     header: context.header(),
     kv: fromEntry(kv),
   });
-  if (sent !== null) yield response(sent);
+  if (first !== null) yield response(first);
   const changes = changesOf(client, {
     range: queueRange(name),
     fromRevision: revision + 1,
     signal: call.signal,
   });
   for await (const event of changes) {
-    if (event.type === "put") queue.set(event.key, event);
-    else queue.delete(event.key);
-    const first = firstOf(queue.values());
-    const isNew = first !== null &&
-      (first.key !== sent?.key || first.modRevision !== sent.modRevision);
-    if (isNew) yield response(first);
-    sent = first;
+    if (event.modRevision <= revision) continue;
+    const isOfFirst = event.key === first?.key;
+    if (event.type === "put" && event.lease !== 0n) {
+      if (!isOfFirst && !isBefore(event, first)) continue;
+      first = event;
+    } else if (isOfFirst) {
+      revision = event.modRevision;
+      ({ first } = await firstOf(client, { name, revision }));
+    } else continue;
+    if (first !== null) yield response(first);
   }
 }
 
@@ -258,17 +259,8 @@ async function waitUntilFirst(
     : undefined;
   try {
     while (!signal.aborted) {
-      const { entries, revision } = await queueOf(client, place.name);
-      const own = entries.find(({ key }) => key === place.key);
-      if (own?.createRevision !== place.createRevision) {
-        throw new EtcdError("sessionExpired");
-      }
-      const ahead = entries.filter(({ createRevision, lease }) =>
-        createRevision < place.createRevision && lease !== 0n
-      ).sort((a, b) =>
-        b.createRevision - a.createRevision
-      )[0];
-      if (ahead === undefined) return;
+      const { ahead, revision } = await aheadOf(client, place);
+      if (ahead === null) return;
       const changes = changesOf(client, {
         range: queueRange(place.name),
         fromRevision: revision + 1,
@@ -290,38 +282,62 @@ async function waitUntilFirst(
   }
 }
 
-/** All keys in the queue of a name, at one revision. */
-async function queueOf(
+/** The queue of a name at one revision, in pages: it may be too large to keep for each call. */
+function pagesOf(
   { service, write }: Client,
-  name: Key,
-): Promise<{ entries: StoredEntry[]; revision: number }> {
-  const entries: StoredEntry[] = [];
-  let at = 0;
-  const pages = service.list({
+  { name, revision = 0 }: { name: Key; revision?: number },
+) {
+  return service.list({
     ...write,
     range: queueRange(name),
-    revision: 0,
+    revision,
     limit: 0,
     keysOnly: false,
     reverse: false,
     serializable: false,
   });
-  for await (const page of pages) {
-    entries.push(...page.entries);
-    at = page.revision;
-  }
-  return { entries, revision: at };
 }
 
-function firstOf(entries: Iterable<StoredEntry>): StoredEntry | null {
+async function firstOf(
+  client: Client,
+  queue: { name: Key; revision?: number },
+): Promise<{ first: StoredEntry | null; revision: number }> {
   let first: StoredEntry | null = null;
-  for (const entry of entries) {
-    if (entry.lease === 0n) continue;
-    if (first === null || entry.createRevision < first.createRevision) {
-      first = entry;
+  let revision = 0;
+  for await (const page of pagesOf(client, queue)) {
+    ({ revision } = page);
+    for (const entry of page.entries) if (isBefore(entry, first)) first = entry;
+  }
+  return { first, revision };
+}
+
+/** The key right before this one. Throws if this one has left the queue. */
+async function aheadOf(
+  client: Client,
+  place: Place,
+): Promise<{ ahead: Position | null; revision: number }> {
+  let ahead: Position | null = null;
+  let revision = 0;
+  let isQueued = false;
+  for await (const page of pagesOf(client, place)) {
+    ({ revision } = page);
+    for (const { key, createRevision, lease } of page.entries) {
+      const other = { key, createRevision, lease };
+      if (key === place.key) isQueued = createRevision === place.createRevision;
+      const isCloser = ahead === null || isBefore(ahead, other);
+      if (isCloser && isBefore(other, place)) ahead = other;
     }
   }
-  return first;
+  if (!isQueued) throw new EtcdError("sessionExpired");
+  return { ahead, revision };
+}
+
+type Position = Pick<Place, "key" | "createRevision" | "lease">;
+
+/** Keys without a lease are not in the queue. Null is its end. */
+function isBefore(one: Position, other: Position | null): boolean {
+  return one.lease !== 0n &&
+    one.createRevision < (other?.createRevision ?? Infinity);
 }
 
 /** The changes in a range, until the signal is aborted or the caller stops iterating. */
@@ -330,7 +346,8 @@ async function* changesOf(
   options: { range: KeyRange; fromRevision: number; signal: AbortSignal },
 ): AsyncGenerator<WatchEvent> {
   const { range, fromRevision, signal } = options;
-  const queue: WatchEvent[] = [];
+  let queue: WatchEvent[] = [];
+  let bytes = 0;
   let failure: Error | null = null;
   let wake = () => {};
   const onAbort = () => wake();
@@ -342,10 +359,13 @@ async function* changesOf(
     withPrevious: false,
     noPuts: false,
     noDeletes: false,
-    hasRoom: () => queue.length < EVENTS_MAX,
+    hasRoom: () => bytes < EVENT_BYTES_MAX,
     deliver: (events) => {
-      if (queue.length >= EVENTS_MAX) return false;
-      queue.push(...events);
+      if (bytes >= EVENT_BYTES_MAX) return false;
+      for (const event of events) {
+        queue.push(event);
+        bytes += EVENT_OVERHEAD_BYTES + event.key.length + event.value.length;
+      }
       wake();
       return true;
     },
@@ -356,10 +376,11 @@ async function* changesOf(
   });
   try {
     while (!signal.aborted) {
-      const next = queue.shift();
-      if (next !== undefined) {
-        if (queue.length === EVENTS_MAX - 1) service.resumeWatches();
-        yield next;
+      if (queue.length > 0) {
+        const events = queue;
+        queue = [];
+        bytes = 0;
+        yield* events;
         continue;
       }
       if (failure !== null) throw failure;

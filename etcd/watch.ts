@@ -49,7 +49,8 @@ interface WireRequest {
 /** A watch on the stream. */
 interface Entry {
   watch: Watch;
-  readonly wire: WireCreate;
+  /** Without the keys, which are views of the whole request. */
+  readonly wire: Pick<WireCreate, "fragment" | "progress_notify">;
   /** True if nothing has been sent for this watch since the last progress interval began. */
   isQuiet: boolean;
 }
@@ -186,7 +187,7 @@ class EtcdWatchStream {
     // No event is delivered before this function returns, so the response below is sent first.
     const entry: Entry = {
       watch: this.#open(watchId, { wire, range, fromRevision }),
-      wire,
+      wire: { fragment: wire.fragment, progress_notify: wire.progress_notify },
       isQuiet: false,
     };
     this.#watches.set(watchId, entry);
