@@ -48,6 +48,8 @@ export const LIMITS = {
   sessionIdleMsMin: 60_000,
   /** Results kept in one session. */
   sessionResultsMax: 4096,
+  /** Results kept in all sessions of a database or shard. */
+  sessionBytesMax: 64 * MIB,
   /** Inactive sessions are removed after this time. */
   sessionTtlMs: 1 * HOUR_MS,
 

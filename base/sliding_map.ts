@@ -65,9 +65,10 @@ export class SlidingMap<Value> {
     if (at < this.#end && this.#keys[at] === key) this.#remove(at);
   }
 
-  /** Deletes all smaller keys. */
-  deleteBelow(key: number): void {
+  /** Deletes all smaller keys, and visits their values. */
+  deleteBelow(key: number, visit?: (value: Value) => void): void {
     while (this.#size > 0 && this.#keys[this.#start]! < key) {
+      visit?.(this.#values[this.#start]!);
       this.#remove(this.#start);
     }
   }

@@ -28,11 +28,18 @@ import {
 import { SlidingMap } from "../base/sliding_map.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 
-/** A result whose values are not views of a log entry, which may be large. */
+const writer = new Writer();
+
+/** A result whose values are not views of a log entry or of a writer's buffer, which are large. */
 function copyOf(result: Result): Result {
-  const writer = new Writer();
+  writer.reset();
   writeResult(writer, result);
-  return readResult(new Reader(writer.finish(), "Result"));
+  return readResult(new Reader(writer.finish().slice(), "Result"));
+}
+
+/** About how much memory a result takes. It must be the same on all replicas. */
+function memoryBytes(result: Result): number {
+  return 64 + 2 * resultBytes(result);
 }
 
 /** A session on disk. */
@@ -56,6 +63,8 @@ export interface SessionLimits {
   readonly sessionsMax: number;
   /** The maximum number of results per client. */
   readonly sessionResultsMax: number;
+  /** The results of all clients. Above it, each client has one write at a time. */
+  readonly sessionBytesMax: number;
   /** In log time. */
   readonly sessionTtlMs: number;
   /** A new client can't replace a session that was active within this log time. */
@@ -98,6 +107,8 @@ export class Sessions {
   readonly #dirty = new Set<Session>();
   /** The last one in `#sessions`. */
   #latest: Session | null = null;
+  /** Of all results. */
+  #bytes = 0;
 
   constructor(
     rows: SessionRows,
@@ -110,7 +121,10 @@ export class Sessions {
     sessions.sort((a, b) =>
       a.active.index - b.active.index || a.active.offset - b.active.offset
     );
-    for (const session of sessions) this.#sessions.set(session.client, session);
+    for (const session of sessions) {
+      this.#sessions.set(session.client, session);
+      session.results.forEach((result) => this.#bytes += memoryBytes(result));
+    }
     this.#latest = sessions.at(-1) ?? null;
   }
 
@@ -144,6 +158,15 @@ export class Sessions {
         `Sequence ${sequence} is stale: the client has confirmed all results below ${floor}`,
       );
     }
+    const { sessionBytesMax } = this.#limits;
+    // The oldest write of a client is never refused: only then can it confirm the later ones.
+    while (this.#bytes >= sessionBytesMax && sequence > floor) {
+      if (this.#removeIdle(at)) continue;
+      return errorResult(
+        "OVERLOADED",
+        `Too many unconfirmed results of all clients: ${this.#bytes} bytes, at most ${sessionBytesMax}`,
+      );
+    }
     if (session !== undefined) {
       const { sessionResultsMax } = this.#limits;
       if (session.results.size < sessionResultsMax) return null;
@@ -157,18 +180,22 @@ export class Sessions {
   }
 
   /** Removes the longest-idle session if there are too many. Returns an error if it is too young. */
-  #makeRoom({ timeMs }: LogPosition): Result | null {
+  #makeRoom(at: LogPosition): Result | null {
     const { sessionsMax, sessionIdleMsMin } = this.#limits;
-    if (this.#sessions.size < sessionsMax) return null;
-    for (const session of this.#sessions.values()) {
-      if (timeMs - session.active.timeMs < sessionIdleMsMin) break;
-      this.#remove(session);
-      return null;
-    }
+    if (this.#sessions.size < sessionsMax || this.#removeIdle(at)) return null;
     return errorResult(
       "OVERLOADED",
       `Too many clients have written within ${sessionIdleMsMin} ms: at most ${sessionsMax}`,
     );
+  }
+
+  /** Removes the longest-idle session. False if its client may still retry a write. */
+  #removeIdle({ timeMs }: LogPosition): boolean {
+    const [oldest] = this.#sessions.values();
+    const isIdle = oldest !== undefined &&
+      timeMs - oldest.active.timeMs >= this.#limits.sessionIdleMsMin;
+    if (isIdle) this.#remove(oldest);
+    return isIdle;
   }
 
   /** Stores the result of a write for which `admit` returned null. */
@@ -202,6 +229,7 @@ export class Sessions {
       ? copyOf(result)
       : result;
     session.results.set(sequence, kept);
+    this.#bytes += memoryBytes(kept);
   }
 
   /** Ends the session of a client that has received all its results and doesn't write again. */
@@ -226,6 +254,7 @@ export class Sessions {
   #remove(session: Session): void {
     this.#sessions.delete(session.client);
     this.#dirty.delete(session);
+    this.#dropResults(session, Infinity);
     if (this.#latest === session) this.#latest = null;
     this.#rows.removeSession(session.client);
     this.#digest.number(session.clientHash);
@@ -249,10 +278,14 @@ export class Sessions {
     this.#sessions.set(session.client, session);
   }
 
+  #dropResults({ results }: Session, below: number): void {
+    results.deleteBelow(below, (result) => this.#bytes -= memoryBytes(result));
+  }
+
   /** Drops the results that the client has received. */
   #dropConfirmed(session: Session, doneBelow: number): void {
     if (doneBelow <= session.doneBelow) return;
-    session.results.deleteBelow(doneBelow);
+    this.#dropResults(session, doneBelow);
     session.doneBelow = doneBelow;
     this.#digest.number(session.clientHash);
     this.#digest.number(doneBelow);
@@ -264,8 +297,6 @@ function hashClient(client: string): number {
   digest.text(client);
   return digest.seal();
 }
-
-const writer = new Writer();
 
 /**
  * Encodes message Session of `proto/entry.proto`. Nearly all results are those of puts without a

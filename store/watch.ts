@@ -99,6 +99,9 @@ export interface WatchStore {
   refusalOf: Store["refusalOf"];
 }
 
+/** Of an event with a watcher. The remaining watchers become late, so that a turn stays short. */
+const COMPARISONS_PER_ENTRY_MAX = 10_000_000;
+
 /** A page of history has at most this many events, from so many rows. */
 const PAGE_EVENTS_MAX = 1000;
 const PAGE_ROWS_MAX = 4096;
@@ -130,10 +133,7 @@ interface Watcher {
   /** The row at which the next page of a late watcher starts; 0 if unknown. */
   nextPosition: number;
   state: "live" | "late" | "ended";
-  /**
-   * The events of the current `publish` call for this watcher, or those of `nextRevision` if the
-   * watcher has read only a part of it.
-   */
+  /** The events of `nextRevision`, if a late watcher has read only a part of it. */
   pending: WatchEvent[];
 }
 
@@ -234,36 +234,56 @@ export class Watchers {
 
   #publish(events: readonly WatchEvent[]): void {
     const through = this.#store.revision;
-    const touched: Watcher[] = [];
-    for (const event of events) {
-      const matching: Watcher[] = [];
-      for (const watcher of this.#byKey.get(event.key) ?? []) {
-        if (matches(watcher, event)) matching.push(watcher);
-      }
-      for (const watcher of this.#byRange) {
-        if (matches(watcher, event)) matching.push(watcher);
-      }
-      let complete: WatchEvent | null = null;
-      for (const watcher of matching) {
-        if (watcher.pending.length === 0) touched.push(watcher);
-        if (watcher.options.withPrevious) {
-          complete ??= { ...event, previous: this.#store.previousOf(event) };
+    const completed = new Map<WatchEvent, WatchEvent>();
+    const withPrevious = (event: WatchEvent) => {
+      const complete = completed.get(event) ??
+        { ...event, previous: this.#store.previousOf(event) };
+      completed.set(event, complete);
+      return complete;
+    };
+    let comparisons = 0;
+    for (const [watchers, candidates] of this.#candidatesIn(events)) {
+      for (const watcher of [...watchers]) {
+        if (watcher.state !== "live") continue;
+        if (comparisons >= COMPARISONS_PER_ENTRY_MAX) {
+          this.#makeLate(watcher, candidates[0]!.modRevision);
+          continue;
         }
-        watcher.pending.push(watcher.options.withPrevious ? complete! : event);
+        comparisons += candidates.length;
+        const matching = candidates.filter((event) => matches(watcher, event));
+        if (matching.length === 0) continue;
+        const { options } = watcher;
+        const own = options.withPrevious
+          ? matching.map(withPrevious)
+          : matching;
+        if (options.deliver(own, through)) continue;
+        this.#makeLate(watcher, matching[0]!.modRevision);
       }
     }
-    for (const watcher of touched) {
-      const { pending } = watcher;
-      watcher.pending = [];
-      if (
-        watcher.state !== "live" || watcher.options.deliver(pending, through)
-      ) continue;
-      if (watcher.state !== "live") continue;
-      this.#unplace(watcher);
-      watcher.nextRevision = pending[0]!.modRevision;
-      watcher.nextPosition = 0;
-      this.#place(watcher);
+  }
+
+  /** The events that the watchers of each key, and those of ranges, may want. */
+  #candidatesIn(
+    events: readonly WatchEvent[],
+  ): [Iterable<Watcher>, readonly WatchEvent[]][] {
+    const ofKeys = new Map<Set<Watcher>, WatchEvent[]>();
+    for (const event of events) {
+      const watchers = this.#byKey.get(event.key);
+      if (watchers === undefined) continue;
+      const earlier = ofKeys.get(watchers);
+      if (earlier === undefined) ofKeys.set(watchers, [event]);
+      else earlier.push(event);
     }
+    return [...ofKeys, [this.#byRange, events]];
+  }
+
+  /** The watcher gets the changes from this revision on from history, unless it has ended. */
+  #makeLate(watcher: Watcher, revision: number): void {
+    if (watcher.state !== "live") return;
+    this.#unplace(watcher);
+    watcher.nextRevision = Math.max(watcher.nextRevision, revision);
+    watcher.nextPosition = 0;
+    this.#place(watcher);
   }
 
   /**

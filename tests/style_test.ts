@@ -120,6 +120,7 @@ const LIMITS_HANDED_ON: readonly string[] = [
   "responseBytesMax",
   "sessionsMax",
   "sessionResultsMax",
+  "sessionBytesMax",
   "sessionTtlMs",
   "sessionIdleMsMin",
   "usersMax",

@@ -22,6 +22,7 @@ export const TEST_LIMITS: StoreLimits = {
   leasesMax: 1000,
   sessionsMax: 10_000,
   sessionResultsMax: 4096,
+  sessionBytesMax: Infinity,
   sessionTtlMs: 3_600_000,
   sessionIdleMsMin: 60_000,
   valueBytesMax: 1 << 20,

@@ -957,8 +957,32 @@ Deno.test("store: the number of unconfirmed results per client is limited", () =
   assertEquals(test.store.revision, 3);
 });
 
+Deno.test("store: a remembered result doesn't keep a large buffer in memory", () => {
+  const test = new TestStore();
+  test.do(put("a"));
+  const request = { ...put("a"), returnPrevious: true };
+  test.do([write("c", 1), request]);
+  const again = test.do([write("c", 1), request]);
+  assert(again.type === "put" && again.previous!.value.buffer.byteLength < 100);
+});
+
 for (const reloads of [false, true]) {
   const name = reloads ? ", with reloads" : "";
+  Deno.test(`store: the unconfirmed results of all clients are limited${name}`, () => {
+    // Room for three results.
+    const test = new TestStore({ sessionBytesMax: 150, sessionIdleMsMin: 100 });
+    const send = (id: WriteId) => {
+      if (reloads) test.reload();
+      return outcome(test.do([id, put("k")]));
+    };
+    for (const at of [1, 2, 3]) assertEquals(send(write("a", at)), "ok");
+    assertEquals(send(write("b", 2, 1)), "OVERLOADED");
+    assertEquals(send(write("b", 1, 1)), "ok", "the oldest write of a client");
+    assertEquals(send(write("a", 4, 3)), "ok", "after confirming results");
+    assertEquals(send(write("b", 2, 1)), "OVERLOADED");
+    test.timeMs = 100;
+    assertEquals(send(write("b", 2, 1)), "ok", "in place of an idle client");
+  });
   Deno.test(`store: a new client replaces the session that has been idle for longest${name}`, () => {
     const test = new TestStore({ sessionsMax: 2, sessionIdleMsMin: 100 });
     const clients = () =>

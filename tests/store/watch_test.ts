@@ -732,3 +732,16 @@ Deno.test("watch: a user who loses a permission gets no later change", () => {
     ["PERMISSION_DENIED", undefined, "PERMISSION_DENIED"],
   );
 });
+
+Deno.test("watch: with too many watchers and changes for one turn, the rest read history", () => {
+  const test = new TestStore(1 << 20, Infinity);
+  const range = { start: "k3999", end: "k4" };
+  const consumers = Array.from(
+    { length: 2510 },
+    () => new Consumer(test.watchers, { range }),
+  );
+  test.apply(...Array.from({ length: 4000 }, (_, at) => put(`k${at}`)));
+  assertEquals(test.watchers.metrics.late, 10);
+  test.deliverAllHistory();
+  for (const { seen } of consumers) assertEquals(seen, ["4000 put k3999"]);
+});
