@@ -6,7 +6,6 @@
  */
 
 import type { Socket } from "node:net";
-import { TLSSocket } from "node:tls";
 import { joinBytes } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
@@ -21,7 +20,7 @@ import { HttpCall, type HttpSender } from "./http_call.ts";
 import { TOKEN_HEADER } from "./handler.ts";
 import type { HttpRoutes } from "./http_routes.ts";
 import { DATABASE_HEADER } from "./handler.ts";
-import { RELAYED_USER } from "./relay.ts";
+import { relayedUser, subjectOfPeer } from "./client_identity.ts";
 import type { Credentials } from "../node/authentication.ts";
 import type { Pacer, RequestPacer } from "./request_pacer.ts";
 import { StrangerInput } from "./stranger_input.ts";
@@ -32,7 +31,7 @@ import {
   ServerCall,
   type ServerMethod,
 } from "./server_call.ts";
-import { NOBODY, type Subject, subjectOf } from "../tls/subject.ts";
+import type { Subject } from "../tls/subject.ts";
 import type { CallStream, StreamOwner } from "./stream_owner.ts";
 
 /** What all connections of a server hold in memory. */
@@ -88,27 +87,6 @@ const STALLED_TICKS_MAX = 2;
 /** How long a spare connection may go without a vital call. */
 const SPARE_TICKS_MAX = 3;
 const HANG_UP_MS = 1000;
-
-/** The user for whom another node makes a call. */
-function relayedUser(headers: Headers): string | null {
-  const user = headerOf(headers, RELAYED_USER);
-  try {
-    return user === undefined ? null : decodeURIComponent(user);
-  } catch {
-    return null; // Malformed.
-  }
-}
-
-function subjectOfPeer(socket: Socket): Subject {
-  if (!(socket instanceof TLSSocket)) return NOBODY;
-  const certificate = socket.getPeerCertificate();
-  if (socket.authorized) return subjectOf(certificate);
-  if (certificate?.subject === undefined) return NOBODY;
-  // The error of `node:tls` is the same for both.
-  const isExpired = Date.parse(certificate.valid_to) < Date.now();
-  const problem = isExpired ? "has expired" : "is from an unknown authority";
-  return { ...NOBODY, problem };
-}
 
 /** So many bytes tell HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
 const PREFACE_START_BYTES = 3;
