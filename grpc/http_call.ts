@@ -11,6 +11,7 @@ import type { DkvError } from "../base/errors.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
 import type { Reader } from "../node/service_types.ts";
+import type { PacedCall, Pacer } from "./request_pacer.ts";
 import type { CallStream, StreamOwner } from "./stream_owner.ts";
 import {
   type AcceptedRequest,
@@ -42,6 +43,8 @@ export interface HttpCallOptions {
   readonly routes: HttpRoutes;
   /** True if the node has too many connections. */
   readonly isSpare: boolean;
+  /** Decides when the route responds, unless the request has a login. Null means at once. */
+  readonly pacer: Pacer | null;
 }
 
 /** A request without its body, approximately. */
@@ -51,7 +54,7 @@ const REQUEST_TICKS_MAX = 60;
 /** A stream waits while this much of it is unsent. */
 const QUEUED_BYTES_MAX = 256 * 1024;
 
-export class HttpCall implements StreamOwner, Reader {
+export class HttpCall implements StreamOwner, Reader, PacedCall {
   cancelled = false;
   countedBytes = 0;
   readonly #headers: Headers;
@@ -116,7 +119,16 @@ export class HttpCall implements StreamOwner, Reader {
       // A copy, because a view would keep more than the body in memory.
       this.#body.push(data.slice());
     }
-    if (isEnd) void this.#run(accepted);
+    if (!isEnd) return;
+    this.#isRunning = true;
+    const { pacer, sender } = this.#options;
+    if (pacer === null || this.hasLogin) this.step();
+    else pacer.run(this, sender);
+  }
+
+  step(): false {
+    void this.#run(this.#accepted!);
+    return false;
   }
 
   cancel(): void {
@@ -151,7 +163,6 @@ export class HttpCall implements StreamOwner, Reader {
   }
 
   async #run(accepted: AcceptedRequest): Promise<void> {
-    this.#isRunning = true;
     const [first] = this.#body;
     const isWhole = this.#body.length === 1 && first !== undefined;
     const body = isWhole ? first : joinBytes(this.#body);
@@ -208,6 +219,7 @@ export class HttpCall implements StreamOwner, Reader {
   #close(): void {
     this.#isDone = true;
     this.#resume?.();
+    this.#options.pacer?.remove(this, this.#options.sender);
     this.#options.sender.onDone(this);
   }
 }

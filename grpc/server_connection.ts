@@ -346,7 +346,7 @@ export class ServerConnection implements CallSender, HttpSender {
 
   /** Opens a request that isn't a gRPC call. */
   #openPlain(stream: CallStream, headers: Headers): void {
-    const { routes, isSpare } = this.#options;
+    const { routes, isSpare, strangerPacer } = this.#options;
     // A spare connection serves one request, so that monitoring tools still get a response.
     this.#isFinishing ||= isSpare;
     const call = new HttpCall(headers, {
@@ -354,6 +354,8 @@ export class ServerConnection implements CallSender, HttpSender {
       sender: this,
       routes,
       isSpare,
+      // The first request doesn't wait for floods: most health checks make only one.
+      pacer: this.#isStranger && stream.id > 1 ? strangerPacer : null,
     });
     stream.owner = call;
     this.#calls.add(call);

@@ -59,6 +59,8 @@ class FakeClient extends EventEmitter {
   isReading = true;
   isClosed = false;
   pings = 0;
+  /** Of the HTTP requests that were served. Each takes a millisecond. */
+  readonly bodies: Uint8Array[] = [];
   readonly clock = new ManualClock();
   /** `grpc-status` of the last response. */
   status = "";
@@ -85,7 +87,11 @@ class FakeClient extends EventEmitter {
               name: "",
               bytesMax: 0,
               hasLogin: path === "/valid",
-              respond: () => textResponse(200, ""),
+              respond: (body) => {
+                this.bodies.push(body);
+                this.clock.timeMs++;
+                return textResponse(200, "");
+              },
             }),
           ],
           hostNames: null,
@@ -130,6 +136,13 @@ class FakeClient extends EventEmitter {
     const headers = { constant: [], variable };
     this.frames.headers(streamId, { headers, isEnd: false });
     this.flush();
+  }
+
+  /** Adds the head of an HTTP request to the frames. */
+  request(streamId: number, { path = "/", isEnd = true } = {}): void {
+    const variable = [":method", "POST", ":scheme", "http", ":path", path];
+    const headers = { constant: [], variable };
+    this.frames.headers(streamId, { headers, isEnd });
   }
 
   /** Sends a whole call. Returns its status if the server responds at once. */
@@ -392,5 +405,27 @@ needs(
       await client.clock.finish();
       assertEquals(client.connection.isStranger, path === "/wrong");
     }
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: each HTTP request of a stranger is a step of its own",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet();
+    for (let at = 0; at < 10; at++) client.request(2 * at + 1);
+    client.frames.reset(19, frame.CANCEL);
+    client.flush();
+    await client.clock.finish();
+    assertEquals(Math.max(...client.clock.breaksMs), 9);
+    assertEquals(client.bodies.length, 9);
+
+    client.request(21, { path: "/valid" });
+    client.flush();
+    await client.clock.finish();
+    client.request(23);
+    client.flush();
+    assertEquals(client.bodies.length, 11, "users don't wait");
   },
 );
