@@ -129,6 +129,8 @@ export const LIMITS = {
   strangerMessageBytesMax: 16 * KIB,
   /** What it may have waiting before it is closed: more than the HTTP/2 window or an HTTP body. */
   strangerInputBytesMax: 9 * MIB,
+  /** What all such connections may leave unread. It is not part of `unsentBytesMax`. */
+  strangerUnsentBytesMax: 8 * MIB,
   /** Requests on a stream whose client is behind: enough to create and cancel all of its watches. */
   unreadRequestsMax: 20_000,
   /** The same for reflection, whose responses are whole `.proto` files. */

@@ -25,6 +25,7 @@ import type { NodeCertificate } from "../tls/node_certificate.ts";
 import { PeerCredentials } from "../tls/peer_credentials.ts";
 import { Relay, type RelayRoutes } from "./relay.ts";
 import { RequestPacer } from "./request_pacer.ts";
+import { StrangerOutput } from "./stranger_output.ts";
 import { StrangerPacer } from "./stranger_pacer.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
 
@@ -85,6 +86,7 @@ export class GrpcServer {
   readonly #clock = new BatchClock();
   readonly #pacer = new RequestPacer();
   readonly #strangerPacer = new StrangerPacer();
+  readonly #strangerOutput = new StrangerOutput(LIMITS.strangerUnsentBytesMax);
   /** The response to unknown methods while some services are still to be added; null afterwards. */
   notReady: string | null = null;
   readonly #methods = new Map<string, ServerMethod>();
@@ -238,6 +240,7 @@ export class GrpcServer {
       clock: this.#clock,
       pacer: this.#pacer,
       strangerPacer: this.#strangerPacer,
+      strangerOutput: this.#strangerOutput,
       refusalOfLogin: this.#refusalOfLogin,
       isSpare,
       isVital: (path) => this.#vitalPaths.includes(path),

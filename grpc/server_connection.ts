@@ -24,6 +24,7 @@ import { relayedUser, subjectOfPeer } from "./client_identity.ts";
 import type { Credentials } from "../node/authentication.ts";
 import type { Pacer, RequestPacer } from "./request_pacer.ts";
 import { StrangerInput } from "./stranger_input.ts";
+import type { StrangerOutput } from "./stranger_output.ts";
 import type { StrangerPacer } from "./stranger_pacer.ts";
 import {
   type CallInfo,
@@ -37,7 +38,7 @@ import type { CallStream, StreamOwner } from "./stream_owner.ts";
 /** What all connections of a server hold in memory. */
 export interface ServerLoad {
   requestBytes: number;
-  /** What clients have not read. */
+  /** What clients have not read, except for strangers. */
   unsentBytes: number;
   /** What was decompressed in this second. */
   inflatedBytes: number;
@@ -56,6 +57,7 @@ export interface ServerConnectionOptions {
   readonly clock: BatchClock;
   readonly pacer: RequestPacer;
   readonly strangerPacer: StrangerPacer;
+  readonly strangerOutput: StrangerOutput;
   /** Why a client must log in first; null if it has, or doesn't have to. */
   readonly refusalOfLogin: (credentials: Credentials) => DkvError | null;
   /** True for a connection above the limits: it serves only vital calls. */
@@ -127,6 +129,8 @@ export class ServerConnection implements CallSender, HttpSender {
   #requestBytes = 0;
   #partialBytes = 0;
   #unsentBytes = 0;
+  /** The part of that which counts as the output of a stranger: all or nothing. */
+  #strangerBytes = 0;
 
   constructor(socket: Socket, options: ServerConnectionOptions) {
     this.#socket = socket;
@@ -508,8 +512,15 @@ export class ServerConnection implements CallSender, HttpSender {
     const bytes = this.#isClosed
       ? 0
       : (this.#http?.queuedBytes ?? 0) + this.#socket.writableLength;
-    this.#options.load.unsentBytes += bytes - this.#unsentBytes;
+    const { load, strangerOutput } = this.#options;
+    const strangerBytes = this.#isStranger ? bytes : 0;
+    load.unsentBytes -= this.#unsentBytes - this.#strangerBytes;
+    load.unsentBytes += bytes - strangerBytes;
     this.#unsentBytes = bytes;
+    if (strangerBytes === this.#strangerBytes) return;
+    this.#strangerBytes = strangerBytes;
+    // "close" comes later. Until then, a destroyed connection must not get others closed.
+    strangerOutput.count(this, this.#socket.destroyed ? 0 : strangerBytes);
   }
 
   /** Closes the connection, even if the client doesn't read the last bytes. */

@@ -14,6 +14,7 @@ import { HttpRoutes, textResponse } from "../../grpc/http_routes.ts";
 import { RequestPacer } from "../../grpc/request_pacer.ts";
 import type { ServerMethod } from "../../grpc/server_call.ts";
 import type { ServerConnection } from "../../grpc/server_connection.ts";
+import { StrangerOutput } from "../../grpc/stranger_output.ts";
 import { StrangerPacer } from "../../grpc/stranger_pacer.ts";
 import * as frame from "../../http2/frame.ts";
 import { FrameReader } from "../../http2/frame_reader.ts";
@@ -30,6 +31,7 @@ const grpcModule = await imported(() =>
 );
 const MIB = 1024 * 1024;
 const ECHO = "/test/Echo";
+const NO_WINDOW: [number, number][] = [[frame.INITIAL_WINDOW_SIZE, 0]];
 const itself = (bytes: Uint8Array) => toBuffer(bytes);
 const DEFINITION = {
   path: ECHO,
@@ -73,7 +75,9 @@ class FakeClient extends EventEmitter {
     onNuisance: () => {},
   });
 
-  constructor({ needsLogin = false } = {}) {
+  constructor(
+    { needsLogin = false, strangerOutput = new StrangerOutput(MIB) } = {},
+  ) {
     super();
     this.connection = new grpcModule.ServerConnection(
       this as unknown as Socket,
@@ -101,6 +105,7 @@ class FakeClient extends EventEmitter {
         clock: new BatchClock(),
         pacer: new RequestPacer({ nowMs: () => 0, after: () => {} }),
         strangerPacer: new StrangerPacer(this.clock),
+        strangerOutput,
         refusalOfLogin: ({ token }) =>
           needsLogin && token !== "valid"
             ? new DkvError("AUTH_REQUIRED", "")
@@ -118,9 +123,9 @@ class FakeClient extends EventEmitter {
   }
 
   /** Sends the preface, or nothing but its first byte. */
-  greet(): void {
+  greet(settings: [number, number][] = []): void {
     this.frames.preface();
-    this.frames.settings([]);
+    this.frames.settings(settings);
     this.flush();
   }
 
@@ -427,5 +432,55 @@ needs(
     client.request(23);
     client.flush();
     assertEquals(client.bodies.length, 11, "users don't wait");
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: what a stranger hasn't read counts for users only after a login",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet(NO_WINDOW);
+    client.echo(1, { token: "wrong", bytes: 995 });
+    await client.clock.finish();
+    assertEquals(client.load.unsentBytes, 0);
+    client.echo(3, { token: "valid", bytes: 995 });
+    await client.clock.finish();
+    assertEquals(client.load.unsentBytes, 2000);
+    client.destroy();
+    assertEquals(client.load.unsentBytes, 0);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: if strangers read too little, the first to fall behind is closed",
+  async () => {
+    const strangerOutput = new StrangerOutput(3500);
+    const open = async (...tokens: string[]) => {
+      const client = new FakeClient({ needsLogin: true, strangerOutput });
+      client.greet(NO_WINDOW);
+      tokens.forEach((token, at) =>
+        client.echo(2 * at + 1, { token, bytes: 995 })
+      );
+      await client.clock.finish();
+      return client;
+    };
+    const clients = [
+      await open(),
+      await open("wrong", "wrong", "valid"),
+      await open("wrong"),
+    ];
+    (await open("wrong", "wrong")).destroy();
+    clients.push(await open("wrong", "wrong"));
+    assert(clients.every((one) => !one.isClosed));
+    clients.push(await open("wrong"));
+    assertEquals(clients.map((one) => one.isClosed), [
+      false,
+      false,
+      true,
+      false,
+      false,
+    ]);
   },
 );
