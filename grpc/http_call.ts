@@ -5,7 +5,6 @@
  * @module
  */
 
-import { joinBytes } from "../base/bytes.ts";
 import { ERROR_TABLE } from "../base/error_table.ts";
 import type { DkvError } from "../base/errors.ts";
 import { headerOf } from "../http2/headers.ts";
@@ -47,20 +46,27 @@ export interface HttpCallOptions {
   readonly pacer: Pacer | null;
 }
 
-/** A request without its body, approximately. */
+/** A request without its headers and body, approximately. */
 const CALL_BYTES = 2048;
+/** The memory of a header's name or value besides its characters, approximately. */
+const TEXT_OVERHEAD_BYTES = 16;
 /** In ticks of about a second. */
 const REQUEST_TICKS_MAX = 60;
 /** A stream waits while this much of it is unsent. */
 const QUEUED_BYTES_MAX = 256 * 1024;
+const EMPTY: Uint8Array = new Uint8Array(0);
 
 export class HttpCall implements StreamOwner, Reader, PacedCall {
   cancelled = false;
   countedBytes = 0;
   readonly #headers: Headers;
+  readonly #headerBytes: number;
   readonly #options: HttpCallOptions;
   #accepted: AcceptedRequest | null = null;
-  #body: Uint8Array[] = [];
+  /** The header `content-length`; 0 if it is missing. */
+  #announcedBytes = 0;
+  /** One buffer, because an array for each frame can take far more memory than its bytes. */
+  #body = EMPTY;
   #bodyBytes = 0;
   #requestTicks = 0;
   #isRunning = false;
@@ -71,6 +77,10 @@ export class HttpCall implements StreamOwner, Reader, PacedCall {
 
   constructor(headers: Headers, options: HttpCallOptions) {
     this.#headers = headers;
+    this.#headerBytes = headers.reduce(
+      (sum, text) => sum + TEXT_OVERHEAD_BYTES + text.length,
+      0,
+    );
     this.#options = options;
   }
 
@@ -85,7 +95,7 @@ export class HttpCall implements StreamOwner, Reader, PacedCall {
   }
 
   get requestBytes(): number {
-    return CALL_BYTES + this.#bodyBytes;
+    return CALL_BYTES + this.#headerBytes + this.#body.length;
   }
 
   get unsentBytes(): number {
@@ -105,6 +115,7 @@ export class HttpCall implements StreamOwner, Reader, PacedCall {
     const { bytesMax } = accepted;
     const length = Number(headerOf(this.#headers, "content-length") ?? 0);
     if (length > bytesMax) return this.#refuseBody(length, bytesMax);
+    this.#announcedBytes = length;
     this.#options.sender.continue(this.#options.stream);
   }
 
@@ -112,12 +123,12 @@ export class HttpCall implements StreamOwner, Reader, PacedCall {
     const accepted = this.#accepted;
     if (this.#isDone || this.#isRunning || accepted === null) return;
     if (data.length > 0) {
-      this.#bodyBytes += data.length;
-      if (this.#bodyBytes > accepted.bytesMax) {
-        return this.#refuseBody(this.#bodyBytes, accepted.bytesMax);
-      }
-      // A copy, because a view would keep more than the body in memory.
-      this.#body.push(data.slice());
+      const { bytesMax } = accepted;
+      const bytes = this.#bodyBytes + data.length;
+      if (bytes > bytesMax) return this.#refuseBody(bytes, bytesMax);
+      if (bytes > this.#body.length) this.#growBody(bytes, bytesMax);
+      this.#body.set(data, this.#bodyBytes);
+      this.#bodyBytes = bytes;
     }
     if (!isEnd) return;
     this.#isRunning = true;
@@ -162,11 +173,19 @@ export class HttpCall implements StreamOwner, Reader, PacedCall {
     return sender.hasRoom(stream, QUEUED_BYTES_MAX);
   }
 
+  #growBody(bytes: number, bytesMax: number): void {
+    // Larger steps save copies, and waste nothing if the final size is known.
+    const capacity = bytes <= this.#announcedBytes
+      ? Math.min(8 * bytes, this.#announcedBytes)
+      : Math.min(2 * this.#body.length, bytesMax);
+    const body = new Uint8Array(Math.max(bytes, capacity));
+    body.set(this.#body);
+    this.#body = body;
+  }
+
   async #run(accepted: AcceptedRequest): Promise<void> {
-    const [first] = this.#body;
-    const isWhole = this.#body.length === 1 && first !== undefined;
-    const body = isWhole ? first : joinBytes(this.#body);
-    this.#body = [];
+    const isFull = this.#bodyBytes === this.#body.length;
+    const body = isFull ? this.#body : this.#body.subarray(0, this.#bodyBytes);
     const { routes } = this.#options;
     this.#send(await routes.respond(accepted, { body, client: this }));
   }

@@ -89,7 +89,7 @@ class FakeClient extends EventEmitter {
           routes: [
             ({ path }) => ({
               name: "",
-              bytesMax: 0,
+              bytesMax: MIB,
               hasLogin: path === "/valid",
               respond: (body) => {
                 this.bodies.push(body);
@@ -482,5 +482,28 @@ needs(
       false,
       false,
     ]);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: an HTTP request counts with its headers and the buffer of its body",
+  () => {
+    const client = new FakeClient();
+    client.greet();
+    client.request(1, { path: "/".repeat(10_000), isEnd: false });
+    client.flush();
+    const headBytes = client.load.requestBytes;
+    const body = Uint8Array.from({ length: 1000 }, (_, at) => at);
+    for (const byte of body) {
+      client.frames.dataHead(1, 1, false);
+      client.frames.append(Uint8Array.of(byte));
+    }
+    client.flush();
+    assertEquals(client.load.requestBytes - headBytes, 1024);
+    assert(headBytes > 10_000);
+    client.frames.dataHead(1, 0, true);
+    client.flush();
+    assertEquals(client.bodies, [body]);
   },
 );
