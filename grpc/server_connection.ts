@@ -33,7 +33,11 @@ import {
   type ServerMethod,
 } from "./server_call.ts";
 import type { Subject } from "../tls/subject.ts";
-import type { CallStream, StreamOwner } from "./stream_owner.ts";
+import {
+  type CallStream,
+  ENDED_CALL,
+  type StreamOwner,
+} from "./stream_owner.ts";
 
 /** What all connections of a server hold in memory. */
 export interface ServerLoad {
@@ -438,6 +442,7 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   end(stream: CallStream, trailers: HeaderList | null = null): void {
+    stream.owner = ENDED_CALL;
     this.#http?.end(stream, trailers);
     this.#schedule();
   }

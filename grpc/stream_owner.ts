@@ -26,3 +26,18 @@ export interface StreamOwner {
 }
 
 export type CallStream = Http2Stream<StreamOwner>;
+
+/**
+ * Replaces a call that is over. Its stream stays until the client has read the response, and must not
+ * keep the request in memory, which no longer counts for the limits.
+ */
+export const ENDED_CALL: StreamOwner = {
+  requestBytes: 0,
+  countedBytes: 0,
+  isStream: false,
+  receive() {},
+  cancel() {},
+  tick() {},
+  onSent() {},
+  fail() {},
+};

@@ -16,6 +16,7 @@ import type { ServerMethod } from "../../grpc/server_call.ts";
 import type { ServerConnection } from "../../grpc/server_connection.ts";
 import { StrangerOutput } from "../../grpc/stranger_output.ts";
 import { StrangerPacer } from "../../grpc/stranger_pacer.ts";
+import type { CallStream } from "../../grpc/stream_owner.ts";
 import * as frame from "../../http2/frame.ts";
 import { FrameReader } from "../../http2/frame_reader.ts";
 import { FrameWriter } from "../../http2/frame_writer.ts";
@@ -505,5 +506,22 @@ needs(
     client.frames.dataHead(1, 0, true);
     client.flush();
     assertEquals(client.bodies, [body]);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: an unread response doesn't keep its request in memory",
+  () => {
+    const client = new FakeClient();
+    const streams: CallStream[] = [];
+    client.connection.continue = (stream) => void streams.push(stream);
+    client.greet(NO_WINDOW);
+    client.request(1, { isEnd: false });
+    client.flush();
+    streams[0]!.owner!.fail(new DkvError("OVERLOADED", ""));
+    assert(client.load.unsentBytes > 0);
+    assertEquals(streams[0]!.owner!.requestBytes, 0);
+    assertEquals(client.load.requestBytes, 0);
   },
 );
