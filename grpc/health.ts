@@ -8,7 +8,12 @@
  */
 
 import * as grpc from "@grpc/grpc-js";
-import type { ServerStream, Wire } from "./handler.ts";
+import {
+  InvalidRequest,
+  type ServerStream,
+  toStatus,
+  type Wire,
+} from "./handler.ts";
 import { LIMITS } from "../base/limits.ts";
 import HEALTH_PROTO from "../proto/health.proto" with { type: "text" };
 import { definitionsOf } from "./proto.ts";
@@ -38,6 +43,9 @@ export class Health {
         call: grpc.ServerUnaryCall<Wire, Wire>,
         callback: grpc.sendUnaryData<Wire>,
       ) => {
+        if (call.request instanceof InvalidRequest) {
+          return callback(toStatus(call.request.error));
+        }
         const { service } = call.request;
         if (this.#services.has(service)) {
           return callback(null, { status: this.#status });
@@ -58,6 +66,10 @@ export class Health {
   }
 
   #watch(call: ServerStream): void {
+    if (call.request instanceof InvalidRequest) {
+      call.emit("error", toStatus(call.request.error));
+      return;
+    }
     if (!this.#services.has(call.request.service)) {
       // The protocol requires the call to stay open, because the service may be added later.
       call.write({ status: "SERVICE_UNKNOWN" });

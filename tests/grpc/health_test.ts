@@ -1,0 +1,26 @@
+import { assertEquals } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { needs } from "../harness/needs.ts";
+
+for (const method of ["Check", "Watch"]) {
+  needs(
+    ["env"],
+    `health: ${method} fails with the error of a refused request`,
+    async () => {
+      const { Health } = await import("../../grpc/health.ts");
+      const { InvalidRequest } = await import("../../grpc/handler.ts");
+      const codes: number[] = [];
+      const fail = ({ code }: { code: number }) => codes.push(code);
+      const call = {
+        request: new InvalidRequest(new DkvError("AUTH_REQUIRED", "")),
+        write: () => {},
+        emit: (_event: string, status: { code: number }) => fail(status),
+      };
+      new Health([]).addTo({
+        addService: (_, handlers) =>
+          Reflect.apply(handlers[method]!, null, [call, fail]),
+      });
+      assertEquals(codes, [16]);
+    },
+  );
+}
