@@ -7,6 +7,8 @@
 
 import type { Disk } from "./disk.ts";
 import { assert, DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import { availableBytes, fileBytes } from "./free_space.ts";
 import { randomHex } from "../base/random.ts";
 import type {
   Configuration,
@@ -67,9 +69,18 @@ export class Snapshots {
   /**
    * Copies the committed state of the SQLite file `source`, and verifies the copy.
    *
-   * @throws {DkvError} DATA_CORRUPT if the file is damaged, INTERNAL if it cannot be copied
+   * @throws {DkvError} DATA_CORRUPT if the file is damaged; DISK_FULL or INTERNAL if it cannot be copied
    */
   async make(source: string): Promise<Snapshot> {
+    // A copy that fills the disk would make the node refuse writes.
+    const wantedBytes = fileBytes(source) + LIMITS.walReserveBytes;
+    const freeBytes = availableBytes(this.#directory);
+    if (freeBytes < wantedBytes) {
+      throw new DkvError(
+        "DISK_FULL",
+        `A snapshot of ${source} needs ${wantedBytes} free bytes, but its disk has ${freeBytes}`,
+      );
+    }
     const path = `${this.#directory}/outgoing-${randomHex(8)}.db`;
     const bootstrap = this.#bootstrap;
     try {

@@ -34,6 +34,7 @@ import type { Rows, VersionMeta, VersionRow } from "../store/rows.ts";
 import type { SessionRow } from "../store/sessions.ts";
 import type { UserRow } from "../store/users.ts";
 import { corruptError, isFull, translateErrors } from "./errors.ts";
+import { availableBytes } from "./free_space.ts";
 import { RedoLog } from "./redo_log.ts";
 import type { SharedReserve } from "./shared_reserve.ts";
 import {
@@ -43,7 +44,12 @@ import {
   prepareStatements,
   type Statements,
 } from "./schema.ts";
-import { type Checkpointer, reserveWal, WriteAheadLog } from "./wal.ts";
+import {
+  type Checkpointer,
+  closeKeepingWal,
+  reserveWal,
+  WriteAheadLog,
+} from "./wal.ts";
 
 /** How to open a {@linkcode SqliteRows}. */
 export interface SqliteRowsOptions {
@@ -275,7 +281,11 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       this.#options.checkpointer?.close();
       this.#sql.rollback.run();
-      this.#db.close();
+      const { walReserveBytes = 0 } = this.#options;
+      const isTight = walReserveBytes > 0 &&
+        (this.full || availableBytes(this.#path) < walReserveBytes);
+      if (isTight) closeKeepingWal(this.#db, this.#path);
+      else this.#db.close();
     });
   }
 
@@ -312,9 +322,10 @@ export class SqliteRows implements Rows {
     return this.#wal.full || this.#isCommitPostponed || this.#isReserveInUse;
   }
 
-  /** True if, in addition, the reserved space is nearly used up. */
+  /** True if, in addition, the reserved space is nearly used up, and no more rows may wait in memory. */
   get exhausted(): boolean {
-    return this.#redo === null ? this.#wal.exhausted : this.#isCommitPostponed;
+    if (this.#redo === null) return this.#wal.exhausted;
+    return this.#isCommitPostponed && this.#redo.isFull;
   }
 
   /**

@@ -20,7 +20,7 @@
  * @module
  */
 
-import type { DatabaseSync } from "node:sqlite";
+import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../base/errors.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 import { isFull, translateErrors } from "./errors.ts";
@@ -89,6 +89,17 @@ export function reserveWal(
     db.exec("PRAGMA wal_checkpoint(TRUNCATE)");
   }
   return 0;
+}
+
+/**
+ * Closes a file, but keeps its reserve for the next start. SQLite deletes the log with the last
+ * connection, unless that one is read-only.
+ */
+export function closeKeepingWal(db: DatabaseSync, path: string): void {
+  const reader = new DatabaseSync(path, { readOnly: true });
+  reader.prepare("PRAGMA user_version").get();
+  db.close();
+  reader.close();
 }
 
 /** Fills the log and rolls back. Returns false if the disk has too little space. */

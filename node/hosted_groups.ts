@@ -60,8 +60,8 @@ export interface OwnReplica {
 export interface Replicas<T extends OpenReplica> {
   /** Returns what was saved last: the ids of the replicas that have been created. */
   load(): Map<GroupId, MemberId>;
-  /** Makes them durable. */
-  save(created: ReadonlyMap<GroupId, MemberId>): void;
+  /** Makes them durable. False if the disk is full. */
+  save(created: ReadonlyMap<GroupId, MemberId>): boolean;
   /** Whether a replica has a file. */
   exists(id: GroupId): boolean;
   /** Deletes the files of a replica, if there are any. */
@@ -69,7 +69,7 @@ export interface Replicas<T extends OpenReplica> {
   /** Whether the disk has space for another replica. Default: always. */
   hasSpace?(): boolean;
   /**
-   * Starts a replica; from its files unless it is new. Null if the disk is full.
+   * Starts a replica, from its files if it has any. Null if the disk is full.
    *
    * @throws {DkvError} DATA_CORRUPT
    */
@@ -255,7 +255,8 @@ export class HostedGroups<T extends OpenReplica> {
     const isNew = !this.#created.has(id);
     if (isNew) {
       this.#storeCatalogue();
-      replicas.remove(id);
+      // An unlisted file is blank, unless the list is an older copy. Then it has votes and entries.
+      if (!replicas.exists(id)) replicas.remove(id);
     } else if (!replicas.exists(id)) {
       throw new DkvError(
         "DATA_CORRUPT",
@@ -270,8 +271,13 @@ export class HostedGroups<T extends OpenReplica> {
     if (isNew) {
       // After the files exist, so that a crash in between doesn't look like their loss, and before the
       // replica can vote.
+      if (!replicas.save(new Map(this.#created).set(id, replica.id))) {
+        hosted.halt();
+        hosted.disk.abandon();
+        this.#remove(id);
+        return false;
+      }
       this.#created.set(id, replica.id);
-      replicas.save(this.#created);
     }
     this.#open.set(id, hosted);
     this.#observer?.opened(hosted, placement);
@@ -300,6 +306,7 @@ export class HostedGroups<T extends OpenReplica> {
     this.#options.main.disk.journal.remove(id);
     this.#options.replicas.remove(id);
     this.#created.delete(id);
+    // If this fails, the next start removes the replica again.
     this.#options.replicas.save(this.#created);
   }
 

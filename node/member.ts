@@ -394,7 +394,7 @@ export class Member {
     for (const { group, disk } of this.#hosted()) {
       if (!holders.has(group.id)) continue;
       group.sleep.disturb(); // It drops its old entries.
-      if (!disk.rows.exhausted) disk.releaseJournal();
+      disk.releaseJournal();
     }
   }
 

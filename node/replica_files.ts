@@ -9,6 +9,7 @@ import { DatabaseLoad } from "../base/database_load.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { damaged, readJson, writeJson } from "../base/json_file.ts";
 import { LIMITS } from "../base/limits.ts";
+import { isNoSpace } from "../base/no_space.ts";
 import type { BackgroundCheckpointer } from "../disk/checkpointer.ts";
 import { Disk, type DiskTimes } from "../disk/disk.ts";
 import { availableBytes } from "../disk/free_space.ts";
@@ -69,12 +70,18 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
         `${this.#listPath} is missing. Start the node with an empty data directory`,
       );
     }
-    this.save(new Map());
+    writeJson(this.#listPath, {});
     return new Map();
   }
 
-  save(created: ReadonlyMap<GroupId, MemberId>): void {
-    writeJson(this.#listPath, Object.fromEntries(created));
+  save(created: ReadonlyMap<GroupId, MemberId>): boolean {
+    try {
+      writeJson(this.#listPath, Object.fromEntries(created));
+      return true;
+    } catch (error) {
+      if (isNoSpace(error)) return false;
+      throw error;
+    }
   }
 
   exists(id: GroupId): boolean {

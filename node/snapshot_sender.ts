@@ -4,8 +4,9 @@
  * @module
  */
 
+import { setTimeout as delay } from "node:timers/promises";
 import { LIMITS } from "../base/limits.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Disk } from "../disk/disk.ts";
 import {
@@ -17,6 +18,9 @@ import { nodeOfMember } from "../peer/identity.ts";
 import type { Peers } from "../peer/peers.ts";
 import type { Index, MemberId, Term } from "../replicate/message.ts";
 import type { Group } from "./group.ts";
+
+/** The pause after a snapshot that had no space. */
+const SPACE_RETRY_MS = 5000;
 
 /**
  * Lets the groups of a node take turns, because another node accepts one snapshot at a time. Each group
@@ -77,6 +81,9 @@ export class SnapshotSender {
       }
       const reason = (error as Error).message;
       logger.warn("cannot send a snapshot", { to, reason });
+      if (hasCode(error, "DISK_FULL")) {
+        await delay(SPACE_RETRY_MS, undefined, { ref: false });
+      }
     }
     // First, because the core may request the next snapshot immediately.
     this.#sending.delete(to);

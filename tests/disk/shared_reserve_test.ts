@@ -1,10 +1,11 @@
 /** Commits on a real, full file system. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
 import { Disk } from "../../disk/disk.ts";
 import { fileBytes } from "../../disk/free_space.ts";
 import { SharedReserve } from "../../disk/shared_reserve.ts";
+import { Snapshots } from "../../disk/snapshots.ts";
 import { SqliteRows } from "../../disk/sqlite.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { needs, tempDir } from "../harness/needs.ts";
@@ -21,14 +22,14 @@ interface SmallDisk {
   readonly disks: SmallDisks;
 }
 
-function smallDiskTest(name: string, run: (disk: SmallDisk) => void): void {
+function smallDiskTest(name: string, run: (disk: SmallDisk) => unknown): void {
   needs(["read", "write", "mount"], name, async () => {
     await using dir = await tempDir();
     using disks = new SmallDisks(dir.path, { ids: ["a"], bytes: 32 * MIB });
     const path = disks.dataDir("a");
     const sharedReserve = new SharedReserve(`${path}.reserve`, RESERVE_BYTES);
     sharedReserve.refill();
-    run({ path, sharedReserve, disks });
+    await run({ path, sharedReserve, disks });
   }, { ignore: !mayMount() });
 }
 
@@ -39,15 +40,18 @@ smallDiskTest(
       new SqliteRows({ path: path + at, sharedReserve, cacheBytes: 16_384 })
     );
     disks.addBallast("a", 0);
-    for (let round = 1; !files.some(({ exhausted }) => exhausted); round++) {
+    for (let round = 1; !files.some((one) => one.isCommitPostponed); round++) {
       for (const rows of files) commitRow(rows, ROW_BYTES);
       assertEquals(files.map(countOf), [round, round]);
       assert(files.every(({ full }) => full));
     }
-    const rows = files.find(({ exhausted }) => exhausted)!;
+    const rows = files.find((one) => one.isCommitPostponed)!;
     const count = countOf(rows);
     assert(count * ROW_BYTES > RESERVE_BYTES / 8, `${count} commits`);
     const waiting = rows.readVersion(count);
+    assert(!rows.exhausted, "deletes and elections still work");
+    for (let lease = 0n; lease < 10_000n; lease++) rows.removeLease(lease);
+    assert(rows.exhausted, "until they take too much memory");
     disks.dropBallast("a");
     // The first round refills the reserve.
     for (const one of [...files, ...files]) one.checkpoint();
@@ -78,7 +82,7 @@ smallDiskTest(
       disk.dropEntries(index);
       disk.commit();
     }
-    assert(disk.exhausted);
+    assert(disk.rows.isCommitPostponed);
     disk.close();
     disks.dropBallast("a");
     main.reopen();
@@ -114,5 +118,29 @@ smallDiskTest(
     for (let attempts = 0; attempts < 1000; attempts++) disk.makeSpace();
     assertEquals([disk.full, disk.exhausted], [true, false]);
     disk.abandon();
+  },
+);
+
+smallDiskTest(
+  "full disk: default keeps its reserve while the node is stopped",
+  ({ path, disks }) => {
+    const options = { path, walReserveBytes: 2 * MIB };
+    const rows = new SqliteRows(options);
+    disks.addBallast("a", 0);
+    rows.checkpoint();
+    rows.close();
+    disks.addBallast("a", 0);
+    const restarted = new SqliteRows(options);
+    commitRow(restarted, ROW_BYTES);
+    restarted.close();
+  },
+);
+
+smallDiskTest(
+  "full disk: a snapshot that would fill the disk isn't started",
+  async ({ path }) => {
+    new Disk({ path, bootstrap }).close();
+    const snapshots = new Snapshots(path.replace(/\/data$/, ""), bootstrap);
+    await assertRejects(() => snapshots.make(path), Error, "free bytes");
   },
 );

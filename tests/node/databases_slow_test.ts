@@ -248,3 +248,21 @@ clusterTest(
     await cluster.node("node1").exited;
   },
 );
+
+clusterTest(
+  "databases: a node with an older groups.json keeps its data",
+  { nodes: 1 },
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses);
+    await admin.databases.create("orders");
+    const put = { key: bytes("a"), value: bytes("1") };
+    await cluster.call("node1", "KeyValue.Put", put, { database: "orders" });
+    await cluster.kill("node1");
+    await Deno.writeTextFile(`${cluster.dataDir("node1")}/groups.json`, "{}");
+    await cluster.restart("node1");
+    assertEquals(
+      await eventually(() => valueAt(cluster, "node1", "orders")),
+      "1",
+    );
+  },
+);

@@ -23,6 +23,7 @@ Deno.test("hosted_groups: a node opens and deletes many replicas only while it h
   let groups = ["g1", "g2", "g3"].map(placement);
   let epoch = 1;
   let steps = 0;
+  let hasSpace = false;
   const catalogue = {
     get epoch() {
       return epoch;
@@ -48,7 +49,7 @@ Deno.test("hosted_groups: a node opens and deletes many replicas only while it h
     main,
     replicas: {
       load: () => new Map(),
-      save() {},
+      save: () => hasSpace,
       exists: () => true,
       remove() {},
       open: ({ id }) => {
@@ -61,6 +62,10 @@ Deno.test("hosted_groups: a node opens and deletes many replicas only while it h
   const open = () => [...hosted.all].length;
   hosted.tick();
   assertEquals(open(), 0, "without time");
+  steps = 2;
+  hosted.tick();
+  assertEquals([open(), hosted.lacksSpace], [0, true], "without a saved list");
+  hasSpace = true;
   steps = 2;
   hosted.tick();
   assertEquals(open(), 2, "with time for two");
@@ -116,7 +121,7 @@ function leadingNode() {
     } as unknown as HostedGroupsOptions<OpenReplica>["main"],
     replicas: {
       load: () => new Map(),
-      save() {},
+      save: () => true,
       exists: () => true,
       remove() {},
       open: () => ({ group, disk: {}, halt() {} }) as unknown as OpenReplica,

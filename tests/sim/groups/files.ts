@@ -46,10 +46,11 @@ export class SimFiles implements Replicas<OpenNodeReplica> {
     return new Map(this.#created);
   }
 
-  save(created: ReadonlyMap<GroupId, MemberId>): void {
+  save(created: ReadonlyMap<GroupId, MemberId>): boolean {
     this.#node.onWrite("before");
     this.#created = [...created];
     this.#node.onWrite("after");
+    return true;
   }
 
   exists(id: GroupId): boolean {

@@ -18,8 +18,8 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     name: "replica-forgotten",
     what: "a node creates a replica before it has stored the newest catalogue",
     file: "node/hosted_groups.ts",
-    find: "this.#storeCatalogue();\n      replicas.remove(id);",
-    replace: "replicas.remove(id);",
+    find: "this.#storeCatalogue();\n      // An unlisted",
+    replace: "// An unlisted",
   },
   {
     name: "deleted-before-moved",
@@ -33,7 +33,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     name: "listed-before-created",
     what: "a node lists a replica before its files exist",
     file: "node/hosted_groups.ts",
-    find: "      replicas.remove(id);\n    } else if",
+    find: "replicas.remove(id);\n    } else if",
     replace:
       "replicas.remove(id); replicas.save(new Map([...this.#created, [id, replica.id]]));\n    } else if",
   },
