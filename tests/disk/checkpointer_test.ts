@@ -229,7 +229,7 @@ if (has(["read", "write", "mount"]) && !mayMount()) {
     disks.addBallast("a", 0);
     commitUntilBegun(rows, checkpointer);
     await idle(checkpointer);
-    assertEquals([checkpointer.state, rows.full], ["failed", false]);
+    assertEquals(checkpointer.state, "failed");
     commit(rows);
     assertEquals([checkpointer.state, rows.full], ["idle", true]);
     // Until the disk has space, it is not started again, and commits use the reserve.

@@ -97,6 +97,7 @@ clusterTest(
     const ended = assertRejects(() => next, Error, "no permission");
     await users.revokePermission("r", { prefix: "a" }, { database: "orders" });
     await ended;
+    await cluster.agreed(); // The watch may have been on another node.
     assertEquals(await outcomeOf(() => ann.put("a", "")), "PERMISSION_DENIED");
   },
 );

@@ -112,7 +112,7 @@ clusterTest("strangers: a large request is refused without decoding it", {
 
   const { connect } = await import("../../mod.ts");
   await using client = await connect(cluster.addresses, { tls });
-  for (const bytes of [1, LIMITS.valueBytesMax, 1]) {
+  for (const bytes of [1, 2 * max, 1]) {
     assertEquals(
       await client.put("k", new Uint8Array(bytes)).catch(({ code }) => code),
       "AUTH_REQUIRED",
