@@ -285,8 +285,8 @@ export class HostedGroups<T extends OpenReplica> {
   }
 
   /**
-   * After a crash, the catalogue must not be older than the replicas. Otherwise, this node would delete
-   * those that it doesn't know yet, and create deleted ones again.
+   * After a crash, the catalogue must not be older than the replicas. Otherwise, this node would open none
+   * until it has caught up, or create deleted ones again.
    */
   #storeCatalogue(): void {
     this.#options.main.disk.commit();

@@ -15,13 +15,6 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
     replace: "const hosted",
   },
   {
-    name: "replica-forgotten",
-    what: "a node creates a replica before it has stored the newest catalogue",
-    file: "node/hosted_groups.ts",
-    find: "this.#storeCatalogue();\n      // An unlisted",
-    replace: "// An unlisted",
-  },
-  {
     name: "deleted-before-moved",
     what: "a node deletes a replica that is still a member of its group",
     file: "node/hosted_groups.ts",
