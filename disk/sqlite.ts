@@ -301,7 +301,7 @@ export class SqliteRows implements Rows {
 
   /** Size of the file, including free pages. */
   get bytes(): number {
-    return this.#pragma("page_count") * this.#pragma("page_size");
+    return pragmaOf(this.#db, "page_count") * pragmaOf(this.#db, "page_size");
   }
 
   /** Size of the data, including the versions that wait in the buffer. */
@@ -311,7 +311,8 @@ export class SqliteRows implements Rows {
 
   /** Size of the free pages. */
   get freeBytes(): number {
-    return this.#pragma("freelist_count") * this.#pragma("page_size");
+    return pragmaOf(this.#db, "freelist_count") *
+      pragmaOf(this.#db, "page_size");
   }
 
   /**
@@ -500,10 +501,6 @@ export class SqliteRows implements Rows {
 
   #all<Columns>(statement: StatementSync): Columns[] {
     return this.#run(() => statement.all()) as unknown as Columns[];
-  }
-
-  #pragma(name: string): number {
-    return pragmaOf(this.#db, name);
   }
 }
 
