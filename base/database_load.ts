@@ -1,5 +1,5 @@
 /**
- * What the clients of one database have pending on a node. Its shards count together, so that the
+ * Counts the pending requests of one database on a node. Its shards count together, so that the
  * limits don't grow with their number.
  *
  * @module

@@ -127,9 +127,9 @@ export const LIMITS = {
   strangerTimePercent: 10,
   /** A larger message on such a connection is refused without decoding it. */
   strangerMessageBytesMax: 16 * KIB,
-  /** What it may have waiting before it is closed: more than the HTTP/2 window or an HTTP body. */
+  /** The node closes such a connection above this backlog, which exceeds the HTTP/2 window and a body. */
   strangerInputBytesMax: 9 * MIB,
-  /** What all such connections may leave unread. It is not part of `unsentBytesMax`. */
+  /** Unread responses on all such connections. They don't count for `unsentBytesMax`. */
   strangerUnsentBytesMax: 8 * MIB,
   /** Requests on a stream whose client is behind: enough to create and cancel all of its watches. */
   unreadRequestsMax: 20_000,

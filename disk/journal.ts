@@ -18,8 +18,8 @@
  * was interrupted by a crash and never acknowledged, while a broken frame before an intact one is
  * damage.
  *
- * A segment is released once the SQLite files have what it contains. To detect a file that loses those
- * commits later, each segment begins with what every group has last written to the earlier ones.
+ * The journal releases a segment once all groups have committed its records to SQLite. Each segment
+ * begins with every group's last frame and index, so the journal detects a file that loses commits.
  *
  * @module
  */
@@ -89,7 +89,7 @@ export class Journal {
   readonly #logs = new Map<string, GroupLog>();
   /** The records of groups that have not been opened yet. */
   readonly #unopened = new Map<string, ReplayedRecord[]>();
-  /** Of each group, in the last segment that it has written to. */
+  /** The last frame and index that each group has written. */
   readonly #lastUses = new Map<string, SegmentUse>();
   /** The same for the segments that had been released when the journal was opened. */
   readonly #releasedUses = new Map<string, SegmentUse>();

@@ -73,7 +73,7 @@ export function imageOf(db: DatabaseSync): Uint8Array {
 export function openDatabase(
   path: string,
   { image, canShrink }: {
-    /** What a database in memory starts with. */
+    /** The initial contents of a database in memory. */
     readonly image: Uint8Array | undefined;
     /** A new file can later return its free pages to the file system. */
     readonly canShrink: boolean;

@@ -39,7 +39,7 @@ export class SharedReserve {
     return true;
   }
 
-  /** Allocates what is missing, as far as the disk has space. */
+  /** Grows the file to its full size, or until the disk is full. */
   refill(): void {
     if (this.missingBytes > 0) this.#resize(this.#wantedBytes);
   }

@@ -218,7 +218,7 @@ class PipelineStream {
     }
   }
 
-  /** Refuses each operation if possible: when a stream fails, clients don't know what was applied. */
+  /** Sends an error per operation if possible, because a failed stream leaves their outcomes unknown. */
   refuse({ error, undecoded }: InvalidRequest): void {
     const ids = undecoded && readOrNull(readOperationIds, undecoded);
     if (ids === null || this.#inFlight + ids.length > IN_FLIGHT_HARD_MAX) {

@@ -42,7 +42,7 @@ import {
 /** What all connections of a server hold in memory. */
 export interface ServerLoad {
   requestBytes: number;
-  /** What clients have not read, except for strangers. */
+  /** Unread responses, except those for strangers. */
   unsentBytes: number;
   /** What was decompressed in this second. */
   inflatedBytes: number;

@@ -1,5 +1,5 @@
 /**
- * What a connection without a valid login has received. It is handled in small pieces, because a few
+ * Buffers the input of a connection without a valid login, and handles it in small pieces, because a few
  * bytes are enough to start a call.
  *
  * The rest waits here, where it counts for the limits on memory. Pausing the socket wouldn't do: in

@@ -1,5 +1,5 @@
 /**
- * What connections without a valid login have not read yet. It has its own limit, so that the reads of
+ * Limits the unread responses of connections without a valid login separately, so that the reads of
  * users never wait for strangers.
  *
  * @module
@@ -20,7 +20,7 @@ export class StrangerOutput {
   }
 
   /**
-   * Sets what a connection has not read. Above the limit, it closes those that fell behind first. The
+   * Records a connection's unread bytes. Above the limit, it closes those that fell behind first. The
    * largest one may be a monitoring tool that is about to read its response.
    */
   count(connection: Connection, bytes: number): void {

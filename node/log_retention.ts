@@ -26,7 +26,7 @@ const HOLD_TICKS_MAX = 1200;
 /** On a full disk, this is enough for the followers that are up. */
 const FULL_BYTES = 1024 * 1024;
 
-/** Groups drop the entries that so much of the journal follows. */
+/** A group drops an entry once the journal has this many newer bytes. */
 export function journalBytesMax(isFull: boolean): number {
   return isFull ? FULL_BYTES : LIMITS.logBytesMax;
 }

@@ -107,7 +107,7 @@ export class Sessions {
   readonly #dirty = new Set<Session>();
   /** The last one in `#sessions`. */
   #latest: Session | null = null;
-  /** Of all results. */
+  /** The estimated memory of all results. */
   #bytes = 0;
 
   constructor(

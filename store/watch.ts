@@ -99,7 +99,7 @@ export interface WatchStore {
   refusalOf: Store["refusalOf"];
 }
 
-/** Of an event with a watcher. The remaining watchers become late, so that a turn stays short. */
+/** Limits how often `publish` compares an event with a watcher. The remaining watchers read history. */
 const COMPARISONS_PER_ENTRY_MAX = 10_000_000;
 
 /** A page of history has at most this many events, from so many rows. */
