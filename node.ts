@@ -12,10 +12,10 @@ import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./denokv/kv_connect.ts";
 import { isRelayed } from "./denokv/relay.ts";
 import { EtcdServices } from "./etcd/services.ts";
-import { NodeRoutes } from "./grpc/node_routes.ts";
-import { textResponse } from "./grpc/http_routes.ts";
-import type { RelayedCall } from "./grpc/relay.ts";
-import { GrpcServer } from "./grpc/server.ts";
+import { NodeRoutes } from "./server/node_routes.ts";
+import { textResponse } from "./server/http_routes.ts";
+import type { RelayedCall } from "./server/relay.ts";
+import { GrpcServer } from "./server/server.ts";
 import { GrpcServices } from "./grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
 import {
@@ -23,14 +23,14 @@ import {
   type RelayTarget,
   shardOfGroup,
   targetForDefault,
-} from "./node/databases.ts";
+} from "./service/databases.ts";
 import type { OpenReplica } from "./node/hosted_groups.ts";
 import { Member } from "./node/member.ts";
 import { NodeMetrics } from "./node/metrics.ts";
 import { mayReach } from "./node/peer_addresses.ts";
 import { checkRuntime } from "./node/runtime_check.ts";
-import { Service } from "./node/service.ts";
-import type { ServiceOptions } from "./node/service_types.ts";
+import { Service } from "./service/service.ts";
+import type { ServiceOptions } from "./service/service_types.ts";
 import { replicaStatus, statusOf } from "./node/status.ts";
 import {
   becomeMember,

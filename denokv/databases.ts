@@ -1,7 +1,7 @@
 /**
  * The databases for Deno KV. Those in the configuration file have their data in the database `default`,
  * each with its own prefix. The file can also list tokens for them. Users can have access tokens for
- * these databases and for those of the catalogue: see `node/access_tokens.ts`.
+ * these databases and for those of the catalogue: see `service/access_tokens.ts`.
  *
  * ```text
  *   access token ──metadata exchange──▶ data token = HMAC(access token, database id)

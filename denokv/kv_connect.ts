@@ -31,7 +31,7 @@ import {
   type HttpRequest,
   type HttpResponse,
   textResponse,
-} from "../grpc/http_routes.ts";
+} from "../server/http_routes.ts";
 import {
   type AtomicWrite,
   type DenoKvEntry,
@@ -51,7 +51,7 @@ import {
   type StoredDenoKvValue,
   toVersionstamp,
 } from "../store/denokv_value.ts";
-import type { RelayTarget } from "../node/databases.ts";
+import type { RelayTarget } from "../service/databases.ts";
 import { epochNeeded, isRelayed, relay } from "./relay.ts";
 import { SnapshotReads } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
@@ -61,9 +61,9 @@ import type {
 } from "../store/denokv_atomic_write.ts";
 import type { PeerTlsOptions } from "../tls/peer_credentials.ts";
 import type { LogFields } from "../base/log.ts";
-import type { TokenUser } from "../node/access_tokens.ts";
-import type { Service } from "../node/service.ts";
-import type { Reader } from "../node/service_types.ts";
+import type { TokenUser } from "../service/access_tokens.ts";
+import type { Service } from "../service/service.ts";
+import type { Reader } from "../service/service_types.ts";
 
 export interface KvConnectOptions {
   /** The service for `default`, which has the users. */
@@ -77,7 +77,7 @@ export interface KvConnectOptions {
   readonly log: (text: string, fields: LogFields) => void;
 }
 
-/** The databases of the cluster. `node/databases.ts` implements it. */
+/** The databases of the cluster. `service/databases.ts` implements it. */
 export interface ClusterDatabases {
   /** The id of the group with the data. */
   groupOf(name: string): string;

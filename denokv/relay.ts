@@ -1,7 +1,7 @@
 /**
  * Passes requests of Deno KV's clients on to another node if this one can't serve them itself: because
  * its full disk takes no more log entries, or because it has no replica of the database.
- * `grpc/relay.ts` does the same for gRPC.
+ * `server/relay.ts` does the same for gRPC.
  *
  * They go to the other node's address for gRPC, the only one that every node may connect to.
  *
@@ -17,9 +17,9 @@ import type {
   BodySource,
   HttpRequest,
   HttpResponse,
-} from "../grpc/http_routes.ts";
-import { EPOCH, RELAYED } from "../grpc/relay.ts";
-import type { RelayTarget } from "../node/databases.ts";
+} from "../server/http_routes.ts";
+import { EPOCH, RELAYED } from "../server/relay.ts";
+import type { RelayTarget } from "../service/databases.ts";
 
 const HEADERS: readonly string[] = [
   "authorization",

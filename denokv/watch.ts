@@ -11,8 +11,8 @@
 import type { Caller } from "../store/caller.ts";
 import { isExpired, type StoredDenoKvValue } from "../store/denokv_value.ts";
 import { type DenoKvEntry, writeWatch } from "./messages.ts";
-import type { BodySource } from "../grpc/http_routes.ts";
-import { keyAfter, type Service } from "../node/service.ts";
+import type { BodySource } from "../server/http_routes.ts";
+import { keyAfter, type Service } from "../service/service.ts";
 
 export interface WatchBodyOptions {
   readonly service: Service;

@@ -16,8 +16,8 @@ import {
 } from "./handler.ts";
 import { fromBytes } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
-import { addressOf } from "../node/authentication.ts";
-import type { CallOptions } from "../node/service_types.ts";
+import { addressOf } from "../service/authentication.ts";
+import type { CallOptions } from "../service/service_types.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 
 interface WirePermission {

@@ -14,8 +14,8 @@ import { isAddress, isSameAddress } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { type EtcdContext, unaryHandlers } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
-import type { MemberInfo } from "../node/membership.ts";
-import type { CallOptions } from "../node/service_types.ts";
+import type { MemberInfo } from "../service/membership.ts";
+import type { CallOptions } from "../service/service_types.ts";
 
 /** The handlers of `etcdserverpb.Cluster`. */
 export function clusterHandlers(

@@ -24,8 +24,8 @@ import {
 } from "../grpc/handler.ts";
 import type { Config } from "../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
-import type { CallOptions } from "../node/service_types.ts";
-import type { Service } from "../node/service.ts";
+import type { CallOptions } from "../service/service_types.ts";
+import type { Service } from "../service/service.ts";
 import type { Snapshot } from "../disk/snapshots.ts";
 
 /** How many member ids are cached; clusters have fewer members. */

@@ -6,7 +6,7 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { CallOptions } from "../node/service_types.ts";
+import type { CallOptions } from "../service/service_types.ts";
 import {
   fromEntry,
   fromOptionalEntry,

@@ -18,7 +18,7 @@ import { DkvError } from "../base/errors.ts";
 import { type EtcdContext, unaryHandlers } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
 import { toClamped } from "./convert.ts";
-import type { CallOptions } from "../node/service_types.ts";
+import type { CallOptions } from "../service/service_types.ts";
 
 const SECOND_MS = 1000;
 

@@ -32,9 +32,9 @@ import {
 import { EtcdError } from "./errors.ts";
 import { fromEntry } from "./convert.ts";
 import { compareBytes } from "../store/range.ts";
-import type { CallOptions, WriteOptions } from "../node/service_types.ts";
-import { checkKey } from "../node/validate.ts";
-import { keyAfter, type Service } from "../node/service.ts";
+import type { CallOptions, WriteOptions } from "../service/service_types.ts";
+import { checkKey } from "../group/validate.ts";
+import { keyAfter, type Service } from "../service/service.ts";
 import type { WatchEvent } from "../store.ts";
 
 /** The TTL of the lease for a request that has none. */

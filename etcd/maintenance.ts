@@ -18,7 +18,7 @@ import {
   unaryHandlers,
 } from "./handler.ts";
 import { EtcdError, type EtcdErrorName } from "./errors.ts";
-import type { CallOptions } from "../node/service_types.ts";
+import type { CallOptions } from "../service/service_types.ts";
 import { DkvError } from "../base/errors.ts";
 import { readPieces, removeSnapshot } from "../disk/snapshots.ts";
 

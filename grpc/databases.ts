@@ -6,7 +6,7 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../base/errors.ts";
-import type { CallOptions } from "../node/service_types.ts";
+import type { CallOptions } from "../service/service_types.ts";
 import type { Quota } from "../store/catalogue_change.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
 import { type Context, unaryHandler } from "./handler.ts";

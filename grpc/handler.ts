@@ -13,11 +13,11 @@ import { toInteger, type WireInteger } from "./convert.ts";
 import { ERROR_TABLE } from "../base/error_table.ts";
 import { AssertionError, DkvError } from "../base/errors.ts";
 import type { OperationStatistics } from "./operation_statistics.ts";
-import type { Credentials } from "../node/authentication.ts";
-import type { CallOptions, Reader } from "../node/service_types.ts";
+import type { Credentials } from "../service/authentication.ts";
+import type { CallOptions, Reader } from "../service/service_types.ts";
 import type { Caller } from "../store/caller.ts";
 import { NOBODY } from "../tls/subject.ts";
-import type { Service } from "../node/service.ts";
+import type { Service } from "../service/service.ts";
 
 // deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
 export type Wire = any;

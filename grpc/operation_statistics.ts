@@ -10,7 +10,7 @@ import {
   type MetricsText,
   REQUEST_BOUNDS_S,
 } from "../base/metrics.ts";
-import { BatchClock } from "./batch_clock.ts";
+import { BatchClock } from "../server/batch_clock.ts";
 
 export type OperationType = "get" | "put" | "delete" | "transact";
 

@@ -55,8 +55,8 @@ import {
   toStatus,
 } from "./handler.ts";
 import type { OperationType } from "./operation_statistics.ts";
-import type { WriteWaiter } from "../node/proposals.ts";
-import { keyAfter } from "../node/service.ts";
+import type { WriteWaiter } from "../group/proposals.ts";
+import { keyAfter } from "../service/service.ts";
 import { readOrNull } from "./codec.ts";
 import {
   readOperationIds,

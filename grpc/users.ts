@@ -7,10 +7,10 @@
 import { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../base/errors.ts";
-import { addressOf } from "../node/authentication.ts";
-import { createAccessToken } from "../node/access_tokens.ts";
-import { keyAfter, type Service } from "../node/service.ts";
-import type { CallOptions } from "../node/service_types.ts";
+import { addressOf } from "../service/authentication.ts";
+import { createAccessToken } from "../service/access_tokens.ts";
+import { keyAfter, type Service } from "../service/service.ts";
+import type { CallOptions } from "../service/service_types.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { Permission } from "../store/command.ts";
 import type { PlainUserChange } from "../store/user_change.ts";

@@ -14,14 +14,18 @@ import { nodeOfMember } from "../peer/identity.ts";
 import type { MemberId, Message } from "../replicate/message.ts";
 import type { GroupPlacement, HostId } from "../store/catalogue.ts";
 import type { CatalogueChange } from "../store/catalogue_change.ts";
-import { Balancer, type BalancerOptions, type Decision } from "./balancer.ts";
-import type { Group } from "./group.ts";
+import {
+  Balancer,
+  type BalancerOptions,
+  type Decision,
+} from "../placement/balancer.ts";
+import type { Group } from "../group/group.ts";
 import type { OpenReplica } from "./hosted_groups.ts";
-import type { ClusterState } from "./planned_cluster.ts";
-import type { BalancerGroup, BalancerNode } from "./node_usage.ts";
-import type { NodeLocation } from "./placement.ts";
+import type { ClusterState } from "../placement/planned_cluster.ts";
+import type { BalancerGroup, BalancerNode } from "../placement/node_usage.ts";
+import type { NodeLocation } from "../placement/placement.ts";
 import type { WeakestShard } from "./status.ts";
-import { weakestGroup } from "./weakest_group.ts";
+import { weakestGroup } from "../placement/weakest_group.ts";
 
 const REPORT_TICKS = 40;
 const DECIDE_TICKS = REPORT_TICKS;

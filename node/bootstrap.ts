@@ -35,7 +35,7 @@ import {
 } from "../peer/rpc.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
-import type { Group } from "./group.ts";
+import type { Group } from "../group/group.ts";
 import type { Member } from "./member.ts";
 import {
   type Answer,

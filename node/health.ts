@@ -5,11 +5,11 @@
  * @module
  */
 
-import type { Group } from "./group.ts";
+import type { Group } from "../group/group.ts";
 import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { nodeOfMember } from "../peer/identity.ts";
-import { votersAmong } from "./join.ts";
+import { votersAmong } from "../group/join.ts";
 import { type Readiness, readinessOf } from "./readiness.ts";
 
 export interface NodeHealthOptions {

@@ -15,7 +15,7 @@ import { nodeOfMember } from "../peer/identity.ts";
 import type { Peers } from "../peer/peers.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
-import { Group } from "./group.ts";
+import { Group } from "../group/group.ts";
 import { type SnapshotQueue, SnapshotSender } from "./snapshot_sender.ts";
 import type { Turns } from "./turns.ts";
 

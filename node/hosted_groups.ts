@@ -30,8 +30,8 @@ import {
 import type { CatalogueChange } from "../store/catalogue_change.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { UserDirectory } from "../store/users.ts";
-import type { Group } from "./group.ts";
-import { placementChange } from "./placement_change.ts";
+import type { Group } from "../group/group.ts";
+import { placementChange } from "../placement/placement_change.ts";
 
 /** How many replicas are opened on one tick, so that clients don't have to wait for long. */
 const OPENED_PER_TICK = 4;

@@ -16,7 +16,7 @@ import {
 import type { Disk, DiskTimes } from "../disk/disk.ts";
 import type { Peers } from "../peer/peers.ts";
 import { nodeOfMember } from "../peer/identity.ts";
-import type { Group } from "./group.ts";
+import type { Group } from "../group/group.ts";
 import type { NodeHealth } from "./health.ts";
 
 /** The parts of a node that are measured. */

@@ -33,9 +33,9 @@ import {
 import type { NodeId, Peers } from "../peer/peers.ts";
 import { MEMBERS_MAX, membersOf, placeOf } from "../replicate/members.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
-import type { Group } from "./group.ts";
+import type { Group } from "../group/group.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
-import { invitationAt } from "./join.ts";
+import { invitationAt } from "../group/join.ts";
 
 /** What {@linkcode PeerAddresses} needs from the node. */
 export interface PeerAddressesOptions {

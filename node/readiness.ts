@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { StateVerdict } from "./state_check.ts";
+import type { StateVerdict } from "../group/state_check.ts";
 
 /** What a node knows about itself. */
 export interface NodeCondition {

@@ -4,7 +4,7 @@
  *
  * It refuses none because of TLS: nodes pass its soak test, `deno task soak`, on all supported versions.
  * Those before 2.9.5 panic when a `TLSSocket` writes after the socket below it was destroyed, so
- * `grpc/listener.ts` never lets that happen.
+ * `server/listener.ts` never lets that happen.
  *
  * @module
  */

@@ -17,7 +17,7 @@ import {
 import { nodeOfMember } from "../peer/identity.ts";
 import type { Peers } from "../peer/peers.ts";
 import type { Index, MemberId, Term } from "../replicate/message.ts";
-import type { Group } from "./group.ts";
+import type { Group } from "../group/group.ts";
 
 /** The pause after a snapshot that had no space. */
 const SPACE_RETRY_MS = 5000;

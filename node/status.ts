@@ -5,7 +5,7 @@
  */
 
 import type { Config } from "../base/config.ts";
-import type { Group } from "./group.ts";
+import type { Group } from "../group/group.ts";
 import { type MemberIdentity, nodeOfMember } from "../peer/identity.ts";
 import type { Readiness } from "./readiness.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";

@@ -15,7 +15,7 @@
  */
 
 import { clearImmediate, setImmediate } from "node:timers";
-import type { Group } from "./group.ts";
+import type { Group } from "../group/group.ts";
 
 type TurningGroup = Pick<Group, "beginTurn" | "continueTurn"> & {
   readonly core: Pick<Group["core"], "role">;

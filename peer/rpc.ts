@@ -131,7 +131,7 @@ export const PEER_SERVICE = {
   Ask: methodOf("Ask", { isStream: false }),
 } as const;
 
-/** The certificate of a client, as the server of `grpc/server.ts` provides it. */
+/** The certificate of a client, as the server of `server/server.ts` provides it. */
 interface CertifiedCall {
   readonly credentials?: Pick<Subject, "nodeId">;
 }

@@ -83,7 +83,7 @@ export interface DatabaseAccess {
 
 interface NewPassword {
   readonly user: string;
-  /** Hashed by `node/passwords.ts`. Empty if the user has no password. */
+  /** Hashed by `service/passwords.ts`. Empty if the user has no password. */
   readonly password: string;
 }
 

@@ -60,28 +60,28 @@ const ENTRY_POINTS: readonly string[] = [
 const PURE_AREAS: readonly string[] = ["http1", "http2", "replicate", "store"];
 const PURE_MODULES: readonly string[] = [
   "base/errors.ts",
-  "node/balancer.ts",
-  "node/batches.ts",
-  "node/compaction.ts",
-  "node/ended_sessions.ts",
-  "node/forwarded_proposals.ts",
-  "node/full_disks.ts",
-  "node/group.ts",
-  "node/group_options.ts",
-  "node/join.ts",
-  "node/log_clock.ts",
-  "node/log_retention.ts",
-  "node/membership_changes.ts",
-  "node/new_groups.ts",
-  "node/node_usage.ts",
-  "node/pending_reads.ts",
-  "node/placement.ts",
-  "node/planned_cluster.ts",
-  "node/proposals.ts",
+  "placement/balancer.ts",
+  "group/batches.ts",
+  "group/compaction.ts",
+  "group/ended_sessions.ts",
+  "group/forwarded_proposals.ts",
+  "group/full_disks.ts",
+  "group/group.ts",
+  "group/group_options.ts",
+  "group/join.ts",
+  "group/log_clock.ts",
+  "group/log_retention.ts",
+  "group/membership_changes.ts",
+  "placement/new_groups.ts",
+  "placement/node_usage.ts",
+  "group/pending_reads.ts",
+  "placement/placement.ts",
+  "placement/planned_cluster.ts",
+  "group/proposals.ts",
   "node/readiness.ts",
-  "node/replica_repair.ts",
-  "node/state_check.ts",
-  "node/step_down.ts",
+  "placement/replica_repair.ts",
+  "group/state_check.ts",
+  "group/step_down.ts",
 ];
 /** `node:zlib` computes checksums. */
 const IMPURE_REGEXP =
@@ -95,7 +95,7 @@ const FUNCTION_LINES_MAX = 70;
 /** Files that are longer, with the length they may not exceed. Only shrinks. */
 const LONG_FILES: Readonly<Record<string, number>> = {
   "disk/disk.ts": 700,
-  "node/group.ts": 850,
+  "group/group.ts": 850,
   "replicate.ts": 800,
 };
 

@@ -12,8 +12,11 @@ import {
   Balancer,
   type BalancerOptions,
   type Decision,
-} from "../../node/balancer.ts";
-import type { BalancerGroup, BalancerNode } from "../../node/node_usage.ts";
+} from "../../placement/balancer.ts";
+import type {
+  BalancerGroup,
+  BalancerNode,
+} from "../../placement/node_usage.ts";
 import { nodeOfMember } from "../../peer/identity.ts";
 import { Random } from "../sim/random.ts";
 

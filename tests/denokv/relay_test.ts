@@ -3,8 +3,8 @@
 import { assertEquals, assertGreater } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
-import type { Service } from "../../node/service.ts";
-import { targetForDefault } from "../../node/databases.ts";
+import type { Service } from "../../service/service.ts";
+import { targetForDefault } from "../../service/databases.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { Wire } from "./wire.ts";
 
@@ -28,8 +28,8 @@ const WRITE = {
 async function start(revision: number, relayTo: () => string | null) {
   const { KvConnect } = await import("../../denokv/kv_connect.ts");
   const { isRelayed } = await import("../../denokv/relay.ts");
-  const { NodeRoutes } = await import("../../grpc/node_routes.ts");
-  const { GrpcServer } = await import("../../grpc/server.ts");
+  const { NodeRoutes } = await import("../../server/node_routes.ts");
+  const { GrpcServer } = await import("../../server/server.ts");
   const server = new GrpcServer();
   const onDefect = (error: unknown) => {
     throw error;

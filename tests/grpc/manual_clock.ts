@@ -5,7 +5,7 @@
  */
 
 import { setImmediate } from "node:timers";
-import type { PacerClock } from "../../grpc/request_pacer.ts";
+import type { PacerClock } from "../../server/request_pacer.ts";
 
 export class ManualClock implements PacerClock {
   timeMs = 0;

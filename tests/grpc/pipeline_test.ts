@@ -11,7 +11,7 @@ import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
 import { Disk } from "../../disk/disk.ts";
-import { Group } from "../../node/group.ts";
+import { Group } from "../../group/group.ts";
 import { OperationStatistics } from "../../grpc/operation_statistics.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type {
@@ -19,7 +19,7 @@ import type {
   WirePipelineResponse,
   WirePipelineResult,
 } from "../../grpc/pipeline_codec.ts";
-import { Service } from "../../node/service.ts";
+import { Service } from "../../service/service.ts";
 import { imported, needs } from "../harness/needs.ts";
 
 const { toError } = await imported(() => import("../../grpc/handler.ts"));

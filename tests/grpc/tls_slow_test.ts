@@ -8,7 +8,7 @@ import { eventually } from "../harness/cluster.ts";
 import { needs, type TempDir, tempDir } from "../harness/needs.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 
-/** As in `grpc/listener.ts`. */
+/** As in `server/listener.ts`. */
 const HANDSHAKES_MAX = 256;
 const HANDSHAKES = 600;
 const RESETS = 20;
@@ -16,7 +16,7 @@ const RESETS = 20;
 const CLOSE_MS_MAX = 5000;
 
 async function startServer(dir: TempDir) {
-  const { GrpcServer } = await import("../../grpc/server.ts");
+  const { GrpcServer } = await import("../../server/server.ts");
   const { NodeCertificate } = await import("../../tls/node_certificate.ts");
   const { createAuthority, createCertificate } = await import(
     "../../tls/issuer.ts"
@@ -58,7 +58,7 @@ needs(
   async () => {
     await using dir = await tempDir();
     const { server, port, tls, use, authority } = await startServer(dir);
-    const { GrpcServer } = await import("../../grpc/server.ts");
+    const { GrpcServer } = await import("../../server/server.ts");
     const { createAuthority, createCertificate } = await import(
       "../../tls/issuer.ts"
     );
@@ -137,7 +137,7 @@ needs(
   async () => {
     const { connect } = await import("node:net");
     const { connect: connectTls } = await import("node:tls");
-    const { Listener } = await import("../../grpc/listener.ts");
+    const { Listener } = await import("../../server/listener.ts");
     await using dir = await tempDir();
     const { server, tls } = await startServer(dir);
     server.destroy();

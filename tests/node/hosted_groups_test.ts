@@ -6,7 +6,7 @@ import {
   type HostedGroupsOptions,
   type OpenReplica,
 } from "../../node/hosted_groups.ts";
-import type { ReadCallback } from "../../node/pending_reads.ts";
+import type { ReadCallback } from "../../group/pending_reads.ts";
 import type { GroupPlacement } from "../../store/catalogue.ts";
 
 const HOST = "node1";

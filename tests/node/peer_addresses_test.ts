@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
-import type { JoinRequest } from "../../node/join.ts";
+import type { JoinRequest } from "../../group/join.ts";
 import { PeerAddresses } from "../../node/peer_addresses.ts";
 import type { Hello } from "../../peer/frame.ts";
 import {

@@ -14,7 +14,7 @@ async function startNode(
   id: string,
   { dir, addresses }: { dir: TempDir; addresses: readonly string[] },
 ) {
-  const { GrpcServer } = await import("../../grpc/server.ts");
+  const { GrpcServer } = await import("../../server/server.ts");
   const { Bootstrap } = await import("../../node/bootstrap.ts");
   const { PeerCredentials } = await import(
     "../../tls/peer_credentials.ts"

@@ -14,7 +14,7 @@ import type {
   Request,
 } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
-import type { Group } from "../../node/group.ts";
+import type { Group } from "../../group/group.ts";
 import type { Result } from "../../store/result.ts";
 import type { Watch } from "../../store/watch.ts";
 import type { LeaseTimes } from "./checks/leases.ts";

@@ -12,7 +12,7 @@
  * @module
  */
 
-import type { JoinRequest } from "../../node/join.ts";
+import type { JoinRequest } from "../../group/join.ts";
 import type { Settings } from "../../base/config.ts";
 import { Disk } from "../../disk/disk.ts";
 import { isInvited, isRejoined, nodeOfMember } from "../../peer/identity.ts";

@@ -7,10 +7,10 @@
  */
 
 import { KeyLoader } from "../../store/key_loader.ts";
-import type { JoinRequest } from "../../node/join.ts";
+import type { JoinRequest } from "../../group/join.ts";
 import { defaultSettings, type Settings } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
-import { Group } from "../../node/group.ts";
+import { Group } from "../../group/group.ts";
 import type {
   Configuration,
   MemberId,

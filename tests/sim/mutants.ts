@@ -41,7 +41,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "entries-before-term",
     what: "entries become durable before their term",
-    file: "node/group.ts",
+    file: "group/group.ts",
     find: "this.#disk.appendEntries(effect.entries, effect.truncateFrom);",
     replace:
       "this.#disk.appendEntries(effect.entries, effect.truncateFrom); this.#disk.sync();",
@@ -92,7 +92,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "failed-write-ignored",
     what: "a failed sync is ignored",
-    file: "node/group.ts",
+    file: "group/group.ts",
     find: "this.#mustSync = false;\n        this.#disk.sync();",
     replace:
       "this.#mustSync = false;\n        try { this.#disk.sync(); } catch { /* ignored */ }",
@@ -100,7 +100,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "applied-index-apart",
     what: "the state and its applied index are committed separately",
-    file: "node/group.ts",
+    file: "group/group.ts",
     find:
       "for (const entry of entries) this.#applyEntry(entry);\n      this.#disk.saveStoreState",
     replace:
@@ -109,7 +109,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "leader-counts-itself-early",
     what: "a leader counts its own copy before it is durable",
-    file: "node/group.ts",
+    file: "group/group.ts",
     find: "this.#submit();\n    this.#startReadRound();",
     replace:
       'this.#submit();\n    this.#step({ type: "persisted", ...this.#written });\n    this.#startReadRound();',
@@ -147,7 +147,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "forward-twice",
     what: "a forwarded proposal is appended again when it is retried",
-    file: "node/forwarded_proposals.ts",
+    file: "group/forwarded_proposals.ts",
     find: "if (id < seen.floor || seen.ids.has(id)) continue;",
     replace: "if (id < 0) continue;",
   },
@@ -155,7 +155,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "requeue-too-early",
     what:
       "a proposal is submitted again while the first copy can still be committed",
-    file: "node/proposals.ts",
+    file: "group/proposals.ts",
     find: "if (proposal.term === null || proposal.term >= term) continue;",
     replace: "if (proposal.term === null || proposal.term > term) continue;",
   },
@@ -191,7 +191,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "log-time-ignored",
     what: "a follower ignores the log time in the entries",
-    file: "node/log_clock.ts",
+    file: "group/log_clock.ts",
     find: 'if (newest?.type === "batch") this.set(batchTimeMs(newest.data));',
     replace: "void newest;",
   },
@@ -234,7 +234,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "local-read",
     what: "a linearizable read doesn't wait for its read index to be applied",
-    file: "node/pending_reads.ts",
+    file: "group/pending_reads.ts",
     find: "this.#confirmed.push({ index, reads: round.reads });",
     replace: "this.#confirmed.push({ index: index * 0, reads: round.reads });",
   },
@@ -242,7 +242,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "snapshot-in-later-term",
     what:
       "a leader sends a snapshot in a later term than the one that requested it",
-    file: "node/group.ts",
+    file: "group/group.ts",
     find:
       'if (this.#core.role !== "leader" || this.#core.term !== term) return null;',
     replace: "term = this.#core.term;",
@@ -250,7 +250,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "sleep-through-requests",
     what: "a request doesn't wake a sleeping replica",
-    file: "node/group.ts",
+    file: "group/group.ts",
     find: "this.sleep.disturb();\n    if (!this.isClosed) return;",
     replace: "if (!this.isClosed) return;",
   },

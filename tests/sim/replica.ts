@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Group } from "../../node/group.ts";
+import type { Group } from "../../group/group.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import type { SimDisk } from "./disk.ts";
 

@@ -6,8 +6,8 @@
  */
 
 import type { Settings } from "../../../base/config.ts";
-import type { JoinRequest } from "../../../node/join.ts";
-import { conflictsAmong } from "../../../node/placement.ts";
+import type { JoinRequest } from "../../../group/join.ts";
+import { conflictsAmong } from "../../../placement/placement.ts";
 import { isRejoined, nodeOfMember } from "../../../peer/identity.ts";
 import {
   hasQuorum,

@@ -8,11 +8,11 @@
 import { KeyLoader } from "../../../store/key_loader.ts";
 import type { Settings } from "../../../base/config.ts";
 import { Balancing } from "../../../node/balancing.ts";
-import type { BalancerOptions } from "../../../node/balancer.ts";
-import { Group } from "../../../node/group.ts";
+import type { BalancerOptions } from "../../../placement/balancer.ts";
+import { Group } from "../../../group/group.ts";
 import { HostedGroups } from "../../../node/hosted_groups.ts";
-import type { JoinRequest } from "../../../node/join.ts";
-import type { NodeLocation } from "../../../node/placement.ts";
+import type { JoinRequest } from "../../../group/join.ts";
+import type { NodeLocation } from "../../../placement/placement.ts";
 import { Turns } from "../../../node/turns.ts";
 import { isInvited, nodeOfMember } from "../../../peer/identity.ts";
 import type {

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { BalancerOptions } from "../../../node/balancer.ts";
+import type { BalancerOptions } from "../../../placement/balancer.ts";
 import type { ClientPlan } from "../clients.ts";
 import type { NetworkPlan } from "../network.ts";
 import type { IdlePlan } from "../plan.ts";

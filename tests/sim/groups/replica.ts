@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Group } from "../../../node/group.ts";
+import type { Group } from "../../../group/group.ts";
 import type { OpenReplica } from "../../../node/hosted_groups.ts";
 import type { MemberId } from "../../../replicate/message.ts";
 import type { SimDisk } from "../disk.ts";

@@ -1,0 +1,157 @@
+/**
+ * Proposals that other nodes have forwarded to this leader, waiting for its next log entry.
+ *
+ * A node forwards a proposal again if it gets no response, so the leader remembers which ones it
+ * has accepted or refused in this term and ignores duplicates. A refusal is final: the client may
+ * already have been told that nothing was changed.
+ *
+ * Commands are checked like requests of clients: once in the log, a broken one stops every replica.
+ *
+ * @module
+ */
+
+import { type Command, decodeCommand } from "../store/command.ts";
+import { LIMITS } from "../base/limits.ts";
+import { DkvError } from "../base/errors.ts";
+import type { MemberId, Message } from "../replicate/message.ts";
+import { growsStore } from "./proposals.ts";
+import { checkCommand } from "./validate.ts";
+
+/** A forwarded proposal. */
+export interface ForwardedProposal {
+  readonly from: MemberId;
+  /** Identifies the process that forwarded it; see `group/proposals.ts`. */
+  readonly origin: number;
+  /** Unique within its origin. */
+  readonly id: number;
+  /** The command, encoded. */
+  readonly data: Uint8Array;
+}
+
+/** The proposals of a message that the leader refused. */
+export interface Refusal {
+  readonly ids: readonly number[];
+  readonly code: "OVERLOADED" | "DISK_FULL" | "MALFORMED";
+}
+
+/** The forwarded proposals of one term as leader. */
+export class ForwardedProposals {
+  /** Oldest first. */
+  #queue: ForwardedProposal[] = [];
+  #bytes = 0;
+  /** By origin: the ids accepted or refused. The sender has settled all ids below `floor`. */
+  readonly #seen = new Map<number, { floor: number; ids: Set<number> }>();
+
+  /** How many wait for the next entry. */
+  get size(): number {
+    return this.#queue.length;
+  }
+
+  /**
+   * Queues the proposals of a message, except duplicates and those that it refuses. With `isFull`,
+   * it refuses those that need disk space.
+   */
+  accept(
+    message: Message & { type: "forward" },
+    { isFull }: { isFull: boolean },
+  ): Refusal[] {
+    const { from, origin, settledBelow } = message;
+    const seen = this.#seenOf(origin, settledBelow);
+    const refused = new Map<Refusal["code"], number[]>();
+    for (const { id, data } of message.commands) {
+      if (id < seen.floor || seen.ids.has(id)) continue;
+      seen.ids.add(id);
+      const proposal = { from, origin, id, data };
+      const code = this.#refusalOf(proposal, isFull);
+      if (code === null) {
+        this.#queue.push(proposal);
+        this.#bytes += data.length;
+      } else refused.set(code, [...refused.get(code) ?? [], id]);
+    }
+    return [...refused].map(([code, ids]) => ({ code, ids }));
+  }
+
+  #refusalOf(
+    { origin, id, data }: ForwardedProposal,
+    isFull: boolean,
+  ): Refusal["code"] | null {
+    let command: Command;
+    try {
+      command = decodeCommand(data);
+      checkCommand(command, data.length);
+    } catch (error) {
+      if (error instanceof DkvError) return "MALFORMED";
+      throw error;
+    }
+    if (command.origin !== origin || command.id !== id) return "MALFORMED";
+    if (isFull && growsStore(command.request)) return "DISK_FULL";
+    const { pendingProposalBytesMax } = LIMITS;
+    return this.#bytes + data.length > pendingProposalBytesMax
+      ? "OVERLOADED"
+      : null;
+  }
+
+  /**
+   * The oldest queued ones, up to `bytesMax` but at least one, or none if `bytesMax` isn't positive.
+   * They stay queued.
+   */
+  next(bytesMax: number): ForwardedProposal[] {
+    if (bytesMax <= 0) return [];
+    let bytes = 0;
+    const end = this.#queue.findIndex(({ data }, at) => {
+      bytes += data.length;
+      return at > 0 && bytes > bytesMax;
+    });
+    return end === -1 ? this.#queue : this.#queue.slice(0, end);
+  }
+
+  /** Removes what {@linkcode next} returned: it is in the log. */
+  appended(proposals: readonly ForwardedProposal[]): void {
+    this.#queue = this.#queue.slice(proposals.length);
+    for (const { data } of proposals) this.#bytes -= data.length;
+  }
+
+  /** Call when the role or the term changes: the senders submit their proposals again. */
+  clear(): void {
+    this.#queue = [];
+    this.#bytes = 0;
+    this.#seen.clear();
+  }
+
+  #seenOf(
+    origin: number,
+    settledBelow: number,
+  ): { floor: number; ids: Set<number> } {
+    const seen = this.#seen.get(origin) ?? { floor: 0, ids: new Set() };
+    this.#seen.set(origin, seen);
+    seen.floor = Math.max(seen.floor, settledBelow);
+    for (const id of seen.ids) {
+      if (id >= seen.floor) break;
+      seen.ids.delete(id);
+    }
+    return seen;
+  }
+}
+
+/** The error for a client whose write the leader refused. */
+export function refusalError(code: Refusal["code"]): DkvError {
+  switch (code) {
+    case "DISK_FULL":
+      return new DkvError(
+        "DISK_FULL",
+        "The disk of the leader or those of most nodes are nearly full. Nothing was changed. Deletes " +
+          "are still accepted, other writes once there is free space",
+      );
+    case "OVERLOADED":
+      return new DkvError(
+        "OVERLOADED",
+        "Too many writes are pending on the leader. Nothing was changed",
+      );
+    case "MALFORMED":
+      return new DkvError(
+        "MALFORMED",
+        "The leader does not accept the write, for example because it runs another version of dkv. " +
+          "Nothing was changed",
+      );
+  }
+}

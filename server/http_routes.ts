@@ -1,0 +1,222 @@
+/**
+ * What a node serves over plain HTTP: routes for Deno KV clients, monitoring tools and load balancers.
+ * The same routes work over HTTP/1.1 and HTTP/2.
+ *
+ * @module
+ */
+
+import { isIP } from "node:net";
+import { LIMITS } from "../base/limits.ts";
+import {
+  Histogram,
+  type MetricsText,
+  REQUEST_BOUNDS_S,
+} from "../base/metrics.ts";
+import type { Reader } from "../service/service_types.ts";
+
+export interface HttpRequest {
+  readonly method: string;
+  /** Without the query, and not normalized. */
+  readonly path: string;
+  /** The host and port that the client has connected to, as far as it knows. */
+  readonly authority: string;
+  /** The value of a header; null if it is missing. The name must be in lowercase. */
+  header(name: string): string | null;
+}
+
+/** A body that is created at the pace of the client. */
+export interface BodySource {
+  /** Resolves with the next part; null at the end. */
+  next(): Promise<Uint8Array | null>;
+  /** Called if the client is gone. */
+  stop(): void;
+}
+
+export interface HttpResponse {
+  readonly status: number;
+  readonly type: string;
+  readonly body: Uint8Array | BodySource;
+}
+
+/** A request whose headers are fine. */
+export interface AcceptedRequest {
+  /** A short name for metrics. */
+  readonly name: string;
+  /** The size of the body. */
+  readonly bytesMax: number;
+  /** Set if the request is served even while the node is stopping or has too many connections. */
+  readonly isVital?: true;
+  /** True if the request has a valid token. */
+  readonly hasLogin?: boolean;
+  /** Called with the whole body, and with the request's client. */
+  respond(
+    body: Uint8Array,
+    client: Reader,
+  ): Promise<HttpResponse> | HttpResponse;
+}
+
+/** Decides by its head what to do with a request. Null if it isn't for this route. */
+export type Route = (
+  request: HttpRequest,
+) => AcceptedRequest | HttpResponse | null;
+
+export interface HttpRoutesOptions {
+  /** Tried in this order. */
+  readonly routes: readonly Route[];
+  /**
+   * The names under which browsers and other clients may reach this port, besides IP addresses and
+   * localhost. Null if any name is fine, because nothing behind the port is worth protecting.
+   */
+  readonly hostNames: ReadonlySet<string> | null;
+  /** The response if no route takes the request. */
+  readonly notFound: string;
+  /** Called with errors that no route has handled: bugs in dkv. */
+  readonly onDefect: (error: unknown) => void;
+}
+
+interface RouteStatistics {
+  readonly durations: Histogram;
+  /** By status. */
+  readonly responses: Map<number, number>;
+}
+
+export class HttpRoutes {
+  readonly #options: HttpRoutesOptions;
+  /** Complete requests without a response. */
+  #open = 0;
+  #isDraining = false;
+  readonly #statistics = new Map<string, RouteStatistics>();
+
+  constructor(options: HttpRoutesOptions) {
+    this.#options = options;
+  }
+
+  /** Refuses new requests and waits up to `timeoutMs` for the responses to the others. */
+  async drain(timeoutMs: number): Promise<void> {
+    this.#isDraining = true;
+    const end = performance.now() + timeoutMs;
+    while (this.#open > 0 && performance.now() < end) {
+      await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
+    }
+  }
+
+  /** Decides by its head what to do with a request. */
+  accept(
+    request: HttpRequest,
+    { isSpare }: { isSpare: boolean },
+  ): AcceptedRequest | HttpResponse {
+    const refusal = this.#refusalOf(request);
+    if (refusal !== null) return textResponse(403, refusal);
+    const accepted = this.#find(request);
+    if (accepted !== null && "isVital" in accepted) return accepted;
+    if (this.#isDraining) return textResponse(503, "The node is stopping");
+    if (isSpare) return textResponse(503, "The node has too many connections");
+    return accepted ?? textResponse(404, this.#options.notFound);
+  }
+
+  #find(request: HttpRequest): AcceptedRequest | HttpResponse | null {
+    for (const route of this.#options.routes) {
+      const accepted = route(request);
+      if (accepted !== null) return accepted;
+    }
+    return null;
+  }
+
+  /** Responds to a complete request. */
+  async respond(
+    { name, respond }: AcceptedRequest,
+    { body, client }: { body: Uint8Array; client: Reader },
+  ): Promise<HttpResponse> {
+    if (this.#open >= LIMITS.httpRequestsMax) {
+      return textResponse(503, `Too many requests are pending: ${this.#open}`);
+    }
+    const startedMs = performance.now();
+    this.#open++;
+    let response: HttpResponse;
+    try {
+      response = await respond(body, client);
+    } catch (error) {
+      this.#options.onDefect(error);
+      // Not 5xx: clients would retry a request that may have taken effect.
+      const text = "Internal error: the request may have taken effect";
+      response = textResponse(409, text);
+    }
+    this.#open--;
+    this.#count(name, response.status, performance.now() - startedMs);
+    return response;
+  }
+
+  writeMetrics(text: MetricsText): void {
+    const all = [...this.#statistics];
+    text.counter("dkv_http_requests_total", {
+      help: "HTTP requests, by route and status.",
+      samples: all.flatMap(([route, { responses }]) =>
+        [...responses].map(([code, value]) => ({
+          labels: { route, code: String(code) },
+          value,
+        }))
+      ),
+    });
+    text.histogram("dkv_http_request_duration_seconds", {
+      help:
+        "The time from a complete HTTP request to the start of its response.",
+      samples: all.map(([route, { durations }]) => ({
+        labels: { route },
+        histogram: durations,
+      })),
+    });
+  }
+
+  #count(name: string, status: number, ms: number): void {
+    let known = this.#statistics.get(name);
+    if (known === undefined) {
+      known = {
+        durations: new Histogram(REQUEST_BOUNDS_S),
+        responses: new Map(),
+      };
+      this.#statistics.set(name, known);
+    }
+    known.durations.observe(ms / 1000);
+    known.responses.set(status, (known.responses.get(status) ?? 0) + 1);
+  }
+
+  /**
+   * Why a request is refused that a web page may have made its visitor's browser send. Such a page
+   * can let its own name point to this node (DNS rebinding), but can't change the header.
+   */
+  #refusalOf(request: HttpRequest): string | null {
+    const { hostNames } = this.#options;
+    const origin = request.header("origin");
+    const { authority } = request;
+    const isForeign = origin !== null &&
+      origin.toLowerCase() !== `http://${authority.toLowerCase()}`;
+    if (isForeign) {
+      return "Requests from web pages of other servers are refused";
+    }
+    if (hostNames === null || authority === "") return null;
+    const host = authority.replace(/:\d*$/, "").replace(/^\[(.*)\]$/, "$1")
+      .replace(/\.$/, "").toLowerCase();
+    if (isIP(host) > 0 || host === "localhost" || hostNames.has(host)) {
+      return null;
+    }
+    return `This node doesn't expect requests for the host ${
+      quoted(host)
+    }. If it is right, add ` +
+      "it to httpHosts in the configuration file";
+  }
+}
+
+const DRAIN_POLL_MS = 5;
+
+/** Part of a response, so it isn't repeated as it is. */
+function quoted(host: string): string {
+  return /^[\w.:-]{1,253}$/.test(host) ? host : "in the request";
+}
+
+export function textResponse(status: number, text: string): HttpResponse {
+  return {
+    status,
+    type: "text/plain; charset=utf-8",
+    body: new TextEncoder().encode(`${text}\n`),
+  };
+}

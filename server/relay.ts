@@ -1,0 +1,230 @@
+/**
+ * Passes calls of clients on to another node if this one can't serve them itself: because its full
+ * disk takes no more log entries, or because it has no replica of the database.
+ *
+ * The messages are passed on without decoding them, so this works for all methods.
+ *
+ * @module
+ */
+
+import * as grpc from "@grpc/grpc-js";
+import type { Buffer } from "node:buffer";
+import { LIMITS } from "../base/limits.ts";
+import { DkvError } from "../base/errors.ts";
+import { targetOf } from "../base/name_resolver.ts";
+import type { Credentials } from "../service/authentication.ts";
+import type { RelayTarget } from "../service/databases.ts";
+import { type PeerCredentials, SERVER_NAME } from "../tls/peer_credentials.ts";
+import { headerOf } from "../http2/headers.ts";
+import {
+  DATABASE_HEADER,
+  type DuplexStream,
+  TOKEN_HEADER,
+  toStatus,
+} from "../grpc/handler.ts";
+import type { CallInfo, ServerMethod } from "./server_call.ts";
+
+/**
+ * Methods that need the current state of the store, and not that of this node. Logins stay here, where
+ * the address of the client limits its attempts.
+ */
+const PATH_REGEXP =
+  /^\/(kvstore\.v1\.(KeyValue|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
+
+/** Which method is called, by whom, and for which database. */
+export interface RelayedCall {
+  readonly path: string;
+  readonly credentials: Credentials;
+  /** Undefined for `default`. */
+  readonly database: string | undefined;
+}
+
+/** `service/databases.ts` decides which node serves a call. */
+export interface RelayRoutes {
+  /** The node to which a call must be passed on; null if this one serves it. */
+  readonly relayTo: (call: RelayedCall) => RelayTarget | null;
+  /** Throws a {@linkcode DkvError} if the catalogue of this node is older. */
+  readonly checkEpoch: (epoch: number) => void;
+}
+
+/** Marks calls that were passed on, so that two nodes can't pass one back and forth. */
+export const RELAYED = "dkv-relayed";
+/** See {@linkcode RelayTarget.epoch}. */
+export const EPOCH = "dkv-epoch";
+/** The user in the certificate of the client. */
+export const RELAYED_USER = "dkv-user";
+/** Connections to one node. Further calls are refused. */
+const CONNECTIONS_MAX = 16;
+/** Calls of clients without permissions, which must not take the place of others. */
+const DOUBTFUL_MAX = 100;
+/** What all calls together may have waiting for other nodes. */
+const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
+/** A message without its content, approximately. */
+const MESSAGE_BYTES = 256;
+
+/** To another node. */
+interface Connection {
+  readonly client: grpc.Client;
+  calls: number;
+}
+
+export class Relay {
+  readonly #routes: RelayRoutes;
+  readonly #credentials: PeerCredentials;
+  /** By address. */
+  readonly #connections = new Map<string, Connection[]>();
+  #queuedBytes = 0;
+  #doubtful = 0;
+
+  constructor(routes: RelayRoutes, credentials: PeerCredentials) {
+    this.#routes = routes;
+    this.#credentials = credentials;
+  }
+
+  /** Returns the call that passes this one on, or the same one if this node can serve it. */
+  route(info: CallInfo): CallInfo {
+    if (headerOf(info.headers, RELAYED) !== undefined) {
+      return this.#accept(info);
+    }
+    const { path } = info.method.definition;
+    const { credentials, database } = info;
+    const target = this.#routes.relayTo({ path, credentials, database });
+    if (target === null || !PATH_REGEXP.test(path)) return info;
+    return withHandler(info, (call) => this.#passOn(call, { ...target, info }));
+  }
+
+  /** Serves or refuses a call that another node has passed on. */
+  #accept(info: CallInfo): CallInfo {
+    try {
+      this.#routes.checkEpoch(Number(headerOf(info.headers, EPOCH) ?? 0));
+      return info;
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      return withHandler(info, (call) => call.emit("error", toStatus(error)));
+    }
+  }
+
+  close(): void {
+    for (const { client } of [...this.#connections.values()].flat()) {
+      client.close(); // Calls in flight end normally.
+    }
+    this.#connections.clear();
+  }
+
+  /** A connection with room for another call: on a full one, the call would have to wait. */
+  #connectionTo(address: string): Connection | null {
+    let open = this.#connections.get(address);
+    if (open === undefined) {
+      if (this.#connections.size >= LIMITS.nodesMax) this.close();
+      open = [];
+      this.#connections.set(address, open);
+    }
+    const free = open.find(({ calls }) => calls < LIMITS.concurrentStreamsMax);
+    if (free !== undefined) return free;
+    if (open.length >= CONNECTIONS_MAX) return null;
+    const credentials = this.#credentials.to(null);
+    const client = new grpc.Client(targetOf(address), credentials, {
+      ...SERVER_NAME,
+      "grpc.use_local_subchannel_pool": 1, // Otherwise, all clients share one connection.
+      "grpc.max_receive_message_length": 2 * LIMITS.rangeBytesMax,
+      "grpc.max_send_message_length": LIMITS.pipelineInFlightBytesMax,
+    });
+    const connection = { client, calls: 0 };
+    open.push(connection);
+    return connection;
+  }
+
+  #passOn(
+    call: DuplexStream,
+    { address, epoch, isDoubtful, info }: RelayTarget & { info: CallInfo },
+  ): void {
+    const refuse = (reason: string) => {
+      const text = `The node at ${address} is overloaded: ${reason}`;
+      call.emit("error", toStatus(new DkvError("OVERLOADED", text)));
+    };
+    const isFull = isDoubtful && this.#doubtful >= DOUBTFUL_MAX;
+    const connection = isFull ? null : this.#connectionTo(address);
+    if (connection === null) {
+      return refuse("too many calls are passed on to it");
+    }
+    const other = connection.client.makeBidiStreamRequest(
+      call.getPath(),
+      itself,
+      itself,
+      metadataOf(info, epoch),
+      { deadline: call.getDeadline() },
+    );
+    connection.calls++;
+    if (isDoubtful) this.#doubtful++;
+    let queuedBytes = 0;
+    const count = (bytes: number) => {
+      queuedBytes += bytes;
+      this.#queuedBytes += bytes;
+    };
+    call.on("data", (message: Buffer) => {
+      if (this.#queuedBytes >= QUEUED_BYTES_MAX) {
+        other.cancel();
+        return refuse(`${this.#queuedBytes} bytes wait for it`);
+      }
+      const bytes = MESSAGE_BYTES + message.length;
+      count(bytes);
+      other.write(message, () => count(-Math.min(bytes, queuedBytes)));
+    });
+    call.on("end", () => other.end());
+    call.on("cancelled", () => other.cancel());
+    call.on("drain", () => other.resume());
+    other.on("data", (message: Buffer) => {
+      if (!call.write(message)) other.pause();
+    });
+    other.on("error", () => {}); // "status" follows.
+    other.on("status", (status: grpc.StatusObject) => {
+      connection.calls--;
+      if (isDoubtful) this.#doubtful--;
+      count(-queuedBytes);
+      if (status.code !== grpc.status.OK) call.emit("error", status);
+      // The status overtakes responses that wait for a slow client.
+      else if (other.readableEnded) call.end();
+      else other.once("end", () => call.end());
+    });
+  }
+}
+
+/** The same call, with a handler that gets its messages as bytes. */
+function withHandler(
+  info: CallInfo,
+  handler: (call: DuplexStream) => void,
+): CallInfo {
+  const definition: ServerMethod["definition"] = {
+    path: info.method.definition.path,
+    requestStream: true,
+    responseStream: true,
+    requestSerialize: (bytes) => bytes as Buffer,
+    requestDeserialize: itself,
+    responseSerialize: (bytes) => bytes as Buffer,
+    responseDeserialize: itself,
+  };
+  return { ...info, method: { ...info.method, definition, handler } };
+}
+
+/**
+ * What the other node needs to know. Other headers of the client could break the connection, which all
+ * clients of this node share.
+ */
+function metadataOf(
+  { database, credentials }: CallInfo,
+  epoch: number,
+): grpc.Metadata {
+  const { token, user } = credentials;
+  const metadata = new grpc.Metadata();
+  metadata.set(RELAYED, "1");
+  metadata.set(EPOCH, String(epoch));
+  if (database !== undefined) metadata.set(DATABASE_HEADER, database);
+  if (token !== undefined) metadata.set(TOKEN_HEADER, token);
+  // The other node trusts it, because it comes from a node.
+  if (user !== null) metadata.set(RELAYED_USER, encodeURIComponent(user));
+  return metadata;
+}
+
+function itself(bytes: Buffer): Buffer {
+  return bytes;
+}

@@ -1,0 +1,326 @@
+/**
+ * The server of a node, for gRPC and plain HTTP, on plain sockets. It serves the same definitions and
+ * handlers as the server of grpc-js, on the implementations of HTTP/2 and HTTP/1.1 in `http2/` and
+ * `http1/`, and limits what clients can make a node do.
+ *
+ * @module
+ */
+
+import type * as grpc from "@grpc/grpc-js";
+import type { Socket } from "node:net";
+import { clearImmediate, setImmediate } from "node:timers";
+import { LIMITS } from "../base/limits.ts";
+import type { MetricsText } from "../base/metrics.ts";
+import { BatchClock } from "./batch_clock.ts";
+import { CallStatistics } from "./call_statistics.ts";
+import { HttpRoutes } from "./http_routes.ts";
+import { Listener } from "./listener.ts";
+import {
+  ServerConnection,
+  type ServerConnectionOptions,
+  type ServerLoad,
+} from "./server_connection.ts";
+import type { Credentials } from "../service/authentication.ts";
+import type { NodeCertificate } from "../tls/node_certificate.ts";
+import { PeerCredentials } from "../tls/peer_credentials.ts";
+import { Relay, type RelayRoutes } from "./relay.ts";
+import { RequestPacer } from "./request_pacer.ts";
+import { StrangerOutput } from "./stranger_output.ts";
+import { StrangerPacer } from "./stranger_pacer.ts";
+import type { CallInfo, ServerMethod } from "./server_call.ts";
+
+/** How often connections are checked for timeouts. */
+const TICK_MS = 1000;
+
+/** Connections above the limits, for vital calls. */
+const SPARES_MAX = 64;
+/** Descriptors that must stay free for the disk, for other nodes and for spare connections. */
+const FREE_DESCRIPTORS = 128;
+/** How many connections are accepted until the free descriptors are counted again. */
+const DESCRIPTOR_CHECK_INTERVAL = 16;
+
+export interface GrpcServerOptions extends Partial<RelayRoutes> {
+  /** Its methods are served even if there are too many connections: those for other nodes. */
+  readonly vital?: grpc.ServiceDefinition;
+  /** The database for calls that don't name one; undefined for `default`. */
+  readonly databaseOf?: (credentials: Credentials) => string | undefined;
+  /** Default: nobody has to log in. */
+  readonly refusalOfLogin?: ServerConnectionOptions["refusalOfLogin"];
+  /** A file or directory to open, to find out how many descriptors are free. */
+  readonly readable?: string;
+  /** Default: connections without TLS. */
+  readonly tls?: NodeCertificate | null;
+  /** How many connections an address may have. Default: {@linkcode LIMITS}. */
+  readonly connectionsPerAddressMax?: number;
+}
+
+/** What a server offers on one port. */
+export interface PortOptions {
+  /** Default: none. */
+  readonly routes?: HttpRoutes;
+  /** For a port without the gRPC services: the address that has them. */
+  readonly grpcAddress?: string;
+}
+
+const NO_ROUTES = new HttpRoutes({
+  routes: [],
+  hostNames: null,
+  notFound: "Not found",
+  onDefect: () => {},
+});
+const NO_METHODS: ReadonlyMap<string, ServerMethod> = new Map();
+
+export class GrpcServer {
+  readonly #vitalPaths: readonly string[];
+  readonly #readable: string | undefined;
+  readonly #relay: Relay;
+  readonly #databaseOf: NonNullable<GrpcServerOptions["databaseOf"]>;
+  readonly #refusalOfLogin: ServerConnectionOptions["refusalOfLogin"];
+  readonly #tls: NodeCertificate | null;
+  readonly #connectionsPerAddressMax: number;
+  readonly load: ServerLoad = {
+    requestBytes: 0,
+    unsentBytes: 0,
+    inflatedBytes: 0,
+  };
+  readonly #clock = new BatchClock();
+  readonly #pacer = new RequestPacer();
+  readonly #strangerPacer = new StrangerPacer();
+  readonly #strangerOutput = new StrangerOutput(LIMITS.strangerUnsentBytesMax);
+  /** The response to unknown methods while some services are still to be added; null afterwards. */
+  notReady: string | null = null;
+  readonly #methods = new Map<string, ServerMethod>();
+  readonly #connections = new Set<ServerConnection>();
+  readonly #connectionsByAddress = new Map<string, number>();
+  readonly #spares = new Set<ServerConnection>();
+  #accepted = 0;
+  #hasDescriptors = true;
+  /** Connections with responses that are not written yet. */
+  #unsent: ServerConnection[] = [];
+  #flush: ReturnType<typeof setImmediate> | undefined;
+  readonly #listeners: Listener[] = [];
+  #ticker: ReturnType<typeof setInterval> | undefined;
+
+  constructor(
+    {
+      vital = {},
+      readable,
+      relayTo = () => null,
+      checkEpoch = () => {},
+      databaseOf = () => undefined,
+      refusalOfLogin = () => null,
+      tls = null,
+      connectionsPerAddressMax = LIMITS.connectionsPerAddressMax,
+    }: GrpcServerOptions = {},
+  ) {
+    this.#tls = tls;
+    this.#connectionsPerAddressMax = connectionsPerAddressMax;
+    this.#relay = new Relay({ relayTo, checkEpoch }, new PeerCredentials(tls));
+    this.#databaseOf = databaseOf;
+    this.#refusalOfLogin = refusalOfLogin;
+    this.#vitalPaths = Object.values(vital).map(({ path }) => path);
+    this.#readable = readable;
+  }
+
+  /** Like the method of grpc-js's server. */
+  addService(
+    definition: grpc.ServiceDefinition,
+    implementation: grpc.UntypedServiceImplementation,
+  ): void {
+    for (const [name, method] of Object.entries(definition)) {
+      const handler = implementation[name] ??
+        implementation[method.originalName ?? ""];
+      if (handler === undefined) continue;
+      const statistics = new CallStatistics(method);
+      this.#methods.set(method.path, {
+        definition: method,
+        handler,
+        statistics,
+      });
+    }
+  }
+
+  /** Open connections, of clients and other nodes. */
+  get connections(): number {
+    return this.#connections.size;
+  }
+
+  writeMetrics(text: MetricsText): void {
+    const methods = [...this.#methods.values()];
+    CallStatistics.write(text, methods.map(({ statistics }) => statistics));
+  }
+
+  /**
+   * Listens on an address. May be called again for other ports: the limits apply to all together.
+   *
+   * @throws {DkvError} CONFIG_INVALID if it can't listen on the address.
+   */
+  async listen(
+    { address, host, port }: { address: string; host: string; port: number },
+    { routes = NO_ROUTES, grpcAddress }: PortOptions = {},
+  ): Promise<number> {
+    const isPlain = grpcAddress !== undefined;
+    const offer = {
+      methods: isPlain ? NO_METHODS : this.#methods,
+      noGrpc: isPlain
+        ? `${address} is only for HTTP: connect to ${grpcAddress} instead`
+        : null,
+      routes,
+    };
+    const listener = new Listener({
+      address,
+      host,
+      port,
+      tls: this.#tls,
+      onAccept: () => this.#checkDescriptors(),
+      onConnection: (socket) => this.#accept(socket, offer),
+    });
+    await listener.open();
+    this.#listeners.push(listener);
+    this.#ticker ??= setInterval(() => this.#tick(), TICK_MS);
+    return listener.port;
+  }
+
+  /** Call when the files of the certificate have changed. */
+  renewCertificate(): void {
+    for (const listener of this.#listeners) listener.renewCertificate();
+  }
+
+  #tick(): void {
+    this.load.inflatedBytes = 0;
+    for (const connection of this.#connections) connection.tick();
+    if (this.#hasDescriptors) return;
+    this.#hasDescriptors = this.#countDescriptors();
+    for (const listener of this.#listeners) listener.renew();
+  }
+
+  /**
+   * Stops listening and closes the connections: those without calls at once, the others when their
+   * calls have ended, at the latest after `graceMs`.
+   */
+  async close(graceMs: number): Promise<void> {
+    for (const listener of this.#listeners) listener.close();
+    for (const connection of this.#connections) connection.finish();
+    const end = performance.now() + graceMs;
+    while (this.#connections.size > 0 && performance.now() < end) {
+      await new Promise((resolve) => setTimeout(resolve, 5));
+    }
+    this.destroy();
+  }
+
+  /** Closes everything at once. */
+  destroy(): void {
+    for (const listener of this.#listeners) listener.close();
+    clearInterval(this.#ticker);
+    clearImmediate(this.#flush);
+    this.#relay.close();
+    for (const connection of this.#connections) connection.destroy();
+  }
+
+  #accept(
+    socket: Socket,
+    offer: Pick<ServerConnectionOptions, "methods" | "noGrpc" | "routes">,
+  ): void {
+    const address = socket.remoteAddress ?? "";
+    const sameAddress = this.#connectionsByAddress.get(address) ?? 0;
+    const isSpare = !this.#hasDescriptors ||
+      this.#connections.size >= LIMITS.connectionsMax ||
+      sameAddress >= this.#connectionsPerAddressMax;
+    if (isSpare && this.#spares.size >= SPARES_MAX) {
+      const [oldest] = [...this.#spares].filter((one) => !one.isVital);
+      if (oldest === undefined) return void socket.destroy();
+      oldest.destroy();
+      this.#spares.delete(oldest);
+    }
+    this.#connectionsByAddress.set(address, sameAddress + 1);
+    const connection = new ServerConnection(socket, {
+      ...offer,
+      relay: (info) => this.#relay.route(this.#withDatabase(info)),
+      load: this.load,
+      clock: this.#clock,
+      pacer: this.#pacer,
+      strangerPacer: this.#strangerPacer,
+      strangerOutput: this.#strangerOutput,
+      refusalOfLogin: this.#refusalOfLogin,
+      isSpare,
+      isVital: (path) => this.#vitalPaths.includes(path),
+      isSecure: this.#tls !== null,
+      notReady: () => this.notReady,
+      onOverload: () => connectionToClose(this.#connections)?.destroy(),
+      scheduleFlush: () => {
+        this.#unsent.push(connection);
+        this.#flush ??= setImmediate(() => this.#flushAll());
+      },
+      onClose: () => {
+        this.#connections.delete(connection);
+        this.#spares.delete(connection);
+        const left = (this.#connectionsByAddress.get(address) ?? 1) - 1;
+        if (left > 0) this.#connectionsByAddress.set(address, left);
+        else this.#connectionsByAddress.delete(address);
+      },
+    });
+    this.#connections.add(connection);
+    if (isSpare) this.#spares.add(connection);
+  }
+
+  /** A client that can't name a database, such as those of etcd, uses that of its user. */
+  #withDatabase(info: CallInfo): CallInfo {
+    if (info.database !== undefined) return info;
+    const database = this.#databaseOf(info.credentials);
+    return database === undefined ? info : { ...info, database };
+  }
+
+  /** Also counts connections without a complete handshake, which take descriptors as well. */
+  #checkDescriptors(): void {
+    const isDue = this.#accepted++ % DESCRIPTOR_CHECK_INTERVAL === 0;
+    if (isDue || !this.#hasDescriptors) {
+      this.#hasDescriptors = this.#countDescriptors();
+    }
+  }
+
+  /** True if enough descriptors are free. There is no permission to ask for their limit. */
+  #countDescriptors(): boolean {
+    const readable = this.#readable;
+    if (readable === undefined) return true;
+    const files: Deno.FsFile[] = [];
+    try {
+      while (files.length < FREE_DESCRIPTORS) {
+        files.push(Deno.openSync(readable));
+      }
+      return true;
+    } catch {
+      return false;
+    } finally {
+      for (const file of files) file.close();
+    }
+  }
+
+  /** Responses that are ready at the same time leave each connection in one write. */
+  #flushAll(): void {
+    this.#flush = undefined;
+    this.#clock.expire();
+    const connections = this.#unsent;
+    this.#unsent = [];
+    for (const connection of connections) connection.flush();
+  }
+}
+
+/**
+ * The connection whose requests take the most memory. If strangers take much of it, that is one of
+ * theirs: otherwise, many small connections could get those of users and nodes closed.
+ */
+export function connectionToClose<
+  T extends Pick<ServerConnection, "requestBytes" | "isStranger">,
+>(connections: ReadonlySet<T>): T | undefined {
+  let strangerBytes = 0;
+  for (const one of connections) {
+    if (one.isStranger) strangerBytes += one.requestBytes;
+  }
+  const sparesOthers = strangerBytes > LIMITS.requestBytesMax / 4;
+  let largest: T | undefined;
+  for (const one of connections) {
+    if (sparesOthers && !one.isStranger) continue;
+    if (one.requestBytes > (largest?.requestBytes ?? 0)) largest = one;
+  }
+  return largest;
+}

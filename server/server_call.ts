@@ -1,0 +1,502 @@
+/**
+ * One gRPC call on the server, with the interface that handlers written for grpc-js expect.
+ *
+ * @module
+ */
+
+import { toBuffer } from "../base/buffer.ts";
+import * as grpc from "@grpc/grpc-js";
+import { Buffer } from "node:buffer";
+import { EventEmitter } from "node:events";
+import type { HeaderList, Headers } from "../http2/hpack.ts";
+import { MessageReader } from "../http2/message_reader.ts";
+import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import type { Credentials } from "../service/authentication.ts";
+import type { BatchClock } from "./batch_clock.ts";
+import type { CallStatistics } from "./call_statistics.ts";
+import { InvalidRequest, toStatus } from "../grpc/handler.ts";
+import { RequestDecompressor } from "./request_decompressor.ts";
+import type { PacedCall, Pacer } from "./request_pacer.ts";
+import { RequestQueue } from "./request_queue.ts";
+import type { CallStream, StreamOwner } from "./stream_owner.ts";
+
+/** A method that the server offers. */
+export interface ServerMethod {
+  readonly definition: grpc.MethodDefinition<unknown, unknown>;
+  readonly handler: grpc.UntypedHandleCall;
+  readonly statistics: CallStatistics;
+}
+
+/** What a request's headers say about the call. Equal calls share one. */
+export interface CallInfo {
+  readonly method: ServerMethod;
+  readonly headers: Headers;
+  readonly encoding: string | undefined;
+  /** The header `grpc-timeout`. */
+  readonly timeout: string | undefined;
+  readonly credentials: Credentials;
+  /** The name in the header `dkv-database`. */
+  readonly database: string | undefined;
+  /** The size of the headers. */
+  readonly bytes: number;
+}
+
+/** Sends what calls respond. */
+export interface CallSender {
+  readonly peer: string;
+  readonly clock: BatchClock;
+  /** What the client has not read yet of all responses on its connection. */
+  readonly unsentBytes: number;
+  /** False if more than `bytesMax` is queued; or anything, while clients have not read too much. */
+  hasRoom(stream: CallStream, bytesMax: number): boolean;
+  sendHeaders(stream: CallStream, headers: HeaderList): void;
+  sendMessage(stream: CallStream, message: Uint8Array): void;
+  end(stream: CallStream, trailers: HeaderList): void;
+  /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
+  mayInflate(bytes: number): boolean;
+  /** Null for methods that never wait: those for other nodes. */
+  pacerOf(path: string): Pacer | null;
+  /** The error for a large request if nobody has logged in on this connection; otherwise null. */
+  refusalOfStranger(info: CallInfo): DkvError | null;
+  /** Called when input that had to wait was handled, which changes the memory of the request. */
+  onResumed(stream: CallStream): void;
+  /** Called once for each call, when it is over. */
+  onDone(call: StreamOwner): void;
+}
+
+type Status = Partial<grpc.StatusObject>;
+
+const RESPONSE_HEADERS: HeaderList = {
+  constant: [":status", "200", "content-type", "application/grpc"],
+};
+const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
+/** A call without its request, approximately. */
+const CALL_BYTES = 2048;
+/** In ticks of about a second. */
+const REQUEST_TICKS_MAX = 60;
+/** `write` returns false when this much of a call is unsent. */
+const QUEUED_BYTES_MAX = 256 * 1024;
+/** A unary request up to this size costs little more than its call, and never waits. */
+const SMALL_REQUEST_BYTES = 512;
+const MESSAGE_CHARACTERS_MAX = 2048;
+/** Not part of the metadata that handlers get. */
+const PROTOCOL_HEADERS: ReadonlySet<string> = new Set([
+  "accept-encoding",
+  "content-type",
+  "grpc-accept-encoding",
+  "grpc-encoding",
+  "grpc-timeout",
+  "te",
+]);
+const MS_PER_UNIT: Readonly<Record<string, number>> = {
+  H: 3_600_000,
+  M: 60_000,
+  S: 1000,
+  m: 1,
+  u: 0.001,
+  n: 0.000_001,
+};
+
+export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
+  request: unknown;
+  cancelled = false;
+  /** The part of {@linkcode requestBytes} that the connection has counted. */
+  countedBytes = 0;
+  readonly #info: CallInfo;
+  readonly #stream: CallStream;
+  readonly #sender: CallSender;
+  readonly #reader: MessageReader;
+  readonly #decompressor: RequestDecompressor | null;
+  readonly #deadline: number;
+  readonly #startedMs: number;
+  /** Both null while the call needs no pacing. */
+  #queue: RequestQueue | null = null;
+  #pacer: Pacer | null = null;
+  /** True while the pacer has more steps to run. */
+  #isWaiting = false;
+  /** True once the client has sent everything. */
+  #hasEnd = false;
+  #receivedBytes = 0;
+  /** Requests since the client has fallen behind with reading. */
+  #unreadRequests = 0;
+  /** The message of a unary call, until the request is complete. Decoded, it may be far larger. */
+  #message: Uint8Array | null = null;
+  /** The size of the message of a unary call. */
+  #messageBytes = 0;
+  /** How long the request has been incomplete. */
+  #requestTicks = 0;
+  #isRunning = false;
+  #hasSentHeaders = false;
+  #isDone = false;
+  #needsDrain = false;
+
+  constructor(
+    info: CallInfo,
+    { stream, sender, bytesMax }: {
+      stream: CallStream;
+      sender: CallSender;
+      bytesMax: number;
+    },
+  ) {
+    super();
+    this.#info = info;
+    this.#stream = stream;
+    this.#sender = sender;
+    this.#decompressor = info.encoding === undefined
+      ? null
+      : new RequestDecompressor(bytesMax, info.encoding);
+    this.#reader = new MessageReader(bytesMax, this.#decompressor);
+    this.#deadline = info.timeout === undefined
+      ? Infinity
+      : deadlineOf(info.timeout);
+    this.#startedMs = sender.clock.nowMs;
+    info.method.statistics.started++;
+  }
+
+  /** The database that the client has chosen; undefined for `default`. */
+  get database(): string | undefined {
+    return this.#info.database;
+  }
+
+  /** The memory that the request takes. */
+  get requestBytes(): number {
+    return CALL_BYTES + this.#info.bytes + this.#messageBytes +
+      this.#reader.partialBytes + (this.#queue?.bytes ?? 0);
+  }
+
+  /** What the client has not read yet of all responses on its connection. */
+  get unsentBytes(): number {
+    return this.#sender.unsentBytes;
+  }
+
+  /** True if the call may go on for as long as the client wants. */
+  get isStream(): boolean {
+    const { requestStream, responseStream } = this.#info.method.definition;
+    return requestStream || responseStream;
+  }
+
+  // ---------------------------------------------------------------- for the server
+
+  /** Starts the handler of a method whose client sends a stream. */
+  start(): void {
+    if (Number.isNaN(this.#deadline)) {
+      return this.fail(new DkvError("MALFORMED", "Invalid grpc-timeout value"));
+    }
+    if (this.#info.method.definition.requestStream) this.#run();
+  }
+
+  /** Takes data from the client. */
+  receive(data: Uint8Array, isEnd: boolean): void {
+    if (this.#isDone) return;
+    this.#receivedBytes += data.length;
+    this.#hasEnd ||= isEnd;
+    const { requestStream, path } = this.#info.method.definition;
+    const isCheap = !requestStream &&
+      this.#receivedBytes <= SMALL_REQUEST_BYTES &&
+      (this.#info.encoding ?? "identity") === "identity";
+    // The pacer changes when the client logs in.
+    if (!isCheap && !this.#isWaiting) this.#pacer = this.#sender.pacerOf(path);
+    if (this.#pacer === null) return this.#receiveNow(data);
+    this.#queue ??= new RequestQueue(this.#reader);
+    this.#queue.push(data);
+    if (this.#isWaiting) return;
+    this.#isWaiting = !this.#pacer.run(this, this.#sender);
+    if (this.#isWaiting) this.#queue.detach();
+  }
+
+  #receiveNow(data: Uint8Array): void {
+    try {
+      if (data.length > 0) {
+        const messages = this.#reader.read(data);
+        this.#limitInflated();
+        for (const message of messages) this.#onMessage(message);
+      }
+      if (this.#hasEnd) this.#onEnd();
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      this.fail(error);
+    }
+  }
+
+  step(): boolean {
+    const queue = this.#queue!;
+    if (this.#isWaiting) this.#sender.clock.expire();
+    try {
+      const message = queue.shift();
+      this.#limitInflated();
+      if (message !== undefined) this.#onMessage(message);
+      if (this.#hasEnd && queue.isEmpty) this.#onEnd();
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      this.fail(error);
+    }
+    if (this.#isWaiting && !this.#isDone) this.#sender.onResumed(this.#stream);
+    this.#isWaiting &&= !queue.isEmpty;
+    return !queue.isEmpty;
+  }
+
+  /** A few compressed bytes can take long to decompress. */
+  #limitInflated(): void {
+    const bytes = this.#decompressor?.inflatedBytes ?? 0;
+    if (this.#decompressor === null || bytes === 0) return;
+    this.#decompressor.inflatedBytes = 0;
+    if (this.#sender.mayInflate(bytes)) return;
+    const text = "Too many compressed requests per second: at most " +
+      `${LIMITS.inflatedBytesPerSecond} bytes after decompression`;
+    throw new DkvError("OVERLOADED", text);
+  }
+
+  /** The client has cancelled the call, or is gone. */
+  cancel(): void {
+    if (this.#isDone) return;
+    this.#isDone = true;
+    this.cancelled = true;
+    this.emit("cancelled", "cancelled");
+    this.#close(grpc.status.CANCELLED);
+  }
+
+  /** Handlers report an error by emitting it, as with grpc-js. */
+  override emit(event: string, ...args: unknown[]): boolean {
+    if (event === "error") this.#fail(args[0] as Status);
+    const hasListener = this.listenerCount(event) > 0;
+    return hasListener && super.emit(event, ...args);
+  }
+
+  #close(status: number): void {
+    const seconds = (this.#sender.clock.nowMs - this.#startedMs) / 1000;
+    this.#info.method.statistics.handled(status, seconds);
+    this.#message = null;
+    this.#queue?.clear();
+    if (this.#isWaiting) this.#pacer?.remove(this, this.#sender);
+    this.#sender.onDone(this);
+    this.emit("close");
+  }
+
+  /** Call about once per second. */
+  tick(): void {
+    this.onSent();
+    if (Date.now() >= this.#deadline) return this.#expire();
+    if (this.#isRunning || ++this.#requestTicks <= REQUEST_TICKS_MAX) return;
+    const text = `The request is incomplete after ${REQUEST_TICKS_MAX} seconds`;
+    this.fail(new DkvError("DEADLINE_EXCEEDED", text));
+  }
+
+  /** Clients cancel their calls at the deadline. This is for those that don't. */
+  #expire(): void {
+    this.cancelled = true;
+    // Without an error code of dkv, because the call may have had an effect.
+    const code = grpc.status.DEADLINE_EXCEEDED;
+    this.#fail({ code, details: "Deadline exceeded" });
+    this.emit("cancelled", "cancelled");
+  }
+
+  /** Call when queued data has been sent. */
+  onSent(): void {
+    if (
+      !this.#needsDrain ||
+      !this.#sender.hasRoom(this.#stream, QUEUED_BYTES_MAX / 2)
+    ) return;
+    this.#needsDrain = false;
+    this.#unreadRequests = 0;
+    this.emit("drain");
+  }
+
+  /** Ends the call, and tells its handler to stop. */
+  fail(error: DkvError): void {
+    if (this.#isDone) return;
+    this.cancelled = true;
+    this.#fail(toStatus(error));
+    this.emit("cancelled", "cancelled");
+  }
+
+  #onMessage(bytes: Uint8Array): void {
+    if (this.#isDone) return;
+    if (this.#message !== null) {
+      throw new DkvError("MALFORMED", "The request has more than one message");
+    }
+    this.#info.method.statistics.received++;
+    if (this.#info.method.definition.requestStream) {
+      if (this.#needsDrain) this.#limitUnread();
+      return void this.emit("data", this.#decode(bytes));
+    }
+    this.#message = bytes;
+    this.#messageBytes = bytes.length;
+  }
+
+  /** Handlers respond to each request, even if the client reads nothing. */
+  #limitUnread(): void {
+    const max = LIMITS.unreadRequestsMax;
+    if (++this.#unreadRequests <= max) return;
+    const text = `Too many unread responses on this stream: at most ${max}`;
+    throw new DkvError("OVERLOADED", text);
+  }
+
+  #onEnd(): void {
+    if (this.#isDone) return;
+    if (this.#info.method.definition.requestStream) {
+      return void this.emit("end");
+    }
+    if (this.#message === null) {
+      throw new DkvError("MALFORMED", "The request has no message");
+    }
+    this.request = this.#decode(this.#message);
+    this.#message = null;
+    this.#run();
+  }
+
+  #decode(bytes: Uint8Array): unknown {
+    if (bytes.length > LIMITS.strangerMessageBytesMax) {
+      const refusal = this.#sender.refusalOfStranger(this.#info);
+      if (refusal !== null) return new InvalidRequest(refusal, bytes);
+    }
+    try {
+      return this.#info.method.definition.requestDeserialize(toBuffer(bytes));
+    } catch (cause) {
+      throw new DkvError("MALFORMED", "The request can't be decoded", {
+        cause,
+      });
+    }
+  }
+
+  #run(): void {
+    const { handler } = this.#info.method;
+    this.#isRunning = true;
+    const respond: grpc.sendUnaryData<unknown> = (error, value, trailer) => {
+      if (error) return this.#fail(error, trailer);
+      this.write(value);
+      this.end(trailer);
+    };
+    try {
+      // Handlers that respond with a stream ignore the callback.
+      (handler as (call: unknown, callback: unknown) => void)(this, respond);
+    } catch {
+      this.#fail({ details: "Unknown error" });
+    }
+  }
+
+  #fail(status: Status, trailer = status.metadata): void {
+    if (this.#isDone) return;
+    this.#isDone = true;
+    // Errors of Node.js have texts as codes.
+    const code = status.code !== undefined && Number.isInteger(status.code)
+      ? status.code
+      : grpc.status.UNKNOWN;
+    const details = status.details ?? (status as Error).message ?? "";
+    const trailers = [
+      ...["grpc-status", String(code)],
+      ...["grpc-message", encodeMessage(details)],
+      ...toHeaders(trailer),
+    ];
+    this.#sender.end(
+      this.#stream,
+      this.#hasSentHeaders
+        ? { constant: [], variable: trailers }
+        : { ...RESPONSE_HEADERS, variable: trailers },
+    );
+    this.#close(code);
+  }
+
+  // ---------------------------------------------------------------- for handlers
+
+  get metadata(): grpc.Metadata {
+    const metadata = new grpc.Metadata();
+    for (let i = 0; i < this.#info.headers.length; i += 2) {
+      const name = this.#info.headers[i]!;
+      const value = this.#info.headers[i + 1]!;
+      if (name.startsWith(":") || PROTOCOL_HEADERS.has(name)) continue;
+      if (name.endsWith("-bin")) {
+        for (const one of value.split(",")) {
+          metadata.add(name, Buffer.from(one, "base64"));
+        }
+      } else metadata.add(name, value);
+    }
+    return metadata;
+  }
+
+  /** What the client says about who it is. */
+  get credentials(): Credentials {
+    return this.#info.credentials;
+  }
+
+  getDeadline(): grpc.Deadline {
+    return this.#deadline;
+  }
+
+  getPeer(): string {
+    return this.#sender.peer;
+  }
+
+  getPath(): string {
+    return this.#info.method.definition.path;
+  }
+
+  sendMetadata(metadata?: grpc.Metadata): void {
+    if (this.#hasSentHeaders || this.#isDone) return;
+    this.#hasSentHeaders = true;
+    const variable = toHeaders(metadata);
+    this.#sender.sendHeaders(
+      this.#stream,
+      variable.length === 0
+        ? RESPONSE_HEADERS
+        : { ...RESPONSE_HEADERS, variable },
+    );
+  }
+
+  /** Sends a message. False if the client is behind: then "drain" follows once it has caught up. */
+  write(message: unknown): boolean {
+    if (this.#isDone) return false;
+    this.sendMetadata();
+    const { definition, statistics } = this.#info.method;
+    const bytes = definition.responseSerialize(message);
+    this.#sender.sendMessage(this.#stream, bytes);
+    statistics.sent++;
+    return !this.writableNeedDrain;
+  }
+
+  /** True if the client is behind, or if the node has sent too much that nobody has read. */
+  get writableNeedDrain(): boolean {
+    if (this.#isDone) return false;
+    return this.#needsDrain ||= !this.#sender.hasRoom(
+      this.#stream,
+      QUEUED_BYTES_MAX,
+    );
+  }
+
+  /** Ends the call with the status OK. */
+  end(metadata?: grpc.Metadata): void {
+    if (this.#isDone) return;
+    this.sendMetadata();
+    this.#isDone = true;
+    const variable = toHeaders(metadata);
+    this.#sender.end(
+      this.#stream,
+      variable.length === 0 ? OK_TRAILERS : { ...OK_TRAILERS, variable },
+    );
+    this.#close(grpc.status.OK);
+  }
+}
+
+/** As `Date.now()`; NaN if the header is invalid. */
+function deadlineOf(timeout: string): number {
+  const [, digits, unit = ""] = timeout.match(/^(\d{1,8})([HMSmun])$/) ?? [];
+  return Date.now() + Math.ceil(Number(digits) * (MS_PER_UNIT[unit] ?? NaN));
+}
+
+/**
+ * Percent-encodes everything but printable ASCII, as the gRPC protocol requires. Punctuation must
+ * stay, because grpc-js doesn't decode it.
+ */
+function encodeMessage(text: string): string {
+  const short = text.slice(0, MESSAGE_CHARACTERS_MAX).toWellFormed();
+  return /^[ -$&-~]*$/.test(short)
+    ? short
+    : encodeURI(short).replaceAll("%20", " ");
+}
+
+function toHeaders(metadata: grpc.Metadata | undefined): string[] {
+  if (metadata === undefined) return [];
+  return Object.entries(metadata.toHttp2Headers()).flatMap(([name, values]) =>
+    [values].flat().flatMap((value) => [name, String(value)])
+  );
+}

@@ -1,0 +1,158 @@
+/**
+ * Decides when a request of a client may run: after its deadline, not at all; otherwise once this node's
+ * state is current enough, and if the client has the permissions.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import type { Access } from "../store/authorization.ts";
+import { type Caller, isRootCertificate } from "../store/caller.ts";
+import type { Request } from "../store/command.ts";
+import { type ErrorResult, errorResult } from "../store/result.ts";
+import type { Group } from "../group/group.ts";
+import type { KnownUsers } from "./known_users.ts";
+import type { CallLimits, CallOptions } from "./service_types.ts";
+
+/**
+ * Refused callers that wait until the state is current. Further ones are refused at once, so that they
+ * don't take the place of others.
+ */
+const DOUBTFUL_MAX = 1000;
+
+export interface AdmissionOptions {
+  /** For requests without a deadline. */
+  readonly requestTimeoutMs: number;
+  /**
+   * Other machines can reach this node. While authentication is disabled, it serves only clients with
+   * the certificate of root.
+   */
+  readonly isExposed: boolean;
+  /** The users, if they belong to another group than the one that is served; otherwise null. */
+  readonly users: KnownUsers | null;
+  readonly database: string;
+}
+
+export class Admission {
+  readonly #group: Group;
+  readonly #options: AdmissionOptions;
+  /** See {@linkcode DOUBTFUL_MAX}. */
+  #doubtful = 0;
+
+  constructor(group: Group, options: AdmissionOptions) {
+    this.#group = group;
+    this.#options = options;
+  }
+
+  /**
+   * Throws unless the caller may do this. For a read, call it in the same turn.
+   *
+   * @throws {DkvError} AUTH_REQUIRED, AUTH_TOKEN_INVALID, PERMISSION_DENIED
+   */
+  check(access: Access, caller: Caller): void {
+    const refusal = this.refusalOf(access, caller);
+    if (refusal !== null) throw new DkvError(refusal.code, refusal.message);
+  }
+
+  /**
+   * Why a caller that hasn't logged in may do nothing; otherwise null. This node may not know yet that
+   * authentication was disabled. But if strangers waited for the current state, they could delay others.
+   */
+  refusalOfStranger(caller: Caller): ErrorResult | null {
+    return caller.type === "anonymous"
+      ? this.refusalOf({ type: "look" }, caller)
+      : null;
+  }
+
+  /** The error if the caller may not do this, as far as this node knows; otherwise null. */
+  refusalOf(access: Access, caller: Caller): ErrorResult | null {
+    // The store can't be read any more.
+    if (this.#group.isClosed) {
+      const text = "The node is stopping, or no longer has this database";
+      return errorResult("SHUTTING_DOWN", text);
+    }
+    const { database, isExposed, users: known } = this.#options;
+    const { tokenSecret } = known?.directory ?? this.#group.store.users;
+    const isUnprotected = isExposed &&
+      tokenSecret === "" && caller.type !== "trusted" &&
+      !isRootCertificate(caller);
+    if (!isUnprotected) {
+      const { store } = this.#group;
+      const of = { users: known ?? store.users, database };
+      return store.refusalOf(access, caller, of);
+    }
+    return errorResult(
+      "AUTH_REQUIRED",
+      "Authentication is disabled, so this node serves only root, with a client certificate. Enable " +
+        "it with: dkv auth enable",
+    );
+  }
+
+  /**
+   * Completes a write that has passed {@linkcode check}. A lease can get further keys until it is revoked,
+   * so replicas without the users need the permissions in the request.
+   */
+  withPermissions(write: Request, caller: Caller): Request {
+    const { users, database } = this.#options;
+    if (write.type !== "revoke" || users === null) return write;
+    const grant = users.grantOf(caller);
+    if ("type" in grant) throw new DkvError(grant.code, grant.message);
+    const { writable } = grant.in(database);
+    return writable === null ? write : { ...write, writable };
+  }
+
+  /** Resolves when the current state can be read. Then throws unless the caller may do this. */
+  async checkNow(access: Access, options: CallOptions): Promise<void> {
+    await this.readyFor(access, { ...options, serializable: false });
+    this.check(access, options.caller);
+  }
+
+  /** Resolves when the state can be read. Reads that arrived before this call can then run, too. */
+  ready(options: CallLimits & { serializable: boolean }): Promise<void> | void {
+    if (options.serializable) return;
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    this.#group.read(
+      (error) => error === null ? resolve() : reject(error),
+      this.timeoutOf(options),
+    );
+    return promise;
+  }
+
+  /**
+   * Like {@linkcode ready}. A stale state is not enough to refuse a caller, whose user may be new. Call
+   * {@linkcode check} right before each read.
+   */
+  readyFor(
+    access: Access,
+    options: CallOptions & { serializable: boolean },
+  ): Promise<void> | void {
+    if (this.refusalOf(access, options.caller) === null) {
+      return this.ready(options);
+    }
+    const isStranger = this.refusalOfStranger(options.caller) !== null;
+    if (isStranger || this.#doubtful >= DOUBTFUL_MAX) {
+      this.check(access, options.caller);
+    }
+    this.#doubtful++;
+    const ready = async () => {
+      try {
+        await this.#options.users?.ready(this.timeoutOf(options));
+        await this.ready({ ...options, serializable: false });
+      } finally {
+        this.#doubtful--;
+      }
+    };
+    return ready();
+  }
+
+  /** @throws {DkvError} DEADLINE_EXCEEDED if no time is left */
+  timeoutOf({ timeoutMs }: Pick<CallLimits, "timeoutMs">): number {
+    if (timeoutMs !== null && timeoutMs <= 0) {
+      throw new DkvError(
+        "DEADLINE_EXCEEDED",
+        "The deadline had passed when the request arrived",
+      );
+    }
+    return timeoutMs ?? this.#options.requestTimeoutMs;
+  }
+}

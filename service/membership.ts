@@ -1,0 +1,192 @@
+/**
+ * Membership changes requested by clients of any node. The leader decides on them; this node
+ * proposes a change repeatedly until it is in effect here or the deadline has passed.
+ *
+ * ```text
+ *   add      invited ──▶ the node is started without data ──▶ learner ──▶ caught up ──▶ voter
+ *   hold     the same, but the node stays a learner until it is promoted
+ *   move     the other nodes connect to the new address, where the node must be restarted
+ *   remove   the other nodes disconnect, and the process of the node exits
+ * ```
+ *
+ * @module
+ */
+
+import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
+import type { Group } from "../group/group.ts";
+import { invitedMember, isInvited, nodeOfMember } from "../peer/identity.ts";
+import {
+  changeConfiguration,
+  futureMembersOf,
+  isJoint,
+  placeOf,
+} from "../replicate/members.ts";
+import type { ChangeRefusal } from "../group/membership_changes.ts";
+import type {
+  Configuration,
+  ConfigurationChange,
+  MemberId,
+} from "../replicate/message.ts";
+
+/** A member of the cluster, as clients see it. */
+export interface MemberInfo {
+  readonly nodeId: string;
+  /** Receives the log but does not vote. */
+  readonly isLearner: boolean;
+  /** False for an invited node that has not joined yet. */
+  readonly isStarted: boolean;
+  /**
+   * `host:port` if the node was added or moved; null if its address is only in the configuration
+   * file.
+   */
+  readonly address: string | null;
+  /** Its address if it was invited by address, otherwise its `nodeId`. Does not change. */
+  readonly invitedAs: string;
+}
+
+/** A change that is not in effect yet is proposed again after this many ticks. */
+const PROPOSE_TICKS = 10;
+
+export class Membership {
+  readonly #group: Group;
+  readonly #tickMs: number;
+
+  constructor(group: Group, { tickMs }: { tickMs: number }) {
+    this.#group = group;
+    this.#tickMs = tickMs;
+  }
+
+  /** The members that this node knows, sorted by node id. */
+  list(): MemberInfo[] {
+    const { configuration } = this.#group;
+    return futureMembersOf(configuration).map((member) => {
+      const nodeId = nodeOfMember(member);
+      const place = placeOf(configuration, member);
+      return {
+        nodeId,
+        isLearner: configuration.learners.includes(member),
+        isStarted: !isInvited(member),
+        address: place?.address ?? null,
+        invitedAs: place?.invitedAs ?? nodeId,
+      };
+    }).sort((a, b) => a.nodeId < b.nodeId ? -1 : 1);
+  }
+
+  /** The {@linkcode MemberInfo.invitedAs} of a node. */
+  invitedAs(nodeId: string): string {
+    const known = this.#group.configuration.places?.find(({ member }) =>
+      nodeOfMember(member) === nodeId
+    );
+    return known?.invitedAs ?? nodeId;
+  }
+
+  /**
+   * Invites a node by its id or, if that is unknown, by its address. With `hold` it stays a learner
+   * until it is promoted.
+   *
+   * @throws {DkvError} MEMBERSHIP_REFUSED, OUTCOME_UNKNOWN
+   */
+  add(
+    nodeId: string,
+    { hold, address, timeoutMs }: {
+      hold: boolean;
+      address: string;
+      timeoutMs: number;
+    },
+  ): Promise<void> {
+    const member = invitedMember(nodeId);
+    return this.#change(timeoutMs, (configuration) => {
+      const isMember = membersOn(nodeId, configuration).length > 0 ||
+        // The node may have joined under its own name since it was invited by address.
+        configuration.places?.some(({ invitedAs }) => invitedAs === nodeId);
+      if (isMember) return null;
+      return {
+        addLearners: [member],
+        places: [{ member, address }],
+        ...(hold ? { hold: [member] } : {}),
+      };
+    });
+  }
+
+  /** Sets the address of a node. Throws as {@linkcode add}. */
+  move(
+    nodeId: string,
+    { address, timeoutMs }: { address: string; timeoutMs: number },
+  ): Promise<void> {
+    return this.#change(timeoutMs, (configuration) => {
+      const members = membersOn(nodeId, configuration);
+      if (members.length === 0) {
+        throw new DkvError("MEMBERSHIP_REFUSED", `${nodeId} is not a member`);
+      }
+      const places = members
+        .filter((member) => placeOf(configuration, member)?.address !== address)
+        .map((member) => ({
+          ...placeOf(configuration, member),
+          member,
+          address,
+        }));
+      return places.length === 0 ? null : { places };
+    });
+  }
+
+  /** Removes a node. Throws as {@linkcode add}. */
+  remove(nodeId: string, { timeoutMs }: { timeoutMs: number }): Promise<void> {
+    return this.#change(timeoutMs, (configuration) => {
+      const remove = membersOn(nodeId, configuration);
+      return remove.length === 0 ? null : { remove };
+    });
+  }
+
+  /** Makes a learner a voter once it has caught up. Throws as {@linkcode add}. */
+  promote(nodeId: string, { timeoutMs }: { timeoutMs: number }): Promise<void> {
+    return this.#change(timeoutMs, (configuration) => {
+      const promote = membersOn(nodeId, configuration)
+        .filter((member) => configuration.learners.includes(member));
+      return promote.length === 0 ? null : { promote };
+    });
+  }
+
+  /**
+   * `plan` returns the change to propose, or null once it is in effect. Fails at once if the leader
+   * refuses the change for a reason that doesn't pass by itself.
+   */
+  async #change(
+    timeoutMs: number,
+    plan: (configuration: Configuration) => ConfigurationChange | null,
+  ): Promise<void> {
+    const end = performance.now() + timeoutMs;
+    let reason = "too few voters are reachable";
+    /** Changes that were sent and may still take effect. */
+    let pending = 0;
+    let isFinal = false;
+    const refused = (refusal: ChangeRefusal) => {
+      pending--;
+      reason = refusal.reason;
+      isFinal = !refusal.isBusy;
+    };
+    for (let tick = 0; performance.now() < end; tick++) {
+      const { configuration } = this.#group;
+      const change = plan(configuration);
+      if (change === null) return;
+      if (tick % PROPOSE_TICKS === 0 && !isJoint(configuration)) {
+        changeConfiguration(configuration, change); // Throws if the change is invalid.
+        pending++;
+        this.#group.configure(change, refused);
+      }
+      await new Promise((resolve) => setTimeout(resolve, this.#tickMs));
+      if (isFinal && pending === 0) {
+        throw new DkvError("MEMBERSHIP_REFUSED", reason);
+      }
+    }
+    const error = new DkvError(
+      "MEMBERSHIP_REFUSED",
+      `The membership did not change within ${timeoutMs} ms: ${reason}`,
+    );
+    throw pending === 0 ? error : new OutcomeUnknownError(error);
+  }
+}
+
+function membersOn(nodeId: string, configuration: Configuration): MemberId[] {
+  return futureMembersOf(configuration)
+    .filter((member) => nodeOfMember(member) === nodeId);
+}

@@ -1,0 +1,185 @@
+/**
+ * Keeps a database within its quota. Each node checks what its own clients send, with the data that it
+ * has applied and their writes in flight. So writes through several nodes at once can exceed the quota.
+ * Each shard of a database gets the same part of it.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import type { CatalogueReader } from "../store/catalogue.ts";
+import type { Quota } from "../store/catalogue_change.ts";
+import type { Request } from "../store/command.ts";
+import type { Store } from "../store.ts";
+import type { WriteWaiter } from "../group/proposals.ts";
+import type { ReturningWrites } from "./returning_writes.ts";
+import { writtenEntries, type WrittenEntry } from "./written_entries.ts";
+
+/** How often the size on disk is measured at most. */
+const MEASURE_MS = 100;
+/**
+ * Not limited: an administrator must be able to raise the quota, and a client to keep its locks.
+ */
+const EXEMPT: ReadonlySet<Request["type"]> = new Set([
+  "changeCatalogue",
+  "changeUsers",
+  "compact",
+  "keepAlive",
+]);
+
+export interface QuotaCheckOptions {
+  readonly database: string;
+  readonly catalogue: () => CatalogueReader;
+  readonly store: () => Pick<Store, "has" | "metrics">;
+  /** The size of the data on disk. */
+  readonly bytes: () => number;
+  /** Default: the real time. */
+  readonly nowMs?: () => number;
+}
+
+export class QuotaCheck {
+  readonly #options: QuotaCheckOptions;
+  readonly #nowMs: () => number;
+  /** Reads of clients since the start. */
+  reads = 0;
+  /** The part of one shard, as of this epoch of the catalogue. */
+  #limits: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+  #epoch = -1;
+  #bytes = 0;
+  /** What the writes in flight may add. */
+  #pendingKeys = 0;
+  #pendingBytes = 0;
+  #measuredMs = -Infinity;
+  /** How many requests are allowed at once. Refilled with time, up to those of one second. */
+  #tokens = Infinity;
+  #refilledMs = 0;
+
+  constructor(options: QuotaCheckOptions) {
+    this.#options = options;
+    this.#nowMs = options.nowMs ?? (() => performance.now());
+  }
+
+  /** @throws {DkvError} QUOTA_EXCEEDED */
+  checkRead(): void {
+    this.reads++;
+    this.#update();
+    if (this.#limits.requestsPerSecond !== 0) this.#takeToken();
+  }
+
+  /**
+   * Reserves room for a write; call the result when the write has ended. Null if it needs no room, so
+   * requests that free space stay possible.
+   *
+   * @throws {DkvError} QUOTA_EXCEEDED
+   */
+  checkWrite(request: Request): (() => void) | null {
+    this.#update();
+    const { bytes, keys, requestsPerSecond } = this.#limits;
+    if (bytes + keys + requestsPerSecond === 0) return null;
+    if (EXEMPT.has(request.type)) return null;
+    if (requestsPerSecond !== 0) this.#takeToken();
+    const entries = writtenEntries(request);
+    if (entries.length === 0 && request.type !== "grant") return null;
+    const newKeys = keys === 0 ? 0 : this.#checkKeys(entries);
+    const newBytes = bytes === 0 ? 0 : this.#checkBytes(entries);
+    this.#pendingKeys += newKeys;
+    this.#pendingBytes += newBytes;
+    return () => {
+      this.#pendingKeys -= newKeys;
+      this.#pendingBytes -= newBytes;
+      this.#bytes += newBytes; // Until the next measurement.
+    };
+  }
+
+  /**
+   * Proposes a write if the quota has room for it.
+   *
+   * @throws {DkvError} QUOTA_EXCEEDED, and the errors of `writes`
+   */
+  propose(
+    request: Request,
+    { waiter, writes }: { waiter: WriteWaiter; writes: ReturningWrites },
+  ): void {
+    const release = this.checkWrite(request);
+    if (release === null) return writes.propose(request, waiter);
+    const settle: WriteWaiter["settle"] = (outcome) => {
+      release();
+      waiter.settle(outcome);
+    };
+    try {
+      writes.propose(request, { ...waiter, settle });
+    } catch (error) {
+      release();
+      throw error;
+    }
+  }
+
+  #update(): void {
+    const { database: name, catalogue } = this.#options;
+    const { epoch } = catalogue();
+    if (epoch === this.#epoch) return;
+    this.#epoch = epoch;
+    const database = catalogue().database(name);
+    if (database === null) return;
+    const { quota, groups } = database;
+    const part = (total: number) =>
+      Math.ceil(total / Math.max(1, groups.length));
+    this.#limits = {
+      bytes: part(quota.bytes),
+      keys: part(quota.keys),
+      requestsPerSecond: part(quota.requestsPerSecond),
+    };
+  }
+
+  #takeToken(): void {
+    const { requestsPerSecond: limit } = this.#limits;
+    const nowMs = this.#nowMs();
+    const refill = (nowMs - this.#refilledMs) * limit / 1000;
+    this.#tokens = Math.min(limit, this.#tokens + refill);
+    this.#refilledMs = nowMs;
+    if (this.#tokens < 1) {
+      throw this.#exceeded(`more than ${limit} requests per second`);
+    }
+    this.#tokens--;
+  }
+
+  /** Returns the number of new keys. */
+  #checkKeys(entries: readonly WrittenEntry[]): number {
+    const store = this.#options.store();
+    const added =
+      [...new Set(entries.map(({ key }) => key))].filter((key) =>
+        !store.has(key)
+      ).length;
+    const keys = store.metrics.keys + this.#pendingKeys;
+    const limit = this.#limits.keys;
+    if (added === 0 || keys + added <= limit) return added;
+    throw this.#exceeded(`${keys} keys and ${added} more, at most ${limit}`);
+  }
+
+  /** Returns the size of the entries. */
+  #checkBytes(entries: readonly WrittenEntry[]): number {
+    const nowMs = this.#nowMs();
+    if (nowMs - this.#measuredMs >= MEASURE_MS) {
+      this.#bytes = this.#options.bytes();
+      this.#measuredMs = nowMs;
+    }
+    const added = entries.reduce(
+      (sum, { key, value }) => sum + key.length + value.length,
+      0,
+    );
+    const bytes = this.#bytes + this.#pendingBytes;
+    const limit = this.#limits.bytes;
+    if (bytes + added < limit) return added;
+    throw this.#exceeded(`${bytes} bytes and ${added} more, at most ${limit}`);
+  }
+
+  #exceeded(what: string): DkvError {
+    const { database, catalogue } = this.#options;
+    const isSharded = catalogue().database(database)?.isSharded;
+    const text = `Database ${database} has reached its quota: ${what}`;
+    return new DkvError(
+      "QUOTA_EXCEEDED",
+      isSharded ? `${text} in each shard` : text,
+    );
+  }
+}

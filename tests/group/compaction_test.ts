@@ -1,0 +1,96 @@
+import { assertEquals } from "@std/assert";
+import { CompactionPolicy, RowRemoval } from "../../group/compaction.ts";
+import { EMPTY_STATE } from "../../store/rows.ts";
+
+Deno.test("compaction policy: compacts what is older than historyMs", () => {
+  const policy = new CompactionPolicy({
+    historyMs: 6400,
+    historyRevisionsMax: 1e6,
+  });
+  const next = (timeMs: number, revision: number, compactRevision = 0) =>
+    policy.next({ timeMs, revision, compactRevision });
+  assertEquals(next(0, 5000), null);
+  assertEquals(next(100, 9000), null);
+  assertEquals(next(6399, 9000), null);
+  assertEquals(next(6400, 9000), 5000);
+  assertEquals(next(6450, 9000), null, "5000 was returned before");
+  assertEquals(next(6500, 9000, 5000), 9000);
+  policy.reset();
+  assertEquals(next(9000, 9999), null, "a new leader knows no ages");
+});
+
+Deno.test("compaction policy: keeps at most historyRevisionsMax revisions", () => {
+  const policy = new CompactionPolicy({
+    historyMs: 1e9,
+    historyRevisionsMax: 1000,
+  });
+  const next = (revision: number, compactRevision: number) =>
+    policy.next({ timeMs: 1, revision, compactRevision });
+  assertEquals(next(1099, 0), null, "fewer than a step of 100");
+  assertEquals(next(1100, 0), 100);
+  assertEquals(next(1199, 100), null);
+  assertEquals(next(1200, 100), 200);
+});
+
+/** A store with 100 keys that records how many rows it was asked to remove. */
+class FakeStore {
+  state = { ...EMPTY_STATE, revision: 1e6, position: 1e6 };
+  readonly metrics = { keys: 100, sessions: 0, leases: 0 };
+  readonly slices: number[] = [];
+
+  removeCompacted(rowsMax: number): boolean {
+    this.slices.push(rowsMax);
+    const { compactRevision } = this.state;
+    this.state = { ...this.state, physicalRevision: compactRevision };
+    return false;
+  }
+
+  compact(compactRevision: number): void {
+    this.state = { ...this.state, compactRevision };
+  }
+}
+
+Deno.test("row removal: waits for as many rows as there are keys, and removes more at once if there are more", () => {
+  const store = new FakeStore();
+  const removal = new RowRemoval();
+  for (const revision of [0, 99, 100, 199, 450, 1e6]) {
+    store.compact(revision);
+    removal.tick(store);
+  }
+  assertEquals(store.slices, [1000, 2000, 8000]);
+});
+
+Deno.test("row removal: counts the rows that transactions wrote, not the transactions", () => {
+  const store = new FakeStore();
+  store.state = { ...store.state, position: 1e7 };
+  const removal = new RowRemoval();
+  for (const revision of [9, 10]) {
+    store.compact(revision);
+    removal.tick(store);
+  }
+  assertEquals(store.slices, [1000]);
+});
+
+Deno.test("row removal: continues when no key is left", () => {
+  const store = new FakeStore();
+  store.metrics.keys = 0;
+  store.state = { ...store.state, physicalPosition: 7 };
+  new RowRemoval().tick(store);
+  assertEquals(store.slices, [500]);
+});
+
+Deno.test("row removal: finishes what it has begun, and can be forced to begin", () => {
+  const store = new FakeStore();
+  const removal = new RowRemoval();
+  store.state = { ...store.state, physicalPosition: 7 };
+  removal.tick(store);
+  assertEquals(store.slices, [500]);
+  store.state = new FakeStore().state;
+  store.compact(1);
+  removal.tick(store);
+  assertEquals(store.slices, [500]);
+  removal.force();
+  removal.tick(store);
+  removal.tick(store);
+  assertEquals(store.slices, [500, 500]);
+});

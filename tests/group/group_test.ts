@@ -1,0 +1,947 @@
+/** Three replicas of a group, with a network in which messages can be lost. */
+
+import { ANONYMOUS } from "../../store/caller.ts";
+import {
+  assert,
+  assertEquals,
+  assertGreater,
+  assertLess,
+  assertRejects,
+} from "@std/assert";
+import type { Request, WriteId } from "../../store/command.ts";
+import { defaultSettings, type Settings } from "../../base/config.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
+import { Disk } from "../../disk/disk.ts";
+import { DkvError } from "../../base/errors.ts";
+import { Group } from "../../group/group.ts";
+import { Membership } from "../../service/membership.ts";
+import { put, putEntry } from "../harness/put_entry.ts";
+import { messageBytes } from "../../peer/message_codec.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+import type { MemberId, Message } from "../../replicate/message.ts";
+import type { Result } from "../../store/result.ts";
+import { statusOf } from "../../node/status.ts";
+
+const MEMBERS = ["n1", "n2", "n3"] as const;
+const TICKS_MAX = 400;
+
+/** The result of a write or a read. */
+interface Call {
+  outcome: string | null;
+  result: Result | null;
+}
+
+/** The replicas and their network, which delivers every message that is not `lost`. */
+class World {
+  readonly groups: ReadonlyMap<MemberId, Group>;
+  readonly full = new Set<MemberId>();
+  /** Members that do not run. */
+  readonly dead = new Set<MemberId>();
+  /** Every message that was sent. */
+  readonly sent: Message[] = [];
+  /** How often the announcement of a commit index was delayed. */
+  delays = 0;
+  lost: (message: Message) => boolean = () => false;
+  readonly #woken = new Set<MemberId>();
+  readonly #delayed = new Set<MemberId>();
+  #inFlight: Message[] = [];
+
+  /** The requested snapshots. */
+  readonly snapshots: { from: MemberId; to: MemberId }[] = [];
+  /** Why messages were refused. */
+  readonly refusals: string[] = [];
+
+  /** `first` are keys: each replica starts with a log that contains only the write of its key. */
+  constructor(
+    settings: Partial<Settings> = {},
+    first: readonly string[] = [],
+    { maySleep = false } = {},
+  ) {
+    this.groups = new Map(MEMBERS.map((member, at) => [
+      member,
+      new Group({
+        id: "default",
+        member,
+        disk: diskWith(first[at]),
+        settings: { ...defaultSettings(), ...settings },
+        seed: at + 1,
+        origin: at + 1,
+        clusterId: "c",
+        tokenSecret: "",
+        outputs: {
+          send: (message) => this.#send(message),
+          wake: () => this.#woken.add(member),
+          ...maySleep && {
+            isReachable: (other: MemberId) => !this.dead.has(other),
+          },
+          announceCommitAfter: () => {
+            this.delays++;
+            this.#delayed.add(member);
+          },
+          sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
+          installSnapshot: () => new KeyLoader(),
+          refused: (_, reason) => this.refusals.push(reason),
+          writeRefusal: () => this.full.has(member) ? "no space" : null,
+          diskExhausted: () => false,
+          log: () => {},
+        },
+      }),
+    ]));
+  }
+
+  group(member: MemberId): Group {
+    const group = this.groups.get(member);
+    assert(group !== undefined, member);
+    return group;
+  }
+
+  get leader(): Group {
+    const leader = this.#leader();
+    assert(leader !== undefined, "no leader");
+    return leader;
+  }
+
+  get followers(): Group[] {
+    return [...this.groups.values()].filter((group) =>
+      group.core.role !== "leader" && !this.dead.has(group.member)
+    );
+  }
+
+  /** Runs turns, delivers messages and, with `announce`, ends delays until nothing is left. */
+  run({ announce = true } = {}): void {
+    for (let round = 0; this.#isBusy(announce); round++) {
+      assert(round < 10_000, "the replicas never become idle");
+      const woken = [...this.#woken];
+      this.#woken.clear();
+      for (const member of woken) {
+        if (!this.dead.has(member)) this.group(member).turn();
+      }
+      // The delay ends when nothing else is left to do.
+      if (announce && this.#inFlight.length === 0) {
+        for (const member of this.#delayed) {
+          this.group(member).announceCommit();
+        }
+        this.#delayed.clear();
+      }
+      const arriving = this.#inFlight;
+      this.#inFlight = [];
+      for (const message of arriving) {
+        if (!this.dead.has(message.to)) this.group(message.to).receive(message);
+      }
+    }
+  }
+
+  tick(count = 1): void {
+    for (let i = 0; i < count; i++) {
+      for (const [member, group] of this.groups) {
+        if (!this.dead.has(member)) group.tick();
+      }
+      this.run();
+    }
+  }
+
+  /** Ticks until there is a leader that has committed in its own term. */
+  elect(): Group {
+    this.tickUntil(() => {
+      const leader = this.#leader();
+      return leader !== undefined &&
+        leader.store.state.appliedTerm === leader.core.term &&
+        this.followers.every(({ core }) => core.leader === leader.member);
+    });
+    return this.leader;
+  }
+
+  tickUntil(isDone: () => boolean): void {
+    for (let i = 0; !isDone(); i++) {
+      assert(i < TICKS_MAX, `not within ${TICKS_MAX} ticks`);
+      this.tick();
+    }
+  }
+
+  put(
+    group: Group,
+    key: string,
+    options: { writeId?: WriteId; timeoutMs?: number } = {},
+  ): Call {
+    return this.propose(group, put(key), options);
+  }
+
+  propose(
+    group: Group,
+    request: Request,
+    options: { writeId?: WriteId; timeoutMs?: number } = {},
+  ): Call {
+    const call: Call = { outcome: null, result: null };
+    group.propose(request, {
+      caller: ANONYMOUS,
+      writeId: options.writeId ?? null,
+      timeoutMs: options.timeoutMs ?? 10_000,
+      settle: (outcome) => {
+        assertEquals(call.outcome, null, "two results");
+        if (outcome instanceof DkvError) call.outcome = outcome.code;
+        else if (outcome instanceof Error) throw outcome;
+        else {
+          call.outcome = outcome.type === "error" ? outcome.code : "done";
+          call.result = outcome;
+        }
+      },
+    });
+    return call;
+  }
+
+  read(group: Group, timeoutMs = 10_000): Call {
+    const call: Call = { outcome: null, result: null };
+    group.read((error) => {
+      assertEquals(call.outcome, null, "two results");
+      call.outcome = error?.code ?? "done";
+    }, timeoutMs);
+    return call;
+  }
+
+  version(key: string): number {
+    const versions = [...this.groups.values()]
+      .filter(({ member }) => !this.dead.has(member))
+      .map(({ store }) => store.get(key, 0)?.version ?? 0);
+    assertEquals(new Set(versions).size, 1, `replicas differ: ${versions}`);
+    return versions[0] ?? 0;
+  }
+
+  forwards(): (Message & { type: "forward" })[] {
+    return this.sent.filter((message) => message.type === "forward");
+  }
+
+  #isBusy(announce: boolean): boolean {
+    const delays = announce ? this.#delayed.size : 0;
+    return this.#woken.size + delays + this.#inFlight.length > 0;
+  }
+
+  #leader(): Group | undefined {
+    return [...this.groups.values()].find(({ member, core }) =>
+      core.role === "leader" && !this.dead.has(member)
+    );
+  }
+
+  #send(message: Message): void {
+    // A connection between nodes refuses larger ones with an assertion.
+    assert(messageBytes(message) <= LIMITS.peerFrameBytesMax, message.type);
+    this.sent.push(message);
+    if (!this.lost(message)) this.#inFlight.push(message);
+  }
+}
+
+/** An empty disk, or one with the write of a key as its only entry, which is committed. */
+function diskWith(key: string | undefined): Disk {
+  const bootstrap = simpleConfiguration([...MEMBERS]);
+  const disk = new Disk({ path: ":memory:", bootstrap });
+  if (key === undefined) return disk;
+  disk.appendEntries([putEntry(key, { index: 1, term: 1 })], null);
+  disk.saveHardState({ term: 1, vote: null, commit: 1 });
+  disk.sync();
+  return disk;
+}
+
+function elected(): { world: World; leader: Group; follower: Group } {
+  const world = new World();
+  const leader = world.elect();
+  // The first leader proposes the id of the cluster.
+  world.tick(2);
+  const [follower] = world.followers;
+  assert(follower !== undefined);
+  return { world, leader, follower };
+}
+
+Deno.test("group: any replica accepts writes, and responds when it has applied them", () => {
+  const { world, leader } = elected();
+  for (const [at, group] of [leader, ...world.followers].entries()) {
+    const call = world.put(group, "a");
+    world.run();
+    assertEquals(call.outcome, "done");
+    assertEquals(group.store.get("a", 0)?.version, at + 1);
+  }
+});
+
+Deno.test("group: the writes of a turn share a log entry", () => {
+  const { world, leader, follower } = elected();
+  const before = leader.core.lastIndex;
+  const calls = [leader, follower].flatMap((group) =>
+    Array.from({ length: 100 }, (_, at) => world.put(group, `k${at}`))
+  );
+  world.run();
+  assert(calls.every(({ outcome }) => outcome === "done"));
+  assert(leader.core.lastIndex - before <= 2);
+});
+
+Deno.test("group: a forwarded proposal is submitted again if the leader died with it", () => {
+  const { world, leader, follower } = elected();
+  // The leader appends the write but dies before it can send it.
+  world.lost = (message) => message.from === leader.member;
+  const call = world.put(follower, "a");
+  world.run();
+  assertEquals(call.outcome, null);
+  assertGreater(world.forwards().length, 0);
+  world.dead.add(leader.member);
+  world.lost = () => false;
+  world.tickUntil(() => call.outcome !== null);
+  assertEquals(call.outcome, "done");
+  assertEquals(world.version("a"), 1);
+  // The old leader returns with the write in its log, and truncates it.
+  world.dead.clear();
+  world.tick(40);
+  assertEquals(world.version("a"), 1);
+});
+
+Deno.test("group: a forwarded proposal is not submitted again if the dead leader had replicated it", () => {
+  const { world, leader, follower } = elected();
+  // A majority stores the write, but the followers do not receive the commit index.
+  world.lost = (message) =>
+    message.from === leader.member && message.type === "heartbeat" ||
+    message.from === leader.member && message.type === "append" &&
+      message.entries.length === 0;
+  const call = world.put(follower, "a");
+  world.run();
+  world.dead.add(leader.member);
+  world.lost = () => false;
+  world.tickUntil(() => call.outcome !== null);
+  world.tick(20);
+  assertEquals([call.outcome, world.version("a")], ["done", 1]);
+});
+
+Deno.test("group: a forwarded proposal that was lost is resent; if only the response was lost, it is applied once", () => {
+  const { world, leader, follower } = elected();
+  let losses = 0;
+  world.lost = (message) => message.type === "forward" && losses++ === 0;
+  const lost = world.put(follower, "lost");
+  world.run();
+  assertEquals(lost.outcome, null);
+  world.tickUntil(() => lost.outcome !== null);
+  assertEquals([lost.outcome, world.version("lost")], ["done", 1]);
+
+  // The proposal arrives, but the sender receives no entries for a while and forwards it again.
+  world.lost = ({ to, type }) => to === follower.member && type === "append";
+  const slow = world.put(follower, "slow");
+  const before = world.forwards().length;
+  world.tickUntil(() => world.forwards().length >= before + 3);
+  world.lost = () => false;
+  world.tickUntil(() => slow.outcome !== null);
+  assertEquals([slow.outcome, world.version("slow")], ["done", 1]);
+  assertEquals(world.leader.member, leader.member);
+});
+
+Deno.test("group: a late copy of a forwarded proposal is ignored", () => {
+  const { world, leader, follower } = elected();
+  const first = world.put(follower, "a");
+  world.run();
+  const [copy] = world.forwards();
+  assert(copy !== undefined);
+  // The next message tells the leader that the first proposal has a result.
+  const second = world.put(follower, "b");
+  world.run();
+  leader.receive(copy);
+  world.run();
+  assertEquals([first.outcome, second.outcome], ["done", "done"]);
+  assertEquals(world.version("a"), 1);
+  // The message names its term, so later leaders ignore it as well.
+  world.dead.add(leader.member);
+  const next = world.elect();
+  next.receive({ ...copy, to: next.member });
+  world.run();
+  assertEquals(world.version("a"), 1);
+});
+
+Deno.test("group: a malformed proposal of another node is refused", () => {
+  const { world, leader, follower } = elected();
+  const valid = world.put(follower, "a");
+  world.run();
+  const [copy] = world.forwards();
+  const data = copy?.commands[0]?.data;
+  assert(copy !== undefined && data !== undefined && valid.outcome === "done");
+  const tooLarge = new Uint8Array(LIMITS.commandBytesMax + 1);
+  const commands = [
+    { id: 7, data: Uint8Array.of(0xff, 0xff) },
+    { id: 8, data: new Uint8Array() },
+    // The results of this command would go to another write.
+    { id: 9, data },
+    { id: 10, data: tooLarge },
+  ];
+  const { lastIndex } = leader.core;
+  leader.receive({ ...copy, commands });
+  world.run();
+  const refusals = world.sent.filter(({ type }) => type === "forwardRefused");
+  assertEquals(refusals, [{
+    type: "forwardRefused",
+    from: leader.member,
+    to: follower.member,
+    term: leader.core.term,
+    origin: copy.origin,
+    code: "MALFORMED",
+    ids: [7, 8, 9, 10],
+  }]);
+  assertEquals(leader.core.lastIndex, lastIndex);
+  assertEquals(world.put(follower, "b").outcome, null);
+  world.run();
+  assertEquals(world.version("b"), 1);
+});
+
+Deno.test("group: the largest writes of two nodes fit into messages", () => {
+  const world = new World({ requestBytesMax: LIMITS.commandBytesMax });
+  const leader = world.elect();
+  const [follower] = world.followers;
+  const value = new Uint8Array(LIMITS.valueBytesMax);
+  const then = ["a", "b", "c", "d", "e"].map((key) => ({
+    type: "put",
+    key,
+    value,
+    lease: 0n,
+    returnPrevious: false,
+  } as const));
+  const request = { type: "transact", compares: [], then, else: [] } as const;
+  // The writes of the follower arrive in the same turn as those of the leader.
+  world.lost = ({ type }) => type === "forward";
+  const forwarded = [1, 2].map(() => world.propose(follower!, request));
+  world.run();
+  world.lost = () => false;
+  for (const message of world.forwards()) leader.receive(message);
+  const own = [1, 2, 3].map(() => world.propose(leader, request));
+  world.run();
+  const outcomes = [...own, ...forwarded].map(({ outcome }) => outcome);
+  assertEquals(outcomes, Array(5).fill("done"));
+  assertEquals(world.version("a"), 5);
+});
+
+Deno.test("group: sessions of closed clients end with other writes, or soon", () => {
+  const { world, leader, follower } = elected();
+  const sessions = () =>
+    [...world.groups.values()].map(({ store }) => store.metrics.sessions);
+  const write = (client: string) => {
+    const writeId = { client, sequence: 1, doneBelow: 1 };
+    world.put(follower, "a", { writeId });
+    world.run();
+  };
+  write("c1");
+  assertEquals(sessions(), [1, 1, 1]);
+  const { lastIndex } = leader.core;
+  follower.endSession("c1");
+  world.run();
+  assertEquals(leader.core.lastIndex, lastIndex);
+  write("c2");
+  assertEquals([sessions(), leader.core.lastIndex], [[1, 1, 1], lastIndex + 1]);
+  follower.endSession("c2");
+  world.tick(30);
+  assertEquals(sessions(), [0, 0, 0]);
+});
+
+Deno.test("group: a write that a full disk refused is not applied later", () => {
+  const { world, leader, follower } = elected();
+  const warm = world.put(follower, "kept");
+  world.run();
+  assertEquals(warm.outcome, "done");
+  world.full.add(leader.member);
+  const own = world.put(leader, "a");
+  const forwarded = world.put(follower, "a");
+  world.run();
+  assertEquals([own.outcome, forwarded.outcome], ["DISK_FULL", "DISK_FULL"]);
+  const refused = world.forwards().at(-1);
+  assert(refused !== undefined);
+  const range = { start: "kept", end: "kept\0" };
+  const deletion = world.propose(follower, {
+    type: "delete",
+    range,
+    returnPrevious: false,
+  });
+  world.run();
+  assertEquals(deletion.outcome, "done");
+  world.full.clear();
+  // A client has received the refusal, so a copy of the message must not be applied.
+  leader.receive(refused);
+  world.run();
+  assertEquals([world.version("a"), world.version("kept")], [0, 0]);
+});
+
+Deno.test("group: the leader refuses writes if the disks of most voters are full", () => {
+  const { world, leader, follower } = elected();
+  const [one, other] = world.followers;
+  const outcomes = () => {
+    const calls = [world.put(leader, "a"), world.put(follower, "b")];
+    world.run();
+    return calls.map(({ outcome }) => outcome);
+  };
+  world.full.add(one!.member);
+  world.tick(10);
+  assertEquals(outcomes(), ["done", "done"]);
+  world.full.add(other!.member);
+  world.tick(10);
+  assertEquals(outcomes(), ["DISK_FULL", "DISK_FULL"]);
+  assertEquals(world.leader, leader);
+  world.full.delete(one!.member);
+  world.tick(10);
+  assertEquals(outcomes(), ["done", "done"]);
+});
+
+Deno.test("group: a leader with a full disk steps down, but not repeatedly", () => {
+  const { world, leader } = elected();
+  world.full.add(leader.member);
+  world.tickUntil(() => world.leader.member !== leader.member);
+  // The other disks may be full too, so it keeps leading when it is elected again.
+  world.leader.transferLeadership(leader.member);
+  world.tickUntil(() => world.leader === leader);
+  world.tick(100);
+  assertEquals(world.leader.member, leader.member);
+  world.full.clear();
+  world.tick(20);
+  world.full.add(leader.member);
+  world.tick(20);
+  assert(world.leader.member !== leader.member);
+});
+
+Deno.test("group: writes and reads end at their deadline", () => {
+  const { world, leader, follower } = elected();
+  for (const { member } of world.followers) world.dead.add(member);
+  const submitted = world.put(leader, "a", { timeoutMs: 300 });
+  const unconfirmed = world.read(leader, 300);
+  world.tick(5);
+  assertEquals([submitted.outcome, unconfirmed.outcome], [null, null]);
+  world.tick(1);
+  assertEquals(submitted.outcome, "OUTCOME_UNKNOWN");
+  assertEquals(unconfirmed.outcome, "NO_LEADER");
+  world.tickUntil(() => leader.core.role !== "leader");
+  const never = world.put(leader, "b", { timeoutMs: 100 });
+  world.tick(2);
+  assertEquals(never.outcome, "NO_LEADER");
+  assertEquals(leader.pending, { proposals: 0, proposalBytes: 0, reads: 0 });
+  world.dead.clear();
+  world.elect();
+  world.tick(20);
+  assertEquals(world.version("b"), 0);
+  assertEquals(follower.store.get("a", 0)?.version ?? 0, world.version("a"));
+});
+
+Deno.test("group: a read on a follower includes every write acknowledged before", () => {
+  const { world, leader, follower } = elected();
+  // The follower lags, but is connected to the leader.
+  world.lost = ({ to, type }) => to === follower.member && type === "append";
+  const write = world.put(leader, "a");
+  world.run();
+  assertEquals(write.outcome, "done");
+  const read = world.read(follower);
+  world.tick(2);
+  assertEquals(read.outcome, null);
+  world.lost = () => false;
+  world.tickUntil(() => read.outcome !== null);
+  assertEquals(read.outcome, "done");
+  assertEquals(follower.store.get("a", 0)?.version, 1);
+});
+
+Deno.test("group: a read is repeated if its request or response is lost", () => {
+  for (const type of ["readIndex", "readIndexReply"]) {
+    const { world, follower } = elected();
+    let losses = 0;
+    world.lost = (message) => message.type === type && losses++ === 0;
+    const read = world.read(follower);
+    world.run();
+    assertEquals(read.outcome, null);
+    world.tickUntil(() => read.outcome !== null);
+    assertEquals(read.outcome, "done");
+  }
+});
+
+Deno.test("group: a write is applied once even if two replicas propose it", () => {
+  const { world, leader, follower } = elected();
+  const writeId = { client: "c", sequence: 1, doneBelow: 1 };
+  const calls = [leader, follower].map((group) =>
+    world.put(group, "a", { writeId })
+  );
+  world.run();
+  assertEquals(calls.map(({ outcome }) => outcome), ["done", "done"]);
+  assertEquals(calls[0]?.result, calls[1]?.result);
+  assertEquals(world.version("a"), 1);
+});
+
+Deno.test("group: leases expire in time although the leader changes", () => {
+  const { world } = elected();
+  const { tickMs } = defaultSettings();
+  const grant = world.propose(world.leader, {
+    type: "grant",
+    lease: 5n,
+    ttlMs: 100 * tickMs,
+  });
+  world.run();
+  assertEquals(grant.outcome, "done");
+  let ticks = 0;
+  const isThere = () => world.leader.store.leaseInfo(5n) !== null;
+  while (isThere()) {
+    // The leader changes every ten ticks, before it writes log time to the log.
+    if (ticks % 10 === 9) {
+      const before = world.leader.member;
+      world.leader.transferLeadership(null);
+      world.run();
+      assert(world.leader.member !== before);
+    }
+    world.tick();
+    ticks++;
+    assert(ticks < 200, "the lease does not expire");
+  }
+  assert(ticks >= 100, `ended after ${ticks} of 100 ticks`);
+});
+
+Deno.test("group: a leader sends entries before it has synced them", () => {
+  const { world, leader } = elected();
+  assertEquals(leader.beginTurn(), false);
+  while (leader.continueTurn());
+  const write = world.put(leader, "a");
+  const before = world.sent.length;
+  assertEquals(leader.beginTurn(), true);
+  const sent = world.sent.slice(before).filter((message) =>
+    message.type === "append" && message.entries.length > 0
+  );
+  assertEquals(sent.map(({ to }) => to).sort(), [
+    ...world.followers.map(({ member }) => member).sort(),
+  ]);
+  // Both followers respond in between, which is for the next turn.
+  for (const message of sent) {
+    world.group(message.to).receive(message);
+    world.group(message.to).turn();
+  }
+  assertEquals(write.outcome, null);
+  while (leader.continueTurn());
+  world.run();
+  assertEquals(write.outcome, "done");
+});
+
+Deno.test("group: a leader first responds to clients, a follower first acknowledges entries", () => {
+  const { world, leader, follower } = elected();
+  const deliver = (from: Group, to: Group) => {
+    for (const message of world.sent) {
+      if (message.from === from.member && message.to === to.member) {
+        to.receive(message);
+      }
+    }
+    world.sent.length = 0;
+  };
+  world.sent.length = 0;
+  const first = world.put(leader, "first");
+  leader.turn();
+  deliver(leader, follower);
+  follower.turn();
+  deliver(follower, leader);
+  // The first write is committed when the leader begins a turn with the second.
+  const second = world.put(leader, "second");
+  assertEquals(leader.beginTurn(), true);
+  assertEquals(first.outcome, null);
+  assertEquals(leader.continueTurn(), true, "it has not synced yet");
+  assertEquals(first.outcome, "done");
+  assertEquals(leader.continueTurn(), false);
+
+  deliver(leader, follower);
+  follower.beginTurn();
+  assertEquals(world.sent, []);
+  assertEquals(
+    follower.continueTurn(),
+    true,
+    "it has not applied the committed entry yet",
+  );
+  assertEquals(world.sent.map(({ type }) => type), ["appendReply"]);
+  assertEquals(follower.store.get("first", 0), null);
+  assertEquals(follower.continueTurn(), false);
+  assert(follower.store.get("first", 0) !== null);
+  world.run();
+  assertEquals(second.outcome, "done");
+});
+
+Deno.test("group: a follower with watchers gets the commit index at once", () => {
+  const { world, leader, follower } = elected();
+  const revisions: number[] = [];
+  const put = (): void => {
+    // Until the leader no longer assumes that clients of followers wait.
+    world.tick(5);
+    world.delays = 0;
+    world.put(leader, "a");
+    world.run();
+  };
+  put();
+  assertGreater(world.delays, 0);
+  const watch = follower.watchers.add({
+    caller: ANONYMOUS,
+    range: { start: "a", end: null },
+    fromRevision: 0,
+    withPrevious: false,
+    noPuts: false,
+    noDeletes: false,
+    hasRoom: () => true,
+    deliver: (events) => {
+      revisions.push(...events.map(({ modRevision }) => modRevision));
+      return true;
+    },
+    cancel: () => {},
+  });
+  put();
+  assertEquals(world.delays, 0);
+  assertEquals(revisions, [leader.store.revision]);
+  watch.stop();
+  put();
+  assertGreater(world.delays, 0);
+  assertEquals(revisions, [leader.store.revision - 1]);
+});
+
+Deno.test("group: a commit index that was sent with entries is not announced again", () => {
+  const { world, leader } = elected();
+  world.tick(10); // Until no clients of followers wait.
+  const commits = () =>
+    [leader, ...world.followers].map(({ core }) => core.commit);
+  const before = leader.core.commit;
+  world.put(leader, "a");
+  world.run({ announce: false });
+  assertEquals(commits(), [before + 1, before, before]);
+  world.put(leader, "b");
+  world.run({ announce: false });
+  assertEquals(commits(), [before + 2, before + 1, before + 1]);
+  // The delayed announcement is for the first write, which both followers know.
+  const count = world.sent.length;
+  leader.announceCommit();
+  world.run({ announce: false });
+  assertEquals(world.sent.length, count);
+  // The next one is for the second write.
+  world.run();
+  assertEquals(commits(), [before + 2, before + 2, before + 2]);
+});
+
+Deno.test("group: a follower that returns gets all entries that it lacks", () => {
+  const { world, leader, follower } = elected();
+  const { lastIndex } = follower.core;
+  world.lost = ({ to, type }) => to === follower.member && type === "append";
+  for (const key of ["a", "b", "c"]) {
+    const value = new Uint8Array(LIMITS.appendBytesMax);
+    const put = { type: "put", key, value, lease: 0n } as const;
+    world.propose(leader, { ...put, returnPrevious: false });
+    world.run();
+  }
+  assertEquals(leader.core.commit, lastIndex + 3);
+  world.lost = () => false;
+  world.tickUntil(() => follower.core.lastIndex > lastIndex);
+  assertEquals(follower.core.lastIndex, lastIndex + 3);
+});
+
+Deno.test("group: the status names a member that no longer responds, although its connection is open", () => {
+  const { world, leader, follower } = elected();
+  const silent = () => {
+    const status = statusOf({
+      config: { cluster: "c", nodes: [] },
+      identity: { memberId: leader.member },
+      group: leader,
+      isConnected: () => true,
+      diskBytes: 0,
+      uptimeMs: 0,
+      version: "",
+      writeRefusal: null,
+      certificateWarning: "",
+      weakest: null,
+      readiness: { isReady: true, reason: "" },
+    });
+    return status.members.filter(({ connected }) => !connected)
+      .map(({ memberId }) => memberId);
+  };
+  assertEquals(silent(), []);
+  world.dead.add(follower.member);
+  world.tick(defaultSettings().electionTicksMin);
+  assertEquals(silent(), [follower.member]);
+});
+
+Deno.test("group: entries that are truncated in the same turn are not acknowledged", () => {
+  const { world, leader, follower } = elected();
+  const { term, lastIndex } = follower.core;
+  const third = world.followers.find((group) => group !== follower);
+  assert(third !== undefined);
+  world.lost = () => true;
+  const previous = { previousIndex: lastIndex, previousTerm: term, commit: 0 };
+  const append = (from: Group, own: number, count: number): Message => ({
+    type: "append",
+    from: from.member,
+    to: follower.member,
+    term: own,
+    ...previous,
+    entries: Array.from({ length: count }, (_, at) => ({
+      index: lastIndex + 1 + at,
+      term: own,
+      type: "empty",
+    })),
+  });
+  const before = world.sent.length;
+  follower.receive(append(leader, term, 2));
+  follower.receive(append(third, term + 1, 1));
+  world.run();
+  const replies = world.sent.slice(before).filter((message) =>
+    message.type === "appendReply"
+  );
+  assertEquals(replies.map(({ to, index }) => [to, index]), [
+    [third.member, lastIndex + 1],
+  ]);
+});
+
+Deno.test("group: a former leader sends no snapshot", () => {
+  const { world, leader } = elected();
+  const { term } = leader.core;
+  const meta = {
+    index: leader.core.applied,
+    term,
+    configuration: leader.core.configuration,
+  };
+  const to = world.followers[0]!.member;
+  assertEquals(leader.snapshotMessage(to, { term, meta }), {
+    type: "snapshot",
+    from: leader.member,
+    to,
+    term,
+    meta,
+  });
+  leader.transferLeadership(null);
+  world.tickUntil(() => leader.core.role !== "leader");
+  assertGreater(leader.core.term, term);
+  for (const asked of [term, leader.core.term]) {
+    assertEquals(leader.snapshotMessage(to, { term: asked, meta }), null);
+  }
+});
+
+Deno.test("group: the log after a snapshot is kept until the member has caught up", () => {
+  const world = new World({ catchUpEntries: 10 });
+  const leader = world.elect();
+  const away = world.followers[0]!;
+  const write = (count: number) => {
+    for (let i = 0; i < count; i++) {
+      world.put(leader, "a");
+      // The log is dropped every few ticks.
+      world.tick();
+    }
+  };
+  world.dead.add(away.member);
+  write(60);
+  assertGreater(leader.core.firstIndex, away.core.lastIndex + 1);
+  world.dead.delete(away.member);
+  world.tickUntil(() => world.snapshots.length > 0);
+  const asked = leader.core.applied;
+  // Before the snapshot is sent, more is written than the log usually keeps.
+  write(60);
+  assertEquals(world.snapshots, [{ from: leader.member, to: away.member }]);
+  assert(leader.core.firstIndex <= asked + 1, `${leader.core.firstIndex}`);
+  // After a while, the leader gives up on the member.
+  world.tick(1300);
+  write(20);
+  assertGreater(leader.core.firstIndex, asked + 1);
+});
+
+Deno.test("group: the log is limited by its size, too", () => {
+  const { world, leader } = elected();
+  const value = new Uint8Array(1_500_000);
+  const put = { type: "put", key: "a", value, lease: 0n } as const;
+  for (let i = 0; i < 60; i++) {
+    world.propose(leader, { ...put, returnPrevious: false });
+    world.run();
+  }
+  world.tick(10);
+  const kept = leader.core.lastIndex + 1 - leader.core.firstIndex;
+  assertEquals(kept, Math.floor(LIMITS.catchUpBytesMax / value.length));
+  // A full disk needs the space.
+  for (const { member } of world.groups.values()) world.full.add(member);
+  world.tick(20);
+  for (const { core } of world.groups.values()) {
+    assertLess(core.lastIndex - core.firstIndex, 10);
+  }
+});
+
+Deno.test("group: a refused membership change fails at once, with the reason", async () => {
+  const { world, leader, follower } = elected();
+  world.dead.add("n4");
+  leader.configure({ addLearners: ["n4"], hold: ["n4"] });
+  world.tick(2);
+  for (const group of [leader, follower]) {
+    const membership = new Membership(group, { tickMs: 1 });
+    const promotion = membership.promote("n4", { timeoutMs: 60_000 });
+    const refused = assertRejects(
+      () => promotion,
+      DkvError,
+      "n4 is unreachable",
+    );
+    world.run();
+    await refused;
+  }
+});
+
+Deno.test("group: closing a replica ends its pending writes and reads", () => {
+  const { world, leader, follower } = elected();
+  world.lost = () => true;
+  const write = world.put(follower, "a");
+  const read = world.read(follower);
+  world.run();
+  follower.close();
+  assertEquals(write.outcome, "OUTCOME_UNKNOWN");
+  assertEquals(read.outcome, "SHUTTING_DOWN");
+  leader.close();
+});
+
+Deno.test("group: a replica with other data than the majority notices it, and doesn't lead", () => {
+  // The same index and term, but another write: an old copy of a disk was restored.
+  const world = new World({}, ["a", "a", "b"]);
+  const [first, second, wrong] = [...world.groups.values()];
+  assert(first !== undefined && second !== undefined && wrong !== undefined);
+  const leader = world.elect();
+  if (leader !== wrong) leader.transferLeadership(wrong.member);
+  world.tickUntil(() => wrong.core.role === "leader");
+  world.tickUntil(() => wrong.stateCheck.verdict === "minority");
+  world.tickUntil(() => wrong.core.role !== "leader");
+  world.tick(100);
+  for (const group of [first, second]) {
+    assertEquals(group.stateCheck.verdict, "same");
+  }
+});
+
+Deno.test("Group: an idle one sends nothing, and serves the next request at once", () => {
+  const world = new World({}, [], { maySleep: true });
+  const leader = world.elect();
+  const write = (group: Group, key: string) => {
+    const outcome = world.put(group, key);
+    world.run();
+    return outcome.result?.type;
+  };
+  assertEquals(write(leader, "a"), "put");
+  world.tick(200);
+  world.sent.length = 0;
+  world.tick(1000);
+  assertEquals(world.sent, []);
+  // Through a follower: the request wakes the leader.
+  assertEquals(write(world.followers[0]!, "b"), "put");
+  world.tick(200);
+  assertEquals(world.leader, leader, "there was no election");
+  world.sent.length = 0;
+  world.tick(100);
+  assertEquals(world.sent, []);
+});
+
+Deno.test("Group: a sleeping one replaces its leader when the node of the leader is down", () => {
+  const world = new World({}, [], { maySleep: true });
+  const leader = world.elect();
+  world.tick(300);
+  world.dead.add(leader.member);
+  world.tick(100);
+  assert(world.leader !== leader);
+  // It sleeps again, although one member is down. That one wakes it when it is back.
+  world.tick(300);
+  world.sent.length = 0;
+  world.tick(100);
+  assertEquals(world.sent, []);
+  world.dead.clear();
+  world.tick(300);
+  assertEquals(leader.core.leader, world.leader.member);
+  assertEquals(leader.core.lastIndex, world.leader.core.lastIndex);
+});
+
+Deno.test("Group: a sleeping one deletes old versions when they are due", () => {
+  const settings = { historyMs: 30_000, historyRevisionsMax: 1000 };
+  const world = new World(settings, [], { maySleep: true });
+  const leader = world.elect();
+  for (let count = 0; count < 200; count++) world.put(leader, "a");
+  const removed = () =>
+    [...world.groups.values()].map(({ store }) => store.state.physicalRevision);
+  world.tick(500);
+  assertEquals(removed(), [0, 0, 0]);
+  world.tick(300);
+  assertEquals(removed(), [201, 201, 201]);
+});

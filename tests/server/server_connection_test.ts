@@ -1,0 +1,527 @@
+/** Checks the timeouts and the memory limits of a connection, without a clock or a real socket. */
+
+import { assert, assertEquals } from "@std/assert";
+import { EventEmitter } from "node:events";
+import { gzipSync } from "node:zlib";
+import type { Socket } from "node:net";
+import type * as grpc from "@grpc/grpc-js";
+import { toBuffer } from "../../base/buffer.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { BatchClock } from "../../server/batch_clock.ts";
+import { CallStatistics } from "../../server/call_statistics.ts";
+import { HttpRoutes, textResponse } from "../../server/http_routes.ts";
+import { RequestPacer } from "../../server/request_pacer.ts";
+import type { ServerMethod } from "../../server/server_call.ts";
+import type { ServerConnection } from "../../server/server_connection.ts";
+import { StrangerOutput } from "../../server/stranger_output.ts";
+import { StrangerPacer } from "../../server/stranger_pacer.ts";
+import type { CallStream } from "../../server/stream_owner.ts";
+import * as frame from "../../http2/frame.ts";
+import { FrameReader } from "../../http2/frame_reader.ts";
+import { FrameWriter } from "../../http2/frame_writer.ts";
+import { headerOf } from "../../http2/headers.ts";
+import { HpackDecoder } from "../../http2/hpack.ts";
+import { ManualClock } from "../grpc/manual_clock.ts";
+import { imported, needs } from "../harness/needs.ts";
+import { prefixed } from "../harness/raw_http2.ts";
+
+/** grpc-js reads the environment when it is imported. */
+const grpcModule = await imported(() =>
+  import("../../server/server_connection.ts")
+);
+const MIB = 1024 * 1024;
+const ECHO = "/test/Echo";
+const NO_WINDOW: [number, number][] = [[frame.INITIAL_WINDOW_SIZE, 0]];
+const itself = (bytes: Uint8Array) => toBuffer(bytes);
+const DEFINITION = {
+  path: ECHO,
+  requestStream: false,
+  responseStream: false,
+  requestSerialize: itself,
+  requestDeserialize: itself,
+  responseSerialize: itself,
+  responseDeserialize: itself,
+} as unknown as grpc.MethodDefinition<unknown, unknown>;
+const METHOD: ServerMethod = {
+  definition: DEFINITION,
+  statistics: new CallStatistics(DEFINITION),
+  handler: (
+    call: { request: unknown },
+    respond: (...args: unknown[]) => void,
+  ) => respond(null, call.request),
+} as unknown as ServerMethod;
+
+/** A client whose connection exists only in memory. */
+class FakeClient extends EventEmitter {
+  readonly remoteAddress = "10.0.0.1";
+  readonly remotePort = 1;
+  readonly writableLength = 0;
+  readonly frames = new FrameWriter();
+  /** False if the client reads nothing. */
+  isReading = true;
+  isClosed = false;
+  pings = 0;
+  /** Of the HTTP requests that were served. Each takes a millisecond. */
+  readonly bodies: Uint8Array[] = [];
+  readonly clock = new ManualClock();
+  /** `grpc-status` of the last response. */
+  status = "";
+  readonly load = { requestBytes: 0, unsentBytes: 0, inflatedBytes: 0 };
+  readonly connection: ServerConnection;
+  readonly #decoder = new HpackDecoder(65_536);
+  readonly #reader = new FrameReader({
+    expectsPreface: false,
+    blockBytesMax: 65_536,
+    onNuisance: () => {},
+  });
+
+  constructor(
+    { needsLogin = false, strangerOutput = new StrangerOutput(MIB) } = {},
+  ) {
+    super();
+    this.connection = new grpcModule.ServerConnection(
+      this as unknown as Socket,
+      {
+        relay: (info) => info,
+        methods: new Map([[ECHO, METHOD]]),
+        noGrpc: null,
+        routes: new HttpRoutes({
+          routes: [
+            ({ path }) => ({
+              name: "",
+              bytesMax: MIB,
+              hasLogin: path === "/valid",
+              respond: (body) => {
+                this.bodies.push(body);
+                this.clock.timeMs++;
+                return textResponse(200, "");
+              },
+            }),
+          ],
+          hostNames: null,
+          notFound: "",
+          onDefect: () => {},
+        }),
+        clock: new BatchClock(),
+        pacer: new RequestPacer({ nowMs: () => 0, after: () => {} }),
+        strangerPacer: new StrangerPacer(this.clock),
+        strangerOutput,
+        refusalOfLogin: ({ token }) =>
+          needsLogin && token !== "valid"
+            ? new DkvError("AUTH_REQUIRED", "")
+            : null,
+        load: this.load,
+        isSecure: false,
+        isSpare: false,
+        isVital: () => false,
+        notReady: () => null,
+        scheduleFlush: () => this.connection.flush(),
+        onOverload: () => {},
+        onClose: () => {},
+      },
+    );
+  }
+
+  /** Sends the preface, or nothing but its first byte. */
+  greet(settings: [number, number][] = []): void {
+    this.frames.preface();
+    this.frames.settings(settings);
+    this.flush();
+  }
+
+  flush(): void {
+    this.emit("data", this.frames.take());
+  }
+
+  /** Sends the headers of a call without its message. */
+  call(streamId = 1, encoding = "identity"): void {
+    const variable = [":method", "POST", ":scheme", "http", ":path", ECHO];
+    variable.push("content-type", "application/grpc");
+    variable.push("grpc-encoding", encoding);
+    const headers = { constant: [], variable };
+    this.frames.headers(streamId, { headers, isEnd: false });
+    this.flush();
+  }
+
+  /** Adds the head of an HTTP request to the frames. */
+  request(streamId: number, { path = "/", isEnd = true } = {}): void {
+    const variable = [":method", "POST", ":scheme", "http", ":path", path];
+    const headers = { constant: [], variable };
+    this.frames.headers(streamId, { headers, isEnd });
+  }
+
+  /** Sends a whole call. Returns its status if the server responds at once. */
+  echo(
+    streamId: number,
+    { token, bytes = 1 }: { token: string; bytes?: number },
+  ): string {
+    this.status = "";
+    const variable = [":method", "POST", ":scheme", "http", ":path", ECHO];
+    variable.push("content-type", "application/grpc", "token", token);
+    const headers = { constant: [], variable };
+    this.frames.headers(streamId, { headers, isEnd: false });
+    const message = prefixed(new Uint8Array(bytes));
+    this.frames.dataHead(streamId, message.length, true);
+    this.frames.append(message);
+    this.flush();
+    return this.status;
+  }
+
+  /** The number of ticks until the server closes the connection, at most `max`. */
+  ticksUntilClosed(max: number, eachTick = () => {}): number {
+    for (let tick = 1; tick <= max; tick++) {
+      this.connection.tick();
+      if (this.isClosed) return tick;
+      eachTick();
+    }
+    return max;
+  }
+
+  write(bytes: Uint8Array): boolean {
+    this.#reader.read(bytes, ({ type, flags, payload }) => {
+      if (type === frame.PING && (flags & frame.ACK) === 0) this.pings++;
+      if (type !== frame.HEADERS) return;
+      const headers = this.#decoder.decode(payload) ?? [];
+      this.status = headerOf(headers, "grpc-status") ?? this.status;
+    });
+    return this.isReading;
+  }
+
+  end(): void {}
+
+  destroy(): void {
+    this.isClosed = true;
+    this.emit("close");
+  }
+}
+
+needs(
+  ["env"],
+  "server connection: a client must send its preface within 10 ticks",
+  () => {
+    const client = new FakeClient();
+    assertEquals(client.ticksUntilClosed(100), 11);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: a silent client is sent a PING, and must answer it",
+  () => {
+    const silent = new FakeClient();
+    silent.greet();
+    assertEquals(silent.ticksUntilClosed(100), 41);
+    assertEquals(silent.pings, 1);
+
+    const alive = new FakeClient();
+    alive.greet();
+    let answered = 0;
+    const answer = () => {
+      if (alive.pings === answered) return;
+      answered = alive.pings;
+      alive.frames.ping(new Uint8Array(8), true);
+      alive.flush();
+    };
+    assertEquals(alive.ticksUntilClosed(200, answer), 200);
+    assertEquals(alive.isClosed, false);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: a client that reads nothing is disconnected after 30 ticks",
+  () => {
+    const client = new FakeClient();
+    client.isReading = false;
+    client.greet();
+    const ping = () => {
+      client.frames.ping(new Uint8Array(8), false);
+      client.flush();
+    };
+    assertEquals(client.ticksUntilClosed(100, ping), 31);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: an incomplete request fails after 60 ticks",
+  () => {
+    const client = new FakeClient();
+    client.greet();
+    client.call();
+    for (let tick = 1; tick <= 61; tick++) {
+      assertEquals(client.status, "", `at tick ${tick}`);
+      client.frames.ping(new Uint8Array(8), false);
+      client.flush();
+      client.connection.tick();
+    }
+    assertEquals(client.status, "4");
+    assertEquals(client.isClosed, false);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: a client that sends its headers byte by byte is disconnected after 60 ticks",
+  () => {
+    const client = new FakeClient();
+    client.greet();
+    const payload = new Uint8Array(9000);
+    const head = [9000 >> 16, 9000 >> 8, 9000, frame.HEADERS, 0, 0, 0, 0, 1];
+    const bytes = Uint8Array.of(...head, ...payload);
+    let at = 0;
+    const sendByte = () => void client.emit("data", bytes.subarray(at, ++at));
+    sendByte();
+    assertEquals(client.ticksUntilClosed(200, sendByte), 61);
+
+    // Others are fine, even if a frame is incomplete at each tick.
+    const slow = new FakeClient();
+    slow.greet();
+    const message = prefixed(new Uint8Array(1000));
+    let streamId = 1;
+    const begin = () => {
+      slow.call(streamId);
+      slow.frames.dataHead(streamId, message.length, true);
+      slow.frames.append(message.subarray(0, 500));
+      slow.flush();
+    };
+    begin();
+    const next = () => {
+      slow.frames.append(message.subarray(500));
+      streamId += 2;
+      begin();
+    };
+    assertEquals(slow.ticksUntilClosed(200, next), 200);
+    assertEquals(slow.isClosed, false);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: a client can't keep the node busy with compressed requests",
+  () => {
+    const client = new FakeClient();
+    client.greet();
+    // 1 MiB of zeros, compressed to about 1 KiB.
+    const zeros = gzipSync(new Uint8Array(MIB));
+    const message = prefixed(zeros);
+    message[0] = 1;
+    let calls = 0;
+    for (; client.status !== "8"; calls++) {
+      assert(calls < 1000, "all requests were accepted");
+      client.call(2 * calls + 1, "gzip");
+      client.frames.dataHead(2 * calls + 1, message.length, true);
+      client.frames.append(message);
+      client.flush();
+    }
+    assertEquals(calls, LIMITS.inflatedBytesPerSecond / MIB + 1);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: incomplete frames and header blocks count as requests",
+  () => {
+    const client = new FakeClient();
+    client.greet();
+    assertEquals(client.load.requestBytes, 0);
+    // The head of a frame and a part of its payload.
+    client.frames.dataHead(1, 10_000, false);
+    client.frames.append(new Uint8Array(5000));
+    client.flush();
+    assertEquals(client.load.requestBytes, 5009);
+    assertEquals(client.connection.requestBytes, 5009);
+    client.destroy();
+    assertEquals(client.load.requestBytes, 0);
+
+    const other = new FakeClient();
+    other.greet();
+    // A HEADERS frame without END_HEADERS.
+    const payload = new Uint8Array(9000);
+    const head = [9000 >> 16, 9000 >> 8, 9000, frame.HEADERS, 0, 0, 0, 0, 1];
+    other.frames.append(Uint8Array.of(...head, ...payload));
+    other.flush();
+    assert(other.load.requestBytes >= 9000);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: calls wait until the first login",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet();
+    for (const [at, token] of ["wrong", "wrong", "valid"].entries()) {
+      assertEquals(client.echo(2 * at + 1, { token, bytes: 5000 }), "");
+      await client.clock.finish();
+      assertEquals(client.status, "0");
+    }
+    assertEquals(client.echo(7, { token: "valid", bytes: 5000 }), "0");
+    assertEquals(client.echo(9, { token: "expired" }), "0");
+    assertEquals(client.load.requestBytes, 0);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: limits the waiting input of a stranger",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet();
+    await client.clock.finish();
+    client.emit("data", new Uint8Array(LIMITS.strangerInputBytesMax));
+    assertEquals(client.load.requestBytes, LIMITS.strangerInputBytesMax);
+    assert(!client.isClosed);
+    client.emit("data", new Uint8Array(1));
+    assert(client.isClosed);
+    await client.clock.finish();
+    assertEquals(client.load.requestBytes, 0);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: strangers who fill the memory are closed first",
+  async () => {
+    const { connectionToClose } = await import("../../server/server.ts");
+    const user = { isStranger: false, requestBytes: 60 * MIB };
+    for (const length of [1, 70]) {
+      const strangers = Array.from(
+        { length },
+        () => ({ isStranger: true, requestBytes: MIB }),
+      );
+      const closed = connectionToClose(new Set([user, ...strangers]));
+      assertEquals(closed?.isStranger, length > 1);
+    }
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: a valid token of an HTTP request is a login",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet();
+    for (const [at, path] of ["/wrong", "/valid"].entries()) {
+      const variable = [":method", "GET", ":scheme", "http", ":path", path];
+      const headers = { constant: [], variable };
+      client.frames.headers(2 * at + 1, { headers, isEnd: true });
+      client.flush();
+      await client.clock.finish();
+      assertEquals(client.connection.isStranger, path === "/wrong");
+    }
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: each HTTP request of a stranger is a step of its own",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet();
+    for (let at = 0; at < 10; at++) client.request(2 * at + 1);
+    client.frames.reset(19, frame.CANCEL);
+    client.flush();
+    await client.clock.finish();
+    assertEquals(Math.max(...client.clock.breaksMs), 9);
+    assertEquals(client.bodies.length, 9);
+
+    client.request(21, { path: "/valid" });
+    client.flush();
+    await client.clock.finish();
+    client.request(23);
+    client.flush();
+    assertEquals(client.bodies.length, 11, "users don't wait");
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: what a stranger hasn't read counts for users only after a login",
+  async () => {
+    const client = new FakeClient({ needsLogin: true });
+    client.greet(NO_WINDOW);
+    client.echo(1, { token: "wrong", bytes: 995 });
+    await client.clock.finish();
+    assertEquals(client.load.unsentBytes, 0);
+    client.echo(3, { token: "valid", bytes: 995 });
+    await client.clock.finish();
+    assertEquals(client.load.unsentBytes, 2000);
+    client.destroy();
+    assertEquals(client.load.unsentBytes, 0);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: if strangers read too little, the first to fall behind is closed",
+  async () => {
+    const strangerOutput = new StrangerOutput(3500);
+    const open = async (...tokens: string[]) => {
+      const client = new FakeClient({ needsLogin: true, strangerOutput });
+      client.greet(NO_WINDOW);
+      tokens.forEach((token, at) =>
+        client.echo(2 * at + 1, { token, bytes: 995 })
+      );
+      await client.clock.finish();
+      return client;
+    };
+    const clients = [
+      await open(),
+      await open("wrong", "wrong", "valid"),
+      await open("wrong"),
+    ];
+    (await open("wrong", "wrong")).destroy();
+    clients.push(await open("wrong", "wrong"));
+    assert(clients.every((one) => !one.isClosed));
+    clients.push(await open("wrong"));
+    assertEquals(clients.map((one) => one.isClosed), [
+      false,
+      false,
+      true,
+      false,
+      false,
+    ]);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: an HTTP request counts with its headers and the buffer of its body",
+  () => {
+    const client = new FakeClient();
+    client.greet();
+    client.request(1, { path: "/".repeat(10_000), isEnd: false });
+    client.flush();
+    const headBytes = client.load.requestBytes;
+    const body = Uint8Array.from({ length: 1000 }, (_, at) => at);
+    for (const byte of body) {
+      client.frames.dataHead(1, 1, false);
+      client.frames.append(Uint8Array.of(byte));
+    }
+    client.flush();
+    assertEquals(client.load.requestBytes - headBytes, 1024);
+    assert(headBytes > 10_000);
+    client.frames.dataHead(1, 0, true);
+    client.flush();
+    assertEquals(client.bodies, [body]);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: an unread response doesn't keep its request in memory",
+  () => {
+    const client = new FakeClient();
+    const streams: CallStream[] = [];
+    client.connection.continue = (stream) => void streams.push(stream);
+    client.greet(NO_WINDOW);
+    client.request(1, { isEnd: false });
+    client.flush();
+    streams[0]!.owner!.fail(new DkvError("OVERLOADED", ""));
+    assert(client.load.unsentBytes > 0);
+    assertEquals(streams[0]!.owner!.requestBytes, 0);
+    assertEquals(client.load.requestBytes, 0);
+  },
+);

@@ -1,0 +1,160 @@
+import { assertEquals, assertThrows } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { QuotaCheck } from "../../service/quota.ts";
+import type { CatalogueReader } from "../../store/catalogue.ts";
+import type { Request } from "../../store/command.ts";
+import type { Mutation } from "../../store/denokv_atomic_write.ts";
+
+const PUT: Request = {
+  type: "put",
+  key: "new",
+  value: new Uint8Array(1),
+  lease: 0n,
+  returnPrevious: false,
+};
+const DELETE: Request = {
+  type: "delete",
+  range: { start: "a", end: "b" },
+  returnPrevious: false,
+};
+const UNLIMITED = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+
+class Fixture {
+  quota = UNLIMITED;
+  groups = ["g1"];
+  epoch = 1;
+  nowMs = 0;
+  keys = 0;
+  bytes = 0;
+  measured = 0;
+  readonly check: QuotaCheck = new QuotaCheck({
+    database: "orders",
+    catalogue: () =>
+      ({
+        epoch: this.epoch,
+        database: () => ({
+          name: "orders",
+          groups: this.groups,
+          isSharded: this.groups.length > 1,
+          quota: this.quota,
+        }),
+      }) as unknown as CatalogueReader,
+    store: () => ({
+      metrics: { keys: this.keys, sessions: 0, leases: 0 },
+      has: (key) => key === "old",
+    }),
+    bytes: () => {
+      this.measured++;
+      return this.bytes;
+    },
+    nowMs: () => this.nowMs,
+  });
+
+  limit(quota: Partial<typeof UNLIMITED>): void {
+    this.quota = { ...UNLIMITED, ...quota };
+    this.epoch++;
+  }
+
+  write(request: Request): string {
+    return outcomeOf(() => this.check.checkWrite(request)?.());
+  }
+
+  read(): string {
+    return outcomeOf(() => this.check.checkRead());
+  }
+}
+
+function outcomeOf(run: () => void): string {
+  try {
+    run();
+    return "ok";
+  } catch (error) {
+    if (!(error instanceof DkvError)) throw error;
+    return error.code;
+  }
+}
+
+Deno.test("quota: at the limit of keys, only updates and deletes are possible", () => {
+  const fixture = new Fixture();
+  fixture.keys = 9;
+  assertEquals(fixture.write(PUT), "ok");
+  fixture.limit({ keys: 10 });
+  assertEquals(fixture.write(PUT), "ok");
+  fixture.keys = 10;
+  assertThrows(
+    () => fixture.check.checkWrite(PUT),
+    DkvError,
+    "Database orders has reached its quota: 10 keys and 1 more, at most 10",
+  );
+  assertEquals(fixture.write({ ...PUT, key: "old" }), "ok");
+  assertEquals(fixture.write(DELETE), "ok");
+  assertEquals(fixture.read(), "ok");
+  fixture.limit({ keys: 11 });
+  assertEquals(fixture.write(PUT), "ok");
+});
+
+Deno.test("quota: the size on disk is limited, and measured only now and then", () => {
+  const fixture = new Fixture();
+  fixture.limit({ bytes: 1000 });
+  for (let count = 0; count < 100; count++) {
+    assertEquals(fixture.write(PUT), "ok");
+  }
+  assertEquals(fixture.measured, 1);
+  fixture.bytes = 1000;
+  fixture.nowMs += 100;
+  assertEquals(fixture.write({ ...PUT, key: "old" }), "QUOTA_EXCEEDED");
+  assertEquals(fixture.write(DELETE), "ok");
+  assertEquals(fixture.write({ type: "compact", revision: 5 }), "ok");
+});
+
+Deno.test("quota: requests per second are limited, except for administrators and leases", () => {
+  const fixture = new Fixture();
+  fixture.limit({ requestsPerSecond: 4 });
+  const burst = () => [PUT, DELETE].map((one) => fixture.write(one));
+  assertEquals([...burst(), ...burst()], ["ok", "ok", "ok", "ok"]);
+  assertEquals(fixture.read(), "QUOTA_EXCEEDED");
+  assertEquals(fixture.write(DELETE), "QUOTA_EXCEEDED");
+  assertEquals(fixture.write({ type: "keepAlive", lease: 1n }), "ok");
+  fixture.nowMs += 250;
+  assertEquals(burst(), ["ok", "QUOTA_EXCEEDED"]);
+  fixture.nowMs += 60_000;
+  assertEquals(
+    [...burst(), ...burst(), fixture.read()].at(-1),
+    "QUOTA_EXCEEDED",
+  );
+});
+
+Deno.test("quota: each shard gets its part", () => {
+  const fixture = new Fixture();
+  fixture.groups = ["g1", "g2", "g3"];
+  fixture.limit({ keys: 10 });
+  fixture.keys = 3;
+  assertEquals(fixture.write(PUT), "ok");
+  fixture.keys = 4;
+  assertThrows(
+    () => fixture.check.checkWrite(PUT),
+    DkvError,
+    "4 keys and 1 more, at most 4 in each shard",
+  );
+});
+
+Deno.test("quota: a full Deno KV database can delete entries, and let them expire", () => {
+  const fixture = new Fixture();
+  fixture.limit({ keys: 1, bytes: 1 });
+  fixture.keys = fixture.bytes = 1;
+  const write = (mutation: Mutation) =>
+    fixture.write({
+      type: "atomicWrite",
+      database: "orders",
+      nowMs: 0,
+      checks: [],
+      mutations: [mutation],
+    });
+  const value = { encoding: "bytes", data: new Uint8Array(1) } as const;
+  assertEquals(write({ type: "delete", key: "a" }), "ok");
+  assertEquals(write({ type: "expire", key: "a", expireAtMs: 1 }), "ok");
+  assertEquals(
+    write({ type: "set", key: "a", value, expireAtMs: 0 }),
+    "QUOTA_EXCEEDED",
+  );
+});

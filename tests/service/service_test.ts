@@ -1,0 +1,439 @@
+/** The operations of the service on a single replica in memory. */
+
+import { ANONYMOUS } from "../../store/caller.ts";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { clearImmediate, setImmediate } from "node:timers";
+import type { AtomicOperation, RangeOperation } from "../../store/command.ts";
+import type { RangeResult } from "../../store/range.ts";
+import { defaultSettings } from "../../base/config.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { PlainUserChange } from "../../store/user_change.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
+import { Disk } from "../../disk/disk.ts";
+import { DkvError, type ErrorCode } from "../../base/errors.ts";
+import { Group } from "../../group/group.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+import { keyAfter, Service } from "../../service/service.ts";
+import { READ_ALL } from "../store/arbitrary.ts";
+
+/** Starts a group with one replica, which leads and runs its turns by itself. */
+function startSingle(): { service: Service; group: Group } {
+  let isScheduled = false;
+  const settings = defaultSettings();
+  const group: Group = new Group({
+    id: "default",
+    member: "n1",
+    disk: new Disk({
+      path: ":memory:",
+      bootstrap: simpleConfiguration(["n1"]),
+    }),
+    settings,
+    seed: 1,
+    origin: 1,
+    clusterId: "c",
+    tokenSecret: "",
+    outputs: {
+      send: () => {},
+      wake: () => {
+        if (isScheduled) return;
+        isScheduled = true;
+        queueMicrotask(() => {
+          isScheduled = false;
+          group.turn();
+        });
+      },
+      announceCommitAfter: () => {},
+      sendSnapshot: () => {},
+      installSnapshot: () => new KeyLoader(),
+      refused: () => {},
+      writeRefusal: () => null,
+      diskExhausted: () => false,
+      log: () => {},
+    },
+  });
+  for (let at = 0; group.core.role !== "leader"; at++) {
+    assert(at < 100, "it is not elected");
+    group.tick();
+    group.turn();
+  }
+  return { service: new Service(group, settings), group };
+}
+
+const NOW = {
+  caller: ANONYMOUS,
+  timeoutMs: null,
+  revision: 0,
+  serializable: false,
+};
+const WRITE = { caller: ANONYMOUS, timeoutMs: null, writeId: null };
+const ALL = { start: "", end: null };
+
+function put(service: Service, key: string, bytes = 1) {
+  return service.put({
+    type: "put",
+    key,
+    value: new Uint8Array(bytes),
+    lease: 0n,
+    returnPrevious: false,
+  }, WRITE);
+}
+
+async function assertRefuses(
+  run: () => Promise<unknown>,
+  code: ErrorCode,
+): Promise<void> {
+  const error = await assertRejects(async () => await run(), DkvError);
+  assertEquals(error.code, code);
+}
+
+Deno.test("service: keyAfter returns the next key", () => {
+  assert(keyAfter("a") > "a");
+  assert(keyAfter("a") < "a\x01");
+  assert(keyAfter("\xff") > "\xff");
+});
+
+Deno.test("service: a transaction that only reads appends nothing to the log", async () => {
+  const { service, group } = startSingle();
+  await put(service, "a");
+  const before = group.core.lastIndex;
+  const read = (key: string) => ({
+    type: "transact",
+    compares: [{
+      key,
+      relation: "equal",
+      target: { type: "version", number: 1 },
+    }],
+    then: [{ type: "get", key }],
+    else: [{
+      type: "list",
+      range: ALL,
+      limit: 1,
+      keysOnly: true,
+      reverse: false,
+    }],
+  } as const);
+  const writeId = { client: "c", sequence: 1, doneBelow: 1 };
+  const options = { caller: ANONYMOUS, timeoutMs: null, writeId };
+  const found = await service.transact(read("a"), options);
+  assertEquals([found.revision, found.succeeded], [2, true]);
+  assert(found.results[0]?.type === "get");
+  assertEquals(found.results[0].entry?.key, "a");
+  const missing = await service.transact(read("b"), options);
+  assertEquals(missing.succeeded, false);
+  assert(missing.results[0]?.type === "list");
+  assertEquals(missing.results[0].entries.map(({ key }) => key), ["a"]);
+  assertEquals(group.core.lastIndex, before);
+  // One that could write does, even if the branch that runs only reads.
+  await service.transact({
+    ...read("a"),
+    else: [{
+      type: "delete",
+      range: ALL,
+      returnPrevious: false,
+    }],
+  }, options);
+  assertEquals(group.core.lastIndex, before + 1);
+});
+
+Deno.test("service: the only node cannot transfer its leadership", async () => {
+  const { service } = startSingle();
+  await assertRefuses(
+    () =>
+      service.cluster.transferLeadership("", {
+        caller: ANONYMOUS,
+        timeoutMs: 50,
+      }),
+    "MEMBERSHIP_REFUSED",
+  );
+});
+
+Deno.test("service: a list returns every key up to its limit, in both directions", async () => {
+  const { service } = startSingle();
+  const count = 2 * LIMITS.listPageEntries + 5;
+  const keys = Array.from(
+    { length: count },
+    (_, at) => String(at).padStart(6, "0"),
+  );
+  await Promise.all(keys.map((key) => put(service, key)));
+  const cases: { limit: number; pages: number; more: boolean }[] = [
+    { limit: 0, pages: 3, more: false },
+    { limit: 1, pages: 1, more: true },
+    { limit: LIMITS.listPageEntries, pages: 1, more: true },
+    { limit: LIMITS.listPageEntries + 1, pages: 2, more: true },
+    { limit: count, pages: 3, more: false },
+    { limit: count + 1, pages: 3, more: false },
+  ];
+  for (const reverse of [false, true]) {
+    const order = reverse ? keys.toReversed() : keys;
+    for (const { limit, pages, more } of cases) {
+      const options = { ...NOW, range: ALL, limit, keysOnly: true, reverse };
+      const found: string[] = [];
+      const flags: boolean[] = [];
+      for await (const page of service.list(options)) {
+        found.push(...page.entries.map(({ key }) => key));
+        flags.push(page.more);
+        assertEquals(page.revision, 1 + count);
+      }
+      assertEquals(found, order.slice(0, limit === 0 ? count : limit));
+      // Only the last page can have `more`.
+      const expected = Array.from(
+        { length: pages },
+        (_, at) => at === pages - 1 && more,
+      );
+      assertEquals(flags, expected, `limit ${limit}`);
+    }
+  }
+});
+
+Deno.test("service: a read of a large range lets the event loop run", async () => {
+  const { service } = startSingle();
+  const count = 20_000;
+  for (let at = 0; at < count; at += 1000) {
+    const keys = Array.from({ length: 1000 }, (_, i) => `k${count + at + i}`);
+    await Promise.all(keys.map((key) => put(service, key)));
+  }
+  const past = 1 + count;
+  await put(service, "k20000");
+  let turns = 0;
+  let next = setImmediate(function count() {
+    turns++;
+    next = setImmediate(count);
+  });
+  const use = (result: RangeResult) => result;
+  const options = { ...NOW, use };
+  const kinds: Partial<RangeOperation>[] = [
+    {},
+    { keysOnly: true },
+    // Only at a past revision, each key has to be visited to count it.
+    { countOnly: true, revision: past },
+    { limit: 10, revision: past },
+    { sortOrder: "descend", sortTarget: "modRevision" },
+  ];
+  for (const kind of kinds) {
+    turns = 0;
+    const result = await service.range({ ...READ_ALL, ...kind }, options);
+    assertEquals(result.count, count);
+    assert(turns >= 15, `${turns} turns for ${JSON.stringify(kind)}`);
+  }
+  // Several at once don't fail, nor do small ones that overtake them.
+  const range = { start: "k20000", end: "k20010" };
+  const results = await Promise.all([
+    service.range(READ_ALL, options),
+    service.range(READ_ALL, options),
+    service.range({ ...READ_ALL, range }, options),
+  ]);
+  assertEquals(results.map(({ entries }) => entries.length), [
+    count,
+    count,
+    10,
+  ]);
+  clearImmediate(next);
+});
+
+Deno.test("service: all pages of a list are from one revision", async () => {
+  const { service } = startSingle();
+  const count = LIMITS.listPageEntries + 10;
+  for (let at = 0; at < count; at++) void put(service, `k${10_000 + at}`);
+  await put(service, "end");
+  const options = {
+    ...NOW,
+    range: ALL,
+    limit: 0,
+    keysOnly: true,
+    reverse: false,
+  };
+  let found = 0;
+  for await (const page of service.list(options)) {
+    found += page.entries.length;
+    await put(service, `z${found}`);
+    await service.delete({
+      type: "delete",
+      range: { start: "k", end: "l" },
+      returnPrevious: false,
+    }, WRITE);
+  }
+  assertEquals(found, count + 1);
+});
+
+Deno.test("service: invalid requests are refused before they are proposed", async () => {
+  const { service, group } = startSingle();
+  await put(service, "a");
+  const { lastIndex } = group.core;
+  const long = "k".repeat(LIMITS.keyBytesMax + 1);
+  await assertRefuses(async () => await put(service, ""), "KEY_EMPTY");
+  await assertRefuses(async () => await put(service, long), "KEY_TOO_LARGE");
+  await assertRefuses(
+    async () => await put(service, "a", LIMITS.valueBytesMax + 1),
+    "VALUE_TOO_LARGE",
+  );
+  const modify = {
+    type: "atomic",
+    key: "a",
+    function: "add",
+    encoding: "decimal",
+    operand: new TextEncoder().encode("1"),
+    lease: null,
+    returnPrevious: false,
+  } as const;
+  const operand = new Uint8Array(LIMITS.valueBytesMax + 1);
+  const twice = { key: "b" };
+  const modifications: [Partial<AtomicOperation>, ErrorCode][] = [
+    [{ key: "" }, "KEY_EMPTY"],
+    [{ key: long }, "KEY_TOO_LARGE"],
+    [{ operand: new Uint8Array(0) }, "MALFORMED"],
+    [{ operand: new TextEncoder().encode("+1") }, "MALFORMED"],
+    [{ encoding: "uint64le" }, "MALFORMED"],
+    [{ operand }, "VALUE_TOO_LARGE"],
+    [{ function: "append", operand }, "VALUE_TOO_LARGE"],
+    [twice, "DUPLICATE_KEY"],
+  ];
+  for (const [part, code] of modifications) {
+    const then = [{ ...modify, ...twice }, { ...modify, ...part }];
+    const request = { type: "transact", compares: [], else: [] } as const;
+    await assertRefuses(
+      async () => await service.transact({ ...request, then }, WRITE),
+      code,
+    );
+  }
+  await assertRefuses(
+    async () => await service.get("a", { ...NOW, revision: 0.5 }),
+    "REVISION_INVALID",
+  );
+  await assertRefuses(
+    async () => await service.get("a", { ...NOW, revision: 99 }),
+    "REVISION_FUTURE",
+  );
+  await assertRefuses(
+    async () => await service.get("a", { ...NOW, timeoutMs: 0 }),
+    "DEADLINE_EXCEEDED",
+  );
+  await assertRefuses(
+    async () =>
+      await service.revoke(0n, { caller: ANONYMOUS, timeoutMs: null }),
+    "LEASE_INVALID",
+  );
+  await assertRefuses(
+    async () =>
+      await service.leases.timeToLive(9n, {
+        caller: ANONYMOUS,
+        timeoutMs: null,
+      }),
+    "LEASE_NOT_FOUND",
+  );
+  await assertRefuses(
+    async () =>
+      await service.cluster.transferLeadership("n9", {
+        caller: ANONYMOUS,
+        timeoutMs: null,
+      }),
+    "MEMBERSHIP_REFUSED",
+  );
+  assertEquals(group.core.lastIndex, lastIndex);
+  assertEquals(group.pending, { proposals: 0, proposalBytes: 0, reads: 0 });
+});
+
+Deno.test("service: a sequence number cannot be reused for another type of write", async () => {
+  const { service } = startSingle();
+  const options = {
+    caller: ANONYMOUS,
+    timeoutMs: null,
+    writeId: { client: "c", sequence: 1, doneBelow: 0 },
+  };
+  const request = {
+    type: "put",
+    key: "a",
+    value: new Uint8Array(1),
+    lease: 0n,
+    returnPrevious: false,
+  } as const;
+  const first = await service.put(request, options);
+  assertEquals(await service.put(request, options), first);
+  await assertRefuses(
+    async () =>
+      await service.transact(
+        { type: "transact", compares: [], then: [request], else: [] },
+        options,
+      ),
+    "SEQUENCE_STALE",
+  );
+});
+
+Deno.test("service: a lease without an id gets one, and its keys are sorted", async () => {
+  const { service } = startSingle();
+  const options = { caller: ANONYMOUS, timeoutMs: null };
+  const { lease } = await service.grant({ lease: 0n, ttlMs: 5000 }, options);
+  assert(lease > 0n);
+  for (const key of ["b", "a"]) {
+    const value = new Uint8Array(1);
+    await service.put(
+      { type: "put", key, value, lease, returnPrevious: false },
+      WRITE,
+    );
+  }
+  const info = await service.leases.timeToLive(lease, options);
+  assertEquals([info.ttlMs, info.keys()], [5000, ["a", "b"]]);
+  assertEquals((await service.revoke(lease, options)).deleted, 2);
+});
+
+Deno.test("service: strangers don't use up the reads that may wait", async () => {
+  const { service } = startSingle();
+  await service.changeUsers({ type: "enableAuth", addRoot: true }, NOW);
+  const settled = Array.from(
+    { length: LIMITS.pendingReadsMax + 1 },
+    (_, at) => at % 2 === 0 ? put(service, "a") : service.get("a", NOW),
+  ).map((one) => one.catch(({ code }) => code));
+  const root = { type: "user", name: "root", credential: 0 } as const;
+  assertEquals(await service.get("a", { ...NOW, caller: root }), null);
+  const codes = new Set(await Promise.all(settled));
+  assertEquals(codes, new Set(["AUTH_REQUIRED"]));
+});
+
+Deno.test("service: without authentication, a node that others can reach serves only root", async () => {
+  const { group } = startSingle();
+  const service = new Service(group, defaultSettings(), { isExposed: true });
+  await assertRefuses(() => put(service, "a"), "AUTH_REQUIRED");
+  await assertRefuses(() => service.get("a", NOW), "AUTH_REQUIRED");
+  const user = { type: "user", name: "ann", credential: 0 } as const;
+  const asUser = { ...NOW, caller: user };
+  await assertRefuses(() => service.get("a", asUser), "AUTH_REQUIRED");
+  const root = { ...NOW, caller: { ...user, name: "root" } };
+  assertEquals(await service.get("a", root), null);
+});
+
+Deno.test("service: a watch ends when its user loses the permission in any way", async () => {
+  const { service } = startSingle();
+  const root = { type: "user", name: "root", credential: 0 } as const;
+  const change = (change: PlainUserChange) =>
+    service.changeUsers(change, { caller: root, timeoutMs: null });
+  await change({ type: "enableAuth", addRoot: true });
+  const [user, role, keys] = ["ann", "r", { key: "a", rangeEnd: "" }] as const;
+  const losses: PlainUserChange[] = [
+    { type: "revokePermission", role, ...keys },
+    { type: "revokeRole", user, role },
+    { type: "deleteRole", role },
+    { type: "deleteUser", user },
+  ];
+  const codes: ErrorCode[] = [];
+  for (const loss of losses) {
+    await change({ type: "addRole", role }).catch(() => {});
+    await change({ type: "addUser", user, password: null }).catch(() => {});
+    await change({ type: "grantRole", user, role });
+    const permission = { access: "read", ...keys } as const;
+    await change({ type: "grantPermission", role, permission });
+    const { promise: canceled, resolve } = Promise.withResolvers<DkvError>();
+    service.watch({
+      caller: { ...root, name: user },
+      range: { start: "a", end: keyAfter("a") },
+      fromRevision: 0,
+      withPrevious: false,
+      noPuts: false,
+      noDeletes: false,
+      hasRoom: () => true,
+      deliver: () => true,
+      cancel: resolve,
+    });
+    await change(loss);
+    codes.push((await canceled).code);
+  }
+  assertEquals(codes, losses.map(() => "PERMISSION_DENIED"));
+});
