@@ -1,6 +1,6 @@
 /**
  * One node of a cluster. It starts and stops its parts in order: the member of the cluster
- * (`node/member.ts`) and the services for clients.
+ * (`node/host.ts`) and the services for clients.
  *
  * @module
  */
@@ -10,11 +10,11 @@ import { AssertionError, DkvError } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./denokv/kv_connect.ts";
-import { isRelayed } from "./denokv/relay.ts";
+import { isRelayed } from "./denokv/proxy.ts";
 import { EtcdServices } from "./etcd/services.ts";
 import { NodeRoutes } from "./server/node_routes.ts";
 import { textResponse } from "./server/http_routes.ts";
-import type { RelayedCall } from "./server/relay.ts";
+import type { RelayedCall } from "./server/proxy.ts";
 import { GrpcServer } from "./server/server.ts";
 import { GrpcServices } from "./grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
@@ -25,7 +25,7 @@ import {
   targetForDefault,
 } from "./service/databases.ts";
 import type { OpenReplica } from "./node/hosted_groups.ts";
-import { Member } from "./node/member.ts";
+import { Member } from "./node/host.ts";
 import { NodeMetrics } from "./node/metrics.ts";
 import { mayReach } from "./node/peer_addresses.ts";
 import { checkRuntime } from "./node/runtime_check.ts";

@@ -52,7 +52,7 @@ import {
   toVersionstamp,
 } from "../store/denokv_value.ts";
 import type { RelayTarget } from "../service/databases.ts";
-import { epochNeeded, isRelayed, relay } from "./relay.ts";
+import { epochNeeded, isRelayed, relay } from "./proxy.ts";
 import { SnapshotReads } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
 import type {

@@ -6,7 +6,7 @@
  */
 
 import { backup, DatabaseSync } from "node:sqlite";
-import { Disk } from "./disk.ts";
+import { Disk } from "./replica_storage.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 

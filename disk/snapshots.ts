@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Disk } from "./disk.ts";
+import type { Disk } from "./replica_storage.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";

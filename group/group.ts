@@ -22,7 +22,7 @@ import {
   type Request,
 } from "../store/command.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../disk/replica_storage.ts";
 import type { Effect, Input } from "../replicate/effect.ts";
 import { assert, DkvError, unreachable } from "../base/errors.ts";
 import { foundingRequests } from "./founding.ts";
@@ -46,7 +46,7 @@ import {
 } from "./membership_changes.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
-import { GroupSleep } from "./group_sleep.ts";
+import { GroupSleep } from "./quiescence.ts";
 import { joinChange, type JoinRequest, promotableLearners } from "./join.ts";
 import { describeConfiguration } from "../replicate/members.ts";
 import type {

@@ -6,7 +6,7 @@
 
 import type { DatabaseLoad } from "../base/database_load.ts";
 import type { Settings } from "../base/config.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../disk/replica_storage.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { ChangeRefusal } from "./membership_changes.ts";
 import type { ProposalsOptions } from "./proposals.ts";

@@ -14,7 +14,7 @@
  */
 
 import { LIMITS } from "../base/limits.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../disk/replica_storage.ts";
 import type { Index, MemberId } from "../replicate/message.ts";
 
 /**

@@ -36,7 +36,7 @@ import {
 import { membersOf } from "../replicate/members.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import type { Group } from "../group/group.ts";
-import type { Member } from "./member.ts";
+import type { Member } from "./host.ts";
 import {
   type Answer,
   decideStart,

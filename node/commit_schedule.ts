@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../disk/replica_storage.ts";
 
 /** The pause after a commit is this many times as long as the commit, within the bounds below. */
 const PAUSE_FACTOR = 3;

@@ -9,7 +9,7 @@ import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { randomHex } from "../base/random.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../disk/replica_storage.ts";
 import { Snapshots } from "../disk/snapshots.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { Peers } from "../peer/peers.ts";
@@ -17,7 +17,7 @@ import { membersOf } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import { Group } from "../group/group.ts";
 import { type SnapshotQueue, SnapshotSender } from "./snapshot_sender.ts";
-import type { Turns } from "./turns.ts";
+import type { Turns } from "./ready_cycles.ts";
 
 /** What a replica shares with the others of its node. */
 export interface HostOptions {

@@ -12,7 +12,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../disk/replica_storage.ts";
 import { PROMOTION_LAG_MAX } from "../replicate/leader.ts";
 import { membersOf } from "../replicate/members.ts";
 import type {

@@ -13,7 +13,7 @@ import {
   type MetricsText,
   REQUEST_BOUNDS_S,
 } from "../base/metrics.ts";
-import type { Disk, DiskTimes } from "../disk/disk.ts";
+import type { Disk, DiskTimes } from "../disk/replica_storage.ts";
 import type { Peers } from "../peer/peers.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { Group } from "../group/group.ts";

@@ -11,7 +11,7 @@ import { damaged, readJson, writeJson } from "../base/json_file.ts";
 import { LIMITS } from "../base/limits.ts";
 import { isNoSpace } from "../base/no_space.ts";
 import type { BackgroundCheckpointer } from "../disk/checkpointer.ts";
-import { Disk, type DiskTimes } from "../disk/disk.ts";
+import { Disk, type DiskTimes } from "../disk/replica_storage.ts";
 import { availableBytes } from "../disk/free_space.ts";
 import { SharedReserve } from "../disk/shared_reserve.ts";
 import { simpleConfiguration } from "../replicate/members.ts";

@@ -8,7 +8,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import type { Disk } from "../disk/disk.ts";
+import type { Disk } from "../disk/replica_storage.ts";
 import {
   readPieces,
   removeSnapshot,

@@ -9,7 +9,7 @@ import { TLSSocket } from "node:tls";
 import { headerOf } from "../http2/headers.ts";
 import type { Headers } from "../http2/hpack.ts";
 import { NOBODY, type Subject, subjectOf } from "../tls/subject.ts";
-import { RELAYED_USER } from "./relay.ts";
+import { RELAYED_USER } from "./proxy.ts";
 
 /** The user for whom another node makes a call. */
 export function relayedUser(headers: Headers): string | null {

@@ -23,7 +23,7 @@ import {
 import type { Credentials } from "../service/authentication.ts";
 import type { NodeCertificate } from "../tls/node_certificate.ts";
 import { PeerCredentials } from "../tls/peer_credentials.ts";
-import { Relay, type RelayRoutes } from "./relay.ts";
+import { Relay, type RelayRoutes } from "./proxy.ts";
 import { RequestPacer } from "./request_pacer.ts";
 import { StrangerOutput } from "./stranger_output.ts";
 import { StrangerPacer } from "./stranger_pacer.ts";

@@ -94,7 +94,7 @@ const FUNCTION_LINES_MAX = 70;
 
 /** Files that are longer, with the length they may not exceed. Only shrinks. */
 const LONG_FILES: Readonly<Record<string, number>> = {
-  "disk/disk.ts": 700,
+  "disk/replica_storage.ts": 700,
   "group/group.ts": 850,
   "replicate.ts": 800,
 };

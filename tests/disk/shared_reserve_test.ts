@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { fileBytes } from "../../disk/free_space.ts";
 import { SharedReserve } from "../../disk/shared_reserve.ts";
 import { Snapshots } from "../../disk/snapshots.ts";

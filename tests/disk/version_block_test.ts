@@ -18,7 +18,7 @@ import {
   blockOf,
   blocksOf,
 } from "../../disk/version_block.ts";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import { runs } from "../store/arbitrary.ts";

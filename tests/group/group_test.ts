@@ -12,7 +12,7 @@ import type { Request, WriteId } from "../../store/command.ts";
 import { defaultSettings, type Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Group } from "../../group/group.ts";
 import { Membership } from "../../service/membership.ts";

@@ -10,7 +10,7 @@ import { defaultSettings } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { Group } from "../../group/group.ts";
 import { OperationStatistics } from "../../grpc/operation_statistics.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";

@@ -5,7 +5,7 @@
  */
 
 import type { TestCluster } from "./cluster.ts";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { putEntry } from "./put_entry.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 

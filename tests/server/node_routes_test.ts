@@ -6,7 +6,7 @@ import type { HttpRoutes } from "../../server/http_routes.ts";
 import { NodeRoutes } from "../../server/node_routes.ts";
 import { imported, needs } from "../harness/needs.ts";
 
-const { isRelayed } = await imported(() => import("../../denokv/relay.ts"));
+const { isRelayed } = await imported(() => import("../../denokv/proxy.ts"));
 const PATHS = ["/", "/v2/snapshot_read", "/health", "/metrics", "/version"];
 
 needs(

@@ -9,7 +9,7 @@ import { defaultSettings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../store/user_change.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { Group } from "../../group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";

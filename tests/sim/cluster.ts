@@ -14,7 +14,7 @@
 
 import type { JoinRequest } from "../../group/join.ts";
 import type { Settings } from "../../base/config.ts";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { isInvited, isRejoined, nodeOfMember } from "../../peer/identity.ts";
 import {
   futureMembersOf,

@@ -8,7 +8,7 @@
 
 import { DatabaseSync } from "node:sqlite";
 import { assert } from "../../base/errors.ts";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { decodeFrame } from "../../disk/journal_frame.ts";
 import { SegmentsInMemory } from "../../disk/journal_segments.ts";
 import type { Position } from "../../replicate/log.ts";

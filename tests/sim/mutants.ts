@@ -140,7 +140,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "snapshot-brings-vote",
     what: "a snapshot replaces the term and vote by the leader's",
-    file: "disk/disk.ts",
+    file: "disk/replica_storage.ts",
     find: '"hard", { ...own.#hardState, commit: index }',
     replace: '"hard", { ...own.#hardState, ...this.#hardState, commit: index }',
   },
@@ -220,14 +220,14 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "vote-left-in-old-frames",
     what: "a commit omits the term and vote of the frames it covers",
-    file: "disk/disk.ts",
+    file: "disk/replica_storage.ts",
     find: 'this.rows.save("hard", this.#hardState);',
     replace: "",
   },
   {
     name: "old-log-after-snapshot",
     what: "entries replaced by a snapshot reappear after a restart",
-    file: "disk/disk.ts",
+    file: "disk/replica_storage.ts",
     find: "voidFrame: frame });",
     replace: "voidFrame: 0 });",
   },

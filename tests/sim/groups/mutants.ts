@@ -40,7 +40,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
   {
     name: "records-of-earlier-replica",
     what: "a new replica continues with the log of a deleted one",
-    file: "disk/disk.ts",
+    file: "disk/replica_storage.ts",
     find: "this.#start = { ...EMPTY_START, frame, voidFrame: frame };",
     replace: "this.#start = { ...EMPTY_START, frame };",
   },

@@ -1,5 +1,5 @@
 /**
- * A simulated node with replicas of many groups. It does what `node/member.ts` does, without sockets
+ * A simulated node with replicas of many groups. It does what `node/host.ts` does, without sockets
  * and files: the groups share a journal and their turns, and follow the catalogue.
  *
  * @module
@@ -13,7 +13,7 @@ import { Group } from "../../../group/group.ts";
 import { HostedGroups } from "../../../node/hosted_groups.ts";
 import type { JoinRequest } from "../../../group/join.ts";
 import type { NodeLocation } from "../../../placement/placement.ts";
-import { Turns } from "../../../node/turns.ts";
+import { Turns } from "../../../node/ready_cycles.ts";
 import { isInvited, nodeOfMember } from "../../../peer/identity.ts";
 import type {
   MemberId,
@@ -29,7 +29,7 @@ import type { Random } from "../random.ts";
 import { SimFiles } from "./files.ts";
 import type { NodeReplica, OpenNodeReplica } from "./replica.ts";
 
-/** As in `node/member.ts`: after a pause, at most this many ticks are made up for. */
+/** As in `node/host.ts`: after a pause, at most this many ticks are made up for. */
 const CATCH_UP_TICKS_MAX = 2;
 
 /** What a node needs from the simulation. */
@@ -249,7 +249,7 @@ export class SimNode {
   ): void {
     this.whenAvailable(() => {
       if (message.type === "snapshot") {
-        // `node/member.ts` refuses snapshots for groups that it doesn't have.
+        // `node/host.ts` refuses snapshots for groups that it doesn't have.
         if (id !== DEFAULT && this.groups!.get(id) === undefined) return;
         this.#arrived.set(nameOf(id, message.meta), snapshot!);
       }

@@ -1,7 +1,7 @@
 /**
  * Passes requests of Deno KV's clients on to another node if this one can't serve them itself: because
  * its full disk takes no more log entries, or because it has no replica of the database.
- * `server/relay.ts` does the same for gRPC.
+ * `server/proxy.ts` does the same for gRPC.
  *
  * They go to the other node's address for gRPC, the only one that every node may connect to.
  *
@@ -18,7 +18,7 @@ import type {
   HttpRequest,
   HttpResponse,
 } from "../server/http_routes.ts";
-import { EPOCH, RELAYED } from "../server/relay.ts";
+import { EPOCH, RELAYED } from "../server/proxy.ts";
 import type { RelayTarget } from "../service/databases.ts";
 
 const HEADERS: readonly string[] = [

@@ -27,7 +27,7 @@ const WRITE = {
 /** A node whose writes get the given revision. */
 async function start(revision: number, relayTo: () => string | null) {
   const { KvConnect } = await import("../../denokv/kv_connect.ts");
-  const { isRelayed } = await import("../../denokv/relay.ts");
+  const { isRelayed } = await import("../../denokv/proxy.ts");
   const { NodeRoutes } = await import("../../server/node_routes.ts");
   const { GrpcServer } = await import("../../server/server.ts");
   const server = new GrpcServer();

@@ -12,7 +12,7 @@ needs(
   NODE_NEEDS,
   "member: after a failed fsync, closing it writes nothing and reports the failure",
   async () => {
-    const { Member } = await import("../../node/member.ts");
+    const { Member } = await import("../../node/host.ts");
     const { PeerCredentials } = await import(
       "../../tls/peer_credentials.ts"
     );

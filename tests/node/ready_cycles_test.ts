@@ -1,7 +1,7 @@
 /** The turns that all groups of a node take together. */
 
 import { assertEquals } from "@std/assert";
-import { Turns } from "../../node/turns.ts";
+import { Turns } from "../../node/ready_cycles.ts";
 
 Deno.test("turns: a group that is closed in the middle of a turn doesn't continue it", () => {
   const callbacks: (() => void)[] = [];

@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { crc32 } from "node:zlib";
-import { Disk } from "../../disk/disk.ts";
+import { Disk } from "../../disk/replica_storage.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";

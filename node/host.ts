@@ -12,7 +12,7 @@ import { LIMITS } from "../base/limits.ts";
 import type { LogFields, Logger } from "../base/log.ts";
 import { randomHex } from "../base/random.ts";
 import { BackgroundCheckpointer } from "../disk/checkpointer.ts";
-import { Disk } from "../disk/disk.ts";
+import { Disk } from "../disk/replica_storage.ts";
 import { availableBytes } from "../disk/free_space.ts";
 import { Snapshots } from "../disk/snapshots.ts";
 import {
@@ -41,7 +41,7 @@ import { ReplicaFiles } from "./replica_files.ts";
 import { SnapshotQueue } from "./snapshot_sender.ts";
 import { removed } from "./start_decision.ts";
 import type { WeakestShard } from "./status.ts";
-import { Turns } from "./turns.ts";
+import { Turns } from "./ready_cycles.ts";
 
 /** The group that all nodes belong to. */
 const GROUP = "default";
