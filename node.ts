@@ -10,22 +10,22 @@ import { AssertionError, DkvError } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./denokv/kv_connect.ts";
-import { isRelayed } from "./denokv/proxy.ts";
+import { isProxied } from "./denokv/proxy.ts";
 import { EtcdServices } from "./etcd/services.ts";
 import { NodeRoutes } from "./server/node_routes.ts";
 import { textResponse } from "./server/http_routes.ts";
-import type { RelayedCall } from "./server/proxy.ts";
+import type { ProxiedCall } from "./server/proxy.ts";
 import { GrpcServer } from "./server/server.ts";
 import { GrpcServices } from "./grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
 import {
   Databases,
-  type RelayTarget,
+  type ProxyTarget,
   shardOfGroup,
   targetForDefault,
 } from "./service/databases.ts";
 import type { OpenReplica } from "./node/hosted_groups.ts";
-import { Member } from "./node/host.ts";
+import { NodeHost } from "./node/host.ts";
 import { NodeMetrics } from "./node/metrics.ts";
 import { mayReach } from "./node/peer_addresses.ts";
 import { checkRuntime } from "./node/runtime_check.ts";
@@ -93,7 +93,7 @@ export class Node {
   readonly #ended = Promise.withResolvers<unknown>();
   #identity: Identity;
   /** Null while the data directory is empty. */
-  #member: Member | null = null;
+  #member: NodeHost | null = null;
   /** Null until the node takes part in the cluster. */
   #services: Services | null = null;
   #databases: Databases | null = null;
@@ -142,10 +142,10 @@ export class Node {
     });
     this.#known = new KnownMembers(directory);
     this.#server = new GrpcServer({
-      vital: PEER_SERVICE,
+      priority: PEER_SERVICE,
       readable: directory,
       tls: this.#certificate,
-      relayTo: (call) => this.#relayTo(call),
+      proxyTo: (call) => this.#proxyTo(call),
       checkEpoch: (epoch) => this.#databases?.checkEpoch(epoch),
       databaseOf: (credentials) => this.#databases?.ofUser(credentials),
       refusalOfLogin: (credentials) =>
@@ -196,7 +196,7 @@ export class Node {
     this.#member?.health.stop();
     this.#services?.denoKv.stop();
     await this.#http.drain(STOP_GRACE_MS);
-    if (wasRunning) await this.#member?.handOver();
+    if (wasRunning) await this.#member?.transferLeadership();
     await this.#member?.disconnect();
     if (wasRunning) {
       // The last responses are sent in the next iterations of the event loop. Then close the rest.
@@ -218,7 +218,7 @@ export class Node {
   }
 
   /** The response of `Cluster.Status`. */
-  #status(member: Member, identity: MemberIdentity): Record<string, unknown> {
+  #status(member: NodeHost, identity: MemberIdentity): Record<string, unknown> {
     return statusOf({
       config: this.#options.config,
       identity,
@@ -255,23 +255,23 @@ export class Node {
   }
 
   /** The node that must serve a call; null for this one. */
-  #relayTo(
-    { path, credentials, database = "default" }: RelayedCall,
-  ): RelayTarget | null {
+  #proxyTo(
+    { path, credentials, database = "default" }: ProxiedCall,
+  ): ProxyTarget | null {
     const member = this.#member;
     const databases = this.#databases;
     if (member === null || databases === null) return null;
     // This node refuses strangers itself, so that they can't take the place of others.
-    if (databases.main.isStranger(credentials)) return null;
+    if (databases.main.isUnauthenticated(credentials)) return null;
     // Only the leader of `default` knows how busy the databases are.
     const target = path === LIST_DATABASES
       ? targetForDefault(member.leaderAddress)
-      : databases.relayTo(database);
+      : databases.proxyTo(database);
     if (target === null) return null;
     const { authentication } = databases.main;
     return {
       ...target,
-      isDoubtful: !authentication.mayUse(credentials, database),
+      isUnverified: !authentication.mayUse(credentials, database),
     };
   }
 
@@ -318,7 +318,7 @@ export class Node {
     return new NodeRoutes({
       config,
       denoKv: {
-        isRelayed,
+        isProxied,
         // Clients try again after 503, but not after 404.
         route: (request) =>
           this.#services === null
@@ -331,7 +331,7 @@ export class Node {
         },
       },
       writeMetrics: (text) => this.#writeMetrics(text),
-      onDefect: (error) => this.#fail(error),
+      onFatalError: (error) => this.#fail(error),
     });
   }
 
@@ -368,9 +368,9 @@ export class Node {
     } else logger.info("joining the cluster as a new member");
   }
 
-  #open(identity: MemberIdentity): Member {
+  #open(identity: MemberIdentity): NodeHost {
     const { config, directory, logger } = this.#options;
-    return new Member({
+    return new NodeHost({
       config,
       directory,
       identity,
@@ -385,7 +385,7 @@ export class Node {
     });
   }
 
-  #serve(member: Member, identity: MemberIdentity): void {
+  #serve(member: NodeHost, identity: MemberIdentity): void {
     const { config, id, logger } = this.#options;
     const { address, http } = nodeOf(config, id);
     member.start();
@@ -401,7 +401,7 @@ export class Node {
   }
 
   #serviceOptions(
-    member: Member,
+    member: NodeHost,
     { disk, group }: Omit<OpenReplica, "halt">,
   ): ServiceOptions {
     const { config, id, logger } = this.#options;
@@ -417,10 +417,10 @@ export class Node {
     };
   }
 
-  #makeServices(member: Member, identity: MemberIdentity): Services {
+  #makeServices(member: NodeHost, identity: MemberIdentity): Services {
     const { config, id, logger } = this.#options;
     const { settings } = config;
-    const onDefect = (error: unknown) => this.#fail(error);
+    const onFatalError = (error: unknown) => this.#fail(error);
     const makeService = (
       replica: Omit<OpenReplica, "halt">,
       database: string,
@@ -434,7 +434,7 @@ export class Node {
     const databases = new Databases({
       nodeId: id,
       main: service,
-      relayMainTo: () => member.relayTo,
+      proxyMainTo: () => member.proxyTo,
       catalogue: () => member.group.store.catalogue,
       isConnected: (host) => member.isUp(host),
       addressOf: (nodeId) => member.addressOf(nodeId),
@@ -452,7 +452,7 @@ export class Node {
       serviceOf: (database: string) => databases.serviceOf(database),
       nodeId: id,
       isSecure: this.#credentials.isSecure,
-      onDefect,
+      onFatalError,
       log: (text: string, fields: LogFields) => logger.error(text, fields),
     };
     const grpc = new GrpcServices({
@@ -478,7 +478,7 @@ export class Node {
       ...context,
       databases,
       config,
-      relayTls: () => this.#credentials.tlsOptions(null),
+      proxyTls: () => this.#credentials.tlsOptions(null),
     });
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);
@@ -569,7 +569,7 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 /** What the status says about the database that a client uses, in place of `default`. */
 async function databaseStatus(
   name: string,
-  { databases, member }: { databases: Databases; member: Member },
+  { databases, member }: { databases: Databases; member: NodeHost },
 ): Promise<Record<string, unknown>> {
   await databases.learnOf(name);
   const shards = databases.shardsOf(name);

@@ -212,7 +212,7 @@ export function decodeStatus(bytes: Uint8Array): NodeStatus {
     shards: 0,
     weakestShard: "",
     spareReplicas: 0,
-    relays: false,
+    proxies: false,
     database: "",
     members,
   };
@@ -240,7 +240,7 @@ export function decodeStatus(bytes: Uint8Array): NodeStatus {
     else if (tag === 21 << 3) status.shards = reader.int64();
     else if (tag === (22 << 3 | 2)) status.weakestShard = reader.string();
     else if (tag === 23 << 3) status.spareReplicas = reader.int64();
-    else if (tag === 24 << 3) status.relays = reader.int64() !== 0;
+    else if (tag === 24 << 3) status.proxies = reader.int64() !== 0;
     else if (tag === (25 << 3 | 2)) status.database = reader.string();
     else reader.skip(tag);
   }

@@ -88,7 +88,7 @@ export class Endpoint {
   /** True if its last status named a leader and it hasn't been avoided since. */
   serving = false;
   /** True if it has no replica of the database, and would pass reads on. */
-  relays = false;
+  proxies = false;
   /** When it was last avoided, by `performance.now()`. */
   avoidedMs = -Infinity;
   readonly #connection: NodeConnection;
@@ -195,7 +195,7 @@ export class Endpoints {
     for (let tries = 0; tries < this.all.length; tries++) {
       this.#readerAt = (this.#readerAt + 1) % this.all.length;
       const endpoint = this.all[this.#readerAt] as Endpoint;
-      const hasData = endpoint.serving && !endpoint.relays;
+      const hasData = endpoint.serving && !endpoint.proxies;
       if (hasData && endpoint !== this.#current) return endpoint;
     }
     return this.#current;
@@ -439,7 +439,7 @@ export class Endpoints {
   ): Promise<{ leads: boolean; serves: boolean }> {
     const status = await endpoint.status({ timeoutMs: PROBE_MS });
     endpoint.nodeId = status.nodeId;
-    endpoint.relays = status.relays;
+    endpoint.proxies = status.proxies;
     if (status.shards > 0) {
       this.shards = status.shards;
       this.shardedDatabase = status.database;
@@ -465,7 +465,7 @@ export class Endpoints {
       this.#recheck = undefined;
     }
     for (const endpoint of this.all) {
-      if (endpoint.serving && !endpoint.relays) continue;
+      if (endpoint.serving && !endpoint.proxies) continue;
       this.#query(endpoint).catch((error) => {
         this.avoid(endpoint, error);
         endpoint.reset();

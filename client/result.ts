@@ -337,7 +337,7 @@ export interface NodeStatus {
   /** How many nodes it can lose before it refuses writes; negative if it already does. */
   readonly spareReplicas: number;
   /** True if the node passes requests for the client's database on to another node. */
-  readonly relays: boolean;
+  readonly proxies: boolean;
   /** The name of the client's database if it is sharded; otherwise empty. */
   readonly database: string;
   /** All members of the cluster, including this node. */

@@ -51,8 +51,8 @@ import {
   type StoredDenoKvValue,
   toVersionstamp,
 } from "../store/denokv_value.ts";
-import type { RelayTarget } from "../service/databases.ts";
-import { epochNeeded, isRelayed, relay } from "./proxy.ts";
+import type { ProxyTarget } from "../service/databases.ts";
+import { epochNeeded, isProxied, proxy } from "./proxy.ts";
 import { SnapshotReads } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
 import type {
@@ -72,8 +72,8 @@ export interface KvConnectOptions {
   readonly config: Config;
   /** Whether this node has a certificate, and serves clients only over TLS. */
   readonly isSecure: boolean;
-  readonly relayTls: () => PeerTlsOptions | null;
-  readonly onDefect: (error: unknown) => void;
+  readonly proxyTls: () => PeerTlsOptions | null;
+  readonly onFatalError: (error: unknown) => void;
   readonly log: (text: string, fields: LogFields) => void;
 }
 
@@ -83,7 +83,7 @@ export interface ClusterDatabases {
   groupOf(name: string): string;
   serviceOf(name: string): Service;
   /** The node to which requests must be passed on; null if this one serves them. */
-  relayTo(name: string): RelayTarget | null;
+  proxyTo(name: string): ProxyTarget | null;
   /** Throws if the catalogue of this node is older. */
   checkEpoch(epoch: number): void;
   /** Those whose groups this node leads, except `default`. */
@@ -97,7 +97,7 @@ const DATA_PATH = "/v2/";
 const METADATA_TTL_MS = 24 * 3_600_000;
 const METADATA_BYTES_MAX = 16 * 1024;
 /** The size of the body if the token is unknown. */
-const DOUBTFUL_BYTES_MAX = 16 * 1024;
+const UNVERIFIED_BYTES_MAX = 16 * 1024;
 /** How long a write waits for its result: much longer than an election. */
 const WRITE_WAIT_MS = 60_000;
 const VERSIONSTAMP_BYTES = 10;
@@ -262,21 +262,21 @@ export class KvConnect {
       const { databases } = this.#options;
       const { home } = access.database;
       databases.checkEpoch(epochNeeded(request));
-      const target = isRelayed(request) ? null : databases.relayTo(home);
+      const target = isProxied(request) ? null : databases.proxyTo(home);
       return target === null
         ? await handler.call(this, access, body, client)
-        : await relay(request, {
+        : await proxy(request, {
           ...target,
           body,
-          tls: this.#options.relayTls(),
+          tls: this.#options.proxyTls(),
         });
     };
     const length = Number(request.header("content-length") ?? 0);
-    if (known === null && length > DOUBTFUL_BYTES_MAX) throw unauthorized();
+    if (known === null && length > UNVERIFIED_BYTES_MAX) throw unauthorized();
     return {
       name,
       hasLogin: known !== null,
-      bytesMax: known === null ? DOUBTFUL_BYTES_MAX : LIMITS.httpBodyBytesMax,
+      bytesMax: known === null ? UNVERIFIED_BYTES_MAX : LIMITS.httpBodyBytesMax,
       respond: (body, client) =>
         respond(body, client)
           .catch((error) => this.#errorResponse(error, isWrite)),

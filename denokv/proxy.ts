@@ -18,8 +18,8 @@ import type {
   HttpRequest,
   HttpResponse,
 } from "../server/http_routes.ts";
-import { EPOCH, RELAYED } from "../server/proxy.ts";
-import type { RelayTarget } from "../service/databases.ts";
+import { EPOCH, PROXIED } from "../server/proxy.ts";
+import type { ProxyTarget } from "../service/databases.ts";
 
 const HEADERS: readonly string[] = [
   "authorization",
@@ -29,8 +29,8 @@ const HEADERS: readonly string[] = [
 ];
 
 /** True for a request that another node has passed on. Browsers always send an origin with POST. */
-export function isRelayed(request: HttpRequest): boolean {
-  return request.header(RELAYED) !== null && request.header("origin") === null;
+export function isProxied(request: HttpRequest): boolean {
+  return request.header(PROXIED) !== null && request.header("origin") === null;
 }
 
 /** The epoch of the catalogue that a request needs; 0 unless another node has passed it on. */
@@ -38,7 +38,7 @@ export function epochNeeded(request: HttpRequest): number {
   return Number(request.header(EPOCH) ?? 0);
 }
 
-interface RelayOptions extends RelayTarget {
+interface ProxyOptions extends ProxyTarget {
   readonly body: Uint8Array;
   /** Null without encryption. */
   readonly tls: PeerTlsOptions | null;
@@ -49,9 +49,9 @@ interface RelayOptions extends RelayTarget {
  *
  * @throws {DkvError} UNREACHABLE if the node didn't get the request, OUTCOME_UNKNOWN if it may have.
  */
-export async function relay(
+export async function proxy(
   request: HttpRequest,
-  options: RelayOptions,
+  options: ProxyOptions,
 ): Promise<HttpResponse> {
   const { address } = options;
   try {
@@ -61,7 +61,7 @@ export async function relay(
       status: response.statusCode ?? 502,
       type: response.headers["content-type"] ?? "application/octet-stream",
       body: isStream
-        ? new RelayedStream(response)
+        ? new ProxiedStream(response)
         : joinBytes(await Array.fromAsync(response)),
     };
   } catch (cause) {
@@ -76,10 +76,10 @@ export async function relay(
 
 function send(
   { method, path, header }: HttpRequest,
-  { body, address, epoch, tls }: RelayOptions,
+  { body, address, epoch, tls }: ProxyOptions,
 ): Promise<IncomingMessage> {
   const headers: Record<string, string | number> = {
-    [RELAYED]: "1",
+    [PROXIED]: "1",
     [EPOCH]: epoch,
     "content-length": body.length,
   };
@@ -100,7 +100,7 @@ function send(
 }
 
 /** The response to a watch. */
-class RelayedStream implements BodySource {
+class ProxiedStream implements BodySource {
   readonly #response: IncomingMessage;
   readonly #parts: AsyncIterator<Uint8Array>;
 

@@ -76,13 +76,13 @@ export interface DiskTimes {
   readonly commit: Histogram;
 }
 
-/** How to open a {@linkcode Disk}. */
-export interface DiskOptions {
+/** How to open a {@linkcode ReplicaStorage}. */
+export interface ReplicaStorageOptions {
   /** The SQLite file, or ":memory:" for a simulated disk. */
   readonly path: string;
   /** The configuration of a new disk. */
   readonly bootstrap: Configuration;
-  /** The rows that a disk in memory starts with: the result of {@linkcode Disk.copy}. */
+  /** The rows that a disk in memory starts with: the result of {@linkcode ReplicaStorage.copy}. */
   readonly image?: Uint8Array | undefined;
   /** The group of the replica. Default: `default`. */
   readonly group?: string;
@@ -96,9 +96,9 @@ export interface DiskOptions {
   readonly isCopy?: boolean;
   /** See {@linkcode JournalOptions}. */
   readonly segmentBytes?: number;
-  /** {@linkcode Disk.tidy} commits after this many bytes of the log. */
+  /** {@linkcode ReplicaStorage.maintain} commits after this many bytes of the log. */
   readonly commitBytes?: number;
-  /** How many calls of {@linkcode Disk.commitSoon} it takes to commit. Default: 1. */
+  /** How many calls of {@linkcode ReplicaStorage.commitSoon} it takes to commit. Default: 1. */
   readonly commitCalls?: number;
   /** Default: none. */
   readonly reserve?: Reserve;
@@ -125,10 +125,10 @@ const COMMIT_BYTES = 4 * 1024 * 1024;
 const LATE_COMMITS = 4;
 
 /** The disk of one replica. */
-export class Disk implements LogStorage {
+export class ReplicaStorage implements LogStorage {
   /** The rows of the store. */
   readonly rows: SqliteRows;
-  readonly #options: DiskOptions;
+  readonly #options: ReplicaStorageOptions;
   readonly #path: string;
   readonly #segments: Segments;
   readonly #commitBytes: number;
@@ -142,7 +142,7 @@ export class Disk implements LogStorage {
   /** Size of the log entries written since the last commit. */
   #uncommittedBytes = 0;
   #isCommitWanted = false;
-  /** How often {@linkcode Disk.commitSoon} was called since the last commit. */
+  /** How often {@linkcode ReplicaStorage.commitSoon} was called since the last commit. */
   #commitCalls = 0;
 
   /**
@@ -151,7 +151,7 @@ export class Disk implements LogStorage {
    * @throws {DkvError} DATA_CORRUPT if they are damaged, DISK_FULL, or CONFIG_INVALID if
    * another process has them open.
    */
-  constructor(options: DiskOptions) {
+  constructor(options: ReplicaStorageOptions) {
     const { path, image, checkpointer, reserve, isCopy = false } = options;
     const { cacheBytes, sharedReserve } = options;
     this.#options = options;
@@ -332,7 +332,7 @@ export class Disk implements LogStorage {
    * Makes everything written so far durable. If the rows have to wait for space, the journal keeps
    * their entries.
    *
-   * @throws {DkvError} as {@linkcode Disk.sync}
+   * @throws {DkvError} as {@linkcode ReplicaStorage.sync}
    */
   commit(): void {
     this.sync();
@@ -344,7 +344,7 @@ export class Disk implements LogStorage {
     this.#afterCommit();
   }
 
-  /** Makes the next {@linkcode Disk.tidy} commit. */
+  /** Makes the next {@linkcode ReplicaStorage.maintain} commit. */
   commitSoon(): void {
     const { commitCalls = 1 } = this.#options;
     if (this.dirty && ++this.#commitCalls >= commitCalls) {
@@ -352,7 +352,7 @@ export class Disk implements LogStorage {
     }
   }
 
-  /** Makes the next {@linkcode Disk.tidy} commit, so that the journal can release what it covers. */
+  /** Makes the next {@linkcode ReplicaStorage.maintain} commit, so that the journal can release what it covers. */
   releaseJournal(): void {
     this.#markFrame();
     this.#isCommitWanted = true;
@@ -368,8 +368,8 @@ export class Disk implements LogStorage {
    * Does maintenance that can wait: allocates space, and commits if enough was written. Returns true if
    * it committed.
    */
-  tidy(): boolean {
-    this.rows.tidy();
+  maintain(): boolean {
+    this.rows.maintain();
     // On a full disk, only `makeSpace` retries this, because it costs more than a sync.
     if (!this.#journal.full) this.#run(() => this.#journal.reserve());
     const isDue = this.#uncommittedBytes >= this.#commitBytes ||
@@ -457,7 +457,7 @@ export class Disk implements LogStorage {
   /**
    * Replaces all rows with those in `file`, and keeps this replica's term and vote. The switch is
    * one rename, so a crash leaves either the old state or the new one. The new rows mark the frames
-   * of the old journal as void. The file must have passed {@linkcode Disk.verifyCopy}.
+   * of the old journal as void. The file must have passed {@linkcode ReplicaStorage.verifyCopy}.
    */
   installSnapshot(file: string, meta: SnapshotMeta): void {
     assert(
@@ -500,7 +500,7 @@ export class Disk implements LogStorage {
    * @throws {DkvError} DATA_CORRUPT
    */
   static verifyCopy(file: string, bootstrap: Configuration): SnapshotMeta {
-    const disk = new Disk({ path: file, bootstrap, isCopy: true });
+    const disk = new ReplicaStorage({ path: file, bootstrap, isCopy: true });
     try {
       disk.verify();
       const { appliedIndex, appliedTerm } = disk.#storeState;
@@ -551,13 +551,15 @@ export class Disk implements LogStorage {
     return { start, frame, voidFrame };
   }
 
-  #openCopy({ path, image }: { path: string; image?: Uint8Array }): Disk {
+  #openCopy(
+    { path, image }: { path: string; image?: Uint8Array },
+  ): ReplicaStorage {
     const { bootstrap } = this.#options;
-    return new Disk({ path, bootstrap, image, isCopy: true });
+    return new ReplicaStorage({ path, bootstrap, image, isCopy: true });
   }
 
   /** Turns a copy of another replica's rows into the next state of this replica's disk. */
-  #becomeSnapshot(meta: SnapshotMeta, own: Disk): void {
+  #becomeSnapshot(meta: SnapshotMeta, own: ReplicaStorage): void {
     const { appliedIndex, appliedTerm } = this.#storeState;
     const { index, term } = meta;
     if (appliedIndex !== index || appliedTerm !== term) {

@@ -6,7 +6,7 @@
  */
 
 import { backup, DatabaseSync } from "node:sqlite";
-import { Disk } from "./replica_storage.ts";
+import { ReplicaStorage } from "./replica_storage.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 
@@ -14,7 +14,7 @@ export interface CopyRequest {
   /** What to copy; null to verify an existing copy. */
   readonly source: string | null;
   readonly target: string;
-  /** As in {@linkcode DiskOptions}. */
+  /** As in {@linkcode ReplicaStorageOptions}. */
   readonly bootstrap: Configuration;
 }
 
@@ -53,7 +53,7 @@ async function copy(
 ): Promise<CopyResult> {
   try {
     if (source !== null) await copyFile(source, target);
-    return { meta: Disk.verifyCopy(target, bootstrap) };
+    return { meta: ReplicaStorage.verifyCopy(target, bootstrap) };
   } catch (error) {
     const isCorrupt = error instanceof DkvError &&
       error.code === "DATA_CORRUPT";

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Disk } from "./replica_storage.ts";
+import type { ReplicaStorage } from "./replica_storage.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
@@ -147,7 +147,7 @@ export class Snapshots {
   }
 
   /** Replaces the state of the disk with the snapshot that was received for `meta`, and returns its keys. */
-  install(disk: Disk, meta: SnapshotMeta): KeyLoader {
+  install(disk: ReplicaStorage, meta: SnapshotMeta): KeyLoader {
     const arrived = this.#arrived.get(nameOf(meta));
     assert(
       arrived !== undefined,

@@ -118,7 +118,7 @@ export class SqliteRows implements Rows {
   /**
    * Writes buffered versions to SQLite if they fill a block. Call it while no client is waiting.
    */
-  tidy(): void {
+  maintain(): void {
     if (this.#versions.shouldFlush) this.#flushVersions();
   }
 

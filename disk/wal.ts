@@ -172,7 +172,7 @@ export class WriteAheadLog {
   checkpointIfDue(): void {
     const restBytes = this.#measure();
     this.#measureRoom();
-    // On a full disk, only `Disk.makeSpace` retries, because a checkpoint costs more than a commit.
+    // On a full disk, only `ReplicaStorage.makeSpace` retries, because a checkpoint costs more than a commit.
     if (this.#full) return;
     const limitBytes = Math.max(this.#reserveBytes / 2, LIMIT_BYTES_MIN);
     const isLate = this.#bytes >= limitBytes + limitBytes / LATE_PARTS;

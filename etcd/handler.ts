@@ -52,7 +52,7 @@ export interface EtcdOptions {
   /** Whether this node has permission to connect to `host:port`. */
   mayReach(address: string): boolean;
   /** Called after a failed assertion or if data is corrupt; stops the node. */
-  onDefect(error: unknown): void;
+  onFatalError(error: unknown): void;
   log(text: string, fields: Record<string, unknown>): void;
 }
 

@@ -22,7 +22,7 @@ import {
   type Request,
 } from "../store/command.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { Disk } from "../disk/replica_storage.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Effect, Input } from "../replicate/effect.ts";
 import { assert, DkvError, unreachable } from "../base/errors.ts";
 import { foundingRequests } from "./founding.ts";
@@ -46,7 +46,7 @@ import {
 } from "./membership_changes.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
-import { GroupSleep } from "./quiescence.ts";
+import { Quiescence } from "./quiescence.ts";
 import { joinChange, type JoinRequest, promotableLearners } from "./join.ts";
 import { describeConfiguration } from "../replicate/members.ts";
 import type {
@@ -86,7 +86,7 @@ export class Group {
   readonly stateCheck = new StateCheck();
   readonly #options: GroupOptions;
   readonly #out: GroupOutputs;
-  readonly #disk: Disk;
+  readonly #disk: ReplicaStorage;
   readonly #core: Replica;
   readonly #proposals: Proposals;
   readonly #reads: PendingReads;
@@ -120,7 +120,7 @@ export class Group {
   #scheduledCommit: Index | null = null;
 
   readonly #clock: LogClock;
-  readonly sleep: GroupSleep;
+  readonly quiescence: Quiescence;
   /** The remaining parts of the turn. */
   #parts: ("apply" | "persist")[] = [];
 
@@ -160,7 +160,7 @@ export class Group {
     this.#appliedTerm = disk.storeState.appliedTerm;
     this.#written = { term: disk.term(disk.lastIndex), index: disk.lastIndex };
     this.#core = new Replica(replicaOptions(options));
-    this.sleep = new GroupSleep(this, options.outputs);
+    this.quiescence = new Quiescence(this, options.outputs);
   }
 
   // ---------------------------------------------------------------- state
@@ -210,7 +210,7 @@ export class Group {
 
   /** Call every `settings.tickMs`. */
   tick(): void {
-    if (this.sleep.tick()) return this.#onSleepingTick();
+    if (this.quiescence.tick()) return this.#onQuiescentTick();
     this.#inbox.push({ type: "tick" });
     this.#out.wake();
   }
@@ -218,7 +218,7 @@ export class Group {
   /** Takes a message from another replica. */
   receive(message: Message): void {
     if (message.to !== this.member || message.type === "load") return;
-    this.sleep.received(message);
+    this.quiescence.received(message);
     this.fullDisks.received(message, this.#core.configuration);
     const clientsWait = message.type === "forward" ||
       message.type === "readIndex" ||
@@ -243,7 +243,7 @@ export class Group {
       case "configureRefused":
         return this.#changes.refused(message);
       case "sleep":
-        return this.sleep.requested(message);
+        return this.quiescence.requested(message);
       case "stateHash":
         return this.stateCheck.receive(message, this);
       case "append":
@@ -367,15 +367,15 @@ export class Group {
 
   /** Runs a whole turn. */
   turn(): void {
-    this.beginTurn();
-    while (this.continueTurn());
+    this.beginCycle();
+    while (this.continueCycle());
   }
 
   /**
    * Runs the first part of a turn, up to the fsync. Returns true if it sent entries as the leader:
-   * if they leave before {@linkcode continueTurn}, the followers sync while the leader does.
+   * if they leave before {@linkcode continueCycle}, the followers sync while the leader does.
    */
-  beginTurn(): boolean {
+  beginCycle(): boolean {
     this.#hasSentEntries = false;
     const inbox = this.#inbox;
     this.#inbox = [];
@@ -401,13 +401,13 @@ export class Group {
    * Runs the next part of the turn. Returns true if there is another one; messages and responses
    * should be sent before it. Inputs that arrive between two parts are handled in the next turn.
    */
-  continueTurn(): boolean {
+  continueCycle(): boolean {
     if (this.#parts.shift() === "persist") this.#persist();
     else this.#apply();
     const [next] = this.#parts;
     if (next === "persist" && this.#hasToPersist) return true;
     if (next === "apply" && this.#committed.length > 0) return true;
-    if (next !== undefined) return this.continueTurn();
+    if (next !== undefined) return this.continueCycle();
     const isMore = this.#hasToPersist || this.#committed.length > 0 ||
       this.#inbox.length > 0;
     if (isMore) this.#out.wake();
@@ -428,14 +428,14 @@ export class Group {
 
   /** Call for each request. */
   #admit(): void {
-    this.sleep.disturb();
+    this.quiescence.disturb();
     if (!this.isClosed) return;
     const text = "The node is stopping. Nothing was changed";
     throw new DkvError("SHUTTING_DOWN", text);
   }
 
   #input(input: GroupInput): void {
-    this.sleep.disturb();
+    this.quiescence.disturb();
     this.#inbox.push(input);
     this.#out.wake();
   }
@@ -744,10 +744,12 @@ export class Group {
   }
 
   /** The history ages during sleep, too. A compaction wakes the group. */
-  #onSleepingTick(): void {
+  #onQuiescentTick(): void {
     this.#clock.tick({ hasLeader: true });
     if (this.watchers.size > 0) this.watchers.tick(true);
-    if (!this.sleep.isHousekeepingDue && !this.rowRemoval.isRunning) return;
+    if (!this.quiescence.isHousekeepingDue && !this.rowRemoval.isRunning) {
+      return;
+    }
     this.#removeRows();
     this.#disk.commitSoon();
     if (this.#core.role === "leader") this.#compactHistory();

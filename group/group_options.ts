@@ -6,7 +6,7 @@
 
 import type { DatabaseLoad } from "../base/database_load.ts";
 import type { Settings } from "../base/config.ts";
-import type { Disk } from "../disk/replica_storage.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { ChangeRefusal } from "./membership_changes.ts";
 import type { ProposalsOptions } from "./proposals.ts";
@@ -35,7 +35,7 @@ export interface GroupOutputs {
   /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
   sendSnapshot(to: MemberId, term: Term): void;
   /** Replaces the state on disk with the snapshot that was received for `meta`, and returns its keys. */
-  installSnapshot(disk: Disk, meta: SnapshotMeta): KeyLoader;
+  installSnapshot(disk: ReplicaStorage, meta: SnapshotMeta): KeyLoader;
   /** Whether the node of a member is up. Absent for a group that never sleeps. */
   isReachable?(member: MemberId): boolean;
   /** Called when users or roles may have changed. Only `default` has any. */
@@ -56,7 +56,7 @@ export interface GroupOutputs {
 export interface GroupOptions {
   id: string;
   member: MemberId;
-  disk: Disk;
+  disk: ReplicaStorage;
   settings: Settings;
   /** For random election timeouts. */
   seed: number;

@@ -14,7 +14,7 @@
  */
 
 import { LIMITS } from "../base/limits.ts";
-import type { Disk } from "../disk/replica_storage.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Index, MemberId } from "../replicate/message.ts";
 
 /**
@@ -53,7 +53,7 @@ export class LogRetention {
   /** The index up to which the log may be dropped. */
   target(
     disk: Pick<
-      Disk,
+      ReplicaStorage,
       | "beforeNewest"
       | "firstIndex"
       | "logBytes"

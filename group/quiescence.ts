@@ -49,10 +49,10 @@ export interface Sleeper {
   readonly store: { readonly nextLeaseDeadlineMs: number | null };
 }
 
-export class GroupSleep {
+export class Quiescence {
   readonly #group: Sleeper;
   readonly #out: Pick<GroupOutputs, "isReachable" | "send">;
-  #isAsleep = false;
+  #isQuiescent = false;
   #idleTicks = 0;
 
   constructor(
@@ -67,17 +67,17 @@ export class GroupSleep {
   tick(): boolean {
     const { role, leader } = this.#group.core;
     this.#idleTicks++;
-    if (this.#isAsleep) {
+    if (this.#isQuiescent) {
       const isLed = role === "leader" ||
         this.#idleTicks % LEADER_CHECK_TICKS !== 0 ||
         leader !== null && this.#out.isReachable?.(leader);
       if (!isLed) this.disturb();
     } else if (role === "leader" && this.#mayBegin()) this.#begin();
-    return this.#isAsleep;
+    return this.#isQuiescent;
   }
 
-  get isAsleep(): boolean {
-    return this.#isAsleep;
+  get isQuiescent(): boolean {
+    return this.#isQuiescent;
   }
 
   get isHousekeepingDue(): boolean {
@@ -86,7 +86,7 @@ export class GroupSleep {
 
   /** Call when there is work to do. */
   disturb(): void {
-    this.#isAsleep = false;
+    this.#isQuiescent = false;
     this.#idleTicks = 0;
   }
 
@@ -94,14 +94,14 @@ export class GroupSleep {
   received(message: Message): void {
     const isRoutine = ROUTINE.has(message.type) ||
       message.type === "append" && message.entries.length === 0;
-    if (isRoutine) this.#isAsleep = false;
+    if (isRoutine) this.#isQuiescent = false;
     else this.disturb();
   }
 
   /** The leader sleeps. If this replica can't, it soon campaigns, which wakes the leader. */
   requested({ from, term, index }: Message & { type: "sleep" }): void {
     const { core } = this.#group;
-    this.#isAsleep = from === core.leader && term === core.term &&
+    this.#isQuiescent = from === core.leader && term === core.term &&
       index === core.lastIndex && this.#hasNothingPending;
   }
 
@@ -129,6 +129,6 @@ export class GroupSleep {
     for (const to of membersOf(configuration)) {
       if (to !== from) this.#out.send({ type: "sleep", from, to, term, index });
     }
-    this.#isAsleep = true;
+    this.#isQuiescent = true;
   }
 }

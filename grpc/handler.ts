@@ -48,7 +48,7 @@ export interface GrpcOptions {
   /** With a database, `role` and `leader` are those of its group. */
   status(database?: string): Promise<Record<string, unknown>>;
   /** Called after a failed assertion or if data is corrupt; stops the node. */
-  onDefect(error: unknown): void;
+  onFatalError(error: unknown): void;
   log(text: string, fields: Record<string, unknown>): void;
 }
 
@@ -98,7 +98,7 @@ export function contextOf<C extends UnaryContext>(
   const { database } = call;
   if (database === undefined || inDatabase === null) return context;
   // Strangers don't learn which databases exist.
-  const refusal = service.refusalOfStranger(callerOf(call, service));
+  const refusal = service.refusalOfUnauthenticated(callerOf(call, service));
   if (refusal !== null) throw refusal;
   return inDatabase(database) as C;
 }
@@ -360,11 +360,11 @@ export function timeoutOf(
  */
 export function toError(
   error: unknown,
-  { onDefect, log }: Pick<GrpcOptions, "onDefect" | "log">,
+  { onFatalError, log }: Pick<GrpcOptions, "onFatalError" | "log">,
 ): DkvError {
   const ends = error instanceof AssertionError ||
     error instanceof DkvError && error.code === "DATA_CORRUPT";
-  if (ends) onDefect(error);
+  if (ends) onFatalError(error);
   if (error instanceof DkvError) return error;
   const { message, stack } = error as Error;
   if (!ends) log("a call failed: defect in dkv", { error: stack ?? message });

@@ -201,7 +201,7 @@ class PipelineStream {
     }
     const gets: WirePipelineGet[] = [];
     // One error for all operations: a stranger sends them faster than the node could serve them.
-    const refusal = this.#context.service.refusalOfStranger(this.caller);
+    const refusal = this.#context.service.refusalOfUnauthenticated(this.caller);
     for (const operation of request.operations) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {
         const text = `Far too many operations in flight on this stream: ` +

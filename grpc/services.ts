@@ -298,8 +298,8 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
         if (mayUse && service.isAllowed({ type: "look" }, caller)) {
           return { ...all, header: { ...header(), revision: all["revision"] } };
         }
-        const { role, leader, notReady, shards, relays, database } = all;
-        return { role, leader, notReady, shards, relays, database };
+        const { role, leader, notReady, shards, proxies, database } = all;
+        return { role, leader, notReady, shards, proxies, database };
       },
     );
     return handler(call, callback);

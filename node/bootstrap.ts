@@ -36,7 +36,7 @@ import {
 import { membersOf } from "../replicate/members.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import type { Group } from "../group/group.ts";
-import type { Member } from "./host.ts";
+import type { NodeHost } from "./host.ts";
 import {
   type Answer,
   decideStart,
@@ -72,7 +72,7 @@ export interface BootstrapOptions {
   /** The version of dkv. */
   readonly version: string;
   /** Null while the data directory is empty. */
-  readonly member: () => Member | null;
+  readonly member: () => NodeHost | null;
   readonly credentials: PeerCredentials;
   /** Called when a node without data learns that another one has data. */
   readonly onData: () => void;

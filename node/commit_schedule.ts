@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { Disk } from "../disk/replica_storage.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
 
 /** The pause after a commit is this many times as long as the commit, within the bounds below. */
 const PAUSE_FACTOR = 3;
@@ -13,7 +13,7 @@ const PAUSE_MS_MIN = 100;
 const PAUSE_MS_MAX = 1000;
 
 interface Replica {
-  readonly disk: Pick<Disk, "dirty" | "tidy">;
+  readonly disk: Pick<ReplicaStorage, "dirty" | "maintain">;
 }
 
 export class CommitSchedule {
@@ -40,7 +40,7 @@ export class CommitSchedule {
       const { disk } = replicas[at]!;
       if (!disk.dirty) continue;
       const startMs = this.#nowMs();
-      if (!disk.tidy()) continue;
+      if (!disk.maintain()) continue;
       const endMs = this.#nowMs();
       const pauseMs = Math.min(PAUSE_FACTOR * (endMs - startMs), PAUSE_MS_MAX);
       this.#pausedUntilMs = endMs + Math.max(PAUSE_MS_MIN, pauseMs);

@@ -12,7 +12,7 @@ import { LIMITS } from "../base/limits.ts";
 import type { LogFields, Logger } from "../base/log.ts";
 import { randomHex } from "../base/random.ts";
 import { BackgroundCheckpointer } from "../disk/checkpointer.ts";
-import { Disk } from "../disk/replica_storage.ts";
+import { ReplicaStorage } from "../disk/replica_storage.ts";
 import { availableBytes } from "../disk/free_space.ts";
 import { Snapshots } from "../disk/snapshots.ts";
 import {
@@ -41,7 +41,7 @@ import { ReplicaFiles } from "./replica_files.ts";
 import { SnapshotQueue } from "./snapshot_sender.ts";
 import { removed } from "./start_decision.ts";
 import type { WeakestShard } from "./status.ts";
-import { Turns } from "./ready_cycles.ts";
+import { ReadyCycles } from "./ready_cycles.ts";
 
 /** The group that all nodes belong to. */
 const GROUP = "default";
@@ -64,7 +64,7 @@ const SPACE_RETRY_TICKS = 10;
 /** How long a stopping node waits for a new leader. */
 const HAND_OVER_MS_MAX = 1000;
 
-export interface MemberOptions {
+export interface NodeHostOptions {
   readonly config: Config;
   readonly directory: string;
   readonly identity: MemberIdentity;
@@ -82,15 +82,15 @@ export interface MemberOptions {
   readonly onFailure: (error: unknown) => void;
 }
 
-export class Member {
-  readonly disk: Disk;
+export class NodeHost {
+  readonly disk: ReplicaStorage;
   readonly peers: Peers;
   readonly health: NodeHealth;
   /** For the other databases than `default`. */
   readonly users: KnownUsers;
-  readonly #options: MemberOptions;
+  readonly #options: NodeHostOptions;
   readonly #host: HostOptions;
-  readonly #turns: Turns;
+  readonly #turns: ReadyCycles;
   /** This node's replica of the group that all nodes belong to. */
   readonly #main: HostedGroup;
   /** Those of the other groups. */
@@ -113,7 +113,7 @@ export class Member {
   #outsideTicks: number | null = null;
 
   /** @throws {DkvError} DATA_CORRUPT, IDENTITY_MISMATCH */
-  constructor(options: MemberOptions) {
+  constructor(options: NodeHostOptions) {
     const { config, directory, identity, logger } = options;
     this.#options = options;
     const bootstrap = bootstrapOf(identity);
@@ -122,7 +122,7 @@ export class Member {
       onLost: (reason) =>
         logger.warn("checkpoints now run in the main thread", { reason }),
     });
-    this.disk = new Disk({
+    this.disk = new ReplicaStorage({
       path: `${directory}/${GROUP}.db`,
       bootstrap,
       reserve: {
@@ -132,12 +132,12 @@ export class Member {
       times: options.metrics.diskTimes,
       checkpointer,
     });
-    // An earlier process has exited, or `new Disk` would have thrown.
+    // An earlier process has exited, or `new ReplicaStorage` would have thrown.
     Snapshots.removeOld(directory);
     if (this.disk.bytes <= VERIFY_BYTES_MAX) this.disk.verify();
-    this.#turns = new Turns({
+    this.#turns = new ReadyCycles({
       flush: () => this.peers.flush(),
-      onIdle: () => this.disk.tidy(),
+      onIdle: () => this.disk.maintain(),
       onFailure: (error) => this.#fail(error),
     });
     this.#host = this.#hostOptions();
@@ -203,7 +203,7 @@ export class Member {
    * The address of the leader if calls must be passed on to it, because the disk takes no more log
    * entries; otherwise null.
    */
-  get relayTo(): string | null {
+  get proxyTo(): string | null {
     return this.disk.exhausted ? this.leaderAddress : null;
   }
 
@@ -271,7 +271,7 @@ export class Member {
   }
 
   /** Transfers leadership, so that the cluster doesn't have to wait for an election timeout. */
-  async handOver(): Promise<void> {
+  async transferLeadership(): Promise<void> {
     const led = [...this.#hosted()].map(({ group }) => group)
       .filter(({ core: { role, configuration } }) =>
         role === "leader" && configuration.voters.length > 1
@@ -393,7 +393,7 @@ export class Member {
     const holders = this.disk.journal.holders(bytesMax);
     for (const { group, disk } of this.#hosted()) {
       if (!holders.has(group.id)) continue;
-      group.sleep.disturb(); // It drops its old entries.
+      group.quiescence.disturb(); // It drops its old entries.
       disk.releaseJournal();
     }
   }
@@ -534,7 +534,7 @@ export class Member {
    * Many groups have more to commit than their reserve holds. Without these commits, the journal could
    * release nothing, and deleting keys would free no space.
    */
-  #hasRoomToCommit(disks: readonly Disk[]): boolean {
+  #hasRoomToCommit(disks: readonly ReplicaStorage[]): boolean {
     const bytes = disks.reduce(
       (sum, { rows }) => sum + rows.unreservedBytes,
       0,

@@ -9,7 +9,7 @@ import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import { randomHex } from "../base/random.ts";
-import type { Disk } from "../disk/replica_storage.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { Snapshots } from "../disk/snapshots.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { Peers } from "../peer/peers.ts";
@@ -17,13 +17,13 @@ import { membersOf } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import { Group } from "../group/group.ts";
 import { type SnapshotQueue, SnapshotSender } from "./snapshot_sender.ts";
-import type { Turns } from "./ready_cycles.ts";
+import type { ReadyCycles } from "./ready_cycles.ts";
 
 /** What a replica shares with the others of its node. */
 export interface HostOptions {
   readonly directory: string;
   readonly settings: Settings;
-  readonly turns: Turns;
+  readonly turns: ReadyCycles;
   readonly snapshotQueue: SnapshotQueue;
   readonly peers: () => Peers;
   readonly logger: Logger;
@@ -42,7 +42,7 @@ export interface HostOptions {
 export interface HostedGroupOptions {
   readonly id: string;
   readonly member: MemberId;
-  readonly disk: Disk;
+  readonly disk: ReplicaStorage;
   readonly bootstrap: Configuration;
   /** See {@linkcode GroupOptions}. */
   readonly clusterId: string;
@@ -52,7 +52,7 @@ export interface HostedGroupOptions {
 
 export class HostedGroup {
   readonly group: Group;
-  readonly disk: Disk;
+  readonly disk: ReplicaStorage;
   readonly snapshots: Snapshots;
   readonly #host: HostOptions;
   readonly #sender: SnapshotSender;
@@ -118,7 +118,7 @@ export class HostedGroup {
       onSent: (to, sent) => {
         if (!this.#isHalted) this.group.snapshotSent(to, sent);
       },
-      onDefect: host.onFailure,
+      onFatalError: host.onFailure,
     });
   }
 

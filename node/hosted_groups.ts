@@ -12,7 +12,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import type { Disk } from "../disk/replica_storage.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { PROMOTION_LAG_MAX } from "../replicate/leader.ts";
 import { membersOf } from "../replicate/members.ts";
 import type {
@@ -44,7 +44,7 @@ const READ_TIMEOUT_MS = 2000;
 /** A running replica. */
 export interface OpenReplica {
   readonly group: Group;
-  readonly disk: Disk;
+  readonly disk: ReplicaStorage;
   /** Nothing more is written or sent. */
   halt(): void;
 }
@@ -155,7 +155,7 @@ export class HostedGroups<T extends OpenReplica> {
   tick(): void {
     for (const { group } of this.#open.values()) {
       group.tick();
-      if (group.sleep.isAsleep) continue;
+      if (group.quiescence.isQuiescent) continue;
       if (group.core.role !== "leader") this.#leadingSince.delete(group);
       else if (group.ticks % MOVE_TICKS === 0) this.#move(group);
     }
@@ -229,7 +229,7 @@ export class HostedGroups<T extends OpenReplica> {
     for (const placement of placements.values()) {
       const open = this.#open.get(placement.id);
       if (open !== undefined) {
-        if (placement.epoch > this.#epoch) open.group.sleep.disturb();
+        if (placement.epoch > this.#epoch) open.group.quiescence.disturb();
         continue;
       }
       if (opened === OPENED_PER_TICK || !hasTime()) return;
@@ -321,9 +321,9 @@ export class HostedGroups<T extends OpenReplica> {
       placement.replicas.map(({ id }) => id),
     );
     if (change !== null) return this.#configure(group, change);
-    this.#handOver(group, placement);
+    this.#transferLeadership(group, placement);
     if (placement.former.length === 0) return;
-    group.sleep.disturb(); // Until the report has been accepted.
+    group.quiescence.disturb(); // Until the report has been accepted.
     const members = membersOf(group.configuration);
     const isThere = members.length === placement.replicas.length &&
       placement.replicas.every(({ id }) => members.includes(id));
@@ -351,7 +351,10 @@ export class HostedGroups<T extends OpenReplica> {
   }
 
   /** Transfers leadership to the first replica if it can lead. */
-  #handOver(group: Group, { replicas: [first] }: GroupPlacement): void {
+  #transferLeadership(
+    group: Group,
+    { replicas: [first] }: GroupPlacement,
+  ): void {
     const since = this.#leadingSince.get(group) ?? group.ticks;
     this.#leadingSince.set(group, since);
     if (first === undefined || first.id === group.member) return;

@@ -13,7 +13,7 @@ import {
   type MetricsText,
   REQUEST_BOUNDS_S,
 } from "../base/metrics.ts";
-import type { Disk, DiskTimes } from "../disk/replica_storage.ts";
+import type { DiskTimes, ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Peers } from "../peer/peers.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { Group } from "../group/group.ts";
@@ -24,7 +24,7 @@ export interface MeasuredNode {
   readonly group: Group;
   /** The replicas of the other groups. */
   readonly groups: { readonly all: Iterable<{ readonly group: Group }> };
-  readonly disk: Disk;
+  readonly disk: ReplicaStorage;
   readonly peers: Peers;
   readonly health: NodeHealth;
   /** The data directory. */

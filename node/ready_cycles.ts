@@ -17,11 +17,11 @@
 import { clearImmediate, setImmediate } from "node:timers";
 import type { Group } from "../group/group.ts";
 
-type TurningGroup = Pick<Group, "beginTurn" | "continueTurn"> & {
+type TurningGroup = Pick<Group, "beginCycle" | "continueCycle"> & {
   readonly core: Pick<Group["core"], "role">;
 };
 
-export interface TurnsOptions {
+export interface ReadyCyclesOptions {
   /** Sends the queued messages to the other nodes. */
   readonly flush: () => void;
   /** Called between turns, while no client is waiting. */
@@ -40,8 +40,8 @@ function nextIteration(run: () => void): () => void {
   return () => clearImmediate(immediate);
 }
 
-export class Turns {
-  readonly #options: TurnsOptions;
+export class ReadyCycles {
+  readonly #options: ReadyCyclesOptions;
   readonly #nextIteration: (run: () => void) => () => void;
   /** Cancels the next part of the turn. */
   #cancelPart = () => {};
@@ -55,7 +55,7 @@ export class Turns {
   /** Groups that were closed, perhaps in the middle of a turn. */
   readonly #closed = new WeakSet<TurningGroup>();
 
-  constructor(options: TurnsOptions) {
+  constructor(options: ReadyCyclesOptions) {
     this.#options = options;
     this.#nextIteration = options.nextIteration ?? nextIteration;
   }
@@ -88,7 +88,7 @@ export class Turns {
   #begin(): void {
     const groups = [...this.#woken];
     this.#woken.clear();
-    const hasSent = groups.filter((group) => group.beginTurn()).length > 0;
+    const hasSent = groups.filter((group) => group.beginCycle()).length > 0;
     if (!hasSent) return this.#respond(groups);
     this.#options.flush();
     this.#schedule(() => this.#respond(groups));
@@ -108,7 +108,7 @@ export class Turns {
     others: readonly TurningGroup[] = [],
   ): void {
     const unfinished = groups.filter((group) =>
-      !this.#closed.has(group) && group.continueTurn()
+      !this.#closed.has(group) && group.continueCycle()
     );
     this.#options.flush();
     const next = [...unfinished, ...others];

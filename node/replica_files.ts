@@ -11,7 +11,7 @@ import { damaged, readJson, writeJson } from "../base/json_file.ts";
 import { LIMITS } from "../base/limits.ts";
 import { isNoSpace } from "../base/no_space.ts";
 import type { BackgroundCheckpointer } from "../disk/checkpointer.ts";
-import { Disk, type DiskTimes } from "../disk/replica_storage.ts";
+import { type DiskTimes, ReplicaStorage } from "../disk/replica_storage.ts";
 import { availableBytes } from "../disk/free_space.ts";
 import { SharedReserve } from "../disk/shared_reserve.ts";
 import { simpleConfiguration } from "../replicate/members.ts";
@@ -124,7 +124,7 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
     const { main, checkpointer, times } = this.#options;
     // A replica that was added later receives the configuration from the leader.
     const bootstrap = simpleConfiguration(founders.map(({ id }) => id));
-    const disk = new Disk({
+    const disk = new ReplicaStorage({
       path: this.#pathOf(id),
       bootstrap,
       group: id,

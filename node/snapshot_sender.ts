@@ -8,7 +8,7 @@ import { setTimeout as delay } from "node:timers/promises";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import type { Disk } from "../disk/replica_storage.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import {
   readPieces,
   removeSnapshot,
@@ -43,14 +43,14 @@ export class SnapshotQueue {
 export interface SnapshotSenderOptions {
   readonly queue: SnapshotQueue;
   readonly group: Group;
-  readonly disk: Disk;
+  readonly disk: ReplicaStorage;
   readonly snapshots: Snapshots;
   readonly peers: () => Peers;
   readonly logger: Logger;
   /** Called when a snapshot was sent, or couldn't be. */
   onSent(to: MemberId, sent: { ok: boolean; index: Index }): void;
   /** Called if this node's own data is damaged. */
-  onDefect(error: DkvError): void;
+  onFatalError(error: DkvError): void;
 }
 
 export class SnapshotSender {
@@ -66,7 +66,7 @@ export class SnapshotSender {
   async send(to: MemberId, term: Term): Promise<void> {
     if (this.#sending.has(to)) return;
     this.#sending.add(to);
-    const { group, queue, logger, onSent, onDefect } = this.#options;
+    const { group, queue, logger, onSent, onFatalError } = this.#options;
     const progress = { index: 0 };
     let ok = false;
     try {
@@ -77,7 +77,7 @@ export class SnapshotSender {
     } catch (error) {
       if (group.isClosed) return; // Its file may have been deleted during the copy.
       if (error instanceof DkvError && error.code === "DATA_CORRUPT") {
-        return onDefect(error);
+        return onFatalError(error);
       }
       const reason = (error as Error).message;
       logger.warn("cannot send a snapshot", { to, reason });

@@ -1,5 +1,5 @@
 /**
- * Who a client is, according to its certificate or to the node that relays its call.
+ * Who a client is, according to its certificate or to the node that proxies its call.
  *
  * @module
  */
@@ -9,11 +9,11 @@ import { TLSSocket } from "node:tls";
 import { headerOf } from "../http2/headers.ts";
 import type { Headers } from "../http2/hpack.ts";
 import { NOBODY, type Subject, subjectOf } from "../tls/subject.ts";
-import { RELAYED_USER } from "./proxy.ts";
+import { PROXIED_USER } from "./proxy.ts";
 
 /** The user for whom another node makes a call. */
-export function relayedUser(headers: Headers): string | null {
-  const user = headerOf(headers, RELAYED_USER);
+export function proxiedUser(headers: Headers): string | null {
+  const user = headerOf(headers, PROXIED_USER);
   try {
     return user === undefined ? null : decodeURIComponent(user);
   } catch {

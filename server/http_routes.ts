@@ -45,7 +45,7 @@ export interface AcceptedRequest {
   /** The size of the body. */
   readonly bytesMax: number;
   /** Set if the request is served even while the node is stopping or has too many connections. */
-  readonly isVital?: true;
+  readonly hasPriority?: true;
   /** True if the request has a valid token. */
   readonly hasLogin?: boolean;
   /** Called with the whole body, and with the request's client. */
@@ -71,7 +71,7 @@ export interface HttpRoutesOptions {
   /** The response if no route takes the request. */
   readonly notFound: string;
   /** Called with errors that no route has handled: bugs in dkv. */
-  readonly onDefect: (error: unknown) => void;
+  readonly onFatalError: (error: unknown) => void;
 }
 
 interface RouteStatistics {
@@ -108,7 +108,7 @@ export class HttpRoutes {
     const refusal = this.#refusalOf(request);
     if (refusal !== null) return textResponse(403, refusal);
     const accepted = this.#find(request);
-    if (accepted !== null && "isVital" in accepted) return accepted;
+    if (accepted !== null && "hasPriority" in accepted) return accepted;
     if (this.#isDraining) return textResponse(503, "The node is stopping");
     if (isSpare) return textResponse(503, "The node has too many connections");
     return accepted ?? textResponse(404, this.#options.notFound);
@@ -136,7 +136,7 @@ export class HttpRoutes {
     try {
       response = await respond(body, client);
     } catch (error) {
-      this.#options.onDefect(error);
+      this.#options.onFatalError(error);
       // Not 5xx: clients would retry a request that may have taken effect.
       const text = "Internal error: the request may have taken effect";
       response = textResponse(409, text);

@@ -34,7 +34,7 @@ export function monitoringRoute(options: MonitoringOptions): Route {
   return ({ method, path }) => {
     const respond = Object.hasOwn(pages, path) ? pages[path] : undefined;
     if (respond === undefined || method !== "GET") return null;
-    return { name: path.slice(1), bytesMax: 0, isVital: true, respond };
+    return { name: path.slice(1), bytesMax: 0, hasPriority: true, respond };
   };
 }
 

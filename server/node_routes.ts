@@ -13,9 +13,9 @@ export interface NodeRoutesOptions extends MonitoringOptions {
   readonly denoKv: {
     readonly route: Route;
     /** True for a request that another node has passed on. */
-    readonly isRelayed: (request: HttpRequest) => boolean;
+    readonly isProxied: (request: HttpRequest) => boolean;
   };
-  readonly onDefect: (error: unknown) => void;
+  readonly onFatalError: (error: unknown) => void;
 }
 
 export class NodeRoutes {
@@ -27,7 +27,7 @@ export class NodeRoutes {
   readonly httpPort: HttpRoutes;
 
   constructor(options: NodeRoutesOptions) {
-    const { config, denoKv, onDefect } = options;
+    const { config, denoKv, onFatalError } = options;
     const monitoring = monitoringRoute({
       health: options.health,
       writeMetrics: (text) => {
@@ -38,18 +38,18 @@ export class NodeRoutes {
     this.clientPort = new HttpRoutes({
       routes: [
         monitoring,
-        (request) => denoKv.isRelayed(request) ? denoKv.route(request) : null,
+        (request) => denoKv.isProxied(request) ? denoKv.route(request) : null,
       ],
       hostNames: null,
       notFound:
         "Not found. This port is for gRPC, /health, /metrics and /version",
-      onDefect,
+      onFatalError,
     });
     this.httpPort = new HttpRoutes({
       routes: [monitoring, denoKv.route],
       hostNames: hostNamesOf(config),
       notFound: "Not found",
-      onDefect,
+      onFatalError,
     });
   }
 

@@ -13,7 +13,7 @@ import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { targetOf } from "../base/name_resolver.ts";
 import type { Credentials } from "../service/authentication.ts";
-import type { RelayTarget } from "../service/databases.ts";
+import type { ProxyTarget } from "../service/databases.ts";
 import { type PeerCredentials, SERVER_NAME } from "../tls/peer_credentials.ts";
 import { headerOf } from "../http2/headers.ts";
 import {
@@ -32,7 +32,7 @@ const PATH_REGEXP =
   /^\/(kvstore\.v1\.(KeyValue|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
 
 /** Which method is called, by whom, and for which database. */
-export interface RelayedCall {
+export interface ProxiedCall {
   readonly path: string;
   readonly credentials: Credentials;
   /** Undefined for `default`. */
@@ -40,23 +40,23 @@ export interface RelayedCall {
 }
 
 /** `service/databases.ts` decides which node serves a call. */
-export interface RelayRoutes {
+export interface ProxyRoutes {
   /** The node to which a call must be passed on; null if this one serves it. */
-  readonly relayTo: (call: RelayedCall) => RelayTarget | null;
+  readonly proxyTo: (call: ProxiedCall) => ProxyTarget | null;
   /** Throws a {@linkcode DkvError} if the catalogue of this node is older. */
   readonly checkEpoch: (epoch: number) => void;
 }
 
 /** Marks calls that were passed on, so that two nodes can't pass one back and forth. */
-export const RELAYED = "dkv-relayed";
-/** See {@linkcode RelayTarget.epoch}. */
+export const PROXIED = "dkv-relayed";
+/** See {@linkcode ProxyTarget.epoch}. */
 export const EPOCH = "dkv-epoch";
 /** The user in the certificate of the client. */
-export const RELAYED_USER = "dkv-user";
+export const PROXIED_USER = "dkv-user";
 /** Connections to one node. Further calls are refused. */
 const CONNECTIONS_MAX = 16;
 /** Calls of clients without permissions, which must not take the place of others. */
-const DOUBTFUL_MAX = 100;
+const UNVERIFIED_MAX = 100;
 /** What all calls together may have waiting for other nodes. */
 const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
 /** A message without its content, approximately. */
@@ -68,27 +68,27 @@ interface Connection {
   calls: number;
 }
 
-export class Relay {
-  readonly #routes: RelayRoutes;
+export class CallProxy {
+  readonly #routes: ProxyRoutes;
   readonly #credentials: PeerCredentials;
   /** By address. */
   readonly #connections = new Map<string, Connection[]>();
   #queuedBytes = 0;
-  #doubtful = 0;
+  #unverified = 0;
 
-  constructor(routes: RelayRoutes, credentials: PeerCredentials) {
+  constructor(routes: ProxyRoutes, credentials: PeerCredentials) {
     this.#routes = routes;
     this.#credentials = credentials;
   }
 
   /** Returns the call that passes this one on, or the same one if this node can serve it. */
   route(info: CallInfo): CallInfo {
-    if (headerOf(info.headers, RELAYED) !== undefined) {
+    if (headerOf(info.headers, PROXIED) !== undefined) {
       return this.#accept(info);
     }
     const { path } = info.method.definition;
     const { credentials, database } = info;
-    const target = this.#routes.relayTo({ path, credentials, database });
+    const target = this.#routes.proxyTo({ path, credentials, database });
     if (target === null || !PATH_REGEXP.test(path)) return info;
     return withHandler(info, (call) => this.#passOn(call, { ...target, info }));
   }
@@ -136,13 +136,13 @@ export class Relay {
 
   #passOn(
     call: DuplexStream,
-    { address, epoch, isDoubtful, info }: RelayTarget & { info: CallInfo },
+    { address, epoch, isUnverified, info }: ProxyTarget & { info: CallInfo },
   ): void {
     const refuse = (reason: string) => {
       const text = `The node at ${address} is overloaded: ${reason}`;
       call.emit("error", toStatus(new DkvError("OVERLOADED", text)));
     };
-    const isFull = isDoubtful && this.#doubtful >= DOUBTFUL_MAX;
+    const isFull = isUnverified && this.#unverified >= UNVERIFIED_MAX;
     const connection = isFull ? null : this.#connectionTo(address);
     if (connection === null) {
       return refuse("too many calls are passed on to it");
@@ -155,7 +155,7 @@ export class Relay {
       { deadline: call.getDeadline() },
     );
     connection.calls++;
-    if (isDoubtful) this.#doubtful++;
+    if (isUnverified) this.#unverified++;
     let queuedBytes = 0;
     const count = (bytes: number) => {
       queuedBytes += bytes;
@@ -179,7 +179,7 @@ export class Relay {
     other.on("error", () => {}); // "status" follows.
     other.on("status", (status: grpc.StatusObject) => {
       connection.calls--;
-      if (isDoubtful) this.#doubtful--;
+      if (isUnverified) this.#unverified--;
       count(-queuedBytes);
       if (status.code !== grpc.status.OK) call.emit("error", status);
       // The status overtakes responses that wait for a slow client.
@@ -216,12 +216,12 @@ function metadataOf(
 ): grpc.Metadata {
   const { token, user } = credentials;
   const metadata = new grpc.Metadata();
-  metadata.set(RELAYED, "1");
+  metadata.set(PROXIED, "1");
   metadata.set(EPOCH, String(epoch));
   if (database !== undefined) metadata.set(DATABASE_HEADER, database);
   if (token !== undefined) metadata.set(TOKEN_HEADER, token);
   // The other node trusts it, because it comes from a node.
-  if (user !== null) metadata.set(RELAYED_USER, encodeURIComponent(user));
+  if (user !== null) metadata.set(PROXIED_USER, encodeURIComponent(user));
   return metadata;
 }
 

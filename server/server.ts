@@ -23,7 +23,7 @@ import {
 import type { Credentials } from "../service/authentication.ts";
 import type { NodeCertificate } from "../tls/node_certificate.ts";
 import { PeerCredentials } from "../tls/peer_credentials.ts";
-import { Relay, type RelayRoutes } from "./proxy.ts";
+import { CallProxy, type ProxyRoutes } from "./proxy.ts";
 import { RequestPacer } from "./request_pacer.ts";
 import { StrangerOutput } from "./stranger_output.ts";
 import { StrangerPacer } from "./stranger_pacer.ts";
@@ -32,16 +32,16 @@ import type { CallInfo, ServerMethod } from "./server_call.ts";
 /** How often connections are checked for timeouts. */
 const TICK_MS = 1000;
 
-/** Connections above the limits, for vital calls. */
+/** Connections above the limits, for priority calls. */
 const SPARES_MAX = 64;
 /** Descriptors that must stay free for the disk, for other nodes and for spare connections. */
 const FREE_DESCRIPTORS = 128;
 /** How many connections are accepted until the free descriptors are counted again. */
 const DESCRIPTOR_CHECK_INTERVAL = 16;
 
-export interface GrpcServerOptions extends Partial<RelayRoutes> {
+export interface GrpcServerOptions extends Partial<ProxyRoutes> {
   /** Its methods are served even if there are too many connections: those for other nodes. */
-  readonly vital?: grpc.ServiceDefinition;
+  readonly priority?: grpc.ServiceDefinition;
   /** The database for calls that don't name one; undefined for `default`. */
   readonly databaseOf?: (credentials: Credentials) => string | undefined;
   /** Default: nobody has to log in. */
@@ -66,14 +66,14 @@ const NO_ROUTES = new HttpRoutes({
   routes: [],
   hostNames: null,
   notFound: "Not found",
-  onDefect: () => {},
+  onFatalError: () => {},
 });
 const NO_METHODS: ReadonlyMap<string, ServerMethod> = new Map();
 
 export class GrpcServer {
-  readonly #vitalPaths: readonly string[];
+  readonly #priorityPaths: readonly string[];
   readonly #readable: string | undefined;
-  readonly #relay: Relay;
+  readonly #proxy: CallProxy;
   readonly #databaseOf: NonNullable<GrpcServerOptions["databaseOf"]>;
   readonly #refusalOfLogin: ServerConnectionOptions["refusalOfLogin"];
   readonly #tls: NodeCertificate | null;
@@ -103,9 +103,9 @@ export class GrpcServer {
 
   constructor(
     {
-      vital = {},
+      priority = {},
       readable,
-      relayTo = () => null,
+      proxyTo = () => null,
       checkEpoch = () => {},
       databaseOf = () => undefined,
       refusalOfLogin = () => null,
@@ -115,10 +115,13 @@ export class GrpcServer {
   ) {
     this.#tls = tls;
     this.#connectionsPerAddressMax = connectionsPerAddressMax;
-    this.#relay = new Relay({ relayTo, checkEpoch }, new PeerCredentials(tls));
+    this.#proxy = new CallProxy(
+      { proxyTo, checkEpoch },
+      new PeerCredentials(tls),
+    );
     this.#databaseOf = databaseOf;
     this.#refusalOfLogin = refusalOfLogin;
-    this.#vitalPaths = Object.values(vital).map(({ path }) => path);
+    this.#priorityPaths = Object.values(priority).map(({ path }) => path);
     this.#readable = readable;
   }
 
@@ -213,7 +216,7 @@ export class GrpcServer {
     for (const listener of this.#listeners) listener.close();
     clearInterval(this.#ticker);
     clearImmediate(this.#flush);
-    this.#relay.close();
+    this.#proxy.close();
     for (const connection of this.#connections) connection.destroy();
   }
 
@@ -227,7 +230,7 @@ export class GrpcServer {
       this.#connections.size >= LIMITS.connectionsMax ||
       sameAddress >= this.#connectionsPerAddressMax;
     if (isSpare && this.#spares.size >= SPARES_MAX) {
-      const [oldest] = [...this.#spares].filter((one) => !one.isVital);
+      const [oldest] = [...this.#spares].filter((one) => !one.hasPriority);
       if (oldest === undefined) return void socket.destroy();
       oldest.destroy();
       this.#spares.delete(oldest);
@@ -235,7 +238,7 @@ export class GrpcServer {
     this.#connectionsByAddress.set(address, sameAddress + 1);
     const connection = new ServerConnection(socket, {
       ...offer,
-      relay: (info) => this.#relay.route(this.#withDatabase(info)),
+      proxy: (info) => this.#proxy.route(this.#withDatabase(info)),
       load: this.load,
       clock: this.#clock,
       pacer: this.#pacer,
@@ -243,7 +246,7 @@ export class GrpcServer {
       strangerOutput: this.#strangerOutput,
       refusalOfLogin: this.#refusalOfLogin,
       isSpare,
-      isVital: (path) => this.#vitalPaths.includes(path),
+      hasPriority: (path) => this.#priorityPaths.includes(path),
       isSecure: this.#tls !== null,
       notReady: () => this.notReady,
       onOverload: () => connectionToClose(this.#connections)?.destroy(),
@@ -310,16 +313,16 @@ export class GrpcServer {
  * theirs: otherwise, many small connections could get those of users and nodes closed.
  */
 export function connectionToClose<
-  T extends Pick<ServerConnection, "requestBytes" | "isStranger">,
+  T extends Pick<ServerConnection, "requestBytes" | "isUnauthenticated">,
 >(connections: ReadonlySet<T>): T | undefined {
   let strangerBytes = 0;
   for (const one of connections) {
-    if (one.isStranger) strangerBytes += one.requestBytes;
+    if (one.isUnauthenticated) strangerBytes += one.requestBytes;
   }
   const sparesOthers = strangerBytes > LIMITS.requestBytesMax / 4;
   let largest: T | undefined;
   for (const one of connections) {
-    if (sparesOthers && !one.isStranger) continue;
+    if (sparesOthers && !one.isUnauthenticated) continue;
     if (one.requestBytes > (largest?.requestBytes ?? 0)) largest = one;
   }
   return largest;

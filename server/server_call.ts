@@ -58,7 +58,7 @@ export interface CallSender {
   /** Null for methods that never wait: those for other nodes. */
   pacerOf(path: string): Pacer | null;
   /** The error for a large request if nobody has logged in on this connection; otherwise null. */
-  refusalOfStranger(info: CallInfo): DkvError | null;
+  refusalOfUnauthenticated(info: CallInfo): DkvError | null;
   /** Called when input that had to wait was handled, which changes the memory of the request. */
   onResumed(stream: CallStream): void;
   /** Called once for each call, when it is over. */
@@ -347,7 +347,7 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
 
   #decode(bytes: Uint8Array): unknown {
     if (bytes.length > LIMITS.strangerMessageBytesMax) {
-      const refusal = this.#sender.refusalOfStranger(this.#info);
+      const refusal = this.#sender.refusalOfUnauthenticated(this.#info);
       if (refusal !== null) return new InvalidRequest(refusal, bytes);
     }
     try {

@@ -20,7 +20,7 @@ import { HttpCall, type HttpSender } from "./http_call.ts";
 import { TOKEN_HEADER } from "../grpc/handler.ts";
 import type { HttpRoutes } from "./http_routes.ts";
 import { DATABASE_HEADER } from "../grpc/handler.ts";
-import { relayedUser, subjectOfPeer } from "./client_identity.ts";
+import { proxiedUser, subjectOfPeer } from "./client_identity.ts";
 import type { Credentials } from "../service/authentication.ts";
 import type { Pacer, RequestPacer } from "./request_pacer.ts";
 import { StrangerInput } from "./stranger_input.ts";
@@ -56,7 +56,7 @@ export interface ServerConnectionOptions {
   /** For requests that aren't gRPC calls. */
   readonly routes: HttpRoutes;
   /** Returns the call to make instead of this one; usually the same. */
-  readonly relay: (info: CallInfo) => CallInfo;
+  readonly proxy: (info: CallInfo) => CallInfo;
   readonly load: ServerLoad;
   readonly clock: BatchClock;
   readonly pacer: RequestPacer;
@@ -64,10 +64,10 @@ export interface ServerConnectionOptions {
   readonly strangerOutput: StrangerOutput;
   /** Why a client must log in first; null if it has, or doesn't have to. */
   readonly refusalOfLogin: (credentials: Credentials) => DkvError | null;
-  /** True for a connection above the limits: it serves only vital calls. */
+  /** True for a connection above the limits: it serves only priority calls. */
   readonly isSpare: boolean;
-  readonly isVital: (path: string) => boolean;
-  /** True if clients have certificates. Then, only nodes may make vital calls. */
+  readonly hasPriority: (path: string) => boolean;
+  /** True if clients have certificates. Then, only nodes may make priority calls. */
   readonly isSecure: boolean;
   /** Why methods may be missing; null once there are all. */
   readonly notReady: () => string | null;
@@ -90,7 +90,7 @@ const PARTIAL_TICKS_MAX = 60;
 const BLOCKED_TICKS_MAX = 30;
 /** The same, while others wait for that. */
 const STALLED_TICKS_MAX = 2;
-/** How long a spare connection may go without a vital call. */
+/** How long a spare connection may go without a priority call. */
 const SPARE_TICKS_MAX = 3;
 const HANG_UP_MS = 1000;
 
@@ -115,7 +115,7 @@ export class ServerConnection implements CallSender, HttpSender {
   /** Of the last call: most calls of a client have equal headers. */
   #info: CallInfo | null = null;
   /** True until the first valid login, and never again: streams outlive their tokens. */
-  #isStranger: boolean;
+  #isUnauthenticated: boolean;
   readonly #strangerInput: StrangerInput;
   #isScheduled = false;
   /** True while the socket does not take more bytes. */
@@ -123,8 +123,8 @@ export class ServerConnection implements CallSender, HttpSender {
   #isFinishing = false;
   #isHungUp = false;
   #isClosed = false;
-  /** True once a spare connection has a vital call. */
-  isVital = false;
+  /** True once a spare connection has a priority call. */
+  hasPriority = false;
   #ticks = 0;
   #silentTicks = 0;
   #blockedTicks = 0;
@@ -142,13 +142,13 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#subject = subjectOfPeer(socket);
     this.clock = options.clock;
     this.peer = `${socket.remoteAddress}:${socket.remotePort}`;
-    this.#isStranger = this.#subject.nodeId === null;
+    this.#isUnauthenticated = this.#subject.nodeId === null;
     const credentials = { token: undefined, ...this.#subject };
     this.#checkLogin(credentials);
     this.#strangerInput = new StrangerInput({
       pacer: options.strangerPacer,
       connection: this,
-      isStranger: () => this.#isStranger,
+      isUnauthenticated: () => this.#isUnauthenticated,
       handle: (bytes) => {
         if (this.#isHungUp) return;
         this.clock.expire();
@@ -209,8 +209,8 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#socket.destroy();
   }
 
-  get isStranger(): boolean {
-    return this.#isStranger;
+  get isUnauthenticated(): boolean {
+    return this.#isUnauthenticated;
   }
 
   get requestBytes(): number {
@@ -235,7 +235,8 @@ export class ServerConnection implements CallSender, HttpSender {
     const isDead = isSilent ||
       this.#blockedTicks > Math.min(BLOCKED_TICKS_MAX, stalledMax) ||
       this.#http === null && this.#ticks > HANDSHAKE_TICKS_MAX ||
-      this.#options.isSpare && !this.isVital && this.#ticks > SPARE_TICKS_MAX;
+      this.#options.isSpare && !this.hasPriority &&
+        this.#ticks > SPARE_TICKS_MAX;
     if (isDead) return this.destroy();
     for (const call of this.#calls) call.tick();
     if (stalledMax < Infinity) this.#resetStalled(stalledMax);
@@ -280,7 +281,7 @@ export class ServerConnection implements CallSender, HttpSender {
 
   #handle(bytes: Uint8Array): void {
     const input = this.#strangerInput;
-    if (!this.#isStranger && input.waitingBytes === 0) {
+    if (!this.#isUnauthenticated && input.waitingBytes === 0) {
       return this.#handleNow(bytes);
     }
     if (this.#isClosed) return;
@@ -291,9 +292,9 @@ export class ServerConnection implements CallSender, HttpSender {
 
   /** Returns the error for these credentials, if the client is still a stranger. */
   #checkLogin(credentials: Credentials): DkvError | null {
-    if (!this.#isStranger) return null;
+    if (!this.#isUnauthenticated) return null;
     const refusal = this.#options.refusalOfLogin(credentials);
-    this.#isStranger = refusal !== null;
+    this.#isUnauthenticated = refusal !== null;
     return refusal;
   }
 
@@ -341,7 +342,7 @@ export class ServerConnection implements CallSender, HttpSender {
     }
     this.#info = info;
     this.#checkLogin(info.credentials);
-    const call = new ServerCall(this.#options.relay(info), {
+    const call = new ServerCall(this.#options.proxy(info), {
       stream,
       sender: this,
       bytesMax: LIMITS.pipelineInFlightBytesMax,
@@ -363,32 +364,32 @@ export class ServerConnection implements CallSender, HttpSender {
       routes,
       isSpare,
       // The first request doesn't wait for floods: most health checks make only one.
-      pacer: this.#isStranger && stream.id > 1 ? strangerPacer : null,
+      pacer: this.#isUnauthenticated && stream.id > 1 ? strangerPacer : null,
     });
     stream.owner = call;
     this.#calls.add(call);
     call.start();
-    this.#isStranger &&= !call.hasLogin;
+    this.#isUnauthenticated &&= !call.hasLogin;
     this.#limitRequests(stream);
   }
 
   /** The call that a request makes, or the response if it is not a call of a known method. */
   #infoOf(headers: Headers): CallInfo | HeaderList {
     const path = headerOf(headers, ":path") ?? "";
-    const { methods, noGrpc, isSpare, isVital, isSecure } = this.#options;
-    if (isSecure && this.#subject.nodeId === null && isVital(path)) {
+    const { methods, noGrpc, isSpare, hasPriority, isSecure } = this.#options;
+    if (isSecure && this.#subject.nodeId === null && hasPriority(path)) {
       return refusal(
         16,
         "Only nodes may call this, with a certificate of their own",
         "IDENTITY_MISMATCH",
       );
     }
-    if (isSpare && !isVital(path)) {
+    if (isSpare && !hasPriority(path)) {
       this.#isFinishing = true;
       return refusal(14, "The node has too many connections");
     }
-    this.isVital = isSpare;
-    this.#isStranger &&= !isVital(path);
+    this.hasPriority = isSpare;
+    this.#isUnauthenticated &&= !hasPriority(path);
     const method = methods.get(path);
     if (method !== undefined) {
       return {
@@ -399,7 +400,7 @@ export class ServerConnection implements CallSender, HttpSender {
         credentials: {
           token: headerOf(headers, TOKEN_HEADER),
           ...this.#subject,
-          ...this.#subject.nodeId !== null && { user: relayedUser(headers) },
+          ...this.#subject.nodeId !== null && { user: proxiedUser(headers) },
         },
         database: headerOf(headers, DATABASE_HEADER),
         bytes: headers.reduce((sum, text) => sum + text.length, 0),
@@ -452,17 +453,17 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#countRequest(call);
   }
 
-  refusalOfStranger({ method, credentials }: CallInfo): DkvError | null {
+  refusalOfUnauthenticated({ method, credentials }: CallInfo): DkvError | null {
     const refusal = this.#checkLogin(credentials);
     if (refusal === null) return null;
-    // The relay decodes nothing, and leaves the error to the other node.
+    // The proxy decodes nothing, and leaves the error to the other node.
     const isOwn = this.#options.methods.get(method.definition.path) === method;
     return isOwn ? refusal : null;
   }
 
   pacerOf(path: string): Pacer | null {
-    if (this.#isStranger) return this.#options.strangerPacer;
-    return this.#options.isVital(path) ? null : this.#options.pacer;
+    if (this.#isUnauthenticated) return this.#options.strangerPacer;
+    return this.#options.hasPriority(path) ? null : this.#options.pacer;
   }
 
   onResumed(stream: CallStream): void {
@@ -518,7 +519,7 @@ export class ServerConnection implements CallSender, HttpSender {
       ? 0
       : (this.#http?.queuedBytes ?? 0) + this.#socket.writableLength;
     const { load, strangerOutput } = this.#options;
-    const strangerBytes = this.#isStranger ? bytes : 0;
+    const strangerBytes = this.#isUnauthenticated ? bytes : 0;
     load.unsentBytes -= this.#unsentBytes - this.#strangerBytes;
     load.unsentBytes += bytes - strangerBytes;
     this.#unsentBytes = bytes;

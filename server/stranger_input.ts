@@ -16,7 +16,7 @@ export interface StrangerInputOptions {
   readonly pacer: StrangerPacer;
   /** The same that its calls pass to the pacer, so that the next piece waits for them. */
   readonly connection: object;
-  readonly isStranger: () => boolean;
+  readonly isUnauthenticated: () => boolean;
   readonly handle: (bytes: Uint8Array) => void;
 }
 
@@ -75,7 +75,7 @@ export class StrangerInput {
   #step(): false {
     this.#next = null;
     this.#handle(PIECE_BYTES);
-    while (this.waitingBytes > 0 && !this.#options.isStranger()) {
+    while (this.waitingBytes > 0 && !this.#options.isUnauthenticated()) {
       this.#handle(Infinity);
     }
     if (this.waitingBytes > 0) this.#schedule();

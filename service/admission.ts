@@ -18,7 +18,7 @@ import type { CallLimits, CallOptions } from "./service_types.ts";
  * Refused callers that wait until the state is current. Further ones are refused at once, so that they
  * don't take the place of others.
  */
-const DOUBTFUL_MAX = 1000;
+const UNVERIFIED_MAX = 1000;
 
 export interface AdmissionOptions {
   /** For requests without a deadline. */
@@ -36,8 +36,8 @@ export interface AdmissionOptions {
 export class Admission {
   readonly #group: Group;
   readonly #options: AdmissionOptions;
-  /** See {@linkcode DOUBTFUL_MAX}. */
-  #doubtful = 0;
+  /** See {@linkcode UNVERIFIED_MAX}. */
+  #unverified = 0;
 
   constructor(group: Group, options: AdmissionOptions) {
     this.#group = group;
@@ -58,7 +58,7 @@ export class Admission {
    * Why a caller that hasn't logged in may do nothing; otherwise null. This node may not know yet that
    * authentication was disabled. But if strangers waited for the current state, they could delay others.
    */
-  refusalOfStranger(caller: Caller): ErrorResult | null {
+  refusalOfUnauthenticated(caller: Caller): ErrorResult | null {
     return caller.type === "anonymous"
       ? this.refusalOf({ type: "look" }, caller)
       : null;
@@ -129,17 +129,18 @@ export class Admission {
     if (this.refusalOf(access, options.caller) === null) {
       return this.ready(options);
     }
-    const isStranger = this.refusalOfStranger(options.caller) !== null;
-    if (isStranger || this.#doubtful >= DOUBTFUL_MAX) {
+    const isUnauthenticated =
+      this.refusalOfUnauthenticated(options.caller) !== null;
+    if (isUnauthenticated || this.#unverified >= UNVERIFIED_MAX) {
       this.check(access, options.caller);
     }
-    this.#doubtful++;
+    this.#unverified++;
     const ready = async () => {
       try {
         await this.#options.users?.ready(this.timeoutOf(options));
         await this.ready({ ...options, serializable: false });
       } finally {
-        this.#doubtful--;
+        this.#unverified--;
       }
     };
     return ready();

@@ -25,12 +25,12 @@ import type { Shard } from "./written_entries.ts";
 const CATCH_UP_MS = 800;
 
 /** The node to which a request is passed on. */
-export interface RelayTarget {
+export interface ProxyTarget {
   readonly address: string;
   /** The request carries it, so that the node notices if its catalogue is older. */
   readonly epoch: number;
   /** True if this node knows no permission of the client. The other node decides: the user may be new. */
-  readonly isDoubtful?: boolean;
+  readonly isUnverified?: boolean;
 }
 
 export interface DatabasesOptions {
@@ -38,7 +38,7 @@ export interface DatabasesOptions {
   /** The service for `default`. */
   readonly main: Service;
   /** The address to which this node passes requests for `default` on; null if it serves them. */
-  readonly relayMainTo: () => string | null;
+  readonly proxyMainTo: () => string | null;
   readonly catalogue: () => CatalogueReader;
   /** False also if the node has lost the disk of this host. */
   readonly isConnected: (host: HostId) => boolean;
@@ -87,7 +87,7 @@ export class Databases {
     try {
       const caller = main.authentication.callerOf(credentials);
       main.authentication.checkNotRevoked(caller);
-      return main.refusalOfStranger(caller);
+      return main.refusalOfUnauthenticated(caller);
     } catch (error) {
       if (error instanceof DkvError) return error;
       throw error;
@@ -143,9 +143,9 @@ export class Databases {
   }
 
   /** The node that serves requests for a database; null for this one, or if {@linkcode serviceOf} throws. */
-  relayTo(name: string): RelayTarget | null {
-    const { catalogue, addressOf, relayMainTo } = this.#options;
-    if (name === DEFAULT) return targetForDefault(relayMainTo());
+  proxyTo(name: string): ProxyTarget | null {
+    const { catalogue, addressOf, proxyMainTo } = this.#options;
+    if (name === DEFAULT) return targetForDefault(proxyMainTo());
     const group = groupOf(name, catalogue());
     const replica = typeof group === "string" && this.#betterReplica(group);
     if (!replica) return null;
@@ -176,13 +176,13 @@ export class Databases {
    */
   leadership(
     name: string,
-  ): { role: "leader" | "follower"; leader: string; relays: boolean } {
+  ): { role: "leader" | "follower"; leader: string; proxies: boolean } {
     const group = this.groupOf(name);
     const better = this.#betterReplica(group);
     const { leader, isLeader } = this.#services.get(group) ??
       { leader: better ? nodeOfMember(better.host) : "", isLeader: false };
     const role = isLeader ? "leader" : "follower";
-    return { role, leader, relays: better !== undefined };
+    return { role, leader, proxies: better !== undefined };
   }
 
   /** The databases whose groups this node leads, except `default`. */
@@ -219,7 +219,7 @@ export class Databases {
 }
 
 /** Every node has `default`, whatever its epoch. */
-export function targetForDefault(address: string | null): RelayTarget | null {
+export function targetForDefault(address: string | null): ProxyTarget | null {
   return address === null ? null : { address, epoch: 0 };
 }
 

@@ -84,7 +84,7 @@ export class ReadQueue {
   ): Result | Promise<Result> {
     if (reader?.cancelled) throw cancelled();
     const runNow = () => {
-      this.#beginTurn();
+      this.#beginCycle();
       const result = read();
       this.#sliceBytes += bytesOf(result);
       if (this.#sliceBytes >= SLICE_BYTES) {
@@ -118,7 +118,7 @@ export class ReadQueue {
     return promise;
   }
 
-  #beginTurn(): void {
+  #beginCycle(): void {
     if (this.#turnEndMs !== null) return;
     this.#turnEndMs = performance.now() + TURN_MS;
     void nextTurn().then(() => this.#turnEndMs = null);

@@ -377,17 +377,17 @@ export class Service {
     return this.#admission.refusalOf(access, caller) === null;
   }
 
-  /** See {@linkcode Admission.refusalOfStranger}. */
-  refusalOfStranger(caller: Caller): DkvError | null {
-    const refusal = this.#admission.refusalOfStranger(caller);
+  /** See {@linkcode Admission.refusalOfUnauthenticated}. */
+  refusalOfUnauthenticated(caller: Caller): DkvError | null {
+    const refusal = this.#admission.refusalOfUnauthenticated(caller);
     return refusal && new DkvError(refusal.code, refusal.message);
   }
 
   /** True for a client that hasn't logged in, or has an invalid token. */
-  isStranger(credentials: Credentials): boolean {
+  isUnauthenticated(credentials: Credentials): boolean {
     try {
       const caller = this.authentication.callerOf(credentials);
-      return this.refusalOfStranger(caller) !== null;
+      return this.refusalOfUnauthenticated(caller) !== null;
     } catch (error) {
       if (error instanceof DkvError) return true;
       throw error;

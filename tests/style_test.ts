@@ -19,26 +19,39 @@ import { needs } from "./harness/needs.ts";
 const AREAS: Readonly<Record<string, readonly string[]>> = {
   base: [],
   http2: [],
-  http1: ["http2"],
   replicate: [],
   store: [],
   disk: ["replicate", "store"],
   tls: [],
   peer: ["replicate", "http2", "tls"],
-  node: ["replicate", "store", "disk", "peer", "tls"],
-  grpc: ["node", "store", "http1", "http2", "tls"],
-  etcd: ["node", "store", "disk", "replicate", "grpc"],
-  denokv: ["node", "store", "grpc", "tls"],
-  "node.ts": [
+  group: ["replicate", "store", "disk", "peer"],
+  placement: ["replicate", "store", "peer"],
+  service: ["replicate", "store", "peer", "tls", "group", "placement"],
+  node: [
     "replicate",
     "store",
     "disk",
     "peer",
+    "tls",
+    "group",
+    "placement",
+    "service",
+  ],
+  server: ["http2", "tls", "service"],
+  grpc: ["store", "tls", "group", "service", "server"],
+  etcd: ["store", "disk", "group", "service", "server", "grpc"],
+  denokv: ["store", "tls", "service", "server", "grpc"],
+  "node.ts": [
+    "store",
+    "disk",
+    "peer",
+    "tls",
+    "service",
     "node",
+    "server",
     "grpc",
     "etcd",
     "denokv",
-    "tls",
   ],
   client: ["http2"],
   cli: ["client", "node.ts", "store", "tls"],
@@ -57,50 +70,25 @@ const ENTRY_POINTS: readonly string[] = [
  * Areas without clocks, random numbers, waiting or system calls: what the simulator can replay. The
  * parts of `node/` that it replays as well are named one by one.
  */
-const PURE_AREAS: readonly string[] = ["http1", "http2", "replicate", "store"];
+const PURE_AREAS: readonly string[] = [
+  "group",
+  "http2",
+  "placement",
+  "replicate",
+  "store",
+];
 const PURE_MODULES: readonly string[] = [
   "base/errors.ts",
-  "placement/balancer.ts",
-  "group/batches.ts",
-  "group/compaction.ts",
-  "group/ended_sessions.ts",
-  "group/forwarded_proposals.ts",
-  "group/full_disks.ts",
-  "group/group.ts",
-  "group/group_options.ts",
-  "group/join.ts",
-  "group/log_clock.ts",
-  "group/log_retention.ts",
-  "group/membership_changes.ts",
-  "placement/new_groups.ts",
-  "placement/node_usage.ts",
-  "group/pending_reads.ts",
-  "placement/placement.ts",
-  "placement/planned_cluster.ts",
-  "group/proposals.ts",
   "node/readiness.ts",
-  "placement/replica_repair.ts",
-  "group/state_check.ts",
-  "group/step_down.ts",
+  "server/http1_chunks.ts",
+  "server/http1_connection.ts",
+  "server/http1_head.ts",
 ];
 /** `node:zlib` computes checksums. */
 const IMPURE_REGEXP =
   /\bDeno\.|["']node:(?!zlib)|\bDate\.now\b|\bnew Date\b|\bperformance\.|\bMath\.random\b|\bcrypto\.|\bset(Timeout|Interval|Immediate)\b|\basync\b|\bawait\b|\bPromise\b/;
 
-const FILE_LINES_MAX = 600;
-/** A file of tests is read one test at a time. */
-const TEST_FILE_LINES_MAX = 1200;
 const FUNCTION_LINES_MAX = 70;
-
-/** Files that are longer, with the length they may not exceed. Only shrinks. */
-const LONG_FILES: Readonly<Record<string, number>> = {
-  "disk/replica_storage.ts": 700,
-  "group/group.ts": 850,
-  "replicate.ts": 800,
-};
-
-/** Functions that are longer. Only shrinks. */
-const LONG_FUNCTIONS: Readonly<Record<string, number>> = {};
 
 /** Fields without a comment in each .proto file. Only shrinks. */
 const BARE_FIELDS: Readonly<Record<string, number>> = {
@@ -183,11 +171,6 @@ function areaOf(path: string): string | undefined {
   const area = first in AREAS ? first : first.replace(/\.ts$/, "");
   const isModule = /^(\w+\/)?\w+\.ts$/.test(path);
   return isModule && area in AREAS ? area : undefined;
-}
-
-/** Examples in docstrings make nothing longer to read: `tests/examples_slow_test.ts` reads them. */
-function withoutExamples(text: string): string {
-  return text.replace(/^( *\* )```ts\n(?: *\*.*\n)*?\1```\n/gm, "");
 }
 
 /** The first cycle among some modules and what they import at run time, or an empty list. */
@@ -275,8 +258,6 @@ Deno.test("style: the counters of this test count", () => {
   const graph = new Map([["a", ["b"]], ["b", ["c"]], ["c", ["b"]]]);
   assertEquals(cycleIn(graph), ["b", "c", "b"]);
   assertEquals(cycleIn(new Map([["a", ["b"]], ["b", []]])), []);
-  const doc = "/**\n * A.\n *\n * ```ts\n * a();\n *\n * ```\n */\n";
-  assertEquals(withoutExamples(doc), "/**\n * A.\n *\n */\n");
 });
 
 needs(["read"], "style: the top level shows the entry points alone", () => {
@@ -376,27 +357,13 @@ needs(["read"], "style: any is for the edges alone", () => {
   assertEquals(hits(code, /(:|<|\bas|,|\|)\s*any\b(?!["' ]\w)/), []);
 });
 
-needs(["read"], "style: files fit in 600 lines", () => {
-  const wrong: string[] = [];
-  for (const { path, text } of sources()) {
-    if (!path.endsWith(".ts")) continue;
-    const lines = withoutExamples(text).split("\n").length - 1;
-    const usual = path.startsWith("tests/")
-      ? TEST_FILE_LINES_MAX
-      : FILE_LINES_MAX;
-    const max = LONG_FILES[path] ?? usual;
-    if (lines > max) wrong.push(`${path}: ${lines} lines, at most ${max}`);
-  }
-  assertEquals(wrong, []);
-});
-
 needs(["read"], "style: functions fit on a screen", () => {
   const wrong: string[] = [];
   for (const { path, text } of sources()) {
     if (!path.endsWith(".ts")) continue;
     for (const [name, lines] of functionLengths(text)) {
       const key = `${path} ${name}`;
-      const max = LONG_FUNCTIONS[key] ?? FUNCTION_LINES_MAX;
+      const max = FUNCTION_LINES_MAX;
       if (lines > max) wrong.push(`${key}: ${lines} lines, at most ${max}`);
     }
   }

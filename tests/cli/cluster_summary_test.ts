@@ -65,7 +65,7 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       warning: node.warning ?? "",
       certificateWarning: "",
       shards: 0,
-      relays: false,
+      proxies: false,
       database: "",
       weakestShard: node.weakestShard ?? "",
       spareReplicas: node.spareReplicas ?? 0,

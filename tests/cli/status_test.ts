@@ -28,7 +28,7 @@ Deno.test("status: lag is counted from the highest index", () => {
     shards: 0,
     weakestShard: "",
     spareReplicas: 0,
-    relays: false,
+    proxies: false,
     database: "",
     compactRevision: 0,
     commitIndex: appliedIndex + 1,

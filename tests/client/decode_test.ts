@@ -176,7 +176,7 @@ needs(["read"], "decode: the status of a node", () => {
     certificateWarning: "it expires",
     shards: 0,
     weakestShard: "orders#2",
-    relays: true,
+    proxies: true,
     database: "events",
   };
   const numbers = {

@@ -25,13 +25,13 @@ const WRITE = {
 };
 
 /** A node whose writes get the given revision. */
-async function start(revision: number, relayTo: () => string | null) {
+async function start(revision: number, proxyTo: () => string | null) {
   const { KvConnect } = await import("../../denokv/kv_connect.ts");
-  const { isRelayed } = await import("../../denokv/proxy.ts");
+  const { isProxied } = await import("../../denokv/proxy.ts");
   const { NodeRoutes } = await import("../../server/node_routes.ts");
   const { GrpcServer } = await import("../../server/server.ts");
   const server = new GrpcServer();
-  const onDefect = (error: unknown) => {
+  const onFatalError = (error: unknown) => {
     throw error;
   };
   const service: Partial<Service> = {
@@ -47,22 +47,22 @@ async function start(revision: number, relayTo: () => string | null) {
     databases: {
       groupOf: (name) => name,
       serviceOf: () => service as Service,
-      relayTo: () => targetForDefault(relayTo()),
+      proxyTo: () => targetForDefault(proxyTo()),
       checkEpoch: () => {},
       led: () => [],
     },
     config: CONFIG,
     isSecure: false,
-    relayTls: () => null,
-    onDefect,
+    proxyTls: () => null,
+    onFatalError,
     log: () => {},
   });
   const routes = new NodeRoutes({
     config: CONFIG,
-    denoKv: { route: (request) => kv.route(request), isRelayed },
+    denoKv: { route: (request) => kv.route(request), isProxied },
     health: { readiness: { isReady: true, reason: "" } },
     writeMetrics: () => {},
-    onDefect,
+    onFatalError,
   });
   const any = { address: "", host: "127.0.0.1", port: 0 };
   const clientPort = await server.listen(any, { routes: routes.clientPort });

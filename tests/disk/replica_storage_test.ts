@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { crc32 } from "node:zlib";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";
@@ -13,8 +13,8 @@ const BOOTSTRAP = {
   learnersNext: [],
 };
 
-function inMemory(): Disk {
-  return new Disk({ path: ":memory:", bootstrap: BOOTSTRAP });
+function inMemory(): ReplicaStorage {
+  return new ReplicaStorage({ path: ":memory:", bootstrap: BOOTSTRAP });
 }
 
 function batch(index: number, term = 1, text = `entry ${index}`): Entry {
@@ -35,7 +35,7 @@ function versionRow(position: number, value = `value ${position}`): VersionRow {
   };
 }
 
-Deno.test("Disk: keeps entries of every type, with their terms", () => {
+Deno.test("ReplicaStorage: keeps entries of every type, with their terms", () => {
   const disk = inMemory();
   const entries: Entry[] = [
     { index: 1, term: 1, type: "empty" },
@@ -67,7 +67,7 @@ Deno.test("Disk: keeps entries of every type, with their terms", () => {
   assertEquals(third.configuration.learners, ["d"]);
 });
 
-Deno.test("Disk: discards on reopen what was not committed", () => {
+Deno.test("ReplicaStorage: discards on reopen what was not committed", () => {
   const disk = inMemory();
   disk.appendEntries([batch(1)], null);
   disk.saveHardState({ term: 3, vote: "b", commit: 0 });
@@ -81,7 +81,7 @@ Deno.test("Disk: discards on reopen what was not committed", () => {
   assertEquals(disk.rows.scanVersions(0, 10), []);
 });
 
-Deno.test("Disk: makes log, term and vote durable with a sync, and rows with a commit", () => {
+Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and rows with a commit", () => {
   const disk = inMemory();
   const applied = (appliedIndex: number) => ({
     ...EMPTY_STATE,
@@ -120,8 +120,8 @@ Deno.test("Disk: makes log, term and vote durable with a sync, and rows with a c
   }
 });
 
-Deno.test("Disk: commits its rows after enough bytes of the log", () => {
-  const disk = new Disk({
+Deno.test("ReplicaStorage: commits its rows after enough bytes of the log", () => {
+  const disk = new ReplicaStorage({
     path: ":memory:",
     bootstrap: BOOTSTRAP,
     commitBytes: 1000,
@@ -133,34 +133,34 @@ Deno.test("Disk: commits its rows after enough bytes of the log", () => {
   };
   let index = 0;
   while (index * 100 < 800) write(++index);
-  disk.tidy();
+  disk.maintain();
   assert(disk.dirty, "too little for a commit");
   write(++index);
   write(++index);
-  disk.tidy();
+  disk.maintain();
   assert(!disk.dirty);
   write(++index);
-  disk.tidy();
+  disk.maintain();
   assert(disk.dirty);
   disk.commitSoon();
-  disk.tidy();
+  disk.maintain();
   assert(!disk.dirty, "asked for");
   while (!disk.isCommitOverdue) write(++index);
   disk.commit();
   assert(!disk.isCommitOverdue);
 });
 
-Deno.test("Disk: returns every appended version at once, and keeps all of them", () => {
+Deno.test("ReplicaStorage: returns every appended version at once, and keeps all of them", () => {
   // Around the sizes at which versions are flushed.
   for (const count of [1, 3, 4, 15, 16, 17, 37]) {
     const positions = Array.from({ length: count }, (_, at) => at + 1);
-    const fill = (disk: Disk) => {
+    const fill = (disk: ReplicaStorage) => {
       for (const position of positions) {
         disk.rows.appendVersion(versionRow(position));
       }
       return disk;
     };
-    const scanned = (disk: Disk) =>
+    const scanned = (disk: ReplicaStorage) =>
       disk.rows.scanVersions(0, 100).map(({ position }) => position);
     assertEquals(scanned(fill(inMemory())), positions);
     assertEquals(fill(inMemory()).rows.readVersion(count), versionRow(count));
@@ -175,7 +175,7 @@ Deno.test("Disk: returns every appended version at once, and keeps all of them",
   }
 });
 
-Deno.test("Disk: truncates a conflicting tail, but never an applied entry", () => {
+Deno.test("ReplicaStorage: truncates a conflicting tail, but never an applied entry", () => {
   const disk = inMemory();
   disk.appendEntries([batch(1), batch(2), batch(3)], null);
   disk.appendEntries([batch(2, 2, "other")], 2);
@@ -198,7 +198,7 @@ Deno.test("Disk: truncates a conflicting tail, but never an applied entry", () =
   );
 });
 
-Deno.test("Disk: drops a prefix of the log and still returns the term before it", () => {
+Deno.test("ReplicaStorage: drops a prefix of the log and still returns the term before it", () => {
   const disk = inMemory();
   disk.appendEntries([batch(1), batch(2), batch(3, 2)], null);
   disk.saveStoreState({ ...EMPTY_STATE, appliedIndex: 2, appliedTerm: 1 });
@@ -216,7 +216,7 @@ Deno.test("Disk: drops a prefix of the log and still returns the term before it"
   );
 });
 
-Deno.test("Disk: returns rows unchanged, including 63-bit leases and all byte values", () => {
+Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and all byte values", () => {
   const disk = inMemory();
   const rows = [1, 2, 3, 4, 5].map((position) => versionRow(position));
   for (const row of rows) disk.rows.appendVersion(row);
@@ -300,21 +300,21 @@ Deno.test("Disk: returns rows unchanged, including 63-bit leases and all byte va
 
 needs(
   ["read", "write"],
-  "Disk: keeps committed changes when the process dies",
+  "ReplicaStorage: keeps committed changes when the process dies",
   async () => {
     await using temp = await tempDir();
     const directory = temp.path;
     const path = `${directory}/group.db`;
-    const disk = new Disk({ path, bootstrap: BOOTSTRAP });
+    const disk = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
     disk.appendEntries([batch(1)], null);
     disk.saveHardState({ term: 1, vote: "a", commit: 0 });
     disk.commit();
     disk.appendEntries([batch(2)], null);
     disk.abandon();
-    const again = new Disk({ path, bootstrap: BOOTSTRAP });
+    const again = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
     assertEquals([again.lastIndex, again.hardState.vote], [1, "a"]);
     assertThrows(
-      () => new Disk({ path, bootstrap: BOOTSTRAP }),
+      () => new ReplicaStorage({ path, bootstrap: BOOTSTRAP }),
       DkvError,
       "in use by another process",
     );
@@ -324,11 +324,11 @@ needs(
 
 needs(
   ["read", "write"],
-  "Disk: refuses a file with another format, and says what to do",
+  "ReplicaStorage: refuses a file with another format, and says what to do",
   async () => {
     await using temp = await tempDir();
     const path = `${temp.path}/group.db`;
-    const disk = new Disk({ path, bootstrap: BOOTSTRAP });
+    const disk = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
     disk.rows.appendVersion(versionRow(1));
     disk.close();
     const { DatabaseSync } = await import("node:sqlite");
@@ -336,7 +336,7 @@ needs(
     db.exec("PRAGMA user_version=1");
     db.close();
     assertThrows(
-      () => new Disk({ path, bootstrap: BOOTSTRAP }),
+      () => new ReplicaStorage({ path, bootstrap: BOOTSTRAP }),
       DkvError,
       "has format 1, this version of dkv reads format 4: export",
     );
@@ -345,11 +345,11 @@ needs(
 
 needs(
   ["read", "write"],
-  "Disk: opens a file from before there was a catalogue",
+  "ReplicaStorage: opens a file from before there was a catalogue",
   async () => {
     await using temp = await tempDir();
     const path = `${temp.path}/group.db`;
-    const disk = new Disk({ path, bootstrap: BOOTSTRAP });
+    const disk = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
     disk.rows.appendVersion(versionRow(1));
     disk.saveStoreState({ ...EMPTY_STATE, revision: 7 });
     disk.close();
@@ -364,7 +364,7 @@ needs(
         .run(crc32(String(data)), name!);
     }
     db.close();
-    const again = new Disk({ path, bootstrap: BOOTSTRAP });
+    const again = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
     assertEquals(again.rows.scanVersions(0, 9).length, 1);
     assertEquals(again.storeState, { ...EMPTY_STATE, revision: 7 });
     assertEquals(again.rows.catalogueRows(), []);
@@ -376,7 +376,7 @@ needs(
 
 needs(
   ["read", "write"],
-  "Disk: detects every damaged row",
+  "ReplicaStorage: detects every damaged row",
   async () => {
     await using temp = await tempDir();
     const directory = temp.path;
@@ -395,7 +395,7 @@ needs(
     ];
     for (const [at, damage] of damages.entries()) {
       const path = `${directory}/${at}.db`;
-      const disk = new Disk({ path, bootstrap: BOOTSTRAP });
+      const disk = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
       disk.appendEntries([batch(1)], null);
       disk.saveHardState({ term: 1, vote: null, commit: 1 });
       disk.rows.appendVersion(versionRow(1));
@@ -409,7 +409,7 @@ needs(
       db.close();
       const error = assertThrows(
         () => {
-          const damaged = new Disk({ path, bootstrap: BOOTSTRAP });
+          const damaged = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
           try {
             damaged.verify();
             damaged.rows.scanVersions(0, 10);
@@ -429,12 +429,12 @@ needs(
 
 needs(
   ["read", "write"],
-  "Disk: installs a snapshot and keeps its own term and vote",
+  "ReplicaStorage: installs a snapshot and keeps its own term and vote",
   async () => {
     await using temp = await tempDir();
     const directory = temp.path;
     const { backup, DatabaseSync } = await import("node:sqlite");
-    const leader = new Disk({
+    const leader = new ReplicaStorage({
       path: `${directory}/leader.db`,
       bootstrap: BOOTSTRAP,
     });
@@ -477,20 +477,20 @@ needs(
       const damaged = new DatabaseSync(path);
       damaged.exec(damage);
       damaged.close();
-      const verify = () => Disk.verifyCopy(path, BOOTSTRAP);
+      const verify = () => ReplicaStorage.verifyCopy(path, BOOTSTRAP);
       assertThrows(verify, DkvError, "fails its checksum", damage);
       Deno.removeSync(path);
     }
     reader.close();
     leader.close();
-    const meta = Disk.verifyCopy(`${directory}/copy.db`, BOOTSTRAP);
+    const meta = ReplicaStorage.verifyCopy(`${directory}/copy.db`, BOOTSTRAP);
     assertEquals([meta.index, meta.term, meta.configuration.learners], [
       2,
       1,
       ["d"],
     ]);
 
-    const follower = new Disk({
+    const follower = new ReplicaStorage({
       path: `${directory}/follower.db`,
       bootstrap: BOOTSTRAP,
     });
@@ -518,7 +518,7 @@ needs(
     assertEquals(follower.rows.catalogueRows().map(({ name }) => name), ["g1"]);
     follower.appendEntries([batch(3, 10)], null);
     follower.close();
-    const again = new Disk({
+    const again = new ReplicaStorage({
       path: `${directory}/follower.db`,
       bootstrap: BOOTSTRAP,
     });
@@ -531,7 +531,7 @@ needs(
   },
 );
 
-Deno.test("Disk: copies the committed rows, and installs a copy with its own term and vote", () => {
+Deno.test("ReplicaStorage: copies the committed rows, and installs a copy with its own term and vote", () => {
   const leader = inMemory();
   leader.appendEntries([batch(1), batch(2, 2)], null);
   leader.rows.appendVersion(versionRow(1));
@@ -558,7 +558,12 @@ Deno.test("Disk: copies the committed rows, and installs a copy with its own ter
   follower.appendEntries([batch(3, 5)], null);
   follower.commit();
   assertEquals(
-    new Disk({ path: ":memory:", bootstrap: BOOTSTRAP, image, isCopy: true })
+    new ReplicaStorage({
+      path: ":memory:",
+      bootstrap: BOOTSTRAP,
+      image,
+      isCopy: true,
+    })
       .storeState.appliedIndex,
     2,
   );

@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { fileBytes } from "../../disk/free_space.ts";
 import { SharedReserve } from "../../disk/shared_reserve.ts";
 import { Snapshots } from "../../disk/snapshots.ts";
@@ -66,10 +66,20 @@ smallDiskTest(
 smallDiskTest(
   "shared reserve: the journal keeps the entries of a postponed commit",
   ({ path, sharedReserve, disks }) => {
-    const main = new Disk({ path: ":memory:", bootstrap, segmentBytes: 64 });
+    const main = new ReplicaStorage({
+      path: ":memory:",
+      bootstrap,
+      segmentBytes: 64,
+    });
     const open = () => {
       const { journal } = main;
-      return new Disk({ path, bootstrap, group: "g1", journal, sharedReserve });
+      return new ReplicaStorage({
+        path,
+        bootstrap,
+        group: "g1",
+        journal,
+        sharedReserve,
+      });
     };
     const disk = open();
     disk.makeSpace();
@@ -112,7 +122,7 @@ smallDiskTest(
   "full disk: waiting for space doesn't use up the reserve of default",
   ({ path, disks }) => {
     const reserve = { walBytes: 2 * MIB, journalBytes: 0 };
-    const disk = new Disk({ path, bootstrap, reserve });
+    const disk = new ReplicaStorage({ path, bootstrap, reserve });
     disks.addBallast("a", 0);
     commitRow(disk.rows, ROW_BYTES);
     for (let attempts = 0; attempts < 1000; attempts++) disk.makeSpace();
@@ -139,7 +149,7 @@ smallDiskTest(
 smallDiskTest(
   "full disk: a snapshot that would fill the disk isn't started",
   async ({ path }) => {
-    new Disk({ path, bootstrap }).close();
+    new ReplicaStorage({ path, bootstrap }).close();
     const snapshots = new Snapshots(path.replace(/\/data$/, ""), bootstrap);
     await assertRejects(() => snapshots.make(path), Error, "free bytes");
   },

@@ -18,7 +18,7 @@ import {
   blockOf,
   blocksOf,
 } from "../../disk/version_block.ts";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import { runs } from "../store/arbitrary.ts";
@@ -173,7 +173,10 @@ const anyStep = fc.record({
 Deno.test("version block: a disk returns the same versions as a list", () => {
   fc.assert(
     fc.property(fc.array(anyStep, { maxLength: 40 }), (steps) => {
-      const disk = new Disk({ path: ":memory:", bootstrap: BOOTSTRAP });
+      const disk = new ReplicaStorage({
+        path: ":memory:",
+        bootstrap: BOOTSTRAP,
+      });
       let held: VersionRow[] = [];
       let durable: VersionRow[] = [];
       let next = 1;

@@ -12,7 +12,7 @@ import type { Request, WriteId } from "../../store/command.ts";
 import { defaultSettings, type Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Group } from "../../group/group.ts";
 import { Membership } from "../../service/membership.ts";
@@ -56,7 +56,7 @@ class World {
   constructor(
     settings: Partial<Settings> = {},
     first: readonly string[] = [],
-    { maySleep = false } = {},
+    { mayQuiesce = false } = {},
   ) {
     this.groups = new Map(MEMBERS.map((member, at) => [
       member,
@@ -72,7 +72,7 @@ class World {
         outputs: {
           send: (message) => this.#send(message),
           wake: () => this.#woken.add(member),
-          ...maySleep && {
+          ...mayQuiesce && {
             isReachable: (other: MemberId) => !this.dead.has(other),
           },
           announceCommitAfter: () => {
@@ -231,9 +231,9 @@ class World {
 }
 
 /** An empty disk, or one with the write of a key as its only entry, which is committed. */
-function diskWith(key: string | undefined): Disk {
+function diskWith(key: string | undefined): ReplicaStorage {
   const bootstrap = simpleConfiguration([...MEMBERS]);
-  const disk = new Disk({ path: ":memory:", bootstrap });
+  const disk = new ReplicaStorage({ path: ":memory:", bootstrap });
   if (key === undefined) return disk;
   disk.appendEntries([putEntry(key, { index: 1, term: 1 })], null);
   disk.saveHardState({ term: 1, vote: null, commit: 1 });
@@ -586,11 +586,11 @@ Deno.test("group: leases expire in time although the leader changes", () => {
 
 Deno.test("group: a leader sends entries before it has synced them", () => {
   const { world, leader } = elected();
-  assertEquals(leader.beginTurn(), false);
-  while (leader.continueTurn());
+  assertEquals(leader.beginCycle(), false);
+  while (leader.continueCycle());
   const write = world.put(leader, "a");
   const before = world.sent.length;
-  assertEquals(leader.beginTurn(), true);
+  assertEquals(leader.beginCycle(), true);
   const sent = world.sent.slice(before).filter((message) =>
     message.type === "append" && message.entries.length > 0
   );
@@ -603,7 +603,7 @@ Deno.test("group: a leader sends entries before it has synced them", () => {
     world.group(message.to).turn();
   }
   assertEquals(write.outcome, null);
-  while (leader.continueTurn());
+  while (leader.continueCycle());
   world.run();
   assertEquals(write.outcome, "done");
 });
@@ -626,23 +626,23 @@ Deno.test("group: a leader first responds to clients, a follower first acknowled
   deliver(follower, leader);
   // The first write is committed when the leader begins a turn with the second.
   const second = world.put(leader, "second");
-  assertEquals(leader.beginTurn(), true);
+  assertEquals(leader.beginCycle(), true);
   assertEquals(first.outcome, null);
-  assertEquals(leader.continueTurn(), true, "it has not synced yet");
+  assertEquals(leader.continueCycle(), true, "it has not synced yet");
   assertEquals(first.outcome, "done");
-  assertEquals(leader.continueTurn(), false);
+  assertEquals(leader.continueCycle(), false);
 
   deliver(leader, follower);
-  follower.beginTurn();
+  follower.beginCycle();
   assertEquals(world.sent, []);
   assertEquals(
-    follower.continueTurn(),
+    follower.continueCycle(),
     true,
     "it has not applied the committed entry yet",
   );
   assertEquals(world.sent.map(({ type }) => type), ["appendReply"]);
   assertEquals(follower.store.get("first", 0), null);
-  assertEquals(follower.continueTurn(), false);
+  assertEquals(follower.continueCycle(), false);
   assert(follower.store.get("first", 0) !== null);
   world.run();
   assertEquals(second.outcome, "done");
@@ -894,7 +894,7 @@ Deno.test("group: a replica with other data than the majority notices it, and do
 });
 
 Deno.test("Group: an idle one sends nothing, and serves the next request at once", () => {
-  const world = new World({}, [], { maySleep: true });
+  const world = new World({}, [], { mayQuiesce: true });
   const leader = world.elect();
   const write = (group: Group, key: string) => {
     const outcome = world.put(group, key);
@@ -916,7 +916,7 @@ Deno.test("Group: an idle one sends nothing, and serves the next request at once
 });
 
 Deno.test("Group: a sleeping one replaces its leader when the node of the leader is down", () => {
-  const world = new World({}, [], { maySleep: true });
+  const world = new World({}, [], { mayQuiesce: true });
   const leader = world.elect();
   world.tick(300);
   world.dead.add(leader.member);
@@ -935,7 +935,7 @@ Deno.test("Group: a sleeping one replaces its leader when the node of the leader
 
 Deno.test("Group: a sleeping one deletes old versions when they are due", () => {
   const settings = { historyMs: 30_000, historyRevisionsMax: 1000 };
-  const world = new World(settings, [], { maySleep: true });
+  const world = new World(settings, [], { mayQuiesce: true });
   const leader = world.elect();
   for (let count = 0; count < 200; count++) world.put(leader, "a");
   const removed = () =>

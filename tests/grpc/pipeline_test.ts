@@ -10,7 +10,7 @@ import { defaultSettings } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { Group } from "../../group/group.ts";
 import { OperationStatistics } from "../../grpc/operation_statistics.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
@@ -41,7 +41,7 @@ class Fixture {
     this.group = new Group({
       id: "default",
       member: "n1",
-      disk: new Disk({
+      disk: new ReplicaStorage({
         path: ":memory:",
         bootstrap: simpleConfiguration(["n1"]),
       }),
@@ -72,7 +72,7 @@ class Fixture {
       write: (response: WirePipelineResponse) => this.responses.push(response),
       end: () => {},
     });
-    const onDefect = (error: unknown) => {
+    const onFatalError = (error: unknown) => {
       throw error;
     };
     this.service = new Service(this.group, settings);
@@ -80,7 +80,8 @@ class Fixture {
       service: this.service,
       operations: new OperationStatistics(),
       header: () => ({ revision: 0, nodeId: "n1", leader: "n1" }),
-      toError: (error: unknown) => toError(error, { onDefect, log: () => {} }),
+      toError: (error: unknown) =>
+        toError(error, { onFatalError, log: () => {} }),
     };
     servePipeline(
       this.#call as unknown as DuplexStream,
@@ -271,7 +272,7 @@ needs(["env"], "pipeline: a stranger can't end a session", () => {
   fixture.service.endSession = () => void ended++;
   fixture.endSession();
   assertEquals(ended, 1);
-  fixture.service.refusalOfStranger = () =>
+  fixture.service.refusalOfUnauthenticated = () =>
     new DkvError("AUTH_REQUIRED", "Log in");
   fixture.endSession();
   assertEquals(ended, 1);

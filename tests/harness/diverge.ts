@@ -5,7 +5,7 @@
  */
 
 import type { TestCluster } from "./cluster.ts";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { putEntry } from "./put_entry.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 
@@ -28,7 +28,10 @@ export async function diverge(cluster: TestCluster): Promise<string> {
 }
 
 function addEntry(path: string): void {
-  const disk = new Disk({ path, bootstrap: simpleConfiguration(["node1"]) });
+  const disk = new ReplicaStorage({
+    path,
+    bootstrap: simpleConfiguration(["node1"]),
+  });
   const term = disk.term(disk.lastIndex);
   const index = disk.lastIndex + 1;
   disk.appendEntries([putEntry("lost", { index, term })], null);

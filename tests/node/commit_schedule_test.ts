@@ -9,7 +9,7 @@ Deno.test("CommitSchedule: groups that are always due take turns, with longer pa
   const replica = (name: string, commitMs: number | null) => ({
     disk: {
       dirty: true,
-      tidy() {
+      maintain() {
         if (commitMs === null) return false;
         commits.push(`${name} at ${nowMs}`);
         nowMs += commitMs;

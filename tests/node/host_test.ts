@@ -12,7 +12,7 @@ needs(
   NODE_NEEDS,
   "member: after a failed fsync, closing it writes nothing and reports the failure",
   async () => {
-    const { Member } = await import("../../node/host.ts");
+    const { NodeHost } = await import("../../node/host.ts");
     const { PeerCredentials } = await import(
       "../../tls/peer_credentials.ts"
     );
@@ -35,7 +35,7 @@ needs(
       isFounder: true,
     });
     const failed = Promise.withResolvers<unknown>();
-    const member = new Member({
+    const member = new NodeHost({
       config,
       directory,
       identity,

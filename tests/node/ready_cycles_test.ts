@@ -1,11 +1,11 @@
 /** The turns that all groups of a node take together. */
 
 import { assertEquals } from "@std/assert";
-import { Turns } from "../../node/ready_cycles.ts";
+import { ReadyCycles } from "../../node/ready_cycles.ts";
 
 Deno.test("turns: a group that is closed in the middle of a turn doesn't continue it", () => {
   const callbacks: (() => void)[] = [];
-  const turns = new Turns({
+  const turns = new ReadyCycles({
     flush: () => {},
     onIdle: () => {},
     onFailure: (error) => {
@@ -19,8 +19,8 @@ Deno.test("turns: a group that is closed in the middle of a turn doesn't continu
   const steps: string[] = [];
   const newGroup = (name: string) => ({
     core: { role: "leader" as const },
-    beginTurn: () => steps.push(`${name} begins`) > 0,
-    continueTurn: () => steps.push(`${name} continues`) < 0,
+    beginCycle: () => steps.push(`${name} begins`) > 0,
+    continueCycle: () => steps.push(`${name} continues`) < 0,
   });
   const [deleted, other] = [newGroup("deleted"), newGroup("other")];
   turns.wake(deleted);

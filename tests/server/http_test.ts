@@ -30,7 +30,12 @@ function bytes(text: string): Uint8Array<ArrayBuffer> {
 const ECHO: Route = ({ method, path }): AcceptedRequest | null => {
   const name = path.slice(1);
   if (name === "health") {
-    return { name, bytesMax: 0, isVital: true, respond: () => response("") };
+    return {
+      name,
+      bytesMax: 0,
+      hasPriority: true,
+      respond: () => response(""),
+    };
   }
   if (name === "endless") {
     const next = () => Promise.resolve(new Uint8Array(64 * 1024));
@@ -55,7 +60,7 @@ async function start(options: GrpcServerOptions = {}): Promise<Running> {
     routes: [ECHO],
     hostNames: new Set(["kv.example"]),
     notFound: "Nothing here",
-    onDefect: (error) => {
+    onFatalError: (error) => {
       throw error;
     },
   });
@@ -191,7 +196,7 @@ test("unknown paths get the hint of the port", async ({ address }) => {
 });
 
 test(
-  "an address with too many connections gets no more, except for vital requests",
+  "an address with too many connections gets no more, except for priority requests",
   async ({ address }) => {
     const close = "Connection: close\r\n\r\n";
     const status = async (request: string) =>

@@ -6,7 +6,7 @@ import type { HttpRoutes } from "../../server/http_routes.ts";
 import { NodeRoutes } from "../../server/node_routes.ts";
 import { imported, needs } from "../harness/needs.ts";
 
-const { isRelayed } = await imported(() => import("../../denokv/proxy.ts"));
+const { isProxied } = await imported(() => import("../../denokv/proxy.ts"));
 const PATHS = ["/", "/v2/snapshot_read", "/health", "/metrics", "/version"];
 
 needs(
@@ -20,11 +20,11 @@ needs(
       config: parseConfig(JSON.stringify({ cluster: "c", nodes }), "n.json"),
       denoKv: {
         route: () => ({ status: 200, type: "", body: new Uint8Array() }),
-        isRelayed,
+        isProxied,
       },
       health: { readiness: { isReady: true, reason: "" } },
       writeMetrics: () => {},
-      onDefect: () => {},
+      onFatalError: () => {},
     });
     /** The paths that a port doesn't refuse. A page can set any header except these two. */
     const served = (port: HttpRoutes, host: string) =>

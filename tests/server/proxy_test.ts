@@ -5,7 +5,7 @@ import type * as Grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
-import type { RelayTarget } from "../../service/databases.ts";
+import type { ProxyTarget } from "../../service/databases.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 
@@ -30,14 +30,14 @@ const SERVICE = {
 
 needs(
   NODE_NEEDS,
-  "relay: calls that need the current state go to the leader",
+  "proxy: calls that need the current state go to the leader",
   async () => {
     const grpc = await import("@grpc/grpc-js");
     const { GrpcServer } = await import("../../server/server.ts");
-    let target: RelayTarget | null = null;
+    let target: ProxyTarget | null = null;
     const start = async (name: string) => {
       const server = new GrpcServer({
-        relayTo: () => target,
+        proxyTo: () => target,
         checkEpoch: (epoch) => {
           if (epoch > 5) throw new DkvError("NO_LEADER", `${name} ${epoch}`);
         },
@@ -108,15 +108,15 @@ needs(
       }
       assertEquals(await call("Get"), "leader");
       // Clients without permissions get only a few places.
-      target = { ...target, isDoubtful: true };
-      using doubtful = await RawClient.connect(follower.address);
+      target = { ...target, isUnverified: true };
+      using unverified = await RawClient.connect(follower.address);
       for (let count = 0; count < 100; count++) {
-        doubtful.call(SERVICE.Get.path, null, { isEnd: false });
+        unverified.call(SERVICE.Get.path, null, { isEnd: false });
       }
-      const refused = doubtful.call(SERVICE.Get.path, message);
-      await doubtful.flush();
-      assertEquals((await doubtful.response(refused)).status, "8");
-      target = { ...target, isDoubtful: false };
+      const refused = unverified.call(SERVICE.Get.path, message);
+      await unverified.flush();
+      assertEquals((await unverified.response(refused)).status, "8");
+      target = { ...target, isUnverified: false };
       assertEquals(await call("Get"), "leader");
       target = null;
       assertEquals(await call("Get"), "follower");
@@ -131,7 +131,7 @@ needs(
 
 needs(
   NODE_NEEDS,
-  "relay: a slow client gets all responses of a stream that has ended",
+  "proxy: a slow client gets all responses of a stream that has ended",
   async () => {
     const grpc = await import("@grpc/grpc-js");
     const { GrpcServer } = await import("../../server/server.ts");
@@ -142,8 +142,8 @@ needs(
       for (let at = 0; at < pages; at++) call.write(Buffer.alloc(500_000));
       call.end();
     };
-    const start = async (relayTo: () => RelayTarget | null) => {
-      const server = new GrpcServer({ relayTo });
+    const start = async (proxyTo: () => ProxyTarget | null) => {
+      const server = new GrpcServer({ proxyTo });
       server.addService(service, { List });
       const port = await server.listen({ address: host, host, port: 0 });
       return { server, address: `${host}:${port}` };

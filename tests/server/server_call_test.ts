@@ -46,7 +46,7 @@ class Fixture {
       hasRoom: () => this.isReading,
       mayInflate: () => true,
       pacerOf: () => this.#pacer,
-      refusalOfStranger: () => null,
+      refusalOfUnauthenticated: () => null,
       sendHeaders: ignore,
       sendMessage: ignore,
       end: ignore,

@@ -83,7 +83,7 @@ class FakeClient extends EventEmitter {
     this.connection = new grpcModule.ServerConnection(
       this as unknown as Socket,
       {
-        relay: (info) => info,
+        proxy: (info) => info,
         methods: new Map([[ECHO, METHOD]]),
         noGrpc: null,
         routes: new HttpRoutes({
@@ -101,7 +101,7 @@ class FakeClient extends EventEmitter {
           ],
           hostNames: null,
           notFound: "",
-          onDefect: () => {},
+          onFatalError: () => {},
         }),
         clock: new BatchClock(),
         pacer: new RequestPacer({ nowMs: () => 0, after: () => {} }),
@@ -114,7 +114,7 @@ class FakeClient extends EventEmitter {
         load: this.load,
         isSecure: false,
         isSpare: false,
-        isVital: () => false,
+        hasPriority: () => false,
         notReady: () => null,
         scheduleFlush: () => this.connection.flush(),
         onOverload: () => {},
@@ -385,14 +385,14 @@ needs(
   "server connection: strangers who fill the memory are closed first",
   async () => {
     const { connectionToClose } = await import("../../server/server.ts");
-    const user = { isStranger: false, requestBytes: 60 * MIB };
+    const user = { isUnauthenticated: false, requestBytes: 60 * MIB };
     for (const length of [1, 70]) {
       const strangers = Array.from(
         { length },
-        () => ({ isStranger: true, requestBytes: MIB }),
+        () => ({ isUnauthenticated: true, requestBytes: MIB }),
       );
       const closed = connectionToClose(new Set([user, ...strangers]));
-      assertEquals(closed?.isStranger, length > 1);
+      assertEquals(closed?.isUnauthenticated, length > 1);
     }
   },
 );
@@ -409,7 +409,7 @@ needs(
       client.frames.headers(2 * at + 1, { headers, isEnd: true });
       client.flush();
       await client.clock.finish();
-      assertEquals(client.connection.isStranger, path === "/wrong");
+      assertEquals(client.connection.isUnauthenticated, path === "/wrong");
     }
   },
 );

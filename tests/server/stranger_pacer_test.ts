@@ -28,7 +28,12 @@ Deno.test("stranger pacer: connections take turns, and a new one goes first", as
       order += name;
       if (order === "aba") open("c", 100);
     };
-    new StrangerInput({ pacer, connection: {}, isStranger: () => true, handle })
+    new StrangerInput({
+      pacer,
+      connection: {},
+      isUnauthenticated: () => true,
+      handle,
+    })
       .push(new Uint8Array(bytes));
   };
   open("a", 3000);

@@ -21,7 +21,7 @@ Deno.test("databases: a node that may lack the newest ones doesn't say that one 
   const databases = new Databases({
     nodeId: "node3",
     main,
-    relayMainTo: () => null,
+    proxyMainTo: () => null,
     catalogue: () => catalogue as CatalogueReader,
     isConnected: () => true,
     addressOf: () => undefined,
@@ -55,7 +55,7 @@ function duringMove(
   const databases = new Databases({
     nodeId,
     main: {} as Service,
-    relayMainTo: () => null,
+    proxyMainTo: () => null,
     catalogue: () => catalogue as CatalogueReader,
     isConnected: (node) => !down.includes(node),
     addressOf: (node) => node,
@@ -67,7 +67,7 @@ function duringMove(
 
 Deno.test("databases: during a move, the replicas that stay serve new calls", () => {
   const target = (...args: Parameters<typeof duringMove>) =>
-    duringMove(...args).relayTo("orders")?.address ?? "itself";
+    duringMove(...args).proxyTo("orders")?.address ?? "itself";
   assertEquals(target("e"), "b");
   assertEquals(target("e", { down: "b" }), "c");
   assertEquals(target("e", { down: "bc" }), "a");
@@ -79,7 +79,7 @@ Deno.test("databases: during a move, the replicas that stay serve new calls", ()
 });
 
 Deno.test("databases: a node refuses requests that need a newer catalogue", () => {
-  assertEquals(duringMove("e").relayTo("orders"), { address: "b", epoch: 4 });
+  assertEquals(duringMove("e").proxyTo("orders"), { address: "b", epoch: 4 });
   duringMove("b").checkEpoch(9);
   const error = assertThrows(() => duringMove("b").checkEpoch(10), DkvError);
   assertEquals(error.code, "NO_LEADER");

@@ -9,7 +9,7 @@ import { defaultSettings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../store/user_change.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { Group } from "../../group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
@@ -23,7 +23,7 @@ function startSingle(): { service: Service; group: Group } {
   const group: Group = new Group({
     id: "default",
     member: "n1",
-    disk: new Disk({
+    disk: new ReplicaStorage({
       path: ":memory:",
       bootstrap: simpleConfiguration(["n1"]),
     }),

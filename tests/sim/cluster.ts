@@ -14,7 +14,7 @@
 
 import type { JoinRequest } from "../../group/join.ts";
 import type { Settings } from "../../base/config.ts";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { isInvited, isRejoined, nodeOfMember } from "../../peer/identity.ts";
 import {
   futureMembersOf,
@@ -253,7 +253,8 @@ export class Cluster {
   #isIntact(machine: Machine, image: Uint8Array): boolean {
     const { configuration: bootstrap } = machine.disk.configuration;
     machine.guard(() =>
-      new Disk({ path: ":memory:", bootstrap, image, isCopy: true }).verify()
+      new ReplicaStorage({ path: ":memory:", bootstrap, image, isCopy: true })
+        .verify()
     );
     return machine.isUp;
   }

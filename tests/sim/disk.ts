@@ -8,7 +8,7 @@
 
 import { DatabaseSync } from "node:sqlite";
 import { assert } from "../../base/errors.ts";
-import { Disk } from "../../disk/replica_storage.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { decodeFrame } from "../../disk/journal_frame.ts";
 import { SegmentsInMemory } from "../../disk/journal_segments.ts";
 import type { Position } from "../../replicate/log.ts";
@@ -50,7 +50,7 @@ const SEGMENT_BYTES = 16 * 1024;
 const COMMIT_BYTES = 2 * 1024;
 
 /** A disk that can fail. */
-export class SimDisk extends Disk {
+export class SimDisk extends ReplicaStorage {
   /** Everything written, durable or not. */
   written: DiskContents;
   /** What remains after a crash. */

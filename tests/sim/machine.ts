@@ -346,7 +346,7 @@ export class Machine {
     try {
       group.turn();
       // Commit at random times when idle, so that crashes meet different states.
-      if (this.#random.chance(300)) this.disk.tidy();
+      if (this.#random.chance(300)) this.disk.maintain();
     } catch (error) {
       this.#host.failed(this, error);
       return;

@@ -251,7 +251,7 @@ export const MUTANTS: readonly Mutant[] = [
     name: "sleep-through-requests",
     what: "a request doesn't wake a sleeping replica",
     file: "group/group.ts",
-    find: "this.sleep.disturb();\n    if (!this.isClosed) return;",
+    find: "this.quiescence.disturb();\n    if (!this.isClosed) return;",
     replace: "if (!this.isClosed) return;",
   },
   {

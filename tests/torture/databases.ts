@@ -126,7 +126,7 @@ export class Databases {
     return `${name} from ${leader ?? "nobody"} to ${nodeId}`;
   }
 
-  /** Creates another database and writes to it. {@linkcode tidy} deletes it. */
+  /** Creates another database and writes to it. {@linkcode maintain} deletes it. */
   async createAnother(): Promise<string> {
     const name = `other${++this.#created}`;
     const shards = this.#random.pick([0, 0, 1, 3]);
@@ -142,7 +142,7 @@ export class Databases {
   }
 
   /** Deletes the databases of {@linkcode createAnother}. */
-  async tidy(): Promise<void> {
+  async maintain(): Promise<void> {
     const { databases } = await this.#list();
     for (const { name } of databases) {
       if (name === DEFAULT || this.#stored.includes(name)) continue;

@@ -193,7 +193,7 @@ export class Nemesis {
     const dead = cluster.ids.filter((id) => !running.includes(id));
     await Promise.all(dead.map((id) => this.#start(id)));
     await databases.useAllNodes();
-    await databases.tidy();
+    await databases.maintain();
     await databases.settled();
   }
 
@@ -471,7 +471,7 @@ export class Nemesis {
     const { databases, random } = this.#options;
     this.#note("new database", await databases.createAnother());
     await this.#sleep(random.pick([0, 1000, 5000]));
-    await databases.tidy();
+    await databases.maintain();
   }
 
   // ---------------------------------------------------------------- data

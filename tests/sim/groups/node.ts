@@ -13,7 +13,7 @@ import { Group } from "../../../group/group.ts";
 import { HostedGroups } from "../../../node/hosted_groups.ts";
 import type { JoinRequest } from "../../../group/join.ts";
 import type { NodeLocation } from "../../../placement/placement.ts";
-import { Turns } from "../../../node/ready_cycles.ts";
+import { ReadyCycles } from "../../../node/ready_cycles.ts";
 import { isInvited, nodeOfMember } from "../../../peer/identity.ts";
 import type {
   MemberId,
@@ -60,7 +60,7 @@ export class SimNode {
   /** The replica of `default`. */
   readonly main: NodeReplica;
   files = new SimFiles(this);
-  turns: Turns | null = null;
+  turns: ReadyCycles | null = null;
   groups: HostedGroups<OpenNodeReplica> | null = null;
   #balancing: Balancing | null = null;
   /** The number of starts. Callbacks meant for an earlier run are dropped. */
@@ -107,10 +107,10 @@ export class SimNode {
     this.#busyUntilMs = 0;
     this.#host.note(this.name, "start", `as ${this.host}`);
     this.main.disk.onCommit = (phase) => this.onWrite(phase);
-    this.turns = new Turns({
+    this.turns = new ReadyCycles({
       flush: () => {},
       onIdle: () => {
-        for (const { disk } of this.#open()) if (disk.dirty) disk.tidy();
+        for (const { disk } of this.#open()) if (disk.dirty) disk.maintain();
       },
       onFailure: (error) => this.#host.failed(this, error),
       nextIteration: (run) => this.#nextIteration(run),

@@ -132,12 +132,12 @@ export class OpenNodeReplica implements OpenReplica {
     return this.group.core;
   }
 
-  beginTurn(): boolean {
-    return this.replica.check(() => this.group.beginTurn());
+  beginCycle(): boolean {
+    return this.replica.check(() => this.group.beginCycle());
   }
 
-  continueTurn(): boolean {
-    return this.replica.check(() => this.group.continueTurn());
+  continueCycle(): boolean {
+    return this.replica.check(() => this.group.continueCycle());
   }
 
   halt(): void {
