@@ -5,6 +5,8 @@
  * @module
  */
 
+import { SYSTEM_CLOCK } from "./base/clock.ts";
+import { Scheduler } from "./base/scheduler.ts";
 import { type Config, foundersOf, isLoopback, nodeOf } from "./base/config.ts";
 import { AssertionError, DkvError } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
@@ -81,6 +83,7 @@ interface Services {
 /** A running node. */
 export class Node {
   readonly #options: NodeOptions;
+  readonly #scheduler = new Scheduler(SYSTEM_CLOCK);
   readonly #known: KnownMembers;
   readonly #server: GrpcServer;
   readonly #http: NodeRoutes;
@@ -371,6 +374,7 @@ export class Node {
   #open(identity: MemberIdentity): NodeHost {
     const { config, directory, logger } = this.#options;
     return new NodeHost({
+      scheduler: this.#scheduler,
       config,
       directory,
       identity,
@@ -524,6 +528,7 @@ export class Node {
 
   #end(error: unknown): void {
     this.#state = "stopped";
+    this.#scheduler.stop();
     this.#ended.resolve(error);
   }
 }

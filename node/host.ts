@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { Scheduler } from "../base/scheduler.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import { type Config, type NodeConfig, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
@@ -65,6 +66,7 @@ const SPACE_RETRY_TICKS = 10;
 const HAND_OVER_MS_MAX = 1000;
 
 export interface NodeHostOptions {
+  readonly scheduler: Scheduler;
   readonly config: Config;
   readonly directory: string;
   readonly identity: MemberIdentity;

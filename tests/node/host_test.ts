@@ -1,6 +1,8 @@
 /** A member whose disk fails while it stops. */
 
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
+import { SYSTEM_CLOCK } from "../../base/clock.ts";
+import { Scheduler } from "../../base/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/log.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
@@ -36,6 +38,7 @@ needs(
     });
     const failed = Promise.withResolvers<unknown>();
     const member = new NodeHost({
+      scheduler: new Scheduler(SYSTEM_CLOCK),
       config,
       directory,
       identity,

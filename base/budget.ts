@@ -1,0 +1,125 @@
+/**
+ * Bounds a resource, in bytes or slots. Budgets form a tree, and what a child uses also counts for its
+ * ancestors, so more databases or connections never raise the bound of the node.
+ *
+ * ```text
+ *   node ─┬─ database, with all its shards
+ *         └─ connection
+ * ```
+ *
+ * @module
+ */
+
+import type { Cancel } from "./clock.ts";
+
+interface Waiter {
+  readonly budget: Budget;
+  readonly amount: number;
+  readonly onAcquired: () => void;
+  /** The budget in whose queue it is: its own, or an ancestor. */
+  blockedBy: Budget;
+}
+
+export class Budget {
+  readonly limit: number;
+  readonly #parent: Budget | null;
+  #used = 0;
+  /** In order of arrival. A waiter queues where room is lacking, so a full child delays no sibling. */
+  readonly #waiters = new Set<Waiter>();
+  #isWaking = false;
+
+  constructor(limit: number, parent: Budget | null = null) {
+    this.limit = limit;
+    this.#parent = parent;
+  }
+
+  /** Includes what the children use. */
+  get used(): number {
+    return this.#used;
+  }
+
+  /** How many wait because this budget has no room. */
+  get waiting(): number {
+    return this.#waiters.size;
+  }
+
+  child(limit: number): Budget {
+    return new Budget(limit, this);
+  }
+
+  /**
+   * The nearest budget, from this one up, that has no room for `amount`; null if all have room. An unused
+   * budget has room for any amount, which would otherwise wait forever.
+   */
+  lacking(amount: number): Budget | null {
+    if (this.#used > 0 && this.#used + amount > this.limit) return this;
+    return this.#parent === null ? null : this.#parent.lacking(amount);
+  }
+
+  /** Takes `amount` if there is room and nobody waits for it. */
+  tryAcquire(amount: number): boolean {
+    if (this.#blocker(amount) !== null) return false;
+    this.charge(amount);
+    return true;
+  }
+
+  /**
+   * Takes `amount` and calls `onAcquired`: at once, or from the `release` that makes room. Cancelling
+   * ends the wait, and releases nothing. The caller bounds the number of waiters.
+   */
+  acquire(amount: number, onAcquired: () => void): Cancel {
+    const blockedBy = this.#blocker(amount);
+    if (blockedBy === null) {
+      this.charge(amount);
+      onAcquired();
+      return () => {};
+    }
+    const waiter: Waiter = { budget: this, amount, onAcquired, blockedBy };
+    blockedBy.#waiters.add(waiter);
+    return () => {
+      if (waiter.blockedBy.#waiters.delete(waiter)) waiter.blockedBy.#wake();
+    };
+  }
+
+  /** Counts what is already in use, even above the limit. A negative amount releases. */
+  charge(amount: number): void {
+    this.#used += amount;
+    this.#parent?.charge(amount);
+    if (amount < 0 && this.#waiters.size > 0) this.#wake();
+  }
+
+  release(amount: number): void {
+    this.charge(-amount);
+  }
+
+  #blocker(amount: number): Budget | null {
+    return this.lacking(amount) ?? this.#withWaiters();
+  }
+
+  #withWaiters(): Budget | null {
+    if (this.#waiters.size > 0) return this;
+    return this.#parent === null ? null : this.#parent.#withWaiters();
+  }
+
+  #wake(): void {
+    // A waiter may release at once. The loop then goes on, instead of growing the stack.
+    if (this.#isWaking) return;
+    this.#isWaking = true;
+    try {
+      for (const waiter of this.#waiters) {
+        const lacking = waiter.budget.lacking(waiter.amount);
+        if (lacking === this) return;
+        this.#waiters.delete(waiter);
+        if (lacking === null) {
+          waiter.budget.charge(waiter.amount);
+          waiter.onAcquired();
+        } else {
+          waiter.blockedBy = lacking;
+          lacking.#waiters.add(waiter);
+        }
+      }
+    } finally {
+      this.#isWaking = false;
+    }
+  }
+}

@@ -1,0 +1,225 @@
+/**
+ * Divides a node's long work into time slices. Raft is not scheduled: its timers and messages run
+ * whenever the event loop is free, and the scheduler frees it, sockets included, after every slice.
+ *
+ * ```text
+ *   slice: step, step, step ─▶ pause, if the priority has a share ─▶ sockets are read ─▶ slice …
+ * ```
+ *
+ * Each priority has its own slices, so none starves another.
+ *
+ * @module
+ */
+
+import type { Cancel, Clock } from "./clock.ts";
+
+/** Does a part of a job, ideally in a millisecond or less. Returns true if there is more to do. */
+export type Step = () => boolean;
+
+interface Policy {
+  /** No step begins after this much work without a pause. */
+  readonly sliceMs: number;
+  /** The pause after a slice that took `spentMs`. */
+  readonly pauseMs: (spentMs: number) => number;
+}
+
+/** A slice also seems long if the whole process was suspended. */
+const PAUSE_MS_MAX = 1000;
+/** After a slice this long, the rest of the node needs more than one read of its sockets to catch up. */
+const LONG_SLICE_MS = 50;
+/** What a step counts as if the clock stood still, as in the simulator. */
+const UNTIMED_STEP_MS = 0.25;
+
+const unlimited = (spentMs: number) =>
+  spentMs < LONG_SLICE_MS ? 0 : LONG_SLICE_MS;
+const share = (percent: number) => (spentMs: number) =>
+  Math.min(spentMs * (100 / percent - 1), PAUSE_MS_MAX);
+
+const POLICIES = {
+  /** Short work for a client: decoding a request, or reading a page. */
+  request: { sliceMs: 10, pauseMs: unlimited },
+  /** Long work that somebody waits for: a large read, or loading a replica. */
+  bulk: { sliceMs: 2, pauseMs: unlimited },
+  /** Work that nobody waits for. */
+  background: { sliceMs: 2, pauseMs: share(25) },
+  /** All work for connections without a valid login. */
+  unauthenticated: { sliceMs: 1, pauseMs: share(10) },
+} satisfies Record<string, Policy>;
+
+export type Priority = keyof typeof POLICIES;
+
+export interface JobOptions {
+  readonly priority: Priority;
+  /**
+   * The jobs of one owner, such as a connection, run one after the other. Owners alternate step by
+   * step. Default: the job is its own owner.
+   */
+  readonly owner?: object;
+  /** Runs before the jobs of its priority that aren't urgent. */
+  readonly isUrgent?: boolean;
+}
+
+export class Scheduler {
+  readonly clock: Clock;
+  readonly #queues: Record<Priority, RunQueue>;
+
+  constructor(clock: Clock) {
+    this.clock = clock;
+    this.#queues = {
+      request: new RunQueue(clock, POLICIES.request),
+      bulk: new RunQueue(clock, POLICIES.bulk),
+      background: new RunQueue(clock, POLICIES.background),
+      unauthenticated: new RunQueue(clock, POLICIES.unauthenticated),
+    };
+  }
+
+  /**
+   * Calls `step` until it returns false, beginning in a later iteration of the event loop. An error of
+   * a step ends its job and is not caught.
+   */
+  schedule(step: Step, options: JobOptions): Cancel {
+    return this.#queues[options.priority].add(step, options);
+  }
+
+  /** Like `schedule`, but begins at once if the slice has time left. Null if the job is done then. */
+  run(step: Step, options: JobOptions): Cancel | null {
+    const queue = this.#queues[options.priority];
+    return queue.runNow(step) ? null : queue.add(step, options);
+  }
+
+  /** Runs a generator that yields after each step. Resolves with its result, or rejects with its error. */
+  complete<T>(steps: Iterator<unknown, T>, options: JobOptions): Promise<T> {
+    return new Promise((resolve, reject) => {
+      this.run(() => {
+        try {
+          const next = steps.next();
+          if (!next.done) return true;
+          resolve(next.value);
+        } catch (error) {
+          reject(error);
+        }
+        return false;
+      }, options);
+    });
+  }
+
+  /** No more steps run, and no timer is left. */
+  stop(): void {
+    for (const queue of Object.values(this.#queues)) queue.stop();
+  }
+}
+
+interface Job {
+  readonly step: Step;
+  readonly owner: object;
+}
+
+/** The owner of all urgent jobs. */
+const URGENT = {};
+
+/** The jobs of one priority. */
+class RunQueue {
+  readonly #clock: Clock;
+  readonly #policy: Policy;
+  /** By owner; the first one is next. No set is empty. */
+  readonly #jobs = new Map<object, Set<Job>>();
+  /** Since the last pause. */
+  #spentMs = 0;
+  /** Not null from when a slice is scheduled until it has ended. */
+  #cancelSlice: Cancel | null = null;
+  #isStopped = false;
+
+  constructor(clock: Clock, policy: Policy) {
+    this.#clock = clock;
+    this.#policy = policy;
+  }
+
+  add(step: Step, { owner = step, isUrgent = false }: JobOptions): Cancel {
+    const job = { step, owner: isUrgent ? URGENT : owner };
+    const jobs = this.#jobs.get(job.owner) ?? new Set();
+    this.#jobs.set(job.owner, jobs.add(job));
+    this.#scheduleSlice();
+    return () => this.#remove(job);
+  }
+
+  /** Returns true if the job is done. It never overtakes a waiting job. */
+  runNow(step: Step): boolean {
+    let hasMore = true;
+    while (hasMore && this.#hasTime && this.#jobs.size === 0) {
+      hasMore = this.#timed(step);
+    }
+    return !hasMore;
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#cancelSlice?.();
+    this.#jobs.clear();
+  }
+
+  get #hasTime(): boolean {
+    return this.#spentMs < this.#policy.sliceMs && !this.#isStopped;
+  }
+
+  #timed(step: Step): boolean {
+    // A step may run other jobs, whose time must not count twice.
+    const spentMs = this.#spentMs;
+    const startMs = this.#clock.nowMs();
+    const hasMore = step();
+    this.#spentMs = spentMs +
+      (this.#clock.nowMs() - startMs || UNTIMED_STEP_MS);
+    return hasMore;
+  }
+
+  #remove(job: Job): void {
+    const jobs = this.#jobs.get(job.owner);
+    jobs?.delete(job);
+    if (jobs?.size === 0) this.#jobs.delete(job.owner);
+  }
+
+  #scheduleSlice(): void {
+    if (this.#cancelSlice !== null || this.#isStopped) return;
+    const clock = this.#clock;
+    if (this.#hasTime) {
+      if (this.#jobs.size === 0) return;
+      this.#cancelSlice = clock.nextIteration(() => this.#slice());
+      return;
+    }
+    const poll = () => {
+      this.#cancelSlice = clock.afterPoll(() => {
+        this.#spentMs = 0;
+        this.#slice();
+      });
+    };
+    const pauseMs = this.#policy.pauseMs(this.#spentMs);
+    if (pauseMs === 0) poll();
+    else this.#cancelSlice = clock.after(pauseMs, poll);
+  }
+
+  #slice(): void {
+    try {
+      while (this.#hasTime && this.#jobs.size > 0) this.#stepNext();
+    } finally {
+      // The promise callbacks that the steps have caused belong to the slice.
+      const endMs = this.#clock.nowMs();
+      this.#clock.afterMicrotasks(() => {
+        this.#spentMs += this.#clock.nowMs() - endMs;
+        this.#cancelSlice = null;
+        this.#scheduleSlice();
+      });
+    }
+  }
+
+  #stepNext(): void {
+    const jobs = this.#jobs.get(URGENT) ?? this.#jobs.values().next().value!;
+    const job = jobs.values().next().value!;
+    this.#jobs.delete(job.owner);
+    this.#jobs.set(job.owner, jobs);
+    let hasMore = false;
+    try {
+      hasMore = this.#timed(job.step);
+    } finally {
+      if (!hasMore) this.#remove(job);
+    }
+  }
+}
