@@ -134,7 +134,11 @@ export class Users {
     return token;
   }
 
-  /** Changes the password and ends all logins with the old one. */
+  /**
+   * Changes the password and ends all logins with the old one.
+   *
+   * @throws {DkvError} MALFORMED if the password is empty; USER_NOT_FOUND
+   */
   async setPassword(user: string, password: string): Promise<void> {
     await this.#change(2, (writer) => writePassword(writer, user, password));
   }

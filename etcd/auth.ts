@@ -19,6 +19,7 @@ import { EtcdError } from "./errors.ts";
 import { addressOf } from "../service/authentication.ts";
 import type { CallOptions } from "../service/service_types.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
+import { randomHex } from "../base/random.ts";
 
 interface WirePermission {
   /** The name of the enum value; a number if it is unknown. */
@@ -31,6 +32,7 @@ interface WirePermission {
 interface WireUser {
   name: string;
   password: string;
+  hashedPassword: string;
   options: { no_password: boolean } | null;
 }
 
@@ -75,18 +77,28 @@ async function authenticate(
   return { token: await service.authentication.logIn(login) };
 }
 
+/** @throws {DkvError} MALFORMED if the request has only a hash, which dkv could not verify. */
+function plainPassword({ password, hashedPassword }: WireUser): string {
+  if (password !== "" || hashedPassword === "") return password;
+  throw new DkvError(
+    "MALFORMED",
+    "hashedPassword is not supported: send the password itself",
+  );
+}
+
 const changes: Readonly<Record<string, EtcdHandler>> = {
   AuthEnable: changing(() => ({ type: "enableAuth", addRoot: false })),
   AuthDisable: changing(() => ({ type: "disableAuth" })),
-  UserAdd: changing(({ name, password, options }: WireUser) => ({
+  UserAdd: changing((wire: WireUser) => ({
     type: "addUser",
-    user: toName(name),
-    password: options?.no_password ? null : password,
+    user: toName(wire.name),
+    password: wire.options?.no_password ? null : plainPassword(wire),
   })),
-  UserChangePassword: changing(({ name, password }: WireUser) => ({
+  UserChangePassword: changing((wire: WireUser) => ({
     type: "setPassword",
-    user: toName(name),
-    password,
+    user: toName(wire.name),
+    // As in etcd, a change without a password locks the user out until the next change.
+    password: plainPassword(wire) || randomHex(32),
   })),
   UserDelete: changing(({ name }: WireUser) => ({
     type: "deleteUser",

@@ -94,6 +94,12 @@ const STALLED_TICKS_MAX = 2;
 const SPARE_TICKS_MAX = 3;
 const HANG_UP_MS = 1000;
 
+/** These methods ignore a token: a client that logs in again may still send the one that has ended. */
+const LOGIN_PATHS: readonly string[] = [
+  "/etcdserverpb.Auth/Authenticate",
+  "/kvstore.v1.Users/LogIn",
+];
+
 /** So many bytes tell HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
 const PREFACE_START_BYTES = 3;
 
@@ -398,7 +404,9 @@ export class ServerConnection implements CallSender, HttpSender {
         encoding: headerOf(headers, "grpc-encoding"),
         timeout: headerOf(headers, "grpc-timeout"),
         credentials: {
-          token: headerOf(headers, TOKEN_HEADER),
+          token: LOGIN_PATHS.includes(path)
+            ? undefined
+            : headerOf(headers, TOKEN_HEADER),
           ...this.#subject,
           ...this.#subject.nodeId !== null && { user: proxiedUser(headers) },
         },

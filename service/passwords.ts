@@ -78,7 +78,11 @@ export class PasswordHasher {
   }
 }
 
-/** The change as it is logged: with the hash of its password, or with a new secret for tokens. */
+/**
+ * The change as it is logged: with the hash of its password, or with a new secret for tokens.
+ *
+ * @throws {DkvError} MALFORMED, OVERLOADED
+ */
 export async function withSecrets(
   change: PlainUserChange,
   passwords: PasswordHasher,
@@ -88,6 +92,9 @@ export async function withSecrets(
   }
   if (!("password" in change)) return change;
   const { password } = change;
+  if (change.type === "setPassword" && !password) {
+    throw new DkvError("MALFORMED", "The new password is empty");
+  }
   const hash = password === null ? "" : await passwords.hash(password);
   return { ...change, password: hash };
 }

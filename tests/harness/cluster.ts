@@ -68,6 +68,8 @@ export interface RpcOptions {
   readonly timeoutMs?: number;
   /** Default: `default`. */
   readonly database?: string;
+  /** From a login. Default: none. */
+  readonly token?: string;
 }
 
 /**
@@ -634,7 +636,7 @@ class Channel {
   call<Response>(
     method: string,
     request: object,
-    { timeoutMs = CALL_MS, database = "default" }: RpcOptions,
+    { timeoutMs = CALL_MS, database = "default", token }: RpcOptions,
   ): Promise<Response> {
     const [service = "", name = ""] = method.split(".");
     const client = this.#clients.get(service) as unknown as
@@ -643,6 +645,7 @@ class Channel {
     const deadline = Date.now() + timeoutMs;
     const metadata = new this.#Metadata();
     metadata.set("dkv-database", database);
+    if (token !== undefined) metadata.set("token", token);
     return new Promise((resolve, reject) => {
       const call = client?.[name]?.bind(client);
       assert(call !== undefined, `No method ${method}`);

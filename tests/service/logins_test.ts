@@ -1,0 +1,67 @@
+/** Logins and password changes on a real node, through dkv's API and etcd's. */
+
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
+import { EtcdClient } from "../etcd/client.ts";
+import { clusterTest } from "../harness/cluster.ts";
+
+const ROOT = { name: "root", password: "secret" };
+
+async function enableAuth(etcd: EtcdClient): Promise<void> {
+  await etcd.call("Auth.UserAdd", ROOT);
+  await etcd.call("Auth.UserGrantRole", { user: "root", role: "root" });
+  await etcd.call("Auth.AuthEnable");
+  etcd.token = String((await etcd.call("Auth.Authenticate", ROOT))["token"]);
+}
+
+clusterTest("logins: a login ignores the token that comes with it", {
+  nodes: 1,
+}, async (cluster) => {
+  using etcd = await EtcdClient.open(cluster.address("node1"));
+  await enableAuth(etcd);
+  await etcd.call("Auth.AuthDisable");
+  await etcd.call("Auth.AuthEnable");
+  assert("error" in await etcd.tryCall("Auth.UserList"), "the token has ended");
+  await etcd.call("Auth.Authenticate", ROOT);
+  const login = { user: ROOT.name, password: ROOT.password };
+  await cluster.call("node1", "Users.LogIn", login, {
+    token: etcd.token,
+    timeoutMs: 10_000,
+  });
+});
+
+clusterTest(
+  "logins: no password change sets the empty password",
+  { nodes: 1 },
+  async (cluster) => {
+    using etcd = await EtcdClient.open(cluster.address("node1"));
+    await enableAuth(etcd);
+    const name = "ann";
+    const accepts = async (method: string, request: object) =>
+      "response" in await etcd.tryCall(`Auth.${method}`, { name, ...request });
+    await etcd.call("Auth.UserAdd", { name, password: "old" });
+    assert(
+      !await accepts("UserChangePassword", { hashedPassword: "aGFzaA==" }),
+    );
+
+    await using kv = await connect(cluster.addresses, {
+      user: ROOT.name,
+      password: ROOT.password,
+    });
+    // A program in JavaScript passes undefined if an environment variable is missing.
+    for (const password of ["", undefined as never]) {
+      const change = () => new Users(kv).setPassword(name, password);
+      assertEquals((await assertRejects(change, DkvError)).code, "MALFORMED");
+    }
+    assert(await accepts("Authenticate", { password: "old" }));
+
+    // As in etcd 3.5.30, no password works until the next change.
+    assert(await accepts("UserChangePassword", { password: "" }));
+    assert(!await accepts("Authenticate", { password: "" }));
+    assert(!await accepts("Authenticate", { password: "old" }));
+    assert(await accepts("UserChangePassword", { password: "new" }));
+    assert(await accepts("Authenticate", { password: "new" }));
+  },
+);
