@@ -25,13 +25,13 @@ import {
   type ProxyTarget,
   shardOfGroup,
   targetForDefault,
-} from "./service/databases.ts";
+} from "./service/database_router.ts";
 import type { OpenReplica } from "./node/hosted_groups.ts";
 import { NodeHost } from "./node/host.ts";
 import { NodeMetrics } from "./node/metrics.ts";
 import { mayReach } from "./node/peer_addresses.ts";
 import { checkRuntime } from "./node/runtime_check.ts";
-import { Service } from "./service/service.ts";
+import { Service } from "./service/key_value_service.ts";
 import type { ServiceOptions } from "./service/service_types.ts";
 import { replicaStatus, statusOf } from "./node/status.ts";
 import {

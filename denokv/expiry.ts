@@ -8,7 +8,7 @@
 import { TRUSTED } from "../store/caller.ts";
 import { expiredRange, parseExpiryKey } from "../store/denokv_keys.ts";
 import { DkvError } from "../base/errors.ts";
-import type { Service } from "../service/service.ts";
+import type { Service } from "../service/key_value_service.ts";
 import type { Mutation } from "../store/denokv_atomic_write.ts";
 import type { Key } from "../store/command.ts";
 

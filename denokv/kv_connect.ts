@@ -51,7 +51,7 @@ import {
   type StoredDenoKvValue,
   toVersionstamp,
 } from "../store/denokv_value.ts";
-import type { ProxyTarget } from "../service/databases.ts";
+import type { ProxyTarget } from "../service/database_router.ts";
 import { epochNeeded, isProxied, proxy } from "./proxy.ts";
 import { SnapshotReads } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
@@ -62,7 +62,7 @@ import type {
 import type { PeerTlsOptions } from "../tls/peer_credentials.ts";
 import type { LogFields } from "../base/log.ts";
 import type { TokenUser } from "../service/access_tokens.ts";
-import type { Service } from "../service/service.ts";
+import type { Service } from "../service/key_value_service.ts";
 import type { Reader } from "../service/service_types.ts";
 
 export interface KvConnectOptions {
@@ -77,7 +77,7 @@ export interface KvConnectOptions {
   readonly log: (text: string, fields: LogFields) => void;
 }
 
-/** The databases of the cluster. `service/databases.ts` implements it. */
+/** The databases of the cluster. `service/database_router.ts` implements it. */
 export interface ClusterDatabases {
   /** The id of the group with the data. */
   groupOf(name: string): string;

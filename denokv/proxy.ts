@@ -19,7 +19,7 @@ import type {
   HttpResponse,
 } from "../server/http_routes.ts";
 import { EPOCH, PROXIED } from "../server/proxy.ts";
-import type { ProxyTarget } from "../service/databases.ts";
+import type { ProxyTarget } from "../service/database_router.ts";
 
 const HEADERS: readonly string[] = [
   "authorization",

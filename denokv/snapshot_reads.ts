@@ -10,7 +10,7 @@ import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { nextTurn } from "../base/next_turn.ts";
 import { ReadQueue } from "../service/read_queue.ts";
-import type { Service } from "../service/service.ts";
+import type { Service } from "../service/key_value_service.ts";
 import type { Reader } from "../service/service_types.ts";
 import { entryKey, entryPrefixLength } from "../store/denokv_keys.ts";
 import {

@@ -12,7 +12,7 @@ import type { Caller } from "../store/caller.ts";
 import { isExpired, type StoredDenoKvValue } from "../store/denokv_value.ts";
 import { type DenoKvEntry, writeWatch } from "./messages.ts";
 import type { BodySource } from "../server/http_routes.ts";
-import { keyAfter, type Service } from "../service/service.ts";
+import { keyAfter, type Service } from "../service/key_value_service.ts";
 
 export interface WatchBodyOptions {
   readonly service: Service;

@@ -18,7 +18,7 @@ import type {
 } from "../store/command.ts";
 import { AssertionError } from "../base/errors.ts";
 import { fromKey, fromLease, toKey, toLease } from "../grpc/convert.ts";
-import { keyAfter } from "../service/service.ts";
+import { keyAfter } from "../service/key_value_service.ts";
 import type { RangeResult } from "../store/range.ts";
 import type { OperationResult, ResultOf } from "../store/result.ts";
 

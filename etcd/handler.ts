@@ -25,7 +25,7 @@ import {
 import type { Config } from "../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
 import type { CallOptions } from "../service/service_types.ts";
-import type { Service } from "../service/service.ts";
+import type { Service } from "../service/key_value_service.ts";
 import type { Snapshot } from "../disk/snapshots.ts";
 
 /** How many member ids are cached; clusters have fewer members. */

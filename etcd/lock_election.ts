@@ -34,7 +34,7 @@ import { fromEntry } from "./convert.ts";
 import { compareBytes } from "../store/range.ts";
 import type { CallOptions, WriteOptions } from "../service/service_types.ts";
 import { checkKey } from "../group/validate.ts";
-import { keyAfter, type Service } from "../service/service.ts";
+import { keyAfter, type Service } from "../service/key_value_service.ts";
 import type { WatchEvent } from "../store.ts";
 
 /** The TTL of the lease for a request that has none. */

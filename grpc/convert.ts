@@ -1,5 +1,5 @@
 /**
- * Converts between the messages of `proto/kvstore.proto` and the types of `service/service.ts`. A
+ * Converts between the messages of `proto/kvstore.proto` and the types of `service/key_value_service.ts`. A
  * function `toX` creates an X from a message, and `fromX` creates a message from an X; `WireX` is
  * the type of the message as proto-loader decodes it: 64-bit numbers as decimal strings, which are
  * exact, bytes as Buffers, and absent fields with their defaults.
@@ -27,7 +27,7 @@ import { printable } from "../group/validate.ts";
 import { LIMITS } from "../base/limits.ts";
 import { AssertionError, DkvError } from "../base/errors.ts";
 import type { OperationResult, Result } from "../store/result.ts";
-import { keyAfter } from "../service/service.ts";
+import { keyAfter } from "../service/key_value_service.ts";
 
 // ------------------------------------------------------------------ messages
 

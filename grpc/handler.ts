@@ -17,7 +17,7 @@ import type { Credentials } from "../service/authentication.ts";
 import type { CallOptions, Reader } from "../service/service_types.ts";
 import type { Caller } from "../store/caller.ts";
 import { NOBODY } from "../tls/subject.ts";
-import type { Service } from "../service/service.ts";
+import type { Service } from "../service/key_value_service.ts";
 
 // deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
 export type Wire = any;

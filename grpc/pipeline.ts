@@ -56,7 +56,7 @@ import {
 } from "./handler.ts";
 import type { OperationType } from "./operation_statistics.ts";
 import type { WriteWaiter } from "../group/proposals.ts";
-import { keyAfter } from "../service/service.ts";
+import { keyAfter } from "../service/key_value_service.ts";
 import { readOrNull } from "./codec.ts";
 import {
   readOperationIds,

@@ -1,6 +1,6 @@
 /**
  * dkv's own gRPC services (`proto/kvstore.proto`). Each handler converts the request, calls
- * `service/service.ts`, which implements the operation, and converts the result.
+ * `service/key_value_service.ts`, which implements the operation, and converts the result.
  *
  * @module
  */
@@ -58,7 +58,7 @@ import { servePipeline } from "./pipeline.ts";
 import type { MetricsText } from "../base/metrics.ts";
 import { OperationStatistics } from "./operation_statistics.ts";
 import { PipelineCodec } from "./pipeline_codec.ts";
-import type { Service } from "../service/service.ts";
+import type { Service } from "../service/key_value_service.ts";
 import type { CallOptions } from "../service/service_types.ts";
 import type { Caller } from "../store/caller.ts";
 import { checkRevision } from "../group/validate.ts";

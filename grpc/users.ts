@@ -9,7 +9,7 @@ import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../base/errors.ts";
 import { addressOf } from "../service/authentication.ts";
 import { createAccessToken } from "../service/access_tokens.ts";
-import { keyAfter, type Service } from "../service/service.ts";
+import { keyAfter, type Service } from "../service/key_value_service.ts";
 import type { CallOptions } from "../service/service_types.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { Permission } from "../store/command.ts";

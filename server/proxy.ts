@@ -13,7 +13,7 @@ import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { targetOf } from "../base/name_resolver.ts";
 import type { Credentials } from "../service/authentication.ts";
-import type { ProxyTarget } from "../service/databases.ts";
+import type { ProxyTarget } from "../service/database_router.ts";
 import { type PeerCredentials, SERVER_NAME } from "../tls/peer_credentials.ts";
 import { headerOf } from "../http2/headers.ts";
 import {
@@ -39,7 +39,7 @@ export interface ProxiedCall {
   readonly database: string | undefined;
 }
 
-/** `service/databases.ts` decides which node serves a call. */
+/** `service/database_router.ts` decides which node serves a call. */
 export interface ProxyRoutes {
   /** The node to which a call must be passed on; null if this one serves it. */
   readonly proxyTo: (call: ProxiedCall) => ProxyTarget | null;

@@ -1,5 +1,5 @@
 /**
- * The options and results of `service/service.ts`.
+ * The options and results of `service/key_value_service.ts`.
  *
  * @module
  */

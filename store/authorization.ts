@@ -3,8 +3,8 @@
  * {@linkcode refusalOf}, so a request without a rule here doesn't compile:
  *
  * ```text
- *   request ──▶ service/service.ts ── is it worth a log entry? ──▶ log ──▶ store.ts, on every replica
- *   read    ──▶ service/service.ts ── after the state is up to date
+ *   request ──▶ service/key_value_service.ts ── is it worth a log entry? ──▶ log ──▶ store.ts, on every replica
+ *   read    ──▶ service/key_value_service.ts ── after the state is up to date
  * ```
  *
  * What a request returns counts as much as what it changes: a transaction needs the permissions for

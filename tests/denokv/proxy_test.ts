@@ -3,8 +3,8 @@
 import { assertEquals, assertGreater } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
-import type { Service } from "../../service/service.ts";
-import { targetForDefault } from "../../service/databases.ts";
+import type { Service } from "../../service/key_value_service.ts";
+import { targetForDefault } from "../../service/database_router.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { Wire } from "./wire.ts";
 

@@ -19,7 +19,7 @@ import type {
   WirePipelineResponse,
   WirePipelineResult,
 } from "../../grpc/pipeline_codec.ts";
-import { Service } from "../../service/service.ts";
+import { Service } from "../../service/key_value_service.ts";
 import { imported, needs } from "../harness/needs.ts";
 
 const { toError } = await imported(() => import("../../grpc/handler.ts"));

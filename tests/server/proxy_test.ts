@@ -5,7 +5,7 @@ import type * as Grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
-import type { ProxyTarget } from "../../service/databases.ts";
+import type { ProxyTarget } from "../../service/database_router.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 

@@ -3,7 +3,7 @@ import { DkvError } from "../../base/errors.ts";
 import type { Admission } from "../../service/admission.ts";
 import type { Audit } from "../../service/audit.ts";
 import type { ClusterState } from "../../placement/planned_cluster.ts";
-import { DatabaseService } from "../../service/database_service.ts";
+import { DatabaseService } from "../../service/admin_service.ts";
 import type { CatalogueReader } from "../../store/catalogue.ts";
 
 Deno.test("database_service: where a new user of Deno KV finds a database", () => {

@@ -2,9 +2,9 @@
 
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { Databases } from "../../service/databases.ts";
+import { Databases } from "../../service/database_router.ts";
 import type { Readiness } from "../../node/readiness.ts";
-import type { Service } from "../../service/service.ts";
+import type { Service } from "../../service/key_value_service.ts";
 import type {
   CatalogueReader,
   Database,

@@ -13,7 +13,7 @@ import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { Group } from "../../group/group.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
-import { keyAfter, Service } from "../../service/service.ts";
+import { keyAfter, Service } from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
 
 /** Starts a group with one replica, which leads and runs its turns by itself. */

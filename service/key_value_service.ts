@@ -37,7 +37,7 @@ import { Admission } from "./admission.ts";
 import { Audit, describeChange } from "./audit.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
 import { ClusterService } from "./cluster_service.ts";
-import { DatabaseService } from "./database_service.ts";
+import { DatabaseService } from "./admin_service.ts";
 import type { Group } from "../group/group.ts";
 import { HistoryService } from "./history_service.ts";
 import { LeaseService } from "./lease_service.ts";

@@ -17,7 +17,7 @@ import {
 } from "../store/catalogue.ts";
 import type { Credentials } from "./authentication.ts";
 import type { Readiness } from "../node/readiness.ts";
-import type { Service } from "./service.ts";
+import type { Service } from "./key_value_service.ts";
 import { printable } from "../group/validate.ts";
 import type { Shard } from "./written_entries.ts";
 
