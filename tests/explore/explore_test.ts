@@ -17,7 +17,7 @@ import { Search } from "./search.ts";
 import { StateTable } from "./state_table.ts";
 import { traceText } from "./trace.ts";
 
-/** The part of each scenario that is explored here. `deno task explore` explores all of it. */
+/** The part of each scenario that is explored here. `deno task sim explore` explores all of it. */
 const STATES = 2_000;
 
 for (const scenario of SCENARIOS) {
