@@ -14,13 +14,7 @@
  * @module
  */
 
-import {
-  type Config,
-  nodeOf,
-  parseConfig,
-  readConfig,
-  type Settings,
-} from "./base/config.ts";
+import type { Settings } from "./base/config.ts";
 
 export * from "./client/client.ts";
 export {
@@ -125,12 +119,15 @@ export async function startNode(
 ): Promise<RunningNode> {
   if (options === undefined) return await startTemporaryNode();
   const { id, directory, log = () => {} } = options;
-  const config = configOf(options);
-  const { address } = nodeOf(config, id);
   // Programs that only use the client don't need this module. Deno would download its packages for
   // them if its path were not in a variable.
   const path = "./node.ts";
-  const { Node }: typeof import("./node.ts") = await import(path);
+  const { Node, nodeOf, parseConfig, readConfig }: typeof import("./node.ts") =
+    await import(path);
+  const config = "config" in options
+    ? readConfig(options.config)
+    : parseConfig(configText(options), "startNode");
+  const { address } = nodeOf(config, id);
   const { Logger } = await import("./base/log.ts");
   const logger = new Logger({ node: id, sink: log });
   const node = await Node.start({ config, id, directory, logger });
@@ -167,9 +164,9 @@ async function startTemporaryNode(): Promise<RunningNode> {
   }
 }
 
-function configOf(options: StartNodeOptions): Config {
-  if ("config" in options) return readConfig(options.config);
+function configText(
+  options: Exclude<StartNodeOptions, { config: string }>,
+): string {
   const { cluster = "dkv", nodes, settings = {} } = options;
-  const text = JSON.stringify({ cluster, nodes, settings });
-  return parseConfig(text, "startNode");
+  return JSON.stringify({ cluster, nodes, settings });
 }

@@ -7,7 +7,7 @@
 
 import { SYSTEM_CLOCK } from "./base/clock.ts";
 import { Scheduler } from "./base/scheduler.ts";
-import { type Config, foundersOf, isLoopback, nodeOf } from "./base/config.ts";
+import { type Config, foundersOf, isLocal, nodeOf } from "./base/config.ts";
 import { AssertionError, DkvError } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
@@ -46,6 +46,9 @@ import {
 import { PEER_SERVICE, quietGrpc } from "./peer/rpc.ts";
 import { NodeCertificate } from "./tls/node_certificate.ts";
 import { PeerCredentials } from "./tls/peer_credentials.ts";
+
+// For `mod.ts`, which loads everything that needs a package through this module.
+export { nodeOf, parseConfig, readConfig } from "./base/config.ts";
 
 /** The version of dkv, as in deno.json. */
 export const VERSION = "0.1.0";
@@ -415,7 +418,7 @@ export class Node {
       bytes: () => disk.rows.usedBytes,
       clusterState: () => member.clusterState,
       load: this.#server.load,
-      isExposed: !config.isInsecure && !isLocal(config, id),
+      isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
       auditLog: (text, fields) => logger.info(text, fields),
       denoKvDatabases: config.denoKv.databases.map(({ name }) => name),
     };
@@ -537,15 +540,9 @@ function isMember(identity: Identity): identity is MemberIdentity {
   return identity.memberId !== null;
 }
 
-/** True if only programs on this machine can reach the node. */
-function isLocal(config: Config, id: string): boolean {
-  const { host, http } = nodeOf(config, id);
-  return isLoopback(host) && (http === null || isLoopback(http.host));
-}
-
 /** @throws {DkvError} CONFIG_INVALID if other machines can reach the node without TLS. */
 function checkSecurity(config: Config, id: string): void {
-  if (config.isInsecure || isLocal(config, id)) return;
+  if (config.isInsecure || isLocal(nodeOf(config, id))) return;
   throw new DkvError(
     "CONFIG_INVALID",
     `${id} has no certificate, so anyone on its network could read and change the data. Create one ` +

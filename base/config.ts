@@ -6,9 +6,20 @@
  */
 
 import { createHash } from "node:crypto";
+import { z } from "zod";
+import {
+  addressProblem,
+  canonicalAddress,
+  isAddress,
+  isLoopback,
+  isNetwork,
+  normalHost,
+} from "./address.ts";
 import { assert, DkvError } from "./errors.ts";
-import { Field, refuse, show } from "./json_field.ts";
+import { type HostPort, splitHostPort } from "./host_port.ts";
+import { checkedString, checkJson, integer, show } from "./json_schema.ts";
 import { KIB, LIMITS } from "./limits.ts";
+import { NAME_REGEXP } from "./names.ts";
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -64,14 +75,9 @@ export const SETTINGS: {
 };
 
 /** A node in the configuration file. */
-export interface NodeConfig {
+export interface NodeConfig extends Address {
   /** 1 to 64 characters of `a-z 0-9 . _ -`, starting with a letter or a digit. */
   readonly id: string;
-  /** As written in the file: `host:port`. */
-  readonly address: string;
-  /** Without the brackets of an IPv6 address. */
-  readonly host: string;
-  readonly port: number;
   /** The address for HTTP requests. Null if the node doesn't serve HTTP. */
   readonly http: Address | null;
   /**
@@ -81,12 +87,9 @@ export interface NodeConfig {
 }
 
 /** A host and a port. */
-export interface Address {
+export interface Address extends HostPort {
   /** As written in the file: `host:port`. */
   readonly address: string;
-  /** Without the brackets of an IPv6 address. */
-  readonly host: string;
-  readonly port: number;
 }
 
 /** A Deno KV database. */
@@ -159,6 +162,92 @@ export interface Config {
   readonly notices: readonly string[];
 }
 
+/** Long enough not to be guessed, and valid in an HTTP header. */
+export const DENO_KV_TOKEN_REGEXP = /^[\x21-\x7e]{16,256}$/;
+
+const NAME = z.string().max(LIMITS.nameCharactersMax).regex(NAME_REGEXP, {
+  error: ({ input }) =>
+    `${
+      show(input)
+    } is not a valid name: use only a-z 0-9 . _ - and start with a letter or a digit`,
+});
+const ADDRESS = checkedString(addressProblem);
+const HOST = checkedString((text) =>
+  isAddress(`${text}:80`)
+    ? null
+    : `${show(text)} is not a host name without a port`
+);
+const PEER = checkedString((text) => {
+  if (!/^[\d.]+\//.test(text)) return addressProblem(text);
+  if (isNetwork(text)) return null;
+  return `${show(text)} is not a network, expected one like 10.0.0.0/24:50051`;
+});
+// The messages don't show the value: it may be a secret with a typo.
+const TOKENS = z.array(
+  z.string("invalid token, expected 16 to 256 visible ASCII characters")
+    .regex(DENO_KV_TOKEN_REGEXP),
+  `expected an array of at most ${LIMITS.denoKvTokensMax} tokens`,
+).min(1, "empty, expected at least 1 token").max(LIMITS.denoKvTokensMax)
+  .default(() => []);
+const NODE = z.strictObject({
+  id: NAME.describe("The node's name, which can't be changed later"),
+  address: ADDRESS.describe("host:port for clients and other nodes"),
+  http: ADDRESS.optional().describe("host:port for Deno KV and monitoring"),
+  zone: NAME.optional().describe("What can fail together, such as a rack"),
+});
+const DENO_KV_DATABASE = z.strictObject({
+  name: NAME,
+  tokens: TOKENS,
+  readOnlyTokens: TOKENS,
+  tokenFile: z.string().optional().describe("A file with one token per line"),
+});
+
+/** What a configuration file may contain. `config/nodes.schema.json` is made from it. */
+const CONFIG_FILE = z.strictObject({
+  cluster: NAME.describe("Nodes of clusters with another name are refused"),
+  nodes: z.array(NODE).min(1).max(LIMITS.nodesMax),
+  allowedPeers: optionalList(PEER, LIMITS.allowedPeersMax)
+    .describe("Other host:port or 10.0.0.0/24:port that nodes may connect to"),
+  httpHosts: optionalList(HOST, LIMITS.httpHostsMax)
+    .describe("Other host names under which clients reach the http addresses"),
+  settings: integers(SETTINGS),
+  kvConnect: z.strictObject({
+    databases: optionalList(DENO_KV_DATABASE, LIMITS.denoKvDatabasesMax),
+    limits: integers(DENO_KV_LIMITS),
+  }).prefault({}).describe("Databases, tokens and limits of Deno KV"),
+  insecure: z.boolean().default(false)
+    .describe("Lets nodes without certificates serve other machines"),
+  $schema: z.string().optional().describe("For editors; dkv ignores it"),
+}).meta({ title: "The configuration of a dkv cluster" });
+
+/** The JSON Schema of a configuration file. It doesn't check addresses, or compare fields. */
+export function configJsonSchema(): object {
+  return z.toJSONSchema(CONFIG_FILE, {
+    io: "input",
+    target: "draft-7",
+    // An editor must not suggest an empty list: dkv refuses it.
+    override: ({ jsonSchema }) => {
+      if (jsonSchema.type === "array") delete jsonSchema.default;
+    },
+  });
+}
+
+function optionalList<Item extends z.ZodType>(item: Item, max: number) {
+  return z.array(item).min(1).max(max).default(() => []);
+}
+
+/** An optional object of optional integers. Without `min`, the default is the minimum. */
+function integers<Name extends string>(
+  bounds: Record<Name, { default: number; min?: number; max: number }>,
+) {
+  const fields = (Object.keys(bounds) as Name[]).map((name) => {
+    const { default: usual, min = usual, max } = bounds[name];
+    return [name, integer(min, max).default(usual)];
+  });
+  const schema: z.ZodType = z.strictObject(Object.fromEntries(fields));
+  return (schema as z.ZodType<Record<Name, number>, object>).prefault({});
+}
+
 /**
  * Reads and checks a configuration file.
  *
@@ -191,36 +280,31 @@ export function parseConfig(text: string, path: string): Config {
   } catch (error) {
     refuse(path, `not JSON: ${error instanceof Error ? error.message : error}`);
   }
-  const root = new Field(path, "", json).object(["cluster", "nodes"], [
-    "allowedPeers",
-    "httpHosts",
-    "settings",
-    "kvConnect",
-    "insecure",
-  ]);
-  const cluster = root("cluster").name(LIMITS.nameCharactersMax);
-  const nodes = parseNodes(root("nodes"));
-  const allowedPeers = root("allowedPeers").value === undefined
-    ? []
-    : root("allowedPeers").list(LIMITS.allowedPeersMax).map(parseAllowedPeer);
-  const httpHosts = root("httpHosts").value === undefined
-    ? []
-    : root("httpHosts").list(LIMITS.httpHostsMax).map(parseHost);
-  const settings = parseSettings(root("settings"));
-  const denoKv = parseDenoKv(root("kvConnect"));
-  const notices = noticesOf(nodes);
-  const insecure = root("insecure");
-  return {
-    isInsecure: insecure.value !== undefined && insecure.boolean(),
+  const { $schema: _, kvConnect, insecure, ...file } = checkJson(json, {
+    schema: CONFIG_FILE,
+    refuse: (problem) => refuse(path, problem),
+  });
+  const nodes = file.nodes.map(({ id, address, http, zone = null }) => ({
+    id,
+    ...toAddress(address),
+    http: http === undefined ? null : toAddress(http),
+    zone,
+  }));
+  const databases = kvConnect.databases.map((database) => ({
+    ...database,
+    tokenFile: database.tokenFile ?? null,
+  }));
+  const config = {
+    ...file,
     path,
-    cluster,
     nodes,
-    allowedPeers,
-    httpHosts,
-    settings,
-    denoKv,
-    notices,
+    denoKv: { ...kvConnect, databases },
+    isInsecure: insecure,
+    notices: noticesOf(nodes),
   };
+  checkUnique(config);
+  checkTimeouts(config);
+  return config;
 }
 
 /**
@@ -250,33 +334,9 @@ export function fingerprint(cluster: string, ids: readonly string[]): string {
     .digest("hex");
 }
 
-/** True if a configuration file could contain this address. */
-export function isAddress(text: string): boolean {
-  try {
-    parseAddress(new Field("", "", text));
-    return true;
-  } catch (error) {
-    if (error instanceof DkvError) return false;
-    throw error;
-  }
-}
-
-/** True if two addresses are equal, also if one is `localhost:1` and the other `127.0.0.1:1`. */
-export function isSameAddress(one: string, other: string): boolean {
-  return one === other ||
-    isAddress(one) && isAddress(other) &&
-      canonicalAddress(one) === canonicalAddress(other);
-}
-
-/** True if only programs on the same machine can reach the host. */
-export function isLoopback(host: string): boolean {
-  return canonicalHost(host).startsWith("127.");
-}
-
-/** A canonical form for comparisons. */
-function canonicalAddress(address: string): string {
-  const { host, port } = parseAddress(new Field("", "", address));
-  return `${canonicalHost(host)}:${port}`;
+/** True if only programs on the same machine can reach the node. */
+export function isLocal({ host, http }: NodeConfig): boolean {
+  return isLoopback(host) && (http === null || isLoopback(http.host));
 }
 
 /** The names of hosts in the configuration: other names in a request's `Host` header are refused. */
@@ -284,235 +344,71 @@ export function hostNamesOf(config: Config): ReadonlySet<string> {
   const hosts = config.nodes.flatMap(({ host, http }) => [host, http?.host]);
   return new Set(
     [...hosts, ...config.httpHosts].flatMap((host) =>
-      host === undefined ? [] : host.toLowerCase().replace(/\.$/, "")
+      host === undefined ? [] : normalHost(host)
     ),
   );
 }
 
 /** The settings of a file that contains none. */
 export function defaultSettings(): Settings {
-  return settingsFrom((name) => SETTINGS[name].default);
+  return CONFIG_FILE.shape.settings.parse({});
 }
 
-function parseNodes(list: Field): NodeConfig[] {
-  const nodes: NodeConfig[] = [];
-  const fieldOfId = new Map<string, string>();
-  const fieldOfAddress = new Map<string, string>();
-  for (const [at, element] of list.list(LIMITS.nodesMax).entries()) {
-    const field = element.object(["id", "address"], ["http", "zone"]);
-    const id = field("id").name(LIMITS.nameCharactersMax);
-    const sameId = fieldOfId.get(id);
-    if (sameId !== undefined) {
-      field("id").refuse(`${show(id)} is already used by ${sameId}`);
-    }
-    fieldOfId.set(id, `nodes[${at}].id`);
-
-    const take = (name: "address" | "http"): Address => {
-      const { host, port } = parseAddress(field(name));
-      const canonical = `${canonicalHost(host)}:${port}`;
-      const sameAddress = fieldOfAddress.get(canonical);
-      const address = field(name).text();
-      if (sameAddress !== undefined) {
-        field(name).refuse(
-          `${show(address)} is already used by ${sameAddress}`,
-        );
-      }
-      fieldOfAddress.set(canonical, `nodes[${at}].${name}`);
-      return { address, host, port };
-    };
-    const address = take("address");
-    const http = field("http").value === undefined ? null : take("http");
-    const zone = field("zone").value === undefined
-      ? null
-      : field("zone").name(LIMITS.nameCharactersMax);
-    nodes.push({ id, ...address, http, zone });
-  }
-  return nodes;
+function toAddress(address: string): Address {
+  return { address, ...splitHostPort(address) };
 }
 
-function parseDenoKv(root: Field): DenoKvConfig {
-  const field = root.value === undefined
-    ? () => root
-    : root.object([], ["databases", "limits"]);
-  const list = field("databases").value === undefined
-    ? []
-    : field("databases").list(LIMITS.denoKvDatabasesMax);
-  const databases = list.map(parseDenoKvDatabase);
-  const names = new Set<string>();
-  const tokens = new Set<string>();
-  for (const [at, database] of databases.entries()) {
-    const { name } = database;
-    const own = [...database.tokens, ...database.readOnlyTokens];
-    const refuse = (why: string) => list[at]?.refuse(why);
-    if (names.has(name)) refuse(`the name ${show(name)} is already used`);
-    names.add(name);
-    for (const token of own) {
-      if (tokens.has(token)) refuse("shares a token with another database");
-      tokens.add(token);
-    }
-  }
-  const limitNames = Object.keys(DENO_KV_LIMITS) as (keyof DenoKvLimits)[];
-  const given = field("limits").value === undefined
-    ? null
-    : field("limits").object([], limitNames);
-  const limits = Object.fromEntries(limitNames.map((name) => {
-    const { default: least, max } = DENO_KV_LIMITS[name];
-    const one = given?.(name);
-    const isGiven = one !== undefined && one.value !== undefined;
-    return [name, isGiven ? one.integer(least, max) : least];
-  })) as unknown as DenoKvLimits;
-  return { databases, limits };
-}
-
-/** Long enough not to be guessed, and valid in an HTTP header. */
-export const DENO_KV_TOKEN_REGEXP = /^[\x21-\x7e]{16,256}$/;
-
-function parseDenoKvDatabase(element: Field): DenoKvDatabaseConfig {
-  const field = element.object(["name"], [
-    "tokens",
-    "readOnlyTokens",
-    "tokenFile",
-  ]);
-  const name = field("name").name(LIMITS.nameCharactersMax);
-  const tokens = parseTokens(field("tokens"));
-  const readOnlyTokens = parseTokens(field("readOnlyTokens"));
-  const file = field("tokenFile");
-  const tokenFile = file.value === undefined ? null : file.text();
-  return { name, tokens, readOnlyTokens, tokenFile };
-}
-
-function parseTokens(field: Field): string[] {
-  const list = field.value === undefined
-    ? []
-    : field.list(LIMITS.denoKvTokensMax);
-  return list.map((one) => {
-    const { value } = one;
-    if (typeof value === "string" && DENO_KV_TOKEN_REGEXP.test(value)) {
-      return value;
-    }
-    // Not shown: it may be a secret with a typo.
-    return one.refuse(
-      "invalid token, expected 16 to 256 visible ASCII characters",
-    );
-  });
-}
-
-function parseAddress(field: Field): { host: string; port: number } {
-  const text = field.text();
-  const colon = text.lastIndexOf(":");
-  if (colon < 0) field.refuse(`${show(text)} has no port, expected host:port`);
-  const hostText = text.slice(0, colon);
-  const portText = text.slice(colon + 1);
-  if (hostText === "") {
-    field.refuse(`${show(text)} has no host, expected host:port`);
-  }
-  const host = hostText.match(/^\[([0-9A-Fa-f:.]+)\]$/)?.[1] ??
-    hostText.match(/^[A-Za-z0-9]([A-Za-z0-9.-]*)$/)?.[0];
-  if (host === undefined || hostText.length > 253) {
-    field.refuse(
-      `${
-        show(hostText)
-      } is not a host, expected a name, an IPv4 address or an IPv6 address in brackets`,
-    );
-  }
-  if (host === "0.0.0.0" || /^[0:]+$/.test(host)) {
-    field.refuse(
-      `${show(hostText)} is not an address that other nodes can reach`,
-    );
-  }
-  if (!/^[0-9]+$/.test(portText)) {
-    field.refuse(`port ${show(portText)} is not a number, expected 1 to 65535`);
-  }
-  const port = Number(portText);
-  if (port < 1 || port > 65535) {
-    field.refuse(`port ${portText} is out of range, expected 1 to 65535`);
-  }
-  return { host, port };
-}
-
-/** Two nodes can't listen at `localhost:1` and `127.0.0.1:1`, so both names count as one host. */
-function canonicalHost(host: string): string {
-  const lower = host.toLowerCase().replace(/\.$/, "");
-  return lower === "localhost" || lower === "::1" ? "127.0.0.1" : lower;
-}
-
-/** Accepts the name of a host, without a port. */
-function parseHost(field: Field): string {
-  const text = field.text();
-  if (!isAddress(`${text}:80`)) {
-    field.refuse(`${show(text)} is not a host name without a port`);
-  }
-  return text;
-}
-
-/** Accepts `host:port` and IPv4 networks such as `10.0.0.0/24:port`. */
-function parseAllowedPeer(field: Field): string {
-  const text = field.text();
-  const parts = text.match(/^([\d.]+)\/(\d+)(:\d+)$/);
-  if (parts === null) {
-    parseAddress(field);
-    return text;
-  }
-  const [, network = "", bits = "", port = ""] = parts;
-  const octets = network.split(".").map(Number);
-  const isNetwork = octets.length === 4 && Number(bits) <= 32 &&
-    octets.every((octet) => octet <= 255) && isAddress(`127.0.0.1${port}`);
-  if (!isNetwork) {
-    field.refuse(
-      `${show(text)} is not a network, expected one like 10.0.0.0/24:50051`,
-    );
-  }
-  return text;
-}
-
-function parseSettings(field: Field): Settings {
-  if (field.value === undefined) return defaultSettings();
-  const given = field.object([], Object.keys(SETTINGS));
-  const settings = settingsFrom((name) => {
-    const { default: fallback, min, max } = SETTINGS[name];
-    const value = given(name);
-    return value.value === undefined ? fallback : value.integer(min, max);
-  });
-  for (const [name, min, why] of dependentMinimums(settings)) {
-    if (settings[name] >= min) continue;
-    given(name).refuse(
-      `${settings[name]} is too small, expected at least ${min}: ${why}`,
-    );
-  }
-  return settings;
-}
-
-/** Minimums that depend on other settings: `[setting, minimum, reason]`. */
-function dependentMinimums(
-  settings: Settings,
-): (readonly [keyof Settings, number, string])[] {
-  const { heartbeatTicks, electionTicksMin, tickMs } = settings;
-  return [
-    [
-      "electionTicksMin",
-      4 * heartbeatTicks,
-      "4 × heartbeatTicks, so that a few late heartbeats cause no election",
-    ],
-    [
-      "requestTimeoutMs",
-      4 * electionTicksMin * tickMs,
-      "4 × electionTicksMin × tickMs, so that requests can outlast an election",
-    ],
-  ];
-}
-
-function settingsFrom(choose: (name: keyof Settings) => number): Settings {
-  return {
-    tickMs: choose("tickMs"),
-    heartbeatTicks: choose("heartbeatTicks"),
-    electionTicksMin: choose("electionTicksMin"),
-    requestTimeoutMs: choose("requestTimeoutMs"),
-    requestBytesMax: choose("requestBytesMax"),
-    transactionOperationsMax: choose("transactionOperationsMax"),
-    historyMs: choose("historyMs"),
-    historyRevisionsMax: choose("historyRevisionsMax"),
-    catchUpEntries: choose("catchUpEntries"),
+/** Refuses ids, addresses, names of databases and tokens that occur twice. */
+function checkUnique({ path, nodes, denoKv }: Config): void {
+  const fields = new Map<string, string>();
+  const claim = (key: string, field: string, shown: string) => {
+    const other = fields.get(key);
+    if (other === undefined) fields.set(key, field);
+    else refuse(path, `${field}: ${shown} is already used by ${other}`);
   };
+  for (const [at, { id, address, http }] of nodes.entries()) {
+    claim(`node ${id}`, `nodes[${at}].id`, show(id));
+    claim(canonicalAddress(address), `nodes[${at}].address`, show(address));
+    if (http === null) continue;
+    claim(
+      canonicalAddress(http.address),
+      `nodes[${at}].http`,
+      show(http.address),
+    );
+  }
+  for (const [at, database] of denoKv.databases.entries()) {
+    const { name, tokens, readOnlyTokens } = database;
+    const field = `kvConnect.databases[${at}]`;
+    claim(`database ${name}`, field, `the name ${show(name)}`);
+    for (const token of [...tokens, ...readOnlyTokens]) {
+      claim(`token ${token}`, field, "a token");
+    }
+  }
+}
+
+/** Checks the minimums that depend on other settings. */
+function checkTimeouts({ path, settings }: Config): void {
+  const check = (name: keyof Settings, min: number, why: string) => {
+    if (settings[name] >= min) return;
+    const problem = `${settings[name]} is too small, expected at least ${min}`;
+    refuse(path, `settings.${name}: ${problem}: ${why}`);
+  };
+  check(
+    "electionTicksMin",
+    4 * settings.heartbeatTicks,
+    "4 × heartbeatTicks, so that a few late heartbeats cause no election",
+  );
+  check(
+    "requestTimeoutMs",
+    4 * settings.electionTicksMin * settings.tickMs,
+    "4 × electionTicksMin × tickMs, so that requests can outlast an election",
+  );
+}
+
+/** Throws `CONFIG_INVALID` with a message of one line. */
+function refuse(path: string, problem: string): never {
+  const line = `${path}: ${problem}`.replace(/[\s\p{Cc}]+/gu, " ").trim();
+  throw new DkvError("CONFIG_INVALID", line);
 }
 
 function noticesOf(nodes: readonly NodeConfig[]): string[] {

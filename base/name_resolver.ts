@@ -8,6 +8,7 @@
 
 import { clearImmediate, setImmediate } from "node:timers";
 import { experimental } from "@grpc/grpc-js";
+import { parseHostPort } from "./host_port.ts";
 
 const SCHEME = "dkv";
 
@@ -20,10 +21,11 @@ class NameResolver {
     target: { readonly path: string },
     listener: Parameters<typeof experimental.createResolver>[1],
   ) {
-    const colon = target.path.lastIndexOf(":");
-    const host = target.path.slice(0, colon).replace(/^\[|\]$/g, "");
-    const port = Number(target.path.slice(colon + 1));
-    const endpoints = [{ addresses: [{ host, port }] }];
+    // The address may come from another node. If it is invalid, calls fail as unavailable.
+    const parsed = parseHostPort(target.path);
+    const endpoints = typeof parsed === "string"
+      ? []
+      : [{ addresses: [parsed] }];
     this.#report = () =>
       listener(experimental.statusOrFromValue(endpoints), {}, null, "");
   }

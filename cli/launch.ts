@@ -11,6 +11,7 @@
  * @module
  */
 
+import { isIpAddress } from "../base/address.ts";
 import { type Address, type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/sync_directory.ts";
@@ -109,8 +110,7 @@ function addressesOf({ config, id }: NodeSpec): string[] {
  * known here, so the node may use any IPv4 address, but only with this port.
  */
 function listenAddresses({ host, port, address }: Address): string[] {
-  const isIpAddress = host.includes(":") || /^[\d.]+$/.test(host);
-  return isIpAddress ? [address] : [address, `0.0.0.0/0:${port}`];
+  return isIpAddress(host) ? [address] : [address, `0.0.0.0/0:${port}`];
 }
 
 /** The arguments of `deno` that run a node. */

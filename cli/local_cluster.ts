@@ -11,6 +11,7 @@
  * @module
  */
 
+import { joinHostPort } from "../base/host_port.ts";
 import { type Config, type NodeConfig, readConfig } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { writeJson } from "../base/json_file.ts";
@@ -112,8 +113,7 @@ class NextNode {
     while (this.#ports.has(next) || !this.#isFree(next)) next++;
     if (next > 65535) refuse(`No free port after ${address}`);
     this.#ports.add(next);
-    const prefix = address.slice(0, address.lastIndexOf(":"));
-    return { address: `${prefix}:${next}`, host, port: next };
+    return { address: joinHostPort({ host, port: next }), host, port: next };
   }
 }
 

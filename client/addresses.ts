@@ -5,6 +5,7 @@
  */
 
 import process from "node:process";
+import { joinHostPort, parseHostPort } from "../base/host_port.ts";
 import { DkvError } from "../base/errors.ts";
 
 /** The nodes of `config/nodes.json`. */
@@ -12,7 +13,6 @@ export const DEFAULT_ENDPOINTS =
   "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053";
 
 const DEFAULT_PORT = 50_051;
-const PORT_MAX = 65_535;
 
 /**
  * Parses `HOST:PORT`, several of them in a list or separated by commas. The port defaults to 50051.
@@ -47,14 +47,9 @@ export function defaultEndpoints(): string {
 }
 
 function withPort(text: string): string {
-  const match = text.match(
-    /^(?:[^\s:/@[\]]+|\[[0-9a-f:.]+\])(?::([0-9]{1,5}))?$/i,
-  );
-  if (match === null) throw invalid(text);
-  const [, port] = match;
-  if (port === undefined) return `${text}:${DEFAULT_PORT}`;
-  if (Number(port) === 0 || Number(port) > PORT_MAX) throw invalid(text);
-  return text;
+  const parsed = parseHostPort(text, DEFAULT_PORT);
+  if (typeof parsed === "string") throw invalid(text);
+  return joinHostPort(parsed);
 }
 
 function invalid(text: string): DkvError {

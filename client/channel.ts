@@ -16,6 +16,7 @@
 import { connect, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { clearImmediate, setImmediate } from "node:timers";
+import { splitHostPort } from "../base/host_port.ts";
 import { DkvError } from "../base/errors.ts";
 import { after } from "../base/timer.ts";
 import { Http2Connection } from "../http2/connection.ts";
@@ -123,9 +124,7 @@ export class Channel {
   ) {
     this.address = address;
     this.#connecting = connecting;
-    const colon = address.lastIndexOf(":");
-    const host = address.slice(0, colon).replace(/^\[|\]$/g, "");
-    const target = { host, port: Number(address.slice(colon + 1)) };
+    const target = splitHostPort(address);
     const { tls } = connecting;
     const socket = tls === null
       ? connect(target)

@@ -20,7 +20,7 @@ import {
   type Config,
   DENO_KV_TOKEN_REGEXP,
   type DenoKvDatabaseConfig,
-  isLoopback,
+  isLocal,
 } from "../base/config.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
@@ -98,7 +98,8 @@ export class Databases {
       tokens.length + readOnlyTokens.length === 0 && tokenFile === null
     );
     const database = this.list[open];
-    if (database === undefined || !isLocal(config)) return;
+    // All nodes count, because they proxy requests to each other.
+    if (database === undefined || !config.nodes.every(isLocal)) return;
     const access = { database, isReadOnly: false, caller: ANONYMOUS };
     this.#addToken(DEVELOPMENT_TOKEN, access);
   }
@@ -128,14 +129,6 @@ export class Databases {
     this.#accessSecrets.push({ digest: digestOf(token), access });
     this.#dataSecrets.push({ digest: digestOf(dataToken), access });
   }
-}
-
-/** True if only programs on the same machine can reach the nodes. */
-function isLocal({ nodes }: Config): boolean {
-  // Nodes pass requests on to each other through their addresses for gRPC.
-  return nodes.every(({ host, http }) =>
-    isLoopback(host) && (http === null || isLoopback(http.host))
-  );
 }
 
 /** Compares the token with all secrets, so that the duration reveals nothing about them. */

@@ -10,7 +10,7 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import type { Wire } from "../grpc/handler.ts";
-import { isAddress, isSameAddress } from "../base/config.ts";
+import { isAddress, isSameAddress } from "../base/address.ts";
 import { DkvError } from "../base/errors.ts";
 import { type EtcdContext, unaryHandlers } from "./handler.ts";
 import { EtcdError } from "./errors.ts";

@@ -6,7 +6,7 @@
  * @module
  */
 
-import { isSameAddress } from "../base/config.ts";
+import { isSameAddress } from "../base/address.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   isInvited,

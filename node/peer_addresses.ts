@@ -13,12 +13,8 @@
  * @module
  */
 
-import {
-  type Config,
-  isAddress,
-  isSameAddress,
-  nodeOf,
-} from "../base/config.ts";
+import { isAddress, isSameAddress } from "../base/address.ts";
+import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { Hello } from "../peer/frame.ts";

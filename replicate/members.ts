@@ -10,7 +10,7 @@
  * @module
  */
 
-import { isSameAddress } from "../base/config.ts";
+import { isSameAddress } from "../base/address.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type {

@@ -32,9 +32,11 @@ const SERVER_PACKAGES: readonly string[] = [
   "@grpc/proto-loader",
   "@grpc/reflection",
   "@peculiar/x509",
+  "ipaddr.js",
   "protobufjs",
   "reflect-metadata",
   "sorted-btree",
+  "zod",
 ];
 /** The permission sets of `deno.json` that the programs of `dkv` use. */
 const PERMISSION_SETS: readonly string[] = [
@@ -96,6 +98,7 @@ async function build(out: string): Promise<string[]> {
     copy("scripts/pack/dkv_readme.md", `${dkv}/README.md`);
     Deno.mkdirSync(`${dkv}/config`);
     copy("config/nodes.json", `${dkv}/config/nodes.json`);
+    copy("config/nodes.schema.json", `${dkv}/config/nodes.schema.json`);
     const names: string[] = [];
     for (const dir of [client, dkv]) {
       copy("LICENSE", `${dir}/LICENSE`);

@@ -5,7 +5,8 @@
  * @module
  */
 
-import { isIP } from "node:net";
+import { isIpAddress, normalHost } from "../base/address.ts";
+import { parseHostPort } from "../base/host_port.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   Histogram,
@@ -194,9 +195,9 @@ export class HttpRoutes {
       return "Requests from web pages of other servers are refused";
     }
     if (hostNames === null || authority === "") return null;
-    const host = authority.replace(/:\d*$/, "").replace(/^\[(.*)\]$/, "$1")
-      .replace(/\.$/, "").toLowerCase();
-    if (isIP(host) > 0 || host === "localhost" || hostNames.has(host)) {
+    const parsed = parseHostPort(authority.replace(/:$/, ""), 80);
+    const host = typeof parsed === "string" ? "" : normalHost(parsed.host);
+    if (isIpAddress(host) || host === "localhost" || hostNames.has(host)) {
       return null;
     }
     return `This node doesn't expect requests for the host ${

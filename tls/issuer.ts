@@ -16,6 +16,7 @@
 // `@peculiar/x509` needs it.
 import "reflect-metadata";
 import * as x509 from "@peculiar/x509";
+import { isIpAddress } from "../base/address.ts";
 import { nodeUri } from "./subject.ts";
 
 const DAY_MS = 24 * 3_600_000;
@@ -102,7 +103,7 @@ function extensionsOf(owner: Owner): x509.Extension[] {
 }
 
 function hostType(host: string): "ip" | "dns" {
-  return host.includes(":") || /^[\d.]+$/.test(host) ? "ip" : "dns";
+  return isIpAddress(host) ? "ip" : "dns";
 }
 
 function generateKeys(): Promise<CryptoKeyPair> {

@@ -1,17 +1,16 @@
 import {
-  assert,
   assertEquals,
   assertMatch,
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
+import { assertGoldenJson } from "../harness/golden_json.ts";
 import {
   type Config,
+  configJsonSchema,
   defaultSettings,
   fingerprint,
   foundersOf,
-  isAddress,
-  isSameAddress,
   nodeOf,
   parseConfig,
   readConfig,
@@ -121,7 +120,7 @@ Deno.test("config: missing, unknown and mistyped fields are refused", () => {
   assertLines([
     [
       { nods: [] },
-      "nods: unknown field, known: cluster, nodes, allowedPeers, httpHosts, settings, kvConnect, insecure",
+      "nods: unknown field, known: cluster, nodes, allowedPeers, httpHosts, settings, kvConnect, insecure, $schema",
     ],
     [
       { nodes: [{ id: "a", address: "h:1", port: 1 }] },
@@ -138,7 +137,7 @@ Deno.test("config: missing, unknown and mistyped fields are refused", () => {
   );
   assertMatch(
     lineOf(file({ settings: { "a\nb": 50 } })),
-    /: settings\."a\\nb": unknown field, /,
+    /: settings\["a\\nb"\]: unknown field, /,
   );
 });
 
@@ -362,20 +361,14 @@ Deno.test("config: the fingerprint depends on the name and the ids only", () => 
   assertNotEquals(fingerprint("dkv", ids.slice(1)), three);
 });
 
-Deno.test("config: isAddress and isSameAddress follow the rules of the file", () => {
-  for (const good of ["127.0.0.1:1", "[::1]:65535", "a-b.example:50051"]) {
-    assert(isAddress(good), good);
-  }
-  for (
-    const bad of ["", "host", ":1", "h:0", "h:65536", "0.0.0.0:1", "a b:1"]
-  ) {
-    assert(!isAddress(bad), bad);
-  }
-  assert(isSameAddress("localhost:1", "127.0.0.1:1"));
-  assert(isSameAddress("Host.:1", "host:1"));
-  assert(!isSameAddress("host:1", "host:2"));
-  assert(!isSameAddress("", "host:2"));
-});
+needs(
+  ["read", "write", "env"],
+  "config: the published JSON Schema is current",
+  () => {
+    assertGoldenJson("config/nodes.schema.json", configJsonSchema());
+    assertEquals(parse({ $schema: "nodes.schema.json" }), parse());
+  },
+);
 
 needs(["read"], "config: config/nodes.json in the repository is valid", () => {
   const path = decodeURIComponent(

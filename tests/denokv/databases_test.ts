@@ -114,11 +114,11 @@ Deno.test("databases: error messages do not contain tokens", () => {
     [[{ name: "a", tokens: [] }], /tokens: empty/],
     [
       [{ name: "a", tokens: [A] }, { name: "a", tokens: [B] }],
-      /databases\[1\]: the name "a" is already used$/,
+      /databases\[1\]: the name "a" is already used/,
     ],
     [
       [{ name: "a", tokens: [A] }, { name: "b", tokens: [A] }],
-      /databases\[1\]: shares a token with another database$/,
+      /databases\[1\]: a token is already used/,
     ],
   ];
   for (const [databases, expected] of cases) {

@@ -1,0 +1,79 @@
+/**
+ * Checks JSON against a schema of zod, with messages that name the field, the limit and the value.
+ *
+ * @module
+ */
+
+import { z } from "zod";
+
+/**
+ * Returns the value with its defaults filled in.
+ *
+ * @param refuse gets the first mistake: `nodes[0].id: expected a string, found 1`.
+ */
+export function checkJson<Value>(
+  json: unknown,
+  { schema, refuse }: {
+    schema: z.ZodType<Value>;
+    refuse: (problem: string) => never;
+  },
+): Value {
+  const result = schema.safeParse(json, { error: describe });
+  if (result.success) return result.data;
+  // A misspelled field is also missing, but the list of known fields helps more.
+  const { issues } = result.error;
+  const unknown = issues.find((issue) => issue.code === "unrecognized_keys");
+  const { path, message } = unknown ?? issues[0]!;
+  const field = z.core.toDotPath([...path, ...unknown?.keys.slice(0, 1) ?? []]);
+  return refuse(field === "" ? message : `${field}: ${message}`);
+}
+
+/** An integer from `min` to `max`. */
+export function integer(min: number, max: number): z.ZodInt {
+  return z.int({
+    error: ({ input }) =>
+      Number.isInteger(input)
+        ? `${input} is out of range, expected ${min} to ${max}`
+        : `expected an integer, found ${show(input)}`,
+  }).min(min).max(max);
+}
+
+/** A string for which `problemOf` returns null. */
+export function checkedString(
+  problemOf: (text: string) => string | null,
+): z.ZodString {
+  return z.string().superRefine((text, context) => {
+    const problem = problemOf(text);
+    if (problem !== null) context.addIssue(problem);
+  });
+}
+
+/** Formats a value for a message; long ones are cut. */
+export function show(value: unknown): string {
+  const text = JSON.stringify(value) ?? "nothing";
+  return text.length <= 60 ? text : `${text.slice(0, 57)}…`;
+}
+
+const TYPE_NAMES: Readonly<Record<string, string>> = {
+  array: "an array",
+  boolean: "true or false",
+  object: "an object",
+};
+
+/** Undefined keeps the message of zod. */
+function describe(issue: z.core.$ZodRawIssue): string | undefined {
+  const { code, input, inst } = issue;
+  if (input === undefined) return "missing";
+  if (code === "invalid_type") {
+    const expected = TYPE_NAMES[issue.expected] ?? `a ${issue.expected}`;
+    return `expected ${expected}, found ${show(input)}`;
+  }
+  if (code === "unrecognized_keys" && inst instanceof z.ZodObject) {
+    return `unknown field, known: ${Object.keys(inst.shape).join(", ")}`;
+  }
+  if (code === "too_small") return "empty, expected at least 1 element";
+  if (code !== "too_big") return undefined;
+  return Array.isArray(input)
+    ? `${input.length} elements, expected at most ${issue.maximum}`
+    : `${String(input).length} characters, expected 1 to ${issue.maximum}`;
+}
