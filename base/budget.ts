@@ -11,6 +11,7 @@
  */
 
 import type { Cancel } from "./clock.ts";
+import { DkvError } from "./errors.ts";
 
 interface Waiter {
   readonly budget: Budget;
@@ -54,6 +55,18 @@ export class Budget {
   lacking(amount: number): Budget | null {
     if (this.#used > 0 && this.#used + amount > this.limit) return this;
     return this.#parent === null ? null : this.#parent.lacking(amount);
+  }
+
+  /**
+   * For a queue that is the last place to wait. `what` completes "Too many".
+   *
+   * @throws {DkvError} OVERLOADED if there is no room for `amount`
+   */
+  check(amount: number, what: string): void {
+    const full = this.lacking(amount);
+    if (full === null) return;
+    const text = `Too many ${what}: ${full.#used}, at most ${full.limit}`;
+    throw new DkvError("OVERLOADED", text);
   }
 
   /** Takes `amount` if there is room and nobody waits for it. */

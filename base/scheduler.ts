@@ -27,6 +27,8 @@ interface Policy {
 const PAUSE_MS_MAX = 1000;
 /** After a slice this long, the rest of the node needs more than one read of its sockets to catch up. */
 const LONG_SLICE_MS = 50;
+/** The limit for slices that grow on a busy node. */
+const SLICE_MS_MAX = 20;
 /** What a step counts as if the clock stood still, as in the simulator. */
 const UNTIMED_STEP_MS = 0.25;
 
@@ -36,6 +38,8 @@ const share = (percent: number) => (spentMs: number) =>
   Math.min(spentMs * (100 / percent - 1), PAUSE_MS_MAX);
 
 const POLICIES = {
+  /** Applying committed entries, which writes and linearizable reads wait for. */
+  apply: { sliceMs: 20, pauseMs: () => 0 },
   /** Short work for a client: decoding a request, or reading a page. */
   request: { sliceMs: 10, pauseMs: unlimited },
   /** Long work that somebody waits for: a large read, or loading a replica. */
@@ -57,6 +61,8 @@ export interface JobOptions {
   readonly owner?: object;
   /** Runs before the jobs of its priority that aren't urgent. */
   readonly isUrgent?: boolean;
+  /** Gets the error of a step that had to wait, which ends the job. Default: the error is uncaught. */
+  readonly onError?: (error: unknown) => void;
 }
 
 export class Scheduler {
@@ -66,6 +72,7 @@ export class Scheduler {
   constructor(clock: Clock) {
     this.clock = clock;
     this.#queues = {
+      apply: new RunQueue(clock, POLICIES.apply),
       request: new RunQueue(clock, POLICIES.request),
       bulk: new RunQueue(clock, POLICIES.bulk),
       background: new RunQueue(clock, POLICIES.background),
@@ -73,10 +80,7 @@ export class Scheduler {
     };
   }
 
-  /**
-   * Calls `step` until it returns false, beginning in a later iteration of the event loop. An error of
-   * a step ends its job and is not caught.
-   */
+  /** Calls `step` until it returns false, beginning in a later iteration of the event loop. */
   schedule(step: Step, options: JobOptions): Cancel {
     return this.#queues[options.priority].add(step, options);
   }
@@ -112,6 +116,7 @@ export class Scheduler {
 interface Job {
   readonly step: Step;
   readonly owner: object;
+  readonly onError: JobOptions["onError"];
 }
 
 /** The owner of all urgent jobs. */
@@ -123,6 +128,7 @@ class RunQueue {
   readonly #policy: Policy;
   /** By owner; the first one is next. No set is empty. */
   readonly #jobs = new Map<object, Set<Job>>();
+  #sliceMs: number;
   /** Since the last pause. */
   #spentMs = 0;
   /** Not null from when a slice is scheduled until it has ended. */
@@ -132,10 +138,11 @@ class RunQueue {
   constructor(clock: Clock, policy: Policy) {
     this.#clock = clock;
     this.#policy = policy;
+    this.#sliceMs = policy.sliceMs;
   }
 
-  add(step: Step, { owner = step, isUrgent = false }: JobOptions): Cancel {
-    const job = { step, owner: isUrgent ? URGENT : owner };
+  add(step: Step, { owner = step, isUrgent, onError }: JobOptions): Cancel {
+    const job = { step, owner: isUrgent ? URGENT : owner, onError };
     const jobs = this.#jobs.get(job.owner) ?? new Set();
     this.#jobs.set(job.owner, jobs.add(job));
     this.#scheduleSlice();
@@ -158,7 +165,7 @@ class RunQueue {
   }
 
   get #hasTime(): boolean {
-    return this.#spentMs < this.#policy.sliceMs && !this.#isStopped;
+    return this.#spentMs < this.#sliceMs && !this.#isStopped;
   }
 
   #timed(step: Step): boolean {
@@ -186,7 +193,11 @@ class RunQueue {
       return;
     }
     const poll = () => {
+      const startMs = clock.nowMs();
       this.#cancelSlice = clock.afterPoll(() => {
+        // Slices grow with the other work, or a watcher would never catch up with a busy node.
+        const fairMs = Math.min((clock.nowMs() - startMs) / 2, SLICE_MS_MAX);
+        this.#sliceMs = Math.max(this.#policy.sliceMs, fairMs);
         this.#spentMs = 0;
         this.#slice();
       });
@@ -218,6 +229,9 @@ class RunQueue {
     let hasMore = false;
     try {
       hasMore = this.#timed(job.step);
+    } catch (error) {
+      if (job.onError === undefined) throw error;
+      job.onError(error);
     } finally {
       if (!hasMore) this.#remove(job);
     }

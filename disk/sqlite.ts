@@ -131,8 +131,8 @@ export class SqliteRows implements Rows {
     this.#write(() => this.#versions.remove(positions));
   }
 
-  scanVersions(from: number, limit: number): VersionMeta[] {
-    return this.#run(() => this.#versions.scan(from, limit));
+  scanVersions(from: number, limit: number, bytesMax?: number): VersionMeta[] {
+    return this.#run(() => this.#versions.scan(from, limit, bytesMax));
   }
 
   putLease(row: LeaseRow): void {

@@ -133,17 +133,6 @@ export class BlockMeta {
     this.last = position + new Reader(meta).packedSint64();
   }
 
-  /** Appends the block's versions from position `from` on to `versions`, until it holds `limit`. */
-  addTo(
-    versions: VersionMeta[],
-    { from, limit }: { from: number; limit: number },
-  ): void {
-    this.visit(from, (meta) => {
-      versions.push(meta);
-      return versions.length < limit;
-    });
-  }
-
   /** Calls `visit` for each version from position `from` on, until it returns false. */
   visit(
     from: number,

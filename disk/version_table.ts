@@ -118,13 +118,17 @@ export class VersionTable {
   }
 
   /** Up to `limit` versions from position `from` on, in order and without their values. */
-  scan(from: number, limit: number): VersionMeta[] {
+  scan(from: number, limit: number, bytesMax = Infinity): VersionMeta[] {
     this.flush();
     const versions: VersionMeta[] = [];
+    let bytes = 0;
     for (const columns of this.#sql.eventScan.iterate(from)) {
       const row = columns as unknown as BlockMetaColumns;
-      new BlockMeta(row, this.#path).addTo(versions, { from, limit });
-      if (versions.length >= limit) break;
+      new BlockMeta(row, this.#path).visit(from, (meta, { start, end }) => {
+        bytes += end - start;
+        return versions.push(meta) < limit;
+      });
+      if (versions.length >= limit || bytes >= bytesMax) break;
     }
     return versions;
   }

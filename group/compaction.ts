@@ -4,7 +4,7 @@
  *
  * ```text
  *   leader         CompactionPolicy ──▶ `compact` command in the log ──▶ compactRevision
- *   each replica   compactRevision ──▶ RowRemoval, a few rows per tick ──▶ physicalRevision
+ *   each replica   compactRevision ──▶ RowRemoval, a few rows per step ──▶ physicalRevision
  * ```
  *
  * @module
@@ -75,9 +75,7 @@ export interface CompactableStore {
 }
 
 /** Takes about a millisecond. */
-const SLICE_ROWS = 500;
-/** Slices per tick, at most, when writes outpace the removal. */
-const SLICES_MAX = 16;
+const STEP_ROWS = 500;
 
 /**
  * Deletes the rows of compacted versions from one replica's disk.
@@ -102,17 +100,21 @@ export class RowRemoval {
     this.#isForced = true;
   }
 
-  /** Deletes the next rows, if a removal is due or in progress. */
-  tick(store: CompactableStore): void {
-    const { state, metrics } = store;
+  /** True if a removal is in progress, or should begin. */
+  isDue({ state, metrics }: CompactableStore): boolean {
     const revisions = state.compactRevision - state.physicalRevision;
     // A revision has one row per key that it changed; estimated from the average.
     const rows = revisions * state.position / state.revision;
     const rowsPerKey = rows / Math.max(metrics.keys, 1);
     const hasBegun = state.physicalPosition > 0;
     this.#isRunning = hasBegun || rowsPerKey >= 1 || this.#isForced;
-    if (!this.#isRunning) return;
-    const slices = Math.min(1 + Math.floor(rowsPerKey), SLICES_MAX);
-    if (!store.removeCompacted(slices * SLICE_ROWS)) this.#isForced = false;
+    return this.#isRunning;
+  }
+
+  /** Deletes the next rows. Returns true if more are due. */
+  step(store: CompactableStore): boolean {
+    if (store.removeCompacted(STEP_ROWS)) return this.isDue(store);
+    this.#isForced = false;
+    return false;
   }
 }

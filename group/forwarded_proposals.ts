@@ -11,7 +11,7 @@
  */
 
 import { type Command, decodeCommand } from "../store/command.ts";
-import { LIMITS } from "../base/limits.ts";
+import type { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import type { MemberId, Message } from "../replicate/message.ts";
 import { growsStore } from "./proposals.ts";
@@ -38,9 +38,13 @@ export interface Refusal {
 export class ForwardedProposals {
   /** Oldest first. */
   #queue: ForwardedProposal[] = [];
-  #bytes = 0;
+  readonly #bytes: Budget;
   /** By origin: the ids accepted or refused. The sender has settled all ids below `floor`. */
   readonly #seen = new Map<number, { floor: number; ids: Set<number> }>();
+
+  constructor(bytes: Budget) {
+    this.#bytes = bytes;
+  }
 
   /** How many wait for the next entry. */
   get size(): number {
@@ -65,7 +69,7 @@ export class ForwardedProposals {
       const code = this.#refusalOf(proposal, isFull);
       if (code === null) {
         this.#queue.push(proposal);
-        this.#bytes += data.length;
+        this.#bytes.charge(data.length);
       } else refused.set(code, [...refused.get(code) ?? [], id]);
     }
     return [...refused].map(([code, ids]) => ({ code, ids }));
@@ -85,10 +89,7 @@ export class ForwardedProposals {
     }
     if (command.origin !== origin || command.id !== id) return "MALFORMED";
     if (isFull && growsStore(command.request)) return "DISK_FULL";
-    const { pendingProposalBytesMax } = LIMITS;
-    return this.#bytes + data.length > pendingProposalBytesMax
-      ? "OVERLOADED"
-      : null;
+    return this.#bytes.lacking(data.length) === null ? null : "OVERLOADED";
   }
 
   /**
@@ -108,13 +109,13 @@ export class ForwardedProposals {
   /** Removes what {@linkcode next} returned: it is in the log. */
   appended(proposals: readonly ForwardedProposal[]): void {
     this.#queue = this.#queue.slice(proposals.length);
-    for (const { data } of proposals) this.#bytes -= data.length;
+    for (const { data } of proposals) this.#bytes.release(data.length);
   }
 
   /** Call when the role or the term changes: the senders submit their proposals again. */
   clear(): void {
+    for (const { data } of this.#queue) this.#bytes.release(data.length);
     this.#queue = [];
-    this.#bytes = 0;
     this.#seen.clear();
   }
 

@@ -15,6 +15,8 @@
  * @module
  */
 
+import { GroupBudgets } from "../base/resources.ts";
+import type { Step } from "../base/scheduler.ts";
 import { TRUSTED } from "../store/caller.ts";
 import {
   decodeCommandBatch,
@@ -35,7 +37,6 @@ import {
   type GroupInput,
   type GroupOptions,
   type GroupOutputs,
-  proposalsOptions,
   replicaOptions,
 } from "./group_options.ts";
 import {
@@ -77,6 +78,11 @@ const HOUSEKEEPING_TICKS = 10;
 const ANNOUNCE_COMMIT_MS = 5;
 /** After a request from a follower, its clients are assumed to be waiting for this many ticks. */
 const CLIENTS_WAIT_TICKS = 2;
+/** Entries that are applied in one step. An entry is never divided. */
+const APPLY_STEP_BYTES = 64 * 1024;
+
+/** The work of a group that may take longer than a time slice. */
+type Job = "apply" | "deliverHistory" | "removeRows";
 
 /** This node's part in one Raft group. Each member has one such object. */
 export class Group {
@@ -109,8 +115,10 @@ export class Group {
   /** The last entry written to the disk, which the next fsync makes durable. */
   #written: { term: Term; index: Index };
   /** Committed entries that the store has not applied yet. */
-  #committed: readonly Entry[] = [];
+  #committed: Entry[] = [];
   #appliedTerm: Term;
+  /** The jobs that wait for their next time slice. */
+  readonly #jobs = new Set<Job>();
 
   /** Until this tick, clients of followers are waiting for the next commit index. */
   #waitUntilTick = 0;
@@ -125,7 +133,7 @@ export class Group {
   #parts: ("apply" | "persist")[] = [];
 
   // ---- leader only; reset when the role changes
-  readonly #forwarded = new ForwardedProposals();
+  readonly #forwarded: ForwardedProposals;
   readonly fullDisks = new FullDisks(() => this.#out.writeRefusal() !== null);
   readonly #batches: Batches;
   /** True if this leader has proposed the id of the cluster. */
@@ -135,7 +143,7 @@ export class Group {
   readonly #logRetention = new LogRetention();
 
   constructor(options: GroupOptions) {
-    const { disk, settings, load } = options;
+    const { disk, settings, origin, budgets = new GroupBudgets() } = options;
     this.id = options.id;
     this.member = options.member;
     this.#options = options;
@@ -147,16 +155,24 @@ export class Group {
       sinceTickMs: options.outputs.sinceTickMs ?? null,
       timeMs: newestTimeMs(disk, disk.storeState),
     });
-    this.#proposals = new Proposals(proposalsOptions(options));
+    this.#proposals = new Proposals({
+      origin,
+      budgets,
+      commandBytesMax: settings.requestBytesMax,
+    });
+    this.#forwarded = new ForwardedProposals(budgets.forwardedBytes);
     this.#batches = new Batches(this.#proposals, this.#forwarded);
     this.#reads = new PendingReads({
-      load,
-      readsMax: LIMITS.pendingReadsMax,
+      budget: budgets.reads,
       // Responses to an earlier process must not confirm reads of this one.
       firstId: (options.origin % 2 ** 20) * 2 ** 32,
     });
     this.#store = Store.load(disk.rows, disk.storeState, LIMITS);
-    this.watchers = new Watchers(this.#store, { ...LIMITS, ...settings }, load);
+    this.watchers = new Watchers(
+      this.#store,
+      { ...LIMITS, ...settings },
+      budgets.watches,
+    );
     this.#appliedTerm = disk.storeState.appliedTerm;
     this.#written = { term: disk.term(disk.lastIndex), index: disk.lastIndex };
     this.#core = new Replica(replicaOptions(options));
@@ -408,7 +424,8 @@ export class Group {
     if (next === "persist" && this.#hasToPersist) return true;
     if (next === "apply" && this.#committed.length > 0) return true;
     if (next !== undefined) return this.continueCycle();
-    const isMore = this.#hasToPersist || this.#committed.length > 0 ||
+    const isMore = this.#hasToPersist ||
+      this.#committed.length > 0 && !this.#jobs.has("apply") ||
       this.#inbox.length > 0;
     if (isMore) this.#out.wake();
     return false;
@@ -421,6 +438,7 @@ export class Group {
   close(): void {
     this.isClosed = true;
     this.#proposals.close();
+    this.#forwarded.clear();
     this.#reads.close();
     this.watchers.close();
     this.#disk.saveStoreState(this.#store.state);
@@ -662,16 +680,45 @@ export class Group {
 
   /** Applies committed entries, responds to this node's clients and feeds the watchers. */
   #apply(): void {
-    const entries = this.#committed;
-    this.#committed = [];
+    if (this.#committed.length > 0) {
+      this.#runJob("apply", () => this.#applyStep());
+    }
+    this.#reads.applied(this.#store.appliedIndex);
+    if (this.watchers.metrics.late === 0) return;
+    this.#runJob("deliverHistory", () => this.watchers.deliverHistory());
+  }
+
+  #applyStep(): boolean {
+    if (this.#jobs.has("apply")) {
+      // Outside the Ready cycle, keep its order. The next cycle sends the messages and serves the reads.
+      if (this.#core.role !== "leader") this.#persist();
+      this.#out.wake();
+    }
+    let bytes = 0;
+    const end = this.#committed.findIndex((entry) =>
+      entry.type === "batch" && (bytes += entry.data.length) >= APPLY_STEP_BYTES
+    );
+    const entries = this.#committed.splice(0, end === -1 ? Infinity : end + 1);
     if (entries.length > 0) {
       for (const entry of entries) this.#applyEntry(entry);
       this.#disk.saveStoreState(this.#store.state);
       this.#step({ type: "applied", index: this.#store.appliedIndex });
       this.#flush();
     }
-    this.#reads.applied(this.#store.appliedIndex);
-    if (this.watchers.deliverHistory()) this.#out.wake();
+    return this.#committed.length > 0;
+  }
+
+  /** Runs the steps of a job, unless it is running already. */
+  #runJob(job: Job, step: Step): void {
+    if (this.#jobs.has(job)) return;
+    const next = () => {
+      const hasMore = !this.isClosed && step();
+      if (!hasMore) this.#jobs.delete(job);
+      return hasMore;
+    };
+    const priority = job === "apply" ? "apply" : "bulk";
+    if (this.#out.runJob === undefined) { while (next()); }
+    else if (!this.#out.runJob(next, priority)) this.#jobs.add(job);
   }
 
   #applyEntry(entry: Entry): void {
@@ -756,9 +803,13 @@ export class Group {
   }
 
   #removeRows(): void {
-    if (this.#committed.length > 0 || this.#disk.rows.isCommitOverdue) return;
-    this.rowRemoval.tick(this.#store);
-    this.#disk.saveStoreState(this.#store.state);
+    if (!this.rowRemoval.isDue(this.#store)) return;
+    this.#runJob("removeRows", () => {
+      if (this.#disk.rows.isCommitOverdue) return false; // A later tick continues.
+      const hasMore = this.rowRemoval.step(this.#store);
+      this.#disk.saveStoreState(this.#store.state);
+      return hasMore;
+    });
   }
 
   #doHousekeeping(): void {

@@ -4,12 +4,12 @@
  * @module
  */
 
-import type { DatabaseLoad } from "../base/database_load.ts";
+import type { GroupBudgets } from "../base/resources.ts";
+import type { Priority, Step } from "../base/scheduler.ts";
 import type { Settings } from "../base/config.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { ChangeRefusal } from "./membership_changes.ts";
-import type { ProposalsOptions } from "./proposals.ts";
 import type { Input, ReplicaOptions } from "../replicate/effect.ts";
 import type {
   MemberId,
@@ -25,6 +25,11 @@ export interface GroupOutputs {
   send(message: Message): void;
   /** Schedules a turn. */
   wake(): void;
+  /**
+   * Runs long work with `Scheduler.run`, and returns true if it is done already. Absent in tests without
+   * a clock, where all steps run at once.
+   */
+  runJob?(step: Step, priority: Priority): boolean;
   /** Whole milliseconds since the last tick. Absent in tests without a clock. */
   sinceTickMs?(): number;
   /**
@@ -71,7 +76,7 @@ export interface GroupOptions {
   tokenSecret: string;
   outputs: GroupOutputs;
   /** Shared with the other shards of its database. */
-  load?: DatabaseLoad | undefined;
+  budgets?: GroupBudgets | undefined;
 }
 
 /** The options of the group's Raft core, which continues from the disk. */
@@ -98,18 +103,6 @@ export function replicaOptions(
       appendBytesMax: LIMITS.groupAppendBytesMax,
       inflightMessagesMax: LIMITS.groupInflightMessagesMax,
     },
-  };
-}
-
-export function proposalsOptions(
-  { origin, settings, load }: GroupOptions,
-): ProposalsOptions {
-  return {
-    origin,
-    load,
-    proposalsMax: LIMITS.pendingProposalsMax,
-    bytesMax: LIMITS.pendingProposalBytesMax,
-    commandBytesMax: settings.requestBytesMax,
   };
 }
 

@@ -12,7 +12,7 @@
  * @module
  */
 
-import { DatabaseLoad } from "../base/database_load.ts";
+import type { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Index } from "../replicate/message.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
@@ -33,8 +33,7 @@ interface Round {
 
 /** The linearizable reads that wait for a read index, or for this replica to apply it. */
 export class PendingReads {
-  readonly #readsMax: number;
-  readonly #load: DatabaseLoad;
+  readonly #budget: Budget;
   /** These share the next round. */
   #waiting: Read[] = [];
   /** Rounds without a response, by id. */
@@ -44,15 +43,8 @@ export class PendingReads {
   #lastId: number;
   #size = 0;
 
-  constructor(
-    options: {
-      readsMax: number;
-      firstId: number;
-      load?: DatabaseLoad | undefined;
-    },
-  ) {
-    this.#load = options.load ?? new DatabaseLoad();
-    this.#readsMax = options.readsMax;
+  constructor(options: { budget: Budget; firstId: number }) {
+    this.#budget = options.budget;
     this.#lastId = options.firstId;
   }
 
@@ -68,14 +60,9 @@ export class PendingReads {
 
   /** @throws {DkvError} OVERLOADED */
   add(done: ReadCallback, deadlineTick: number): void {
-    if (this.#load.reads >= this.#readsMax) {
-      throw new DkvError(
-        "OVERLOADED",
-        `Too many reads are pending on this node: ${this.#load.reads}, at most ${this.#readsMax}`,
-      );
-    }
+    this.#budget.check(1, "reads are pending on this node");
     this.#size++;
-    this.#load.reads++;
+    this.#budget.charge(1);
     this.#waiting.push({ done, deadlineTick });
   }
 
@@ -172,7 +159,7 @@ export class PendingReads {
 
   #end(read: Read, error: DkvError | null): void {
     this.#size--;
-    this.#load.reads--;
+    this.#budget.release(1);
     read.done(error);
   }
 }

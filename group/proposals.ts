@@ -16,7 +16,7 @@
  * @module
  */
 
-import { DatabaseLoad } from "../base/database_load.ts";
+import type { GroupBudgets } from "../base/resources.ts";
 import type { Caller } from "../store/caller.ts";
 import { encodeCommand, type Request, type WriteId } from "../store/command.ts";
 import { assert, DkvError } from "../base/errors.ts";
@@ -57,18 +57,14 @@ export interface Proposal {
 export interface ProposalsOptions {
   /** Identifies this process in every command. */
   origin: number;
-  proposalsMax: number;
-  bytesMax: number;
+  budgets: Pick<GroupBudgets, "proposals" | "proposalBytes">;
   /** The maximum size of an encoded command, which must fit into one message between nodes. */
   commandBytesMax: number;
-  /** What counts against `proposalsMax` and `bytesMax`. Default: only these proposals. */
-  load?: DatabaseLoad | undefined;
 }
 
 /** The writes of this node's clients that have no result yet. */
 export class Proposals {
   readonly #options: ProposalsOptions;
-  readonly #load: DatabaseLoad;
   /** All of them by id. Ids increase, so the first is the oldest. */
   readonly #all = new SlidingMap<Proposal>();
   /** The queued ones, in the order of submission. */
@@ -82,7 +78,6 @@ export class Proposals {
 
   constructor(options: ProposalsOptions) {
     this.#options = options;
-    this.#load = options.load ?? new DatabaseLoad();
   }
 
   get size(): number {
@@ -109,14 +104,8 @@ export class Proposals {
     request: Request,
     { waiter, deadlineTick }: { waiter: WriteWaiter; deadlineTick: number },
   ): void {
-    const { origin, proposalsMax, bytesMax, commandBytesMax } = this.#options;
-    const load = this.#load;
-    if (load.proposals >= proposalsMax) {
-      throw new DkvError(
-        "OVERLOADED",
-        `Too many writes are pending on this node: ${load.proposals}, at most ${proposalsMax}`,
-      );
-    }
+    const { origin, budgets, commandBytesMax } = this.#options;
+    budgets.proposals.check(1, "writes are pending on this node");
     const id = this.#lastId + 1;
     const { writeId, caller } = waiter;
     const data = encodeCommand({ origin, id, writeId, caller, request });
@@ -126,16 +115,14 @@ export class Proposals {
         `The write is too large: ${data.length} bytes, at most ${commandBytesMax}`,
       );
     }
-    if (load.proposalBytes + data.length > bytesMax) {
-      throw new DkvError(
-        "OVERLOADED",
-        `Too many bytes are pending in writes on this node: ${load.proposalBytes}, at most ${bytesMax}`,
-      );
-    }
+    budgets.proposalBytes.check(
+      data.length,
+      "bytes are pending in writes on this node",
+    );
     this.#lastId = id;
     this.#bytes += data.length;
-    load.proposals++;
-    load.proposalBytes += data.length;
+    budgets.proposals.charge(1);
+    budgets.proposalBytes.charge(data.length);
     const grows = growsStore(request);
     const proposal = {
       id,
@@ -291,8 +278,8 @@ export class Proposals {
   #forget({ id, data }: Proposal): void {
     this.#all.delete(id);
     this.#bytes -= data.length;
-    this.#load.proposals--;
-    this.#load.proposalBytes -= data.length;
+    this.#options.budgets.proposals.release(1);
+    this.#options.budgets.proposalBytes.release(data.length);
   }
 
   /** Removes the settled ones from the queue. */

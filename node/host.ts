@@ -5,6 +5,7 @@
  * @module
  */
 
+import { GroupBudgets } from "../base/resources.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import { type Config, type NodeConfig, nodeOf } from "../base/config.ts";
@@ -144,6 +145,7 @@ export class NodeHost {
     });
     this.#host = this.#hostOptions();
     this.#main = new HostedGroup({
+      budgets: new GroupBudgets(this.#host.budgets),
       id: GROUP,
       member: identity.memberId,
       disk: this.disk,
@@ -420,6 +422,8 @@ export class NodeHost {
     return {
       directory,
       settings: config.settings,
+      scheduler: this.#options.scheduler,
+      budgets: new GroupBudgets(),
       turns: this.#turns,
       snapshotQueue: new SnapshotQueue(),
       peers: () => this.peers,

@@ -4,7 +4,8 @@
  * @module
  */
 
-import type { DatabaseLoad } from "../base/database_load.ts";
+import type { GroupBudgets } from "../base/resources.ts";
+import type { Scheduler } from "../base/scheduler.ts";
 import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
@@ -23,6 +24,9 @@ import type { ReadyCycles } from "./ready_cycles.ts";
 export interface HostOptions {
   readonly directory: string;
   readonly settings: Settings;
+  readonly scheduler: Scheduler;
+  /** Those of the node. */
+  readonly budgets: GroupBudgets;
   readonly turns: ReadyCycles;
   readonly snapshotQueue: SnapshotQueue;
   readonly peers: () => Peers;
@@ -47,7 +51,7 @@ export interface HostedGroupOptions {
   /** See {@linkcode GroupOptions}. */
   readonly clusterId: string;
   readonly tokenSecret: string;
-  readonly load?: DatabaseLoad;
+  readonly budgets: GroupBudgets;
 }
 
 export class HostedGroup {
@@ -78,6 +82,11 @@ export class HostedGroup {
         wake: () => {
           if (!this.#isHalted) host.turns.wake(this.group);
         },
+        runJob: (step, priority) =>
+          host.scheduler.run(() => !this.#isHalted && step(), {
+            priority,
+            onError: host.onFailure,
+          }) === null,
         sinceTickMs: host.sinceTickMs,
         ...id !== "default" && {
           isReachable: (member: MemberId) =>

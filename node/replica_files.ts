@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DatabaseLoad } from "../base/database_load.ts";
+import { GroupBudgets } from "../base/resources.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { damaged, readJson, writeJson } from "../base/json_file.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -40,7 +40,7 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
   readonly #host: HostOptions;
   readonly #reserve: SharedReserve;
   /** By the name of the database. */
-  readonly #loads = new Map<string, DatabaseLoad>();
+  readonly #loads = new Map<string, GroupBudgets>();
 
   constructor(options: ReplicaFilesOptions, host: HostOptions) {
     this.#options = options;
@@ -140,10 +140,14 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
     this.#reserve.refill();
     const { clusterId } = main.group.store.state;
     const options = { id, member, disk, bootstrap, clusterId, tokenSecret: "" };
-    const load = this.#loads.get(database) ?? new DatabaseLoad();
+    const load = this.#loads.get(database) ??
+      new GroupBudgets(this.#host.budgets);
     this.#loads.set(database, load);
     const logger = this.#host.logger.with({ database, group: id });
-    return new HostedGroup({ ...options, load }, { ...this.#host, logger });
+    return new HostedGroup({ ...options, budgets: load }, {
+      ...this.#host,
+      logger,
+    });
   }
 
   get #listPath(): string {

@@ -26,6 +26,8 @@ const HISTORY_SCAN_ROWS = 256;
  * each, as a part of the rows that a page may read.
  */
 const INDEXED_PART = 1 / 4;
+/** Removing a row reads its value, so a step of the removal also ends after so many bytes. */
+const REMOVAL_STEP_BYTES = 1024 * 1024;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 /**
@@ -537,12 +539,16 @@ export class Mvcc {
       this.#physicalRevision = this.#compactRevision;
     }
     const target = this.#physicalRevision;
-    const page = this.#rows.scanVersions(this.#physicalPosition, rowsMax);
+    const page = this.#rows.scanVersions(
+      this.#physicalPosition,
+      rowsMax,
+      REMOVAL_STEP_BYTES,
+    );
     const removed: number[] = [];
     /** For each key the last revision to remove, except deletes that were current at `target`. */
     const lost = new Map<Key, number>();
     const tombstones: VersionMeta[] = [];
-    let done = page.length < rowsMax;
+    let done = (page.at(-1)?.position ?? Infinity) >= this.#position;
     for (const row of page) {
       done ||= row.revision > target;
       if (row.revision > target) break;

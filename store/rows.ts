@@ -35,8 +35,11 @@ export interface VersionRows {
   /** Throws `DkvError` DATA_CORRUPT if the checksum is wrong. */
   readVersion(position: number): VersionRow;
   removeVersions(positions: readonly number[]): void;
-  /** Reads up to `limit` rows from position `from` on, in ascending order, without values. */
-  scanVersions(from: number, limit: number): VersionMeta[];
+  /**
+   * Reads up to `limit` rows from position `from` on, in ascending order, without values. It may end
+   * earlier once their values have `bytesMax` bytes.
+   */
+  scanVersions(from: number, limit: number, bytesMax?: number): VersionMeta[];
 }
 
 /**

@@ -23,7 +23,7 @@
  *
  * @module
  */
-import { DatabaseLoad } from "../base/database_load.ts";
+import type { Budget } from "../base/budget.ts";
 import type { Caller } from "./caller.ts";
 import type { Key, KeyRange } from "./command.ts";
 import type { DatabaseUsers } from "./users.ts";
@@ -79,7 +79,6 @@ export interface Watch {
 }
 
 export interface WatchLimits {
-  readonly watchersMax: number;
   /** The maximum size of a page of history for a late watcher. */
   readonly watchSliceBytes: number;
   /** The minimum election timeout. */
@@ -106,8 +105,7 @@ const COMPARISONS_PER_ENTRY_MAX = 10_000_000;
 const PAGE_EVENTS_MAX = 1000;
 const PAGE_ROWS_MAX = 4096;
 /**
- * `deliverHistory` returns after so many pages or rows, so that it delays a turn by only some
- * milliseconds.
+ * `deliverHistory` returns after so many pages or rows, so that it takes only some milliseconds.
  */
 const PAGES_PER_CALL_MAX = 8;
 const ROWS_PER_CALL_MAX = 1000;
@@ -120,7 +118,7 @@ const LEADERLESS_TIMEOUTS_MAX = 3;
 
 /** Progress is reported when this fraction of the history is new. */
 const PROGRESS_PARTS = 10;
-/** Reports per tick, so that many watchers don't delay a turn. */
+/** Reports per tick, so that many watchers don't delay the tick. */
 const REPORTS_PER_TICK_MAX = 500;
 
 interface Watcher {
@@ -140,7 +138,7 @@ interface Watcher {
 export class Watchers {
   #store: WatchStore;
   readonly #limits: WatchLimits;
-  readonly #load: DatabaseLoad;
+  readonly #budget: Budget;
   /** All changes up to this revision have been published. */
   #published: number;
   /** Live watchers of a single key. */
@@ -163,12 +161,8 @@ export class Watchers {
   /** The revision at the last report, and the time since. */
   #reported: { revision: number; ticks: number };
 
-  constructor(
-    store: WatchStore,
-    limits: WatchLimits,
-    load: DatabaseLoad = new DatabaseLoad(),
-  ) {
-    this.#load = load;
+  constructor(store: WatchStore, limits: WatchLimits, budget: Budget) {
+    this.#budget = budget;
     this.#store = store;
     this.#limits = limits;
     this.#published = store.revision;
@@ -198,12 +192,7 @@ export class Watchers {
       );
     }
     if (this.#isClosed) throw shuttingDown();
-    if (this.#load.watches >= this.#limits.watchersMax) {
-      throw new DkvError(
-        "OVERLOADED",
-        `Too many watches: at most ${this.#limits.watchersMax}`,
-      );
-    }
+    this.#budget.check(1, "watches");
     const nextRevision = fromRevision === 0
       ? this.#store.revision + 1
       : fromRevision;
@@ -214,7 +203,7 @@ export class Watchers {
       state: "ended",
       pending: [],
     };
-    this.#load.watches++;
+    this.#budget.charge(1);
     this.#place(watcher);
     return {
       fromRevision: nextRevision,
@@ -287,7 +276,7 @@ export class Watchers {
   }
 
   /**
-   * Delivers a page of history to late watchers that have room. Must be called in every turn.
+   * Delivers a page of history to late watchers that have room. Call it whenever there are late ones.
    * Returns true if there is more to deliver right away.
    */
   deliverHistory(): boolean {
@@ -462,7 +451,7 @@ export class Watchers {
   }
 
   #remove(watcher: Watcher): void {
-    if (watcher.state !== "ended") this.#load.watches--;
+    if (watcher.state !== "ended") this.#budget.release(1);
     this.#unplace(watcher);
     watcher.state = "ended";
   }

@@ -119,7 +119,6 @@ const LIMITS_HANDED_ON: readonly string[] = [
   "groupsMax",
   "replicasMax",
   "drainingNodesMax",
-  "watchersMax",
   "watchSliceBytes",
 ];
 

@@ -50,14 +50,14 @@ class FakeStore {
   }
 }
 
-Deno.test("row removal: waits for as many rows as there are keys, and removes more at once if there are more", () => {
+Deno.test("row removal: waits for as many rows as there are keys", () => {
   const store = new FakeStore();
   const removal = new RowRemoval();
   for (const revision of [0, 99, 100, 199, 450, 1e6]) {
     store.compact(revision);
-    removal.tick(store);
+    tick(removal, store);
   }
-  assertEquals(store.slices, [1000, 2000, 8000]);
+  assertEquals(store.slices, [500, 500, 500]);
 });
 
 Deno.test("row removal: counts the rows that transactions wrote, not the transactions", () => {
@@ -66,16 +66,16 @@ Deno.test("row removal: counts the rows that transactions wrote, not the transac
   const removal = new RowRemoval();
   for (const revision of [9, 10]) {
     store.compact(revision);
-    removal.tick(store);
+    tick(removal, store);
   }
-  assertEquals(store.slices, [1000]);
+  assertEquals(store.slices, [500]);
 });
 
 Deno.test("row removal: continues when no key is left", () => {
   const store = new FakeStore();
   store.metrics.keys = 0;
   store.state = { ...store.state, physicalPosition: 7 };
-  new RowRemoval().tick(store);
+  tick(new RowRemoval(), store);
   assertEquals(store.slices, [500]);
 });
 
@@ -83,14 +83,18 @@ Deno.test("row removal: finishes what it has begun, and can be forced to begin",
   const store = new FakeStore();
   const removal = new RowRemoval();
   store.state = { ...store.state, physicalPosition: 7 };
-  removal.tick(store);
+  tick(removal, store);
   assertEquals(store.slices, [500]);
   store.state = new FakeStore().state;
   store.compact(1);
-  removal.tick(store);
+  tick(removal, store);
   assertEquals(store.slices, [500]);
   removal.force();
-  removal.tick(store);
-  removal.tick(store);
+  tick(removal, store);
+  tick(removal, store);
   assertEquals(store.slices, [500, 500]);
 });
+
+function tick(removal: RowRemoval, store: FakeStore): void {
+  if (removal.isDue(store)) removal.step(store);
+}

@@ -1,5 +1,7 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import { LIMITS } from "../../base/limits.ts";
+import { Budget } from "../../base/budget.ts";
 import { ForwardedProposals } from "../../group/forwarded_proposals.ts";
 import { type Command, encodeCommand } from "../../store/command.ts";
 import { anyCommand, runs } from "../store/arbitrary.ts";
@@ -7,7 +9,9 @@ import { emptyStore } from "../store/fake_rows.ts";
 
 /** Sends a command to a leader, and returns how many it accepts. */
 function accepted(command: Command): number {
-  const forwarded = new ForwardedProposals();
+  const forwarded = new ForwardedProposals(
+    new Budget(LIMITS.pendingProposalBytesMax),
+  );
   const { origin, id } = command;
   forwarded.accept({
     type: "forward",

@@ -1,4 +1,5 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
+import { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import { PendingReads } from "../../group/pending_reads.ts";
 
@@ -7,7 +8,7 @@ class Fixture {
   readonly results: string[] = [];
 
   constructor(readsMax = 100, firstId = 40) {
-    this.reads = new PendingReads({ readsMax, firstId });
+    this.reads = new PendingReads({ budget: new Budget(readsMax), firstId });
   }
 
   add(name: string, deadlineTick = 100): void {

@@ -1,3 +1,4 @@
+import { Budget } from "../../base/budget.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import {
@@ -6,7 +7,6 @@ import {
   type Request,
   type UserChange,
 } from "../../store/command.ts";
-import { DatabaseLoad } from "../../base/database_load.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import {
   growsStore,
@@ -36,8 +36,7 @@ class Fixture {
   constructor(options: Partial<ProposalsOptions> = {}) {
     this.proposals = new Proposals({
       origin: 7,
-      proposalsMax: 100,
-      bytesMax: 10_000,
+      ...limited({}),
       commandBytesMax: 1000,
       ...options,
     });
@@ -182,7 +181,7 @@ Deno.test("proposals: only old ones without a response are sent again", () => {
 });
 
 Deno.test("proposals: are limited in number and size", () => {
-  const few = new Fixture({ proposalsMax: 2 });
+  const few = new Fixture(limited({ proposalsMax: 2 }));
   few.add("a");
   few.add("b");
   assertRefuses(() => few.add("c"), "OVERLOADED", /2, at most 2/);
@@ -190,7 +189,7 @@ Deno.test("proposals: are limited in number and size", () => {
   few.proposals.settle(1, DONE);
   few.add("c");
 
-  const small = new Fixture({ bytesMax: 700 });
+  const small = new Fixture(limited({ bytesMax: 700 }));
   small.add("a", { bytes: 600 });
   assertRefuses(() => small.add("b", { bytes: 200 }), "OVERLOADED", /700/);
   assertRefuses(
@@ -270,7 +269,7 @@ Deno.test("proposals: a full disk refuses only writes that need space", () => {
 
 Deno.test("Proposals: the shards of a database share its limits", () => {
   for (const limit of [{ proposalsMax: 1 }, { bytesMax: 150 }]) {
-    const options = { ...limit, load: new DatabaseLoad() };
+    const options = limited(limit);
     const [first, second] = [new Fixture(options), new Fixture(options)];
     first.add("a", { bytes: 100 });
     const add = () => second.add("b", { bytes: 100 });
@@ -279,3 +278,8 @@ Deno.test("Proposals: the shards of a database share its limits", () => {
     add();
   }
 });
+
+function limited({ proposalsMax = 100, bytesMax = 10_000 }) {
+  const proposals = new Budget(proposalsMax);
+  return { budgets: { proposals, proposalBytes: new Budget(bytesMax) } };
+}

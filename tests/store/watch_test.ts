@@ -1,3 +1,4 @@
+import { Budget } from "../../base/budget.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
@@ -93,13 +94,12 @@ class TestStore {
 
   constructor(watchSliceBytes = 1 << 20, watchersMax = 100) {
     this.watchers = new Watchers(this.store, {
-      watchersMax,
       watchSliceBytes,
       electionTicksMin: 1,
       tickMs: 50,
       historyMs: 10_000,
       historyRevisionsMax: 100,
-    });
+    }, new Budget(watchersMax));
   }
 
   apply(...requests: Request[]): void {
