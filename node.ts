@@ -20,19 +20,13 @@ import type { ProxiedCall } from "./server/proxy.ts";
 import { GrpcServer } from "./server/server.ts";
 import { GrpcServices } from "./grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
-import {
-  Databases,
-  type ProxyTarget,
-  shardOfGroup,
-  targetForDefault,
-} from "./service/database_router.ts";
+import { DatabaseRouter, type ProxyTarget } from "./service/database_router.ts";
 import type { OpenReplica } from "./node/hosted_groups.ts";
 import { NodeHost } from "./node/host.ts";
 import { NodeMetrics } from "./node/metrics.ts";
 import { mayReach } from "./node/peer_addresses.ts";
 import { checkRuntime } from "./node/runtime_check.ts";
-import { Service } from "./service/key_value_service.ts";
-import type { ServiceOptions } from "./service/service_types.ts";
+import { KeyValueService } from "./service/key_value_service.ts";
 import { replicaStatus, statusOf } from "./node/status.ts";
 import {
   becomeMember,
@@ -46,6 +40,9 @@ import {
 import { PEER_SERVICE, quietGrpc } from "./peer/rpc.ts";
 import { NodeCertificate } from "./tls/node_certificate.ts";
 import { PeerCredentials } from "./tls/peer_credentials.ts";
+import { DEFAULT } from "./store/catalogue.ts";
+import { AdminService } from "./service/admin_service.ts";
+import { Audit } from "./service/audit.ts";
 
 // For `mod.ts`, which loads everything that needs a package through this module.
 export { nodeOf, parseConfig, readConfig } from "./base/config.ts";
@@ -79,6 +76,8 @@ export interface NodeOptions {
 
 /** The services for clients. */
 interface Services {
+  readonly admin: AdminService;
+  readonly router: DatabaseRouter;
   readonly grpc: GrpcServices;
   readonly denoKv: KvConnect;
 }
@@ -102,7 +101,6 @@ export class Node {
   #member: NodeHost | null = null;
   /** Null until the node takes part in the cluster. */
   #services: Services | null = null;
-  #databases: Databases | null = null;
   #state: "starting" | "running" | "stopping" | "stopped" = "starting";
 
   /**
@@ -152,12 +150,12 @@ export class Node {
       readable: directory,
       tls: this.#certificate,
       proxyTo: (call) => this.#proxyTo(call),
-      checkEpoch: (epoch) => this.#databases?.checkEpoch(epoch),
-      databaseOf: (credentials) => this.#databases?.ofUser(credentials),
+      databaseOf: (credentials) =>
+        this.#services?.admin.authentication.databaseOf(credentials),
       refusalOfLogin: (credentials) =>
-        this.#databases === null
+        this.#services === null
           ? new DkvError("NO_LEADER", `${id} is starting`)
-          : this.#databases.refusalOfLogin(credentials),
+          : this.#services.admin.refusalOfLogin(credentials),
     });
     this.#server.notReady = `${id} is starting`;
     this.#metrics = new NodeMetrics(config.settings);
@@ -262,23 +260,18 @@ export class Node {
 
   /** The node that must serve a call; null for this one. */
   #proxyTo(
-    { path, credentials, database = "default" }: ProxiedCall,
+    { path, credentials, database = DEFAULT, hop }: ProxiedCall,
   ): ProxyTarget | null {
-    const member = this.#member;
-    const databases = this.#databases;
-    if (member === null || databases === null) return null;
-    // This node refuses strangers itself, so that they can't take the place of others.
-    if (databases.main.isUnauthenticated(credentials)) return null;
+    if (this.#services === null) return null;
+    const { admin, router } = this.#services;
     // Only the leader of `default` knows how busy the databases are.
     const target = path === LIST_DATABASES
-      ? targetForDefault(member.leaderAddress)
-      : databases.proxyTo(database);
-    if (target === null) return null;
-    const { authentication } = databases.main;
-    return {
-      ...target,
-      isUnverified: !authentication.mayUse(credentials, database),
-    };
+      ? hop === null ? router.proxyToLeader(DEFAULT) : null
+      : router.proxyTo(database, hop);
+    // This node refuses unauthenticated clients itself, so that they can't take the place of others.
+    if (target === null || admin.isUnauthenticated(credentials)) return null;
+    const isUnverified = !admin.authentication.mayUse(credentials, database);
+    return { ...target, isUnverified };
   }
 
   // ---------------------------------------------------------------- start
@@ -407,56 +400,57 @@ export class Node {
     if (http !== null) logger.info(`serving HTTP on ${http.address}`);
   }
 
-  #serviceOptions(
-    member: NodeHost,
-    { disk, group }: Omit<OpenReplica, "halt">,
-  ): ServiceOptions {
+  /** One administration service, and a key-value service for each replica while it is open. */
+  #openServices(member: NodeHost): Pick<Services, "admin" | "router"> {
     const { config, id, logger } = this.#options;
-    return {
-      shard: shardOfGroup(group.id, member.group.store.catalogue),
-      catalogue: () => member.group.store.catalogue,
-      bytes: () => disk.rows.usedBytes,
-      clusterState: () => member.clusterState,
-      load: this.#server.load,
+    const catalogue = () => member.group.store.catalogue;
+    const shared = {
+      settings: config.settings,
       isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
-      auditLog: (text, fields) => logger.info(text, fields),
-      denoKvDatabases: config.denoKv.databases.map(({ name }) => name),
+      audit: new Audit((text, fields) => logger.info(text, fields)),
     };
+    const admin = new AdminService(member.group, {
+      ...shared,
+      state: () => member.clusterState,
+      denoKvDatabases: config.denoKv.databases.map(({ name }) => name),
+    });
+    const router = new DatabaseRouter({
+      nodeId: id,
+      requestTimeoutMs: config.settings.requestTimeoutMs,
+      catalogue,
+      isConnected: (host) => member.isUp(host),
+      addressOf: (nodeId) => member.addressOf(nodeId),
+      readiness: () => member.health.readiness,
+    });
+    const opened = ({ group, disk }: Pick<OpenReplica, "group" | "disk">) => {
+      const service = new KeyValueService(group, {
+        ...shared,
+        catalogue,
+        database: catalogue().group(group.id)?.database ?? group.id,
+        users: group.id === DEFAULT ? null : member.users,
+        bytes: () => disk.rows.usedBytes,
+        isDiskExhausted: () => disk.exhausted,
+        load: this.#server.load,
+      });
+      router.add(group.id, service);
+    };
+    opened(member);
+    member.groups.observe({
+      opened,
+      closed: ({ id }) => router.remove(id),
+      readsOf: ({ id }) => router.readsOf(id),
+    });
+    return { admin, router };
   }
 
   #makeServices(member: NodeHost, identity: MemberIdentity): Services {
     const { config, id, logger } = this.#options;
     const { settings } = config;
     const onFatalError = (error: unknown) => this.#fail(error);
-    const makeService = (
-      replica: Omit<OpenReplica, "halt">,
-      database: string,
-    ) =>
-      new Service(replica.group, settings, {
-        ...this.#serviceOptions(member, replica),
-        database,
-        users: database === "default" ? null : member.users,
-      });
-    const service = makeService(member, "default");
-    const databases = new Databases({
-      nodeId: id,
-      main: service,
-      proxyMainTo: () => member.proxyTo,
-      catalogue: () => member.group.store.catalogue,
-      isConnected: (host) => member.isUp(host),
-      addressOf: (nodeId) => member.addressOf(nodeId),
-      readiness: () => member.health.readiness,
-    });
-    this.#databases = databases;
-    member.groups.observe({
-      opened: (replica, { database }) =>
-        databases.add(replica.group.id, makeService(replica, database)),
-      closed: ({ id }) => databases.remove(id),
-      readsOf: ({ id }) => databases.readsOf(id),
-    });
+    const { admin, router } = this.#openServices(member);
     const context = {
-      service,
-      serviceOf: (database: string) => databases.serviceOf(database),
+      admin,
+      router,
       nodeId: id,
       isSecure: this.#credentials.isSecure,
       onFatalError,
@@ -465,10 +459,10 @@ export class Node {
     const grpc = new GrpcServices({
       ...context,
       settings,
-      status: async (database = "default") => ({
+      status: async (database = DEFAULT) => ({
         ...this.#status(member, identity),
-        ...database !== "default" &&
-          await databaseStatus(database, { databases, member }),
+        ...database !== DEFAULT &&
+          await databaseStatus(database, { router, member }),
       }),
     });
     const etcd = new EtcdServices({
@@ -483,13 +477,12 @@ export class Node {
     });
     const denoKv = new KvConnect({
       ...context,
-      databases,
       config,
       proxyTls: () => this.#credentials.tlsOptions(null),
     });
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);
-    return { grpc, denoKv };
+    return { admin, router, grpc, denoKv };
   }
 
   // ---------------------------------------------------------------- end
@@ -571,14 +564,14 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 /** What the status says about the database that a client uses, in place of `default`. */
 async function databaseStatus(
   name: string,
-  { databases, member }: { databases: Databases; member: NodeHost },
+  { router, member }: { router: DatabaseRouter; member: NodeHost },
 ): Promise<Record<string, unknown>> {
-  await databases.learnOf(name);
-  const shards = databases.shardsOf(name);
+  await router.learnOf(name);
+  const shards = router.shardsOf(name);
   // The client then asks for the leader of each shard.
   if (shards > 0) return { shards, database: name };
   return {
-    ...replicaStatus(member.groups.get(databases.groupOf(name))?.group),
-    ...databases.leadership(name),
+    ...replicaStatus(member.groups.get(router.groupOf(name))?.group),
+    ...router.leadership(name),
   };
 }

@@ -8,7 +8,7 @@
 import { TRUSTED } from "../store/caller.ts";
 import { expiredRange, parseExpiryKey } from "../store/denokv_keys.ts";
 import { DkvError } from "../base/errors.ts";
-import type { Service } from "../service/key_value_service.ts";
+import type { KeyValueService } from "../service/key_value_service.ts";
 import type { Mutation } from "../store/denokv_atomic_write.ts";
 import type { Key } from "../store/command.ts";
 
@@ -22,7 +22,7 @@ const SLICES_MAX = 8;
 interface SweptDatabase {
   readonly name: string;
   /** For the database that has the data. */
-  readonly service: Service;
+  readonly service: KeyValueService;
 }
 
 export interface SweeperOptions {
@@ -95,7 +95,7 @@ export class ExpirySweeper {
 }
 
 /** Removes a key that isn't part of the index, because it would come first in each sweep. */
-async function deleteKey(key: Key, service: Service): Promise<void> {
+async function deleteKey(key: Key, service: KeyValueService): Promise<void> {
   const range = { start: key, end: `${key}\0` };
   await service.delete(
     { type: "delete", range, returnPrevious: false },

@@ -20,7 +20,7 @@
 
 import { ANONYMOUS } from "../store/caller.ts";
 import type { Key } from "../store/command.ts";
-import { toError } from "../grpc/handler.ts";
+import { type ApiOptions, toError } from "../grpc/handler.ts";
 import type { Config, DenoKvLimits } from "../base/config.ts";
 import { LIMITS } from "../base/limits.ts";
 import { type Access, type Database, Databases } from "./databases.ts";
@@ -51,8 +51,7 @@ import {
   type StoredDenoKvValue,
   toVersionstamp,
 } from "../store/denokv_value.ts";
-import type { ProxyTarget } from "../service/database_router.ts";
-import { epochNeeded, isProxied, proxy } from "./proxy.ts";
+import { proxy } from "./proxy.ts";
 import { SnapshotReads } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
 import type {
@@ -60,34 +59,16 @@ import type {
   Mutation,
 } from "../store/denokv_atomic_write.ts";
 import type { PeerTlsOptions } from "../tls/peer_credentials.ts";
-import type { LogFields } from "../base/log.ts";
 import type { TokenUser } from "../service/access_tokens.ts";
-import type { Service } from "../service/key_value_service.ts";
-import type { Reader } from "../service/service_types.ts";
+import type { KeyValueService } from "../service/key_value_service.ts";
+import type { CallHandle } from "../base/call.ts";
+import { DEFAULT } from "../store/catalogue.ts";
+import type { AdminService } from "../service/admin_service.ts";
+import { hopOf } from "../server/proxy.ts";
 
-export interface KvConnectOptions {
-  /** The service for `default`, which has the users. */
-  readonly service: Service;
-  readonly databases: ClusterDatabases;
+export interface KvConnectOptions extends ApiOptions {
   readonly config: Config;
-  /** Whether this node has a certificate, and serves clients only over TLS. */
-  readonly isSecure: boolean;
   readonly proxyTls: () => PeerTlsOptions | null;
-  readonly onFatalError: (error: unknown) => void;
-  readonly log: (text: string, fields: LogFields) => void;
-}
-
-/** The databases of the cluster. `service/database_router.ts` implements it. */
-export interface ClusterDatabases {
-  /** The id of the group with the data. */
-  groupOf(name: string): string;
-  serviceOf(name: string): Service;
-  /** The node to which requests must be passed on; null if this one serves them. */
-  proxyTo(name: string): ProxyTarget | null;
-  /** Throws if the catalogue of this node is older. */
-  checkEpoch(epoch: number): void;
-  /** Those whose groups this node leads, except `default`. */
-  led(): Iterable<{ readonly name: string; readonly service: Service }>;
 }
 
 /** Newest first. */
@@ -131,7 +112,7 @@ export class KvConnect {
     this.#options = options;
     this.#limits = options.config.denoKv.limits;
     this.#databases = new Databases(options.config);
-    this.#reads = new SnapshotReads(options.service.load);
+    this.#reads = new SnapshotReads(options.router.serviceOf(DEFAULT).load);
     this.#sweeper = new ExpirySweeper({
       databases: () => this.#led(),
       onError: (error) => void toError(error, options),
@@ -139,12 +120,16 @@ export class KvConnect {
   }
 
   /** The databases whose expired entries this node must delete. */
-  *#led(): Generator<{ readonly name: string; readonly service: Service }> {
-    const { service, databases } = this.#options;
-    if (service.isLeader) {
-      for (const { name } of this.#databases.list) yield { name, service };
+  *#led(): Generator<
+    { readonly name: string; readonly service: KeyValueService }
+  > {
+    for (const service of this.#options.router.led()) {
+      if (service.database !== DEFAULT) {
+        yield { name: service.database, service };
+      } else {for (const { name } of this.#databases.list) {
+          yield { name, service };
+        }}
     }
-    yield* databases.led();
   }
 
   /** Starts deleting expired entries. */
@@ -187,7 +172,7 @@ export class KvConnect {
     const token = tokenOf(request);
     const known = this.#databases.forAccessToken(token) ??
       this.#accessOfUser(token);
-    checkDevelopment(known, this.#options.service);
+    checkDevelopment(known, this.#options.admin);
     return {
       name: "metadata",
       hasLogin: known !== null,
@@ -206,16 +191,20 @@ export class KvConnect {
 
   /** Null if the token is invalid, as far as this node knows. */
   #accessOfUser(token: string): Access | null {
-    const user = this.#options.service.authentication.userOfToken(token);
+    const user = this.#options.admin.authentication.userOfToken(token);
     return user === null ? null : this.#toAccess(token, user);
   }
 
   /** Gets access for a user whom this node doesn't know yet. */
   async #logIn(token: string): Promise<Access> {
-    const { service } = this.#options;
-    const user = await service.authentication.checkToken(
+    const { admin, router } = this.#options;
+    const user = await admin.authentication.checkToken(
       token,
-      () => service.ready({ serializable: false, timeoutMs: null }),
+      () =>
+        router.serviceOf(DEFAULT).ready({
+          serializable: false,
+          timeoutMs: null,
+        }),
     );
     if (user === null) throw unauthorized();
     return this.#toAccess(token, user);
@@ -226,7 +215,7 @@ export class KvConnect {
     { caller, database: name, isInCatalogue }: TokenUser,
   ): Access {
     const database = isInCatalogue
-      ? this.#databases.inCatalogue(name, this.#options.databases.groupOf(name))
+      ? this.#databases.inCatalogue(name, this.#options.router.groupOf(name))
       : this.#databases.list.find((one) => one.name === name);
     if (database === undefined) {
       const text = `The configuration file has no database ${name} any more`;
@@ -251,18 +240,18 @@ export class KvConnect {
     const token = tokenOf(request);
     const known = this.#databases.forDataToken(token) ??
       this.#accessOfUser(token);
-    checkDevelopment(known, this.#options.service);
+    checkDevelopment(known, this.#options.admin);
     const isWrite = name === "atomic_write";
-    const respond = async (body: Uint8Array, client: Reader) => {
+    const respond = async (body: Uint8Array, client: CallHandle) => {
       const access = known ?? await this.#logIn(token);
       checkHeaders(request, access);
       if (isWrite && access.isReadOnly) {
         throw new RequestError(403, "This token only allows reads");
       }
-      const { databases } = this.#options;
-      const { home } = access.database;
-      databases.checkEpoch(epochNeeded(request));
-      const target = isProxied(request) ? null : databases.proxyTo(home);
+      const target = this.#options.router.proxyTo(
+        access.database.home,
+        hopOf(request.header),
+      );
       return target === null
         ? await handler.call(this, access, body, client)
         : await proxy(request, {
@@ -283,8 +272,8 @@ export class KvConnect {
     };
   }
 
-  #serviceOf({ home }: Database): Service {
-    return this.#options.databases.serviceOf(home);
+  #serviceOf({ home }: Database): KeyValueService {
+    return this.#options.router.serviceOf(home);
   }
 
   // ---------------------------------------------------------------- reads
@@ -292,7 +281,7 @@ export class KvConnect {
   async read(
     { database, caller }: Access,
     body: Uint8Array,
-    reader: Reader,
+    reader: CallHandle,
   ): Promise<HttpResponse> {
     const ranges = readSnapshotRead(body);
     this.#checkRanges(ranges);
@@ -428,7 +417,10 @@ function unauthorized(): RequestError {
 }
 
 /** The token for development ends with authentication, which refuses its requests anyway. */
-function checkDevelopment(access: Access | null, { authentication }: Service) {
+function checkDevelopment(
+  access: Access | null,
+  { authentication }: AdminService,
+) {
   if (access?.caller !== ANONYMOUS || !authentication.isEnabled) return;
   const text = "Authentication is enabled, which ends the built-in token";
   throw new RequestError(401, `${text}. ${ADVICE}`);

@@ -18,7 +18,7 @@ import type {
   HttpRequest,
   HttpResponse,
 } from "../server/http_routes.ts";
-import { EPOCH, PROXIED } from "../server/proxy.ts";
+import { hopHeaders, hopOf } from "../server/proxy.ts";
 import type { ProxyTarget } from "../service/database_router.ts";
 
 const HEADERS: readonly string[] = [
@@ -30,12 +30,7 @@ const HEADERS: readonly string[] = [
 
 /** True for a request that another node has passed on. Browsers always send an origin with POST. */
 export function isProxied(request: HttpRequest): boolean {
-  return request.header(PROXIED) !== null && request.header("origin") === null;
-}
-
-/** The epoch of the catalogue that a request needs; 0 unless another node has passed it on. */
-export function epochNeeded(request: HttpRequest): number {
-  return Number(request.header(EPOCH) ?? 0);
+  return hopOf(request.header) !== null && request.header("origin") === null;
 }
 
 interface ProxyOptions extends ProxyTarget {
@@ -76,11 +71,10 @@ export async function proxy(
 
 function send(
   { method, path, header }: HttpRequest,
-  { body, address, epoch, tls }: ProxyOptions,
+  { body, address, tls, ...hop }: ProxyOptions,
 ): Promise<IncomingMessage> {
   const headers: Record<string, string | number> = {
-    [PROXIED]: "1",
-    [EPOCH]: epoch,
+    ...Object.fromEntries(hopHeaders(hop)),
     "content-length": body.length,
   };
   for (const name of HEADERS) {

@@ -10,8 +10,8 @@ import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { nextTurn } from "../base/next_turn.ts";
 import { ReadQueue } from "../service/read_queue.ts";
-import type { Service } from "../service/key_value_service.ts";
-import type { Reader } from "../service/service_types.ts";
+import type { KeyValueService } from "../service/key_value_service.ts";
+import type { CallHandle } from "../base/call.ts";
 import { entryKey, entryPrefixLength } from "../store/denokv_keys.ts";
 import {
   decodeStoredValue,
@@ -22,11 +22,11 @@ import type { DenoKvEntry, ReadRange } from "./messages.ts";
 
 interface ReadOptions {
   /** For the database that has the data. */
-  readonly service: Service;
+  readonly service: KeyValueService;
   readonly database: string;
   readonly ranges: readonly ReadRange[];
   /** The request that the read is for. */
-  readonly reader: Reader;
+  readonly reader: CallHandle;
   /** Whose permissions count. */
   readonly caller: Caller;
 }
@@ -45,7 +45,7 @@ export class SnapshotReads {
   /** Resolves when no large read is running. */
   #lastLarge: Promise<unknown> = Promise.resolve();
 
-  constructor(load: Service["load"]) {
+  constructor(load: KeyValueService["load"]) {
     const bytesMax = LIMITS.unsentBytesMax;
     this.#small = new ReadQueue({ load, bytesMax });
     this.#large = new ReadQueue({ load, bytesMax: bytesMax / 2 });

@@ -12,10 +12,13 @@ import type { Caller } from "../store/caller.ts";
 import { isExpired, type StoredDenoKvValue } from "../store/denokv_value.ts";
 import { type DenoKvEntry, writeWatch } from "./messages.ts";
 import type { BodySource } from "../server/http_routes.ts";
-import { keyAfter, type Service } from "../service/key_value_service.ts";
+import {
+  keyAfter,
+  type KeyValueService,
+} from "../service/key_value_service.ts";
 
 export interface WatchBodyOptions {
-  readonly service: Service;
+  readonly service: KeyValueService;
   /** Whose permissions count. */
   readonly caller: Caller;
   /** The watched keys, as keys of the store. */
@@ -31,7 +34,7 @@ const PING_MS = 5000;
 const PING = new Uint8Array(4);
 
 /**
- * Starts the watches and returns the body. Await `Service.ready` first.
+ * Starts the watches and returns the body. Await `KeyValueService.ready` first.
  *
  * @throws {DkvError} OVERLOADED
  */

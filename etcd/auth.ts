@@ -17,7 +17,7 @@ import {
 import { fromBytes } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
 import { addressOf } from "../service/authentication.ts";
-import type { CallOptions } from "../service/service_types.ts";
+import type { CallOptions } from "../service/admission.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import { randomHex } from "../base/random.ts";
 
@@ -62,19 +62,19 @@ export function authHandlers(
 
 /** Creates a handler for a change; the response has only a header. */
 function changing<W>(toChange: (wire: W) => PlainUserChange): EtcdHandler {
-  return async (wire, { service }, options) => {
-    await service.changeUsers(toChange(wire as W), options);
+  return async (wire, { admin }, options) => {
+    await admin.changeUsers(toChange(wire as W), options);
     return {};
   };
 }
 
 async function authenticate(
   { name, password }: WireUser,
-  { service }: EtcdContext,
+  { admin }: EtcdContext,
   { reader }: CallOptions,
 ) {
   const login = { name: toName(name), password, address: addressOf(reader) };
-  return { token: await service.authentication.logIn(login) };
+  return { token: await admin.authentication.logIn(login) };
 }
 
 /** @throws {DkvError} MALFORMED if the request has only a hash, which dkv could not verify. */
@@ -136,29 +136,29 @@ const changes: Readonly<Record<string, EtcdHandler>> = {
 };
 
 const reads: Readonly<Record<string, EtcdHandler>> = {
-  AuthStatus: async (_wire, { service }, options) => {
-    const users = await service.users(administer("read the status"), options);
+  AuthStatus: async (_wire, { admin }, options) => {
+    const users = await admin.users(administer("read the status"), options);
     const { revision, tokenSecret } = users;
     return { enabled: tokenSecret !== "", authRevision: String(revision) };
   },
-  UserList: async (_wire, { service }, options) => {
-    const users = await service.users(administer("list users"), options);
+  UserList: async (_wire, { admin }, options) => {
+    const users = await admin.users(administer("list users"), options);
     return { users: users.userNames().map(fromName) };
   },
-  UserGet: async (wire, { service }, options) => {
+  UserGet: async (wire, { admin }, options) => {
     const user = toName((wire as WireUser).name);
-    const users = await service.users({ type: "readUser", user }, options);
+    const users = await admin.users({ type: "readUser", user }, options);
     const roles = users.rolesOf(user);
     if (roles === null) throw new EtcdError("userNotFound");
     return { roles: roles.map(fromName) };
   },
-  RoleList: async (_wire, { service }, options) => {
-    const users = await service.users(administer("list roles"), options);
+  RoleList: async (_wire, { admin }, options) => {
+    const users = await admin.users(administer("list roles"), options);
     return { roles: users.roleNames().map(fromName) };
   },
-  RoleGet: async (wire, { service }, options) => {
+  RoleGet: async (wire, { admin }, options) => {
     const role = toName((wire as WireRole).role);
-    const users = await service.users({ type: "readRole", role }, options);
+    const users = await admin.users({ type: "readRole", role }, options);
     const perm = users.permissionsOf(role);
     if (perm === null) throw new EtcdError("roleNotFound");
     const own = perm.filter(({ database }) => database === undefined);

@@ -15,7 +15,7 @@ import { DkvError } from "../base/errors.ts";
 import { type EtcdContext, unaryHandlers } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
 import type { MemberInfo } from "../service/membership.ts";
-import type { CallOptions } from "../service/service_types.ts";
+import type { CallOptions } from "../service/admission.ts";
 
 /** The handlers of `etcdserverpb.Cluster`. */
 export function clusterHandlers(
@@ -37,7 +37,7 @@ async function memberList(
   options: CallOptions,
 ) {
   const serializable = !wire.linearizable;
-  const members = await context.service.cluster.members({
+  const members = await context.admin.members({
     ...options,
     serializable,
   });
@@ -49,7 +49,7 @@ async function memberAdd(
   context: EtcdContext,
   options: CallOptions,
 ) {
-  const { service, config } = context;
+  const { admin, config } = context;
   const address = addressIn(wire.peerURLs);
   const before = await currentMembers(context, options);
   // A node that was added by this address and has since moved still has the id derived from it.
@@ -64,7 +64,7 @@ async function memberAdd(
   const nodeId = known?.id ?? address;
   refuseUnreachable(address, context);
   const hold = wire.isLearner as boolean;
-  await service.cluster.add(nodeId, { ...options, address, hold });
+  await admin.addMember(nodeId, { ...options, address, hold });
   const member = wireMember({
     nodeId,
     isLearner: hold,
@@ -81,7 +81,7 @@ async function memberRemove(
   options: CallOptions,
 ) {
   const { nodeId } = await memberOf(wire.ID, context, options);
-  await context.service.cluster.remove(nodeId, options);
+  await context.admin.removeMember(nodeId, options);
   return { members: await membersNow(context, options) };
 }
 
@@ -98,7 +98,7 @@ async function memberUpdate(
     throw new EtcdError("peerUrlExists");
   }
   refuseUnreachable(address, context);
-  await context.service.cluster.move(nodeId, { ...options, address });
+  await context.admin.moveMember(nodeId, { ...options, address });
   return { members: await membersNow(context, options) };
 }
 
@@ -112,7 +112,7 @@ async function memberPromote(
   if (!member.isStarted) throw new EtcdError("learnerNotReady");
   const { nodeId } = member;
   try {
-    await context.service.cluster.promote(nodeId, options);
+    await context.admin.promoteMember(nodeId, options);
   } catch (error) {
     const isRefused = error instanceof DkvError &&
       error.code === "MEMBERSHIP_REFUSED";
@@ -126,7 +126,7 @@ async function membersNow(
   context: EtcdContext,
   { caller }: CallOptions,
 ): Promise<object[]> {
-  const members = await context.service.cluster.members({
+  const members = await context.admin.members({
     caller,
     serializable: true,
     timeoutMs: null,
@@ -135,10 +135,10 @@ async function membersNow(
 }
 
 function currentMembers(
-  { service }: EtcdContext,
+  { admin }: EtcdContext,
   options: CallOptions,
 ): Promise<MemberInfo[]> {
-  return service.cluster.membersToChange(options);
+  return admin.membersToChange(options);
 }
 
 /** A `Member` message. */

@@ -10,6 +10,7 @@ import type { EventEmitter } from "node:events";
 import type * as grpc from "@grpc/grpc-js";
 import {
   type AnyCall,
+  type ApiOptions,
   contextOf,
   contextsByService,
   type Handler,
@@ -24,23 +25,17 @@ import {
 } from "../grpc/handler.ts";
 import type { Config } from "../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
-import type { CallOptions } from "../service/service_types.ts";
-import type { Service } from "../service/key_value_service.ts";
+import type { CallOptions } from "../service/admission.ts";
+import type { KeyValueService } from "../service/key_value_service.ts";
 import type { Snapshot } from "../disk/snapshots.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 
 /** How many member ids are cached; clusters have fewer members. */
 const MEMBER_IDS_MAX = 256;
 
 /** What the handlers need from the node. */
-export interface EtcdOptions {
-  readonly service: Service;
-  /** The service for a database. Throws if there is none. */
-  readonly serviceOf: (database: string) => Service;
+export interface EtcdOptions extends ApiOptions {
   readonly config: Config;
-  /** The id of this node in the configuration file. */
-  readonly nodeId: string;
-  /** Whether the cluster uses TLS. */
-  readonly isSecure: boolean;
   /** The node's database file. */
   readonly disk: {
     bytes(): number;
@@ -51,9 +46,6 @@ export interface EtcdOptions {
   };
   /** Whether this node has permission to connect to `host:port`. */
   mayReach(address: string): boolean;
-  /** Called after a failed assertion or if data is corrupt; stops the node. */
-  onFatalError(error: unknown): void;
-  log(text: string, fields: Record<string, unknown>): void;
 }
 
 /** A `ResponseHeader` message. 64-bit integers are decimal strings. */
@@ -80,11 +72,11 @@ export type EtcdHandler = Handler<Wire, EtcdContext>;
 
 /** Creates the context that all handlers of a node share. */
 export function makeEtcdContext(options: EtcdOptions): EtcdContext {
-  const { service: main, config, nodeId } = options;
+  const { admin, router, config, nodeId } = options;
   const clusterId = hashId(["cluster", config.cluster]);
   const memberIds = new Map<string, string>();
   const memberId = (id: string) => {
-    const name = main.cluster.invitedAs(id);
+    const name = admin.invitedAs(id);
     const known = memberIds.get(name);
     if (known !== undefined) return known;
     if (memberIds.size >= MEMBER_IDS_MAX) memberIds.clear();
@@ -92,7 +84,7 @@ export function makeEtcdContext(options: EtcdOptions): EtcdContext {
     memberIds.set(name, made);
     return made;
   };
-  const make = (service: Service): EtcdContext => ({
+  const make = (service: KeyValueService): EtcdContext => ({
     ...options,
     service,
     inDatabase,
@@ -108,8 +100,8 @@ export function makeEtcdContext(options: EtcdOptions): EtcdContext {
       return etcdStatus(isEtcd ? error : toError(error, options));
     },
   });
-  const inDatabase = contextsByService(options.serviceOf, make);
-  return make(main);
+  const inDatabase = contextsByService(router, make);
+  return inDatabase(DEFAULT);
 }
 
 /** Adapts the unary handlers of one service to the signature that grpc-js calls. */

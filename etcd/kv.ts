@@ -6,7 +6,7 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { CallOptions } from "../service/service_types.ts";
+import type { CallOptions } from "../service/admission.ts";
 import {
   fromEntry,
   fromOptionalEntry,
@@ -104,7 +104,7 @@ async function put(
   }, write).catch(async (error) => {
     // As in etcd, an unknown lease is reported before an unknown key, except inside a transaction.
     if (error.code === "KEY_NOT_FOUND" && operation.lease) {
-      await service.leases.timeToLive(operation.lease, options);
+      await service.timeToLive(operation.lease, options);
     }
     throw error;
   });
@@ -149,7 +149,7 @@ async function txn(
 
 async function compact(
   wire: { revision: Int64; physical: boolean },
-  { service }: EtcdContext,
+  { service, admin }: EtcdContext,
   options: CallOptions,
 ) {
   const revision = toClamped(wire.revision);
@@ -158,10 +158,10 @@ async function compact(
     throw new EtcdError("compacted");
   }
   if (revision === 0) {
-    await service.administer("compact the history", options);
+    await admin.administer("compact the history", options);
     await service.ready({ ...options, serializable: false });
-  } else await service.history.compact({ revision }, options);
-  if (wire.physical) await service.history.waitForCompaction(options);
+  } else await service.compact({ revision }, options);
+  if (wire.physical) await service.waitForCompaction(options);
   return {};
 }
 

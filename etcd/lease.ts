@@ -18,7 +18,7 @@ import { DkvError } from "../base/errors.ts";
 import { type EtcdContext, unaryHandlers } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
 import { toClamped } from "./convert.ts";
-import type { CallOptions } from "../service/service_types.ts";
+import type { CallOptions } from "../service/admission.ts";
 
 const SECOND_MS = 1000;
 
@@ -93,7 +93,7 @@ async function timeToLive(
   options: CallOptions,
 ) {
   try {
-    const lease = await service.leases.timeToLive(
+    const lease = await service.timeToLive(
       toExistingLease(wire),
       options,
     );
@@ -114,7 +114,7 @@ async function leases(
   { service }: EtcdContext,
   options: CallOptions,
 ) {
-  const ids = await service.leases.list(options);
+  const ids = await service.leases(options);
   return { leases: ids.map((id) => ({ ID: id.toString() })) };
 }
 

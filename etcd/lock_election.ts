@@ -32,9 +32,13 @@ import {
 import { EtcdError } from "./errors.ts";
 import { fromEntry } from "./convert.ts";
 import { compareBytes } from "../store/range.ts";
-import type { CallOptions, WriteOptions } from "../service/service_types.ts";
+import type { CallOptions } from "../service/admission.ts";
+import {
+  keyAfter,
+  type KeyValueService,
+  type WriteOptions,
+} from "../service/key_value_service.ts";
 import { checkKey } from "../group/validate.ts";
-import { keyAfter, type Service } from "../service/key_value_service.ts";
 import type { WatchEvent } from "../store.ts";
 
 /** The TTL of the lease for a request that has none. */
@@ -49,7 +53,7 @@ const LEASE_DIGITS = 16;
 
 /** Who is in a queue, and the options of its writes. */
 interface Client {
-  readonly service: Service;
+  readonly service: KeyValueService;
   readonly write: WriteOptions;
 }
 

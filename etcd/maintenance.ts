@@ -18,7 +18,7 @@ import {
   unaryHandlers,
 } from "./handler.ts";
 import { EtcdError, type EtcdErrorName } from "./errors.ts";
-import type { CallOptions } from "../service/service_types.ts";
+import type { CallOptions } from "../service/admission.ts";
 import { DkvError } from "../base/errors.ts";
 import { readPieces, removeSnapshot } from "../disk/snapshots.ts";
 
@@ -55,7 +55,7 @@ export function maintenanceHandlers(
 /** A handler for administrators only. `action` completes "has no permission to". */
 function only(action: string, handler: EtcdHandler): EtcdHandler {
   return async (wire, context, options) => {
-    await context.service.administer(action, options);
+    await context.admin.administer(action, options);
     return await handler(wire, context, options);
   };
 }
@@ -122,11 +122,11 @@ async function hashKv(
 
 async function moveLeader(
   wire: Wire,
-  { service, nodeId, memberId }: EtcdContext,
+  { service, admin, nodeId, memberId }: EtcdContext,
   options: CallOptions,
 ) {
   if (service.leader !== nodeId) throw new EtcdError("notLeader");
-  const members = await service.cluster.members({
+  const members = await admin.members({
     ...options,
     serializable: true,
   });
@@ -134,7 +134,7 @@ async function moveLeader(
     memberId(member.nodeId) === wire.targetID && !member.isLearner
   );
   if (target === undefined) throw new EtcdError("badLeaderTransferee");
-  await service.cluster.transferLeadership(target.nodeId, options);
+  await service.transferLeadership(target.nodeId, options);
   return {};
 }
 
@@ -159,7 +159,7 @@ async function* snapshot(
   context: EtcdContext,
   { call, open }: { call: StreamCall; open: { snapshots: number } },
 ): Responses {
-  await context.service.administer("read a snapshot", call);
+  await context.admin.administer("read a snapshot", call);
   if (open.snapshots >= SNAPSHOTS_MAX) {
     const text = `Too many snapshots are being read: at most ${SNAPSHOTS_MAX}`;
     throw new DkvError("OVERLOADED", text);

@@ -23,7 +23,7 @@ import { assert, DkvError } from "../base/errors.ts";
 import type { Term } from "../replicate/message.ts";
 import type { Result } from "../store/result.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
-import type { Reader } from "../service/service_types.ts";
+import type { CallHandle } from "../base/call.ts";
 
 /** The options of a write and the callback for its result. */
 export interface WriteWaiter {
@@ -34,7 +34,7 @@ export interface WriteWaiter {
   /** Identifies the write, so that a retry is not applied again. Null: there are no retries. */
   readonly writeId: WriteId | null;
   /** The call of the client, if the write returns entries. */
-  readonly reader?: Reader | undefined;
+  readonly reader?: CallHandle | undefined;
   /** Called once, usually during a turn. Must not throw. */
   settle(outcome: Result | Error): void;
 }

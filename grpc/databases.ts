@@ -6,7 +6,7 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../base/errors.ts";
-import type { CallOptions } from "../service/service_types.ts";
+import type { CallOptions } from "../service/admission.ts";
 import type { Quota } from "../store/catalogue_change.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
 import { type Context, unaryHandler } from "./handler.ts";
@@ -45,29 +45,33 @@ export function databaseHandlers(
 
 async function listDatabases(
   _wire: unknown,
-  { service }: Context,
+  { admin }: Context,
   options: CallOptions,
 ) {
-  return { ...await service.databases.list(options) };
+  return { ...await admin.listDatabases(options) };
 }
 
 async function changeDatabases(
   wire: WireChange,
-  { service: { databases } }: Context,
+  { admin }: Context,
   options: CallOptions,
 ) {
   if (wire.create) {
     const { name, shards, replicas, quota } = wire.create;
     const layout = { shards: shards === 0 ? null : shards, replicas };
-    await databases.create(name, { ...layout, quota: toQuota(quota) }, options);
+    await admin.createDatabase(
+      name,
+      { ...layout, quota: toQuota(quota) },
+      options,
+    );
   } else if (wire.setQuota) {
     const { name, quota } = wire.setQuota;
-    await databases.setQuota(name, toQuota(quota), options);
+    await admin.setQuota(name, toQuota(quota), options);
   } else if (wire.drain) {
     const { node, isDraining } = wire.drain;
-    await databases.drain(node, isDraining, options);
+    await admin.drain(node, isDraining, options);
   } else if (wire.delete !== undefined) {
-    await databases.delete(wire.delete, options);
+    await admin.deleteDatabase(wire.delete, options);
   } else throw new DkvError("MALFORMED", "The request changes nothing");
   return {};
 }

@@ -11,13 +11,17 @@ import type { Settings } from "../base/config.ts";
 import { LIMITS } from "../base/limits.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
 import { ERROR_TABLE } from "../base/error_table.ts";
-import { AssertionError, DkvError } from "../base/errors.ts";
+import { AssertionError, DkvError, hasCode } from "../base/errors.ts";
 import type { OperationStatistics } from "./operation_statistics.ts";
 import type { Credentials } from "../service/authentication.ts";
-import type { CallOptions, Reader } from "../service/service_types.ts";
+import type { CallOptions } from "../service/admission.ts";
+import type { CallHandle } from "../base/call.ts";
 import type { Caller } from "../store/caller.ts";
 import { NOBODY } from "../tls/subject.ts";
-import type { Service } from "../service/key_value_service.ts";
+import type { KeyValueService } from "../service/key_value_service.ts";
+import { DEFAULT } from "../store/catalogue.ts";
+import type { AdminService } from "../service/admin_service.ts";
+import type { DatabaseRouter } from "../service/database_router.ts";
 
 // deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
 export type Wire = any;
@@ -36,20 +40,23 @@ export const DATABASE_HEADER = "dkv-database";
 /** How often a stream checks whether the clients of the node have read enough. */
 const RETRY_MS = 100;
 
-/** What the handlers need from the node. */
-export interface GrpcOptions {
-  readonly service: Service;
-  /** The service for a database. Throws if there is none. */
-  readonly serviceOf: (database: string) => Service;
-  nodeId: string;
-  /** Whether the nodes have certificates, and so clients may have one, too. */
+/** What the handlers of every API need from the node. */
+export interface ApiOptions {
+  readonly admin: AdminService;
+  readonly router: DatabaseRouter;
+  readonly nodeId: string;
+  /** Whether the nodes have certificates, and serve clients only over TLS. */
   readonly isSecure: boolean;
-  settings: Settings;
-  /** With a database, `role` and `leader` are those of its group. */
-  status(database?: string): Promise<Record<string, unknown>>;
   /** Called after a failed assertion or if data is corrupt; stops the node. */
   onFatalError(error: unknown): void;
   log(text: string, fields: Record<string, unknown>): void;
+}
+
+/** What the handlers of dkv's own API need. */
+export interface GrpcOptions extends ApiOptions {
+  settings: Settings;
+  /** With a database, `role` and `leader` are those of its group. */
+  status(database?: string): Promise<Record<string, unknown>>;
 }
 
 /** A `Header` message. */
@@ -60,8 +67,9 @@ export interface WireHeader {
 }
 
 /** The context of a unary handler of any API. */
-export interface UnaryContext {
-  readonly service: Service;
+export interface UnaryContext extends ApiOptions {
+  /** For the database of the call. */
+  readonly service: KeyValueService;
   /** Returns the context for another database. Null if the handlers serve the whole cluster. */
   readonly inDatabase: ((name: string) => UnaryContext) | null;
   /** The header of a response, with the current revision. */
@@ -88,7 +96,7 @@ export type Handler<Request, C extends UnaryContext> = (
 /**
  * The context for the database that the client has chosen.
  *
- * @throws {DkvError} DATABASE_NOT_FOUND and others; for strangers, AUTH_REQUIRED
+ * @throws {DkvError} DATABASE_NOT_FOUND and others; without a login, AUTH_REQUIRED
  */
 export function contextOf<C extends UnaryContext>(
   context: C,
@@ -97,10 +105,26 @@ export function contextOf<C extends UnaryContext>(
   const { service, inDatabase } = context;
   const { database } = call;
   if (database === undefined || inDatabase === null) return context;
-  // Strangers don't learn which databases exist.
-  const refusal = service.refusalOfUnauthenticated(callerOf(call, service));
+  // Unauthenticated clients don't learn which databases exist.
+  const refusal = service.refusalOfUnauthenticated(callerOf(call, context));
   if (refusal !== null) throw refusal;
   return inDatabase(database) as C;
+}
+
+/** Like {@linkcode contextOf}, but waits for a replica that is opening: etcd's clients don't retry writes. */
+function contextOrWait<C extends UnaryContext>(
+  context: C,
+  call: AnyCall,
+): C | Promise<C> {
+  try {
+    return contextOf(context, call);
+  } catch (error) {
+    if (!hasCode(error, "NO_LEADER")) throw error;
+    return context.router.opened(
+      call.database ?? DEFAULT,
+      optionsOf(call, context),
+    ).then(() => contextOf(context, call));
+  }
 }
 
 /** The context of handlers that serve the whole cluster, whichever database the client uses. */
@@ -110,12 +134,12 @@ export function clusterContext<C extends UnaryContext>(context: C): C {
 
 /** Keeps the context of each service. */
 export function contextsByService<C extends UnaryContext>(
-  serviceOf: (database: string) => Service,
-  make: (service: Service) => C,
+  router: DatabaseRouter,
+  make: (service: KeyValueService) => C,
 ): (database: string) => C {
-  const known = new WeakMap<Service, C>();
+  const known = new WeakMap<KeyValueService, C>();
   return (database) => {
-    const service = serviceOf(database);
+    const service = router.serviceOf(database);
     let context = known.get(service);
     if (context === undefined) {
       context = make(service);
@@ -136,7 +160,8 @@ export function unaryHandler<Request, C extends UnaryContext>(
   ): Promise<void> => {
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
-      const own = contextOf(context, call as AnyCall);
+      const found = contextOrWait(context, call as AnyCall);
+      const own = found instanceof Promise ? await found : found;
       const options = optionsOf(call, own);
       const fields = await handler(call.request, own, options);
       callback(null, { header: own.header(), ...fields });
@@ -154,7 +179,7 @@ export function duplexHandler<C extends UnaryContext>(
   return (call: DuplexStream): void => {
     try {
       const own = contextOf(context, call as AnyCall);
-      serve(call, { context: own, caller: callerOf(call, own.service) });
+      serve(call, { context: own, caller: callerOf(call, own) });
     } catch (error) {
       call.on("error", () => {});
       call.emit("error", context.toStatus(error));
@@ -314,18 +339,18 @@ export function checkedDefinition(
 /** What the handlers need to know about a call, besides its request. */
 export type AnyCall =
   & { getDeadline(): grpc.Deadline; readonly metadata: grpc.Metadata }
-  & Reader
+  & CallHandle
   & { readonly credentials?: Credentials; readonly database?: string };
 
 /** What the service needs to know about a call. */
 export function optionsOf(
   call: AnyCall,
-  { service }: Pick<UnaryContext, "service">,
+  context: ApiOptions,
 ): CallOptions {
   return {
     timeoutMs: timeoutOf(call),
     reader: call,
-    caller: callerOf(call, service),
+    caller: callerOf(call, context),
   };
 }
 
@@ -334,13 +359,13 @@ export function optionsOf(
  *
  * @throws {DkvError} AUTH_TOKEN_INVALID
  */
-export function callerOf(call: AnyCall, service: Service): Caller {
+export function callerOf(call: AnyCall, { admin }: ApiOptions): Caller {
   // The server of grpc-js knows no credentials, and serves only tests.
   const credentials = call.credentials ?? {
     token: call.metadata.get(TOKEN_HEADER)[0]?.toString(),
     ...NOBODY,
   };
-  return service.authentication.callerOf(credentials);
+  return admin.authentication.callerOf(credentials);
 }
 
 /** The time left until shortly before the client's deadline; null if it set none. */

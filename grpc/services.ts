@@ -58,8 +58,8 @@ import { servePipeline } from "./pipeline.ts";
 import type { MetricsText } from "../base/metrics.ts";
 import { OperationStatistics } from "./operation_statistics.ts";
 import { PipelineCodec } from "./pipeline_codec.ts";
-import type { Service } from "../service/key_value_service.ts";
-import type { CallOptions } from "../service/service_types.ts";
+import type { KeyValueService } from "../service/key_value_service.ts";
+import type { CallOptions } from "../service/admission.ts";
 import type { Caller } from "../store/caller.ts";
 import { checkRevision } from "../group/validate.ts";
 import {
@@ -75,6 +75,7 @@ import { addReflection } from "./reflection.ts";
 import { databaseHandlers } from "./databases.ts";
 import { userHandlers } from "./users.ts";
 import { serveWatch } from "./watch.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 import KVSTORE_PROTO from "../proto/kvstore.proto" with { type: "text" };
 
 /** The gRPC services of one node, with health checks and reflection. */
@@ -90,7 +91,7 @@ export class GrpcServices {
       defaults: true,
     });
     const operations = new OperationStatistics();
-    const make = (service: Service): Context => ({
+    const make = (service: KeyValueService): Context => ({
       ...options,
       service,
       operations,
@@ -103,8 +104,8 @@ export class GrpcServices {
       toError: (error) => toError(error, options),
       toStatus: (error) => toStatus(toError(error, options)),
     });
-    const inDatabase = contextsByService(options.serviceOf, make);
-    this.#context = make(options.service);
+    const inDatabase = contextsByService(options.router, make);
+    this.#context = inDatabase(DEFAULT);
   }
 
   /** `reflectAlso` contains other services on this server, to include in reflection. */
@@ -256,13 +257,13 @@ async function timeToLive(
   options: CallOptions,
 ) {
   if (wire.key.length > 0) {
-    const { lease, ttlMs, remainingMs } = await service.leases.keyTimeToLive(
+    const { lease, ttlMs, remainingMs } = await service.keyTimeToLive(
       toKey(wire.key),
       options,
     );
     return { lease: fromLease(lease), grantedTtlMs: ttlMs, remainingMs };
   }
-  const info = await service.leases.timeToLive(toLease(wire.lease), options);
+  const info = await service.timeToLive(toLease(wire.lease), options);
   return {
     lease: info.lease.toString(),
     grantedTtlMs: info.ttlMs,
@@ -278,7 +279,7 @@ async function compact(
 ) {
   const { raise } = wire;
   const revision = toInteger(wire.revision, "revision");
-  await service.history.compact({ revision, raise }, options);
+  await service.compact({ revision, raise }, options);
   return {};
 }
 
@@ -294,7 +295,7 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
       async (_wire, { service, status, header }, { caller }) => {
         const all = await status(name);
         const mayUse = name === undefined || credentials === undefined ||
-          service.authentication.mayUse(credentials, name);
+          context.admin.authentication.mayUse(credentials, name);
         if (mayUse && service.isAllowed({ type: "look" }, caller)) {
           return { ...all, header: { ...header(), revision: all["revision"] } };
         }
@@ -312,7 +313,7 @@ async function transferLeadership(
   options: CallOptions,
 ) {
   return {
-    leader: await service.cluster.transferLeadership(wire.nodeId, options),
+    leader: await service.transferLeadership(wire.nodeId, options),
   };
 }
 

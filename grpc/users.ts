@@ -9,14 +9,15 @@ import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../base/errors.ts";
 import { addressOf } from "../service/authentication.ts";
 import { createAccessToken } from "../service/access_tokens.ts";
-import { keyAfter, type Service } from "../service/key_value_service.ts";
-import type { CallOptions } from "../service/service_types.ts";
+import { keyAfter } from "../service/key_value_service.ts";
+import type { CallOptions } from "../service/admission.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { Permission } from "../store/command.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import type { UserDirectory } from "../store/users.ts";
 import { fromKey, toKey, toRange, type WireRange } from "./convert.ts";
 import { type Context, unaryHandler } from "./handler.ts";
+import type { AdminService } from "../service/admin_service.ts";
 
 interface WirePermission {
   /** The name of the enum value; a number if it is unknown. */
@@ -88,24 +89,24 @@ export function userHandlers(
 
 async function logIn(
   { user, password }: { user: string; password: string },
-  { service }: Context,
+  { admin }: Context,
   { reader }: CallOptions,
 ) {
   const login = { name: toName(user), password, address: addressOf(reader) };
-  return { token: await service.authentication.logIn(login) };
+  return { token: await admin.authentication.logIn(login) };
 }
 
 async function changeUsers(
   wire: WireChange,
-  { service, isSecure }: Context,
+  { admin, isSecure }: Context,
   options: CallOptions,
 ) {
   if (wire.addTokenUser) {
-    return await addTokenUser(wire.addTokenUser, service, options);
+    return await addTokenUser(wire.addTokenUser, admin, options);
   }
   const change = toChange(wire);
   if (change.type === "setPassword") {
-    const users = await service.users(CHANGE_USERS, options);
+    const users = await admin.users(CHANGE_USERS, options);
     const { user } = change;
     if (!users.mayGetPassword(user)) {
       // etcd reports success, and changes nothing.
@@ -119,9 +120,9 @@ async function changeUsers(
     }
   }
   if (change.type === "enableAuth" && !isSecure) {
-    checkRootPassword(await service.users(CHANGE_USERS, options));
+    checkRootPassword(await admin.users(CHANGE_USERS, options));
   }
-  await service.changeUsers(change, options);
+  await admin.changeUsers(change, options);
   return {};
 }
 
@@ -138,30 +139,30 @@ function checkRootPassword(users: UserDirectory): void {
 
 async function addTokenUser(
   wire: WireAddTokenUser,
-  service: Service,
+  admin: AdminService,
   options: CallOptions,
 ) {
-  // Strangers don't learn which databases exist.
-  await service.users(CHANGE_USERS, options);
+  // Only administrators learn which databases exist.
+  await admin.users(CHANGE_USERS, options);
   const { database, isReadOnly } = wire;
-  const isInCatalogue = service.databases.isInCatalogue(database);
+  const isInCatalogue = admin.isInCatalogue(database);
   const user = toName(wire.user);
   const { token, tokenDigest } = createAccessToken(user);
   const access = { database, isReadOnly, isInCatalogue, tokenDigest };
-  await service.changeUsers({ type: "addTokenUser", user, ...access }, options);
+  await admin.changeUsers({ type: "addTokenUser", user, ...access }, options);
   return { token };
 }
 
 async function listUsers(
   { user }: { user: string },
-  { service }: Context,
+  { admin }: Context,
   options: CallOptions,
 ) {
   const name = toName(user);
   const access = user === ""
     ? { type: "administer", action: "list users" } as const
     : { type: "readUser", user: name } as const;
-  const directory = await service.users(access, options);
+  const directory = await admin.users(access, options);
   const names = user === "" ? directory.userNames() : [name];
   const users = names.map((name) => {
     const roles = directory.rolesOf(name);

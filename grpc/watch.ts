@@ -23,6 +23,7 @@ import { DkvError } from "../base/errors.ts";
 import type { WatchEvent } from "../store.ts";
 import type { Caller } from "../store/caller.ts";
 import type { Watch } from "../store/watch.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 
 interface WireCreateWatch extends WireTarget {
   watchId: WireInteger;
@@ -193,9 +194,9 @@ class WatchStream {
 }
 
 /** Ids of groups are never reused, so a database that is created again gets another one. */
-function historyIdOf({ service, serviceOf }: Context): string {
+function historyIdOf({ service, router }: Context): string {
   const { group, clusterId } = service.replica;
-  if (group === "default") return clusterId;
+  if (group === DEFAULT) return clusterId;
   // A new group doesn't know the id of the cluster yet.
-  return serviceOf("default").replica.clusterId + group;
+  return router.serviceOf(DEFAULT).replica.clusterId + group;
 }

@@ -9,7 +9,7 @@ import { ERROR_TABLE } from "../base/error_table.ts";
 import type { DkvError } from "../base/errors.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
-import type { Reader } from "../service/service_types.ts";
+import type { CallHandle } from "../base/call.ts";
 import type { PacedCall, Pacer } from "./request_pacer.ts";
 import type { CallStream, StreamOwner } from "./stream_owner.ts";
 import {
@@ -56,7 +56,7 @@ const REQUEST_TICKS_MAX = 60;
 const QUEUED_BYTES_MAX = 256 * 1024;
 const EMPTY: Uint8Array = new Uint8Array(0);
 
-export class HttpCall implements StreamOwner, Reader, PacedCall {
+export class HttpCall implements StreamOwner, CallHandle, PacedCall {
   cancelled = false;
   countedBytes = 0;
   readonly #headers: Headers;

@@ -13,7 +13,7 @@ import {
   type MetricsText,
   REQUEST_BOUNDS_S,
 } from "../base/metrics.ts";
-import type { Reader } from "../service/service_types.ts";
+import type { CallHandle } from "../base/call.ts";
 
 export interface HttpRequest {
   readonly method: string;
@@ -52,7 +52,7 @@ export interface AcceptedRequest {
   /** Called with the whole body, and with the request's client. */
   respond(
     body: Uint8Array,
-    client: Reader,
+    client: CallHandle,
   ): Promise<HttpResponse> | HttpResponse;
 }
 
@@ -126,7 +126,7 @@ export class HttpRoutes {
   /** Responds to a complete request. */
   async respond(
     { name, respond }: AcceptedRequest,
-    { body, client }: { body: Uint8Array; client: Reader },
+    { body, client }: { body: Uint8Array; client: CallHandle },
   ): Promise<HttpResponse> {
     if (this.#open >= LIMITS.httpRequestsMax) {
       return textResponse(503, `Too many requests are pending: ${this.#open}`);

@@ -13,7 +13,7 @@ import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { targetOf } from "../base/name_resolver.ts";
 import type { Credentials } from "../service/authentication.ts";
-import type { ProxyTarget } from "../service/database_router.ts";
+import type { Hop, ProxyTarget } from "../service/database_router.ts";
 import { type PeerCredentials, SERVER_NAME } from "../tls/peer_credentials.ts";
 import { headerOf } from "../http2/headers.ts";
 import {
@@ -37,20 +37,19 @@ export interface ProxiedCall {
   readonly credentials: Credentials;
   /** Undefined for `default`. */
   readonly database: string | undefined;
+  readonly hop: Hop | null;
 }
 
-/** `service/database_router.ts` decides which node serves a call. */
-export interface ProxyRoutes {
-  /** The node to which a call must be passed on; null if this one serves it. */
-  readonly proxyTo: (call: ProxiedCall) => ProxyTarget | null;
-  /** Throws a {@linkcode DkvError} if the catalogue of this node is older. */
-  readonly checkEpoch: (epoch: number) => void;
-}
+/**
+ * The node to which a call must be passed on; null if this one serves it. Throws a {@linkcode DkvError}
+ * to refuse the call. `service/database_router.ts` decides.
+ */
+export type ProxyRoute = (call: ProxiedCall) => ProxyTarget | null;
 
-/** Marks calls that were passed on, so that two nodes can't pass one back and forth. */
-export const PROXIED = "dkv-relayed";
-/** See {@linkcode ProxyTarget.epoch}. */
-export const EPOCH = "dkv-epoch";
+/** {@linkcode Hop.via}, with commas. Older nodes send "1", and never pass such a request on again. */
+const PROXIED = "dkv-relayed";
+/** {@linkcode Hop.epoch}. */
+const EPOCH = "dkv-epoch";
 /** The user in the certificate of the client. */
 export const PROXIED_USER = "dkv-user";
 /** Connections to one node. Further calls are refused. */
@@ -69,35 +68,30 @@ interface Connection {
 }
 
 export class CallProxy {
-  readonly #routes: ProxyRoutes;
+  readonly #route: ProxyRoute;
   readonly #credentials: PeerCredentials;
   /** By address. */
   readonly #connections = new Map<string, Connection[]>();
   #queuedBytes = 0;
   #unverified = 0;
 
-  constructor(routes: ProxyRoutes, credentials: PeerCredentials) {
-    this.#routes = routes;
+  constructor(route: ProxyRoute, credentials: PeerCredentials) {
+    this.#route = route;
     this.#credentials = credentials;
   }
 
   /** Returns the call that passes this one on, or the same one if this node can serve it. */
   route(info: CallInfo): CallInfo {
-    if (headerOf(info.headers, PROXIED) !== undefined) {
-      return this.#accept(info);
-    }
     const { path } = info.method.definition;
-    const { credentials, database } = info;
-    const target = this.#routes.proxyTo({ path, credentials, database });
-    if (target === null || !PATH_REGEXP.test(path)) return info;
-    return withHandler(info, (call) => this.#passOn(call, { ...target, info }));
-  }
-
-  /** Serves or refuses a call that another node has passed on. */
-  #accept(info: CallInfo): CallInfo {
+    const { credentials, database, headers } = info;
+    const hop = hopOf((name) => headerOf(headers, name));
     try {
-      this.#routes.checkEpoch(Number(headerOf(info.headers, EPOCH) ?? 0));
-      return info;
+      const target = this.#route({ path, credentials, database, hop });
+      if (target === null || !PATH_REGEXP.test(path)) return info;
+      return withHandler(
+        info,
+        (call) => this.#passOn(call, { ...target, info }),
+      );
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       return withHandler(info, (call) => call.emit("error", toStatus(error)));
@@ -136,7 +130,7 @@ export class CallProxy {
 
   #passOn(
     call: DuplexStream,
-    { address, epoch, isUnverified, info }: ProxyTarget & { info: CallInfo },
+    { address, isUnverified, info, ...hop }: ProxyTarget & { info: CallInfo },
   ): void {
     const refuse = (reason: string) => {
       const text = `The node at ${address} is overloaded: ${reason}`;
@@ -151,7 +145,7 @@ export class CallProxy {
       call.getPath(),
       itself,
       itself,
-      metadataOf(info, epoch),
+      metadataOf(info, hop),
       { deadline: call.getDeadline() },
     );
     connection.calls++;
@@ -189,6 +183,18 @@ export class CallProxy {
   }
 }
 
+/** Null for a request that comes from its client. */
+export function hopOf(
+  header: (name: string) => string | null | undefined,
+): Hop | null {
+  const via = header(PROXIED)?.split(",", LIMITS.nodesMax);
+  return via ? { via, epoch: Number(header(EPOCH) ?? 0) } : null;
+}
+
+export function hopHeaders({ via, epoch }: Hop): [string, string][] {
+  return [[PROXIED, via.join()], [EPOCH, String(epoch)]];
+}
+
 /** The same call, with a handler that gets its messages as bytes. */
 function withHandler(
   info: CallInfo,
@@ -212,12 +218,11 @@ function withHandler(
  */
 function metadataOf(
   { database, credentials }: CallInfo,
-  epoch: number,
+  hop: Hop,
 ): grpc.Metadata {
   const { token, user } = credentials;
   const metadata = new grpc.Metadata();
-  metadata.set(PROXIED, "1");
-  metadata.set(EPOCH, String(epoch));
+  for (const [name, value] of hopHeaders(hop)) metadata.set(name, value);
   if (database !== undefined) metadata.set(DATABASE_HEADER, database);
   if (token !== undefined) metadata.set(TOKEN_HEADER, token);
   // The other node trusts it, because it comes from a node.

@@ -23,7 +23,7 @@ import {
 import type { Credentials } from "../service/authentication.ts";
 import type { NodeCertificate } from "../tls/node_certificate.ts";
 import { PeerCredentials } from "../tls/peer_credentials.ts";
-import { CallProxy, type ProxyRoutes } from "./proxy.ts";
+import { CallProxy, type ProxyRoute } from "./proxy.ts";
 import { RequestPacer } from "./request_pacer.ts";
 import { StrangerOutput } from "./stranger_output.ts";
 import { StrangerPacer } from "./stranger_pacer.ts";
@@ -39,7 +39,9 @@ const FREE_DESCRIPTORS = 128;
 /** How many connections are accepted until the free descriptors are counted again. */
 const DESCRIPTOR_CHECK_INTERVAL = 16;
 
-export interface GrpcServerOptions extends Partial<ProxyRoutes> {
+export interface GrpcServerOptions {
+  /** Default: this node serves all calls. */
+  readonly proxyTo?: ProxyRoute;
   /** Its methods are served even if there are too many connections: those for other nodes. */
   readonly priority?: grpc.ServiceDefinition;
   /** The database for calls that don't name one; undefined for `default`. */
@@ -106,7 +108,6 @@ export class GrpcServer {
       priority = {},
       readable,
       proxyTo = () => null,
-      checkEpoch = () => {},
       databaseOf = () => undefined,
       refusalOfLogin = () => null,
       tls = null,
@@ -115,10 +116,7 @@ export class GrpcServer {
   ) {
     this.#tls = tls;
     this.#connectionsPerAddressMax = connectionsPerAddressMax;
-    this.#proxy = new CallProxy(
-      { proxyTo, checkEpoch },
-      new PeerCredentials(tls),
-    );
+    this.#proxy = new CallProxy(proxyTo, new PeerCredentials(tls));
     this.#databaseOf = databaseOf;
     this.#refusalOfLogin = refusalOfLogin;
     this.#priorityPaths = Object.values(priority).map(({ path }) => path);

@@ -1,5 +1,6 @@
 /**
- * Lists, creates and deletes databases for clients.
+ * The operations that concern the whole cluster, for all client protocols: logins, users and roles,
+ * members, and databases. A node has one such service. Its state is part of the group `default`.
  *
  * @module
  */
@@ -8,7 +9,6 @@ import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import {
-  type CatalogueReader,
   type Database,
   DEFAULT,
   type GroupPlacement,
@@ -18,15 +18,36 @@ import type {
   HostId,
   Quota,
 } from "../store/catalogue_change.ts";
-import type { Admission } from "./admission.ts";
-import type { Audit } from "./audit.ts";
+import {
+  Admission,
+  type AdmissionOptions,
+  type CallOptions,
+} from "./admission.ts";
+import { type Audit, describeChange } from "./audit.ts";
 import { placeNewGroups } from "../placement/new_groups.ts";
 import type { BalancerGroup } from "../placement/node_usage.ts";
 import type { ClusterState } from "../placement/planned_cluster.ts";
-import type { CallOptions } from "./service_types.ts";
 import { printable } from "../group/validate.ts";
+import type { Request } from "../store/command.ts";
+import type { Settings } from "../base/config.ts";
+import type { Access } from "../store/authorization.ts";
+import { Authentication, type Credentials } from "./authentication.ts";
+import type { Group } from "../group/group.ts";
+import { PasswordHasher, withSecrets } from "./passwords.ts";
+import { expectResult, type Result } from "../store/result.ts";
+import type { PlainUserChange } from "../store/user_change.ts";
+import type { UserDirectory } from "../store/users.ts";
+import { type MemberInfo, Membership } from "./membership.ts";
 
 const LIST = { type: "look" } as const;
+const CHANGE_USERS = {
+  type: "administer",
+  action: "change users and roles",
+} as const;
+const CHANGE_MEMBERS = {
+  type: "administer",
+  action: "change the members of the cluster",
+} as const;
 const REPLICAS = 3;
 
 /** A new database. */
@@ -60,31 +81,243 @@ export interface DatabaseInfo extends Pick<Database, "name" | "isSharded"> {
   readonly shards: readonly ShardInfo[];
 }
 
-export interface DatabaseServiceOptions {
-  readonly admission: Admission;
+export interface AdminServiceOptions
+  extends Pick<AdmissionOptions, "isExposed"> {
+  readonly settings: Settings;
   readonly audit: Audit;
-  readonly catalogue: () => CatalogueReader;
   /** The names of the Deno KV databases in the configuration file. */
   readonly denoKvDatabases: readonly string[];
+  /** All nodes and groups, as far as this node knows. */
   readonly state: () => ClusterState;
-  readonly change: (
-    change: CatalogueChange,
-    options: CallOptions,
-  ) => Promise<unknown>;
 }
 
-export class DatabaseService {
-  readonly #options: DatabaseServiceOptions;
+export class AdminService {
+  readonly #group: Group;
+  readonly #options: AdminServiceOptions;
+  readonly #admission: Admission;
+  readonly #audit: Audit;
+  readonly #membership: Membership;
+  readonly #passwords = new PasswordHasher();
+  readonly authentication = new Authentication({
+    users: () => this.#group.store.users,
+    passwords: this.#passwords,
+  });
 
-  constructor(options: DatabaseServiceOptions) {
+  /** `group` is this node's replica of `default`. */
+  constructor(group: Group, options: AdminServiceOptions) {
+    const { settings, isExposed } = options;
+    this.#group = group;
     this.#options = options;
+    this.#audit = options.audit;
+    this.#admission = new Admission(group, {
+      requestTimeoutMs: settings.requestTimeoutMs,
+      isExposed,
+      users: null,
+      database: DEFAULT,
+    });
+    this.#membership = new Membership(group, settings);
   }
 
-  async list(
+  /**
+   * The error for an unauthenticated client, or for a token whose user has been deleted or has a new
+   * password. Null for a user whom this node may not know yet.
+   */
+  refusalOfLogin(credentials: Credentials): DkvError | null {
+    try {
+      const caller = this.authentication.callerOf(credentials);
+      this.authentication.checkNotRevoked(caller);
+      const refusal = this.#admission.refusalOfUnauthenticated(caller);
+      return refusal && new DkvError(refusal.code, refusal.message);
+    } catch (error) {
+      if (error instanceof DkvError) return error;
+      throw error;
+    }
+  }
+
+  /** True for a client that hasn't logged in, or whose token is forged or has expired. */
+  isUnauthenticated(credentials: Credentials): boolean {
+    try {
+      const caller = this.authentication.callerOf(credentials);
+      return this.#admission.refusalOfUnauthenticated(caller) !== null;
+    } catch (error) {
+      if (error instanceof DkvError) return true;
+      throw error;
+    }
+  }
+
+  /**
+   * Throws unless the caller may do something that this class doesn't do itself, such as read a
+   * snapshot. It works without a majority. `action` completes "has no permission to".
+   */
+  administer(action: string, options: CallOptions): Promise<void> {
+    const access = { type: "administer", action } as const;
+    return this.#audit.run(
+      action,
+      options,
+      () => this.#admission.authorize(access, options),
+    );
+  }
+
+  /** Quotas don't apply: an administrator must be able to raise them. */
+  async #write(request: Request, options: CallOptions): Promise<void> {
+    const timeoutMs = this.#admission.timeoutOf(options);
+    await this.#admission.authorize(request, options);
+    const { promise, resolve: settle } = Promise.withResolvers<
+      Result | Error
+    >();
+    this.#group.propose(request, {
+      ...options,
+      timeoutMs,
+      writeId: null,
+      settle,
+    });
+    const result = expectResult(await promise, "done");
+    if (result instanceof Error) throw result;
+  }
+
+  // ---------------------------------------------------------------- users and roles
+
+  /** Changes users and roles. Hashes the password before it is logged, stored or sent. */
+  async changeUsers(
+    change: PlainUserChange,
+    options: CallOptions,
+  ): Promise<void> {
+    const endMs = performance.now() + this.#admission.timeoutOf(options);
+    await this.#audit.run(describeChange(change), options, async () => {
+      // Hashing takes long, and logins wait for it. So the permission is checked first.
+      if ("password" in change) {
+        await this.#admission.checkNow(CHANGE_USERS, options);
+      }
+      const complete = await withSecrets(change, this.#passwords);
+      await this.#write({ type: "changeUsers", change: complete }, {
+        caller: options.caller,
+        timeoutMs: endMs - performance.now(),
+      });
+    });
+  }
+
+  /** Users and roles, including every change that was acknowledged before this call. */
+  async users(
+    access: Access & { type: "readUser" | "readRole" | "look" | "administer" },
+    options: CallOptions,
+  ): Promise<UserDirectory> {
+    await this.#admission.checkNow(access, options);
+    return this.#group.store.users;
+  }
+
+  // ---------------------------------------------------------------- members
+
+  /** The members of the cluster. */
+  async members(
+    options: CallOptions & { serializable: boolean },
+  ): Promise<MemberInfo[]> {
+    await this.#admission.readyFor({ type: "look" }, options);
+    this.#admission.check({ type: "look" }, options.caller);
+    return this.#membership.list();
+  }
+
+  /** The current members, for a client that is about to change them. */
+  async membersToChange(options: CallOptions): Promise<MemberInfo[]> {
+    await this.#admission.checkNow(CHANGE_MEMBERS, options);
+    return this.#membership.list();
+  }
+
+  /** The `invitedAs` of a node's {@linkcode MemberInfo}. */
+  invitedAs(nodeId: string): string {
+    return this.#membership.invitedAs(nodeId);
+  }
+
+  /**
+   * Invites a node by its id or, if that is unknown, by its address. The node joins when it is
+   * started without data. With `hold` it stays a learner until it is promoted.
+   */
+  async addMember(
+    nodeId: string,
+    options: CallOptions & { hold: boolean; address: string },
+  ): Promise<void> {
+    await this.#configure(
+      `add member ${printable(nodeId)}`,
+      options,
+      (timeoutMs) => this.#membership.add(nodeId, { ...options, timeoutMs }),
+    );
+  }
+
+  /** Sets the address at which the others connect to a node. */
+  async moveMember(
+    nodeId: string,
+    options: CallOptions & { address: string },
+  ): Promise<void> {
+    await this.#configure(
+      `move member ${printable(nodeId)}`,
+      options,
+      (timeoutMs) => this.#membership.move(nodeId, { ...options, timeoutMs }),
+    );
+  }
+
+  /** Removes a node, whose process then exits. */
+  async removeMember(nodeId: string, options: CallOptions): Promise<void> {
+    await this.#configure(
+      `remove member ${printable(nodeId)}`,
+      options,
+      (timeoutMs) => this.#remove(nodeId, { ...options, timeoutMs }),
+    );
+  }
+
+  /** Drains the node first. Otherwise, a node in the configuration file would join again. */
+  async #remove(
+    nodeId: string,
+    options: CallOptions & { timeoutMs: number },
+  ): Promise<void> {
+    const isStarted = this.#membership.list()
+      .some((member) => member.nodeId === nodeId && member.isStarted);
+    const isNew = isStarted &&
+      !this.#group.store.catalogue.isDraining(nodeId);
+    const drain = (isDraining: boolean) =>
+      this.#write({
+        type: "changeCatalogue",
+        change: { type: "drainNode", node: nodeId, isDraining },
+      }, options);
+    if (isNew) await drain(true);
+    try {
+      await this.#membership.remove(nodeId, options);
+    } catch (error) {
+      const isRefused = error instanceof DkvError &&
+        error.code === "MEMBERSHIP_REFUSED";
+      if (isNew && isRefused) {
+        await drain(false);
+      }
+      throw error;
+    }
+  }
+
+  /** Makes a learner that has caught up a voter. */
+  async promoteMember(nodeId: string, options: CallOptions): Promise<void> {
+    await this.#configure(
+      `promote member ${printable(nodeId)}`,
+      options,
+      (timeoutMs) => this.#membership.promote(nodeId, { timeoutMs }),
+    );
+  }
+
+  /** Runs a change when this node has the current configuration, which changes are based on. */
+  async #configure(
+    what: string,
+    options: CallOptions,
+    change: (timeoutMs: number) => Promise<void>,
+  ): Promise<void> {
+    await this.#audit.run(what, options, async () => {
+      await this.#admission.checkNow(CHANGE_MEMBERS, options);
+      await change(this.#admission.timeoutOf(options));
+    });
+  }
+
+  // ---------------------------------------------------------------- databases
+
+  async listDatabases(
     options: CallOptions,
   ): Promise<{ databases: DatabaseInfo[]; drainingNodes: string[] }> {
-    await this.#options.admission.checkNow(LIST, options);
-    const catalogue = this.#options.catalogue();
+    await this.#admission.checkNow(LIST, options);
+    const { catalogue } = this.#group.store;
     const loads = new Map(
       this.#options.state().groups.map((group) => [group.id, group]),
     );
@@ -99,24 +332,28 @@ export class DatabaseService {
   }
 
   /** Resolves when the database exists. Its groups then elect their leaders. */
-  async create(
+  async createDatabase(
     name: string,
     { shards, replicas, quota }: DatabaseOptions,
     options: CallOptions,
   ): Promise<void> {
     this.#checkLayout({ shards, replicas });
     const wanted = replicas === 0 ? REPLICAS : replicas;
-    await this.#change(`create database ${printable(name)}`, options, () => {
-      this.#checkUnlisted(name);
-      return {
-        type: "createDatabase",
-        name,
-        isSharded: shards !== null,
-        replicas: wanted,
-        hosts: this.#place(shards ?? 1, wanted),
-        quota,
-      };
-    });
+    await this.#changeCatalogue(
+      `create database ${printable(name)}`,
+      options,
+      () => {
+        this.#checkUnlisted(name);
+        return {
+          type: "createDatabase",
+          name,
+          isSharded: shards !== null,
+          replicas: wanted,
+          hosts: this.#place(shards ?? 1, wanted),
+          quota,
+        };
+      },
+    );
   }
 
   /**
@@ -127,8 +364,8 @@ export class DatabaseService {
    */
   isInCatalogue(name: string): boolean {
     if (name === DEFAULT) return false;
-    const { catalogue, denoKvDatabases } = this.#options;
-    const database = catalogue().database(name);
+    const { denoKvDatabases } = this.#options;
+    const database = this.#group.store.catalogue.database(name);
     if (database === null) {
       if (denoKvDatabases.includes(name)) return false;
       throw new DkvError(
@@ -156,10 +393,10 @@ export class DatabaseService {
     );
   }
 
-  async delete(name: string, options: CallOptions): Promise<void> {
+  async deleteDatabase(name: string, options: CallOptions): Promise<void> {
     const change = { type: "deleteDatabase", name } as const;
     const action = `delete database ${printable(name)}`;
-    await this.#change(action, options, () => change);
+    await this.#changeCatalogue(action, options, () => change);
   }
 
   async setQuota(
@@ -169,7 +406,7 @@ export class DatabaseService {
   ): Promise<void> {
     const change = { type: "setQuota", name, quota } as const;
     const action = `change the quota of database ${printable(name)}`;
-    await this.#change(action, options, () => change);
+    await this.#changeCatalogue(action, options, () => change);
   }
 
   /**
@@ -184,7 +421,7 @@ export class DatabaseService {
   ): Promise<void> {
     const change = { type: "drainNode", node, isDraining } as const;
     const action = `${isDraining ? "drain" : "use"} node ${printable(node)}`;
-    await this.#change(action, options, () => {
+    await this.#changeCatalogue(action, options, () => {
       if (isDraining) this.#checkMember(node);
       return change;
     });
@@ -217,16 +454,15 @@ export class DatabaseService {
     }
   }
 
-  async #change(
+  async #changeCatalogue(
     action: string,
     options: CallOptions,
     plan: () => CatalogueChange,
   ): Promise<void> {
-    const { admission, audit, change } = this.#options;
     const access = { type: "administer", action: "change databases" } as const;
-    await audit.run(action, options, async () => {
-      await admission.checkNow(access, options);
-      await change(plan(), options);
+    await this.#audit.run(action, options, async () => {
+      await this.#admission.checkNow(access, options);
+      await this.#write({ type: "changeCatalogue", change: plan() }, options);
     });
   }
 

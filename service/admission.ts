@@ -12,13 +12,18 @@ import type { Request } from "../store/command.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { Group } from "../group/group.ts";
 import type { KnownUsers } from "./known_users.ts";
-import type { CallLimits, CallOptions } from "./service_types.ts";
+import type { CallLimits } from "../base/call.ts";
 
 /**
  * Refused callers that wait until the state is current. Further ones are refused at once, so that they
  * don't take the place of others.
  */
 const UNVERIFIED_MAX = 1000;
+
+export interface CallOptions extends CallLimits {
+  /** Whose permissions count. */
+  readonly caller: Caller;
+}
 
 export interface AdmissionOptions {
   /** For requests without a deadline. */
@@ -45,7 +50,7 @@ export class Admission {
   }
 
   /**
-   * Throws unless the caller may do this. For a read, call it in the same turn.
+   * Throws unless the caller may do this. For a read, call it right before reading.
    *
    * @throws {DkvError} AUTH_REQUIRED, AUTH_TOKEN_INVALID, PERMISSION_DENIED
    */
@@ -56,7 +61,7 @@ export class Admission {
 
   /**
    * Why a caller that hasn't logged in may do nothing; otherwise null. This node may not know yet that
-   * authentication was disabled. But if strangers waited for the current state, they could delay others.
+   * authentication was disabled. But if such callers waited for the current state, they could delay others.
    */
   refusalOfUnauthenticated(caller: Caller): ErrorResult | null {
     return caller.type === "anonymous"
@@ -104,6 +109,12 @@ export class Admission {
   /** Resolves when the current state can be read. Then throws unless the caller may do this. */
   async checkNow(access: Access, options: CallOptions): Promise<void> {
     await this.readyFor(access, { ...options, serializable: false });
+    this.check(access, options.caller);
+  }
+
+  /** Like {@linkcode checkNow}, but a caller with known permissions needs no majority. */
+  async authorize(access: Access, options: CallOptions): Promise<void> {
+    await this.readyFor(access, { ...options, serializable: true });
     this.check(access, options.caller);
   }
 

@@ -8,13 +8,19 @@
 import { DkvError } from "../base/errors.ts";
 import type { Caller } from "../store/caller.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
-import type { AuditLog, CallOptions } from "./service_types.ts";
+import type { CallOptions } from "./admission.ts";
 import { printable } from "../group/validate.ts";
 
 const FAILURES_PER_MINUTE = 60;
 const MINUTE_MS = 60_000;
 /** The fields of changes that are logged. */
 const NAMES: readonly string[] = ["user", "role", "database"];
+
+/** Takes a line and its fields. */
+export type AuditLog = (
+  text: string,
+  fields: Readonly<Record<string, string>>,
+) => void;
 
 export class Audit {
   readonly #log: AuditLog;

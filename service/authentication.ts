@@ -22,7 +22,7 @@ import type { Subject } from "../tls/subject.ts";
 import { AttemptLimiter } from "./attempt_limiter.ts";
 import { type TokenUser, userOfToken } from "./access_tokens.ts";
 import type { PasswordHasher } from "./passwords.ts";
-import type { Reader } from "./service_types.ts";
+import type { CallHandle } from "../base/call.ts";
 
 /** How a client identifies itself: with a token, or with a certificate. */
 export interface Credentials extends Subject {
@@ -221,7 +221,7 @@ export class Authentication {
 }
 
 /** The address of a client, without the port. */
-export function addressOf(reader: Reader | undefined): string {
+export function addressOf(reader: CallHandle | undefined): string {
   return reader?.getPeer?.().replace(/:\d+$/, "") ?? "";
 }
 

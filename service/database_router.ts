@@ -2,6 +2,10 @@
  * Finds the service for a database. Every node accepts requests for every database, but has the data
  * of only some: it passes the other requests on to a node that has it.
  *
+ * A replica that the catalogue places on a node may be absent there: it is still loading, or was set aside
+ * as damaged. That node passes the request on again. A request names the nodes that it has passed, so
+ * it never travels in a loop.
+ *
  * @module
  */
 
@@ -15,30 +19,36 @@ import {
   type HostId,
   type Replica,
 } from "../store/catalogue.ts";
-import type { Credentials } from "./authentication.ts";
 import type { Readiness } from "../node/readiness.ts";
-import type { Service } from "./key_value_service.ts";
+import type { KeyValueService } from "./key_value_service.ts";
 import { printable } from "../group/validate.ts";
-import type { Shard } from "./written_entries.ts";
+import type { CallLimits } from "../base/call.ts";
 
 /** Clients wait a second for the status of a node. */
 const CATCH_UP_MS = 800;
 
-/** The node to which a request is passed on. */
-export interface ProxyTarget {
-  readonly address: string;
-  /** The request carries it, so that the node notices if its catalogue is older. */
+/** How often a request checks whether its replica has opened. */
+const POLL_MS = 20;
+
+/** What a request carries when one node passes it on to another. */
+export interface Hop {
+  /** The receiver needs at least this epoch of the catalogue. */
   readonly epoch: number;
+  /** The nodes that have passed the request on. */
+  readonly via: readonly string[];
+}
+
+/** The node to which a request is passed on. */
+export interface ProxyTarget extends Hop {
+  readonly address: string;
   /** True if this node knows no permission of the client. The other node decides: the user may be new. */
   readonly isUnverified?: boolean;
 }
 
-export interface DatabasesOptions {
+export interface DatabaseRouterOptions {
   readonly nodeId: string;
-  /** The service for `default`. */
-  readonly main: Service;
-  /** The address to which this node passes requests for `default` on; null if it serves them. */
-  readonly proxyMainTo: () => string | null;
+  /** How long a request waits for a replica at most. Its retry may find one on another node. */
+  readonly requestTimeoutMs: number;
   readonly catalogue: () => CatalogueReader;
   /** False also if the node has lost the disk of this host. */
   readonly isConnected: (host: HostId) => boolean;
@@ -47,51 +57,24 @@ export interface DatabasesOptions {
   readonly readiness: () => Readiness;
 }
 
-export class Databases {
-  readonly #options: DatabasesOptions;
+export class DatabaseRouter {
+  readonly #options: DatabaseRouterOptions;
   /** For the groups that this node has replicas of. */
-  readonly #services = new Map<GroupId, Service>();
+  readonly #services = new Map<GroupId, KeyValueService>();
   #catchingUp: Promise<void> | null = null;
 
-  constructor(options: DatabasesOptions) {
+  constructor(options: DatabaseRouterOptions) {
     this.#options = options;
-    this.#services.set(DEFAULT, options.main);
-  }
-
-  /** The service for `default`. */
-  get main(): Service {
-    return this.#options.main;
   }
 
   /** Call when this node has opened a replica. */
-  add(group: GroupId, service: Service): void {
+  add(group: GroupId, service: KeyValueService): void {
     this.#services.set(group, service);
   }
 
   /** Call when it has closed the replica. */
   remove(group: GroupId): void {
     this.#services.delete(group);
-  }
-
-  /** The database for calls that don't name one; undefined for `default`. */
-  ofUser(credentials: Credentials): string | undefined {
-    return this.#options.main.authentication.databaseOf(credentials);
-  }
-
-  /**
-   * The error for a stranger, or for a token whose user has been deleted or has a new password. Null for
-   * a user whom this node may not know yet.
-   */
-  refusalOfLogin(credentials: Credentials): DkvError | null {
-    const { main } = this.#options;
-    try {
-      const caller = main.authentication.callerOf(credentials);
-      main.authentication.checkNotRevoked(caller);
-      return main.refusalOfUnauthenticated(caller);
-    } catch (error) {
-      if (error instanceof DkvError) return error;
-      throw error;
-    }
   }
 
   /** How many reads of clients a replica has served. */
@@ -106,13 +89,17 @@ export class Databases {
    * @throws {DkvError} NO_LEADER
    */
   async learnOf(name: string): Promise<void> {
-    const { catalogue, main } = this.#options;
+    const { catalogue } = this.#options;
     const isKnown = typeof groupOf(name, catalogue()) === "string";
     if (isKnown || this.shardsOf(name) > 0) return;
-    // Callers share a read, because strangers call this, too. One that has already begun is too old.
+    // Callers share a read, because unauthenticated clients call this, too. One that has already
+    // begun is too old.
     await this.#catchingUp;
     const read = async () =>
-      await main.ready({ timeoutMs: CATCH_UP_MS, serializable: false });
+      await this.serviceOf(DEFAULT).ready({
+        timeoutMs: CATCH_UP_MS,
+        serializable: false,
+      });
     await (this.#catchingUp ??= read().finally(() => this.#catchingUp = null));
   }
 
@@ -130,27 +117,94 @@ export class Databases {
   }
 
   /** @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER, UNREACHABLE */
-  serviceOf(name: string): Service {
-    const service = this.#services.get(this.groupOf(name));
+  serviceOf(name: string): KeyValueService {
+    const group = this.groupOf(name);
+    const service = this.#services.get(group);
     if (service !== undefined) return service;
+    const database = printable(name);
+    const isPlacedHere = this.#isPlacedHere(group);
+    const lack = isPlacedHere ? "hasn't opened its replica" : "has no replica";
     throw new DkvError(
-      "UNREACHABLE",
-      `This node has no replica of database ${
-        printable(name)
-      }, and no connection to a node that ` +
-        "has one",
+      isPlacedHere ? "NO_LEADER" : "UNREACHABLE",
+      `This node ${lack} of database ${database}, and has no connection to a node that has one`,
     );
   }
 
-  /** The node that serves requests for a database; null for this one, or if {@linkcode serviceOf} throws. */
-  proxyTo(name: string): ProxyTarget | null {
-    const { catalogue, addressOf, proxyMainTo } = this.#options;
-    if (name === DEFAULT) return targetForDefault(proxyMainTo());
-    const group = groupOf(name, catalogue());
-    const replica = typeof group === "string" && this.#betterReplica(group);
-    if (!replica) return null;
-    const address = addressOf(nodeOfMember(replica.host));
-    return address === undefined ? null : { address, epoch: epochOf(replica) };
+  /** True if this node should have a replica of the database, but hasn't opened it. */
+  #isOpening(name: string): boolean {
+    const group = groupOf(name, this.#options.catalogue());
+    return typeof group === "string" && !this.#services.has(group) &&
+      this.#isPlacedHere(group);
+  }
+
+  /** Waits for a replica that this node should have, at most until the call ends. */
+  async opened(name: string, { timeoutMs, reader }: CallLimits): Promise<void> {
+    const endMs = performance.now() +
+      Math.min(timeoutMs ?? Infinity, this.#options.requestTimeoutMs);
+    while (
+      this.#isOpening(name) && !reader?.cancelled &&
+      performance.now() + POLL_MS < endMs
+    ) {
+      await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    }
+  }
+
+  #isPlacedHere(group: GroupId): boolean {
+    const { catalogue, nodeId } = this.#options;
+    const { replicas = [] } = catalogue().group(group) ?? {};
+    return replicas.some(({ host }) => nodeOfMember(host) === nodeId);
+  }
+
+  /**
+   * The node that serves a request for a database; null for this one, or if {@linkcode serviceOf} throws.
+   * `hop` is null for a request that comes from its client.
+   *
+   * @throws {DkvError} NO_LEADER if the request needs a newer catalogue
+   */
+  proxyTo(name: string, hop: Hop | null): ProxyTarget | null {
+    if (hop !== null) this.#checkEpoch(hop.epoch);
+    const group = groupOf(name, this.#options.catalogue());
+    if (typeof group !== "string") return null;
+    const service = this.#services.get(group);
+    if (hop !== null && service?.isVoter) return null;
+    if (hop === null && service?.isDiskExhausted()) {
+      return this.proxyToLeader(group);
+    }
+    const replica = this.#betterReplica(group, hop?.via);
+    return replica
+      ? this.#target(nodeOfMember(replica.host), { group, hop })
+      : null;
+  }
+
+  /** The leader of a group; null if it is this node, or unknown. */
+  proxyToLeader(group: GroupId): ProxyTarget | null {
+    const { leader = "", isLeader } = this.#services.get(group) ?? {};
+    return leader === "" || isLeader
+      ? null
+      : this.#target(leader, { group, hop: null });
+  }
+
+  #target(
+    node: string,
+    { group, hop }: { group: GroupId; hop: Hop | null },
+  ): ProxyTarget | null {
+    const { catalogue, addressOf, nodeId } = this.#options;
+    const address = addressOf(node);
+    if (address === undefined) return null;
+    // Every node has `default`, whatever its epoch.
+    const { replicas = [], former = [] } = catalogue().group(group) ?? {};
+    const replica = [...replicas, ...former].find(({ host }) =>
+      nodeOfMember(host) === node
+    );
+    // A client can forge the list, and must not get arbitrary text into a connection between nodes.
+    const via = [...new Set(hop?.via)].filter((id) =>
+      addressOf(id) !== undefined
+    );
+    return {
+      address,
+      epoch: replica ? epochOf(replica) : 0,
+      via: [...via, nodeId],
+    };
   }
 
   /**
@@ -159,7 +213,7 @@ export class Databases {
    *
    * @throws {DkvError} NO_LEADER, after which clients retry
    */
-  checkEpoch(epoch: number): void {
+  #checkEpoch(epoch: number): void {
     const { nodeId, catalogue } = this.#options;
     const { epoch: own } = catalogue();
     if (epoch > own) {
@@ -185,13 +239,9 @@ export class Databases {
     return { role, leader, proxies: better !== undefined };
   }
 
-  /** The databases whose groups this node leads, except `default`. */
-  *led(): Generator<{ readonly name: string; readonly service: Service }> {
-    for (const [id, service] of this.#services) {
-      const group = this.#options.catalogue().group(id);
-      if (group === null || !service.isLeader) continue;
-      yield { name: group.database, service };
-    }
+  /** The services of the groups that this node leads. */
+  led(): Iterable<KeyValueService> {
+    return this.#services.values().filter(({ isLeader }) => isLeader);
   }
 
   /** The number of shards of a database; 0 if it isn't sharded. */
@@ -204,7 +254,10 @@ export class Databases {
    * A replica on another node that should serve new calls. During a move, the replicas that stay are
    * best: the new one has no data yet, and the old one never learns the results of its last writes.
    */
-  #betterReplica(group: GroupId): Replica | undefined {
+  #betterReplica(
+    group: GroupId,
+    via: readonly string[] = [],
+  ): Replica | undefined {
     const { catalogue, isConnected, nodeId } = this.#options;
     const placement = catalogue().group(group);
     if (placement === null) return undefined;
@@ -214,23 +267,11 @@ export class Databases {
     if (hasData && replicas.some(isOwn)) return undefined;
     const staying = replicas.filter((one) => epochOf(one) < epoch);
     const ranked = hasData ? staying : [...staying, ...former, ...replicas];
-    return ranked.find((one) => !isOwn(one) && isConnected(one.host));
+    return ranked.find((one) =>
+      !isOwn(one) && isConnected(one.host) &&
+      !via.includes(nodeOfMember(one.host))
+    );
   }
-}
-
-/** Every node has `default`, whatever its epoch. */
-export function targetForDefault(address: string | null): ProxyTarget | null {
-  return address === null ? null : { address, epoch: 0 };
-}
-
-/** Null if the database of the group has no shards. */
-export function shardOfGroup(
-  id: GroupId,
-  catalogue: CatalogueReader,
-): Shard | null {
-  const database = catalogue.database(catalogue.group(id)?.database ?? DEFAULT);
-  if (!database?.isSharded) return null;
-  return { number: database.groups.indexOf(id), count: database.groups.length };
 }
 
 /**
@@ -241,6 +282,7 @@ function groupOf(
   name: string,
   catalogue: CatalogueReader,
 ): GroupId | DkvError {
+  if (name === DEFAULT) return DEFAULT;
   const [, databaseName = name, shard, count] =
     name.match(/^(.*)#(\d{1,4})(?:\/(\d{1,4}))?$/) ?? [];
   const database = catalogue.database(databaseName);

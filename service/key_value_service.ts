@@ -1,6 +1,7 @@
 /**
- * The entry point for all client protocols: checks requests, sets their deadlines and passes them
- * to the group. The protocols only translate between their messages and these types.
+ * The operations on one group, for all client protocols: keys, leases, watches and history. This module
+ * checks requests, sets their deadlines and passes them to the group. The protocols only translate
+ * between their messages and these types. `service/admin_service.ts` has what concerns the whole cluster.
  *
  * @module
  */
@@ -15,6 +16,7 @@ import type {
   Request,
   StoredEntry,
   TransactRequest,
+  WriteId,
 } from "../store/command.ts";
 import {
   checkCount,
@@ -25,39 +27,27 @@ import {
   checkRangeOperation,
   checkRevision,
   checkTransaction,
+  printable,
 } from "../group/validate.ts";
 import { onlyReads } from "../store/transaction_apply.ts";
 import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/authorization.ts";
 import type { Caller } from "../store/caller.ts";
-import { DEFAULT } from "../store/catalogue.ts";
 import { LIMITS } from "../base/limits.ts";
 import { assert, DkvError } from "../base/errors.ts";
-import { Admission } from "./admission.ts";
-import { Audit, describeChange } from "./audit.ts";
-import { Authentication, type Credentials } from "./authentication.ts";
-import { ClusterService } from "./cluster_service.ts";
-import { DatabaseService } from "./admin_service.ts";
+import {
+  Admission,
+  type AdmissionOptions,
+  type CallOptions,
+} from "./admission.ts";
+import type { Audit } from "./audit.ts";
 import type { Group } from "../group/group.ts";
-import { HistoryService } from "./history_service.ts";
-import { LeaseService } from "./lease_service.ts";
 import { nodeOfMember } from "../peer/identity.ts";
-import { PasswordHasher, withSecrets } from "./passwords.ts";
-import type {
-  CallLimits,
-  CallOptions,
-  ListOptions,
-  Page,
-  ReadOptions,
-  ReplicaState,
-  ServiceOptions,
-  WriteOptions,
-} from "./service_types.ts";
-import { QuotaCheck } from "./quota.ts";
+import type { CallLimits } from "../base/call.ts";
+import { QuotaCheck, writtenEntries } from "./quota.ts";
 import { ReturningWrites } from "./returning_writes.ts";
 import { type RangeCall, RangeReads } from "./range_reads.ts";
 import { ReadQueue, type ReadQueueOptions } from "./read_queue.ts";
-import { checkShard, type Shard } from "./written_entries.ts";
 import type { WriteWaiter } from "../group/proposals.ts";
 import {
   entryBytes,
@@ -67,44 +57,96 @@ import {
   type ResultOf,
   sumBytes,
 } from "../store/result.ts";
-import type { ListOptions as StoreListOptions, ListPage } from "../store.ts";
-import type { PlainUserChange } from "../store/user_change.ts";
-import type { UserDirectory } from "../store/users.ts";
+import type {
+  LeaseInfo,
+  ListOptions as StoreListOptions,
+  ListPage,
+} from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
+import type { CatalogueReader } from "../store/catalogue.ts";
+import { Buffer } from "node:buffer";
+import { shardOf } from "../base/shard_key.ts";
 
 /** The smallest key after `key`: the end of a range that contains only `key`. */
 export function keyAfter(key: Key): Key {
   return key + "\0";
 }
 
-const CHANGE_USERS = {
-  type: "administer",
-  action: "change users and roles",
-} as const;
-
 function oneKey(key: Key): KeyRange {
   return { start: key, end: keyAfter(key) };
 }
 
-/** Serves the requests that clients send to this node. */
-export class Service {
+/** One shard of a database. */
+interface Shard {
+  /** From 0. */
+  readonly number: number;
+  /** How many the database has. */
+  readonly count: number;
+}
+
+export interface KeyValueServiceOptions
+  extends Omit<AdmissionOptions, "requestTimeoutMs"> {
+  readonly settings: Settings;
+  readonly catalogue: () => CatalogueReader;
+  /** The size of the data on disk. */
+  readonly bytes: () => number;
+  /** True while the disk takes no more log entries. */
+  readonly isDiskExhausted: () => boolean;
+  readonly load: ReadQueueOptions["load"];
+  readonly audit: Audit;
+}
+
+export interface WriteOptions extends CallOptions {
+  /** Identifies the write, so that a retry is not applied again. Null: there are no retries. */
+  readonly writeId: WriteId | null;
+}
+
+export interface ReadOptions extends CallOptions {
+  /** Read the state at this revision; 0 means the latest one. */
+  readonly revision: number;
+  /** Read what this node has applied, which may be stale. */
+  readonly serializable: boolean;
+}
+
+export interface ListOptions extends ReadOptions {
+  readonly range: KeyRange;
+  /** 0 means no limit. */
+  readonly limit: number;
+  readonly keysOnly: boolean;
+  readonly reverse: boolean;
+}
+
+export interface Page {
+  readonly entries: readonly StoredEntry[];
+  readonly revision: number;
+  /** On the last page: true if the range has more keys than the limit. False on the others. */
+  readonly more: boolean;
+}
+
+/** The progress of one replica. */
+export interface ReplicaState {
+  readonly group: string;
+  /** Random, and new for each cluster; empty until the first leader has chosen it. */
+  readonly clusterId: string;
+  readonly commitIndex: number;
+  readonly appliedIndex: number;
+  /** 0 if the history has never been compacted. */
+  readonly compactRevision: number;
+  /** A hash of everything that was applied; a safe integer. */
+  readonly stateHash: number;
+  readonly isLearner: boolean;
+}
+
+/** Serves the requests of clients from one replica. */
+export class KeyValueService {
+  readonly database: string;
+  readonly isDiskExhausted: () => boolean;
   readonly load: ReadQueueOptions["load"];
   readonly #group: Group;
-  /** Of the group `default`. */
-  readonly #users: () => UserDirectory;
   readonly #settings: Settings;
   readonly #admission: Admission;
   readonly quota: QuotaCheck;
   readonly #audit: Audit;
-  readonly cluster: ClusterService;
-  readonly databases: DatabaseService;
-  readonly history: HistoryService;
-  readonly leases: LeaseService;
-  readonly #passwords = new PasswordHasher();
-  readonly authentication = new Authentication({
-    users: () => this.#users(),
-    passwords: this.#passwords,
-  });
   /** Reads of one key. They have more room, so that reads of ranges don't delay them. */
   readonly #keyReads: ReadQueue;
   readonly #rangeReads: ReadQueue;
@@ -112,60 +154,20 @@ export class Service {
   readonly #shard: Shard | null;
   readonly #writes: ReturningWrites;
 
-  constructor(
-    group: Group,
-    settings: Settings,
-    {
-      database = DEFAULT,
-      shard = null,
-      users = null,
-      catalogue = null,
-      bytes = () => 0,
-      clusterState = () => ({ timeMs: 0, nodes: [], groups: [] }),
-      load = { unsentBytes: 0 },
-      isExposed = false,
-      auditLog = () => {},
-      denoKvDatabases = [],
-    }: ServiceOptions = {},
-  ) {
-    this.#audit = new Audit(auditLog);
+  constructor(group: Group, options: KeyValueServiceOptions) {
+    const { settings, database, load } = options;
     const { requestTimeoutMs } = settings;
-    this.#admission = new Admission(group, {
-      requestTimeoutMs,
-      isExposed,
-      users,
-      database,
-    });
-    this.quota = new QuotaCheck({
-      database,
-      catalogue: catalogue ?? (() => group.store.catalogue),
-      store: () => group.store,
-      bytes,
-    });
-    this.#users = () => users?.directory ?? group.store.users;
-    const shared = { admission: this.#admission, audit: this.#audit };
-    const write = (request: Request, options: CallOptions) =>
-      this.#write(request, { ...options, writeId: null, expect: "done" });
-    this.cluster = new ClusterService(group, {
-      ...settings,
-      ...shared,
-      drain: (node, { isDraining, ...options }) => {
-        const change = { type: "drainNode", node, isDraining } as const;
-        return write({ type: "changeCatalogue", change }, options);
-      },
-    });
-    this.history = new HistoryService(group, { ...shared, ...settings, write });
-    this.leases = new LeaseService(group, this.#admission);
-    this.databases = new DatabaseService({
-      ...shared,
-      catalogue: () => group.store.catalogue,
-      denoKvDatabases,
-      state: clusterState,
-      change: (change, options) =>
-        write({ type: "changeCatalogue", change }, options),
-    });
+    this.database = database;
+    this.isDiskExhausted = options.isDiskExhausted;
+    this.#audit = options.audit;
+    this.#admission = new Admission(group, { ...options, requestTimeoutMs });
+    this.quota = new QuotaCheck({ ...options, store: () => group.store });
     this.#group = group;
-    this.#shard = shard;
+    const { isSharded, groups = [] } = options.catalogue().database(database) ??
+      {};
+    this.#shard = isSharded
+      ? { number: groups.indexOf(group.id), count: groups.length }
+      : null;
     this.#settings = settings;
     this.load = load;
     const queue = (bytesMax: number) => new ReadQueue({ load, bytesMax });
@@ -287,49 +289,6 @@ export class Service {
     });
   }
 
-  grant(
-    { lease, ttlMs }: { lease: bigint; ttlMs: number },
-    options: CallOptions,
-  ): Promise<ResultOf<"lease">> {
-    if (ttlMs < LIMITS.leaseTtlMsMin || ttlMs > LIMITS.leaseTtlMsMax) {
-      throw new DkvError(
-        "LEASE_INVALID",
-        `The TTL of a lease must be ${LIMITS.leaseTtlMsMin} to ${LIMITS.leaseTtlMsMax} ms, not ${ttlMs}`,
-      );
-    }
-    const { leases } = this.#group.store.metrics;
-    if (leases >= LIMITS.leasesMax) {
-      throw new DkvError(
-        "OVERLOADED",
-        `Too many leases: ${leases}, at most ${LIMITS.leasesMax}`,
-      );
-    }
-    return this.#write({ type: "grant", lease, ttlMs }, {
-      ...options,
-      writeId: null,
-      expect: "lease",
-    });
-  }
-
-  revoke(lease: bigint, options: CallOptions): Promise<ResultOf<"revoked">> {
-    checkLease(lease);
-    return this.#write({ type: "revoke", lease }, {
-      ...options,
-      writeId: null,
-      expect: "revoked",
-    });
-  }
-
-  /** Renews a lease. A write, so that success proves that it hadn't expired. */
-  keepAlive(lease: bigint, options: CallOptions): Promise<ResultOf<"lease">> {
-    checkLease(lease);
-    return this.#write({ type: "keepAlive", lease }, {
-      ...options,
-      writeId: null,
-      expect: "lease",
-    });
-  }
-
   /** Ends the session of a client that has closed. `client` is the one of its `WriteId`s. */
   endSession(client: string): void {
     this.#group.endSession(client);
@@ -381,33 +340,6 @@ export class Service {
   refusalOfUnauthenticated(caller: Caller): DkvError | null {
     const refusal = this.#admission.refusalOfUnauthenticated(caller);
     return refusal && new DkvError(refusal.code, refusal.message);
-  }
-
-  /** True for a client that hasn't logged in, or has an invalid token. */
-  isUnauthenticated(credentials: Credentials): boolean {
-    try {
-      const caller = this.authentication.callerOf(credentials);
-      return this.refusalOfUnauthenticated(caller) !== null;
-    } catch (error) {
-      if (error instanceof DkvError) return true;
-      throw error;
-    }
-  }
-
-  /**
-   * Throws unless the caller may do something that this class doesn't do itself, such as read a
-   * snapshot. `action` completes "has no permission to".
-   */
-  async administer(action: string, options: CallOptions): Promise<void> {
-    const access = { type: "administer", action } as const;
-    await this.#audit.run(action, options, async () => {
-      // Some of these must work without a majority.
-      await this.#admission.readyFor(access, {
-        ...options,
-        serializable: true,
-      });
-      this.#admission.check(access, options.caller);
-    });
   }
 
   /** Reads a key. Await {@linkcode ready} first. */
@@ -561,35 +493,194 @@ export class Service {
     this.#group.resumeWatches();
   }
 
-  // ---------------------------------------------------------------- users and roles
+  // ---------------------------------------------------------------- leases
 
-  /** Changes users and roles. Hashes the password before it is logged, stored or sent. */
-  async changeUsers(
-    change: PlainUserChange,
+  grant(
+    { lease, ttlMs }: { lease: bigint; ttlMs: number },
     options: CallOptions,
-  ): Promise<void> {
-    const endMs = performance.now() + this.#admission.timeoutOf(options);
-    await this.#audit.run(describeChange(change), options, async () => {
-      // Hashing takes long, and logins wait for it. So it isn't done for strangers.
-      if ("password" in change) {
-        await this.#admission.checkNow(CHANGE_USERS, options);
-      }
-      const complete = await withSecrets(change, this.#passwords);
-      await this.#write({ type: "changeUsers", change: complete }, {
-        caller: options.caller,
-        timeoutMs: endMs - performance.now(),
-        writeId: null,
-        expect: "done",
-      });
+  ): Promise<ResultOf<"lease">> {
+    if (ttlMs < LIMITS.leaseTtlMsMin || ttlMs > LIMITS.leaseTtlMsMax) {
+      throw new DkvError(
+        "LEASE_INVALID",
+        `The TTL of a lease must be ${LIMITS.leaseTtlMsMin} to ${LIMITS.leaseTtlMsMax} ms, not ${ttlMs}`,
+      );
+    }
+    const { leases } = this.#group.store.metrics;
+    if (leases >= LIMITS.leasesMax) {
+      throw new DkvError(
+        "OVERLOADED",
+        `Too many leases: ${leases}, at most ${LIMITS.leasesMax}`,
+      );
+    }
+    return this.#write({ type: "grant", lease, ttlMs }, {
+      ...options,
+      writeId: null,
+      expect: "lease",
     });
   }
 
-  /** Users and roles, including every change that was acknowledged before this call. */
-  async users(
-    access: Access & { type: "readUser" | "readRole" | "look" | "administer" },
+  revoke(lease: bigint, options: CallOptions): Promise<ResultOf<"revoked">> {
+    checkLease(lease);
+    return this.#write({ type: "revoke", lease }, {
+      ...options,
+      writeId: null,
+      expect: "revoked",
+    });
+  }
+
+  /** Renews a lease. A write, so that success proves that it hadn't expired. */
+  keepAlive(lease: bigint, options: CallOptions): Promise<ResultOf<"lease">> {
+    checkLease(lease);
+    return this.#write({ type: "keepAlive", lease }, {
+      ...options,
+      writeId: null,
+      expect: "lease",
+    });
+  }
+
+  async timeToLive(
+    lease: bigint,
     options: CallOptions,
-  ): Promise<UserDirectory> {
-    await this.#admission.checkNow(access, options);
-    return this.#group.store.users;
+  ): Promise<LeaseInfo & { keys: () => readonly Key[] }> {
+    checkLease(lease);
+    await this.#admission.checkNow({ type: "look" }, options);
+    const { store, logTimeMs } = this.#group;
+    const info = store.leaseInfo(lease, logTimeMs);
+    if (info === null) {
+      throw new DkvError("LEASE_NOT_FOUND", `Lease ${lease} does not exist`);
+    }
+    const keys = () => {
+      this.#admission.check({ type: "readLease", lease }, options.caller);
+      return store.leaseKeys(lease);
+    };
+    return { ...info, keys };
+  }
+
+  /** The state of the lease that a key is attached to; lease 0n if the key doesn't expire. */
+  async keyTimeToLive(key: Key, options: CallOptions): Promise<LeaseInfo> {
+    checkKey(key);
+    const range = oneKey(key);
+    await this.#admission.checkNow({ type: "read", range }, options);
+    const { store, logTimeMs } = this.#group;
+    const info = store.keyLeaseInfo(key, logTimeMs);
+    if (info !== null) return info;
+    throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
+  }
+
+  /** All leases, the next one to expire first. */
+  async leases(options: CallOptions): Promise<readonly bigint[]> {
+    await this.#admission.checkNow({ type: "look" }, options);
+    return this.#group.store.leaseIds();
+  }
+
+  // ---------------------------------------------------------------- history
+
+  /** Drops all versions that are older than those at `revision`. */
+  async compact(
+    { revision, raise = false }: { revision: number; raise?: boolean },
+    options: CallOptions,
+  ): Promise<void> {
+    checkRevision(revision);
+    const request = { type: "compact", revision, ...(raise && { raise }) };
+    await this.#audit.run(
+      "compact the history",
+      options,
+      () =>
+        this.#write(request as Request, {
+          ...options,
+          writeId: null,
+          expect: "done",
+        }),
+    );
+  }
+
+  /** Resolves when this node has deleted the rows of all compacted versions. */
+  async waitForCompaction(options: CallOptions): Promise<void> {
+    const isDone = () => {
+      const { physicalRevision, physicalPosition, compactRevision } =
+        this.#group.store.state;
+      return physicalPosition === 0 && physicalRevision === compactRevision;
+    };
+    this.#group.rowRemoval.force();
+    if (await this.#waitFor(isDone, options)) return;
+    throw new DkvError(
+      "DEADLINE_EXCEEDED",
+      "The history was compacted, but its rows were not deleted before the deadline",
+    );
+  }
+
+  /** Checks a condition on every tick. False if the deadline passes first. */
+  async #waitFor(isMet: () => boolean, options: CallOptions): Promise<boolean> {
+    const { tickMs } = this.#settings;
+    const endMs = performance.now() + this.#admission.timeoutOf(options);
+    while (!isMet() && performance.now() < endMs) {
+      await new Promise((resolve) => setTimeout(resolve, tickMs));
+    }
+    return isMet();
+  }
+
+  // ---------------------------------------------------------------- leadership
+
+  /** Transfers leadership to a node, or to any if `nodeId` is empty. Returns the new leader. */
+  transferLeadership(nodeId: string, options: CallOptions): Promise<string> {
+    return this.#audit.run(
+      `transfer the leadership to ${
+        nodeId === "" ? "any node" : printable(nodeId)
+      }`,
+      options,
+      () => this.#transfer(nodeId, options),
+    );
+  }
+
+  async #transfer(nodeId: string, options: CallOptions): Promise<string> {
+    const action = "transfer the leadership";
+    const access = { type: "administer", action } as const;
+    // Not with a read: without a majority, the error should be that of the transfer.
+    await this.#admission.authorize(access, options);
+    const { configuration, term: before } = this.#group.core;
+    const target = nodeId === ""
+      ? null
+      : configuration.voters.find((member) => nodeOfMember(member) === nodeId);
+    if (target === undefined) {
+      throw new DkvError(
+        "MEMBERSHIP_REFUSED",
+        `${printable(nodeId)} cannot lead: it is not a voter`,
+      );
+    }
+    if (target === null && configuration.voters.length < 2) {
+      throw new DkvError(
+        "MEMBERSHIP_REFUSED",
+        "Leadership cannot be transferred: there is no other voter",
+      );
+    }
+    if (target !== null && this.#group.core.leader === target) return nodeId;
+    this.#group.transferLeadership(target);
+    const hasMoved = () => {
+      const { leader, term } = this.#group.core;
+      return leader !== null && term > before &&
+        (target === null || leader === target);
+    };
+    if (await this.#waitFor(hasMoved, options)) return this.leader;
+    throw new DkvError(
+      "DEADLINE_EXCEEDED",
+      "Leadership was not transferred before the deadline",
+    );
+  }
+}
+
+/**
+ * A key in the wrong shard would be listed, but could be neither read nor deleted.
+ *
+ * @throws {DkvError} CROSS_SHARD
+ */
+function checkShard(request: Request, { number, count }: Shard): void {
+  for (const { key } of writtenEntries(request)) {
+    const isAscii = !/[\x80-\xff]/.test(key);
+    const shard = shardOf(isAscii ? key : Buffer.from(key, "latin1"), count);
+    if (shard === number) continue;
+    const text = `The key ${
+      printable(key)
+    } belongs to shard ${shard}, not to shard ${number}`;
+    throw new DkvError("CROSS_SHARD", text);
   }
 }

@@ -9,11 +9,11 @@
 import { DkvError } from "../base/errors.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../store/catalogue_change.ts";
-import type { Request } from "../store/command.ts";
+import type { Key, Operation, Request } from "../store/command.ts";
 import type { Store } from "../store.ts";
 import type { WriteWaiter } from "../group/proposals.ts";
 import type { ReturningWrites } from "./returning_writes.ts";
-import { writtenEntries, type WrittenEntry } from "./written_entries.ts";
+import { entryKey } from "../store/denokv_keys.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
@@ -181,5 +181,35 @@ export class QuotaCheck {
       "QUOTA_EXCEEDED",
       isSharded ? `${text} in each shard` : text,
     );
+  }
+}
+
+interface WrittenEntry {
+  readonly key: Key;
+  /** The new value, or the operand of an atomic operation. */
+  readonly value: Uint8Array;
+}
+
+/** A placeholder for the versionstamp in a key, which is only known when the write is applied. */
+const NEW_SUFFIX = "\xff".repeat(22);
+
+/** The entries that a request may store. Includes both branches of a transaction. */
+export function writtenEntries(request: Request | Operation): WrittenEntry[] {
+  switch (request.type) {
+    case "put":
+      return [request];
+    case "atomic":
+      return [{ key: request.key, value: request.operand }];
+    case "transact":
+      return [...request.then, ...request.else].flatMap(writtenEntries);
+    case "atomicWrite":
+      return request.mutations.flatMap((one) => {
+        if (!("value" in one)) return [];
+        const suffix = one.type === "setSuffixed" ? NEW_SUFFIX : "";
+        const key = entryKey(request.database, one.key + suffix);
+        return [{ key, value: one.value.data }];
+      });
+    default:
+      return [];
   }
 }

@@ -18,7 +18,7 @@ import { RangeRead } from "../store/range_read.ts";
 import { sumBytes } from "../store/result.ts";
 import type { Store } from "../store.ts";
 import { cancelled, type ReadQueue } from "./read_queue.ts";
-import type { CallOptions } from "./service_types.ts";
+import type { CallOptions } from "./admission.ts";
 
 export interface RangeCall<T> extends CallOptions {
   /** Turns the result into a response. The next large read begins afterwards. */

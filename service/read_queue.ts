@@ -17,7 +17,7 @@
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { nextTurn } from "../base/next_turn.ts";
-import type { CallLimits, Reader } from "./service_types.ts";
+import type { CallHandle, CallLimits } from "../base/call.ts";
 
 export interface ReadQueueOptions {
   /** What clients have not read yet: responses on all connections, and results that wait for them. */
@@ -39,7 +39,7 @@ interface WaitingRead {
   readonly run: () => void;
   readonly mayRun: () => boolean;
   readonly reject: (error: DkvError) => void;
-  readonly reader: Reader | undefined;
+  readonly reader: CallHandle | undefined;
   readonly endMs: number;
 }
 

@@ -3,10 +3,11 @@
 import { assertEquals, assertGreater } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
-import type { Service } from "../../service/key_value_service.ts";
-import { targetForDefault } from "../../service/database_router.ts";
+import type { KeyValueService } from "../../service/key_value_service.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { Wire } from "./wire.ts";
+import type { DatabaseRouter } from "../../service/database_router.ts";
+import { startSingle } from "../service/single.ts";
 
 const CONFIG = parseConfig(
   JSON.stringify({
@@ -34,23 +35,24 @@ async function start(revision: number, proxyTo: () => string | null) {
   const onFatalError = (error: unknown) => {
     throw error;
   };
-  const service: Partial<Service> = {
+  const service: Partial<KeyValueService> = {
     load: server.load,
     atomicWrite: () =>
       Promise.resolve({ type: "atomicWrite", revision, failedChecks: [] }),
     ready: () => Promise.resolve(),
-    authentication: { isEnabled: false } as Service["authentication"],
     revision,
   };
-  const kv = new KvConnect({
-    service: service as Service,
-    databases: {
-      groupOf: (name) => name,
-      serviceOf: () => service as Service,
-      proxyTo: () => targetForDefault(proxyTo()),
-      checkEpoch: () => {},
-      led: () => [],
+  const router: Partial<DatabaseRouter> = {
+    serviceOf: () => service as KeyValueService,
+    proxyTo: (_name, hop) => {
+      const address = hop === null ? proxyTo() : null;
+      return address === null ? null : { address, epoch: 0, via: ["n"] };
     },
+  };
+  const kv = new KvConnect({
+    admin: startSingle().admin,
+    router: router as DatabaseRouter,
+    nodeId: "n",
     config: CONFIG,
     isSecure: false,
     proxyTls: () => null,

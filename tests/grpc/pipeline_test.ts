@@ -19,8 +19,9 @@ import type {
   WirePipelineResponse,
   WirePipelineResult,
 } from "../../grpc/pipeline_codec.ts";
-import { Service } from "../../service/key_value_service.ts";
+import { KeyValueService } from "../../service/key_value_service.ts";
 import { imported, needs } from "../harness/needs.ts";
+import { servicesOf } from "../service/single.ts";
 
 const { toError } = await imported(() => import("../../grpc/handler.ts"));
 const { servePipeline } = await imported(() =>
@@ -31,7 +32,7 @@ const { servePipeline } = await imported(() =>
 class Fixture {
   readonly responses: WirePipelineResponse[] = [];
   readonly group: Group;
-  readonly service: Service;
+  readonly service: KeyValueService;
   readonly #call: EventEmitter;
   #sequence = 0;
   #lastId = 0;
@@ -75,7 +76,7 @@ class Fixture {
     const onFatalError = (error: unknown) => {
       throw error;
     };
-    this.service = new Service(this.group, settings);
+    this.service = servicesOf(this.group).service;
     const context = {
       service: this.service,
       operations: new OperationStatistics(),
@@ -252,7 +253,10 @@ needs(
     const fixture = new Fixture();
     const change = { type: "enableAuth", addRoot: true } as const;
     const options = { caller: TRUSTED, timeoutMs: null };
-    const changed = fixture.service.changeUsers(change, options);
+    const changed = servicesOf(fixture.group).admin.changeUsers(
+      change,
+      options,
+    );
     while (fixture.group.store.users.tokenSecret === "") {
       fixture.group.turn();
       await new Promise<void>((resolve) => setImmediate(resolve));

@@ -37,9 +37,13 @@ needs(
     let target: ProxyTarget | null = null;
     const start = async (name: string) => {
       const server = new GrpcServer({
-        proxyTo: () => target,
-        checkEpoch: (epoch) => {
-          if (epoch > 5) throw new DkvError("NO_LEADER", `${name} ${epoch}`);
+        proxyTo: ({ hop }) => {
+          if (hop === null) return target;
+          assertEquals(hop.via, ["a", "b"]);
+          if (hop.epoch > 5) {
+            throw new DkvError("NO_LEADER", `${name} ${hop.epoch}`);
+          }
+          return null;
         },
       });
       const respond = (
@@ -84,9 +88,9 @@ needs(
     try {
       assertEquals(await call("Get"), "follower");
       // Both nodes point to the leader, which must serve the call and not pass it on.
-      target = { address: leader.address, epoch: 6 };
+      target = { address: leader.address, epoch: 6, via: ["a", "b"] };
       assertEquals(await call("Get"), "leader 6 NO_LEADER");
-      target = { ...target, epoch: 5 };
+      target = { ...target, epoch: 5, via: ["a", "b"] };
       assertEquals(await call("Get"), "leader");
       assertEquals(await call("Get", ""), "leader KEY_EMPTY");
       assertEquals(await call("Status"), "follower");
@@ -149,7 +153,11 @@ needs(
       return { server, address: `${host}:${port}` };
     };
     const replica = await start(() => null);
-    const other = await start(() => ({ address: replica.address, epoch: 0 }));
+    const other = await start(() => ({
+      address: replica.address,
+      epoch: 0,
+      via: ["a", "b"],
+    }));
     // The small window makes this client slower than the node that passes its call on.
     const credentials = grpc.credentials.createInsecure();
     const client = new grpc.Client(other.address, credentials, {

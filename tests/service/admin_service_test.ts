@@ -1,39 +1,35 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import type { Admission } from "../../service/admission.ts";
-import type { Audit } from "../../service/audit.ts";
 import type { ClusterState } from "../../placement/planned_cluster.ts";
-import { DatabaseService } from "../../service/admin_service.ts";
-import type { CatalogueReader } from "../../store/catalogue.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import { startSingle } from "./single.ts";
 
-Deno.test("database_service: where a new user of Deno KV finds a database", () => {
-  const isShardedByName = new Map([
-    ["default", false],
-    ["shop", false],
-    ["events", true],
-    ["twice", false],
-  ]);
-  const catalogue: Partial<CatalogueReader> = {
-    database: (name) => {
-      const isSharded = isShardedByName.get(name);
-      const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
-      return isSharded === undefined
-        ? null
-        : { name, groups: ["g1"], isSharded, replicas: 1, quota };
-    },
-  };
-  const unused = undefined as never;
-  const service = new DatabaseService({
-    admission: unused,
-    audit: unused,
-    state: unused,
-    change: unused,
-    catalogue: () => catalogue as CatalogueReader,
+const CALL = { caller: TRUSTED, timeoutMs: null };
+
+Deno.test("admin_service: where a new user of Deno KV finds a database", async () => {
+  const { admin, group } = startSingle({
     denoKvDatabases: ["default", "forum", "twice"],
   });
+  for (const name of ["shop", "events", "twice"]) {
+    const change = {
+      type: "createDatabase",
+      name,
+      isSharded: name === "events",
+      replicas: 1,
+      hosts: [["n1"]],
+      quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
+    } as const;
+    await new Promise((settle) =>
+      group.propose({ type: "changeCatalogue", change }, {
+        ...CALL,
+        writeId: null,
+        settle,
+      })
+    );
+  }
   const placeOf = (name: string) => {
     try {
-      return service.isInCatalogue(name) ? "catalogue" : "configuration file";
+      return admin.isInCatalogue(name) ? "catalogue" : "configuration file";
     } catch (error) {
       return (error as DkvError).code;
     }
@@ -50,31 +46,17 @@ Deno.test("database_service: where a new user of Deno KV finds a database", () =
   );
 });
 
-Deno.test("database_service: only members can be drained", async () => {
-  const drained: string[] = [];
-  const host = "node1/1";
-  const service = new DatabaseService({
-    admission: { checkNow: () => Promise.resolve() } as unknown as Admission,
-    audit: {
-      run: (_action: string, _options: unknown, run: () => Promise<void>) =>
-        run(),
-    } as unknown as Audit,
-    state: () => ({ nodes: [{ host }] }) as unknown as ClusterState,
-    change: (change) => {
-      if (change.type === "drainNode") drained.push(change.node);
-      return Promise.resolve();
-    },
-    catalogue: undefined as never,
-    denoKvDatabases: [],
+Deno.test("admin_service: only members can be drained", async () => {
+  const { admin, group } = startSingle({
+    state: () => ({ nodes: [{ host: "n1/1" }] }) as unknown as ClusterState,
   });
-  const options = undefined as never;
-  await service.drain("node1", true, options);
-  await assertRejects(
-    () => service.drain("node9", true, options),
+  await admin.drain("n1", true, CALL);
+  const error = await assertRejects(
+    () => admin.drain("n9", true, CALL),
     DkvError,
-    'The cluster has no node "node9"',
   );
+  assertEquals(error.code, "MEMBERSHIP_REFUSED");
   // It may have been removed since then.
-  await service.drain("node9", false, options);
-  assertEquals(drained, ["node1", "node9"]);
+  await admin.drain("n9", false, CALL);
+  assertEquals(group.store.catalogue.drainingNodes(), ["n1"]);
 });

@@ -1,32 +1,35 @@
 /** How a node finds the data of a database. */
 
-import { assertEquals, assertThrows } from "@std/assert";
+import { assertEquals, assertStrictEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { Databases } from "../../service/database_router.ts";
+import {
+  DatabaseRouter,
+  type ProxyTarget,
+} from "../../service/database_router.ts";
 import type { Readiness } from "../../node/readiness.ts";
-import type { Service } from "../../service/key_value_service.ts";
+import type { KeyValueService } from "../../service/key_value_service.ts";
 import type {
   CatalogueReader,
   Database,
   GroupPlacement,
 } from "../../store/catalogue.ts";
 
-Deno.test("databases: a node that may lack the newest ones doesn't say that one doesn't exist", () => {
-  const main = {} as Service;
+Deno.test("router: a node that may lack the newest ones doesn't say that one doesn't exist", () => {
+  const main = {} as KeyValueService;
   let readiness: Readiness = { isReady: false, reason: "node3 is behind" };
   const known = { groups: ["default"], isSharded: false } as Partial<Database>;
   const catalogue: Partial<CatalogueReader> = {
     database: (name) => name === "default" ? known as Database : null,
   };
-  const databases = new Databases({
+  const databases = new DatabaseRouter({
     nodeId: "node3",
-    main,
-    proxyMainTo: () => null,
+    requestTimeoutMs: 60_000,
     catalogue: () => catalogue as CatalogueReader,
     isConnected: () => true,
     addressOf: () => undefined,
     readiness: () => readiness,
   });
+  databases.add("default", main);
   const codeOf = (name: string) =>
     assertThrows(() => databases.serviceOf(name), DkvError).code;
   assertEquals(codeOf("orders"), "NO_LEADER");
@@ -39,7 +42,7 @@ Deno.test("databases: a node that may lack the newest ones doesn't say that one 
 function duringMove(
   nodeId: string,
   { isVoter, down = "" }: { isVoter?: boolean; down?: string } = {},
-): Databases {
+): DatabaseRouter {
   const replica = (id: string) => ({ id, host: id[0]! });
   const placement: Partial<GroupPlacement> = {
     replicas: ["d/9", "b/4", "c/2"].map(replica),
@@ -52,22 +55,26 @@ function duringMove(
     database: () => orders as Database,
     group: () => placement as GroupPlacement,
   };
-  const databases = new Databases({
+  const databases = new DatabaseRouter({
     nodeId,
-    main: {} as Service,
-    proxyMainTo: () => null,
+    requestTimeoutMs: 60_000,
     catalogue: () => catalogue as CatalogueReader,
     isConnected: (node) => !down.includes(node),
     addressOf: (node) => node,
     readiness: () => ({ isReady: true, reason: "" }),
   });
-  if (isVoter !== undefined) databases.add("g1", { isVoter } as Service);
+  if (isVoter !== undefined) {
+    databases.add("g1", {
+      isVoter,
+      isDiskExhausted: () => false,
+    } as KeyValueService);
+  }
   return databases;
 }
 
-Deno.test("databases: during a move, the replicas that stay serve new calls", () => {
+Deno.test("router: during a move, the replicas that stay serve new calls", () => {
   const target = (...args: Parameters<typeof duringMove>) =>
-    duringMove(...args).proxyTo("orders")?.address ?? "itself";
+    duringMove(...args).proxyTo("orders", null)?.address ?? "itself";
   assertEquals(target("e"), "b");
   assertEquals(target("e", { down: "b" }), "c");
   assertEquals(target("e", { down: "bc" }), "a");
@@ -78,9 +85,43 @@ Deno.test("databases: during a move, the replicas that stay serve new calls", ()
   assertEquals(target("a", { isVoter: true, down: "bc" }), "itself");
 });
 
-Deno.test("databases: a node refuses requests that need a newer catalogue", () => {
-  assertEquals(duringMove("e").proxyTo("orders"), { address: "b", epoch: 4 });
-  duringMove("b").checkEpoch(9);
-  const error = assertThrows(() => duringMove("b").checkEpoch(10), DkvError);
+Deno.test("router: a node refuses requests that need a newer catalogue", () => {
+  assertEquals(duringMove("e").proxyTo("orders", null), {
+    address: "b",
+    epoch: 4,
+    via: ["e"],
+  });
+  duringMove("b").proxyTo("orders", { epoch: 9, via: [] });
+  const error = assertThrows(
+    () => duringMove("b").proxyTo("orders", { epoch: 10, via: [] }),
+    DkvError,
+  );
   assertEquals(error.code, "NO_LEADER");
+});
+
+Deno.test("router: a request passes nodes whose replica is absent, each at most once", () => {
+  const pathTo = (open: string) => {
+    let path = "";
+    let target: ProxyTarget | null = null;
+    do {
+      const node: string = target?.address ?? "e";
+      path += node;
+      target = duringMove(node, node === open ? { isVoter: true } : {}).proxyTo(
+        "orders",
+        target,
+      );
+    } while (target !== null && path.length < 10);
+    return path;
+  };
+  assertEquals(["b", "c", "none"].map(pathTo), ["eb", "ebc", "ebcad"]);
+});
+
+Deno.test("router: a request waits for a replica that is opening", async () => {
+  const router = duringMove("b");
+  const found = router.opened("orders", { timeoutMs: null }).then(() =>
+    router.serviceOf("orders")
+  );
+  const service = {} as KeyValueService;
+  setTimeout(() => router.add("g1", service));
+  assertStrictEquals(await found, service);
 });

@@ -5,59 +5,12 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { clearImmediate, setImmediate } from "node:timers";
 import type { AtomicOperation, RangeOperation } from "../../store/command.ts";
 import type { RangeResult } from "../../store/range.ts";
-import { defaultSettings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../store/user_change.ts";
-import { KeyLoader } from "../../store/key_loader.ts";
-import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import { Group } from "../../group/group.ts";
-import { simpleConfiguration } from "../../replicate/members.ts";
-import { keyAfter, Service } from "../../service/key_value_service.ts";
+import { keyAfter, KeyValueService } from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
-
-/** Starts a group with one replica, which leads and runs its turns by itself. */
-function startSingle(): { service: Service; group: Group } {
-  let isScheduled = false;
-  const settings = defaultSettings();
-  const group: Group = new Group({
-    id: "default",
-    member: "n1",
-    disk: new ReplicaStorage({
-      path: ":memory:",
-      bootstrap: simpleConfiguration(["n1"]),
-    }),
-    settings,
-    seed: 1,
-    origin: 1,
-    clusterId: "c",
-    tokenSecret: "",
-    outputs: {
-      send: () => {},
-      wake: () => {
-        if (isScheduled) return;
-        isScheduled = true;
-        queueMicrotask(() => {
-          isScheduled = false;
-          group.turn();
-        });
-      },
-      announceCommitAfter: () => {},
-      sendSnapshot: () => {},
-      installSnapshot: () => new KeyLoader(),
-      refused: () => {},
-      writeRefusal: () => null,
-      diskExhausted: () => false,
-      log: () => {},
-    },
-  });
-  for (let at = 0; group.core.role !== "leader"; at++) {
-    assert(at < 100, "it is not elected");
-    group.tick();
-    group.turn();
-  }
-  return { service: new Service(group, settings), group };
-}
+import { startSingle } from "./single.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -68,7 +21,7 @@ const NOW = {
 const WRITE = { caller: ANONYMOUS, timeoutMs: null, writeId: null };
 const ALL = { start: "", end: null };
 
-function put(service: Service, key: string, bytes = 1) {
+function put(service: KeyValueService, key: string, bytes = 1) {
   return service.put({
     type: "put",
     key,
@@ -139,7 +92,7 @@ Deno.test("service: the only node cannot transfer its leadership", async () => {
   const { service } = startSingle();
   await assertRefuses(
     () =>
-      service.cluster.transferLeadership("", {
+      service.transferLeadership("", {
         caller: ANONYMOUS,
         timeoutMs: 50,
       }),
@@ -314,7 +267,7 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
   );
   await assertRefuses(
     async () =>
-      await service.leases.timeToLive(9n, {
+      await service.timeToLive(9n, {
         caller: ANONYMOUS,
         timeoutMs: null,
       }),
@@ -322,7 +275,7 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
   );
   await assertRefuses(
     async () =>
-      await service.cluster.transferLeadership("n9", {
+      await service.transferLeadership("n9", {
         caller: ANONYMOUS,
         timeoutMs: null,
       }),
@@ -370,14 +323,14 @@ Deno.test("service: a lease without an id gets one, and its keys are sorted", as
       WRITE,
     );
   }
-  const info = await service.leases.timeToLive(lease, options);
+  const info = await service.timeToLive(lease, options);
   assertEquals([info.ttlMs, info.keys()], [5000, ["a", "b"]]);
   assertEquals((await service.revoke(lease, options)).deleted, 2);
 });
 
-Deno.test("service: strangers don't use up the reads that may wait", async () => {
-  const { service } = startSingle();
-  await service.changeUsers({ type: "enableAuth", addRoot: true }, NOW);
+Deno.test("service: unauthenticated clients don't use up the reads that may wait", async () => {
+  const { service, admin } = startSingle();
+  await admin.changeUsers({ type: "enableAuth", addRoot: true }, NOW);
   const settled = Array.from(
     { length: LIMITS.pendingReadsMax + 1 },
     (_, at) => at % 2 === 0 ? put(service, "a") : service.get("a", NOW),
@@ -389,8 +342,7 @@ Deno.test("service: strangers don't use up the reads that may wait", async () =>
 });
 
 Deno.test("service: without authentication, a node that others can reach serves only root", async () => {
-  const { group } = startSingle();
-  const service = new Service(group, defaultSettings(), { isExposed: true });
+  const { service } = startSingle({ isExposed: true });
   await assertRefuses(() => put(service, "a"), "AUTH_REQUIRED");
   await assertRefuses(() => service.get("a", NOW), "AUTH_REQUIRED");
   const user = { type: "user", name: "ann", credential: 0 } as const;
@@ -401,10 +353,10 @@ Deno.test("service: without authentication, a node that others can reach serves 
 });
 
 Deno.test("service: a watch ends when its user loses the permission in any way", async () => {
-  const { service } = startSingle();
+  const { service, admin } = startSingle();
   const root = { type: "user", name: "root", credential: 0 } as const;
   const change = (change: PlainUserChange) =>
-    service.changeUsers(change, { caller: root, timeoutMs: null });
+    admin.changeUsers(change, { caller: root, timeoutMs: null });
   await change({ type: "enableAuth", addRoot: true });
   const [user, role, keys] = ["ann", "r", { key: "a", rangeEnd: "" }] as const;
   const losses: PlainUserChange[] = [

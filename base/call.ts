@@ -1,0 +1,23 @@
+/**
+ * What the layers below the protocols know about the call of a client.
+ *
+ * @module
+ */
+
+/** The call of a client that a read is for. */
+export interface CallHandle {
+  /** True if the client doesn't need the result any more. */
+  readonly cancelled: boolean;
+  /** What the client has not read yet of all responses on its connection; undefined if unknown. */
+  readonly unsentBytes?: number;
+  /** The address of the client, with its port. */
+  getPeer?(): string;
+}
+
+/** What a call may use and wait for. */
+export interface CallLimits {
+  /** Null means the default, `requestTimeoutMs`. */
+  readonly timeoutMs: number | null;
+  /** The call of the client. Reads for cancelled calls are dropped. */
+  readonly reader?: CallHandle | undefined;
+}

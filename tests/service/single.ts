@@ -1,0 +1,89 @@
+/**
+ * The services of a node on a single replica in memory.
+ *
+ * @module
+ */
+
+import { assert } from "@std/assert";
+import { defaultSettings } from "../../base/config.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
+import { Group } from "../../group/group.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+import { KeyValueService } from "../../service/key_value_service.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import {
+  AdminService,
+  type AdminServiceOptions,
+} from "../../service/admin_service.ts";
+import { Audit } from "../../service/audit.ts";
+
+/** The services for a replica of `default` on the node n1. */
+export function servicesOf(
+  group: Group,
+  options: Partial<AdminServiceOptions> = {},
+) {
+  const settings = defaultSettings();
+  const catalogue = () => group.store.catalogue;
+  const shared = {
+    settings,
+    isExposed: false,
+    audit: new Audit(() => {}),
+    denoKvDatabases: [],
+    state: () => ({ timeMs: 0, nodes: [], groups: [] }),
+    ...options,
+  };
+  const service = new KeyValueService(group, {
+    ...shared,
+    catalogue,
+    database: DEFAULT,
+    users: null,
+    bytes: () => 0,
+    isDiskExhausted: () => false,
+    load: { unsentBytes: 0 },
+  });
+  return { group, service, admin: new AdminService(group, shared) };
+}
+
+/** Starts a group with one replica, which leads and runs its Ready cycles by itself. */
+export function startSingle(options: Partial<AdminServiceOptions> = {}) {
+  let isScheduled = false;
+  const settings = defaultSettings();
+  const group: Group = new Group({
+    id: "default",
+    member: "n1",
+    disk: new ReplicaStorage({
+      path: ":memory:",
+      bootstrap: simpleConfiguration(["n1"]),
+    }),
+    settings,
+    seed: 1,
+    origin: 1,
+    clusterId: "c",
+    tokenSecret: "",
+    outputs: {
+      send: () => {},
+      wake: () => {
+        if (isScheduled) return;
+        isScheduled = true;
+        queueMicrotask(() => {
+          isScheduled = false;
+          group.turn();
+        });
+      },
+      announceCommitAfter: () => {},
+      sendSnapshot: () => {},
+      installSnapshot: () => new KeyLoader(),
+      refused: () => {},
+      writeRefusal: () => null,
+      diskExhausted: () => false,
+      log: () => {},
+    },
+  });
+  for (let at = 0; group.core.role !== "leader"; at++) {
+    assert(at < 100, "it is not elected");
+    group.tick();
+    group.turn();
+  }
+  return servicesOf(group, options);
+}
