@@ -19,21 +19,25 @@ const IS_PACKAGE = import.meta.url.endsWith(".js");
 /** The configuration file of three local nodes. */
 const CONFIG = "config/nodes.json";
 
-/** The program that runs a node and all other commands. */
-export const MAIN_PROGRAM = pathOf(IS_PACKAGE ? "lib/main.js" : "cli/main.ts");
+/** How `deno` runs dkv. */
+export interface Program {
+  /** The module that runs a node and all other commands. */
+  readonly main: string;
+  readonly flags: readonly string[];
+  /** The modules whose packages must be downloaded before a node starts. */
+  readonly modules: readonly string[];
+}
 
-/** The flags with which `deno` runs the programs of dkv. */
-export const PROGRAM_FLAGS: readonly string[] = [
-  `--config=${pathOf("deno.json")}`,
-  ...IS_PACKAGE ? [] : [`--lock=${pathOf("deno.lock")}`, "--frozen"],
-];
-
-/** The modules whose packages must be downloaded before a node starts. npm has installed them already. */
-export const MODULES_TO_FETCH: readonly string[] = IS_PACKAGE
-  ? []
+/** @param root The absolute path of a checkout. Default: this installation. */
+export function programOf(root = pathOf("").slice(0, -1)): Program {
+  const flags = [`--config=${root}/deno.json`];
+  if (IS_PACKAGE) return { main: `${root}/lib/main.js`, flags, modules: [] };
+  const main = `${root}/cli/main.ts`;
+  flags.push(`--lock=${root}/deno.lock`, "--frozen");
   // `cli/main.ts` imports the node dynamically. `deno cache` ignores failures in such imports, so
   // `node.ts` is listed as well.
-  : [MAIN_PROGRAM, pathOf("node.ts")];
+  return { main, flags, modules: [main, `${root}/node.ts`] };
+}
 
 /** The modules of the workers: Deno loads them with the node's permissions, unlike the program itself. */
 const SOURCE_FOLDERS: readonly string[] = IS_PACKAGE

@@ -13,16 +13,11 @@
 
 import { isIpAddress } from "../base/address.ts";
 import { type Address, type Config, nodeOf } from "../base/config.ts";
-import { DkvError } from "../base/errors.ts";
+import { assert, DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/sync_directory.ts";
 import { certificatesBeside } from "./node_certificates.ts";
 import { NODE_V8_FLAGS, NODE_VARIABLES } from "./node_flags.ts";
-import {
-  MAIN_PROGRAM,
-  MODULES_TO_FETCH,
-  PROGRAM_FLAGS,
-  readableFolders,
-} from "./installation.ts";
+import { programOf, readableFolders } from "./installation.ts";
 
 /**
  * The environment variables that a node may read: those that grpc-js reads when it is imported and
@@ -57,6 +52,8 @@ const LINES_MAX = 2000;
 const LINE_CHARACTERS_MAX = 4000;
 /** How long a node may take to stop after SIGTERM. */
 const STOP_MS_MAX = 10_000;
+/** How long a node may take until it listens. */
+const START_MS_MAX = 60_000;
 
 /** The node to run. */
 export interface NodeSpec {
@@ -68,7 +65,9 @@ export interface NodeSpec {
   /** Additional arguments for `dkv node`. */
   readonly extraArgs?: readonly string[];
   /** Replaces `cli/main.ts` in tests of the launcher. */
-  readonly program?: string;
+  readonly program?: string | undefined;
+  /** The absolute path of another checkout of dkv, whose code the node runs. */
+  readonly checkout?: string | undefined;
 }
 
 /** The permission flags of a node. */
@@ -81,6 +80,7 @@ export function nodeFlags(spec: NodeSpec): string[] {
     ...certificates === null ? [] : [realPath(certificates)],
     config.path,
     ...readableFolders(),
+    ...spec.checkout === undefined ? [] : [spec.checkout],
     ...config.denoKv.databases.flatMap((one) => one.tokenFile ?? []),
   ];
   return [
@@ -115,15 +115,16 @@ function listenAddresses({ host, port, address }: Address): string[] {
 
 /** The arguments of `deno` that run a node. */
 export function nodeArgs(spec: NodeSpec): string[] {
+  const { flags, main } = programOf(spec.checkout);
   return [
     "run",
     "--quiet",
     "--no-prompt",
-    ...PROGRAM_FLAGS,
+    ...flags,
     "--cached-only",
     `--v8-flags=${NODE_V8_FLAGS}`,
     ...nodeFlags(spec),
-    spec.program ?? MAIN_PROGRAM,
+    spec.program ?? main,
     "node",
     "--id",
     spec.id,
@@ -136,10 +137,11 @@ export function nodeArgs(spec: NodeSpec): string[] {
 }
 
 /** Downloads the packages that nodes need, before several of them start at the same time. */
-export async function fetchPackages(): Promise<void> {
-  if (MODULES_TO_FETCH.length === 0) return;
+export async function fetchPackages(checkout?: string): Promise<void> {
+  const { flags, modules } = programOf(checkout);
+  if (modules.length === 0) return;
   const { success, stderr } = await new Deno.Command("deno", {
-    args: ["cache", "--quiet", ...PROGRAM_FLAGS, ...MODULES_TO_FETCH],
+    args: ["cache", "--quiet", ...flags, ...modules],
     stdin: "null",
     stdout: "null",
     stderr: "piped",
@@ -176,9 +178,10 @@ export function exitText(exit: Exit): string {
   return exit.signal ?? `exit code ${exit.code}`;
 }
 
-/** A node in its own process, running or exited. */
-export class NodeProcess {
-  readonly spec: NodeSpec;
+/** A process whose output is kept, running or exited. Disposing of it kills it. */
+export class Subprocess implements AsyncDisposable {
+  /** Its name in messages. Default: the command. */
+  readonly id: string;
   readonly pid: number;
   /** Resolves when the process has exited and all its output was read. Never rejects. */
   readonly exited: Promise<Exit>;
@@ -189,21 +192,19 @@ export class NodeProcess {
   readonly #followers = new Set<(line: string | null) => void>();
   #exit: Exit | null = null;
 
-  constructor(spec: NodeSpec) {
-    this.spec = spec;
-    this.#child = new Deno.Command("deno", {
-      args: nodeArgs(spec),
-      env: NODE_VARIABLES,
+  constructor(
+    command: string,
+    { id = command, ...options }: Deno.CommandOptions & { id?: string },
+  ) {
+    this.id = id;
+    this.#child = new Deno.Command(command, {
+      ...options,
       stdin: "null",
       stdout: "piped",
       stderr: "piped",
     }).spawn();
     this.pid = this.#child.pid;
     this.exited = this.#run();
-  }
-
-  get id(): string {
-    return this.spec.id;
   }
 
   /** Null while the process is running. */
@@ -214,6 +215,11 @@ export class NodeProcess {
   /** The newest lines of its output. */
   get lines(): readonly string[] {
     return this.#lines;
+  }
+
+  /** The newest lines as one text. */
+  get output(): string {
+    return this.#lines.map((line) => `${line}\n`).join("");
   }
 
   /** Calls `follower` with each line from now on, and with null when the process has exited. */
@@ -237,10 +243,10 @@ export class NodeProcess {
   /**
    * Waits for a line that contains `text`. Lines that were printed earlier count.
    *
-   * @throws {DkvError} `UNREACHABLE`, with the newest lines, if the node exits or the timeout
+   * @throws {DkvError} `UNREACHABLE`, with the newest lines, if the process exits or the timeout
    * expires.
    */
-  async waitForLine(text: string, timeoutMs: number): Promise<string> {
+  async waitForLine(text: string, timeoutMs = START_MS_MAX): Promise<string> {
     const found = this.#lines.find((line) => line.includes(text));
     if (found !== undefined) return found;
     const { promise, resolve } = Promise.withResolvers<string | null>();
@@ -275,6 +281,11 @@ export class NodeProcess {
     return exit;
   }
 
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.kill("SIGKILL");
+    await this.exited;
+  }
+
   async #run(): Promise<Exit> {
     const [status] = await Promise.all([
       this.#child.status,
@@ -304,12 +315,100 @@ export class NodeProcess {
   }
 }
 
-/** Stops nodes in parallel. */
-export async function stopAll(
-  nodes: Iterable<NodeProcess>,
-  timeoutMs: number = STOP_MS_MAX,
-): Promise<Exit[]> {
-  return await Promise.all(Array.from(nodes, (node) => node.stop(timeoutMs)));
+/** A node in its own process. */
+export class NodeProcess extends Subprocess {
+  readonly spec: NodeSpec;
+
+  constructor(spec: NodeSpec) {
+    super("deno", { id: spec.id, args: nodeArgs(spec), env: NODE_VARIABLES });
+    this.spec = spec;
+  }
+}
+
+/** Starts, kills and restarts the nodes of a cluster on this machine. */
+export class ClusterLauncher {
+  readonly #specOf: (id: string) => NodeSpec;
+  readonly #processes = new Map<string, NodeProcess>();
+  #isStopped = false;
+
+  /** @param specOf Called at each start of a node. */
+  constructor(specOf: (id: string) => NodeSpec) {
+    this.#specOf = specOf;
+  }
+
+  /** The latest process of each node, which may have exited. */
+  get processes(): ReadonlyMap<string, NodeProcess> {
+    return this.#processes;
+  }
+
+  /** The latest process of a node that has been started. */
+  node(id: string): NodeProcess {
+    const node = this.#processes.get(id);
+    assert(node !== undefined, `No node ${id}`);
+    return node;
+  }
+
+  /**
+   * Starts a stopped or new node, which may have to wait for others before it listens.
+   *
+   * @throws {DkvError} `CANCELLED` after {@linkcode stopAll}, so that an interrupted program leaves no
+   * process behind.
+   */
+  launch(id: string, moreArgs: readonly string[] = []): NodeProcess {
+    if (this.#isStopped) {
+      throw new DkvError("CANCELLED", "The cluster has ended");
+    }
+    assert(this.#processes.get(id)?.exit !== null, `${id} is still running`);
+    const spec = this.#specOf(id);
+    const extraArgs = [...spec.extraArgs ?? [], ...moreArgs];
+    this.#processes.set(id, new NodeProcess({ ...spec, extraArgs }));
+    return this.node(id);
+  }
+
+  /** Starts a stopped or new node with its existing data, and waits until it listens. */
+  async restart(id: string, moreArgs: readonly string[] = []): Promise<void> {
+    await this.launch(id, moreArgs).waitForLine(LISTENING);
+  }
+
+  /** Kills a node and waits until its process has exited. */
+  async kill(id: string, signal: Deno.Signal = "SIGKILL"): Promise<Exit> {
+    this.node(id).kill(signal);
+    return await this.node(id).exited;
+  }
+
+  /** Stops all nodes for good, in parallel. See {@linkcode Subprocess.stop}. */
+  async stopAll(timeoutMs?: number): Promise<void> {
+    this.#isStopped = true;
+    await Promise.all(
+      this.#processes.values().map((one) => one.stop(timeoutMs)),
+    );
+  }
+}
+
+/** Returns addresses of 127.0.0.1 whose ports are free at the moment. They aren't reserved. */
+export function freeAddresses(count: number): string[] {
+  const listeners = Array.from(
+    { length: count },
+    () => Deno.listen({ hostname: "127.0.0.1", port: 0 }),
+  );
+  for (const listener of listeners) listener.close();
+  return listeners.map(({ addr }) => `127.0.0.1:${addr.port}`);
+}
+
+/** Runs `deno` with the output and the signals of this process, and returns its exit code. */
+export async function runInForeground(
+  args: string[],
+  env: Record<string, string> = {},
+): Promise<number> {
+  const child = new Deno.Command("deno", { args, env, stdin: "null" }).spawn();
+  let isRunning = true;
+  onStop((signal) => {
+    // After Ctrl-C the terminal sends SIGINT to the child itself.
+    if (isRunning && signal !== "SIGINT") child.kill(signal);
+  });
+  const { code } = await child.status;
+  isRunning = false;
+  return code;
 }
 
 /** Calls `stop` for each SIGINT (Ctrl-C), SIGTERM and SIGHUP. */
@@ -323,6 +422,16 @@ export function onStop(stop: (signal: Deno.Signal) => void): void {
 /** The arguments of a task. `deno task node -- --id node1` includes the two dashes, which are dropped. */
 export function taskArgs(args: readonly string[]): readonly string[] {
   return args[0] === "--" ? args.slice(1) : args;
+}
+
+/** Splits the arguments of a task into its subcommand, if there is one, and the rest. */
+export function subcommandOf(
+  all: readonly string[],
+): { name?: string; args: readonly string[] } {
+  const [name = "-", ...rest] = taskArgs(all);
+  return name.startsWith("-")
+    ? { args: taskArgs(all) }
+    : { name, args: taskArgs(rest) };
 }
 
 /**

@@ -2,7 +2,7 @@
  * Refuses runtimes with bugs that break dkv: SQLite before 3.51.3 can corrupt its write-ahead log
  * (https://sqlite.org/wal.html#walresetbug).
  *
- * It refuses none because of TLS: nodes pass its soak test, `deno task soak`, on all supported versions.
+ * It refuses none because of TLS: nodes pass its soak test, `deno task torture tls`, on all supported versions.
  * Those before 2.9.5 panic when a `TLSSocket` writes after the socket below it was destroyed, so
  * `server/listener.ts` never lets that happen.
  *

@@ -21,12 +21,12 @@ import { type Config, readConfig } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import {
   BECAME_LEADER,
+  ClusterLauncher,
   exitText,
   fetchPackages,
   LISTENING,
-  NodeProcess,
+  type NodeProcess,
   onStop,
-  stopAll,
   taskArgs,
 } from "../cli/launch.ts";
 import { defaultConfig, typed } from "../cli/installation.ts";
@@ -149,9 +149,9 @@ async function run(config: Config, data: string): Promise<number> {
   print(
     `starting ${config.nodes.length} nodes with data in ${data}/; press Ctrl-C to stop`,
   );
-  const nodes = config.nodes.map(({ id }) =>
-    new NodeProcess({ config, id, dataDir: `${data}/${id}` })
-  );
+  const specOf = (id: string) => ({ config, id, dataDir: `${data}/${id}` });
+  const launcher = new ClusterLauncher(specOf);
+  const nodes = config.nodes.map(({ id }) => launcher.launch(id));
   const announce = createAnnouncer(config);
   let stopping = false;
   const width = Math.max(...nodes.map((node) => node.id.length));
@@ -187,12 +187,10 @@ async function run(config: Config, data: string): Promise<number> {
   }
   print("stopping");
   const running = nodes.filter((node) => node.exit === null);
-  const exits = await stopAll(running);
-  const failed = running.filter((node, at) => {
-    const exit = exits[at];
-    return exit !== undefined && hasListened(node) &&
-      (exit.code !== 0 || exit.signal !== null);
-  });
+  await launcher.stopAll();
+  const failed = running.filter(hasListened).filter(({ exit }) =>
+    exit?.code !== 0
+  );
   for (const node of failed) {
     if (node.exit) print(red(`${node.id} exited with ${exitText(node.exit)}`));
   }

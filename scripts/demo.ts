@@ -87,7 +87,7 @@ async function run(
     : parseAddresses(where);
   const cluster = addresses.length > 0
     ? await DemoCluster.connect(addresses)
-    : DemoCluster.createPrivate(privateAddresses, tempDir);
+    : new DemoCluster(privateAddresses, tempDir);
   const running = runSteps(cluster, { report, isNamed: where !== undefined });
   // After Ctrl-C the steps fail because the cluster is gone. That error is ignored.
   running.catch(() => {});

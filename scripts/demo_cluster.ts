@@ -6,15 +6,9 @@
  */
 
 import { type Client, connect, type NodeStatus } from "../client/client.ts";
-import { parseConfig, readConfig } from "../base/config.ts";
+import { readConfig } from "../base/config.ts";
 import { assert, DkvError } from "../base/errors.ts";
-import {
-  fetchPackages,
-  LISTENING,
-  NodeProcess,
-  type NodeSpec,
-  stopAll,
-} from "../cli/launch.ts";
+import { ClusterLauncher, fetchPackages } from "../cli/launch.ts";
 
 /** A node of the cluster. */
 export interface DemoNode {
@@ -24,7 +18,6 @@ export interface DemoNode {
   readonly client: Client;
 }
 
-const START_MS_MAX = 20_000;
 const WAIT_MS_MAX = 15_000;
 const PROBE_MS = 1000;
 const POLL_MS = 10;
@@ -68,29 +61,24 @@ export class DemoCluster implements AsyncDisposable {
   /** Where to start private nodes; empty if the cluster is running already. */
   readonly #addresses: readonly string[];
   readonly #tempDir: string;
-  readonly #processes = new Map<string, NodeProcess>();
+  /** The processes of a private cluster. */
+  readonly launcher = new ClusterLauncher((id) => ({
+    config: readConfig(`${this.#directory}/nodes.json`),
+    id,
+    dataDir: `${this.#directory}/${id}`,
+  }));
   readonly #clients = new Set<Client>();
   #directory = "";
   /** The parent of `#directory`, if the demo has created it. */
   #createdRoot = "";
   #closed = false;
 
-  private constructor(addresses: readonly string[], tempDir: string) {
+  /** A private cluster gets a new directory in `tempDir`, when {@linkcode start} is called. */
+  constructor(addresses: readonly string[], tempDir: string) {
     this.#addresses = addresses;
     this.#tempDir = tempDir;
     this.isPrivate = addresses.length > 0;
     this.prefix = `demo/${crypto.randomUUID().slice(0, 8)}/`;
-  }
-
-  /**
-   * A private cluster with data in a new directory in `tempDir`, to be started with
-   * {@linkcode DemoCluster.start}.
-   */
-  static createPrivate(
-    addresses: readonly string[],
-    tempDir: string,
-  ): DemoCluster {
-    return new DemoCluster(addresses, tempDir);
   }
 
   /** Connects to a running cluster. */
@@ -115,7 +103,8 @@ export class DemoCluster implements AsyncDisposable {
   /** Starts a node at each address, with data in a temporary directory. */
   async start(): Promise<void> {
     await fetchPackages();
-    this.#refuseClosed();
+    // An interrupted demo goes on until it notices; it must not create files.
+    if (this.#closed) throw new DkvError("CANCELLED", "The demo has ended");
     const dir = this.#tempDir;
     if (makeDirectory(dir)) this.#createdRoot = dir;
     this.#directory = Deno.makeTempDirSync({ dir, prefix: "dkv-demo-" });
@@ -126,11 +115,7 @@ export class DemoCluster implements AsyncDisposable {
     const path = `${this.#directory}/nodes.json`;
     const text = JSON.stringify({ cluster: "demo", nodes: specs });
     Deno.writeTextFileSync(path, text);
-    const config = parseConfig(text, path);
-    for (const { id } of specs) {
-      this.#spawn({ config, id, dataDir: `${this.#directory}/${id}` });
-    }
-    for (const node of this.#processes.values()) await listens(node);
+    await Promise.all(specs.map(({ id }) => this.launcher.restart(id)));
     const nodes: DemoNode[] = [];
     for (const { id, address } of specs) {
       nodes.push({ id, address, client: await this.client([address]) });
@@ -143,11 +128,6 @@ export class DemoCluster implements AsyncDisposable {
     const client = await connect(addresses);
     this.#clients.add(client);
     return client;
-  }
-
-  /** The process id of a node of a private cluster. */
-  pid(id: string): number {
-    return this.#process(id).pid;
   }
 
   node(id: string): DemoNode {
@@ -167,18 +147,6 @@ export class DemoCluster implements AsyncDisposable {
     });
   }
 
-  /** Kills a node with SIGKILL. */
-  async kill(id: string): Promise<void> {
-    this.#process(id).kill("SIGKILL");
-    await this.#process(id).exited;
-  }
-
-  /** Starts a killed node again with the same data directory. */
-  async restart(id: string): Promise<void> {
-    this.#spawn(this.#process(id).spec);
-    await listens(this.#process(id));
-  }
-
   /** Stops the private nodes and deletes their files, or deletes the keys of the demo. */
   async [Symbol.asyncDispose](): Promise<void> {
     this.#closed = true;
@@ -189,28 +157,12 @@ export class DemoCluster implements AsyncDisposable {
       }
     } finally {
       for (const client of this.#clients) await client.close();
-      await stopAll(this.#processes.values(), 0);
+      await this.launcher.stopAll(0);
       if (this.#directory !== "") {
         Deno.removeSync(this.#directory, { recursive: true });
       }
       if (this.#createdRoot !== "") removeIfEmpty(this.#createdRoot);
     }
-  }
-
-  #process(id: string): NodeProcess {
-    const node = this.#processes.get(id);
-    assert(node !== undefined, `No process for ${id}`);
-    return node;
-  }
-
-  /** An interrupted demo goes on until it notices; it must not start new processes. */
-  #refuseClosed(): void {
-    if (this.#closed) throw new DkvError("CANCELLED", "The demo has ended");
-  }
-
-  #spawn(spec: NodeSpec): void {
-    this.#refuseClosed();
-    this.#processes.set(spec.id, new NodeProcess(spec));
   }
 }
 
@@ -238,10 +190,6 @@ export async function runningNodes(path: string): Promise<string[]> {
     }
   }));
   return found.flat();
-}
-
-async function listens(node: NodeProcess): Promise<void> {
-  await node.waitForLine(LISTENING, START_MS_MAX);
 }
 
 /** Returns false if the directory exists already. */

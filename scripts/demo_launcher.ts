@@ -8,8 +8,8 @@
 import { parseArgs } from "@std/cli/parse-args";
 import { readConfig } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { defaultConfig, PROGRAM_FLAGS } from "../cli/installation.ts";
-import { onStop, taskArgs } from "../cli/launch.ts";
+import { defaultConfig, programOf } from "../cli/installation.ts";
+import { freeAddresses, runInForeground, taskArgs } from "../cli/launch.ts";
 import { parseAddresses } from "../client/addresses.ts";
 
 const PRIVATE_NODES = 3;
@@ -22,23 +22,15 @@ async function main(): Promise<number> {
   const args = given === undefined ? taskArgs(Deno.args) : others;
   const privateAddresses = freeAddresses(PRIVATE_NODES);
   const net = [...privateAddresses, ...runningNodes(args)].join(",");
-  const child = new Deno.Command("deno", {
-    args: [
-      ...["run", "-q", ...PROGRAM_FLAGS, "--no-prompt", "-P=demo"],
-      `--allow-net=${net}`,
-      `--allow-write=${tempDir.replaceAll(",", ",,")}`,
-      pathOf("./demo.ts"),
-      `--temp-dir=${tempDir}`,
-      `--private-addresses=${privateAddresses.join(",")}`,
-      ...args,
-    ],
-  }).spawn();
-  onStop((signal) => {
-    // After Ctrl-C the terminal sends SIGINT to the demo itself.
-    if (signal !== "SIGINT") child.kill(signal);
-  });
-  const { code } = await child.status;
-  return code;
+  return await runInForeground([
+    ...["run", "-q", ...programOf().flags, "--no-prompt", "-P=demo"],
+    `--allow-net=${net}`,
+    `--allow-write=${tempDir.replaceAll(",", ",,")}`,
+    pathOf("./demo.ts"),
+    `--temp-dir=${tempDir}`,
+    `--private-addresses=${privateAddresses.join(",")}`,
+    ...args,
+  ]);
 }
 
 /** The addresses at which the demo may look for a running cluster. */
@@ -53,17 +45,6 @@ function runningNodes(args: readonly string[]): string[] {
     if (error instanceof DkvError) return [];
     throw error;
   }
-}
-
-/** Finds ports that are free at the moment. */
-function freeAddresses(count: number): string[] {
-  const listeners = Array.from(
-    { length: count },
-    () => Deno.listen({ hostname: "127.0.0.1", port: 0 }),
-  );
-  const addresses = listeners.map(({ addr }) => `127.0.0.1:${addr.port}`);
-  for (const listener of listeners) listener.close();
-  return addresses;
 }
 
 function pathOf(name: string): string {

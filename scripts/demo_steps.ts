@@ -243,9 +243,9 @@ export async function crash(context: DemoContext): Promise<void> {
   await watch.started();
   const load = new Load(clients, { prefix, writers: WRITERS });
   await elapsed(load, LOAD_MS);
-  const pid = cluster.pid(killed);
+  const { pid } = cluster.launcher.node(killed);
   const killedMs = load.elapsedMs;
-  await cluster.kill(killed);
+  await cluster.launcher.kill(killed);
   const leader = await cluster.leader(others);
   // Acknowledgements that the leader sent before it died may still arrive; they don't end the gap.
   const electedMs = load.elapsedMs;
@@ -322,7 +322,7 @@ async function restart(
 ): Promise<void> {
   report.step(`Restart ${killed} with its old data`);
   const startedMs = performance.now();
-  await cluster.restart(killed);
+  await cluster.launcher.restart(killed);
   const states = await agreed(cluster);
   const tookMs = performance.now() - startedMs;
   statusTable(report, states);

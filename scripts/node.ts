@@ -8,7 +8,12 @@
 import { parseArgs } from "@std/cli/parse-args";
 import { type Config, nodeOf, readConfig } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { fetchPackages, nodeArgs, onStop, taskArgs } from "../cli/launch.ts";
+import {
+  fetchPackages,
+  nodeArgs,
+  runInForeground,
+  taskArgs,
+} from "../cli/launch.ts";
 import { NODE_VARIABLES } from "../cli/node_flags.ts";
 
 const USAGE = `Usage: deno task node -- --id ID [OPTIONS]
@@ -50,17 +55,8 @@ async function main(): Promise<number> {
     .map(([name, value]: [string, unknown]) =>
       `--${name}${value === true ? "" : `=${value}`}`
     );
-  const child = new Deno.Command("deno", {
-    args: nodeArgs({ config, id, dataDir, extraArgs }),
-    env: NODE_VARIABLES,
-    stdin: "null",
-  }).spawn();
-  onStop((signal) => {
-    // After Ctrl-C the terminal sends SIGINT to the node itself.
-    if (signal !== "SIGINT") child.kill(signal);
-  });
-  const { code } = await child.status;
-  return code;
+  const args = nodeArgs({ config, id, dataDir, extraArgs });
+  return await runInForeground(args, NODE_VARIABLES);
 }
 
 Deno.exit(await main());

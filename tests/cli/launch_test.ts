@@ -22,7 +22,6 @@ import {
   NodeProcess,
   type NodeSpec,
   READABLE_VARIABLES,
-  stopAll,
   taskArgs,
 } from "../../cli/launch.ts";
 import { type Need, needs, type TempDir, tempDir } from "../harness/needs.ts";
@@ -203,7 +202,7 @@ needs(LAUNCH_NEEDS, "launch: a node runs under exactly its flags", async () => {
       ffi: "prompt",
     });
   } finally {
-    const [exit] = await stopAll([node]);
+    const exit = await node.stop();
     assertEquals(exit, { code: 0, signal: null });
   }
   assertEquals(node.lines.at(-1), "bye");

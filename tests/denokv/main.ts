@@ -1,10 +1,10 @@
 /**
- * `deno task kv:diff` and `deno task kv:bars`: tests of Deno KV on a cluster that they start.
+ * `deno task diff denokv` and `deno task torture denokv`: tests of Deno KV on a cluster that they start.
  *
- *     diff   runs random sequences of 40 operations on the cluster and on `:memory:`; all results
- *            must be equal
- *     bars   measures how many values a client can set per second, and lets 16 clients increment a
- *            key while the leader is killed repeatedly
+ *     diff     runs random sequences of 40 operations on the cluster and on `:memory:`; all results
+ *              must be equal
+ *     torture  measures how many values a client can set per second, and lets 16 clients increment a
+ *              key while the leader is killed repeatedly
  *
  * If its connection breaks, a client sends a write again without telling the program. If the write
  * has a check, the second one fails. Sums without a check go through a balancer that counts the
@@ -19,8 +19,8 @@ import { TestCluster } from "../harness/cluster.ts";
 import { Balancer } from "./balancer.ts";
 import { lastLine, run, start } from "./process.ts";
 
-const USAGE = `Usage: deno task kv:diff [-- --seed N --sequences 5000]
-       deno task kv:bars [-- --seconds 30 --every 5 --only add|check|set]`;
+const USAGE = `Usage: deno task diff denokv [--seed N --sequences 5000]
+       deno task torture denokv [--seconds 30 --every 5 --only add|check|set]`;
 const CLIENTS = 16;
 const LOOPS = 64;
 
@@ -50,7 +50,7 @@ async function main(): Promise<number> {
       },
     },
   );
-  if (help || mode !== "diff" && mode !== "bars") {
+  if (help || mode !== "diff" && mode !== "torture") {
     console.log(USAGE);
     return help ? 0 : 2;
   }

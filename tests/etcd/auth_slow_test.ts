@@ -8,7 +8,7 @@ import {
 } from "../harness/cluster.ts";
 import { EtcdClient } from "./client.ts";
 import { programTest, run } from "../harness/programs.ts";
-import { Etcd } from "./real_etcd.ts";
+import { startEtcd } from "./real_etcd.ts";
 import { bytes } from "../harness/load.ts";
 
 const PASSWORD = "correct horse battery staple";
@@ -147,7 +147,7 @@ programTest(
   "etcd/auth: AuthEnable needs the user root with the role root, as in etcd",
   async () => {
     const cluster = await import("../harness/cluster.ts");
-    await using etcd = await Etcd.start();
+    await using etcd = await startEtcd();
     await using dkv = await cluster.TestCluster.start({ nodes: 1 });
     using left = await EtcdClient.open(etcd.address);
     using right = await EtcdClient.open(dkv.address("node1"));

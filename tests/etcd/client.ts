@@ -7,10 +7,9 @@
 
 import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
-import type { Methods } from "../../bench/grpc_client.ts";
+import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 
 const CALL_TIMEOUT_MS = 10_000;
-const MESSAGE_BYTES_MAX = 64 * 1024 * 1024;
 
 /** A message from the server. */
 export type Message = Readonly<Record<string, unknown>>;
@@ -53,32 +52,17 @@ export interface WireMember {
 /** Methods are named by service and method, without the package: `KV.Put`. */
 export class EtcdClient implements Disposable {
   readonly address: string;
-  readonly #grpc: typeof Grpc;
-  readonly #methods: Methods;
-  readonly #client: Grpc.Client;
+  readonly #client: GrpcClient;
   /** The token of the logged-in user. Each call sends it, unless it is empty. */
   token = "";
 
-  private constructor(address: string, grpc: typeof Grpc, methods: Methods) {
+  private constructor(address: string, client: GrpcClient) {
     this.address = address;
-    this.#grpc = grpc;
-    this.#methods = methods;
-    this.#client = new grpc.Client(address, grpc.credentials.createInsecure(), {
-      "grpc.use_local_subchannel_pool": 1,
-      "grpc.max_receive_message_length": MESSAGE_BYTES_MAX,
-      "grpc.max_send_message_length": MESSAGE_BYTES_MAX,
-    });
+    this.#client = client;
   }
 
   static async open(address: string): Promise<EtcdClient> {
-    // Not at the top: importing grpc-js needs permissions that not every test run has.
-    const grpc = await import("@grpc/grpc-js");
-    const { methodsOf } = await import("../../bench/grpc_client.ts");
-    const protos = ["rpc", "lock", "election"];
-    const methods = methodsOf(
-      protos.map((name) => `../proto/etcd/${name}.proto`),
-    );
-    return new EtcdClient(address, grpc, methods);
+    return new EtcdClient(address, await GrpcClient.open(address, ETCD_API));
   }
 
   /** Resolves with the response; rejects if the call fails. */
@@ -95,29 +79,20 @@ export class EtcdClient implements Disposable {
   }
 
   begin(name: string, request: object): PendingCall {
-    const { path, requestSerialize, responseDeserialize } = this.#method(name);
-    const { promise, resolve } = Promise.withResolvers<Outcome>();
-    const call = this.#client.makeUnaryRequest(
-      path,
-      requestSerialize,
-      responseDeserialize,
-      request,
-      this.#metadata(),
-      { deadline: Date.now() + CALL_TIMEOUT_MS },
-      (error, response) =>
-        resolve(
-          error
-            ? this.#errorOf(error)
-            : { response: toPlain(response) as Message },
-        ),
+    const abort = new AbortController();
+    const outcome = this.#client.unary(name, request, {
+      timeoutMs: CALL_TIMEOUT_MS,
+      metadata: this.#metadata(),
+      signal: abort.signal,
+    }).then(
+      (response) => ({ response: toPlain(response) as Message }),
+      (error) => this.#errorOf(error),
     );
-    return { outcome: promise, cancel: () => call.cancel() };
+    return { outcome, cancel: () => abort.abort() };
   }
 
-  #metadata(): Grpc.Metadata {
-    const metadata = new this.#grpc.Metadata();
-    if (this.token !== "") metadata.set("token", this.token);
-    return metadata;
+  #metadata(): Record<string, string> {
+    return this.token === "" ? {} : { token: this.token };
   }
 
   /** A stream of responses to one request. */
@@ -125,27 +100,21 @@ export class EtcdClient implements Disposable {
     name: string,
     request: object = {},
   ): Grpc.ClientReadableStream<Message> {
-    const { path, requestSerialize, responseDeserialize } = this.#method(name);
-    return this.#client.makeServerStreamRequest(
+    const [path, encode, decode] = this.#client.method(name);
+    const plain = (bytes: Buffer) => toPlain(decode(bytes)) as Message;
+    return this.#client.client.makeServerStreamRequest(
       path,
-      requestSerialize,
-      (bytes: Buffer) => toPlain(responseDeserialize(bytes)) as Message,
+      encode,
+      plain,
       request,
     );
   }
 
   duplex(name: string, listener: StreamListener): DuplexStream {
-    const { path, requestSerialize, responseDeserialize } = this.#method(name);
-    const call = this.#client.makeBidiStreamRequest(
-      path,
-      requestSerialize,
-      responseDeserialize,
-      this.#metadata(),
-    );
+    const call = this.#client.duplex(name, this.#metadata());
     call.on("data", (message) => {
       listener.onMessage(toPlain(message) as Message);
     });
-    call.on("error", () => {}); // Reported by the status too.
     call.on("status", (status) => {
       listener.onEnd(status.code === 0 ? null : this.#errorOf(status));
     });
@@ -157,25 +126,16 @@ export class EtcdClient implements Disposable {
   }
 
   close(): void {
-    this.#client.close();
+    this.#client[Symbol.dispose]();
   }
 
   [Symbol.dispose](): void {
     this.close();
   }
 
-  #method(name: string): Grpc.MethodDefinition<object, object> {
-    const method = this.#methods.get(name);
-    if (method === undefined) throw new Error(`No method ${name}`);
-    return method;
-  }
-
-  #errorOf({ code, details }: Partial<Grpc.StatusObject>): Outcome {
+  #errorOf({ code, details }: Grpc.StatusObject): Outcome {
     return {
-      error: {
-        code: this.#grpc.status[code ?? this.#grpc.status.UNKNOWN] ?? "UNKNOWN",
-        message: details ?? "no details",
-      },
+      error: { code: this.#client.grpc.status[code], message: details },
     };
   }
 }

@@ -26,7 +26,7 @@ export interface Difference {
   readonly right: Exchange | null;
 }
 
-/** All differences that are not reported. `deno task etcd:diff -- --help` prints them. */
+/** All differences that are not reported. `deno task diff etcd -- --help` prints them. */
 export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
   {
     what: "header.cluster_id, header.member_id, header.raft_term",

@@ -1,5 +1,5 @@
 /**
- * `deno task etcd:diff`: sends the same random requests to dkv and to a real etcd, and compares
+ * `deno task diff etcd`: sends the same random requests to dkv and to a real etcd, and compares
  * every field of every response.
  *
  * @module
@@ -12,10 +12,10 @@ import { generate } from "./generate.ts";
 import { Pair } from "./pair.ts";
 import { comparePermissions } from "./permissions.ts";
 import { missingProgram } from "../harness/programs.ts";
-import { Etcd } from "./real_etcd.ts";
+import { startEtcd } from "./real_etcd.ts";
 import type { Step } from "./steps.ts";
 
-const USAGE = `Usage: deno task etcd:diff -- [options]
+const USAGE = `Usage: deno task diff etcd -- [options]
 
 Starts etcd and dkv, sends the same random sequences of requests to both, and compares every field
 of every response. The exit status is 0 if there is no difference.
@@ -143,7 +143,7 @@ async function main(): Promise<void> {
   if (args["help"] === true) return console.log(usage());
   const missing = missingProgram("etcd");
   if (missing !== null) {
-    console.error(`etcd:diff: ${missing}`);
+    console.error(`diff etcd: ${missing}`);
     Deno.exitCode = 2;
     return;
   }
@@ -157,7 +157,7 @@ async function main(): Promise<void> {
     differencesMax: number("differences", 5),
   };
   const against = String(args["against"] ?? "dkv");
-  await using etcd = await Etcd.start();
+  await using etcd = await startEtcd();
   await using other = await startOther(
     against,
     number("nodes", 3),
@@ -166,7 +166,7 @@ async function main(): Promise<void> {
   const replayed = args["replay"];
   if (replayed !== undefined) return await replay(pair, String(replayed));
   console.log(
-    `etcd:diff: seed ${options.seed}; left: etcd, right: ${against}`,
+    `diff etcd: seed ${options.seed}; left: etcd, right: ${against}`,
   );
   try {
     const summary = await compareServers(pair, options, console.log);
@@ -180,7 +180,7 @@ async function main(): Promise<void> {
       `requests of users: ${allowed} allowed, ${refused} refused, no difference`,
     );
   } catch (error) {
-    console.error(`etcd printed last:\n${etcd.output}`);
+    console.error(`etcd printed last:\n${etcd.processes[0]?.output}`);
     throw error;
   }
 }
@@ -197,7 +197,7 @@ async function printSummary(
       one.steps.map((step) => `${JSON.stringify(step)}\n`).join(""),
     );
     console.log(
-      `to play sequence ${one.sequence} again: deno task etcd:diff -- --replay ${path}`,
+      `to play sequence ${one.sequence} again: deno task diff etcd -- --replay ${path}`,
     );
   }
   console.log(
@@ -221,7 +221,7 @@ async function replay(pair: Pair, path: string): Promise<void> {
 }
 
 async function startOther(name: string, nodes: number): Promise<Other> {
-  if (name === "etcd") return await Etcd.start();
+  if (name === "etcd") return await startEtcd();
   if (name !== "dkv") {
     return { address: name, [Symbol.asyncDispose]: () => Promise.resolve() };
   }

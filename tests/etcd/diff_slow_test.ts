@@ -1,7 +1,7 @@
 /**
  * The differential fuzzer of the etcd API: a short run against etcd, and tests of the fuzzer itself,
  * which must notice every difference and find a short sequence for it. A longer run:
- * `deno task etcd:diff`.
+ * `deno task diff etcd`.
  */
 
 import {
@@ -19,7 +19,7 @@ import { generate } from "./generate.ts";
 import { Pair } from "./pair.ts";
 import { type Exchange, Player } from "./play.ts";
 import { programTest } from "../harness/programs.ts";
-import { Etcd } from "./real_etcd.ts";
+import { startEtcd } from "./real_etcd.ts";
 
 /** A run that is short enough for a test. */
 const SLICE = { first: 0, sequences: 12, requests: 50, differencesMax: 1 };
@@ -29,7 +29,7 @@ programTest(
   ["etcd"],
   "etcd/diff: dkv responds like etcd",
   async () => {
-    await using etcd = await Etcd.start();
+    await using etcd = await startEtcd();
     await using cluster = await TestCluster.start({ nodes: 1 });
     using pair = await Pair.open(etcd.address, cluster.address("node1"));
     const { found, sequences } = await compareServers(pair, {
@@ -49,8 +49,8 @@ programTest(
   ["etcd"],
   "etcd/diff: finds an etcd with another limit, and a short sequence that shows it",
   async () => {
-    await using etcd = await Etcd.start();
-    await using other = await Etcd.start({ args: ["--max-txn-ops=3"] });
+    await using etcd = await startEtcd();
+    await using other = await startEtcd({ args: ["--max-txn-ops=3"] });
     using pair = await Pair.open(etcd.address, other.address);
     const { found: [found] } = await compareServers(pair, {
       ...SLICE,
@@ -72,7 +72,7 @@ programTest(
   ["etcd"],
   "etcd/diff: notices a change of any field of any response",
   async () => {
-    await using etcd = await Etcd.start();
+    await using etcd = await startEtcd();
     using player = new Player(await EtcdClient.open(etcd.address));
     let noticed = 0;
     for (let sequence = 0; sequence < 4; sequence++) {
@@ -129,7 +129,7 @@ programTest(
   ["etcd"],
   "etcd/diff: events that are too large for one watch response arrive in fragments",
   async () => {
-    await using etcd = await Etcd.start();
+    await using etcd = await startEtcd();
     await using cluster = await TestCluster.start({ nodes: 1 });
     using left = await EtcdClient.open(etcd.address);
     using right = await EtcdClient.open(cluster.address("node1"));

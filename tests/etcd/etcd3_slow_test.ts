@@ -6,7 +6,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { TestCluster } from "../harness/cluster.ts";
 import { missingProgram } from "../harness/programs.ts";
-import { Etcd } from "./real_etcd.ts";
+import { startEtcd } from "./real_etcd.ts";
 import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
 import { cannotFetch, outcomeOf } from "../harness/outcome.ts";
 
@@ -68,7 +68,7 @@ needs(
 /** What the program prints on a real etcd; null if etcd is not installed. */
 async function onEtcd(): Promise<string[] | null> {
   if (missingProgram("etcd") !== null) return null;
-  await using etcd = await Etcd.start();
+  await using etcd = await startEtcd();
   return await linesOf([etcd.address]);
 }
 

@@ -12,7 +12,7 @@ import {
 import { COMMANDS, LEFT_OUT } from "./etcdctl_commands.ts";
 import { OutputReader, runOn } from "../harness/dkv.ts";
 import { programTest, run } from "../harness/programs.ts";
-import { Etcd } from "./real_etcd.ts";
+import { startEtcd } from "./real_etcd.ts";
 import { tempDir } from "../harness/needs.ts";
 
 /** How long a change may take to arrive in a mirror. */
@@ -24,7 +24,7 @@ programTest(
   ["etcd", "etcdctl"],
   "etcd: every subcommand of etcdctl prints the same on dkv and on etcd",
   async () => {
-    await using etcd = await Etcd.start({ name: "node1" });
+    await using etcd = await startEtcd({ names: ["node1"] });
     await using cluster = await TestCluster.start({
       nodes: 1,
       // The commands add and update members at these addresses.
@@ -87,7 +87,7 @@ programTest(
   ["etcd", "etcdctl"],
   "etcd: etcdctl make-mirror copies from etcd to dkv and back",
   async () => {
-    await using etcd = await Etcd.start();
+    await using etcd = await startEtcd();
     await using cluster = await TestCluster.start({ nodes: 1 });
     const dkv = cluster.address("node1");
     await Promise.all([mirror(etcd.address, dkv), mirror(dkv, etcd.address)]);

@@ -3,7 +3,7 @@
 import { assert } from "@std/assert";
 import { programTest } from "../harness/programs.ts";
 import { comparePermissions } from "./permissions.ts";
-import { Etcd } from "./real_etcd.ts";
+import { startEtcd } from "./real_etcd.ts";
 
 const REQUESTS = 800;
 
@@ -12,7 +12,7 @@ programTest(
   "etcd/permissions: users may do the same as in etcd, while their roles change",
   async () => {
     const { TestCluster } = await import("../harness/cluster.ts");
-    await using etcd = await Etcd.start();
+    await using etcd = await startEtcd();
     await using dkv = await TestCluster.start({ nodes: 1 });
     const { allowed, refused } = await comparePermissions(
       [etcd.address, dkv.address("node1")],

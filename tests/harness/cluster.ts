@@ -13,29 +13,27 @@
  *
  *     node1 ──▶ proxy(node1, node2) ──▶ node2        node2 ──▶ proxy(node2, node1) ──▶ node1
  *
- * grpc-js reads the environment when it is imported, so this module imports it dynamically.
- *
  * @module
  */
 
-import { Buffer } from "node:buffer";
-import type * as Grpc from "@grpc/grpc-js";
 import type { TlsOptions } from "../../client/operation.ts";
 import type { KeyPair } from "../../tls/issuer.ts";
 import { assert } from "@std/assert";
-import { parseConfig, type Settings } from "../../base/config.ts";
+import { readConfig, type Settings } from "../../base/config.ts";
 import { parentDirectory } from "../../base/sync_directory.ts";
 import {
+  ClusterLauncher,
   type Exit,
   exitText,
   fetchPackages,
-  LISTENING,
-  NodeProcess,
+  freeAddresses,
   type NodeSpec,
-  stopAll,
 } from "../../cli/launch.ts";
 import { CLUSTER_NEEDS, needs, type TempDir, tempDir } from "./needs.ts";
 import { type Direction, Proxy } from "./proxy.ts";
+import { GrpcClient } from "./grpc_client.ts";
+
+export { freeAddresses };
 
 /** Options of {@linkcode TestCluster.start}. */
 export interface TestClusterOptions {
@@ -61,6 +59,8 @@ export interface TestClusterOptions {
   readonly dataDir?: (id: string) => string;
   /** The program to run instead of `cli/main.ts`. */
   readonly program?: string;
+  /** Returns the absolute path of another checkout for a node to run. Called at each of its starts. */
+  readonly checkout?: (id: string) => string | undefined;
 }
 
 /** Options of {@linkcode TestCluster.call}. */
@@ -155,7 +155,7 @@ export async function eventually<T>(
 }
 
 /** A running cluster. Use {@linkcode clusterTest} or {@linkcode TestCluster.start} to get one. */
-export class TestCluster implements AsyncDisposable {
+export class TestCluster extends ClusterLauncher implements AsyncDisposable {
   /** node1, node2, … */
   readonly ids: string[];
   /** The configuration file for clients, with the real addresses of the nodes. */
@@ -174,11 +174,10 @@ export class TestCluster implements AsyncDisposable {
   readonly #spares: Deno.TcpListener[];
   /** In every configuration file from the start, so that nodes may connect to relocated ones. */
   readonly #spareAddresses: readonly string[];
-  /** The newest process of each node. */
-  readonly #nodes = new Map<string, NodeProcess>();
-  readonly #channels = new Map<string, Channel>();
+  readonly #channels = new Map<string, Promise<GrpcClient>>();
 
   private constructor(options: TestClusterOptions, dir: TempDir) {
+    super((id) => this.#specOf(id));
     this.#options = options;
     this.#dir = dir;
     this.ids = Array.from(
@@ -282,22 +281,9 @@ export class TestCluster implements AsyncDisposable {
     return this.ids.map((id) => this.address(id));
   }
 
-  /** The latest process of a node, which may have exited. */
-  node(id: string): NodeProcess {
-    const node = this.#nodes.get(id);
-    assert(node !== undefined, `No node ${id}`);
-    return node;
-  }
-
   /** The nodes whose process is running. */
   running(): string[] {
-    return this.ids.filter((id) => this.#nodes.get(id)?.exit === null);
-  }
-
-  /** Kills a node and waits until its process has exited. */
-  async kill(id: string, signal: Deno.Signal = "SIGKILL"): Promise<Exit> {
-    this.node(id).kill(signal);
-    return await this.node(id).exited;
+    return this.ids.filter((id) => this.processes.get(id)?.exit === null);
   }
 
   /** Kills all nodes at the same time. */
@@ -322,7 +308,7 @@ export class TestCluster implements AsyncDisposable {
     listener.close();
     this.#addresses.set(id, address);
     if (!this.ids.includes(id)) this.ids.push(id);
-    this.#channels.get(id)?.close();
+    (await this.#channels.get(id))?.client.close();
     this.#channels.delete(id);
     const path = this.path(`own-${id}.json`);
     this.#ownConfigs.set(id, path);
@@ -334,18 +320,6 @@ export class TestCluster implements AsyncDisposable {
   forget(id: string): void {
     assert(this.node(id).exit !== null, `${id} is still running`);
     this.ids.splice(this.ids.indexOf(id), 1);
-  }
-
-  /** Starts a stopped or new node with its existing data, and waits until it listens. */
-  async restart(id: string, extraArgs: readonly string[] = []): Promise<void> {
-    this.launch(id, extraArgs);
-    await this.node(id).waitForLine(LISTENING, START_MS_MAX);
-  }
-
-  /** Starts a stopped or new node, which may have to wait for others before it listens. */
-  launch(id: string, extraArgs: readonly string[] = []): void {
-    assert(this.#nodes.get(id)?.exit !== null, `${id} is still running`);
-    this.#spawn(id, extraArgs);
   }
 
   /** Pauses a node with SIGSTOP. */
@@ -399,13 +373,13 @@ export class TestCluster implements AsyncDisposable {
   ): Promise<Response> {
     let channel = this.#channels.get(id);
     if (channel === undefined) {
-      channel = await Channel.open(
-        this.address(id),
-        this.#options.secure ? this.tls : null,
-      );
+      const tls = this.#options.secure && { tls: this.tls };
+      channel = GrpcClient.open(this.address(id), { longs: Number, ...tls });
       this.#channels.set(id, channel);
     }
-    return await channel.call<Response>(method, request, options);
+    const { timeoutMs = CALL_MS, database = "default" } = options;
+    const metadata = { "dkv-database": database };
+    return (await channel).unary(method, request, { timeoutMs, metadata });
   }
 
   /** Waits until a majority of the nodes agrees on a running leader, and returns it. */
@@ -461,7 +435,7 @@ export class TestCluster implements AsyncDisposable {
 
   /** The latest output of all nodes, for error messages. */
   output(): string {
-    return [...this.#nodes.values()].map((node) => {
+    return [...this.processes.values()].map((node) => {
       const state = node.exit === null ? "running" : exitText(node.exit);
       const lines = node.lines.slice(-LINES_SHOWN);
       return [`── ${node.id} (${state})`, ...lines].join("\n");
@@ -470,10 +444,10 @@ export class TestCluster implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     try {
-      for (const channel of this.#channels.values()) channel.close();
+      for await (const { client } of this.#channels.values()) client.close();
       for (const listener of this.#spares) listener.close();
       // Without a grace period: a test that needs a clean shutdown calls `stop`.
-      await stopAll(this.#nodes.values(), 0);
+      await this.stopAll(0);
       for (const proxy of this.#proxies.values()) {
         await proxy[Symbol.asyncDispose]();
       }
@@ -496,10 +470,13 @@ export class TestCluster implements AsyncDisposable {
         (to) => from === to ? this.address(to) : this.proxy(from, to).address,
       );
     }
-    for (const id of this.ids) this.#spawn(id);
-    await Promise.all(
-      this.ids.map((id) => this.node(id).waitForLine(LISTENING, START_MS_MAX)),
+    const checkouts = new Set(
+      this.ids.map((id) => this.#options.checkout?.(id)),
     );
+    for (const checkout of checkouts) {
+      if (checkout) await fetchPackages(checkout);
+    }
+    await Promise.all(this.ids.map((id) => this.restart(id)));
     await eventually("a leader that all nodes agree on", async () => {
       const states = await Promise.all(this.ids.map((id) => this.status(id)));
       const [first] = states;
@@ -539,18 +516,16 @@ export class TestCluster implements AsyncDisposable {
     return this.#ownConfigs.get(id) ?? shared;
   }
 
-  #spawn(id: string, moreArgs: readonly string[] = []): void {
-    const path = this.#configOf(id);
-    const { program } = this.#options;
-    const extraArgs = [...this.#options.extraArgs ?? [], ...moreArgs];
-    const spec: NodeSpec = {
-      config: parseConfig(Deno.readTextFileSync(path), path),
+  #specOf(id: string): NodeSpec {
+    const { program, checkout, extraArgs = [] } = this.#options;
+    return {
+      config: readConfig(this.#configOf(id)),
       id,
       dataDir: this.dataDir(id),
       extraArgs,
-      ...(program === undefined ? {} : { program }),
+      program,
+      checkout: checkout?.(id),
     };
-    this.#nodes.set(id, new NodeProcess(spec));
   }
 
   #proxiesOf(id: string): Proxy[] {
@@ -577,104 +552,6 @@ class Diverged extends Error {
 
 /** Resolves when the packages that nodes need are in Deno's cache. */
 let packages: Promise<void> | undefined;
-
-/** A connection to a node, for any method of `proto/kvstore.proto`. */
-class Channel {
-  readonly #clients: ReadonlyMap<string, Grpc.Client>;
-  readonly #Metadata: typeof Grpc.Metadata;
-
-  private constructor(
-    clients: ReadonlyMap<string, Grpc.Client>,
-    Metadata: typeof Grpc.Metadata,
-  ) {
-    this.#clients = clients;
-    this.#Metadata = Metadata;
-  }
-
-  static async open(
-    address: string,
-    tls: Required<TlsOptions> | null,
-  ): Promise<Channel> {
-    const grpc = await import("@grpc/grpc-js");
-    const { loadSync } = await import("@grpc/proto-loader");
-    const path = decodeURIComponent(
-      new URL("../../proto/kvstore.proto", import.meta.url).pathname,
-    );
-    const proto = loadSync(path, {
-      longs: Number,
-      enums: String,
-      defaults: true,
-      oneofs: true,
-    });
-    const clients = new Map<string, Grpc.Client>();
-    const [ca, key, cert] = [tls?.ca, tls?.key, tls?.cert].map((text) =>
-      Buffer.from(text ?? "")
-    );
-    const credentials = tls === null
-      ? grpc.credentials.createInsecure()
-      : grpc.credentials.createSsl(ca, key, cert);
-    for (const service of ["KeyValue", "Cluster", "Users", "Databases"]) {
-      const definition = proto[`kvstore.v1.${service}`];
-      const Client = grpc.makeClientConstructor(
-        definition as Grpc.ServiceDefinition,
-        service,
-      );
-      const client = new Client(address, credentials, {
-        // Reconnect quickly after a restart.
-        "grpc.initial_reconnect_backoff_ms": 50,
-        "grpc.min_reconnect_backoff_ms": 50,
-        "grpc.max_reconnect_backoff_ms": 200,
-        "grpc.use_local_subchannel_pool": 1,
-        // Deno refuses an IP address as the name of a server.
-        "grpc.ssl_target_name_override": "localhost",
-      });
-      clients.set(service, client);
-    }
-    return new Channel(clients, grpc.Metadata);
-  }
-
-  call<Response>(
-    method: string,
-    request: object,
-    { timeoutMs = CALL_MS, database = "default", token }: RpcOptions,
-  ): Promise<Response> {
-    const [service = "", name = ""] = method.split(".");
-    const client = this.#clients.get(service) as unknown as
-      | Record<string, UnaryCall | undefined>
-      | undefined;
-    const deadline = Date.now() + timeoutMs;
-    const metadata = new this.#Metadata();
-    metadata.set("dkv-database", database);
-    if (token !== undefined) metadata.set("token", token);
-    return new Promise((resolve, reject) => {
-      const call = client?.[name]?.bind(client);
-      assert(call !== undefined, `No method ${method}`);
-      call(request, metadata, { deadline }, (error, response) => {
-        if (error) reject(error);
-        else resolve(response as Response);
-      });
-    });
-  }
-
-  close(): void {
-    for (const client of this.#clients.values()) client.close();
-  }
-}
-
-type UnaryCall = (
-  request: object,
-  metadata: Grpc.Metadata,
-  options: { deadline: number },
-  callback: (error: Error | null, response: unknown) => void,
-) => void;
-
-/** Returns addresses with ports that are free at the moment. They aren't reserved. */
-export function freeAddresses(count: number): string[] {
-  const listeners = Array.from({ length: count }, listenAnywhere);
-  const addresses = listeners.map(addressOf);
-  for (const listener of listeners) listener.close();
-  return addresses;
-}
 
 function listenAnywhere(): Deno.TcpListener {
   return Deno.listen({ hostname: "127.0.0.1", port: 0 });

@@ -5,9 +5,8 @@
  */
 
 import { eventually, freeAddresses } from "./cluster.ts";
-
-const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
-const START_MS_MAX = 30_000;
+import { Subprocess } from "../../cli/launch.ts";
+import { ROOT } from "./needs.ts";
 
 /** Runs `deno task cluster`. */
 export function clusterTask(
@@ -21,50 +20,25 @@ export function clusterTask(
 }
 
 /** A running `deno task cluster`, or the same command of the npm package. */
-export class ClusterTask implements AsyncDisposable {
-  readonly #child: Deno.ChildProcess;
-  readonly #reading: Promise<void>[];
-  output = "";
-
-  constructor(command: string, options: { args: string[]; cwd: string }) {
-    this.#child = new Deno.Command(command, {
-      ...options,
-      stdin: "null",
-      stdout: "piped",
-      stderr: "piped",
-    }).spawn();
-    const { stdout, stderr } = this.#child;
-    this.#reading = [stdout, stderr].map((stream) => this.#read(stream));
-  }
-
+export class ClusterTask extends Subprocess {
   /** Waits until the task has printed a text. */
   async printed(text: string): Promise<void> {
-    await eventually(text, () => this.output.includes(text), START_MS_MAX);
-  }
-
-  terminate(): void {
-    this.#child.kill("SIGTERM");
+    await eventually(text, () => this.output.includes(text));
   }
 
   /** Waits for the process to exit and returns its exit code. */
   async code(): Promise<number> {
-    await Promise.all(this.#reading);
-    return (await this.#child.status).code;
+    return (await this.exited).code;
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    try {
-      this.terminate();
-    } catch {
-      // The process has already exited.
-    }
-    await this.code();
+  terminate(): void {
+    this.kill("SIGTERM");
   }
 
-  async #read(stream: ReadableStream<Uint8Array<ArrayBuffer>>): Promise<void> {
-    for await (const text of stream.pipeThrough(new TextDecoderStream())) {
-      this.output += text;
-    }
+  /** SIGKILL would leave its nodes running. */
+  override async [Symbol.asyncDispose](): Promise<void> {
+    this.terminate();
+    await this.exited;
   }
 }
 

@@ -11,10 +11,14 @@
  * @module
  */
 
+import { fileURLToPath } from "node:url";
 import { unreachable } from "../../base/errors.ts";
 
 /** One of the variables that grpc-js reads. The tasks grant all of them together. */
 const GRPC_VARIABLE = "GRPC_NODE_VERBOSITY";
+
+/** The absolute path of the checkout, with a slash at the end. */
+export const ROOT = fileURLToPath(new URL("../..", import.meta.url));
 
 /** The directory for temporary files, relative to the checkout. Git ignores it. */
 const TEMP_ROOT = ".tmp";
@@ -108,9 +112,7 @@ export interface TempDir extends AsyncDisposable {
  * Creates a temporary directory: `await using dir = await tempDir();`. Needs `read` and `write`.
  */
 export async function tempDir(): Promise<TempDir> {
-  const root = decodeURIComponent(
-    new URL(`../../${TEMP_ROOT}`, import.meta.url).pathname,
-  );
+  const root = `${ROOT}${TEMP_ROOT}`;
   await Deno.mkdir(root, { recursive: true });
   const path = await Deno.makeTempDir({ dir: root });
   return {
@@ -128,14 +130,11 @@ function granted(need: Need): boolean {
 }
 
 function descriptors(need: Need): Deno.PermissionDescriptor[] {
-  const checkout = decodeURIComponent(
-    new URL("../..", import.meta.url).pathname,
-  );
   switch (need) {
     case "read":
-      return [{ name: "read", path: checkout }];
+      return [{ name: "read", path: ROOT }];
     case "write":
-      return [{ name: "write", path: `${checkout}${TEMP_ROOT}` }];
+      return [{ name: "write", path: `${ROOT}${TEMP_ROOT}` }];
     case "net":
       return [{ name: "net", host: "127.0.0.1" }];
     case "env":

@@ -6,14 +6,15 @@
  *     await rpc.call("KeyValue.Put", { key: bytes("a"), value: bytes("1") });
  *     const stream = rpc.duplex("KeyValue.Watch");
  *
- * 64-bit integers are decimal strings. grpc-js is imported dynamically; see needs.ts.
+ * 64-bit integers are decimal strings.
  *
  * @module
  */
 
-import { Buffer } from "node:buffer";
+import type { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { type CallOptions, GrpcClient } from "./grpc_client.ts";
 
 /** The default time limit for a response. */
 const RESPONSE_MS = 10_000;
@@ -137,9 +138,9 @@ export class ResponseStream<Response> {
 
 /** A bidirectional stream. */
 export class Duplex<Response> extends ResponseStream<Response> {
-  readonly #call: Grpc.ClientDuplexStream<unknown, Response>;
+  readonly #call: Grpc.ClientDuplexStream<object, Response>;
 
-  constructor(call: Grpc.ClientDuplexStream<unknown, Response>) {
+  constructor(call: Grpc.ClientDuplexStream<object, Response>) {
     super(call);
     this.#call = call;
   }
@@ -157,20 +158,10 @@ export class Duplex<Response> extends ResponseStream<Response> {
 
 /** A connection to one node. */
 export class Rpc implements Disposable {
-  readonly #grpc: typeof Grpc;
-  readonly #client: Grpc.Client;
-  readonly #methods: ReadonlyMap<string, Grpc.MethodDefinition<object, object>>;
+  readonly #client: GrpcClient;
 
-  private constructor(
-    grpc: typeof Grpc,
-    { client, methods }: {
-      client: Grpc.Client;
-      methods: ReadonlyMap<string, Grpc.MethodDefinition<object, object>>;
-    },
-  ) {
-    this.#grpc = grpc;
+  private constructor(client: GrpcClient) {
     this.#client = client;
-    this.#methods = methods;
   }
 
   /**
@@ -180,125 +171,40 @@ export class Rpc implements Disposable {
     address: string,
     protos: readonly string[] = ["kvstore.proto"],
   ): Promise<Rpc> {
-    const grpc = await import("@grpc/grpc-js");
-    const { loadSync } = await import("@grpc/proto-loader");
-    const methods = new Map<string, Grpc.MethodDefinition<object, object>>();
-    for (const proto of protos) {
-      const path = new URL(`../../proto/${proto}`, import.meta.url).pathname;
-      const definitions = loadSync(decodeURIComponent(path), {
-        longs: String,
-        enums: String,
-        defaults: true,
-        oneofs: true,
-      });
-      for (const [service, definition] of Object.entries(definitions)) {
-        if ("format" in definition) continue;
-        for (const [name, method] of Object.entries(definition)) {
-          methods.set(`${service.split(".").at(-1)}.${name}`, method);
-        }
-      }
-    }
-    const client = new grpc.Client(address, grpc.credentials.createInsecure(), {
-      "grpc.use_local_subchannel_pool": 1,
-      "grpc.max_receive_message_length": -1,
-      "grpc.max_send_message_length": -1,
-      "grpc.initial_reconnect_backoff_ms": 50,
-      "grpc.min_reconnect_backoff_ms": 50,
-      "grpc.max_reconnect_backoff_ms": 200,
-    });
-    return new Rpc(grpc, { client, methods });
+    return new Rpc(await GrpcClient.open(address, { protos }));
   }
 
   /** Makes a unary call. A `Buffer` is sent as an encoded request. */
   call<Response>(
     method: string,
-    request: object | Buffer,
-    { timeoutMs = RESPONSE_MS, metadata = {}, signal }: {
-      timeoutMs?: number;
-      metadata?: Readonly<Record<string, string>>;
-      signal?: AbortSignal;
-    } = {},
+    request: object,
+    options: CallOptions = {},
   ): Promise<Response> {
-    const { path, responseDeserialize } = this.#method(method);
-    return new Promise((resolve, reject) => {
-      const call = this.#client.makeUnaryRequest(
-        path,
-        this.#serializer(method),
-        responseDeserialize,
-        request,
-        this.#metadataOf(metadata),
-        { deadline: Date.now() + timeoutMs },
-        (error, response) => {
-          if (error) reject(toRefusal(error));
-          else resolve(response as Response);
-        },
-      );
-      signal?.addEventListener("abort", () => call.cancel());
-    });
+    return this.#client
+      .unary<Response>(method, request, { timeoutMs: RESPONSE_MS, ...options })
+      .catch((error) => Promise.reject(toRefusal(error)));
   }
 
   /** Makes a server-streaming call. */
-  list<Response>(
-    method: string,
-    request: object | Buffer,
-  ): ResponseStream<Response> {
-    const { path, responseDeserialize } = this.#method(method);
-    return new ResponseStream(
-      this.#client.makeServerStreamRequest<object, Response>(
-        path,
-        this.#serializer(method),
-        responseDeserialize as (bytes: Buffer) => Response,
-        request,
-      ),
-    );
+  list<Response>(method: string, request: object): ResponseStream<Response> {
+    return new ResponseStream(this.#client.stream<Response>(method, request));
   }
 
   /** Opens a bidirectional stream. */
-  duplex<Response>(
-    method: string,
-    metadata: Readonly<Record<string, string>> = {},
-  ): Duplex<Response> {
-    const { path, responseDeserialize } = this.#method(method);
-    return new Duplex(
-      this.#client.makeBidiStreamRequest<unknown, Response>(
-        path,
-        this.#serializer(method) as (value: unknown) => Buffer,
-        responseDeserialize as (bytes: Buffer) => Response,
-        this.#metadataOf(metadata),
-      ),
-    );
+  duplex<Response>(method: string, metadata = {}): Duplex<Response> {
+    return new Duplex(this.#client.duplex<Response>(method, metadata));
   }
 
   /** Opens a bidirectional stream of encoded messages, for services without a .proto file here. */
   raw(path: string): Duplex<Buffer> {
     const itself = (bytes: unknown) => bytes as Buffer;
     return new Duplex(
-      this.#client.makeBidiStreamRequest<unknown, Buffer>(path, itself, itself),
+      this.#client.client.makeBidiStreamRequest(path, itself, itself),
     );
   }
 
   [Symbol.dispose](): void {
-    this.#client.close();
-  }
-
-  #metadataOf(values: Readonly<Record<string, string>>): Grpc.Metadata {
-    const metadata = new this.#grpc.Metadata();
-    for (const [name, value] of Object.entries(values)) {
-      metadata.set(name, value);
-    }
-    return metadata;
-  }
-
-  #method(name: string): Grpc.MethodDefinition<object, object> {
-    const method = this.#methods.get(name);
-    assert(method !== undefined, `No method ${name}`);
-    return method;
-  }
-
-  #serializer(name: string): (request: object) => Buffer {
-    const { requestSerialize } = this.#method(name);
-    return (request) =>
-      Buffer.isBuffer(request) ? request : requestSerialize(request);
+    this.#client[Symbol.dispose]();
   }
 }
 

@@ -1,6 +1,6 @@
 /**
  * Attacks on a node through its gRPC port, and careless clients. Whatever they do, the node keeps
- * serving others and does not grow. `deno task pressure` measures the same for longer.
+ * serving others and does not grow. `deno task torture pressure` measures the same for longer.
  *
  * @module
  */

@@ -1,9 +1,9 @@
 /**
- * `deno task crash`: repeatedly kills nodes of a real cluster with SIGKILL at random moments under
+ * `deno task torture crash`: repeatedly kills nodes of a real cluster with SIGKILL at random moments under
  * write load. After each kill, it checks that no acknowledged write is lost and that the replicas
  * are equal.
  *
- *     deno task crash -- --runs 200 --seed 7 --seconds 1500
+ *     deno task torture crash -- --runs 200 --seed 7 --seconds 1500
  *
  * SIGKILL doesn't clear the page cache, so this test can't detect a missing fsync. The simulator's
  * disk can.

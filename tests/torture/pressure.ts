@@ -1,5 +1,5 @@
 /**
- * `deno task pressure`: tests that slow clients and paused nodes receive everything eventually, and
+ * `deno task torture pressure`: tests that slow clients and paused nodes receive everything eventually, and
  * that the data held for them doesn't increase the memory of a node. It writes hundreds of
  * megabytes.
  *

@@ -1,8 +1,8 @@
 /**
- * `deno task scale`: tests the client with many changes and keys, on a three-node cluster. Takes
+ * `deno task torture scale`: tests the client with many changes and keys, on a three-node cluster. Takes
  * about three minutes.
  *
- *     deno task scale -- --changes 100000 --keys 1000000
+ *     deno task torture scale -- --changes 100000 --keys 1000000
  *
  *   - A watch must deliver all changes once and in order, while the leader is killed three times.
  *   - `dkv import` imports all keys.

@@ -1,5 +1,5 @@
 /**
- * Lists all keys that `deno task scale` has imported, and prints their number and the highest
+ * Lists all keys that `deno task torture scale` has imported, and prints their number and the highest
  * memory of this process.
  *
  *     deno run -P=test tests/torture/scale_list.ts ENDPOINTS

@@ -1,9 +1,9 @@
 /**
- * `deno task soak`: a soak test of TLS. Many clients put, read and watch large values on encrypted
+ * `deno task torture tls`: a soak test of TLS. Many clients put, read and watch large values on encrypted
  * connections, read slowly, reset their calls, or close connections while both sides are writing.
  * Meanwhile, nodes are stopped and killed.
  *
- *     deno task soak -- --seconds 600 --seed 7
+ *     deno task torture tls -- --seconds 600 --seed 7
  *
  * A node fails the test if it exits by itself, or not as it should. Versions of Deno differ in their
  * implementation of TLS, and those before 2.9.5 have a bug that can end a process during a write

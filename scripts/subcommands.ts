@@ -1,0 +1,74 @@
+/**
+ * `deno task torture` and `deno task diff`: runs the program of a subcommand. The first argument is the
+ * name of the task.
+ *
+ * @module
+ */
+
+import { runInForeground, subcommandOf } from "../cli/launch.ts";
+
+/** By task and subcommand: a description, then the programs to run, each as `run FILE` or `test FILE`. */
+const TASKS: Record<string, Record<string, readonly string[]>> = {
+  torture: {
+    faults: [
+      "(default) faults of all kinds: --seconds 300 --seed N --databases, or --check FILE",
+      "run tests/torture/main.ts",
+    ],
+    crash: [
+      "kills nodes at random moments under load: --runs 200 --seed N",
+      "run tests/torture/crash.ts",
+    ],
+    pressure: [
+      "checks that slow clients and paused nodes don't increase the memory of a node",
+      "test tests/torture/pressure.ts",
+      "run tests/torture/pressure_memory.ts",
+    ],
+    tls: [
+      "opens, uses and breaks TLS connections: --seconds 300 --seed N",
+      "run tests/torture/tls.ts",
+    ],
+    move: [
+      "moves a database while clients use it: --keys 1000000 --clients 64",
+      "run tests/torture/move.ts",
+    ],
+    scale: [
+      "watches while leaders die, imports and lists: --changes 100000 --keys 1000000",
+      "run tests/torture/scale.ts",
+    ],
+    denokv: [
+      "increments through Deno KV while leaders die, and measures kv.set: --help",
+      "run tests/denokv/main.ts torture",
+    ],
+  },
+  diff: {
+    etcd: [
+      "sends the same random requests to dkv and to a real etcd: --help",
+      "run tests/etcd/diff.ts",
+    ],
+    denokv: [
+      "runs the same random operations on dkv and on Deno's own store: --help",
+      "run tests/denokv/main.ts diff",
+    ],
+  },
+};
+
+const FLAGS = ["-q", "--lock", "--frozen", "--no-prompt", "-P=test"];
+
+const [task = "", ...rest] = Deno.args;
+const subcommands = new Map(Object.entries(TASKS[task] ?? {}));
+const { name = "faults", args } = subcommandOf(rest);
+const [about = "", ...programs] = subcommands.get(name) ?? [];
+const wantsHelp = args.includes("--help") && !about.includes("--help");
+if (wantsHelp || programs.length === 0) {
+  console.log(`Usage: deno task ${task} SUBCOMMAND [OPTIONS]\n`);
+  for (const [name, [about]] of subcommands) {
+    console.log(`  ${name.padEnd(10)}${about}`);
+  }
+  Deno.exit(wantsHelp ? 0 : 2);
+}
+for (const program of programs) {
+  const [verb = "", ...words] = program.split(" ");
+  if (verb === "run") words.push(...args);
+  const code = await runInForeground([verb, ...FLAGS, ...words]);
+  if (code !== 0) Deno.exit(code);
+}
