@@ -21,7 +21,7 @@ import { GrpcServer } from "./server/server.ts";
 import { GrpcServices } from "./grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
 import { DatabaseRouter, type ProxyTarget } from "./service/database_router.ts";
-import type { OpenReplica } from "./node/hosted_groups.ts";
+import type { OpenReplica } from "./node/replicas.ts";
 import { NodeHost } from "./node/host.ts";
 import { NodeMetrics } from "./node/metrics.ts";
 import { mayReach } from "./node/peer_addresses.ts";

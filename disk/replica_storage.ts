@@ -37,7 +37,7 @@ import {
 } from "./journal_segments.ts";
 import { EMPTY_STATE, type StoreState } from "../store/rows.ts";
 import { corruptError, translateErrors } from "./errors.ts";
-import type { SharedReserve } from "./shared_reserve.ts";
+import type { SharedReserve } from "./reserve.ts";
 import type { Checkpointer } from "./wal.ts";
 
 /**

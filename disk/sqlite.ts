@@ -36,7 +36,7 @@ import type { UserRow } from "../store/users.ts";
 import { corruptError, isFull, translateErrors } from "./errors.ts";
 import { availableBytes } from "./free_space.ts";
 import { RedoLog } from "./redo_log.ts";
-import type { SharedReserve } from "./shared_reserve.ts";
+import type { SharedReserve } from "./reserve.ts";
 import {
   imageOf,
   openDatabase,

@@ -20,7 +20,7 @@ import {
   type Decision,
 } from "../placement/balancer.ts";
 import type { Group } from "../group/group.ts";
-import type { OpenReplica } from "./hosted_groups.ts";
+import type { OpenReplica } from "./replicas.ts";
 import type { ClusterState } from "../placement/planned_cluster.ts";
 import type { BalancerGroup, BalancerNode } from "../placement/node_usage.ts";
 import type { NodeLocation } from "../placement/placement.ts";

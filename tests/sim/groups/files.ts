@@ -1,11 +1,11 @@
 /**
  * The files of a simulated node's replicas, except that of `default`. Each change is durable at once,
- * as in `node/replica_files.ts`, and the node may crash before or after it.
+ * as in `disk/data_directory.ts`, and the node may crash before or after it.
  *
  * @module
  */
 
-import type { OwnReplica, Replicas } from "../../../node/hosted_groups.ts";
+import type { OwnReplica, Replicas } from "../../../node/replicas.ts";
 import { simpleConfiguration } from "../../../replicate/members.ts";
 import type { MemberId } from "../../../replicate/message.ts";
 import type { GroupId, GroupPlacement } from "../../../store/catalogue.ts";

@@ -10,14 +10,14 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
   {
     name: "replica-returns",
     what: "a node deletes a replica before it has stored the newest catalogue",
-    file: "node/hosted_groups.ts",
+    file: "node/replicas.ts",
     find: "this.#storeCatalogue();\n    const hosted",
     replace: "const hosted",
   },
   {
     name: "deleted-before-moved",
     what: "a node deletes a replica that is still a member of its group",
-    file: "node/hosted_groups.ts",
+    file: "node/replicas.ts",
     find: "return [...replicas, ...former].find((one) => one.host === host);",
     replace:
       "return [...replicas, ...former].find((one) => one.host === host && !former.includes(one));",
@@ -25,7 +25,7 @@ export const GROUP_MUTANTS: readonly Mutant[] = [
   {
     name: "listed-before-created",
     what: "a node lists a replica before its files exist",
-    file: "node/hosted_groups.ts",
+    file: "node/replicas.ts",
     find: "replicas.remove(id);\n    } else if",
     replace:
       "replicas.remove(id); replicas.save(new Map([...this.#created, [id, replica.id]]));\n    } else if",

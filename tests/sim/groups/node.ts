@@ -10,7 +10,7 @@ import type { Settings } from "../../../base/config.ts";
 import { Balancing } from "../../../node/balancing.ts";
 import type { BalancerOptions } from "../../../placement/balancer.ts";
 import { Group } from "../../../group/group.ts";
-import { HostedGroups } from "../../../node/hosted_groups.ts";
+import { HostedGroups } from "../../../node/replicas.ts";
 import type { JoinRequest } from "../../../group/join.ts";
 import type { NodeLocation } from "../../../placement/placement.ts";
 import { ReadyCycles } from "../../../node/ready_cycles.ts";

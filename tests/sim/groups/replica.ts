@@ -6,7 +6,7 @@
  */
 
 import type { Group } from "../../../group/group.ts";
-import type { OpenReplica } from "../../../node/hosted_groups.ts";
+import type { OpenReplica } from "../../../node/replicas.ts";
 import type { MemberId } from "../../../replicate/message.ts";
 import type { SimDisk } from "../disk.ts";
 import type { GroupChecks } from "../group_checks.ts";

@@ -17,7 +17,7 @@ import type { Peers } from "../peer/peers.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import { Group } from "../group/group.ts";
-import { type SnapshotQueue, SnapshotSender } from "./snapshot_sender.ts";
+import { type SnapshotQueue, SnapshotSender } from "./environment.ts";
 import type { ReadyCycles } from "./ready_cycles.ts";
 
 /** What a replica shares with the others of its node. */

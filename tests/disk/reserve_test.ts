@@ -4,7 +4,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
 import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { fileBytes } from "../../disk/free_space.ts";
-import { SharedReserve } from "../../disk/shared_reserve.ts";
+import { SharedReserve } from "../../disk/reserve.ts";
 import { Snapshots } from "../../disk/snapshots.ts";
 import { SqliteRows } from "../../disk/sqlite.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";

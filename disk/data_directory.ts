@@ -10,15 +10,15 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import { damaged, readJson, writeJson } from "../base/json_file.ts";
 import { LIMITS } from "../base/limits.ts";
 import { isNoSpace } from "../base/no_space.ts";
-import type { BackgroundCheckpointer } from "../disk/checkpointer.ts";
-import { type DiskTimes, ReplicaStorage } from "../disk/replica_storage.ts";
-import { availableBytes } from "../disk/free_space.ts";
-import { SharedReserve } from "../disk/shared_reserve.ts";
+import type { BackgroundCheckpointer } from "./checkpointer.ts";
+import { type DiskTimes, ReplicaStorage } from "./replica_storage.ts";
+import { availableBytes } from "./free_space.ts";
+import { SharedReserve } from "./reserve.ts";
 import { simpleConfiguration } from "../replicate/members.ts";
 import type { MemberId } from "../replicate/message.ts";
 import type { GroupId, GroupPlacement } from "../store/catalogue.ts";
-import { HostedGroup, type HostOptions } from "./hosted_group.ts";
-import type { OwnReplica, Replicas } from "./hosted_groups.ts";
+import { HostedGroup, type HostOptions } from "../node/hosted_replica.ts";
+import type { OwnReplica, Replicas } from "../node/replicas.ts";
 
 /**
  * Each commit of a group costs syncs of its own, so they are rarer than those of `default`. A node replays

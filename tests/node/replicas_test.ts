@@ -5,7 +5,7 @@ import {
   HostedGroups,
   type HostedGroupsOptions,
   type OpenReplica,
-} from "../../node/hosted_groups.ts";
+} from "../../node/replicas.ts";
 import type { ReadCallback } from "../../group/pending_reads.ts";
 import type { GroupPlacement } from "../../store/catalogue.ts";
 
