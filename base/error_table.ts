@@ -263,6 +263,16 @@ export const ERROR_TABLE = {
     http: 500,
     means: "one of the node's files is damaged, or older than before",
   },
+  DISK_FAILED: {
+    grpc: 14,
+    http: 503,
+    means: "the node's disk reports an I/O error",
+  },
+  FORMAT_UNSUPPORTED: {
+    grpc: 9,
+    http: 500,
+    means: "a file of the node has a format that this version of dkv can't read",
+  },
   RUNTIME_UNSUPPORTED: {
     grpc: 9,
     http: 500,

@@ -166,11 +166,9 @@ export const LIMITS = {
   catchUpBytesMax: 64 * MIB,
 
   /** Disk space allocated on startup, so that a node can still commit when the disk is full. */
-  walReserveBytes: 32 * MIB,
+  commitReserveBytes: 32 * MIB,
   journalReserveBytes: 24 * MIB,
-  /** The same, for all groups except `default` together. */
-  sharedReserveBytes: 32 * MIB,
-  /** What SQLite caches of each of these groups: a node can have hundreds. */
+  /** What SQLite caches of each shard or database besides `default`: a node can have hundreds. */
   groupCacheBytes: 2 * MIB,
   /** Their applied entries in memory. Each keeps the whole frame alive in which it arrived. */
   groupRecentBytesMax: 256,

@@ -32,8 +32,7 @@ scope.onmessage = ({ data: { path, state } }) => {
     const { code, message } = error as DkvError;
     // After these two, the next commit makes the checkpoint and handles the error itself.
     if (code !== "DISK_FULL" && code !== "CONFIG_INVALID") {
-      const isCorrupt = code === "DATA_CORRUPT";
-      scope.postMessage({ problem: message, isCorrupt });
+scope.postMessage({ path, code, message });
     }
   } finally {
     Atomics.store(state, 0, outcome);

@@ -14,7 +14,7 @@
  * @module
  */
 
-import { assert, DkvError } from "../base/errors.ts";
+import { assert, DkvError, type ErrorCode } from "../base/errors.ts";
 import type { Checkpointer } from "./wal.ts";
 
 /** States of the worker, in the shared number. */
@@ -29,45 +29,35 @@ export interface CheckpointRequest {
   readonly state: Int32Array;
 }
 
-/** An error that must stop the node. */
+/** An error that must stop the replica or the node. */
 export interface CheckpointProblem {
-  readonly problem: string;
-  readonly isCorrupt: boolean;
+  readonly path: string;
+  readonly code: ErrorCode;
+  readonly message: string;
 }
 
 /** After this time, the worker is considered hung: a checkpoint takes milliseconds. */
 const SETTLE_TIMEOUT_MS = 10_000;
 
-/** How to make a {@linkcode BackgroundCheckpointer}. */
-export interface BackgroundCheckpointerOptions {
-  /** The file is damaged or the disk has failed: the node must stop. */
-  readonly onProblem: (error: DkvError) => void;
+/** How to make a {@linkcode CheckpointThread}. */
+export interface CheckpointThreadOptions {
+  /** The file is damaged or the disk has failed. */
+  readonly onProblem: (error: DkvError, path: string) => void;
   /** The worker cannot run, for this reason. From now on, commits make the checkpoints. */
   readonly onLost: (reason: string) => void;
   /** Replaces the worker in tests. Default: `checkpoint_worker.ts`. */
   readonly startWorker?: () => Worker;
 }
 
-/**
- * Makes the checkpoints of one file. {@linkcode sibling} makes those of another one with the same
- * worker, which starts with the first checkpoint and ends when all files are closed.
- */
-export class BackgroundCheckpointer implements Checkpointer {
+/** Makes the checkpoints of one file. */
+class FileCheckpointer implements Checkpointer {
   readonly #thread: CheckpointThread;
   readonly #shared = new Int32Array(new SharedArrayBuffer(4));
   #isClosed = false;
 
-  constructor(options: BackgroundCheckpointerOptions | CheckpointThread) {
-    this.#thread = options instanceof CheckpointThread
-      ? options
-      : new CheckpointThread(options);
-    this.#thread.users++;
-  }
-
-  /** For another file. */
-  sibling(): BackgroundCheckpointer {
-    return new BackgroundCheckpointer(this.#thread);
-  }
+  constructor(thread: CheckpointThread) {
+this.#thread = thread;
+}
 
   get state(): Checkpointer["state"] {
     if (this.#isClosed || this.#thread.isLost) return "absent";
@@ -94,22 +84,23 @@ export class BackgroundCheckpointer implements Checkpointer {
     if (this.#isClosed) return;
     this.settle();
     this.#isClosed = true;
-    this.#thread.users--;
-    if (this.#thread.users === 0) this.#thread.end();
   }
 }
 
-/** The worker, which copies one file at a time. */
-class CheckpointThread {
-  /** The number of open files. */
-  users = 0;
+/** The worker of a node, which copies one file at a time. It starts with the first checkpoint. */
+export class CheckpointThread {
   isLost = false;
-  readonly #options: BackgroundCheckpointerOptions;
+  readonly #options: CheckpointThreadOptions;
   #worker: Worker | null = null;
 
-  constructor(options: BackgroundCheckpointerOptions) {
+  constructor(options: CheckpointThreadOptions) {
     this.#options = options;
   }
+
+  /** A checkpointer for one file. */
+  forFile(): Checkpointer {
+return new FileCheckpointer(this);
+}
 
   begin(request: CheckpointRequest): void {
     this.#worker ??= this.#start();
@@ -133,12 +124,7 @@ class CheckpointThread {
       { type: "module" },
     );
     worker.onmessage = ({ data }: MessageEvent<CheckpointProblem>) => {
-      this.#options.onProblem(
-        new DkvError(
-          data.isCorrupt ? "DATA_CORRUPT" : "INTERNAL",
-          data.problem,
-        ),
-      );
+this.#options.onProblem(new DkvError(data.code, data.message), data.path);
     };
     worker.onerror = (event) => {
       event.preventDefault();

@@ -4,7 +4,8 @@
  * @module
  */
 
-import { AssertionError, DkvError } from "../base/errors.ts";
+import { AssertionError, DkvError, type ErrorCode } from "../base/errors.ts";
+import { lacksSpace } from "./free_space.ts";
 
 const SQLITE_BUSY = 5;
 const SQLITE_READONLY = 8;
@@ -13,7 +14,8 @@ const SQLITE_CORRUPT = 11;
 const SQLITE_FULL = 13;
 const SQLITE_CANTOPEN = 14;
 const SQLITE_NOTADB = 26;
-/** SQLITE_IOERR_SHMSIZE: no space for the index of the write-ahead log. */
+const SQLITE_IOERR_WRITE = 10 + (3 << 8);
+/** No space for the index of the write-ahead log. */
 const SQLITE_IOERR_SHMSIZE = 10 + (19 << 8);
 
 /** The error for a damaged file. `what` completes the sentence "FILE is damaged: …". */
@@ -22,12 +24,22 @@ export function corruptError(
   what: string,
   cause?: unknown,
 ): DkvError {
-  return new DkvError(
-    "DATA_CORRUPT",
-    `${path} is damaged: ${what}. This node will not use it again. Move its data directory away ` +
-      "and start the node again: it joins as a new member and copies the data from the other nodes",
-    { cause },
-  );
+  return new DkvError("DATA_CORRUPT", `${path} is damaged: ${what}`, { cause });
+}
+
+/**
+ * Damage that a node can't repair by copying one replica again: that of the journal, which holds the
+ * votes of all replicas, and that of `default`, which says what the other replicas are.
+ */
+export class NodeDamageError extends DkvError {
+  constructor(cause: Error) {
+    super(
+      "DATA_CORRUPT",
+      `${cause.message}. This node will not use it again. Move its data directory away, but keep it, ` +
+        "and start the node again: it joins as a new member and copies the data from the other nodes",
+      { cause },
+    );
+  }
 }
 
 /**
@@ -38,65 +50,55 @@ export function translateErrors<T>(path: string, run: () => T): T {
   try {
     return run();
   } catch (error) {
-    if (error instanceof DkvError || error instanceof AssertionError) {
-      throw error;
-    }
-    const { message } = error as Error;
-    switch (codeOf(error)) {
-      case SQLITE_CORRUPT:
-      case SQLITE_NOTADB:
-        throw corruptError(path, message ?? "not a database", error);
-      case SQLITE_FULL:
-        throw new DkvError(
-          "DISK_FULL",
-          `No space left to write ${path}: free some space on its disk`,
-          { cause: error },
-        );
-      case SQLITE_BUSY:
-        throw new DkvError(
-          "CONFIG_INVALID",
-          `${path} is in use by another process: each node needs its own data directory`,
-          { cause: error },
-        );
-      case SQLITE_READONLY:
-      case SQLITE_CANTOPEN:
-        throw new DkvError(
-          "CONFIG_INVALID",
-          `Cannot write ${path}: check its permissions, and how its disk is mounted`,
-          { cause: error },
-        );
-      case SQLITE_IOERR:
-        throw new DkvError(
-          "DISK_FULL",
-          `The disk of ${path} reports an error: check that it has free space and works`,
-          { cause: error },
-        );
-      default:
-        throw new DkvError(
-          "INTERNAL",
-          `Cannot use ${path}: ${message ?? error}`,
-          { cause: error },
-        );
-    }
+    throw translateError(path, error);
   }
 }
 
-/** True if SQLite found no space to write. */
-export function isFull(error: unknown): boolean {
-  return codeOf(error) === SQLITE_FULL;
+/** The error that {@linkcode translateErrors} throws in place of `cause`. */
+export function translateError(path: string, cause: unknown): Error {
+  if (cause instanceof DkvError || cause instanceof AssertionError) return cause;
+  const { message = String(cause) } = cause as Error;
+  const error = (code: ErrorCode, text: string) => new DkvError(code, text, { cause });
+  switch (codeOf(path, cause)) {
+    case SQLITE_CORRUPT:
+    case SQLITE_NOTADB:
+      return corruptError(path, message, cause);
+    case SQLITE_FULL:
+      return error("DISK_FULL", `No space left to write ${path}: free some space on its disk`);
+    case SQLITE_BUSY:
+      return error("CONFIG_INVALID", `${path} is in use by another process: each node needs its own data directory`);
+    case SQLITE_READONLY:
+    case SQLITE_CANTOPEN:
+      return error("CONFIG_INVALID", `Cannot write ${path}: check its permissions, and how its disk is mounted`);
+    case SQLITE_IOERR:
+      return error("DISK_FAILED", `The disk of ${path} has failed: ${message}. Check the disk and the kernel's log`);
+    default:
+      return error("INTERNAL", `Cannot use ${path}: ${message}`);
+  }
 }
 
-function codeOf(error: unknown): number {
-  const { errcode, message } = error as { errcode?: number; message?: string };
-  if (errcode === undefined) return codeOfMessage(message ?? "");
-  return errcode === SQLITE_IOERR_SHMSIZE ? SQLITE_FULL : errcode & 0xff;
+/** True if SQLite found no space to write the file at `path`. */
+export function isFull(path: string, error: unknown): boolean {
+  return codeOf(path, error) === SQLITE_FULL;
+}
+
+function codeOf(path: string, error: unknown): number {
+  const { message = "", errcode = codeOfMessage(message) } = error as { errcode?: number; message?: string };
+  // The statements are fixed, so they fail in this way only if the schema in the file is damaged.
+  if (/no such (table|column)|has \d+ columns/.test(message)) return SQLITE_CORRUPT;
+  if (errcode === SQLITE_IOERR_SHMSIZE) return SQLITE_FULL;
+  if (/Input\/output error/.test(message)) return SQLITE_IOERR;
+  // Without a code, a log index that can't grow looks like any other I/O error, and so does an exceeded
+  // quota. Only the file system can tell them apart.
+  const isUnclear = errcode === SQLITE_IOERR || errcode === SQLITE_IOERR_WRITE;
+  return isUnclear && lacksSpace(path) ? SQLITE_FULL : errcode & 0xff;
 }
 
 /**
  * In Deno, errors of `exec` and of opening a file have no code, only the text of sqlite3_errstr.
  */
 function codeOfMessage(message: string): number {
-  if (/malformed|corrupt/.test(message)) return SQLITE_CORRUPT;
+  if (/malformed|corrupt|unsupported file format/.test(message)) return SQLITE_CORRUPT;
   if (/not a database/.test(message)) return SQLITE_NOTADB;
   if (/is full/.test(message)) return SQLITE_FULL;
   if (/readonly/.test(message)) return SQLITE_READONLY;

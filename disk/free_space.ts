@@ -5,6 +5,10 @@
  */
 
 import { statfsSync } from "node:fs";
+import { isNoSpace } from "../base/no_space.ts";
+
+/** More than SQLite writes at a time. */
+const PROBE_BYTES = 128 * 1024;
 
 /** In bytes; Infinity without the permission to find out, which isn't requested. */
 export function availableBytes(path: string): number {
@@ -21,5 +25,27 @@ export function fileBytes(path: string): number {
   } catch (error) {
     if (error instanceof Deno.errors.NotFound) return 0;
     throw error;
+  }
+}
+
+/** True if a small file next to `path` finds no space: the disk is full, or a quota is used up. */
+export function lacksSpace(path: string): boolean {
+  try {
+    try {
+      Deno.writeFileSync(`${path}-probe`, new Uint8Array(PROBE_BYTES));
+    } finally {
+      removeIfPresent(`${path}-probe`);
+    }
+    return false;
+  } catch (error) {
+    return isNoSpace(error);
+  }
+}
+
+export function removeIfPresent(path: string): void {
+  try {
+    Deno.removeSync(path);
+  } catch (error) {
+    if (!(error instanceof Deno.errors.NotFound)) throw error;
   }
 }

@@ -1,6 +1,6 @@
 /**
  * The journal of a node: the logs, terms and votes of all its groups, in files that are only appended
- * to. One write and one fsync make all changes of a turn durable. The rows in SQLite are committed
+ * to. One write and one fsync make all changes of a Ready cycle durable. The rows in SQLite are committed
  * later; after a crash, the stores apply the entries in the journal again.
  *
  * ```text
@@ -38,7 +38,7 @@ import {
 import { entryBytes } from "../replicate/log.ts";
 import type { Index } from "../replicate/message.ts";
 import type { Segment, Segments } from "./journal_segments.ts";
-import { corruptError } from "./errors.ts";
+import { corruptError, NodeDamageError } from "./errors.ts";
 import {
   GroupLog,
   type JournalMark,
@@ -119,8 +119,9 @@ export class Journal {
       throw corruptError(path, what);
     };
     if (this.#lastFrame < mark.frame) {
-      fail(
-        `its journal ends at frame ${this.#lastFrame}, but the last commit was made after frame ` +
+      // The lost frames may have held votes of any group.
+      throw this.#corrupt(
+        `its journal ends at frame ${this.#lastFrame}, but the last commit of ${group} was made after frame ` +
           `${mark.frame}`,
       );
     }
@@ -470,7 +471,7 @@ export class Journal {
   }
 
   #corrupt(what: string): DkvError {
-    return corruptError(this.#path, what);
+    return new NodeDamageError(corruptError(this.#path, what));
   }
 }
 

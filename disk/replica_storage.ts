@@ -3,15 +3,15 @@
  * rows of the store.
  *
  * ```text
- *   each turn          log, term, vote ─▶ journal ── fsync ─▶ votes and acknowledgements are sent
- *   applying entries   rows ─▶ open SQLite transaction ······ COMMIT, once for many turns
+ *   each cycle         log, term, vote ─▶ journal ── fsync ─▶ votes and acknowledgements are sent
+ *   applying entries   rows ─▶ open SQLite transaction ······ COMMIT, once for many cycles
  * ```
  *
  * Everything that was acknowledged is in the journal. A commit makes the rows durable together with
  * the applied index; after a crash, the store applies the later entries again. So the journal is
  * always synced before a commit, and keeps all entries that the last commit doesn't include.
  *
- * Any error thrown here must stop the node. The node reads its disk again when it restarts.
+ * After any error, the replica must stop. It reads its files again when it restarts.
  *
  * @module
  */
@@ -29,16 +29,13 @@ import type {
   SnapshotMeta,
   Term,
 } from "../replicate/message.ts";
-import { SqliteRows } from "./sqlite.ts";
+import { SqliteRows, type SqliteRowsOptions } from "./sqlite.ts";
 import {
-  SegmentFiles,
-  type Segments,
   SegmentsInMemory,
 } from "./journal_segments.ts";
 import { EMPTY_STATE, type StoreState } from "../store/rows.ts";
 import { corruptError, translateErrors } from "./errors.ts";
-import type { SharedReserve } from "./reserve.ts";
-import type { Checkpointer } from "./wal.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 
 /**
  * Where the log begins, and how far the SQLite file covers the journal. Saved in the SQLite file.
@@ -61,13 +58,6 @@ interface AppliedConfiguration {
   readonly configuration: Configuration;
 }
 
-/** Space that is allocated in advance, for use while the disk is full. */
-export interface Reserve {
-  /** For SQLite's write-ahead log. */
-  readonly walBytes: number;
-  readonly journalBytes: number;
-}
-
 /** How long writes to the disk take, in seconds. */
 export interface DiskTimes {
   /** Log entries, with one fsync. */
@@ -77,42 +67,31 @@ export interface DiskTimes {
 }
 
 /** How to open a {@linkcode ReplicaStorage}. */
-export interface ReplicaStorageOptions {
-  /** The SQLite file, or ":memory:" for a simulated disk. */
-  readonly path: string;
-  /** The configuration of a new disk. */
+export interface ReplicaStorageOptions extends SqliteRowsOptions {
+  /** The configuration of a new replica. */
   readonly bootstrap: Configuration;
-  /** The rows that a disk in memory starts with: the result of {@linkcode ReplicaStorage.copy}. */
-  readonly image?: Uint8Array | undefined;
   /** The group of the replica. Default: `default`. */
   readonly group?: string;
-  /** The journal, if the replica shares it with those of other groups. Default: its own. */
+  /** The journal of the node. Default: an empty one in memory. */
   readonly journal?: Journal;
-  /** With `journal`: the replica has run before, so an empty file has lost its votes and entries. */
-  readonly mustExist?: boolean;
-  /** The journal of a disk in memory. */
-  readonly segments?: SegmentsInMemory;
+  /**
+   * What an empty file means:
+   *
+   * - `uncommitted` (default): the journal has everything.
+   * - `new`: the records in the journal are those of an earlier replica.
+   * - `damaged`: the replica has run before, so it has lost its votes and entries.
+   */
+  readonly ifEmpty?: "uncommitted" | "new" | "damaged";
   /** True for a copy of another replica's rows, which has no journal. */
   readonly isCopy?: boolean;
-  /** See {@linkcode JournalOptions}. */
-  readonly segmentBytes?: number;
-  /** {@linkcode ReplicaStorage.maintain} commits after this many bytes of the log. */
+  /** A commit is due after this many bytes of the log. */
   readonly commitBytes?: number;
   /** How many calls of {@linkcode ReplicaStorage.commitSoon} it takes to commit. Default: 1. */
   readonly commitCalls?: number;
-  /** Default: none. */
-  readonly reserve?: Reserve;
-  /** Instead of `reserve`, for a replica that shares the journal. */
-  readonly sharedReserve?: SharedReserve;
-  /** See {@linkcode SqliteRowsOptions}. */
-  readonly cacheBytes?: number;
-  /** Makes the checkpoints. The disk closes it. Default: commits make them. */
-  readonly checkpointer?: Checkpointer;
   /** Default: not measured. */
   readonly times?: DiskTimes;
 }
 
-const FIRST_GROUP = "default";
 const EMPTY_HARD_STATE: HardState = { term: 0, vote: null, commit: 0 };
 const EMPTY_START: LogStart = { index: 0, term: 0, frame: 0, voidFrame: 0 };
 /**
@@ -130,11 +109,10 @@ export class ReplicaStorage implements LogStorage {
   readonly rows: SqliteRows;
   readonly #options: ReplicaStorageOptions;
   readonly #path: string;
-  readonly #segments: Segments;
   readonly #commitBytes: number;
   readonly #group: string;
-  #journal: Journal;
-  #log: GroupLog;
+  readonly #journal: Journal;
+  readonly #log: GroupLog;
   #hardState = EMPTY_HARD_STATE;
   #storeState: StoreState = EMPTY_STATE;
   #configuration: AppliedConfiguration;
@@ -152,38 +130,25 @@ export class ReplicaStorage implements LogStorage {
    * another process has them open.
    */
   constructor(options: ReplicaStorageOptions) {
-    const { path, image, checkpointer, reserve, isCopy = false } = options;
-    const { cacheBytes, sharedReserve } = options;
+    const { path } = options;
     this.#options = options;
     this.#path = path;
     this.#commitBytes = options.commitBytes ?? COMMIT_BYTES;
     this.#configuration = { index: 0, configuration: options.bootstrap };
-    const walReserveBytes = reserve?.walBytes;
-    this.rows = new SqliteRows({
-      path,
-      image,
-      walReserveBytes,
-      sharedReserve,
-      cacheBytes,
-      checkpointer,
-    });
-    this.#segments = options.segments ??
-      (isCopy || path === ":memory:"
-        ? new SegmentsInMemory()
-        : new SegmentFiles(path));
-    this.#group = options.group ?? FIRST_GROUP;
-    this.#journal = options.journal ?? this.#openJournal();
-    this.#log = this.#load();
+    this.#group = options.group ?? DEFAULT;
+    this.#journal = options.journal ?? new Journal({ path, segments: new SegmentsInMemory() });
+    this.rows = new SqliteRows(options);
+    try {
+      this.#log = this.#load();
+    } catch (error) {
+      this.rows.abandon();
+      throw error;
+    }
   }
 
   /** The SQLite file. */
   get path(): string {
     return this.#path;
-  }
-
-  /** The journal, for the disks of other groups on this node. */
-  get journal(): Journal {
-    return this.#journal;
   }
 
   // ---------------------------------------------------------------- log
@@ -344,15 +309,15 @@ export class ReplicaStorage implements LogStorage {
     this.#afterCommit();
   }
 
-  /** Makes the next {@linkcode ReplicaStorage.maintain} commit. */
+  /** Makes a commit due. */
   commitSoon(): void {
     const { commitCalls = 1 } = this.#options;
-    if (this.dirty && ++this.#commitCalls >= commitCalls) {
+    if (this.rows.dirty && ++this.#commitCalls >= commitCalls) {
       this.#isCommitWanted = true;
     }
   }
 
-  /** Makes the next {@linkcode ReplicaStorage.maintain} commit, so that the journal can release what it covers. */
+  /** Makes a commit due, so that the journal can release what it covers. */
   releaseJournal(): void {
     this.#markFrame();
     this.#isCommitWanted = true;
@@ -364,52 +329,21 @@ export class ReplicaStorage implements LogStorage {
       this.rows.isCommitOverdue;
   }
 
-  /**
-   * Does maintenance that can wait: allocates space, and commits if enough was written. Returns true if
-   * it committed.
-   */
-  maintain(): boolean {
-    this.rows.maintain();
-    // On a full disk, only `makeSpace` retries this, because it costs more than a sync.
-    if (!this.#journal.full) this.#run(() => this.#journal.reserve());
-    const isDue = this.#uncommittedBytes >= this.#commitBytes ||
-      this.rows.isCommitOverdue;
-    if (!isDue && !this.#isCommitWanted) return false;
-    this.commit();
-    return true;
+  /** True if the node should commit this replica when it has time. */
+  get isCommitDue(): boolean {
+    return this.rows.dirty &&
+      (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes || this.rows.isCommitOverdue);
   }
 
-  /**
-   * Discards everything that isn't durable and loads the rest again, like a crash and a restart.
-   */
-  reopen(): void {
-    assert(!this.#isShared, "Other replicas use the same journal");
-    this.rows.rollback();
-    this.#journal.close();
-    if (this.#segments instanceof SegmentsInMemory) this.#segments.crash();
-    this.#journal = this.#openJournal();
-    this.#log = this.#load();
-  }
-
-  /** Commits and closes the files. */
+  /** Commits and closes the SQLite file. */
   close(): void {
     this.commit();
     this.rows.close();
-    if (!this.#isShared) this.#journal.close();
   }
 
-  /** Closes the files after an error, without committing. */
+  /** Closes the SQLite file after an error, without committing. */
   abandon(): void {
     this.rows.abandon();
-    if (!this.#isShared) this.#journal.abandon();
-  }
-
-  /**
-   * How far the journal has come: it increases with every sync. A copy of this disk that was made
-   * earlier has a lower one.
-   */
-  get position(): number {
-    return this.#journal.frame;
   }
 
   /** Size of the SQLite file, including free pages. */
@@ -514,10 +448,6 @@ export class ReplicaStorage implements LogStorage {
 
   // ---------------------------------------------------------------- private
 
-  get #isShared(): boolean {
-    return this.#options.journal !== undefined;
-  }
-
   /** Starts to measure a write. Call the result at its end. */
   #measure(write: keyof DiskTimes): (() => void) | undefined {
     const histogram = this.#options.times?.[write];
@@ -583,22 +513,10 @@ export class ReplicaStorage implements LogStorage {
     this.#log.reset(this.#mark);
   }
 
-  #openJournal(): Journal {
-    const { segmentBytes, reserve } = this.#options;
-    return this.#run(() =>
-      new Journal({
-        path: this.#path,
-        segments: this.#segments,
-        segmentBytes,
-        reserveBytes: reserve?.journalBytes,
-      })
-    );
-  }
-
   /** Loads everything from the files. */
   #load(): GroupLog {
     this.#loadRows();
-    if (this.#isShared && this.rows.saved("start") === undefined) this.#begin();
+    if (this.rows.saved("start") === undefined) this.#begin();
     const { isCopy = false } = this.#options;
     const mark = isCopy
       ? { ...this.#mark, frame: 0, voidFrame: 0 }
@@ -615,9 +533,11 @@ export class ReplicaStorage implements LogStorage {
     return log;
   }
 
-  /** An earlier replica of this group may have left records in the journal. They are void. */
+  /** Prepares an empty file. */
   #begin(): void {
-    if (this.#options.mustExist) {
+    const { ifEmpty = "uncommitted" } = this.#options;
+    if (ifEmpty === "uncommitted") return;
+    if (ifEmpty === "damaged") {
       throw corruptError(this.#path, "it has lost its contents");
     }
     const { frame } = this.#journal;
@@ -625,7 +545,6 @@ export class ReplicaStorage implements LogStorage {
     this.rows.save("start", this.#start);
     this.rows.commit();
     if (!this.rows.isCommitPostponed) return;
-    this.rows.abandon();
     throw new DkvError("DISK_FULL", `No space left to create ${this.#path}`);
   }
 

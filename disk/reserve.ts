@@ -1,5 +1,5 @@
 /**
- * The disk space that all groups of a node except `default` share for commits on a full disk: a file
+ * The disk space that all groups of a node share for commits on a full disk: a file
  * of zeros, which shrinks when a group needs space.
  *
  * Another program can take the released space first. So a group must be able to postpone its commit;
@@ -15,15 +15,16 @@ const ZEROS = new Uint8Array(1024 * 1024);
 /** Enough for a usual commit and its checkpoint. */
 const RELEASE_BYTES = 4 * 1024 * 1024;
 
-export class SharedReserve {
+export class DiskReserve {
   readonly #path: string;
-  readonly #wantedBytes: number;
+  readonly #fullBytes: number;
+  #wantedBytes: number;
   #bytes: number;
 
   /** The first {@linkcode refill} creates the file. */
   constructor(path: string, bytes: number) {
     this.#path = path;
-    this.#wantedBytes = bytes;
+    this.#fullBytes = this.#wantedBytes = bytes;
     this.#bytes = fileBytes(path);
   }
 
@@ -37,6 +38,15 @@ export class SharedReserve {
     if (this.#bytes === 0) return false;
     this.#resize(Math.max(0, this.#bytes - RELEASE_BYTES));
     return true;
+  }
+
+  /**
+   * Counts free pages that a file can't return to the file system as up to half of the reserve. dkv 0.1.0
+   * made such a file for `default`; deleting its keys must still end the refusal of writes.
+   */
+  credit(freeBytes: number): void {
+    this.#wantedBytes = Math.max(this.#fullBytes / 2, this.#fullBytes - freeBytes);
+    if (this.#bytes > this.#wantedBytes) this.#resize(this.#wantedBytes);
   }
 
   /** Grows the file to its full size, or until the disk is full. */

@@ -7,10 +7,16 @@
 
 import { DatabaseSync, type StatementSync } from "node:sqlite";
 import { DkvError } from "../base/errors.ts";
-import type { RedoLog, WriteStatement } from "./redo_log.ts";
+import { corruptError } from "./errors.ts";
+import { fileBytes } from "./free_space.ts";
+import type { RedoLog } from "./redo_log.ts";
 
 /** The version of the tables below. A file with another version is refused. */
 const FORMAT = 4;
+/** No release will have a higher format, so a higher number is damage. */
+const FORMAT_MAX = 200;
+/** How a SQLite file begins, and where it has its `user_version` (https://sqlite.org/fileformat2.html). */
+const HEADER = { magic: "SQLite format 3", versionOffset: 60 } as const;
 
 const SCHEMA = `
 CREATE TABLE IF NOT EXISTS state (
@@ -48,7 +54,7 @@ export const PAGE_BYTES = 8192;
  * SQLite caches 16 MiB of pages; the operating system caches the rest. With 64 MiB, random reads
  * among a million keys were no faster, and each node used 50 MB more memory.
  */
-export const CACHE_PRAGMA = "PRAGMA cache_size=-16384;";
+const CACHE_BYTES = 16 * 1024 * 1024;
 
 /** How many free pages a file returns at a time. As many may have to move, through the write-ahead log. */
 const SHRINK_PAGES = 256;
@@ -65,44 +71,79 @@ export function imageOf(db: DatabaseSync): Uint8Array {
 }
 
 /**
- * Opens a file or creates it with its tables. Every commit is synced, and SQLite's automatic
- * checkpoints are off.
+ * Checks the format of a file without changing it. Damage is left for {@linkcode openDatabase} to find.
  *
- * @throws {DkvError} DATA_CORRUPT if the file has another format.
+ * @throws {DkvError} FORMAT_UNSUPPORTED
+ */
+export function checkFileFormat(path: string): void {
+  const header = new Uint8Array(HEADER.versionOffset + 4);
+  {
+    using file = Deno.openSync(path);
+    file.readSync(header);
+  }
+  if (!String.fromCharCode(...header).startsWith(HEADER.magic)) return;
+  let format = new DataView(header.buffer).getUint32(HEADER.versionOffset);
+  // After a crash, the newest header may be in the write-ahead log.
+  if (fileBytes(`${path}-wal`) > 0) {
+    try {
+      using db = new DatabaseSync(path, { readOnly: true });
+      format = pragmaOf(db, "user_version") >>> 0;
+    } catch {
+      // Opening the file reports the reason.
+    }
+  }
+  if (format <= FORMAT_MAX) checkFormat(path, format);
+}
+
+function checkFormat(path: string, format: number): void {
+  if (format === 0 || format === FORMAT) return;
+  if (format > FORMAT_MAX) throw corruptError(path, `its format is ${format}`);
+  const advice = format > FORMAT
+    ? "start the node with the newer version of dkv that wrote it. Nothing was changed"
+    : "export the data with the version of dkv that wrote it, and import it into an empty cluster";
+  throw new DkvError(
+    "FORMAT_UNSUPPORTED",
+    `${path} has format ${format}, this version of dkv reads format ${FORMAT}: ${advice}`,
+  );
+}
+
+/**
+ * Opens a file or creates it with its tables, and begins a transaction. Every commit is synced, and
+ * SQLite's automatic checkpoints are off.
+ *
+ * @throws {DkvError} FORMAT_UNSUPPORTED, or an error of SQLite
  */
 export function openDatabase(
   path: string,
-  { image, canShrink }: {
+  { image, cacheBytes = CACHE_BYTES }: {
     /** The initial contents of a database in memory. */
-    readonly image: Uint8Array | undefined;
-    /** A new file can later return its free pages to the file system. */
-    readonly canShrink: boolean;
+    readonly image?: Uint8Array | undefined;
+    readonly cacheBytes?: number | undefined;
   },
 ): DatabaseSync {
   const db = new DatabaseSync(path);
-  if (image !== undefined) (db as unknown as Serializable).deserialize(image);
-  db.exec(`PRAGMA page_size=${PAGE_BYTES}`);
-  if (canShrink && pragmaOf(db, "page_count") === 0) {
-    db.exec("PRAGMA auto_vacuum=INCREMENTAL");
-  }
-  db.exec(
-    "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0; " +
-      "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON; " +
-      CACHE_PRAGMA,
-  );
-  const version = pragmaOf(db, "user_version");
-  if (version !== 0 && version !== FORMAT) {
-    throw new DkvError(
-      "DATA_CORRUPT",
-      `${path} has format ${version}, this version of dkv reads format ${FORMAT}: export the ` +
-        "data with the version of dkv that wrote it, and import it into an empty cluster",
+  try {
+    if (image !== undefined) (db as unknown as Serializable).deserialize(image);
+    db.exec(`PRAGMA page_size=${PAGE_BYTES}`);
+    const format = pragmaOf(db, "user_version") >>> 0;
+    checkFormat(path, format);
+    // So the file can later return its free pages to the file system.
+    if (format === 0) db.exec("PRAGMA auto_vacuum=INCREMENTAL");
+    // Without spills, only a commit writes to the disk, so no other statement can fail for lack of space.
+    db.exec(
+      "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0; " +
+        "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON; " +
+        `PRAGMA cache_size=-${cacheBytes / 1024}; PRAGMA cache_spill=OFF`,
     );
+    // Also adds the tables that an older version of dkv didn't have. One commit needs one sync.
+    db.exec(`BEGIN; ${SCHEMA}`);
+    if (format === 0) db.exec(`PRAGMA user_version=${FORMAT}`);
+    db.exec("COMMIT; BEGIN IMMEDIATE");
+    return db;
+  } catch (error) {
+    db.close();
+    throw error;
   }
-  // Also adds the tables that an older version of dkv didn't have. One commit needs one sync.
-  db.exec(`BEGIN; ${SCHEMA}`);
-  if (version === 0) db.exec(`PRAGMA user_version=${FORMAT}`);
-  db.exec("COMMIT");
-  return db;
 }
 
 /** The value of a numeric pragma. */
@@ -114,10 +155,8 @@ export function pragmaOf(db: DatabaseSync, name: string): number {
 export type Statements = ReturnType<typeof prepareStatements>;
 
 /** Prepares every statement that runs more than once. */
-export function prepareStatements(db: DatabaseSync, redo: RedoLog | null) {
-  const recorded = (statement: WriteStatement) =>
-    redo?.recording(statement) ?? statement;
-  const write = (text: string) => recorded(db.prepare(text));
+export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
+  const write = (text: string) => redo.recording(db.prepare(text));
   const rows = (text: string): StatementSync => {
     const statement = db.prepare(text);
     // Reading a row as an array takes a third less time than as an object.
@@ -132,11 +171,10 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog | null) {
     checkpoint: rows("PRAGMA wal_checkpoint(PASSIVE)"),
     truncateWal: rows("PRAGMA wal_checkpoint(TRUNCATE)"),
     // `run` and `exec` would stop after the first page.
-    shrink: recorded({
+    shrink: redo.recording({
       run: () => db.prepare(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`).all(),
     }),
     walFrames: rows("PRAGMA wal_checkpoint(NOOP)"),
-    freePages: rows("PRAGMA freelist_count"),
     stateGet: rows("SELECT data, crc FROM state WHERE name = ?"),
     statePut: write("INSERT OR REPLACE INTO state VALUES (?, ?, ?)"),
     eventInsert: write("INSERT INTO event VALUES (?, ?, ?, ?, ?)"),

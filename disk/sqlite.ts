@@ -25,7 +25,7 @@ import {
   userColumns,
   userOf,
 } from "./row_codec.ts";
-import { assert } from "../base/errors.ts";
+import { assert, type DkvError, hasCode } from "../base/errors.ts";
 import { VersionTable } from "./version_table.ts";
 import { parentDirectory, syncDirectory } from "../base/sync_directory.ts";
 import type { CatalogueRow } from "../store/catalogue.ts";
@@ -33,10 +33,10 @@ import type { LeaseRow } from "../store/leases.ts";
 import type { Rows, VersionMeta, VersionRow } from "../store/rows.ts";
 import type { SessionRow } from "../store/sessions.ts";
 import type { UserRow } from "../store/users.ts";
-import { corruptError, isFull, translateErrors } from "./errors.ts";
-import { availableBytes } from "./free_space.ts";
+import { corruptError, isFull, translateError } from "./errors.ts";
+import { removeIfPresent } from "./free_space.ts";
 import { RedoLog } from "./redo_log.ts";
-import type { SharedReserve } from "./reserve.ts";
+import type { DiskReserve } from "./reserve.ts";
 import {
   imageOf,
   openDatabase,
@@ -46,8 +46,6 @@ import {
 } from "./schema.ts";
 import {
   type Checkpointer,
-  closeKeepingWal,
-  reserveWal,
   WriteAheadLog,
 } from "./wal.ts";
 
@@ -57,10 +55,10 @@ export interface SqliteRowsOptions {
   readonly path: string;
   /** What a database in memory starts with: the result of {@linkcode SqliteRows.image}. */
   readonly image?: Uint8Array | undefined;
-  /** How much space to reserve for SQLite's write-ahead log. Default: none. */
-  readonly walReserveBytes?: number | undefined;
-  /** Instead of `walReserveBytes`. Once it is used up, commits are postponed. */
-  readonly sharedReserve?: SharedReserve | undefined;
+  /** Space for commits on a full disk. Once it is used up, commits are postponed. */
+  readonly reserve?: DiskReserve | undefined;
+  /** At this size, SQLite's write-ahead log starts over. Default: 2 MiB. */
+  readonly walBytes?: number | undefined;
   /** How much of the file SQLite caches. Default: 16 MiB. */
   readonly cacheBytes?: number | undefined;
   /** Makes the checkpoints. It is closed with the file. Default: commits make them. */
@@ -86,8 +84,8 @@ export class SqliteRows implements Rows {
   readonly #unsaved = new Map<SavedName, unknown>();
   /** True if something was written since the last commit. */
   #dirty = false;
-  /** Null for a file with its own reserve, whose commits always have space. */
-  readonly #redo: RedoLog | null;
+  readonly #redo = new RedoLog();
+  #damage: DkvError | null = null;
   #isCommitPostponed = false;
 
   /**
@@ -99,7 +97,6 @@ export class SqliteRows implements Rows {
   constructor(options: SqliteRowsOptions) {
     this.#options = options;
     this.#path = options.path;
-    this.#redo = options.sharedReserve === undefined ? null : new RedoLog();
     const { db, sql, wal } = this.#open();
     this.#db = db;
     this.#sql = sql;
@@ -217,20 +214,24 @@ export class SqliteRows implements Rows {
     return this.#dirty;
   }
 
-  /** True if the last commit found no space, not even in the shared reserve. */
+  /** True if the last commit found no space, not even in the reserve. */
   get isCommitPostponed(): boolean {
     return this.#isCommitPostponed;
   }
 
-  /** About how much space the next commit needs; 0 if the file has a reserve of its own for it. */
-  get unreservedBytes(): number {
-    if (this.#redo === null) return 0;
-    return this.#redo.bytes + this.#versions.bufferBytes;
+  /** About how much space the next commit and checkpoint need. Rows go to the log, and then to the file. */
+  get pendingBytes(): number {
+    return 2 * (this.#redo.bytes + this.#versions.bufferBytes) + this.#wal.restBytes;
+  }
+
+  /** The first damage that any operation has found. Later ones throw the same error. */
+  get damage(): DkvError | null {
+    return this.#damage;
   }
 
   /** True if the open transaction takes too much memory. */
   get isCommitOverdue(): boolean {
-    return this.#redo?.isFull ?? false;
+    return this.#redo.isFull;
   }
 
   /**
@@ -243,27 +244,26 @@ export class SqliteRows implements Rows {
         this.#wal.checkpointIfDue();
         this.#sql.begin.run();
       }
-      this.#options.sharedReserve?.refill();
+      this.#options.reserve?.refill();
     });
   }
 
   /**
-   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for it. With a
-   * shared reserve, it also returns the space of the log, and some free pages, to the other files.
+   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for it. Returns the
+   * space of the log, and some free pages, to the other files.
    */
   checkpoint(): void {
-    const { sharedReserve } = this.#options;
+    const { reserve } = this.#options;
     this.#run(() => {
-      const isShared = sharedReserve !== undefined;
-      if (isShared && !this.#isCommitPostponed && this.freeBytes > 0) {
+      if (pragmaOf(this.#db, "auto_vacuum") === 0) reserve?.credit(this.freeBytes);
+      else if (!this.#isCommitPostponed && this.freeBytes > 0) {
         this.#sql.shrink.run();
       }
       if (this.#end()) {
-        if (isShared) this.#wal.truncate();
-        else this.#wal.checkpoint();
+        this.#wal.truncate();
         this.#sql.begin.run();
       }
-      sharedReserve?.refill();
+      reserve?.refill();
     });
   }
 
@@ -281,11 +281,7 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       this.#options.checkpointer?.close();
       this.#sql.rollback.run();
-      const { walReserveBytes = 0 } = this.#options;
-      const isTight = walReserveBytes > 0 &&
-        (this.full || availableBytes(this.#path) < walReserveBytes);
-      if (isTight) closeKeepingWal(this.#db, this.#path);
-      else this.#db.close();
+this.#db.close();
     });
   }
 
@@ -315,42 +311,19 @@ export class SqliteRows implements Rows {
       pragmaOf(this.#db, "page_size");
   }
 
-  /**
-   * True if the file cannot grow because the disk is full. Commits then stay in the reserved space
-   * of the write-ahead log.
-   */
+  /** True if the disk is full. Commits then use the reserve. */
   get full(): boolean {
     return this.#wal.full || this.#isCommitPostponed || this.#isReserveInUse;
   }
 
   /** True if, in addition, the reserved space is nearly used up, and no more rows may wait in memory. */
   get exhausted(): boolean {
-    if (this.#redo === null) return this.#wal.exhausted;
     return this.#isCommitPostponed && this.#redo.isFull;
   }
 
-  /**
-   * Reads every page, and verifies the checksums of all rows.
-   *
-   * @throws {DkvError} DATA_CORRUPT
-   */
+  /** See {@linkcode verifyDatabase}. */
   verify(): void {
-    this.#run(() => {
-      const report = this.#db.prepare("PRAGMA quick_check(1)").get() as Record<
-        string,
-        unknown
-      >;
-      if (report["quick_check"] !== "ok") {
-        throw corruptError(this.#path, String(report["quick_check"]));
-      }
-      for (const row of this.#sql.eventAll.iterate()) {
-        new Block(row as unknown as BlockColumns, this.#path);
-      }
-    });
-    this.leases();
-    this.sessions();
-    this.users();
-    this.catalogueRows();
+    this.#run(() => verifyDatabase(this.#db, this.#path));
   }
 
   // ---------------------------------------------------------------- copies
@@ -402,30 +375,10 @@ export class SqliteRows implements Rows {
   // ---------------------------------------------------------------- private
 
   #open() {
-    const { image, walReserveBytes = 0, cacheBytes, checkpointer = null } =
-      this.#options;
-    const { db, sql, reserveBytes } = this.#run(() => {
-      const db = openDatabase(this.#path, {
-        image,
-        canShrink: this.#redo !== null,
-      });
-      const reserveBytes = this.#path === ":memory:"
-        ? 0
-        : reserveWal(db, this.#path, walReserveBytes);
-      if (cacheBytes !== undefined) {
-        db.exec(`PRAGMA cache_size=-${cacheBytes / 1024}`);
-      }
-      // Then only a commit writes to the disk, so no other statement can fail for lack of space.
-      if (this.#redo !== null) db.exec("PRAGMA cache_spill=OFF");
-      const sql = prepareStatements(db, this.#redo);
-      sql.begin.run();
-      return { db, sql, reserveBytes };
-    });
-    const wal = new WriteAheadLog(this.#path, {
-      sql,
-      reserveBytes,
-      checkpointer,
-    });
+    const { walBytes: limitBytes, checkpointer = null } = this.#options;
+    const db = this.#run(() => openDatabase(this.#path, this.#options));
+    const sql = this.#run(() => prepareStatements(db, this.#redo));
+    const wal = new WriteAheadLog(this.#path, { sql, limitBytes, checkpointer });
     return { db, sql, wal };
   }
 
@@ -433,13 +386,13 @@ export class SqliteRows implements Rows {
     this.#versions = new VersionTable(this.#sql, this.#path);
     this.#sessions.clear();
     this.#unsaved.clear();
-    this.#redo?.clear();
+    this.#redo.clear();
     this.#isCommitPostponed = false;
     this.#dirty = false;
   }
 
   get #isReserveInUse(): boolean {
-    return (this.#options.sharedReserve?.missingBytes ?? 0) > 0;
+    return (this.#options.reserve?.missingBytes ?? 0) > 0;
   }
 
   /** Writes everything that is buffered and commits. False if the transaction stays open. */
@@ -453,11 +406,11 @@ export class SqliteRows implements Rows {
     }
     this.#unsaved.clear();
     while (!this.#tryCommit()) {
-      if (this.#options.sharedReserve?.release()) continue;
+      if (this.#options.reserve?.release()) continue;
       this.#isCommitPostponed = true;
       return false;
     }
-    this.#redo?.clear();
+    this.#redo.clear();
     this.#isCommitPostponed = false;
     this.#dirty = false;
     return true;
@@ -469,7 +422,7 @@ export class SqliteRows implements Rows {
       this.#sql.commit.run();
       return true;
     } catch (error) {
-      if (this.#redo === null || !isFull(error)) throw error;
+      if (!isFull(this.#path, error)) throw error;
       if (this.#db.isTransaction) this.#sql.rollback.run();
       this.#wal.truncate();
       this.#sql.begin.run();
@@ -491,7 +444,12 @@ export class SqliteRows implements Rows {
   }
 
   #run<T>(run: () => T): T {
-    return translateErrors(this.#path, run);
+    try {
+      return run();
+    } catch (cause) {
+      const error = translateError(this.#path, cause);
+      throw hasCode(error, "DATA_CORRUPT") ? this.#damage ??= error as DkvError : error;
+    }
   }
 
   #write(run: () => void): void {
@@ -504,10 +462,21 @@ export class SqliteRows implements Rows {
   }
 }
 
-function removeIfPresent(path: string): void {
-  try {
-    Deno.removeSync(path);
-  } catch (error) {
-    if (!(error instanceof Deno.errors.NotFound)) throw error;
-  }
+/**
+ * Reads every page, and verifies the checksums of all rows. It changes nothing.
+ *
+ * @throws {DkvError} DATA_CORRUPT, or an error of SQLite
+ */
+export function verifyDatabase(db: DatabaseSync, path: string): void {
+  const report = db.prepare("PRAGMA quick_check(1)").get()?.["quick_check"];
+  if (report !== "ok") throw corruptError(path, String(report).replaceAll("\n", " "));
+  const sql = prepareStatements(db, new RedoLog());
+  const each = <Columns>(all: StatementSync, decode: (row: Columns, path: string) => unknown) => {
+    for (const row of all.iterate()) decode(row as Columns, path);
+  };
+  each(sql.eventAll, (row: BlockColumns) => new Block(row, path));
+  each(sql.leaseAll, leaseOf);
+  each(sql.sessionAll, sessionOf);
+  each(sql.userAll, userOf);
+  each(sql.catalogueAll, catalogueOf);
 }

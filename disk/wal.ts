@@ -1,15 +1,6 @@
 /**
- * The write-ahead log (WAL) of a replica's SQLite file: reserves its space and decides when it is
- * copied into the file, which SQLite calls a checkpoint.
- *
- * ```text
- *   reserved   │ half: normal use │ other half: only while the disk is full │ last 1 MiB │
- *                                 └ full: writes that grow are refused      └ exhausted
- * ```
- *
- * A checkpoint can make the file grow by as much as the log holds. If the disk had no space left for
- * that, even a file whose contents were deleted could never take the log in. So writes that grow are
- * refused as soon as the disk and the free pages of the file have less room than that.
+ * The write-ahead log (WAL) of a replica's SQLite file: decides when it is copied into the file, which
+ * SQLite calls a checkpoint.
  *
  * A checkpoint of a whole log takes tens of milliseconds, and all replicas would stop for it at the
  * same time, because their logs are equally large. So a {@linkcode Checkpointer} copies the log in
@@ -20,11 +11,9 @@
  * @module
  */
 
-import { DatabaseSync } from "node:sqlite";
-import { DkvError } from "../base/errors.ts";
-import { availableBytes, fileBytes } from "./free_space.ts";
-import { isFull, translateErrors } from "./errors.ts";
-import { CACHE_PRAGMA, PAGE_BYTES, type Statements } from "./schema.ts";
+import { hasCode } from "../base/errors.ts";
+import { translateErrors } from "./errors.ts";
+import { PAGE_BYTES, type Statements } from "./schema.ts";
 
 /** Makes checkpoints while commits continue. */
 export interface Checkpointer {
@@ -41,8 +30,8 @@ export interface Checkpointer {
   close(): void;
 }
 
-/** Limit of the log without a reserve: earlier checkpoints aren't worth their cost. */
-const LIMIT_BYTES_MIN = 2 * 1024 * 1024;
+/** The default limit of the log: earlier checkpoints aren't worth their cost. */
+const LIMIT_BYTES = 2 * 1024 * 1024;
 /**
  * The checkpointer copies the log in this many parts. They are small because a commit waits while
  * the disk writes the bytes of a checkpoint.
@@ -52,129 +41,53 @@ const PARTS = 4;
 const REST_PARTS = 64;
 /** The log may exceed its limit by this fraction while the checkpointer is behind. */
 const LATE_PARTS = 4;
-/** The log usually stays below this share of its reserve. */
-const ROOM_SHARE = 3 / 4;
-/** The end of the reserve, kept for commits that save the term and the vote. */
-const MARGIN_BYTES = 1024 * 1024;
-
 /** A page in the log, with its header. */
 const FRAME_BYTES = PAGE_BYTES + 24;
-/**
- * The log's index grows by this much for each 4096 frames. In the first block, a header takes the
- * place of 34 of them.
- */
-const INDEX_BLOCK_BYTES = 32_768;
-const INDEX_BLOCK_FRAMES = 4096;
-const INDEX_HEADER_FRAMES = 34;
-
-/**
- * Grows the log and its index (the `-shm` file) in advance, so that commits still succeed when the
- * disk is full. A transaction larger than the page cache spills into both; after its rollback, they
- * keep their size. The index starts small each time the file is opened, so a log that is already
- * large isn't enough. On a small disk, reserves a quarter or a sixteenth.
- *
- * @returns The reserved bytes: how far the log can grow without new space.
- */
-export function reserveWal(
-  db: DatabaseSync,
-  path: string,
-  reserveBytes: number,
-): number {
-  for (const part of [1, 4, 16]) {
-    const wanted = reserveBytes / part;
-    if (wanted === 0 || spill(db, wanted)) return wanted;
-    if (fileBytes(`${path}-wal`) >= wanted) {
-      return Math.min(wanted, indexedBytes(path));
-    }
-    db.exec("PRAGMA wal_checkpoint(TRUNCATE)");
-  }
-  return 0;
-}
-
-/**
- * Closes a file, but keeps its reserve for the next start. SQLite deletes the log with the last
- * connection, unless that one is read-only.
- */
-export function closeKeepingWal(db: DatabaseSync, path: string): void {
-  const reader = new DatabaseSync(path, { readOnly: true });
-  reader.prepare("PRAGMA user_version").get();
-  db.close();
-  reader.close();
-}
-
-/** Fills the log and rolls back. Returns false if the disk has too little space. */
-function spill(db: DatabaseSync, bytes: number): boolean {
-  try {
-    db.exec("PRAGMA wal_checkpoint(PASSIVE)");
-    db.exec(
-      "PRAGMA cache_size=10; BEGIN IMMEDIATE; CREATE TABLE spill(data BLOB)",
-    );
-    const insert = db.prepare("INSERT INTO spill VALUES (zeroblob(1048576))");
-    for (let at = 0; at < bytes; at += 1048576) insert.run();
-    return true;
-  } catch (error) {
-    if (!isFull(error)) throw error;
-    return false;
-  } finally {
-    if (db.isTransaction) db.exec("ROLLBACK");
-    db.exec(CACHE_PRAGMA);
-  }
-}
-
-/** How large the log can grow before its index needs space. */
-function indexedBytes(path: string): number {
-  const blocks = Math.floor(fileBytes(`${path}-shm`) / INDEX_BLOCK_BYTES);
-  return Math.max(0, blocks * INDEX_BLOCK_FRAMES - INDEX_HEADER_FRAMES) *
-    FRAME_BYTES;
-}
 
 /** The log of an open file. */
 export class WriteAheadLog {
   readonly #path: string;
   readonly #sql: Statements;
-  readonly #reserveBytes: number;
+  readonly #limitBytes: number;
   readonly #checkpointer: Checkpointer | null;
   /** Size of the log since SQLite last restarted it. */
   #bytes = 0;
+  #restBytes = 0;
   /** The size up to which the checkpointer has been started. */
   #begunBytes = 0;
   /** True if the last checkpoint failed because the file couldn't grow. */
   #full = false;
-  /** True if the next one might. */
-  #isTight = false;
 
   constructor(
     path: string,
-    { sql, reserveBytes, checkpointer }: {
+    { sql, limitBytes = LIMIT_BYTES, checkpointer }: {
       readonly sql: Statements;
-      /** What {@linkcode reserveWal} returned. */
-      readonly reserveBytes: number;
+      readonly limitBytes: number | undefined;
       readonly checkpointer: Checkpointer | null;
     },
   ) {
     this.#path = path;
     this.#sql = sql;
-    this.#reserveBytes = reserveBytes;
+    this.#limitBytes = limitBytes;
     this.#checkpointer = checkpointer;
   }
 
-  /** True if the disk is full, or nearly: the file cannot take in another log. */
+  /** True if the file has no space to take in the log. */
   get full(): boolean {
-    return this.#full || this.#isTight;
+    return this.#full;
   }
 
-  /** True if, in addition, the reserved space is nearly used up. */
-  get exhausted(): boolean {
-    return this.#full && this.#bytes > this.#reserveBytes - MARGIN_BYTES;
+  /** How much of the log is not in the file yet, as of the last commit or checkpoint. */
+  get restBytes(): number {
+    return this.#restBytes;
   }
 
   /** Starts or makes a checkpoint if the log has grown enough. Call it between two transactions. */
   checkpointIfDue(): void {
     const restBytes = this.#measure();
-    this.#measureRoom();
     // On a full disk, only `ReplicaStorage.makeSpace` retries, because a checkpoint costs more than a commit.
     if (this.#full) return;
-    const limitBytes = Math.max(this.#reserveBytes / 2, LIMIT_BYTES_MIN);
+    const limitBytes = this.#limitBytes;
     const isLate = this.#bytes >= limitBytes + limitBytes / LATE_PARTS;
     switch (this.#checkpointer?.state) {
       case undefined:
@@ -210,11 +123,9 @@ export class WriteAheadLog {
       const [busy] = row as unknown as [number, number, number];
       if (busy !== 0) return; // A checkpointer that timed out is still copying.
       this.#full = false;
-      this.#measureRoom();
+      this.#measure();
     } catch (error) {
-      if (!(error instanceof DkvError && error.code === "DISK_FULL")) {
-        throw error;
-      }
+if (!hasCode(error, "DISK_FULL")) throw error;
       this.#full = true;
     }
   }
@@ -223,13 +134,6 @@ export class WriteAheadLog {
   truncate(): void {
     this.checkpoint();
     if (!this.#full && this.#measure() === 0) this.#sql.truncateWal.get();
-  }
-
-  #measureRoom(): void {
-    if (this.#reserveBytes === 0) return;
-    const [pages] = this.#sql.freePages.get() as unknown as [number];
-    const roomBytes = availableBytes(this.#path) + pages * PAGE_BYTES;
-    this.#isTight = roomBytes < this.#reserveBytes * ROOM_SHARE;
   }
 
   /** Measures the log and returns how many of its bytes are not in the file yet. */
@@ -241,6 +145,7 @@ export class WriteAheadLog {
     ];
     const [, frames, copied] = row; // Both are -1 for a database in memory, which has no log.
     this.#bytes = Math.max(0, frames) * FRAME_BYTES;
-    return Math.max(0, frames - copied) * FRAME_BYTES;
+    this.#restBytes = Math.max(0, frames - copied) * FRAME_BYTES;
+    return this.#restBytes;
   }
 }
