@@ -21,7 +21,9 @@ import { GrpcServer } from "./server/server.ts";
 import { GrpcServices } from "./grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
 import { DatabaseRouter, type ProxyTarget } from "./service/database_router.ts";
-import type { OpenReplica } from "./node/replicas.ts";
+import type { HostedReplica } from "./node/hosted_replica.ts";
+import { processEnvironment } from "./node/environment.ts";
+import type { Peers } from "./peer/peers.ts";
 import { NodeHost } from "./node/host.ts";
 import { NodeMetrics } from "./node/metrics.ts";
 import { mayReach } from "./node/peer_addresses.ts";
@@ -98,7 +100,7 @@ export class Node {
   readonly #ended = Promise.withResolvers<unknown>();
   #identity: Identity;
   /** Null while the data directory is empty. */
-  #member: NodeHost | null = null;
+  #member: NodeHost<Peers> | null = null;
   /** Null until the node takes part in the cluster. */
   #services: Services | null = null;
   #state: "starting" | "running" | "stopping" | "stopped" = "starting";
@@ -222,7 +224,10 @@ export class Node {
   }
 
   /** The response of `Cluster.Status`. */
-  #status(member: NodeHost, identity: MemberIdentity): Record<string, unknown> {
+  #status(
+    member: NodeHost<Peers>,
+    identity: MemberIdentity,
+  ): Record<string, unknown> {
     return statusOf({
       config: this.#options.config,
       identity,
@@ -244,7 +249,7 @@ export class Node {
     else {
       this.#metrics.write(text, {
         group: member.group,
-        groups: member.groups,
+        groups: member.replicas,
         disk: member.disk,
         peers: member.peers,
         health: member.health,
@@ -367,10 +372,14 @@ export class Node {
     } else logger.info("joining the cluster as a new member");
   }
 
-  #open(identity: MemberIdentity): NodeHost {
+  #open(identity: MemberIdentity): NodeHost<Peers> {
     const { config, directory, logger } = this.#options;
-    return new NodeHost({
+    const environment = processEnvironment(directory, {
       scheduler: this.#scheduler,
+      logger,
+      times: this.#metrics.diskTimes,
+    });
+    return new NodeHost({
       config,
       directory,
       identity,
@@ -382,10 +391,10 @@ export class Node {
       problem: () => this.#bootstrap.problem(),
       onReady: (isReady) => this.#services?.grpc.setServing(isReady),
       onFailure: (error) => this.#fail(error),
-    });
+    }, environment);
   }
 
-  #serve(member: NodeHost, identity: MemberIdentity): void {
+  #serve(member: NodeHost<Peers>, identity: MemberIdentity): void {
     const { config, id, logger } = this.#options;
     const { address, http } = nodeOf(config, id);
     member.start();
@@ -401,7 +410,7 @@ export class Node {
   }
 
   /** One administration service, and a key-value service for each replica while it is open. */
-  #openServices(member: NodeHost): Pick<Services, "admin" | "router"> {
+  #openServices(member: NodeHost<Peers>): Pick<Services, "admin" | "router"> {
     const { config, id, logger } = this.#options;
     const catalogue = () => member.group.store.catalogue;
     const shared = {
@@ -422,11 +431,11 @@ export class Node {
       addressOf: (nodeId) => member.addressOf(nodeId),
       readiness: () => member.health.readiness,
     });
-    const opened = ({ group, disk }: Pick<OpenReplica, "group" | "disk">) => {
+    const opened = ({ group, disk, database }: HostedReplica) => {
       const service = new KeyValueService(group, {
         ...shared,
         catalogue,
-        database: catalogue().group(group.id)?.database ?? group.id,
+        database,
         users: group.id === DEFAULT ? null : member.users,
         bytes: () => disk.rows.usedBytes,
         isDiskExhausted: () => disk.exhausted,
@@ -434,8 +443,7 @@ export class Node {
       });
       router.add(group.id, service);
     };
-    opened(member);
-    member.groups.observe({
+    member.replicas.observe({
       opened,
       closed: ({ id }) => router.remove(id),
       readsOf: ({ id }) => router.readsOf(id),
@@ -443,7 +451,7 @@ export class Node {
     return { admin, router };
   }
 
-  #makeServices(member: NodeHost, identity: MemberIdentity): Services {
+  #makeServices(member: NodeHost<Peers>, identity: MemberIdentity): Services {
     const { config, id, logger } = this.#options;
     const { settings } = config;
     const onFatalError = (error: unknown) => this.#fail(error);
@@ -490,6 +498,7 @@ export class Node {
   /** Ends the node after a failed assertion or disk: nothing more is written or sent. */
   #fail(error: unknown): void {
     if (this.#state === "stopping" || this.#state === "stopped") return;
+    if (this.#member?.replicas.isDamage(error)) return;
     this.#logFailure(error);
     this.#retireAfter(error);
     clearInterval(this.#certificateTimer);
@@ -564,14 +573,14 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 /** What the status says about the database that a client uses, in place of `default`. */
 async function databaseStatus(
   name: string,
-  { router, member }: { router: DatabaseRouter; member: NodeHost },
+  { router, member }: { router: DatabaseRouter; member: NodeHost<Peers> },
 ): Promise<Record<string, unknown>> {
   await router.learnOf(name);
   const shards = router.shardsOf(name);
   // The client then asks for the leader of each shard.
   if (shards > 0) return { shards, database: name };
   return {
-    ...replicaStatus(member.groups.get(router.groupOf(name))?.group),
+    ...replicaStatus(member.replicas.get(router.groupOf(name))?.group),
     ...router.leadership(name),
   };
 }

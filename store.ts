@@ -147,7 +147,11 @@ export class Store {
   /** Like {@linkcode Store.load}, with a `loader` that may have read some of the rows already. */
   constructor(
     rows: Rows,
-    options: { state: StoreState; limits: StoreLimits; loader?: KeyLoader },
+    options: {
+      state: StoreState;
+      limits: StoreLimits;
+      loader?: KeyLoader | undefined;
+    },
   ) {
     const { state, limits, loader = new KeyLoader() } = options;
     this.#limits = limits;

@@ -271,7 +271,8 @@ export const ERROR_TABLE = {
   FORMAT_UNSUPPORTED: {
     grpc: 9,
     http: 500,
-    means: "a file of the node has a format that this version of dkv can't read",
+    means:
+      "a file of the node has a format that this version of dkv can't read",
   },
   RUNTIME_UNSUPPORTED: {
     grpc: 9,

@@ -161,7 +161,8 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
     "wait for the previous change to finish, or do what the message says",
   DATA_CORRUPT: "move its data directory away, and start the node again",
   DISK_FAILED: "check the disk and the kernel's log, and start the node again",
-  FORMAT_UNSUPPORTED: "start the node with the version of dkv that wrote its data",
+  FORMAT_UNSUPPORTED:
+    "start the node with the version of dkv that wrote its data",
   RUNTIME_UNSUPPORTED: "use the version that the message names",
   INTERNAL: "report the message, and check whether the write was applied",
 };

@@ -32,7 +32,7 @@ scope.onmessage = ({ data: { path, state } }) => {
     const { code, message } = error as DkvError;
     // After these two, the next commit makes the checkpoint and handles the error itself.
     if (code !== "DISK_FULL" && code !== "CONFIG_INVALID") {
-scope.postMessage({ path, code, message });
+      scope.postMessage({ path, code, message });
     }
   } finally {
     Atomics.store(state, 0, outcome);

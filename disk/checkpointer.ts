@@ -56,8 +56,8 @@ class FileCheckpointer implements Checkpointer {
   #isClosed = false;
 
   constructor(thread: CheckpointThread) {
-this.#thread = thread;
-}
+    this.#thread = thread;
+  }
 
   get state(): Checkpointer["state"] {
     if (this.#isClosed || this.#thread.isLost) return "absent";
@@ -99,8 +99,8 @@ export class CheckpointThread {
 
   /** A checkpointer for one file. */
   forFile(): Checkpointer {
-return new FileCheckpointer(this);
-}
+    return new FileCheckpointer(this);
+  }
 
   begin(request: CheckpointRequest): void {
     this.#worker ??= this.#start();
@@ -124,7 +124,7 @@ return new FileCheckpointer(this);
       { type: "module" },
     );
     worker.onmessage = ({ data }: MessageEvent<CheckpointProblem>) => {
-this.#options.onProblem(new DkvError(data.code, data.message), data.path);
+      this.#options.onProblem(new DkvError(data.code, data.message), data.path);
     };
     worker.onerror = (event) => {
       event.preventDefault();

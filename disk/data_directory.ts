@@ -1,80 +1,134 @@
 /**
- * The files of a node's replicas: `g1.db` for the group `g1`, `groups.json` with the replicas that
- * have been created, and `groups.reserve`.
+ * The files of a node's replicas, and what they share: the journal, the reserve and the checkpointer.
+ *
+ * ```text
+ *   default.db, g1.db, …     one SQLite file per replica
+ *   g1.db.damaged            a damaged one that was set aside
+ *   default.db-log.1, …      the journal of all replicas
+ *   groups.json              the replicas that the node has created for the catalogue
+ *   groups.reserve           space for commits on a full disk
+ * ```
  *
  * @module
  */
 
-import { GroupBudgets } from "../base/resources.ts";
-import { DkvError, hasCode } from "../base/errors.ts";
+import { type DkvError, hasCode } from "../base/errors.ts";
 import { damaged, readJson, writeJson } from "../base/json_file.ts";
 import { LIMITS } from "../base/limits.ts";
+import type { Logger } from "../base/log.ts";
 import { isNoSpace } from "../base/no_space.ts";
-import type { BackgroundCheckpointer } from "./checkpointer.ts";
-import { type DiskTimes, ReplicaStorage } from "./replica_storage.ts";
-import { availableBytes } from "./free_space.ts";
-import { SharedReserve } from "./reserve.ts";
-import { simpleConfiguration } from "../replicate/members.ts";
+import { syncDirectory } from "../base/sync_directory.ts";
 import type { MemberId } from "../replicate/message.ts";
-import type { GroupId, GroupPlacement } from "../store/catalogue.ts";
-import { HostedGroup, type HostOptions } from "../node/hosted_replica.ts";
-import type { OwnReplica, Replicas } from "../node/replicas.ts";
+import { DEFAULT, type GroupId } from "../store/catalogue.ts";
+import { CheckpointThread } from "./checkpointer.ts";
+import { NodeDamageError, translateErrors } from "./errors.ts";
+import { availableBytes, fileBytes, removeIfPresent } from "./free_space.ts";
+import { Journal } from "./journal.ts";
+import { SegmentFiles } from "./journal_segments.ts";
+import {
+  type DiskTimes,
+  ReplicaStorage,
+  type ReplicaStorageOptions,
+} from "./replica_storage.ts";
+import { DiskReserve } from "./reserve.ts";
+import { checkFileFormat } from "./schema.ts";
+import { Snapshots, SnapshotWorkers } from "./snapshots.ts";
+import { SqliteRows } from "./sqlite.ts";
 
-/**
- * Each commit of a group costs syncs of its own, so they are rarer than those of `default`. A node replays
- * at most this much of the journal for each group.
- */
-const COMMIT_BYTES = 1024 * 1024;
-/** The group calls `commitSoon` twice a second, so it commits after half a minute. */
-const COMMIT_CALLS = 60;
+/** Verifying this much takes a few milliseconds. A worker verifies larger files. */
+const VERIFY_AT_ONCE_BYTES = 2 * 1024 * 1024;
+const REPLICA_REGEXP = /^(default|g\d+)\.db$/;
 
-export interface ReplicaFilesOptions {
-  /** The replica of `default`, whose journal the others share. */
-  readonly main: HostedGroup;
-  readonly checkpointer: BackgroundCheckpointer;
+/** How to open the file of a replica. */
+export type OpenOptions = Omit<ReplicaStorageOptions, "path"> & {
+  /** Called with an error that work in the background has found. */
+  readonly onFailure: (error: DkvError) => void;
+};
+
+/** A data directory, real or simulated. */
+export interface ReplicaFiles {
+  readonly journal: Journal;
+  /** Free space besides the reserve; negative while a part of the reserve is missing. */
+  readonly spareBytes: number;
+  /** The replicas that were saved last; null if the list is missing. */
+  loadList(): Map<GroupId, MemberId> | null;
+  /** Replaces the list durably. False if the disk is full. */
+  saveList(created: ReadonlyMap<GroupId, MemberId>): boolean;
+  exists(id: GroupId): boolean;
+  /**
+   * Opens the file of a replica, or creates it.
+   *
+   * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
+   */
+  open(id: GroupId, options: OpenOptions): ReplicaStorage;
+  /** Reads a whole file. Calls `done` with the error or null, at once or later. */
+  verify(storage: ReplicaStorage, done: (error: unknown) => void): void;
+  /** Keeps a closed file under another name, durably. It no longer `exists`. */
+  setAside(id: GroupId): void;
+  /** Deletes a closed file. */
+  remove(id: GroupId): void;
+  /** Call when all replicas are closed. It writes nothing. */
+  close(): void;
+}
+
+export interface DataDirectoryOptions {
+  readonly logger: Logger;
   readonly times: DiskTimes;
 }
 
-export class ReplicaFiles implements Replicas<HostedGroup> {
-  readonly #options: ReplicaFilesOptions;
-  readonly #host: HostOptions;
-  readonly #reserve: SharedReserve;
-  /** By the name of the database. */
-  readonly #loads = new Map<string, GroupBudgets>();
+export class DataDirectory implements ReplicaFiles {
+  readonly path: string;
+  readonly journal: Journal;
+  readonly workers = new SnapshotWorkers();
+  readonly #options: DataDirectoryOptions;
+  readonly #reserve: DiskReserve;
+  readonly #checkpoints: CheckpointThread;
+  /** By the path of the file. */
+  readonly #onFailure = new Map<string, OpenOptions["onFailure"]>();
+  /** Resolves when the worker has verified all files so far. */
+  #verified: Promise<void> = Promise.resolve();
 
-  constructor(options: ReplicaFilesOptions, host: HostOptions) {
+  /**
+   * @throws {DkvError} FORMAT_UNSUPPORTED before anything changes; CONFIG_INVALID if another process
+   * uses the directory; DATA_CORRUPT, DISK_FULL, DISK_FAILED
+   */
+  constructor(path: string, options: DataDirectoryOptions) {
+    this.path = path;
     this.#options = options;
-    this.#host = host;
-    const path = `${host.directory}/groups.reserve`;
-    this.#reserve = new SharedReserve(path, LIMITS.sharedReserveBytes);
+    for (const { name } of Deno.readDirSync(path)) {
+      if (!REPLICA_REGEXP.test(name)) continue;
+      const file = `${path}/${name}`;
+      translateErrors(file, () => checkFileFormat(file));
+    }
+    this.#reserve = new DiskReserve(
+      `${path}/groups.reserve`,
+      LIMITS.commitReserveBytes,
+    );
+    this.journal = this.#openJournal();
+    Snapshots.removeOld(path);
+    this.#checkpoints = new CheckpointThread({
+      onProblem: (error, file) => this.#onFailure.get(file)?.(error),
+      onLost: (reason) =>
+        options.logger.warn("checkpoints now run in the main thread", {
+          reason,
+        }),
+    });
   }
 
-  load(): Map<GroupId, MemberId> {
+  get spareBytes(): number {
+    return availableBytes(this.path) - this.#reserve.missingBytes;
+  }
+
+  loadList(): Map<GroupId, MemberId> | null {
     const json = readJson(this.#listPath);
-    if (json === undefined) return this.#createList();
+    if (json === undefined) return null;
     const isValid = typeof json === "object" && json !== null &&
       Object.values(json).every((id) => typeof id === "string");
     if (!isValid) throw damaged(this.#listPath, "it has no replicas");
     return new Map(Object.entries(json as Record<string, string>));
   }
 
-  /**
-   * The list exists before the first replica does. So if it is missing later, the replicas have lost
-   * the memory of their votes.
-   */
-  #createList(): Map<GroupId, MemberId> {
-    const { member, store } = this.#options.main.group;
-    if (store.catalogue.groupsOf(member).length > 0) {
-      throw new DkvError(
-        "DATA_CORRUPT",
-        `${this.#listPath} is missing. Start the node with an empty data directory`,
-      );
-    }
-    writeJson(this.#listPath, {});
-    return new Map();
-  }
-
-  save(created: ReadonlyMap<GroupId, MemberId>): boolean {
+  saveList(created: ReadonlyMap<GroupId, MemberId>): boolean {
     try {
       writeJson(this.#listPath, Object.fromEntries(created));
       return true;
@@ -85,85 +139,120 @@ export class ReplicaFiles implements Replicas<HostedGroup> {
   }
 
   exists(id: GroupId): boolean {
-    return isFile(this.#pathOf(id));
+    return fileBytes(this.#pathOf(id)) > 0;
+  }
+
+  open(id: GroupId, options: OpenOptions): ReplicaStorage {
+    const path = this.#pathOf(id);
+    const open = () =>
+      new ReplicaStorage({
+        ...options,
+        path,
+        group: id,
+        journal: this.journal,
+        reserve: this.#reserve,
+        checkpointer: this.#checkpoints.forFile(),
+        times: this.#options.times,
+      });
+    const storage = options.ifEmpty === "new"
+      ? open()
+      : this.#usingReserve(open);
+    this.#onFailure.set(path, options.onFailure);
+    this.#reserve.refill();
+    return storage;
+  }
+
+  verify(storage: ReplicaStorage, done: (error: unknown) => void): void {
+    if (storage.bytes > VERIFY_AT_ONCE_BYTES) {
+      this.#verified = this.#verified.then(() =>
+        this.workers.verify(storage.path)
+      ).then(() => done(null), (error) => {
+        if (hasCode(error, "DATA_CORRUPT") || hasCode(error, "DISK_FAILED")) {
+          return done(error);
+        }
+        // The worker could not run, which says nothing about the file.
+        if (!hasCode(error, "SHUTTING_DOWN")) {
+          this.#options.logger.warn(`${storage.path} was not verified`, {
+            reason: String(error),
+          });
+        }
+        done(null);
+      });
+      return;
+    }
+    try {
+      storage.verify();
+    } catch (error) {
+      return done(error);
+    }
+    done(null);
+  }
+
+  setAside(id: GroupId): void {
+    const path = this.#pathOf(id);
+    if (!this.exists(id)) return;
+    removeSqliteFile(`${path}.damaged`);
+    for (const suffix of ["", "-wal"]) {
+      if (fileBytes(path + suffix) === 0) continue;
+      Deno.renameSync(path + suffix, `${path}.damaged${suffix}`);
+    }
+    syncDirectory(this.path);
   }
 
   remove(id: GroupId): void {
-    for (const suffix of ["", "-wal", "-shm"]) {
-      const path = this.#pathOf(id) + suffix;
-      if (isFile(path)) Deno.removeSync(path);
+    removeSqliteFile(this.#pathOf(id));
+    this.#onFailure.delete(this.#pathOf(id));
+  }
+
+  close(): void {
+    this.workers.close();
+    this.#checkpoints.end();
+    this.journal.abandon();
+  }
+
+  /** A running node locks the file of `default`. Its journal would look damaged, and must not be touched. */
+  #openJournal(): Journal {
+    const path = this.#pathOf(DEFAULT);
+    let lock: SqliteRows;
+    try {
+      lock = this.#usingReserve(() => new SqliteRows({ path }));
+    } catch (error) {
+      throw NodeDamageError.from(error);
     }
-    const { catalogue } = this.#options.main.group.store;
-    for (const name of this.#loads.keys()) {
-      if (catalogue.database(name) === null) this.#loads.delete(name);
+    try {
+      const segments = new SegmentFiles(path);
+      const reserveBytes = LIMITS.journalReserveBytes;
+      return translateErrors(
+        path,
+        () => new Journal({ path, segments, reserveBytes }),
+      );
+    } finally {
+      lock.abandon();
     }
   }
 
-  hasSpace(): boolean {
-    // The other groups must still be able to copy their write-ahead logs.
-    const wantedBytes = this.#reserve.missingBytes + LIMITS.walReserveBytes;
-    return availableBytes(this.#host.directory) >= wantedBytes;
-  }
-
-  open(placement: GroupPlacement, replica: OwnReplica): HostedGroup | null {
-    do {
+  /** SQLite needs a little space even to read a file. */
+  #usingReserve<T>(open: () => T): T {
+    for (;;) {
       try {
-        return this.#open(placement, replica);
+        return open();
       } catch (error) {
-        if (!hasCode(error, "DISK_FULL")) throw error;
+        if (!hasCode(error, "DISK_FULL") || !this.#reserve.release()) {
+          throw error;
+        }
       }
-      // SQLite needs a little space even to read a file.
-    } while (!replica.isNew && this.#reserve.release());
-    return null;
-  }
-
-  #open(
-    { id, database, founders }: GroupPlacement,
-    { member, isNew }: OwnReplica,
-  ): HostedGroup {
-    const { main, checkpointer, times } = this.#options;
-    // A replica that was added later receives the configuration from the leader.
-    const bootstrap = simpleConfiguration(founders.map(({ id }) => id));
-    const disk = new ReplicaStorage({
-      path: this.#pathOf(id),
-      bootstrap,
-      group: id,
-      mustExist: !isNew,
-      journal: main.disk.journal,
-      sharedReserve: this.#reserve,
-      cacheBytes: LIMITS.groupCacheBytes,
-      commitBytes: COMMIT_BYTES,
-      commitCalls: COMMIT_CALLS,
-      checkpointer: checkpointer.sibling(),
-      times,
-    });
-    this.#reserve.refill();
-    const { clusterId } = main.group.store.state;
-    const options = { id, member, disk, bootstrap, clusterId, tokenSecret: "" };
-    const load = this.#loads.get(database) ??
-      new GroupBudgets(this.#host.budgets);
-    this.#loads.set(database, load);
-    const logger = this.#host.logger.with({ database, group: id });
-    return new HostedGroup({ ...options, budgets: load }, {
-      ...this.#host,
-      logger,
-    });
+    }
   }
 
   get #listPath(): string {
-    return `${this.#host.directory}/groups.json`;
+    return `${this.path}/groups.json`;
   }
 
   #pathOf(id: GroupId): string {
-    return `${this.#host.directory}/${id}.db`;
+    return `${this.path}/${id}.db`;
   }
 }
 
-function isFile(path: string): boolean {
-  try {
-    return Deno.statSync(path).isFile;
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return false;
-    throw error;
-  }
+function removeSqliteFile(path: string): void {
+  for (const suffix of ["", "-wal", "-shm"]) removeIfPresent(path + suffix);
 }

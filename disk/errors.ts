@@ -4,7 +4,12 @@
  * @module
  */
 
-import { AssertionError, DkvError, type ErrorCode } from "../base/errors.ts";
+import {
+  AssertionError,
+  DkvError,
+  type ErrorCode,
+  hasCode,
+} from "../base/errors.ts";
 import { lacksSpace } from "./free_space.ts";
 
 const SQLITE_BUSY = 5;
@@ -32,6 +37,13 @@ export function corruptError(
  * votes of all replicas, and that of `default`, which says what the other replicas are.
  */
 export class NodeDamageError extends DkvError {
+  /** Turns damage into that of the node, and returns any other error as it is. */
+  static from(error: unknown): unknown {
+    const isDamage = hasCode(error, "DATA_CORRUPT") &&
+      !(error instanceof NodeDamageError);
+    return isDamage ? new NodeDamageError(error as Error) : error;
+  }
+
   constructor(cause: Error) {
     super(
       "DATA_CORRUPT",
@@ -56,22 +68,37 @@ export function translateErrors<T>(path: string, run: () => T): T {
 
 /** The error that {@linkcode translateErrors} throws in place of `cause`. */
 export function translateError(path: string, cause: unknown): Error {
-  if (cause instanceof DkvError || cause instanceof AssertionError) return cause;
+  if (cause instanceof DkvError || cause instanceof AssertionError) {
+    return cause;
+  }
   const { message = String(cause) } = cause as Error;
-  const error = (code: ErrorCode, text: string) => new DkvError(code, text, { cause });
+  const error = (code: ErrorCode, text: string) =>
+    new DkvError(code, text, { cause });
   switch (codeOf(path, cause)) {
     case SQLITE_CORRUPT:
     case SQLITE_NOTADB:
       return corruptError(path, message, cause);
     case SQLITE_FULL:
-      return error("DISK_FULL", `No space left to write ${path}: free some space on its disk`);
+      return error(
+        "DISK_FULL",
+        `No space left to write ${path}: free some space on its disk`,
+      );
     case SQLITE_BUSY:
-      return error("CONFIG_INVALID", `${path} is in use by another process: each node needs its own data directory`);
+      return error(
+        "CONFIG_INVALID",
+        `${path} is in use by another process: each node needs its own data directory`,
+      );
     case SQLITE_READONLY:
     case SQLITE_CANTOPEN:
-      return error("CONFIG_INVALID", `Cannot write ${path}: check its permissions, and how its disk is mounted`);
+      return error(
+        "CONFIG_INVALID",
+        `Cannot write ${path}: check its permissions, and how its disk is mounted`,
+      );
     case SQLITE_IOERR:
-      return error("DISK_FAILED", `The disk of ${path} has failed: ${message}. Check the disk and the kernel's log`);
+      return error(
+        "DISK_FAILED",
+        `The disk of ${path} has failed: ${message}. Check the disk and the kernel's log`,
+      );
     default:
       return error("INTERNAL", `Cannot use ${path}: ${message}`);
   }
@@ -83,9 +110,14 @@ export function isFull(path: string, error: unknown): boolean {
 }
 
 function codeOf(path: string, error: unknown): number {
-  const { message = "", errcode = codeOfMessage(message) } = error as { errcode?: number; message?: string };
+  const { message = "", errcode = codeOfMessage(message) } = error as {
+    errcode?: number;
+    message?: string;
+  };
   // The statements are fixed, so they fail in this way only if the schema in the file is damaged.
-  if (/no such (table|column)|has \d+ columns/.test(message)) return SQLITE_CORRUPT;
+  if (/no such (table|column)|has \d+ columns/.test(message)) {
+    return SQLITE_CORRUPT;
+  }
   if (errcode === SQLITE_IOERR_SHMSIZE) return SQLITE_FULL;
   if (/Input\/output error/.test(message)) return SQLITE_IOERR;
   // Without a code, a log index that can't grow looks like any other I/O error, and so does an exceeded
@@ -98,7 +130,9 @@ function codeOf(path: string, error: unknown): number {
  * In Deno, errors of `exec` and of opening a file have no code, only the text of sqlite3_errstr.
  */
 function codeOfMessage(message: string): number {
-  if (/malformed|corrupt|unsupported file format/.test(message)) return SQLITE_CORRUPT;
+  if (/malformed|corrupt|unsupported file format/.test(message)) {
+    return SQLITE_CORRUPT;
+  }
   if (/not a database/.test(message)) return SQLITE_NOTADB;
   if (/is full/.test(message)) return SQLITE_FULL;
   if (/readonly/.test(message)) return SQLITE_READONLY;

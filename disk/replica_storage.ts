@@ -30,9 +30,7 @@ import type {
   Term,
 } from "../replicate/message.ts";
 import { SqliteRows, type SqliteRowsOptions } from "./sqlite.ts";
-import {
-  SegmentsInMemory,
-} from "./journal_segments.ts";
+import { SegmentsInMemory } from "./journal_segments.ts";
 import { EMPTY_STATE, type StoreState } from "../store/rows.ts";
 import { corruptError, translateErrors } from "./errors.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -136,7 +134,8 @@ export class ReplicaStorage implements LogStorage {
     this.#commitBytes = options.commitBytes ?? COMMIT_BYTES;
     this.#configuration = { index: 0, configuration: options.bootstrap };
     this.#group = options.group ?? DEFAULT;
-    this.#journal = options.journal ?? new Journal({ path, segments: new SegmentsInMemory() });
+    this.#journal = options.journal ??
+      new Journal({ path, segments: new SegmentsInMemory() });
     this.rows = new SqliteRows(options);
     try {
       this.#log = this.#load();
@@ -332,7 +331,8 @@ export class ReplicaStorage implements LogStorage {
   /** True if the node should commit this replica when it has time. */
   get isCommitDue(): boolean {
     return this.rows.dirty &&
-      (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes || this.rows.isCommitOverdue);
+      (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes ||
+        this.rows.isCommitOverdue);
   }
 
   /** Commits and closes the SQLite file. */

@@ -45,7 +45,10 @@ export class DiskReserve {
    * made such a file for `default`; deleting its keys must still end the refusal of writes.
    */
   credit(freeBytes: number): void {
-    this.#wantedBytes = Math.max(this.#fullBytes / 2, this.#fullBytes - freeBytes);
+    this.#wantedBytes = Math.max(
+      this.#fullBytes / 2,
+      this.#fullBytes - freeBytes,
+    );
     if (this.#bytes > this.#wantedBytes) this.#resize(this.#wantedBytes);
   }
 

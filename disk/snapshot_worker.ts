@@ -1,13 +1,15 @@
 /**
  * The worker of `snapshots.ts`: copies the committed state of a SQLite file into a new file, and
- * verifies the copy, on its own thread and connection.
+ * verifies files, on its own thread and connection.
  *
  * @module
  */
 
 import { backup, DatabaseSync } from "node:sqlite";
 import { ReplicaStorage } from "./replica_storage.ts";
-import { DkvError } from "../base/errors.ts";
+import type { DkvError, ErrorCode } from "../base/errors.ts";
+import { translateError } from "./errors.ts";
+import { verifyDatabase } from "./sqlite.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 
 export interface CopyRequest {
@@ -18,14 +20,17 @@ export interface CopyRequest {
   readonly bootstrap: Configuration;
 }
 
-/** The state in the copy, or the reason why there is no copy. */
-export type CopyResult =
-  | { readonly meta: SnapshotMeta }
-  | { readonly problem: string; readonly isCorrupt: boolean };
+/** A copy, or the path of a file in use that is to be verified. */
+export type WorkerRequest = CopyRequest | string;
+
+/** The state in the copy, if one was requested, or the error. */
+export type WorkerResult =
+  | { readonly meta: SnapshotMeta | null }
+  | { readonly code: ErrorCode; readonly message: string };
 
 const scope = self as unknown as {
-  onmessage: (event: MessageEvent<CopyRequest>) => void;
-  postMessage(result: CopyResult): void;
+  onmessage: (event: MessageEvent<WorkerRequest>) => void;
+  postMessage(result: WorkerResult): void;
 };
 
 /**
@@ -33,30 +38,37 @@ const scope = self as unknown as {
  * over when the node commits.
  */
 const ALL_PAGES = 2 ** 31 - 1;
+/** The node locks its file for a moment while it installs a snapshot. */
+const BUSY_MS_MAX = 10_000;
 
 scope.onmessage = async ({ data }) => {
-  scope.postMessage(await copy(data));
+  try {
+    scope.postMessage({
+      meta: typeof data === "string" ? verify(data) : await copy(data),
+    });
+  } catch (error) {
+    const path = typeof data === "string" ? data : data.source ?? data.target;
+    const { code = "INTERNAL", message } = translateError(
+      path,
+      error,
+    ) as DkvError;
+    scope.postMessage({ code, message });
+  }
 };
 
-// Deno forbids `VACUUM INTO` without --allow-all, because it attaches a database.
-async function copyFile(source: string, target: string): Promise<void> {
-  const db = new DatabaseSync(source);
-  try {
-    await backup(db, target, { rate: ALL_PAGES });
-  } finally {
-    db.close();
-  }
+function verify(path: string): null {
+  using db = new DatabaseSync(path, { readOnly: true, timeout: BUSY_MS_MAX });
+  verifyDatabase(db, path);
+  return null;
 }
 
 async function copy(
   { source, target, bootstrap }: CopyRequest,
-): Promise<CopyResult> {
-  try {
-    if (source !== null) await copyFile(source, target);
-    return { meta: ReplicaStorage.verifyCopy(target, bootstrap) };
-  } catch (error) {
-    const isCorrupt = error instanceof DkvError &&
-      error.code === "DATA_CORRUPT";
-    return { problem: (error as Error).message, isCorrupt };
+): Promise<SnapshotMeta> {
+  if (source !== null) {
+    // Deno forbids `VACUUM INTO` without --allow-all, because it attaches a database.
+    using db = new DatabaseSync(source);
+    await backup(db, target, { rate: ALL_PAGES });
   }
+  return ReplicaStorage.verifyCopy(target, bootstrap);
 }

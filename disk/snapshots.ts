@@ -7,6 +7,7 @@
 
 import type { ReplicaStorage } from "./replica_storage.ts";
 import { assert, DkvError } from "../base/errors.ts";
+import type { Scheduler } from "../base/scheduler.ts";
 import { LIMITS } from "../base/limits.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
 import { randomHex } from "../base/random.ts";
@@ -17,7 +18,11 @@ import type {
 } from "../replicate/message.ts";
 import { KeyLoader } from "../store/key_loader.ts";
 import { SqliteRows } from "./sqlite.ts";
-import type { CopyRequest, CopyResult } from "./snapshot_worker.ts";
+import type {
+  CopyRequest,
+  WorkerRequest,
+  WorkerResult,
+} from "./snapshot_worker.ts";
 
 /** A snapshot to send. Remove its file afterwards, with {@linkcode removeSnapshot}. */
 export interface Snapshot {
@@ -43,20 +48,32 @@ const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 const COPY_TIMEOUT_MS = 10 * 60_000;
 /** The sender waits for a minute. The keys that are left after this time are loaded in one step. */
 const LOAD_MS_MAX = 30_000;
-const LOAD_PAUSE_MS = 3;
+/** Starting a worker takes longer than copying a small shard, so one waits this long for more work. */
+const WORKER_IDLE_MS = 3000;
+const STOPPING = {
+  code: "SHUTTING_DOWN",
+  message: "The node is stopping",
+} as const;
+
+export interface SnapshotsOptions {
+  /** As in {@linkcode ReplicaStorageOptions}. */
+  readonly bootstrap: Configuration;
+  readonly workers: SnapshotWorkers;
+  readonly scheduler: Scheduler;
+}
 
 /** The snapshot files of one replica. */
 export class Snapshots {
   readonly #directory: string;
-  readonly #bootstrap: Configuration;
+  readonly #options: SnapshotsOptions;
   /** Complete incoming files that haven't been installed yet, by term and index. */
   readonly #arrived = new Map<string, { path: string; index: Index }>();
   /** The keys of the file that arrived last. */
   #loaded: { path: string; loader: KeyLoader } | null = null;
 
-  constructor(directory: string, bootstrap: Configuration) {
+  constructor(directory: string, options: SnapshotsOptions) {
     this.#directory = directory;
-    this.#bootstrap = bootstrap;
+    this.#options = options;
   }
 
   /** Deletes the files of an earlier process, which must have exited. */
@@ -73,7 +90,7 @@ export class Snapshots {
    */
   async make(source: string): Promise<Snapshot> {
     // A copy that fills the disk would make the node refuse writes.
-    const wantedBytes = fileBytes(source) + LIMITS.walReserveBytes;
+    const wantedBytes = fileBytes(source) + LIMITS.commitReserveBytes;
     const freeBytes = availableBytes(this.#directory);
     if (freeBytes < wantedBytes) {
       throw new DkvError(
@@ -82,17 +99,11 @@ export class Snapshots {
       );
     }
     const path = `${this.#directory}/outgoing-${randomHex(8)}.db`;
-    const bootstrap = this.#bootstrap;
+    const { bootstrap, workers } = this.#options;
     try {
-      const result = await copyInWorker({ source, target: path, bootstrap });
-      if ("problem" in result) {
-        throw new DkvError(
-          result.isCorrupt ? "DATA_CORRUPT" : "INTERNAL",
-          `Cannot copy ${source} for a snapshot: ${result.problem}`,
-        );
-      }
+      const meta = await workers.copy({ source, target: path, bootstrap });
       const { size } = await Deno.stat(path);
-      return { path, bytes: size, meta: result.meta };
+      return { path, bytes: size, meta };
     } catch (error) {
       await remove(path);
       throw error;
@@ -117,7 +128,10 @@ export class Snapshots {
         await file.sync();
         file.close();
         await this.#verify(path, meta);
-        this.#loaded = { path, loader: await loadKeys(path) };
+        const loader = await this.#options.scheduler.complete(loadKeys(path), {
+          priority: "bulk",
+        });
+        this.#loaded = { path, loader };
         const before = this.#arrived.get(nameOf(meta));
         this.#arrived.set(nameOf(meta), { path, index: meta.index });
         if (before !== undefined) await remove(before.path);
@@ -135,14 +149,17 @@ export class Snapshots {
 
   /** A file from another node must not make this one stop when it is installed. */
   async #verify(path: string, meta: SnapshotMeta): Promise<void> {
-    const request = { source: null, target: path, bootstrap: this.#bootstrap };
-    const result = await copyInWorker(request);
-    const isSame = "meta" in result && nameOf(result.meta) === nameOf(meta);
-    if (isSame) return;
+    const { bootstrap, workers } = this.#options;
+    const reason = await workers.copy({ source: null, target: path, bootstrap })
+      .then(
+        (found) =>
+          nameOf(found) === nameOf(meta)
+            ? null
+            : `it contains ${nameOf(found)}, not ${nameOf(meta)}`,
+        (error: Error) => error.message,
+      );
+    if (reason === null) return;
     await remove(path);
-    const reason = "problem" in result
-      ? result.problem
-      : `it contains ${nameOf(result.meta)}, not ${nameOf(meta)}`;
     throw new DkvError("MALFORMED", `The snapshot is unusable: ${reason}`);
   }
 
@@ -155,7 +172,7 @@ export class Snapshots {
     );
     this.#arrived.delete(nameOf(meta));
     disk.installSnapshot(arrived.path, meta);
-    // Older files are obsolete. A newer one may be installed later in the same turn.
+    // Older files are obsolete. A newer one may be installed later in the same cycle.
     for (const [name, { path, index }] of this.#arrived) {
       if (index > meta.index) continue;
       this.#arrived.delete(name);
@@ -167,15 +184,12 @@ export class Snapshots {
   }
 }
 
-async function loadKeys(path: string): Promise<KeyLoader> {
+function* loadKeys(path: string): Generator<void, KeyLoader> {
   const loader = new KeyLoader();
   const rows = new SqliteRows({ path });
   try {
     const endMs = performance.now() + LOAD_MS_MAX;
-    while (loader.step(rows) && performance.now() < endMs) {
-      // Not `setImmediate`: Deno runs dozens of those in a row before it reads its sockets.
-      await new Promise((resolve) => setTimeout(resolve, LOAD_PAUSE_MS));
-    }
+    while (loader.step(rows) && performance.now() < endMs) yield;
     return loader;
   } finally {
     rows.abandon();
@@ -186,32 +200,71 @@ function nameOf({ index, term }: SnapshotMeta): string {
   return `${term}/${index}`;
 }
 
-async function copyInWorker(request: CopyRequest): Promise<CopyResult> {
-  const worker = new Worker(new URL("./snapshot_worker.ts", import.meta.url), {
-    type: "module",
-  });
-  const { promise, resolve, reject } = Promise.withResolvers<CopyResult>();
-  const timer = setTimeout(
-    () =>
+/** The threads that copy and verify the files of a node: one for each request in progress. */
+export class SnapshotWorkers {
+  /** Each with the timer that ends it. */
+  readonly #idle = new Map<Worker, ReturnType<typeof setTimeout>>();
+  /** Each ends a request. */
+  readonly #pending = new Set<(result: WorkerResult) => void>();
+  #isClosed = false;
+
+  /** @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED, INTERNAL, SHUTTING_DOWN */
+  async copy(request: CopyRequest): Promise<SnapshotMeta> {
+    return (await this.#run(request))!;
+  }
+
+  /** Verifies a file that is in use. It fails like {@linkcode copy}. */
+  async verify(path: string): Promise<void> {
+    await this.#run(path);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const end of this.#pending) end(STOPPING);
+    for (const worker of this.#idle.keys()) this.#take(worker).terminate();
+  }
+
+  async #run(request: WorkerRequest): Promise<SnapshotMeta | null> {
+    if (this.#isClosed) throw new DkvError(STOPPING.code, STOPPING.message);
+    const [idle] = this.#idle.keys();
+    const worker = idle === undefined
+      ? new Worker(new URL("./snapshot_worker.ts", import.meta.url), {
+        type: "module",
+      })
+      : this.#take(idle);
+    const { promise, resolve } = Promise.withResolvers<WorkerResult>();
+    const fail = (reason: string) =>
       resolve({
-        problem: "the worker did not finish within 10 minutes",
-        isCorrupt: false,
-      }),
-    COPY_TIMEOUT_MS,
-  );
-  worker.onmessage = ({ data }: MessageEvent<CopyResult>) => resolve(data);
-  worker.onerror = (event) => {
-    event.preventDefault();
-    reject(
-      new DkvError("INTERNAL", `The snapshot worker failed: ${event.message}`),
+        code: "INTERNAL",
+        message: `The snapshot worker failed: ${reason}`,
+      });
+    const timer = setTimeout(
+      () => fail("it did not finish within 10 minutes"),
+      COPY_TIMEOUT_MS,
     );
-  };
-  worker.postMessage(request);
-  try {
-    return await promise;
-  } finally {
+    worker.onmessage = ({ data }: MessageEvent<WorkerResult>) => resolve(data);
+    worker.onerror = (event) => {
+      event.preventDefault();
+      fail(event.message);
+    };
+    worker.postMessage(request);
+    this.#pending.add(resolve);
+    const result = await promise;
+    this.#pending.delete(resolve);
     clearTimeout(timer);
-    worker.terminate();
+    if ("code" in result || this.#isClosed) worker.terminate();
+    else {this.#idle.set(
+        worker,
+        setTimeout(() => this.#take(worker).terminate(), WORKER_IDLE_MS),
+      );}
+    if ("code" in result) throw new DkvError(result.code, result.message);
+    return result.meta;
+  }
+
+  #take(worker: Worker): Worker {
+    clearTimeout(this.#idle.get(worker));
+    this.#idle.delete(worker);
+    return worker;
   }
 }
 

@@ -44,10 +44,7 @@ import {
   prepareStatements,
   type Statements,
 } from "./schema.ts";
-import {
-  type Checkpointer,
-  WriteAheadLog,
-} from "./wal.ts";
+import { type Checkpointer, WriteAheadLog } from "./wal.ts";
 
 /** How to open a {@linkcode SqliteRows}. */
 export interface SqliteRowsOptions {
@@ -221,7 +218,8 @@ export class SqliteRows implements Rows {
 
   /** About how much space the next commit and checkpoint need. Rows go to the log, and then to the file. */
   get pendingBytes(): number {
-    return 2 * (this.#redo.bytes + this.#versions.bufferBytes) + this.#wal.restBytes;
+    return 2 * (this.#redo.bytes + this.#versions.bufferBytes) +
+      this.#wal.restBytes;
   }
 
   /** The first damage that any operation has found. Later ones throw the same error. */
@@ -255,8 +253,9 @@ export class SqliteRows implements Rows {
   checkpoint(): void {
     const { reserve } = this.#options;
     this.#run(() => {
-      if (pragmaOf(this.#db, "auto_vacuum") === 0) reserve?.credit(this.freeBytes);
-      else if (!this.#isCommitPostponed && this.freeBytes > 0) {
+      if (pragmaOf(this.#db, "auto_vacuum") === 0) {
+        reserve?.credit(this.freeBytes);
+      } else if (!this.#isCommitPostponed && this.freeBytes > 0) {
         this.#sql.shrink.run();
       }
       if (this.#end()) {
@@ -281,7 +280,7 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       this.#options.checkpointer?.close();
       this.#sql.rollback.run();
-this.#db.close();
+      this.#db.close();
     });
   }
 
@@ -378,7 +377,11 @@ this.#db.close();
     const { walBytes: limitBytes, checkpointer = null } = this.#options;
     const db = this.#run(() => openDatabase(this.#path, this.#options));
     const sql = this.#run(() => prepareStatements(db, this.#redo));
-    const wal = new WriteAheadLog(this.#path, { sql, limitBytes, checkpointer });
+    const wal = new WriteAheadLog(this.#path, {
+      sql,
+      limitBytes,
+      checkpointer,
+    });
     return { db, sql, wal };
   }
 
@@ -448,7 +451,9 @@ this.#db.close();
       return run();
     } catch (cause) {
       const error = translateError(this.#path, cause);
-      throw hasCode(error, "DATA_CORRUPT") ? this.#damage ??= error as DkvError : error;
+      throw hasCode(error, "DATA_CORRUPT")
+        ? this.#damage ??= error as DkvError
+        : error;
     }
   }
 
@@ -469,9 +474,14 @@ this.#db.close();
  */
 export function verifyDatabase(db: DatabaseSync, path: string): void {
   const report = db.prepare("PRAGMA quick_check(1)").get()?.["quick_check"];
-  if (report !== "ok") throw corruptError(path, String(report).replaceAll("\n", " "));
+  if (report !== "ok") {
+    throw corruptError(path, String(report).replaceAll("\n", " "));
+  }
   const sql = prepareStatements(db, new RedoLog());
-  const each = <Columns>(all: StatementSync, decode: (row: Columns, path: string) => unknown) => {
+  const each = <Columns>(
+    all: StatementSync,
+    decode: (row: Columns, path: string) => unknown,
+  ) => {
     for (const row of all.iterate()) decode(row as Columns, path);
   };
   each(sql.eventAll, (row: BlockColumns) => new Block(row, path));

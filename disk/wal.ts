@@ -125,7 +125,7 @@ export class WriteAheadLog {
       this.#full = false;
       this.#measure();
     } catch (error) {
-if (!hasCode(error, "DISK_FULL")) throw error;
+      if (!hasCode(error, "DISK_FULL")) throw error;
       this.#full = true;
     }
   }

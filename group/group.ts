@@ -142,7 +142,8 @@ export class Group {
   readonly #compaction: CompactionPolicy;
   readonly #logRetention = new LogRetention();
 
-  constructor(options: GroupOptions) {
+  // The options stay, but not the keys in `loader`, which a snapshot replaces.
+  constructor({ loader, ...options }: GroupOptions) {
     const { disk, settings, origin, budgets = new GroupBudgets() } = options;
     this.id = options.id;
     this.member = options.member;
@@ -167,7 +168,11 @@ export class Group {
       // Responses to an earlier process must not confirm reads of this one.
       firstId: (options.origin % 2 ** 20) * 2 ** 32,
     });
-    this.#store = Store.load(disk.rows, disk.storeState, LIMITS);
+    this.#store = new Store(disk.rows, {
+      state: disk.storeState,
+      limits: LIMITS,
+      loader,
+    });
     this.watchers = new Watchers(
       this.#store,
       { ...LIMITS, ...settings },

@@ -75,13 +75,24 @@ export interface GroupOptions {
    */
   tokenSecret: string;
   outputs: GroupOutputs;
+  /** May have read the keys on the disk already. */
+  loader?: KeyLoader | undefined;
+  /** In place of the usual limits. */
+  raft?:
+    | Partial<
+      Pick<
+        ReplicaOptions,
+        "recentBytesMax" | "appendBytesMax" | "inflightMessagesMax"
+      >
+    >
+    | undefined;
   /** Shared with the other shards of its database. */
   budgets?: GroupBudgets | undefined;
 }
 
 /** The options of the group's Raft core, which continues from the disk. */
 export function replicaOptions(
-  { id, member, disk, seed, settings }: GroupOptions,
+  { member, disk, seed, settings, raft }: GroupOptions,
 ): ReplicaOptions {
   return {
     id: member,
@@ -98,11 +109,7 @@ export function replicaOptions(
     inflightBytesMax: LIMITS.inflightBytesMax,
     uncommittedBytesMax: LIMITS.uncommittedBytesMax,
     applyBytesMax: LIMITS.applyBytesMax,
-    ...id !== "default" && {
-      recentBytesMax: LIMITS.groupRecentBytesMax,
-      appendBytesMax: LIMITS.groupAppendBytesMax,
-      inflightMessagesMax: LIMITS.groupInflightMessagesMax,
-    },
+    ...raft,
   };
 }
 

@@ -380,8 +380,8 @@ export function timeoutOf(
 }
 
 /**
- * Converts anything thrown to an error for the client. Corrupt data and failed assertions also stop
- * the node; with any other unexpected error, only this call fails.
+ * Converts anything thrown to an error for the client. Corrupt data also stops its replica, and a failed
+ * assertion the node; with any other unexpected error, only this call fails.
  */
 export function toError(
   error: unknown,
@@ -390,7 +390,10 @@ export function toError(
   const ends = error instanceof AssertionError ||
     error instanceof DkvError && error.code === "DATA_CORRUPT";
   if (ends) onFatalError(error);
-  if (error instanceof DkvError) return error;
+  if (error instanceof DkvError) {
+    // Clients repeat the request after this error, and an intact replica serves it.
+    return ends ? new DkvError("UNREACHABLE", error.message) : error;
+  }
   const { message, stack } = error as Error;
   if (!ends) log("a call failed: defect in dkv", { error: stack ?? message });
   return new DkvError(

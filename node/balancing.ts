@@ -20,7 +20,7 @@ import {
   type Decision,
 } from "../placement/balancer.ts";
 import type { Group } from "../group/group.ts";
-import type { OpenReplica } from "./replicas.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
 import type { ClusterState } from "../placement/planned_cluster.ts";
 import type { BalancerGroup, BalancerNode } from "../placement/node_usage.ts";
 import type { NodeLocation } from "../placement/placement.ts";
@@ -45,7 +45,7 @@ export interface BalancingOptions {
   readonly host: HostId;
   /** The group `default`. */
   readonly main: Group;
-  readonly groups: () => Iterable<OpenReplica>;
+  readonly groups: () => Iterable<HostedReplica>;
   /** How many reads of clients the replica on this node has served. */
   readonly readsOf: (group: Group) => number;
   readonly tickMs: number;

@@ -208,7 +208,7 @@ export class Bootstrap {
       ),
       member: disk === undefined || identity.memberId === null ? null : {
         memberId: identity.memberId,
-        position: disk.position,
+        position: member()!.position,
         members: membersOf(disk.configuration.configuration),
         configurationIndex: disk.configuration.index,
       },
@@ -320,7 +320,7 @@ export class Bootstrap {
       incarnation: identity.incarnation,
       softwareVersion: version,
       address,
-      position: member()?.disk.position ?? 0,
+      position: member()?.position ?? 0,
     };
   }
 

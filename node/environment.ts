@@ -1,118 +1,193 @@
 /**
- * Sends snapshots to members that need entries which this node has dropped from its log.
+ * Everything outside of a node's logic: time, random numbers, files and the network. This module has the
+ * interface and the implementation for a real process; the simulator has the other one.
  *
  * @module
  */
 
 import { setTimeout as delay } from "node:timers/promises";
+import { Budget } from "../base/budget.ts";
+import type { Clock } from "../base/clock.ts";
+import { hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { DkvError, hasCode } from "../base/errors.ts";
-import type { Logger } from "../base/log.ts";
-import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import { randomHex } from "../base/random.ts";
+import type { Scheduler } from "../base/scheduler.ts";
 import {
+  DataDirectory,
+  type DataDirectoryOptions,
+  type ReplicaFiles,
+} from "../disk/data_directory.ts";
+import {
+  type IncomingSnapshot,
   readPieces,
   removeSnapshot,
-  type Snapshots,
+  type Snapshot,
+  Snapshots,
 } from "../disk/snapshots.ts";
 import { nodeOfMember } from "../peer/identity.ts";
-import type { Peers } from "../peer/peers.ts";
-import type { Index, MemberId, Term } from "../replicate/message.ts";
-import type { Group } from "../group/group.ts";
+import { Peers, type PeersOptions } from "../peer/peers.ts";
+import type {
+  Index,
+  MemberId,
+  SnapshotMeta,
+  Term,
+} from "../replicate/message.ts";
+import type { KeyLoader } from "../store/key_loader.ts";
+import type { HostedReplica, HostedReplicaOptions } from "./hosted_replica.ts";
+import { mayReach } from "./peer_addresses.ts";
 
 /** The pause after a snapshot that had no space. */
 const SPACE_RETRY_MS = 5000;
 
-/**
- * Lets the groups of a node take turns, because another node accepts one snapshot at a time. Each group
- * has at most one place per member in it.
- */
-export class SnapshotQueue {
-  /** By node: resolves when its last snapshot has been sent, or has failed. */
-  readonly #last = new Map<string, Promise<unknown>>();
+/** The connections to the other nodes. */
+export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
 
-  run(nodeId: string, send: () => Promise<boolean>): Promise<boolean> {
-    const sent = this.#last.get(nodeId)?.then(send) ?? send();
-    const last = sent.catch(() => {}).then(() => {
-      if (this.#last.get(nodeId) === last) this.#last.delete(nodeId);
-    });
-    this.#last.set(nodeId, last);
-    return sent;
-  }
+/** The snapshots of one replica, for members that need entries which the leader has dropped. */
+export interface SnapshotTransfers {
+  /** Copies the committed state. */
+  make(): Promise<Snapshot>;
+  /** Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`. */
+  send(to: MemberId, term: Term): void;
+  receive(meta: SnapshotMeta): IncomingSnapshot;
+  /** Replaces the state on disk with the snapshot that was received for `meta`. */
+  install(meta: SnapshotMeta): KeyLoader;
 }
 
-export interface SnapshotSenderOptions {
-  readonly queue: SnapshotQueue;
-  readonly group: Group;
-  readonly disk: ReplicaStorage;
+export interface Environment<N extends Network = Network> {
+  readonly clock: Clock;
+  readonly scheduler: Scheduler;
+  readonly files: ReplicaFiles;
+  /** Twice as many hexadecimal digits as `bytes`. */
+  randomHex(bytes: number): string;
+  /** Whether the process is permitted to connect to an address. */
+  readonly mayReach: (address: string) => boolean;
+  /** Called once. */
+  connect(options: PeersOptions): N;
+  snapshotsOf(
+    replica: HostedReplica,
+    options: HostedReplicaOptions,
+  ): SnapshotTransfers;
+}
+
+/**
+ * Opens a data directory.
+ *
+ * @throws {DkvError} as {@linkcode DataDirectory}
+ */
+export function processEnvironment(
+  directory: string,
+  options: DataDirectoryOptions & { readonly scheduler: Scheduler },
+): Environment<Peers> {
+  const { scheduler } = options;
+  const files = new DataDirectory(directory, options);
+  const slots = new Map<string, Budget>();
+  let peers: Peers;
+  return {
+    clock: scheduler.clock,
+    scheduler,
+    files,
+    randomHex,
+    mayReach,
+    connect: (options) => peers = new Peers(options),
+    snapshotsOf: (replica, { bootstrap, logger }) =>
+      new FileTransfers(replica, {
+        snapshots: new Snapshots(directory, {
+          bootstrap,
+          scheduler,
+          workers: files.workers,
+        }),
+        peers: () => peers,
+        slots,
+        logger,
+      }),
+  };
+}
+
+interface FileTransfersOptions extends Pick<HostedReplicaOptions, "logger"> {
   readonly snapshots: Snapshots;
   readonly peers: () => Peers;
-  readonly logger: Logger;
-  /** Called when a snapshot was sent, or couldn't be. */
-  onSent(to: MemberId, sent: { ok: boolean; index: Index }): void;
-  /** Called if this node's own data is damaged. */
-  onFatalError(error: DkvError): void;
+  /** By node, for all groups: another node accepts one snapshot at a time. */
+  readonly slots: Map<string, Budget>;
 }
 
-export class SnapshotSender {
-  readonly #options: SnapshotSenderOptions;
-  /** Members that a snapshot is being sent to. */
+class FileTransfers implements SnapshotTransfers {
+  readonly #replica: HostedReplica;
+  readonly #options: FileTransfersOptions;
+  /** Members whose snapshot waits for its slot, or is being sent. */
   readonly #sending = new Set<MemberId>();
 
-  constructor(options: SnapshotSenderOptions) {
+  constructor(replica: HostedReplica, options: FileTransfersOptions) {
+    this.#replica = replica;
     this.#options = options;
   }
 
-  /** Makes a snapshot and sends it. Never rejects. */
-  async send(to: MemberId, term: Term): Promise<void> {
-    if (this.#sending.has(to)) return;
-    this.#sending.add(to);
-    const { group, queue, logger, onSent, onFatalError } = this.#options;
-    const progress = { index: 0 };
-    let ok = false;
-    try {
-      ok = await queue.run(
-        nodeOfMember(to),
-        () => this.#send(to, { term, progress }),
-      );
-    } catch (error) {
-      if (group.isClosed) return; // Its file may have been deleted during the copy.
-      if (error instanceof DkvError && error.code === "DATA_CORRUPT") {
-        return onFatalError(error);
-      }
-      const reason = (error as Error).message;
-      logger.warn("cannot send a snapshot", { to, reason });
-      if (hasCode(error, "DISK_FULL")) {
-        await delay(SPACE_RETRY_MS, undefined, { ref: false });
-      }
-    }
-    // First, because the core may request the next snapshot immediately.
-    this.#sending.delete(to);
-    onSent(to, { ok, index: progress.index });
+  make(): Promise<Snapshot> {
+    return this.#options.snapshots.make(this.#replica.disk.path);
   }
 
-  /** Returns false if this node no longer leads in `term`. */
-  async #send(
-    to: MemberId,
-    { term, progress }: { term: Term; progress: { index: Index } },
-  ): Promise<boolean> {
-    const { group, disk, snapshots, peers, logger } = this.#options;
-    if (group.isClosed || group.core.term !== term) return false;
-    const snapshot = await snapshots.make(disk.path);
+  receive(meta: SnapshotMeta): IncomingSnapshot {
+    return this.#options.snapshots.receive(meta);
+  }
+
+  install(meta: SnapshotMeta): KeyLoader {
+    return this.#options.snapshots.install(this.#replica.disk, meta);
+  }
+
+  send(to: MemberId, term: Term): void {
+    if (this.#sending.has(to)) return;
+    this.#sending.add(to);
+    const { slots } = this.#options;
+    const slot = slots.get(nodeOfMember(to)) ?? new Budget(1);
+    slots.set(nodeOfMember(to), slot);
+    slot.acquire(1, async () => {
+      const index = await this.#send(to, term)
+        .finally(() => slot.release(1))
+        .catch((error) => this.#report(to, error));
+      // First, because the core may request the next snapshot immediately.
+      this.#sending.delete(to);
+      this.#replica.group.snapshotSent(to, {
+        ok: index !== null,
+        index: index ?? 0,
+      });
+    });
+  }
+
+  /** Returns the index of the snapshot; null if this node no longer leads in `term`. */
+  async #send(to: MemberId, term: Term): Promise<Index | null> {
+    const { peers, logger } = this.#options;
+    const { group } = this.#replica;
+    if (this.#replica.isHalted || group.core.term !== term) return null;
+    const snapshot = await this.make();
     try {
       const { meta, bytes } = snapshot;
-      progress.index = meta.index;
       const message = group.snapshotMessage(to, { term, meta });
-      if (message === null) return false;
+      if (message === null) return null;
       logger.info("sending a snapshot", { to, index: meta.index, bytes });
+      const source = readPieces(snapshot.path, LIMITS.snapshotChunkBytes);
       await peers().sendSnapshot(nodeOfMember(to), {
         group: group.id,
         message,
         bytes,
-        source: readPieces(snapshot.path, LIMITS.snapshotChunkBytes),
-      });
-      return true;
+        source,
+      })
+        .catch((cause) => {
+          // Whatever its code, the receiver's error says nothing about this node's disk.
+          throw new Error(cause.message, { cause });
+        });
+      return meta.index;
     } finally {
       await removeSnapshot(snapshot);
     }
+  }
+
+  async #report(to: MemberId, error: Error): Promise<null> {
+    if (this.#replica.isHalted) return null; // Its file may have been deleted during the copy.
+    const { message: reason, cause } = error;
+    this.#options.logger.warn("cannot send a snapshot", { to, reason });
+    if (hasCode(error, "DATA_CORRUPT")) this.#replica.fail(error);
+    else if (hasCode(cause ?? error, "DISK_FULL")) {
+      await delay(SPACE_RETRY_MS, undefined, { ref: false });
+    }
+    return null;
   }
 }

@@ -1,22 +1,16 @@
 /**
- * This node as a member of the cluster: its replica with the disk, the connections to the other
- * members, and the turns in which they work. It owns the timers and the data directory.
+ * This node as a member of the cluster: its replicas, its connections to the other members, and the
+ * ticks that drive them. It reaches the outside only through its environment, so the simulator runs it.
  *
  * @module
  */
 
-import { GroupBudgets } from "../base/resources.ts";
-import type { Scheduler } from "../base/scheduler.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import { type Config, type NodeConfig, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { LIMITS } from "../base/limits.ts";
-import type { LogFields, Logger } from "../base/log.ts";
-import { randomHex } from "../base/random.ts";
-import { BackgroundCheckpointer } from "../disk/checkpointer.ts";
-import { ReplicaStorage } from "../disk/replica_storage.ts";
-import { availableBytes } from "../disk/free_space.ts";
-import { Snapshots } from "../disk/snapshots.ts";
+import type { Logger } from "../base/log.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import type { Snapshot } from "../disk/snapshots.ts";
 import {
   isInvited,
   isRejoined,
@@ -24,50 +18,40 @@ import {
   type MemberIdentity,
   nodeOfMember,
 } from "../peer/identity.ts";
-import { Peers } from "../peer/peers.ts";
 import { futureMembersOf, simpleConfiguration } from "../replicate/members.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
 import { Balancing } from "./balancing.ts";
-import { CommitSchedule } from "./commit_schedule.ts";
 import type { Group } from "../group/group.ts";
 import { NodeHealth } from "./health.ts";
 import { KnownUsers } from "../service/known_users.ts";
-import { journalBytesMax } from "../group/log_retention.ts";
 import type { NodeMetrics } from "./metrics.ts";
 import type { NodeLocation } from "../placement/placement.ts";
 import type { ClusterState } from "../placement/planned_cluster.ts";
-import { mayReach, PeerAddresses } from "./peer_addresses.ts";
-import { HostedGroup, type HostOptions } from "./hosted_replica.ts";
-import { HostedGroups } from "./replicas.ts";
-import { ReplicaFiles } from "../disk/data_directory.ts";
-import { SnapshotQueue } from "./environment.ts";
+import { PeerAddresses } from "./peer_addresses.ts";
 import { removed } from "./start_decision.ts";
 import type { WeakestShard } from "./status.ts";
+import type { Cancel } from "../base/clock.ts";
+import type { BalancerOptions } from "../placement/balancer.ts";
+import { DEFAULT } from "../store/catalogue.ts";
+import { DiskMaintenance } from "./disk_maintenance.ts";
+import type { Environment, Network } from "./environment.ts";
+import type { HostedReplica, ReplicaContext } from "./hosted_replica.ts";
+import { changeCatalogue } from "./moves.ts";
+import { Replicas } from "./replicas.ts";
 import { ReadyCycles } from "./ready_cycles.ts";
 
-/** The group that all nodes belong to. */
-const GROUP = "default";
 /** Ticks to catch up on after a pause; with more, the node would assume that its leader is dead. */
 const CATCH_UP_TICKS_MAX = 2;
-/** Database files up to this size are verified completely on startup, in about a second. */
-const VERIFY_BYTES_MAX = 256 * 1024 * 1024;
-/** While every timer is late, so many of them wait for each one that opens or deletes replicas. */
-const LATE_TIMERS_MAX = 10;
 /** How often the leader lets connected nodes join. */
 const JOIN_RETRY_TICKS = 10;
 /** How often new positions of the other members' journals are saved. */
 const SAVE_TICKS = 200;
-/** How often groups are made to release old parts of the journal. */
-const RELEASE_TICKS = 100;
 /** A node that isn't a member, and has had no leader for this long, has been removed. */
 const REMOVAL_TICKS = 60;
-/** How often a full disk is checked for free space. */
-const SPACE_RETRY_TICKS = 10;
 /** How long a stopping node waits for a new leader. */
-const HAND_OVER_MS_MAX = 1000;
+const TRANSFER_MS_MAX = 1000;
 
 export interface NodeHostOptions {
-  readonly scheduler: Scheduler;
   readonly config: Config;
   readonly directory: string;
   readonly identity: MemberIdentity;
@@ -79,91 +63,64 @@ export interface NodeHostOptions {
   /** Describes a problem that only an operator can solve; null if there is none. */
   readonly problem: () => string | null;
   readonly credentials: PeerCredentials;
+  /** In place of the usual ones. */
+  readonly balancer?: Partial<BalancerOptions>;
   /** Called when the node becomes ready or unready. */
   readonly onReady: (isReady: boolean) => void;
   /** Called when nothing more may be written or sent: after a failed assertion, a failed disk. */
   readonly onFailure: (error: unknown) => void;
 }
 
-export class NodeHost {
-  readonly disk: ReplicaStorage;
-  readonly peers: Peers;
+export class NodeHost<N extends Network = Network> {
+  readonly replicas: Replicas;
+  readonly peers: N;
   readonly health: NodeHealth;
   /** For the other databases than `default`. */
   readonly users: KnownUsers;
   readonly #options: NodeHostOptions;
-  readonly #host: HostOptions;
-  readonly #turns: ReadyCycles;
-  /** This node's replica of the group that all nodes belong to. */
-  readonly #main: HostedGroup;
-  /** Those of the other groups. */
-  readonly groups: HostedGroups<HostedGroup>;
-  readonly #commits = new CommitSchedule(() => this.groups.all);
+  readonly #environment: Environment<N>;
+  readonly #cycles: ReadyCycles<HostedReplica>;
+  readonly #maintenance: DiskMaintenance;
   readonly #balancing: Balancing;
   readonly #addresses: PeerAddresses;
-  #ticker: ReturnType<typeof setInterval> | undefined;
-  /** True once no more turns may run. */
+  #cancelTimer: Cancel = () => {};
+  /** True once no more cycles may run. */
   #isHalted = false;
   /** Why nothing more may be written. */
   #failure: { readonly error: unknown } | null = null;
-  #lastTickMs = performance.now();
-  /** True if something took so long that other work has to wait. */
-  #isLate = false;
-  #lateTimers = 0;
-  #fullTicks = 0;
-  #writeRefusal: string | null = null;
+  #lastTickMs: number;
   /** How long this former member has been without a leader; null until it was a member. */
   #outsideTicks: number | null = null;
 
   /** @throws {DkvError} DATA_CORRUPT, IDENTITY_MISMATCH */
-  constructor(options: NodeHostOptions) {
+  constructor(options: NodeHostOptions, environment: Environment<N>) {
     const { config, directory, identity, logger } = options;
+    const { clock, mayReach } = environment;
     this.#options = options;
-    const bootstrap = bootstrapOf(identity);
-    const checkpointer = new BackgroundCheckpointer({
-      onProblem: (error) => this.#fail(error),
-      onLost: (reason) =>
-        logger.warn("checkpoints now run in the main thread", { reason }),
-    });
-    this.disk = new ReplicaStorage({
-      path: `${directory}/${GROUP}.db`,
-      bootstrap,
-      reserve: {
-        walBytes: LIMITS.walReserveBytes,
-        journalBytes: LIMITS.journalReserveBytes,
-      },
-      times: options.metrics.diskTimes,
-      checkpointer,
-    });
-    // An earlier process has exited, or `new ReplicaStorage` would have thrown.
-    Snapshots.removeOld(directory);
-    if (this.disk.bytes <= VERIFY_BYTES_MAX) this.disk.verify();
-    this.#turns = new ReadyCycles({
+    this.#environment = environment;
+    this.#lastTickMs = clock.nowMs();
+    const onFailure = (error: unknown) => this.#fail(error);
+    this.#cycles = new ReadyCycles({
+      clock,
       flush: () => this.peers.flush(),
-      onIdle: () => this.disk.maintain(),
-      onFailure: (error) => this.#fail(error),
+      onIdle: (replicas) => this.#maintenance.onIdle(replicas),
+      onFailure,
     });
-    this.#host = this.#hostOptions();
-    this.#main = new HostedGroup({
-      budgets: new GroupBudgets(this.#host.budgets),
-      id: GROUP,
-      member: identity.memberId,
-      disk: this.disk,
-      bootstrap,
-      clusterId: randomHex(16),
-      tokenSecret: options.credentials.isSecure ? randomHex(32) : "",
-    }, this.#host);
-    const { diskTimes: times } = options.metrics;
-    this.users = new KnownUsers(this.group);
-    this.groups = new HostedGroups({
+    this.replicas = new Replicas({
       host: identity.memberId,
-      main: this.#main,
-      replicas: new ReplicaFiles(
-        { main: this.#main, checkpointer, times },
-        this.#host,
-      ),
-      hasTime: () => this.#hasTime,
+      bootstrap: bootstrapOf(identity),
+      tokenSecret: options.credentials.isSecure
+        ? environment.randomHex(32)
+        : "",
+      directory,
+      onFailure,
+    }, this.#replicaContext());
+    this.#maintenance = new DiskMaintenance(this.replicas, {
+      environment,
+      directory,
+      logger,
     });
+    this.users = new KnownUsers(this.group);
     this.#balancing = this.#makeBalancing();
     this.#addresses = new PeerAddresses({
       ...options,
@@ -171,7 +128,11 @@ export class NodeHost {
       isConnected: (nodeId) => this.peers.connected(nodeId),
       mayReach,
       onReturn: (node) =>
-        this.groups.propose({ type: "drainNode", node, isDraining: false }),
+        changeCatalogue(this.group, {
+          type: "drainNode",
+          node,
+          isDraining: false,
+        }),
     });
     this.peers = this.#makePeers(nodeOf(config, identity.nodeId));
     this.health = new NodeHealth({
@@ -182,38 +143,33 @@ export class NodeHost {
       refusalOf: (nodeId) => this.peers.refusalOf(nodeId),
       isReachedBy: (nodeId) => this.peers.isReachedBy(nodeId),
       address: nodeOf(config, identity.nodeId).address,
-      writeRefusal: () => this.#writeRefusal,
+      writeRefusal: () => this.writeRefusal,
       onChange: options.onReady,
       log: (text) => logger.info(text),
     });
   }
 
+  /** The group `default`, with the members, the users and the catalogue. */
   get group(): Group {
-    return this.#main.group;
+    return this.replicas.main.group;
   }
 
-  /** The replicas of all groups. */
-  *#hosted(): Iterable<HostedGroup> {
-    yield this.#main;
-    yield* this.groups.all;
+  /** The storage of `default`. */
+  get disk(): ReplicaStorage {
+    return this.replicas.main.disk;
+  }
+
+  /**
+   * How far the journal has come: it increases with every sync. A copy of the data directory that was
+   * made earlier has a lower one.
+   */
+  get position(): number {
+    return this.#environment.files.journal.frame;
   }
 
   /** Why this node refuses writes; null if it accepts them. */
   get writeRefusal(): string | null {
-    return this.#writeRefusal;
-  }
-
-  /**
-   * The address of the leader if calls must be passed on to it, because the disk takes no more log
-   * entries; otherwise null.
-   */
-  get proxyTo(): string | null {
-    return this.disk.exhausted ? this.leaderAddress : null;
-  }
-
-  /** The address of the leader of `default`; null if it is unknown, or if this node leads. */
-  get leaderAddress(): string | null {
-    return this.#addresses.leader;
+    return this.#maintenance.writeRefusal;
   }
 
   /** All nodes and groups, as far as this node knows. */
@@ -260,41 +216,42 @@ export class NodeHost {
   }
 
   /** A copy of the store with every write that was acknowledged before this call. */
-  snapshot(): ReturnType<Snapshots["make"]> {
+  snapshot(): Promise<Snapshot> {
     this.#try(() => this.disk.commit());
-    return this.#main.snapshots.make(this.disk.path);
+    return this.replicas.main.snapshots.make();
   }
 
   /** Connects to the other nodes and starts the timers. */
   start(): void {
     this.#addresses.checkMembers();
     this.peers.start();
-    this.#lastTickMs = performance.now();
-    const { tickMs } = this.#options.config.settings;
-    this.#ticker = setInterval(() => this.#onTimer(), tickMs);
+    this.#lastTickMs = this.#environment.clock.nowMs();
+    this.#startTimer();
   }
 
   /** Transfers leadership, so that the cluster doesn't have to wait for an election timeout. */
   async transferLeadership(): Promise<void> {
-    const led = [...this.#hosted()].map(({ group }) => group)
+    const led = this.replicas.all.map(({ group }) => group)
       .filter(({ core: { role, configuration } }) =>
         role === "leader" && configuration.voters.length > 1
       );
     for (const group of led) group.transferLeadership(null);
-    const end = performance.now() + HAND_OVER_MS_MAX;
+    const end = this.#environment.clock.nowMs() + TRANSFER_MS_MAX;
     const isLeading = () => led.some(({ core }) => core.role === "leader");
-    while (isLeading() && performance.now() < end) {
-      await new Promise((resolve) =>
-        setTimeout(resolve, this.#options.config.settings.tickMs)
+    while (isLeading() && this.#environment.clock.nowMs() < end) {
+      await new Promise<void>((resolve) =>
+        this.#environment.clock.after(
+          this.#options.config.settings.tickMs,
+          resolve,
+        )
       );
     }
   }
 
-  /** Ends all turns, pending calls and connections. */
+  /** Ends all cycles, pending calls and connections. */
   async disconnect(): Promise<void> {
     this.#halt();
-    this.groups.disconnect();
-    this.group.close();
+    for (const { group } of this.replicas.all) group.close();
     await this.peers.stop();
   }
 
@@ -307,24 +264,21 @@ export class NodeHost {
   close(): void {
     if (this.#failure !== null) throw this.#failure.error;
     this.#options.known.save();
-    this.groups.close();
-    this.disk.close();
+    this.replicas.close();
   }
 
   /** Ends at once, after an error: nothing more is written or sent. */
   abandon(): void {
     this.#halt();
-    this.groups.abandon();
-    this.disk.abandon();
+    this.replicas.abandon();
     void this.peers.stop();
   }
 
   #halt(): void {
     this.#isHalted = true;
-    clearInterval(this.#ticker);
-    this.#turns.halt();
-    this.#main.halt();
-    this.groups.halt();
+    this.#cancelTimer();
+    this.#cycles.halt();
+    this.replicas.halt();
   }
 
   #fail(error: unknown): void {
@@ -360,104 +314,102 @@ export class NodeHost {
     if (this.#outsideTicks >= REMOVAL_TICKS) this.#fail(removed(memberId));
   }
 
+  /** After a stall, the node reads the heartbeats that wait in its sockets before it counts the ticks. */
+  #startTimer(): void {
+    if (this.#isHalted) return;
+    const { clock } = this.#environment;
+    const { tickMs } = this.#options.config.settings;
+    const dueMs = this.#lastTickMs + tickMs;
+    const run = () => {
+      this.#try(() => this.#onTimer());
+      this.#startTimer();
+    };
+    this.#cancelTimer = clock.after(
+      Math.max(1, Math.ceil(dueMs - clock.nowMs())),
+      () => {
+        if (clock.nowMs() - dueMs < tickMs) run();
+        else this.#cancelTimer = clock.afterPoll(run);
+      },
+    );
+  }
+
   #onTimer(): void {
     const { tickMs } = this.#options.config.settings;
-    const ticks = Math.floor((performance.now() - this.#lastTickMs) / tickMs);
+    const ticks = Math.floor(
+      (this.#environment.clock.nowMs() - this.#lastTickMs) / tickMs,
+    );
     if (ticks === 0) return;
     this.#lastTickMs += ticks * tickMs;
-    this.#isLate = ticks > 1 && ++this.#lateTimers % LATE_TIMERS_MAX > 0;
-    this.#try(() => this.#checkSpace());
-    if (this.#isHalted) return;
-    this.#try(() => this.#addresses.update(this.peers));
-    if (this.#isHalted) return;
+    this.#maintenance.tick();
+    this.#addresses.update(this.peers);
     for (let i = 0; i < Math.min(ticks, CATCH_UP_TICKS_MAX); i++) {
-      this.group.tick();
-      this.#try(() => this.groups.tick());
-      this.#try(() => this.#balancing.tick());
+      this.replicas.tick();
       if (this.#isHalted) return;
+      this.#balancing.tick();
     }
     if (this.group.ticks % JOIN_RETRY_TICKS === 0) {
-      this.#try(() => this.#addresses.joinConnected(this.peers));
+      this.#addresses.joinConnected(this.peers);
       this.health.obstacle = this.#options.problem();
     }
-    if (this.group.ticks % SAVE_TICKS === 0 && this.#writeRefusal === null) {
-      this.#try(() => this.#options.known.save());
+    if (this.group.ticks % SAVE_TICKS === 0 && this.writeRefusal === null) {
+      this.#options.known.save();
     }
-    if (this.group.ticks % RELEASE_TICKS === 0) this.#releaseJournal();
     this.#options.metrics.tick(this.group.core);
     this.health.tick();
-    if (!this.users.tick()) this.groups.checkPermissions(this.users);
+    if (!this.users.tick()) this.replicas.checkPermissions(this.users);
     this.#endIfRemoved();
-    if (!this.#isHalted) this.#try(() => this.#commits.tick());
-  }
-
-  /** Idle groups must not keep the log entries of all others on the disk. */
-  #releaseJournal(): void {
-    const bytesMax = journalBytesMax(this.#writeRefusal !== null);
-    const holders = this.disk.journal.holders(bytesMax);
-    for (const { group, disk } of this.#hosted()) {
-      if (!holders.has(group.id)) continue;
-      group.quiescence.disturb(); // It drops its old entries.
-      disk.releaseJournal();
-    }
-  }
-
-  /** False while clients and other nodes wait, because something took long. */
-  get #hasTime(): boolean {
-    const { tickMs } = this.#options.config.settings;
-    return !this.#isLate && this.#sinceTickMs() < tickMs / 2;
   }
 
   /** Limited in the same way as ticks after a pause. */
   #sinceTickMs(): number {
     const { tickMs } = this.#options.config.settings;
-    const sinceMs = Math.floor(performance.now() - this.#lastTickMs);
+    const sinceMs = Math.floor(
+      this.#environment.clock.nowMs() - this.#lastTickMs,
+    );
     return Math.min(sinceMs, CATCH_UP_TICKS_MAX * tickMs);
   }
 
   // ---------------------------------------------------------------- group and peers
 
-  #hostOptions(): HostOptions {
-    const { config, directory, logger } = this.#options;
+  #replicaContext(): ReplicaContext {
     return {
-      directory,
-      settings: config.settings,
-      scheduler: this.#options.scheduler,
-      budgets: new GroupBudgets(),
-      turns: this.#turns,
-      snapshotQueue: new SnapshotQueue(),
-      peers: () => this.peers,
-      logger,
-      sinceTickMs: () => this.#sinceTickMs(),
-      writeRefusal: () => this.#writeRefusal,
-      onUsersChanged: () => this.groups.checkPermissions(this.users),
+      environment: this.#environment,
+      settings: this.#options.config.settings,
+      cycles: this.#cycles,
+      network: () => this.peers,
+      logger: this.#options.logger,
+      outputs: {
+        sinceTickMs: () => this.#sinceTickMs(),
+        writeRefusal: () => this.writeRefusal,
+        usersChanged: () => this.replicas.checkPermissions(this.users),
+      },
       onImpossible: (reason) => {
         this.health.conflict = reason;
       },
-      onFailure: (error) => this.#fail(error),
     };
   }
 
   #makeBalancing(): Balancing {
-    const { config, identity } = this.#options;
+    const { config, identity, balancer = {} } = this.#options;
     return new Balancing({
+      balancer,
       host: identity.memberId,
       main: this.group,
-      groups: () => this.groups.all,
-      readsOf: (group) => this.groups.readsOf(group),
+      groups: () => this.replicas.all,
+      readsOf: (group) => this.replicas.readsOf(group),
       tickMs: config.settings.tickMs,
       locations: () => this.#locations,
       isUp: (host) => this.isUp(host),
-      isDiskFull: () => this.#writeRefusal !== null,
+      isDiskFull: () => this.writeRefusal !== null,
       send: (message) =>
-        this.peers.send(nodeOfMember(message.to), GROUP, message),
-      change: (change) => this.groups.propose(change),
+        this.peers.send(nodeOfMember(message.to), DEFAULT, message),
+      change: (change) => changeCatalogue(this.group, change),
     });
   }
 
-  #makePeers({ id: nodeId, address }: NodeConfig): Peers {
+  #makePeers({ id: nodeId, address }: NodeConfig): N {
     const { config, identity, known, logger, version } = this.#options;
-    return new Peers({
+    return this.#environment.connect({
       identity: {
         clusterName: config.cluster,
         fingerprint: identity.fingerprint,
@@ -467,86 +419,39 @@ export class NodeHost {
         incarnation: identity.incarnation,
         softwareVersion: version,
         address,
-        position: () => this.disk.position,
+        position: () => this.position,
       },
       credentials: this.#options.credentials,
       addresses: this.#addresses.current(),
       invites: (hello) => this.#addresses.mayJoin(hello),
-      mayReach,
-      log: (level, text, fields) => this.#log(level, text, fields),
+      mayReach: this.#environment.mayReach,
+      log: (level, text, fields) => logger[level](text, fields),
       onMessages: ({ memberId }, { envelopes, position }) => {
         // Any position may be a lie, but about nobody else: a member whose journal has seemingly come
         // further than it has is refused when it restarts.
         known.advance(memberId, position);
         for (const { group, message } of envelopes) {
           // A program that listens at the address of a stopped node must not speak for that member.
-          if (group !== GROUP) this.groups.receive(group, memberId, message);
-          else if (message.from !== memberId) continue;
-          else if (message.type === "load") this.#balancing.receive(message);
-          else this.group.receive(message);
+          if (message.type !== "load") {
+            this.replicas.receive(group, memberId, message);
+          } else if (message.from === memberId) {
+            this.#balancing.receive(message);
+          }
         }
       },
       onConnected: (peer) => logger.debug("connected", { peer }),
       onInboundClosed: (peer) => this.#addresses.disconnected(peer),
       onUnreachable: (peer) => {
-        for (const hosted of this.#hosted()) hosted.unreachable(peer);
+        for (const hosted of this.replicas.all) hosted.unreachable(peer);
       },
       admit: (hello) => this.#addresses.admit(hello),
       snapshotSink: (_from, { group, meta }) => {
-        const hosted = group === GROUP ? this.#main : this.groups.get(group);
+        const hosted = this.replicas.get(group);
         if (hosted !== undefined) return hosted.snapshots.receive(meta);
         const { nodeId: own } = identity;
         throw new DkvError("UNREACHABLE", `${own} has no replica of ${group}`);
       },
     });
-  }
-
-  #log(
-    level: "debug" | "info" | "warn" | "error",
-    text: string,
-    fields: LogFields = {},
-  ): void {
-    this.#options.logger[level](text, fields);
-  }
-
-  // ---------------------------------------------------------------- disk space
-
-  /** Refuses writes while the disk is full. */
-  #checkSpace(): void {
-    const wasFull = this.#writeRefusal !== null;
-    const disks = [...this.#hosted()].map(({ disk }) => disk);
-    if (wasFull) {
-      // A few on each tick, because each may cost several syncs.
-      const due = this.#fullTicks++ % SPACE_RETRY_TICKS;
-      for (let at = due; at < disks.length; at += SPACE_RETRY_TICKS) {
-        disks[at]!.makeSpace();
-      }
-    }
-    const isFull = this.groups.lacksSpace || disks.some(({ full }) => full) ||
-      !this.#hasRoomToCommit(disks);
-    if (wasFull === isFull) return;
-    this.#writeRefusal = isFull
-      ? `no space left on the disk of ${this.#options.directory}`
-      : null;
-    if (wasFull) {
-      this.#log("info", "the disk has space again: accepting writes");
-    } else {
-      const text = "the disk is full: refusing writes until it has space";
-      this.#log("warn", text);
-    }
-  }
-
-  /**
-   * Many groups have more to commit than their reserve holds. Without these commits, the journal could
-   * release nothing, and deleting keys would free no space.
-   */
-  #hasRoomToCommit(disks: readonly ReplicaStorage[]): boolean {
-    const bytes = disks.reduce(
-      (sum, { rows }) => sum + rows.unreservedBytes,
-      0,
-    );
-    // Rows are written twice: to the write-ahead log, and then to the file.
-    return bytes === 0 || 2 * bytes <= availableBytes(this.#options.directory);
   }
 }
 

@@ -1,134 +1,120 @@
 /**
- * A replica of one group on this node, with its files and its part of the connections between nodes.
+ * A running replica of one group: connects the group to its node's Ready cycles, network and snapshots.
  *
  * @module
  */
 
-import type { GroupBudgets } from "../base/resources.ts";
-import type { Scheduler } from "../base/scheduler.ts";
+import type { Cancel } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
-import { randomHex } from "../base/random.ts";
-import type { ReplicaStorage } from "../disk/replica_storage.ts";
-import { Snapshots } from "../disk/snapshots.ts";
+import type {
+  ReplicaStorage,
+  ReplicaStorageOptions,
+} from "../disk/replica_storage.ts";
+import { Group } from "../group/group.ts";
+import type { GroupOptions, GroupOutputs } from "../group/group_options.ts";
 import { nodeOfMember } from "../peer/identity.ts";
-import type { Peers } from "../peer/peers.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { Configuration, MemberId, Message } from "../replicate/message.ts";
-import { Group } from "../group/group.ts";
-import { type SnapshotQueue, SnapshotSender } from "./environment.ts";
+import type { Environment, Network, SnapshotTransfers } from "./environment.ts";
 import type { ReadyCycles } from "./ready_cycles.ts";
 
-/** What a replica shares with the others of its node. */
-export interface HostOptions {
-  readonly directory: string;
+const MIB = 1024 * 1024;
+
+/** Trades the speed of one group for the cost of many. No guarantee depends on it. */
+export interface Tuning {
+  readonly storage: Pick<
+    ReplicaStorageOptions,
+    "cacheBytes" | "walBytes" | "commitBytes" | "commitCalls"
+  >;
+  readonly raft: GroupOptions["raft"];
+  /** See {@linkcode GroupOutputs.isReachable}. */
+  readonly quiesces: boolean;
+  /** See {@linkcode GroupOutputs.announceCommitAfter}. */
+  readonly announcesCommits: boolean;
+}
+
+/** For a group of which a node has one. */
+export const FAST: Tuning = {
+  storage: { walBytes: 16 * MIB },
+  raft: {},
+  quiesces: false,
+  announcesCommits: true,
+};
+
+/**
+ * For groups of which a node can have hundreds. Each commit costs syncs of its own, so a quiet group
+ * commits after half a minute: it calls `commitSoon` twice a second.
+ */
+export const FRUGAL: Tuning = {
+  storage: {
+    cacheBytes: LIMITS.groupCacheBytes,
+    commitBytes: MIB,
+    commitCalls: 60,
+  },
+  raft: {
+    recentBytesMax: LIMITS.groupRecentBytesMax,
+    appendBytesMax: LIMITS.groupAppendBytesMax,
+    inflightMessagesMax: LIMITS.groupInflightMessagesMax,
+  },
+  quiesces: true,
+  announcesCommits: false,
+};
+
+/** What the replicas of a node share. */
+export interface ReplicaContext {
+  readonly environment: Environment;
   readonly settings: Settings;
-  readonly scheduler: Scheduler;
-  /** Those of the node. */
-  readonly budgets: GroupBudgets;
-  readonly turns: ReadyCycles;
-  readonly snapshotQueue: SnapshotQueue;
-  readonly peers: () => Peers;
+  readonly cycles: ReadyCycles<HostedReplica>;
+  readonly network: () => Network;
   readonly logger: Logger;
-  /** Whole milliseconds since the last tick. */
-  readonly sinceTickMs: () => number;
-  /** Why this node refuses writes; null if it accepts them. */
-  readonly writeRefusal: () => string | null;
-  /** Called when the users in `default` may have changed. */
-  readonly onUsersChanged: () => void;
+  /** The outputs that are the same for all groups. */
+  readonly outputs: Pick<GroupOutputs, "writeRefusal"> & Partial<GroupOutputs>;
   /** Called for a message that no correct replica sends. */
   readonly onImpossible: (reason: string) => void;
-  /** Called when nothing more may be written or sent. */
+}
+
+export interface HostedReplicaOptions
+  extends
+    Omit<GroupOptions, "settings" | "seed" | "origin" | "outputs" | "raft"> {
+  readonly database: string;
+  /** The members with which the group began. */
+  readonly bootstrap: Configuration;
+  readonly tuning: Tuning;
+  readonly logger: Logger;
+  /** Must stop this replica, or the whole node. */
   readonly onFailure: (error: unknown) => void;
 }
 
-export interface HostedGroupOptions {
-  readonly id: string;
-  readonly member: MemberId;
-  readonly disk: ReplicaStorage;
-  readonly bootstrap: Configuration;
-  /** See {@linkcode GroupOptions}. */
-  readonly clusterId: string;
-  readonly tokenSecret: string;
-  readonly budgets: GroupBudgets;
-}
-
-export class HostedGroup {
+export class HostedReplica {
   readonly group: Group;
   readonly disk: ReplicaStorage;
-  readonly snapshots: Snapshots;
-  readonly #host: HostOptions;
-  readonly #sender: SnapshotSender;
-  /** Announces the commit index to followers. */
-  #commitTimer: ReturnType<typeof setTimeout> | undefined;
-  #isHalted = false;
+  readonly database: string;
+  readonly snapshots: SnapshotTransfers;
+  /** Call with any error of the group or its disk. */
+  readonly fail: (error: unknown) => void;
+  /** True once nothing more may be written or sent. */
+  isHalted = false;
+  readonly #context: ReplicaContext;
+  #cancelAnnouncement: Cancel = () => {};
 
-  constructor(
-    options: HostedGroupOptions,
-    host: HostOptions,
-  ) {
-    const { id, disk, bootstrap } = options;
-    this.#host = host;
-    this.disk = disk;
-    this.snapshots = new Snapshots(host.directory, bootstrap);
+  constructor(options: HostedReplicaOptions, context: ReplicaContext) {
+    const { environment, settings } = context;
+    this.#context = context;
+    this.disk = options.disk;
+    this.database = options.database;
+    this.fail = options.onFailure;
     this.group = new Group({
       ...options,
-      settings: host.settings,
-      seed: Number.parseInt(randomHex(4), 16),
-      origin: Number.parseInt(randomHex(6), 16),
-      outputs: {
-        send: (message) => this.#send(message),
-        wake: () => {
-          if (!this.#isHalted) host.turns.wake(this.group);
-        },
-        runJob: (step, priority) =>
-          host.scheduler.run(() => !this.#isHalted && step(), {
-            priority,
-            onError: host.onFailure,
-          }) === null,
-        sinceTickMs: host.sinceTickMs,
-        ...id !== "default" && {
-          isReachable: (member: MemberId) =>
-            host.peers().connected(nodeOfMember(member)),
-        },
-        ...id === "default" &&
-          {
-            usersChanged: host.onUsersChanged,
-            announceCommitAfter: (delayMs: number) => {
-              this.#commitTimer = setTimeout(
-                () => this.group.announceCommit(),
-                delayMs,
-              );
-            },
-          },
-        sendSnapshot: (to, term) => void this.#sender.send(to, term),
-        installSnapshot: (own, meta) => this.snapshots.install(own, meta),
-        refused: ({ from }, reason) => {
-          host.onImpossible(reason);
-          const text = `Impossible message: ${reason}`;
-          host.peers().refuse(
-            nodeOfMember(from),
-            new DkvError("MALFORMED", text),
-          );
-        },
-        writeRefusal: host.writeRefusal,
-        diskExhausted: () => disk.exhausted,
-        log: (level, text, fields) => host.logger[level](text, fields),
-      },
+      settings,
+      raft: options.tuning.raft,
+      seed: Number.parseInt(environment.randomHex(4), 16),
+      origin: Number.parseInt(environment.randomHex(6), 16),
+      outputs: this.#outputs(options),
     });
-    this.#sender = new SnapshotSender({
-      queue: host.snapshotQueue,
-      group: this.group,
-      disk,
-      snapshots: this.snapshots,
-      peers: host.peers,
-      logger: host.logger,
-      onSent: (to, sent) => {
-        if (!this.#isHalted) this.group.snapshotSent(to, sent);
-      },
-      onFatalError: host.onFailure,
-    });
+    this.snapshots = environment.snapshotsOf(this, options);
   }
 
   /** Call when messages to a node may be lost. */
@@ -138,18 +124,64 @@ export class HostedGroup {
     }
   }
 
-  /** Nothing more is written or sent. */
   halt(): void {
-    this.#isHalted = true;
-    clearTimeout(this.#commitTimer);
-    this.#host.turns.remove(this.group);
+    this.isHalted = true;
+    this.#cancelAnnouncement();
+  }
+
+  /** Runs a function that uses the group or its disk, unless the replica has halted. */
+  guard(run: () => void): void {
+    try {
+      if (!this.isHalted) run();
+    } catch (error) {
+      this.fail(error);
+    }
+  }
+
+  #outputs({ disk, tuning, logger }: HostedReplicaOptions): GroupOutputs {
+    const { cycles, network, outputs, onImpossible, environment } =
+      this.#context;
+    return {
+      ...outputs,
+      send: (message) => this.#send(message),
+      runJob: (step, priority) =>
+        environment.scheduler.run(() => !this.isHalted && step(), {
+          priority,
+          onError: this.fail,
+        }) === null,
+      wake: () => cycles.wake(this),
+      ...tuning.quiesces && {
+        isReachable: (member: MemberId) =>
+          network().connected(nodeOfMember(member)),
+      },
+      ...tuning.announcesCommits && {
+        announceCommitAfter: (delayMs: number) => {
+          this.#cancelAnnouncement = environment.clock.after(
+            delayMs,
+            () => this.group.announceCommit(),
+          );
+        },
+      },
+      sendSnapshot: (to, term) => this.snapshots.send(to, term),
+      installSnapshot: (_disk, meta) => this.snapshots.install(meta),
+      refused: ({ from }, reason) => {
+        onImpossible(reason);
+        const error = new DkvError(
+          "MALFORMED",
+          `Impossible message: ${reason}`,
+        );
+        network().refuse(nodeOfMember(from), error);
+      },
+      diskExhausted: () => disk.exhausted,
+      log: (level, text, fields) => logger[level](text, fields),
+    };
   }
 
   #send(message: Message): void {
     const nodeId = nodeOfMember(message.to);
-    const peers = this.#host.peers();
+    const network = this.#context.network();
     // Some members have no connection: those with an unknown address, and the former member of this
     // node, which stays in the configuration until this one has replaced it.
-    if (peers.has(nodeId)) peers.send(nodeId, this.group.id, message);
+    if (network.has(nodeId)) network.send(nodeId, this.group.id, message);
   }
 }

@@ -1,5 +1,5 @@
 /**
- * Runs the turns of all groups of a node together, so that they share one sync of the journal:
+ * Runs the Ready cycles of all groups of a node together, so that they share one sync of the journal:
  *
  * ```text
  *   begin      every group with input: leaders send their new entries
@@ -14,65 +14,54 @@
  * @module
  */
 
-import { clearImmediate, setImmediate } from "node:timers";
+import type { Cancel, Clock } from "../base/clock.ts";
 import type { Group } from "../group/group.ts";
 
-type TurningGroup = Pick<Group, "beginCycle" | "continueCycle"> & {
-  readonly core: Pick<Group["core"], "role">;
-};
+/** A replica that takes part in the cycles. */
+interface Participant {
+  readonly group: Pick<Group, "beginCycle" | "continueCycle"> & {
+    readonly core: Pick<Group["core"], "role">;
+  };
+  /** It may halt in the middle of a cycle. */
+  readonly isHalted: boolean;
+  /** Takes an error of the group, and halts at least this replica. */
+  fail(error: unknown): void;
+}
 
-export interface ReadyCyclesOptions {
+export interface ReadyCyclesOptions<T> {
+  readonly clock: Pick<Clock, "nextIteration">;
   /** Sends the queued messages to the other nodes. */
   readonly flush: () => void;
-  /** Called between turns, while no client is waiting. */
-  readonly onIdle: () => void;
-  /** Called if a part throws. Then, no more turns may run. */
+  /** Called between cycles, while no client is waiting, with the replicas of the last one. */
+  readonly onIdle: (replicas: readonly T[]) => void;
+  /** Called if `flush` or `onIdle` throws. Then, no more cycles may run. */
   readonly onFailure: (error: unknown) => void;
-  /**
-   * Runs a function in the next iteration of the event loop, and returns how to cancel it. Replaced in
-   * the simulator.
-   */
-  readonly nextIteration?: (run: () => void) => () => void;
 }
 
-function nextIteration(run: () => void): () => void {
-  const immediate = setImmediate(run);
-  return () => clearImmediate(immediate);
-}
-
-export class ReadyCycles {
-  readonly #options: ReadyCyclesOptions;
-  readonly #nextIteration: (run: () => void) => () => void;
-  /** Cancels the next part of the turn. */
-  #cancelPart = () => {};
-  /** Cancels the maintenance between turns. */
-  #cancelIdleWork = () => {};
-  /** True from when a turn is scheduled until its last part has run. */
-  #isInTurn = false;
+export class ReadyCycles<T extends Participant> {
+  readonly #options: ReadyCyclesOptions<T>;
+  /** Cancels the next part of the cycle. */
+  #cancelPart: Cancel = () => {};
+  /** Cancels the maintenance between cycles. */
+  #cancelIdleWork: Cancel = () => {};
+  /** True from when a cycle is scheduled until its last part has run. */
+  #isInCycle = false;
   #isHalted = false;
-  /** The groups of the next turn. */
-  #woken = new Set<TurningGroup>();
-  /** Groups that were closed, perhaps in the middle of a turn. */
-  readonly #closed = new WeakSet<TurningGroup>();
+  /** The groups of the next cycle. */
+  #woken = new Set<T>();
+  #current: readonly T[] = [];
 
-  constructor(options: ReadyCyclesOptions) {
+  constructor(options: ReadyCyclesOptions<T>) {
     this.#options = options;
-    this.#nextIteration = options.nextIteration ?? nextIteration;
   }
 
-  /** Includes a group in the next turn. */
-  wake(group: TurningGroup): void {
+  /** Includes a group in the next cycle. */
+  wake(group: T): void {
     this.#woken.add(group);
-    if (!this.#isInTurn) this.#start();
+    if (!this.#isInCycle) this.#start();
   }
 
-  /** Call when a group is closed. */
-  remove(group: TurningGroup): void {
-    this.#woken.delete(group);
-    this.#closed.add(group);
-  }
-
-  /** No more turns run. */
+  /** No more cycles run. */
   halt(): void {
     this.#isHalted = true;
     this.#cancelPart();
@@ -81,43 +70,46 @@ export class ReadyCycles {
 
   #start(): void {
     if (this.#isHalted) return;
-    this.#isInTurn = true;
+    this.#isInCycle = true;
     this.#schedule(() => this.#begin());
   }
 
   #begin(): void {
-    const groups = [...this.#woken];
+    const groups = this.#current = [...this.#woken];
     this.#woken.clear();
-    const hasSent = groups.filter((group) => group.beginCycle()).length > 0;
+    const hasSent =
+      groups.filter((one) => runPart(one, "beginCycle")).length > 0;
     if (!hasSent) return this.#respond(groups);
+    if (this.#isHalted) return;
     this.#options.flush();
     this.#schedule(() => this.#respond(groups));
   }
 
   /** Leaders respond to their clients before this node waits for its disk. */
-  #respond(groups: readonly TurningGroup[]): void {
-    const leaders = groups.filter(({ core }) => core.role === "leader");
+  #respond(groups: readonly T[]): void {
+    const leaders = groups.filter(({ group }) => group.core.role === "leader");
     if (leaders.length === 0) return this.#continue(groups);
-    const others = groups.filter(({ core }) => core.role !== "leader");
+    const others = groups.filter(({ group }) => group.core.role !== "leader");
     this.#continue(leaders, others);
   }
 
   /** Runs the next part of some groups, and then continues with these and the others. */
   #continue(
-    groups: readonly TurningGroup[],
-    others: readonly TurningGroup[] = [],
+    groups: readonly T[],
+    others: readonly T[] = [],
   ): void {
-    const unfinished = groups.filter((group) =>
-      !this.#closed.has(group) && group.continueCycle()
-    );
+    const unfinished = groups.filter((one) => runPart(one, "continueCycle"));
+    if (this.#isHalted) return;
     this.#options.flush();
     const next = [...unfinished, ...others];
     if (next.length > 0) {
       // A leader's responses are sent one callback later.
-      const isLeader = unfinished.some(({ core }) => core.role === "leader");
+      const isLeader = unfinished.some(({ group }) =>
+        group.core.role === "leader"
+      );
       return this.#schedule(() => this.#continue(next), isLeader ? 2 : 1);
     }
-    this.#isInTurn = false;
+    this.#isInCycle = false;
     if (this.#woken.size > 0) this.#start();
     else this.#scheduleIdleWork();
   }
@@ -125,16 +117,16 @@ export class ReadyCycles {
   /** Runs while no client is waiting: two callbacks later, since the next one sends responses. */
   #scheduleIdleWork(): void {
     this.#cancelIdleWork();
-    this.#cancelIdleWork = this.#nextIteration(() => {
-      this.#cancelIdleWork = this.#nextIteration(() =>
-        this.#try(this.#options.onIdle)
+    this.#cancelIdleWork = this.#options.clock.nextIteration(() => {
+      this.#cancelIdleWork = this.#options.clock.nextIteration(() =>
+        this.#try(() => this.#options.onIdle(this.#current))
       );
     });
   }
 
-  /** Runs a part of the turn after the given number of callbacks of the event loop. */
+  /** Runs a part of the cycle after the given number of callbacks of the event loop. */
   #schedule(part: () => void, callbacks = 1): void {
-    this.#cancelPart = this.#nextIteration(() => {
+    this.#cancelPart = this.#options.clock.nextIteration(() => {
       if (callbacks > 1) this.#schedule(part, callbacks - 1);
       else this.#try(part);
     });
@@ -147,5 +139,17 @@ export class ReadyCycles {
     } catch (error) {
       this.#options.onFailure(error);
     }
+  }
+}
+
+function runPart(
+  replica: Participant,
+  part: "beginCycle" | "continueCycle",
+): boolean {
+  try {
+    return !replica.isHalted && replica.group[part]();
+  } catch (error) {
+    replica.fail(error);
+    return false;
   }
 }

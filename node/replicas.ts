@@ -1,172 +1,222 @@
 /**
- * The replicas on this node of all groups except `default`. It follows the catalogue: opens the
- * replicas that should be here, deletes those that are no longer needed, and lets the groups that
- * this node leads move to where they should be.
+ * All replicas of a node, with one way to open, verify, load and remove them. `default` opens first,
+ * because its catalogue says which other replicas belong here.
  *
- * It remembers on disk which replicas have been created. One whose files are missing has lost its
- * votes, and must not begin again under the same id.
+ * ```text
+ *   opening ── keys loaded in steps ──▶ running ── left its group ──▶ deleted
+ *      └────────────▶ damaged ◀────────────┘
+ *                        └── left its group ──▶ set aside; the balancer places a new replica
+ * ```
  *
- * Files, connections and timers are behind {@linkcode Replicas}, so the simulator runs this code, too.
+ * Invariant: a replica that may have lost a vote or an entry never runs again under its id. So the node
+ * remembers on disk which replicas it has created, and a damaged one stays silent, like one that has
+ * crashed, until a majority has removed it from its group. Until then, its file may be the last copy.
  *
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import type { ReplicaStorage } from "../disk/replica_storage.ts";
-import { PROMOTION_LAG_MAX } from "../replicate/leader.ts";
-import { membersOf } from "../replicate/members.ts";
+import { GroupBudgets } from "../base/resources.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import type { ReplicaFiles } from "../disk/data_directory.ts";
+import { corruptError, NodeDamageError } from "../disk/errors.ts";
 import type {
-  ConfigurationChange,
-  MemberId,
-  Message,
-  Term,
-} from "../replicate/message.ts";
+  ReplicaStorage,
+  ReplicaStorageOptions,
+} from "../disk/replica_storage.ts";
+import type { Group } from "../group/group.ts";
+import { simpleConfiguration } from "../replicate/members.ts";
+import type { Configuration, MemberId, Message } from "../replicate/message.ts";
 import {
+  DEFAULT,
   epochOf,
   type GroupId,
   type GroupPlacement,
   type Replica,
 } from "../store/catalogue.ts";
-import type { CatalogueChange } from "../store/catalogue_change.ts";
-import { TRUSTED } from "../store/caller.ts";
+import { KeyLoader } from "../store/key_loader.ts";
 import type { UserDirectory } from "../store/users.ts";
-import type { Group } from "../group/group.ts";
-import { placementChange } from "../placement/placement_change.ts";
+import {
+  FAST,
+  FRUGAL,
+  HostedReplica,
+  type HostedReplicaOptions,
+  type ReplicaContext,
+} from "./hosted_replica.ts";
+import { changeCatalogue, Moves } from "./moves.ts";
 
-/** How many replicas are opened on one tick, so that clients don't have to wait for long. */
-const OPENED_PER_TICK = 4;
-/** How long a node leads a group at least, unless it fails. */
-const LEAD_TICKS_MIN = 40;
-/** How often a leader continues a move. Reads on a replica that has left wait until the move ends. */
-const MOVE_TICKS = 4;
-const READ_TIMEOUT_MS = 2000;
+/** How often a damaged replica asks to leave its group. */
+const LEAVE_TICKS = 10;
 
-/** A running replica. */
-export interface OpenReplica {
-  readonly group: Group;
-  readonly disk: ReplicaStorage;
-  /** Nothing more is written or sent. */
-  halt(): void;
-}
-
-/** This node's replica of a group. */
-export interface OwnReplica {
-  readonly member: MemberId;
-  /** False if it has run before. */
-  readonly isNew: boolean;
-}
-
-/** The files of a node's replicas. */
-export interface Replicas<T extends OpenReplica> {
-  /** Returns what was saved last: the ids of the replicas that have been created. */
-  load(): Map<GroupId, MemberId>;
-  /** Makes them durable. False if the disk is full. */
-  save(created: ReadonlyMap<GroupId, MemberId>): boolean;
-  /** Whether a replica has a file. */
-  exists(id: GroupId): boolean;
-  /** Deletes the files of a replica, if there are any. */
-  remove(id: GroupId): void;
-  /** Whether the disk has space for another replica. Default: always. */
-  hasSpace?(): boolean;
-  /**
-   * Starts a replica, from its files if it has any. Null if the disk is full.
-   *
-   * @throws {DkvError} DATA_CORRUPT
-   */
-  open(placement: GroupPlacement, replica: OwnReplica): T | null;
-}
-
-export interface HostedGroupsOptions<T extends OpenReplica> {
+export interface ReplicasOptions {
   /** This node's member id in `default`. */
   readonly host: MemberId;
-  /** The replica of `default`, whose journal the others share. */
-  readonly main: Pick<OpenReplica, "group" | "disk">;
-  readonly replicas: Replicas<T>;
-  /**
-   * False while the node has more urgent work than to open or delete replicas, which takes several
-   * syncs each. Default: always true.
-   */
-  readonly hasTime?: () => boolean;
+  /** The members with which `default` began. */
+  readonly bootstrap: Configuration;
+  /** See {@linkcode GroupOptions}. */
+  readonly tokenSecret: string;
+  /** For messages. */
+  readonly directory: string;
+  /** Called when the node must stop. */
+  readonly onFailure: (error: unknown) => void;
 }
 
-/** Is told which groups this node has replicas of. */
-export interface GroupObserver {
-  opened(
-    replica: Omit<OpenReplica, "halt">,
-    placement: GroupPlacement,
-  ): void;
+/** Is told which replicas run on this node. */
+export interface ReplicaObserver {
+  opened(replica: HostedReplica): void;
   closed(group: Group): void;
   /** How many reads of clients a replica has served. */
   readsOf(group: Group): number;
 }
 
-export class HostedGroups<T extends OpenReplica> {
-  readonly #options: HostedGroupsOptions<T>;
-  readonly #open = new Map<GroupId, T>();
-  /** The replicas that have been created, by group. */
+/** Why the cluster can't count on a replica that belongs on this node. */
+export type Unavailability =
+  | { readonly state: "opening" | "verifying" }
+  | { readonly state: "damaged"; readonly reason: string };
+
+type ReplicaSpec =
+  & Omit<HostedReplicaOptions, "disk" | "onFailure">
+  & Required<Pick<ReplicaStorageOptions, "ifEmpty">>;
+
+/** A replica from when the node begins to open it until it deletes it. */
+interface Slot {
+  readonly spec: ReplicaSpec;
+  /** Null until the file is open, and after damage. */
+  disk: ReplicaStorage | null;
+  /** Null until the keys are loaded, and after damage. */
+  replica: HostedReplica | null;
+  isVerified: boolean;
+  damage: Error | null;
+}
+
+export class Replicas {
+  /** The replica of `default`. */
+  readonly main: HostedReplica;
+  readonly #options: ReplicasOptions;
+  readonly #context: ReplicaContext;
+  readonly #files: ReplicaFiles;
+  readonly #slots = new Map<GroupId, Slot>();
+  /** The replicas that have been created for the catalogue, by group. */
   readonly #created: Map<GroupId, MemberId>;
+  readonly #nodeBudgets = new GroupBudgets();
+  /** By the name of the database. */
+  readonly #budgets = new Map<string, GroupBudgets>();
   /** Groups whose files could not be opened, because the disk was full. */
   readonly #withoutSpace = new Set<GroupId>();
-  #lacksSpace = false;
-  #observer: GroupObserver | null = null;
-  /** The tick on which this node was first seen to lead a group. */
-  readonly #leadingSince = new WeakMap<Group, number>();
-  /** The term of a group in which this node has brought its catalogue up to date. */
-  readonly #informedTerm = new WeakMap<Group, Term>();
-  /** The epoch of the catalogue that {@linkcode update} has completed; -1 at first. */
+  #observer: ReplicaObserver | null = null;
+  readonly #moves: Moves;
+  /** The epoch of the catalogue that the replicas correspond to; -1 at first. */
   #epoch = -1;
+  #isReconciling = false;
+  #state: "starting" | "running" | "halted" = "starting";
 
-  constructor(options: HostedGroupsOptions<T>) {
+  /**
+   * Opens `default`. The other replicas follow after the first tick.
+   *
+   * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
+   */
+  constructor(options: ReplicasOptions, context: ReplicaContext) {
+    const { environment, logger } = context;
     this.#options = options;
-    this.#created = options.replicas.load();
+    this.#context = context;
+    this.#files = environment.files;
+    const slot = this.#addSlot({
+      id: DEFAULT,
+      database: DEFAULT,
+      member: options.host,
+      bootstrap: options.bootstrap,
+      clusterId: environment.randomHex(16),
+      tokenSecret: options.tokenSecret,
+      ifEmpty: "uncommitted",
+      tuning: FAST,
+      logger,
+    });
+    try {
+      this.#openFile(slot);
+      Array.from(this.#start(slot));
+      this.main = slot.replica!;
+      this.#created = this.#files.loadList() ?? this.#createList();
+    } catch (error) {
+      this.abandon();
+      throw NodeDamageError.from(error);
+    }
+    this.#moves = new Moves(this.main.group);
+    this.#state = "running";
   }
 
-  /** Call before the first tick. */
-  observe(observer: GroupObserver): void {
+  /** Also reports the replicas that already run. */
+  observe(observer: ReplicaObserver): void {
     this.#observer = observer;
+    for (const replica of this.all) observer.opened(replica);
   }
 
-  get(group: GroupId): T | undefined {
-    return this.#open.get(group);
+  /** The running replica of a group. */
+  get(id: GroupId): HostedReplica | undefined {
+    return this.#slots.get(id)?.replica ?? undefined;
   }
 
-  get all(): Iterable<T> {
-    return this.#open.values();
-  }
-
-  /** Takes a message from a node, whose member id in `default` is `host`. */
-  receive(id: GroupId, host: MemberId, message: Message): void {
-    const group = this.#open.get(id)?.group;
-    const placement = this.#catalogue.group(id);
-    if (group === undefined || placement === null) return;
-    // A node speaks only for its own replicas.
-    const isSender = ({ id, host: own }: Replica) =>
-      id === message.from && own === host;
-    const { replicas, former, founders } = placement;
-    if (
-      replicas.some(isSender) || former.some(isSender) ||
-      founders.some(isSender)
-    ) {
-      group.receive(message);
+  /** The running replicas. */
+  get all(): HostedReplica[] {
+    const running: HostedReplica[] = [];
+    for (const { replica } of this.#slots.values()) {
+      if (replica !== null) running.push(replica);
     }
+    return running;
   }
 
-  /** Call on every tick. */
-  tick(): void {
-    for (const { group } of this.#open.values()) {
-      group.tick();
-      if (group.quiescence.isQuiescent) continue;
-      if (group.core.role !== "leader") this.#leadingSince.delete(group);
-      else if (group.ticks % MOVE_TICKS === 0) this.#move(group);
+  /** The replicas that belong here, but don't run, or run while a worker still verifies their file. */
+  get unavailable(): Map<GroupId, Unavailability> {
+    const found = new Map<GroupId, Unavailability>();
+    for (const { id } of [this.main.group, ...this.#placements]) {
+      const slot = this.#slots.get(id);
+      if (slot?.damage) {
+        found.set(id, { state: "damaged", reason: slot.damage.message });
+      } else if (!slot?.replica) found.set(id, { state: "opening" });
+      else if (!slot.isVerified) found.set(id, { state: "verifying" });
     }
-    // The first leader of `default` writes the cluster's id soon. The other groups get the same one.
-    const hasId = this.#options.main.group.store.state.clusterId !== "";
-    if (hasId && this.#epoch !== this.#catalogue.epoch) this.#update();
+    return found;
   }
 
   /** True while replicas wait for space on the disk. */
   get lacksSpace(): boolean {
-    return this.#lacksSpace;
+    return this.#withoutSpace.size > 0;
+  }
+
+  /** Takes a message from a node, whose member id in `default` is `host`. */
+  receive(id: GroupId, host: MemberId, message: Message): void {
+    // A node speaks only for its own replicas.
+    const isSender = ({ id, host: own }: Replica) =>
+      id === message.from && own === host;
+    const placement = this.#catalogue.group(id);
+    const isOwn = placement === null
+      ? id === DEFAULT && message.from === host
+      : placement.replicas.some(isSender) || placement.former.some(isSender) ||
+        placement.founders.some(isSender);
+    if (isOwn) this.get(id)?.group.receive(message);
+  }
+
+  /** Call on every tick. */
+  tick(): void {
+    const { ticks, store } = this.main.group;
+    for (const { spec, replica, damage } of this.#slots.values()) {
+      if (replica !== null) replica.guard(() => this.#tick(replica));
+      else if (damage !== null && ticks % LEAVE_TICKS === 0) {
+        this.#leave(spec.id);
+      }
+    }
+    // The first leader of `default` writes the cluster's id soon. The other groups get the same one.
+    const isCurrent = this.#epoch === this.#catalogue.epoch;
+    if (isCurrent || this.#isReconciling || store.state.clusterId === "") {
+      return;
+    }
+    this.#isReconciling = true;
+    this.#schedule(this.#reconcile(), this.#slots.get(DEFAULT)!);
+  }
+
+  #tick({ group, disk }: HostedReplica): void {
+    if (disk.rows.damage !== null) throw disk.rows.damage; // A client's read has found it.
+    group.tick();
+    this.#moves.tick(group);
   }
 
   /** How many reads of clients a replica has served. */
@@ -176,225 +226,315 @@ export class HostedGroups<T extends OpenReplica> {
 
   /** Ends the watches of users that have lost their permissions. Call when users have changed. */
   checkPermissions(users: Pick<UserDirectory, "grantOf">): void {
-    for (const { group } of this.#open.values()) {
-      const placement = this.#catalogue.group(group.id);
-      if (placement === null) continue;
-      group.watchers.checkPermissions({ users, database: placement.database });
+    for (const { group, database } of this.all) {
+      // The group that holds the users checks its watches as it applies each change.
+      if (group.id !== DEFAULT) {
+        group.watchers.checkPermissions({ users, database });
+      }
     }
   }
 
-  halt(): void {
-    for (const hosted of this.#open.values()) hosted.halt();
+  /** Lets the journal release its old records of these groups. */
+  releaseJournal(holders: Iterable<GroupId>): void {
+    for (const id of holders) {
+      const replica = this.get(id);
+      replica?.group.quiescence.disturb(); // It drops its old entries.
+      replica?.disk.releaseJournal();
+      if (!this.#slots.get(id)?.damage) continue;
+      // Without its records, the file must never be opened again.
+      this.#files.setAside(id);
+      this.#files.journal.remove(id);
+    }
   }
 
-  /** Ends all turns and pending calls. */
-  disconnect(): void {
-    for (const { group } of this.#open.values()) group.close();
+  /** Nothing more is written or sent. */
+  halt(): void {
+    this.#state = "halted";
+    for (const replica of this.all) replica.halt();
   }
 
   /** Makes everything durable. */
   close(): void {
-    for (const { disk } of this.#open.values()) disk.close();
+    for (const { disk } of this.#slots.values()) {
+      try {
+        if (disk?.rows.damage === null) disk.close();
+      } catch (error) {
+        // The journal has the entries, and the next start finds the damage.
+        if (!hasCode(error, "DATA_CORRUPT")) throw error;
+      }
+    }
+    this.abandon();
   }
 
+  /** Closes all files without writing. */
   abandon(): void {
-    for (const { disk } of this.#open.values()) disk.abandon();
+    this.halt();
+    for (const { disk } of this.#slots.values()) disk?.abandon();
+    this.#files.close();
   }
 
   get #catalogue() {
-    return this.#options.main.group.store.catalogue;
+    return this.main.group.store.catalogue;
+  }
+
+  get #placements(): GroupPlacement[] {
+    return this.#catalogue.groupsOf(this.#options.host);
+  }
+
+  // ---------------------------------------------------------------- one replica
+
+  #addSlot(spec: ReplicaSpec): Slot {
+    const slot = {
+      spec,
+      disk: null,
+      replica: null,
+      isVerified: false,
+      damage: null,
+    };
+    this.#slots.set(spec.id, slot);
+    return slot;
+  }
+
+  #openFile(slot: Slot): void {
+    const { id, bootstrap, ifEmpty, tuning } = slot.spec;
+    if (ifEmpty === "damaged" && !this.#files.exists(id)) {
+      throw corruptError(
+        `${this.#options.directory}/${id}.db`,
+        "it is missing or empty",
+      );
+    }
+    const onFailure = (error: unknown) => this.#fail(slot, error);
+    slot.disk = this.#files.open(id, {
+      ...tuning.storage,
+      bootstrap,
+      ifEmpty,
+      onFailure,
+    });
+  }
+
+  /** A replica needn't wait for the verification of a large file, because every read checks its rows. */
+  *#start(slot: Slot): Generator<void> {
+    const disk = slot.disk!;
+    const { database } = slot.spec;
+    const onFailure = (error: unknown) => this.#fail(slot, error);
+    this.#files.verify(disk, (error) => {
+      if (error === null) slot.isVerified = true;
+      else onFailure(error);
+    });
+    const loader = new KeyLoader();
+    do yield; while (loader.step(disk.rows));
+    const budgets = this.#budgets.get(database) ??
+      new GroupBudgets(this.#nodeBudgets);
+    this.#budgets.set(database, budgets);
+    slot.replica = new HostedReplica({
+      ...slot.spec,
+      disk,
+      loader,
+      budgets,
+      onFailure,
+    }, this.#context);
+    this.#observer?.opened(slot.replica);
+  }
+
+  /** Runs steps between the node's other work, until the replica stops. */
+  #schedule(steps: Generator<void>, slot: Slot): void {
+    const step = () =>
+      this.#state !== "halted" && slot.disk !== null && !steps.next().done;
+    this.#context.environment.scheduler.schedule(step, {
+      priority: "bulk",
+      onError: (error) => this.#fail(slot, error),
+    });
+  }
+
+  #stop(slot: Slot): void {
+    const { replica, disk } = slot;
+    slot.replica = slot.disk = null;
+    if (replica !== null) {
+      replica.halt();
+      replica.group.close();
+      this.#observer?.closed(replica.group);
+    }
+    disk?.abandon();
+  }
+
+  // ---------------------------------------------------------------- damage
+
+  /** True if an error is the damage of one replica's file. The next tick deals with it. */
+  isDamage(error: unknown): boolean {
+    return this.#slots.values().some(({ disk, damage }) =>
+      error === (damage ?? disk?.rows.damage)
+    );
+  }
+
+  /** Stops a damaged replica. Any other error stops the node. */
+  #fail(slot: Slot, error: unknown): void {
+    const { id, logger } = slot.spec;
+    if (this.#state === "starting") throw error;
+    const isStopped = slot.damage !== null || this.#slots.get(id) !== slot;
+    if (isStopped || this.#state === "halted") return;
+    const isLocal = hasCode(error, "DATA_CORRUPT") &&
+      !(error instanceof NodeDamageError) && id !== DEFAULT;
+    if (!isLocal) return this.#options.onFailure(NodeDamageError.from(error));
+    slot.damage = error as Error;
+    this.#stop(slot);
+    logger.error(
+      `${slot.damage.message}. This replica stops, and the others go on. If its group has a majority ` +
+        "without it, the node sets the file aside and the cluster makes a new copy",
+    );
+  }
+
+  /**
+   * Asks the group of a damaged replica to remove it. The group needs a majority without it, so a file
+   * that may have the only copy of a write stays where it is.
+   */
+  #leave(id: GroupId): void {
+    const placement = this.#catalogue.group(id);
+    if (placement === null) return;
+    const { replicas, epoch } = placement;
+    const hosts = replicas.map(({ host }) => host).filter((host) =>
+      host !== this.#options.host
+    );
+    if (
+      hosts.length === replicas.length || 2 * hosts.length <= replicas.length
+    ) return;
+    changeCatalogue(this.main.group, {
+      type: "placeGroup",
+      group: id,
+      hosts,
+      epoch,
+    });
   }
 
   // ---------------------------------------------------------------- following the catalogue
 
-  #update(): void {
+  /**
+   * The list exists before the first replica does. So if it is missing later, the replicas have lost
+   * the memory of their votes.
+   */
+  #createList(): Map<GroupId, MemberId> {
+    const path = `${this.#options.directory}/groups.json`;
+    if (this.#placements.length > 0) throw corruptError(path, "it is missing");
+    if (this.#files.saveList(new Map())) return new Map();
+    throw new DkvError("DISK_FULL", `No space left to create ${path}`);
+  }
+
+  /** Deletes or opens one replica per step. The catalogue may change between steps. */
+  *#reconcile(): Generator<void> {
     const { epoch } = this.#catalogue;
-    const { host, main, replicas, hasTime = () => true } = this.#options;
-    const placements = new Map(
-      this.#catalogue.groupsOf(host).map((one) => [one.id, one]),
-    );
-    for (const [id, created] of this.#created) {
-      const placement = placements.get(id);
-      const isWanted = placement !== undefined &&
-        replicaOn(placement, host)?.id === created;
-      if (isWanted) continue;
-      // If the file of `default` has lost commits, the catalogue catches up from the log.
-      const isNewer = epochOf({ id: created, host }) > epoch;
-      if (isNewer || !hasTime()) return;
-      this.#remove(id);
-    }
-    let opened = 0;
     let isComplete = true;
-    const hasSpace = () => !main.disk.full && (replicas.hasSpace?.() ?? true);
-    for (const placement of placements.values()) {
-      const open = this.#open.get(placement.id);
-      if (open !== undefined) {
-        if (placement.epoch > this.#epoch) open.group.quiescence.disturb();
-        continue;
-      }
-      if (opened === OPENED_PER_TICK || !hasTime()) return;
-      const { id } = placement;
-      const needsSpace = !this.#created.has(id) || this.#withoutSpace.has(id);
-      if (needsSpace && (!isComplete || !hasSpace())) isComplete = false;
-      else if (this.#openReplica(placement)) opened++;
-      else isComplete = false;
+    for (const [id, created] of this.#created) {
+      if (this.#ownReplica(id)?.id === created) continue;
+      // If the file of `default` has lost commits, the catalogue catches up from the log.
+      const isNewer =
+        epochOf({ id: created, host: "" }) > this.#catalogue.epoch;
+      if (isNewer || !this.#remove(id)) isComplete = false;
+      yield;
     }
-    this.#lacksSpace = !isComplete;
-    if (!isComplete) return;
-    this.#withoutSpace.clear();
-    const { journal } = main.disk;
-    for (const id of journal.unopened) journal.remove(id);
+    for (const id of this.#withoutSpace) {
+      if (this.#ownReplica(id) === undefined) this.#withoutSpace.delete(id);
+    }
+    for (const placement of this.#placements) {
+      const { id } = placement;
+      if (placement.epoch > this.#epoch) {
+        this.get(id)?.group.quiescence.disturb();
+      }
+      const member = this.#ownReplica(id)?.id;
+      const isReplaced = (this.#created.get(id) ?? member) !== member;
+      if (this.#slots.has(id) || member === undefined || isReplaced) continue;
+      if (this.#open(placement, member)) this.#withoutSpace.delete(id);
+      else this.#withoutSpace.add(id);
+      yield;
+    }
+    this.#isReconciling = false;
+    if (!isComplete || this.lacksSpace) return;
     this.#epoch = epoch;
+    const { journal } = this.#files;
+    for (const id of journal.unopened) {
+      if (!this.#created.has(id) && !this.#ownReplica(id)) journal.remove(id);
+    }
+  }
+
+  #ownReplica(id: GroupId): Replica | undefined {
+    const { replicas = [], former = [] } = this.#catalogue.group(id) ?? {};
+    return [...replicas, ...former].find(({ host }) =>
+      host === this.#options.host
+    );
   }
 
   /** False if the disk is full. The other replicas of the group serve it until there is space. */
-  #openReplica(placement: GroupPlacement): boolean {
-    const { id } = placement;
-    const { host, replicas } = this.#options;
-    const replica = replicaOn(placement, host)!;
+  #open({ id, database, founders }: GroupPlacement, member: MemberId): boolean {
     const isNew = !this.#created.has(id);
-    if (isNew) {
-      this.#storeCatalogue();
-      // An unlisted file is blank, unless the list is an older copy. Then it has votes and entries.
-      if (!replicas.exists(id)) replicas.remove(id);
-    } else if (!replicas.exists(id)) {
-      throw new DkvError(
-        "DATA_CORRUPT",
-        `The data of group ${id} is missing. Start the node with an empty data directory`,
-      );
+    if ((isNew || this.#withoutSpace.has(id)) && !this.#hasSpace) return false;
+    if (isNew && !this.#storeCatalogue()) return false;
+    // An unlisted file is blank, unless the list is an older copy. Then it has votes and entries.
+    if (isNew && !this.#files.exists(id)) this.#files.remove(id);
+    const slot = this.#addSlot({
+      id,
+      database,
+      member,
+      // A replica that was added later receives the configuration from the leader.
+      bootstrap: simpleConfiguration(founders.map(({ id }) => id)),
+      clusterId: this.main.group.store.state.clusterId,
+      tokenSecret: "",
+      ifEmpty: isNew ? "new" : "damaged",
+      tuning: FRUGAL,
+      logger: this.#context.logger.with({ database, group: id }),
+    });
+    try {
+      this.#openFile(slot);
+    } catch (error) {
+      if (!hasCode(error, "DISK_FULL")) this.#fail(slot, error);
     }
-    const hosted = replicas.open(placement, { member: replica.id, isNew });
-    if (hosted === null) {
-      this.#withoutSpace.add(id);
+    // The list changes after the file exists, so that a crash in between doesn't look like its loss,
+    // and before the replica can vote.
+    const isListed = (slot.disk ?? slot.damage) !== null &&
+      (!isNew || this.#files.saveList(new Map(this.#created).set(id, member)));
+    if (!isListed) {
+      this.#stop(slot);
+      this.#slots.delete(id);
       return false;
     }
-    if (isNew) {
-      // After the files exist, so that a crash in between doesn't look like their loss, and before the
-      // replica can vote.
-      if (!replicas.save(new Map(this.#created).set(id, replica.id))) {
-        hosted.halt();
-        hosted.disk.abandon();
-        this.#remove(id);
-        return false;
-      }
-      this.#created.set(id, replica.id);
-    }
-    this.#open.set(id, hosted);
-    this.#observer?.opened(hosted, placement);
+    this.#created.set(id, member);
+    this.#schedule(this.#start(slot), slot);
     return true;
   }
 
-  /**
-   * After a crash, the catalogue must not be older than the replicas. Otherwise, this node would open none
-   * until it has caught up, or create deleted ones again.
-   */
-  #storeCatalogue(): void {
-    this.#options.main.disk.commit();
+  /** With another replica, the running ones must still be able to copy their write-ahead logs. */
+  get #hasSpace(): boolean {
+    return !this.main.disk.full &&
+      this.#files.spareBytes >= LIMITS.commitReserveBytes;
   }
 
-  /** Deletes a replica that is no longer a member of its group. */
-  #remove(id: GroupId): void {
-    this.#storeCatalogue();
-    const hosted = this.#open.get(id);
-    if (hosted !== undefined) {
-      this.#open.delete(id);
-      hosted.halt();
-      hosted.group.close();
-      this.#observer?.closed(hosted.group);
-      hosted.disk.abandon();
+  /**
+   * After a crash, the catalogue must not be older than the list. Otherwise, this node would open no
+   * replica until it has caught up, or create deleted ones again. False if the disk is full.
+   */
+  #storeCatalogue(): boolean {
+    this.main.disk.commit();
+    return !this.main.disk.rows.isCommitPostponed;
+  }
+
+  /** Deletes a replica that is no longer a member of its group. False if it must stay in the list for now. */
+  #remove(id: GroupId): boolean {
+    const isStored = this.#storeCatalogue();
+    const slot = this.#slots.get(id);
+    this.#slots.delete(id);
+    if (slot !== undefined) this.#stop(slot);
+    if (slot?.damage && this.#catalogue.group(id) !== null) {
+      this.#files.setAside(id);
+      slot.spec.logger.info(
+        `the group has a majority without the damaged replica, and no longer needs ${id}.db.damaged`,
+      );
     }
-    this.#options.main.disk.journal.remove(id);
-    this.#options.replicas.remove(id);
+    this.#files.remove(id);
+    this.#files.journal.remove(id);
+    for (const name of this.#budgets.keys()) {
+      if (this.#catalogue.database(name) === null) this.#budgets.delete(name);
+    }
+    if (!isStored) return false;
     this.#created.delete(id);
     // If this fails, the next start removes the replica again.
-    this.#options.replicas.save(this.#created);
+    this.#files.saveList(this.#created);
+    return true;
   }
-
-  // ---------------------------------------------------------------- moving
-
-  /** Continues to move a group that this node leads, and reports when it has arrived. */
-  #move(group: Group): void {
-    const placement = this.#catalogue.group(group.id);
-    if (placement === null) return;
-    const change = placementChange(
-      group.core,
-      placement.replicas.map(({ id }) => id),
-    );
-    if (change !== null) return this.#configure(group, change);
-    this.#transferLeadership(group, placement);
-    if (placement.former.length === 0) return;
-    group.quiescence.disturb(); // Until the report has been accepted.
-    const members = membersOf(group.configuration);
-    const isThere = members.length === placement.replicas.length &&
-      placement.replicas.every(({ id }) => members.includes(id));
-    if (!isThere) return;
-    const { epoch } = this.#catalogue;
-    const { term } = group.core;
-    // Nodes delete their data after this report, so it must not come from a deposed leader.
-    afterRead(group, () => {
-      if (group.core.role !== "leader" || group.core.term !== term) return;
-      this.propose({ type: "settleGroup", group: group.id, members, epoch });
-    });
-  }
-
-  /**
-   * Changes the members, once this node knows the catalogue at least as well as earlier leaders did.
-   * Otherwise, it could move the group back to replicas that are about to be deleted.
-   */
-  #configure(group: Group, change: ConfigurationChange): void {
-    const { term } = group.core;
-    if (this.#informedTerm.get(group) === term) return group.configure(change);
-    afterRead(
-      this.#options.main.group,
-      () => this.#informedTerm.set(group, term),
-    );
-  }
-
-  /** Transfers leadership to the first replica if it can lead. */
-  #transferLeadership(
-    group: Group,
-    { replicas: [first] }: GroupPlacement,
-  ): void {
-    const since = this.#leadingSince.get(group) ?? group.ticks;
-    this.#leadingSince.set(group, since);
-    if (first === undefined || first.id === group.member) return;
-    // Right after an election, the reason for it may persist.
-    if (group.ticks - since < LEAD_TICKS_MIN) return;
-    const follower = group.core.progress().get(first.id);
-    const isReady = follower?.isActive === true &&
-      !group.fullDisks.has(first.id) && // As the leader, it would refuse writes.
-      follower.match >= group.core.lastIndex - PROMOTION_LAG_MAX;
-    if (!isReady) return;
-    this.#leadingSince.delete(group);
-    group.transferLeadership(first.id);
-  }
-
-  /** Proposes a change of the catalogue. If it fails, the next attempt follows soon. */
-  propose(change: CatalogueChange): void {
-    const options = { caller: TRUSTED, writeId: null, timeoutMs: null };
-    try {
-      this.#options.main.group.propose({ type: "changeCatalogue", change }, {
-        ...options,
-        settle: () => {},
-      });
-    } catch (error) {
-      if (!(error instanceof DkvError)) throw error;
-    }
-  }
-}
-
-/** Calls `done` if a linearizable read succeeds. Otherwise, the next attempt follows soon. */
-function afterRead(group: Group, done: () => void): void {
-  try {
-    group.read((error) => error === null && done(), READ_TIMEOUT_MS);
-  } catch (error) {
-    if (!(error instanceof DkvError)) throw error;
-  }
-}
-
-function replicaOn(
-  { replicas, former }: GroupPlacement,
-  host: MemberId,
-): Replica | undefined {
-  return [...replicas, ...former].find((one) => one.host === host);
 }

@@ -8,8 +8,8 @@
 import { KeyIndex } from "./key_index.ts";
 import type { VersionRows } from "./rows.ts";
 
-/** Takes a few milliseconds. */
-const STEP_ROWS = 4096;
+/** Takes about a millisecond. */
+const STEP_ROWS = 512;
 
 export class KeyLoader {
   readonly keys = new KeyIndex();

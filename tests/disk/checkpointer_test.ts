@@ -1,23 +1,29 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { BackgroundCheckpointer } from "../../disk/checkpointer.ts";
+import { CheckpointThread } from "../../disk/checkpointer.ts";
 import type { DkvError } from "../../base/errors.ts";
 import { SqliteRows } from "../../disk/sqlite.ts";
+import { DiskReserve } from "../../disk/reserve.ts";
+import type { Checkpointer } from "../../disk/wal.ts";
 import { eventually } from "../harness/cluster.ts";
 import { has, needs, tempDir } from "../harness/needs.ts";
 import { commitRow, countOf } from "./sqlite_rows.ts";
 import { mayMount, SmallDisks } from "../harness/small_disks.ts";
 
 const MIB = 1024 * 1024;
+const threads: CheckpointThread[] = [];
+Deno.test.afterEach(() => threads.splice(0).forEach((thread) => thread.end()));
+
 /** A checkpointer, with the problems and losses that it has reported. */
 function observed(startWorker?: () => Worker) {
   const problems: DkvError[] = [];
   const lost: string[] = [];
-  const checkpointer = new BackgroundCheckpointer({
+  const thread = new CheckpointThread({
     onProblem: (error) => problems.push(error),
     onLost: (reason) => lost.push(reason),
     ...startWorker === undefined ? {} : { startWorker },
   });
-  return { checkpointer, problems, lost };
+  threads.push(thread);
+  return { checkpointer: thread.forFile(), problems, lost };
 }
 
 function commit(rows: SqliteRows): void {
@@ -27,13 +33,13 @@ function commit(rows: SqliteRows): void {
 /** Commits until the log has grown by the part that starts the checkpointer. */
 function commitUntilBegun(
   rows: SqliteRows,
-  checkpointer: BackgroundCheckpointer,
+  checkpointer: Checkpointer,
 ): void {
   assertEquals(checkpointer.state, "idle");
   while (checkpointer.state === "idle") commit(rows);
 }
 
-async function idle(checkpointer: BackgroundCheckpointer): Promise<void> {
+async function idle(checkpointer: Checkpointer): Promise<void> {
   await eventually(
     "the checkpoint ends",
     () => checkpointer.state !== "working",
@@ -51,7 +57,7 @@ async function framesOf(path: string) {
 
 needs(
   ["read", "write"],
-  "BackgroundCheckpointer: copies committed pages while a transaction is open",
+  "CheckpointThread: copies committed pages while a transaction is open",
   async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/group.db`;
@@ -75,7 +81,7 @@ needs(
 
 needs(
   ["read", "write"],
-  "BackgroundCheckpointer: a crash during a checkpoint loses no commit",
+  "CheckpointThread: a crash during a checkpoint loses no commit",
   async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/group.db`;
@@ -108,7 +114,7 @@ needs(
 
 needs(
   ["read", "write"],
-  "BackgroundCheckpointer: the disk can be closed during a checkpoint",
+  "CheckpointThread: the disk can be closed during a checkpoint",
   async () => {
     await using dir = await tempDir();
     for (const end of ["close", "abandon"] as const) {
@@ -134,7 +140,7 @@ needs(
 
 needs(
   ["read", "write"],
-  "BackgroundCheckpointer: settling and closing wait for the worker",
+  "CheckpointThread: settling and closing wait for the worker",
   async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/group.db`;
@@ -162,7 +168,7 @@ needs(
 
 needs(
   ["read", "write"],
-  "BackgroundCheckpointer: reports a damaged file; the next commit handles one that can't be opened",
+  "CheckpointThread: reports a damaged file; the next commit handles one that can't be opened",
   async () => {
     await using dir = await tempDir();
     const damaged = `${dir.path}/damaged.db`;
@@ -189,7 +195,7 @@ needs(
 
 needs(
   ["read", "write"],
-  "BackgroundCheckpointer: commits make the checkpoints if the worker cannot run",
+  "CheckpointThread: commits make the checkpoints if the worker cannot run",
   async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/group.db`;
@@ -211,7 +217,7 @@ needs(
 );
 
 const name =
-  "BackgroundCheckpointer: reports a full disk, and recovers when it has space";
+  "CheckpointThread: reports a full disk, and recovers when it has space";
 if (has(["read", "write", "mount"]) && !mayMount()) {
   Deno.test.ignore(`${name} (ignored: needs permission to mount)`, () => {});
 } else {
@@ -221,11 +227,9 @@ if (has(["read", "write", "mount"]) && !mayMount()) {
     await Deno.mkdir(disks.dataDir("a"));
     const path = `${disks.dataDir("a")}/group.db`;
     const { checkpointer, problems } = observed();
-    const rows = new SqliteRows({
-      path,
-      walReserveBytes: 8 * MIB,
-      checkpointer,
-    });
+    const reserve = new DiskReserve(`${path}.reserve`, 8 * MIB);
+    reserve.refill();
+    const rows = new SqliteRows({ path, reserve, checkpointer });
     disks.addBallast("a", 0);
     commitUntilBegun(rows, checkpointer);
     await idle(checkpointer);

@@ -23,6 +23,10 @@ needs(
     const failing = () => {
       throw new Error("disk I/O error");
     };
-    assertEquals(codeOf(failing), "DISK_FULL");
+    const { code } = assertThrows(
+      () => translateErrors(path, failing),
+      DkvError,
+    );
+    assertEquals(code, "DISK_FAILED");
   },
 );

@@ -5,6 +5,7 @@ import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";
 import { needs, tempDir } from "../harness/needs.ts";
+import { TestStorage } from "./storage.ts";
 
 const BOOTSTRAP = {
   voters: ["a", "b", "c"],
@@ -13,8 +14,8 @@ const BOOTSTRAP = {
   learnersNext: [],
 };
 
-function inMemory(): ReplicaStorage {
-  return new ReplicaStorage({ path: ":memory:", bootstrap: BOOTSTRAP });
+function inMemory(): TestStorage {
+  return new TestStorage({ path: ":memory:", bootstrap: BOOTSTRAP });
 }
 
 function batch(index: number, term = 1, text = `entry ${index}`): Entry {
@@ -68,21 +69,21 @@ Deno.test("ReplicaStorage: keeps entries of every type, with their terms", () =>
 });
 
 Deno.test("ReplicaStorage: discards on reopen what was not committed", () => {
-  const disk = inMemory();
+  let disk = inMemory();
   disk.appendEntries([batch(1)], null);
   disk.saveHardState({ term: 3, vote: "b", commit: 0 });
   disk.commit();
   disk.appendEntries([batch(2)], null);
   disk.saveHardState({ term: 4, vote: null, commit: 1 });
   disk.rows.appendVersion(versionRow(1));
-  disk.reopen();
+  disk = disk.restart();
   assertEquals(disk.lastIndex, 1);
   assertEquals(disk.hardState, { term: 3, vote: "b", commit: 0 });
   assertEquals(disk.rows.scanVersions(0, 10), []);
 });
 
 Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and rows with a commit", () => {
-  const disk = inMemory();
+  let disk = inMemory();
   const applied = (appliedIndex: number) => ({
     ...EMPTY_STATE,
     appliedIndex,
@@ -102,7 +103,7 @@ Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and row
   disk.sync();
   assert(disk.isSynced && disk.dirty);
   for (let starts = 0; starts < 2; starts++) {
-    disk.reopen();
+    disk = disk.restart();
     assertEquals(disk.hardState, { term: 2, vote: null, commit: 2 });
     // The entries that the committed rows don't include are still in the log.
     assertEquals([disk.firstIndex, disk.lastIndex], [1, 3]);
@@ -121,7 +122,7 @@ Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and row
 });
 
 Deno.test("ReplicaStorage: commits its rows after enough bytes of the log", () => {
-  const disk = new ReplicaStorage({
+  const disk = new TestStorage({
     path: ":memory:",
     bootstrap: BOOTSTRAP,
     commitBytes: 1000,
@@ -133,18 +134,16 @@ Deno.test("ReplicaStorage: commits its rows after enough bytes of the log", () =
   };
   let index = 0;
   while (index * 100 < 800) write(++index);
-  disk.maintain();
-  assert(disk.dirty, "too little for a commit");
+  assert(!disk.isCommitDue, "too little for a commit");
   write(++index);
   write(++index);
-  disk.maintain();
-  assert(!disk.dirty);
+  assert(disk.isCommitDue);
+  disk.commit();
   write(++index);
-  disk.maintain();
-  assert(disk.dirty);
+  assert(!disk.isCommitDue);
   disk.commitSoon();
-  disk.maintain();
-  assert(!disk.dirty, "asked for");
+  assert(disk.isCommitDue, "asked for");
+  disk.commit();
   while (!disk.isCommitOverdue) write(++index);
   disk.commit();
   assert(!disk.isCommitOverdue);
@@ -170,7 +169,7 @@ Deno.test("ReplicaStorage: returns every appended version at once, and keeps all
     const committed = fill(inMemory());
     committed.commit();
     committed.rows.appendVersion(versionRow(count + 1));
-    committed.reopen();
+    committed.rows.rollback();
     assertEquals(scanned(committed), positions);
   }
 });
@@ -199,14 +198,14 @@ Deno.test("ReplicaStorage: truncates a conflicting tail, but never an applied en
 });
 
 Deno.test("ReplicaStorage: drops a prefix of the log and still returns the term before it", () => {
-  const disk = inMemory();
+  let disk = inMemory();
   disk.appendEntries([batch(1), batch(2), batch(3, 2)], null);
   disk.saveStoreState({ ...EMPTY_STATE, appliedIndex: 2, appliedTerm: 1 });
   assertThrows(() => disk.dropEntries(3), AssertionError, "applied up to 2");
   const before = disk.logBytes;
   disk.dropEntries(2);
   disk.commit();
-  disk.reopen();
+  disk = disk.restart();
   assertEquals([disk.firstIndex, disk.lastIndex, disk.term(2)], [3, 3, 1]);
   assert(disk.logBytes > 0 && disk.logBytes < before, "the log has shrunk");
   assertThrows(
@@ -217,7 +216,7 @@ Deno.test("ReplicaStorage: drops a prefix of the log and still returns the term 
 });
 
 Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and all byte values", () => {
-  const disk = inMemory();
+  let disk = inMemory();
   const rows = [1, 2, 3, 4, 5].map((position) => versionRow(position));
   for (const row of rows) disk.rows.appendVersion(row);
   disk.commit();
@@ -264,7 +263,7 @@ Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and a
     2,
   ]]);
   disk.rows.putSession("\x00\xff", () => new Uint8Array([9]));
-  disk.reopen();
+  disk = disk.restart();
   assertEquals(disk.rows.sessions(), []);
   data = new Uint8Array([3, 4]);
   disk.rows.putUser({ kind: "user", name: "\x00\xff", data });
@@ -305,16 +304,16 @@ needs(
     await using temp = await tempDir();
     const directory = temp.path;
     const path = `${directory}/group.db`;
-    const disk = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
+    const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
     disk.appendEntries([batch(1)], null);
     disk.saveHardState({ term: 1, vote: "a", commit: 0 });
     disk.commit();
     disk.appendEntries([batch(2)], null);
     disk.abandon();
-    const again = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
+    const again = new TestStorage({ path, bootstrap: BOOTSTRAP });
     assertEquals([again.lastIndex, again.hardState.vote], [1, "a"]);
     assertThrows(
-      () => new ReplicaStorage({ path, bootstrap: BOOTSTRAP }),
+      () => new TestStorage({ path, bootstrap: BOOTSTRAP }),
       DkvError,
       "in use by another process",
     );
@@ -328,7 +327,7 @@ needs(
   async () => {
     await using temp = await tempDir();
     const path = `${temp.path}/group.db`;
-    const disk = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
+    const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
     disk.rows.appendVersion(versionRow(1));
     disk.close();
     const { DatabaseSync } = await import("node:sqlite");
@@ -336,7 +335,7 @@ needs(
     db.exec("PRAGMA user_version=1");
     db.close();
     assertThrows(
-      () => new ReplicaStorage({ path, bootstrap: BOOTSTRAP }),
+      () => new TestStorage({ path, bootstrap: BOOTSTRAP }),
       DkvError,
       "has format 1, this version of dkv reads format 4: export",
     );
@@ -349,7 +348,7 @@ needs(
   async () => {
     await using temp = await tempDir();
     const path = `${temp.path}/group.db`;
-    const disk = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
+    const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
     disk.rows.appendVersion(versionRow(1));
     disk.saveStoreState({ ...EMPTY_STATE, revision: 7 });
     disk.close();
@@ -364,7 +363,7 @@ needs(
         .run(crc32(String(data)), name!);
     }
     db.close();
-    const again = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
+    const again = new TestStorage({ path, bootstrap: BOOTSTRAP });
     assertEquals(again.rows.scanVersions(0, 9).length, 1);
     assertEquals(again.storeState, { ...EMPTY_STATE, revision: 7 });
     assertEquals(again.rows.catalogueRows(), []);
@@ -395,7 +394,7 @@ needs(
     ];
     for (const [at, damage] of damages.entries()) {
       const path = `${directory}/${at}.db`;
-      const disk = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
+      const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
       disk.appendEntries([batch(1)], null);
       disk.saveHardState({ term: 1, vote: null, commit: 1 });
       disk.rows.appendVersion(versionRow(1));
@@ -409,7 +408,7 @@ needs(
       db.close();
       const error = assertThrows(
         () => {
-          const damaged = new ReplicaStorage({ path, bootstrap: BOOTSTRAP });
+          const damaged = new TestStorage({ path, bootstrap: BOOTSTRAP });
           try {
             damaged.verify();
             damaged.rows.scanVersions(0, 10);
@@ -434,7 +433,7 @@ needs(
     await using temp = await tempDir();
     const directory = temp.path;
     const { backup, DatabaseSync } = await import("node:sqlite");
-    const leader = new ReplicaStorage({
+    const leader = new TestStorage({
       path: `${directory}/leader.db`,
       bootstrap: BOOTSTRAP,
     });
@@ -490,7 +489,7 @@ needs(
       ["d"],
     ]);
 
-    const follower = new ReplicaStorage({
+    const follower = new TestStorage({
       path: `${directory}/follower.db`,
       bootstrap: BOOTSTRAP,
     });
@@ -518,7 +517,7 @@ needs(
     assertEquals(follower.rows.catalogueRows().map(({ name }) => name), ["g1"]);
     follower.appendEntries([batch(3, 10)], null);
     follower.close();
-    const again = new ReplicaStorage({
+    const again = new TestStorage({
       path: `${directory}/follower.db`,
       bootstrap: BOOTSTRAP,
     });
@@ -542,7 +541,7 @@ Deno.test("ReplicaStorage: copies the committed rows, and installs a copy with i
   const image = leader.copy();
   leader.appendEntries([batch(3, 2)], null);
 
-  const follower = inMemory();
+  let follower = inMemory();
   follower.saveHardState({ term: 5, vote: "c", commit: 0 });
   const meta = { index: 2, term: 2, configuration: BOOTSTRAP };
   assertThrows(
@@ -551,14 +550,14 @@ Deno.test("ReplicaStorage: copies the committed rows, and installs a copy with i
     "but index 3 of term 2",
   );
   follower.installCopy(image, meta);
-  follower.reopen();
+  follower = follower.restart();
   assertEquals([follower.firstIndex, follower.lastIndex], [3, 2]);
   assertEquals(follower.hardState, { term: 5, vote: "c", commit: 2 });
   assertEquals(follower.rows.readVersion(1), versionRow(1));
   follower.appendEntries([batch(3, 5)], null);
   follower.commit();
   assertEquals(
-    new ReplicaStorage({
+    new TestStorage({
       path: ":memory:",
       bootstrap: BOOTSTRAP,
       image,

@@ -1,11 +1,16 @@
 /** Commits on a real, full file system. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { DatabaseSync } from "node:sqlite";
+import { SYSTEM_CLOCK } from "../../base/clock.ts";
+import { Scheduler } from "../../base/scheduler.ts";
+import { Journal } from "../../disk/journal.ts";
+import { SegmentsInMemory } from "../../disk/journal_segments.ts";
 import { MIB } from "../../base/limits.ts";
 import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { fileBytes } from "../../disk/free_space.ts";
-import { SharedReserve } from "../../disk/reserve.ts";
-import { Snapshots } from "../../disk/snapshots.ts";
+import { DiskReserve } from "../../disk/reserve.ts";
+import { Snapshots, SnapshotWorkers } from "../../disk/snapshots.ts";
 import { SqliteRows } from "../../disk/sqlite.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { needs, tempDir } from "../harness/needs.ts";
@@ -18,7 +23,7 @@ const bootstrap = simpleConfiguration(["a"]);
 
 interface SmallDisk {
   readonly path: string;
-  readonly sharedReserve: SharedReserve;
+  readonly reserve: DiskReserve;
   readonly disks: SmallDisks;
 }
 
@@ -27,17 +32,17 @@ function smallDiskTest(name: string, run: (disk: SmallDisk) => unknown): void {
     await using dir = await tempDir();
     using disks = new SmallDisks(dir.path, { ids: ["a"], bytes: 32 * MIB });
     const path = disks.dataDir("a");
-    const sharedReserve = new SharedReserve(`${path}.reserve`, RESERVE_BYTES);
-    sharedReserve.refill();
-    await run({ path, sharedReserve, disks });
+    const reserve = new DiskReserve(`${path}.reserve`, RESERVE_BYTES);
+    reserve.refill();
+    await run({ path, reserve, disks });
   }, { ignore: !mayMount() });
 }
 
 smallDiskTest(
-  "shared reserve: commits use it up, then wait for space and lose nothing",
-  ({ path, sharedReserve, disks }) => {
+  "reserve: commits use it up, then wait for space and lose nothing",
+  ({ path, reserve, disks }) => {
     const files = [1, 2].map((at) =>
-      new SqliteRows({ path: path + at, sharedReserve, cacheBytes: 16_384 })
+      new SqliteRows({ path: path + at, reserve, cacheBytes: 16_384 })
     );
     disks.addBallast("a", 0);
     for (let round = 1; !files.some((one) => one.isCommitPostponed); round++) {
@@ -64,27 +69,23 @@ smallDiskTest(
 );
 
 smallDiskTest(
-  "shared reserve: the journal keeps the entries of a postponed commit",
-  ({ path, sharedReserve, disks }) => {
-    const main = new ReplicaStorage({
-      path: ":memory:",
-      bootstrap,
-      segmentBytes: 64,
-    });
+  "reserve: the journal keeps the entries of a postponed commit",
+  ({ path, reserve, disks }) => {
+    const segments = new SegmentsInMemory();
     const open = () => {
-      const { journal } = main;
+      const journal = new Journal({ path, segments, segmentBytes: 64 });
       return new ReplicaStorage({
         path,
         bootstrap,
         group: "g1",
         journal,
-        sharedReserve,
+        reserve,
       });
     };
     const disk = open();
     disk.makeSpace();
     // Another program takes what the reserve releases.
-    while (sharedReserve.release());
+    while (reserve.release());
     disks.addBallast("a", 0);
     for (let index = 1; index <= 10; index++) {
       disk.appendEntries([{ index, term: 1, type: "empty" }], null);
@@ -95,18 +96,17 @@ smallDiskTest(
     assert(disk.rows.isCommitPostponed);
     disk.close();
     disks.dropBallast("a");
-    main.reopen();
+    segments.crash();
     const restarted = open();
     assertEquals([restarted.firstIndex, restarted.lastIndex], [1, 10]);
     restarted.close();
-    main.close();
   },
 );
 
 smallDiskTest(
-  "shared reserve: a file returns the space of deleted rows",
-  ({ path, sharedReserve, disks }) => {
-    const rows = new SqliteRows({ path, sharedReserve });
+  "reserve: a file returns the space of deleted rows",
+  ({ path, reserve, disks }) => {
+    const rows = new SqliteRows({ path, reserve });
     const positions = Array.from({ length: 200 }, (_, at) => at + 1);
     for (const _ of positions) commitRow(rows, ROW_BYTES);
     disks.addBallast("a", 0);
@@ -119,30 +119,35 @@ smallDiskTest(
 );
 
 smallDiskTest(
-  "full disk: waiting for space doesn't use up the reserve of default",
-  ({ path, disks }) => {
-    const reserve = { walBytes: 2 * MIB, journalBytes: 0 };
+  "full disk: waiting for space doesn't use up the reserve",
+  ({ path, reserve, disks }) => {
     const disk = new ReplicaStorage({ path, bootstrap, reserve });
     disks.addBallast("a", 0);
     commitRow(disk.rows, ROW_BYTES);
     for (let attempts = 0; attempts < 1000; attempts++) disk.makeSpace();
-    assertEquals([disk.full, disk.exhausted], [true, false]);
+    assertEquals([disk.full, disk.rows.isCommitPostponed], [true, false]);
     disk.abandon();
   },
 );
 
 smallDiskTest(
-  "full disk: default keeps its reserve while the node is stopped",
-  ({ path, disks }) => {
-    const options = { path, walReserveBytes: 2 * MIB };
-    const rows = new SqliteRows(options);
-    disks.addBallast("a", 0);
+  "reserve: deleting rows ends a full disk, also for a file of dkv 0.1.0 that can't shrink",
+  ({ path, reserve, disks }) => {
+    const old = new DatabaseSync(path);
+    old.exec("PRAGMA page_size=8192; CREATE TABLE t (a)");
+    old.close();
+    const rows = new SqliteRows({ path, reserve });
+    const positions = Array.from({ length: 100 }, (_, at) => at + 1);
+    for (const _ of positions) commitRow(rows, ROW_BYTES);
     rows.checkpoint();
-    rows.close();
     disks.addBallast("a", 0);
-    const restarted = new SqliteRows(options);
-    commitRow(restarted, ROW_BYTES);
-    restarted.close();
+    commitRow(rows, ROW_BYTES);
+    rows.checkpoint();
+    assert(rows.full);
+    rows.removeVersions(positions);
+    rows.checkpoint();
+    assertEquals([rows.full, rows.freeBytes > 5 * MIB], [false, true]);
+    rows.close();
   },
 );
 
@@ -150,7 +155,11 @@ smallDiskTest(
   "full disk: a snapshot that would fill the disk isn't started",
   async ({ path }) => {
     new ReplicaStorage({ path, bootstrap }).close();
-    const snapshots = new Snapshots(path.replace(/\/data$/, ""), bootstrap);
+    const snapshots = new Snapshots(path.replace(/\/data$/, ""), {
+      bootstrap,
+      workers: new SnapshotWorkers(),
+      scheduler: new Scheduler(SYSTEM_CLOCK),
+    });
     await assertRejects(() => snapshots.make(path), Error, "free bytes");
   },
 );

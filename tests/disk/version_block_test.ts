@@ -202,7 +202,7 @@ Deno.test("version block: a disk returns the same versions as a list", () => {
           disk.commit();
           [durable, durableNext] = [held.slice(), next];
         } else if (kind === "reopen") {
-          disk.reopen();
+          disk.rows.rollback();
           [held, next] = [durable.slice(), durableNext];
         } else if (kind === "scan") {
           const from = one?.position ?? at;

@@ -5,7 +5,7 @@
  */
 
 import type { TestCluster } from "./cluster.ts";
-import { ReplicaStorage } from "../../disk/replica_storage.ts";
+import { TestStorage } from "../disk/storage.ts";
 import { putEntry } from "./put_entry.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 
@@ -28,7 +28,7 @@ export async function diverge(cluster: TestCluster): Promise<string> {
 }
 
 function addEntry(path: string): void {
-  const disk = new ReplicaStorage({
+  const disk = new TestStorage({
     path,
     bootstrap: simpleConfiguration(["node1"]),
   });

@@ -36,21 +36,30 @@ needs(
       }),
       isFounder: true,
     });
+    const logger = new Logger({ node: "node1", sink: () => {} });
+    const metrics = new NodeMetrics(config.settings);
+    const { processEnvironment } = await import("../../node/environment.ts");
     const failed = Promise.withResolvers<unknown>();
-    const member = new NodeHost({
-      scheduler: new Scheduler(SYSTEM_CLOCK),
-      config,
-      directory,
-      identity,
-      known: new KnownMembers(directory),
-      logger: new Logger({ node: "node1", sink: () => {} }),
-      metrics: new NodeMetrics(config.settings),
-      version: "0",
-      credentials: new PeerCredentials(null),
-      problem: () => null,
-      onReady: () => {},
-      onFailure: failed.resolve,
-    });
+    const member = new NodeHost(
+      {
+        config,
+        directory,
+        identity,
+        known: new KnownMembers(directory),
+        logger,
+        metrics,
+        version: "0",
+        credentials: new PeerCredentials(null),
+        problem: () => null,
+        onReady: () => {},
+        onFailure: failed.resolve,
+      },
+      processEnvironment(directory, {
+        scheduler: new Scheduler(SYSTEM_CLOCK),
+        logger,
+        times: metrics.diskTimes,
+      }),
+    );
     {
       using _ = breakDisks();
       member.start(); // Its first vote needs an fsync.

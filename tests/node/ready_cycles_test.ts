@@ -1,32 +1,38 @@
-/** The turns that all groups of a node take together. */
+/** The cycles that all groups of a node take together. */
 
 import { assertEquals } from "@std/assert";
 import { ReadyCycles } from "../../node/ready_cycles.ts";
 
-Deno.test("turns: a group that is closed in the middle of a turn doesn't continue it", () => {
+Deno.test("cycles: a group that is closed in the middle of a cycle doesn't continue it", () => {
   const callbacks: (() => void)[] = [];
-  const turns = new ReadyCycles({
+  const cycles = new ReadyCycles({
     flush: () => {},
     onIdle: () => {},
     onFailure: (error) => {
       throw error;
     },
-    nextIteration: (run) => {
-      callbacks.push(run);
-      return () => {};
+    clock: {
+      nextIteration: (run) => {
+        callbacks.push(run);
+        return () => {};
+      },
     },
   });
   const steps: string[] = [];
   const newGroup = (name: string) => ({
-    core: { role: "leader" as const },
-    beginCycle: () => steps.push(`${name} begins`) > 0,
-    continueCycle: () => steps.push(`${name} continues`) < 0,
+    isHalted: false,
+    fail() {},
+    group: {
+      core: { role: "leader" as const },
+      beginCycle: () => steps.push(`${name} begins`) > 0,
+      continueCycle: () => steps.push(`${name} continues`) < 0,
+    },
   });
   const [deleted, other] = [newGroup("deleted"), newGroup("other")];
-  turns.wake(deleted);
-  turns.wake(other);
+  cycles.wake(deleted);
+  cycles.wake(other);
   callbacks.shift()!();
-  turns.remove(deleted);
+  deleted.isHalted = true;
   while (callbacks.length > 0) callbacks.shift()!();
   assertEquals(steps, ["deleted begins", "other begins", "other continues"]);
 });

@@ -1,0 +1,44 @@
+/**
+ * The storage of a replica with a journal of its own.
+ *
+ * @module
+ */
+
+import { Journal } from "../../disk/journal.ts";
+import { SegmentFiles, SegmentsInMemory } from "../../disk/journal_segments.ts";
+import {
+  ReplicaStorage,
+  type ReplicaStorageOptions,
+} from "../../disk/replica_storage.ts";
+
+export class TestStorage extends ReplicaStorage {
+  readonly #options: ReplicaStorageOptions & { journal: Journal };
+  readonly #memory: SegmentsInMemory;
+
+  constructor(options: ReplicaStorageOptions, memory = new SegmentsInMemory()) {
+    const { path } = options;
+    const segments = path === ":memory:" ? memory : new SegmentFiles(path);
+    const all = { ...options, journal: new Journal({ path, segments }) };
+    super(all);
+    this.#options = all;
+    this.#memory = memory;
+  }
+
+  /** For a storage in memory: opens what a crash leaves of it. */
+  restart(): TestStorage {
+    this.rows.rollback();
+    const options = { ...this.#options, image: this.copy() };
+    this.abandon();
+    return new TestStorage(options, this.#memory.copy());
+  }
+
+  override close(): void {
+    super.close();
+    this.#options.journal.close();
+  }
+
+  override abandon(): void {
+    super.abandon();
+    this.#options.journal.abandon();
+  }
+}
