@@ -72,7 +72,7 @@ export class Writer {
   }
 
   /** Returns the message. Its bytes never change afterwards. */
-  finish(): Uint8Array {
+  finish(): Uint8Array<ArrayBuffer> {
     const start = this.#start;
     const message = new Uint8Array(
       this.#buffer.buffer,

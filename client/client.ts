@@ -18,6 +18,7 @@
  * @module
  */
 
+import { decodeResponse, MESSAGES } from "./messages.ts";
 import { DkvError } from "../base/errors.ts";
 import { defaultEndpoints, parseAddresses } from "./addresses.ts";
 import {
@@ -28,8 +29,7 @@ import {
   CONNECT_OPTIONS,
   TLS_OPTIONS,
 } from "./arguments.ts";
-import { decodeText } from "./decode.ts";
-import { encodeCompact, encodeTransferLeadership } from "./encode.ts";
+import { encodeCompact } from "./encode.ts";
 import type { Method } from "./channel.ts";
 import { Connections, type Identity } from "./connections.ts";
 import { Databases } from "./databases.ts";
@@ -289,12 +289,15 @@ export class Client extends Keyspace implements AsyncDisposable {
     options: CallOptions = {},
   ): Promise<string> {
     checkArgument("nodeId", { kind: "text", value: nodeId });
-    const request = encodeTransferLeadership(nodeId);
+    const request = MESSAGES.encode("TransferLeadershipRequest", { nodeId });
     const response = await this.#endpoints.call(
       { method: "Cluster/TransferLeadership", request },
       this.#callOptions(options),
     );
-    return decodeText(response);
+    return decodeResponse<{ leader: string }>(
+      "TransferLeadershipResponse",
+      response,
+    ).leader;
   }
 
   /**

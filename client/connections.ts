@@ -5,11 +5,10 @@
  * @module
  */
 
+import { decodeResponse, MESSAGES } from "./messages.ts";
 import { DkvError } from "../base/errors.ts";
 import { setImmediate } from "node:timers";
 import { Channel, type Connecting } from "./channel.ts";
-import { decodeText } from "./decode.ts";
-import { encodeLogIn } from "./encode.ts";
 import type { TlsOptions } from "./operation.ts";
 
 /** A login that is more recent is not repeated. */
@@ -136,13 +135,17 @@ export class Connections {
     if (this.#login === null || !this.#connecting.mustLogIn) {
       return Promise.resolve();
     }
-    return this.#loggingIn ??= this.#logIn(call(encodeLogIn(this.#login)))
+    return this.#loggingIn ??= this.#logIn(
+      call(MESSAGES.encode("LogInRequest", this.#login)),
+    )
       .finally(() => this.#loggingIn = null);
   }
 
   async #logIn(response: Promise<Uint8Array>): Promise<void> {
     try {
-      this.#connecting.token = decodeText(await response);
+      this.#connecting.token =
+        decodeResponse<{ token: string }>("LogInResponse", await response)
+          .token;
       this.#loggedInMs = performance.now();
     } catch (error) {
       // Without authentication, everyone may do everything.

@@ -4,15 +4,14 @@
  * @module
  */
 
-import type { Reader } from "../base/protobuf.ts";
+import { decodeResponse, MESSAGES } from "./messages.ts";
 import {
   CALL_OPTIONS,
   checkArgument,
   checkOptions,
   type OptionKinds,
 } from "./arguments.ts";
-import { responseReader } from "./decode.ts";
-import { encodeCount, encodeFields, type Fields } from "./encode.ts";
+import { encodeCount } from "./encode.ts";
 import { Endpoints, type RetryOptions } from "./endpoints.ts";
 import type { CallOptions } from "./operation.ts";
 
@@ -138,10 +137,11 @@ export class Databases {
     checkOptions(options, CREATE_OPTIONS);
     checkArgument("name", { kind: "text", value: name });
     const { shards, replicas, quota = {}, ...call } = options;
-    const create = { 1: name, 2: shards, 3: replicas, 4: quotaFields(quota) };
+    checkOptions(quota, QUOTA_OPTIONS);
+    const create = { name, shards, replicas, quota };
     const retry = this.#retryOptions(call);
     await this.#endpoints.write(
-      { ...changeOf({ 1: create }), alreadyDone: "DATABASE_EXISTS" },
+      { ...changeOf({ create }), alreadyDone: "DATABASE_EXISTS" },
       retry,
     );
     const parts = shards === undefined
@@ -158,7 +158,7 @@ export class Databases {
   async delete(name: string, options: CallOptions = {}): Promise<void> {
     checkArgument("name", { kind: "text", value: name });
     await this.#endpoints.write(
-      { ...changeOf({ 2: name }), alreadyDone: "DATABASE_NOT_FOUND" },
+      { ...changeOf({ delete: name }), alreadyDone: "DATABASE_NOT_FOUND" },
       this.#retryOptions(options),
     );
   }
@@ -174,7 +174,8 @@ export class Databases {
     options: CallOptions = {},
   ): Promise<void> {
     checkArgument("name", { kind: "text", value: name });
-    const change = changeOf({ 3: { 1: name, 2: quotaFields(quota) } });
+    checkOptions(quota, QUOTA_OPTIONS);
+    const change = changeOf({ setQuota: { name, quota } });
     await this.#endpoints.call(change, this.#retryOptions(options));
   }
 
@@ -188,7 +189,7 @@ export class Databases {
     options: CallOptions = {},
   ): Promise<void> {
     checkArgument("node", { kind: "text", value: node });
-    const change = changeOf({ 4: { 1: node, 2: Number(isDraining) } });
+    const change = changeOf({ drain: { node, isDraining } });
     await this.#endpoints.call(change, this.#retryOptions(options));
   }
 
@@ -215,74 +216,27 @@ export class Databases {
 }
 
 /** A call with a `ChangeDatabasesRequest`. */
-function changeOf(change: Fields) {
-  const request = encodeFields(change);
+function changeOf(change: object) {
+  const request = MESSAGES.encode("ChangeDatabasesRequest", change);
   return { method: "Databases/ChangeDatabases", request } as const;
 }
 
-function quotaFields(quota: Quota): Fields {
-  checkOptions(quota, QUOTA_OPTIONS);
-  return { 1: quota.bytes, 2: quota.keys, 3: quota.requestsPerSecond };
+/** A `Database` message. */
+interface WireDatabase extends Pick<DatabaseInfo, "name" | "isSharded"> {
+  readonly quota: Required<Quota> | null;
+  readonly shards: (Omit<ShardPlace, "nodes"> & { replicas: string[] })[];
 }
-
-// ------------------------------------------------------------------ decoding
 
 function decodeList(bytes: Uint8Array): DatabaseList {
-  const reader = responseReader(bytes);
-  const databases: DatabaseInfo[] = [];
-  const drainingNodes: string[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (2 << 3 | 2)) databases.push(reader.message(readDatabase));
-    else if (tag === (3 << 3 | 2)) drainingNodes.push(reader.string());
-    else reader.skip(tag);
-  }
-  return { databases, drainingNodes };
-}
-
-function readDatabase(reader: Reader): DatabaseInfo {
-  let name = "";
-  let isSharded = false;
-  let quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
-  const shards: ShardPlace[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) name = reader.string();
-    else if (tag === 2 << 3) isSharded = reader.int64() !== 0;
-    else if (tag === (3 << 3 | 2)) quota = reader.message(readQuota);
-    else if (tag === (4 << 3 | 2)) shards.push(reader.message(readShard));
-    else reader.skip(tag);
-  }
-  return { name, isSharded, quota, shards };
-}
-
-function readQuota(reader: Reader): Required<Quota> {
-  const [bytes, keys, requestsPerSecond] = [0, 0, 0];
-  const quota = { bytes, keys, requestsPerSecond };
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) quota.bytes = reader.int64();
-    else if (tag === 2 << 3) quota.keys = reader.int64();
-    else if (tag === 3 << 3) quota.requestsPerSecond = reader.int64();
-    else reader.skip(tag);
-  }
-  return quota;
-}
-
-function readShard(reader: Reader): ShardPlace {
-  let group = "";
-  const nodes: string[] = [];
-  const leaving: string[] = [];
-  let isMoving = false;
-  let leader = "";
-  let loadPercent = 0;
-  let bytes = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) group = reader.string();
-    else if (tag === (2 << 3 | 2)) nodes.push(reader.string());
-    else if (tag === 3 << 3) isMoving = reader.int64() !== 0;
-    else if (tag === (4 << 3 | 2)) leader = reader.string();
-    else if (tag === 5 << 3) loadPercent = reader.int64();
-    else if (tag === 6 << 3) bytes = reader.int64();
-    else if (tag === (7 << 3 | 2)) leaving.push(reader.string());
-    else reader.skip(tag);
-  }
-  return { group, nodes, leaving, isMoving, leader, loadPercent, bytes };
+  const list: { databases: WireDatabase[]; drainingNodes: string[] } =
+    decodeResponse("ListDatabasesResponse", bytes);
+  const databases = list.databases.map(({ quota, shards, ...database }) => ({
+    ...database,
+    quota: quota ?? { bytes: 0, keys: 0, requestsPerSecond: 0 },
+    shards: shards.map(({ replicas, ...shard }) => ({
+      ...shard,
+      nodes: replicas,
+    })),
+  }));
+  return { databases, drainingNodes: list.drainingNodes };
 }

@@ -1,20 +1,20 @@
 /**
  * Decodes the response messages of `proto/kvstore.proto`.
  *
- * This is written by hand because every operation passes through it: a general decoder allocates an
- * object for each 64-bit number. Unknown fields are skipped, so newer nodes can add fields.
+ * Results of operations, pages and events are read by hand, because they are frequent.
+ * Unknown fields are skipped, so newer nodes can add fields.
  *
  * @module
  */
 
 import { DkvError, isErrorCode } from "../base/errors.ts";
-import { Reader } from "../base/protobuf.ts";
+import type { Reader } from "../base/protobuf.ts";
+import { decodeResponse, responseReader } from "./messages.ts";
 import {
   type Change,
   changeOf,
   type DeleteResult,
   Entry,
-  type MemberStatus,
   type ModifyResult,
   type NodeStatus,
   type OperationResult,
@@ -57,11 +57,6 @@ export type PipelineResult =
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const NO_BYTES = new Uint8Array(0);
-
-/** A malformed response is the node's fault, so its error is not `MALFORMED`. */
-export function responseReader(bytes: Uint8Array): Reader {
-  return new Reader(bytes, "The node's response", "INTERNAL");
-}
 
 /**
  * Decodes a `PipelineResponse` and calls `settle` for each result. Returns the node id of the
@@ -110,37 +105,10 @@ function readLeader(reader: Reader): string {
   return leader;
 }
 
-function readHeader(reader: Reader): { nodeId: string; revision: number } {
-  const header = { nodeId: "", revision: 0 };
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === NUMBER_1) header.revision = reader.int64();
-    else if (tag === MESSAGE_2) header.nodeId = reader.string();
-    else reader.skip(tag);
-  }
-  return header;
-}
-
-function readMember(reader: Reader): MemberStatus {
-  const member = {
-    memberId: "",
-    nodeId: "",
-    address: "",
-    suffrage: "",
-    matchIndex: 0,
-    progress: "",
-    connected: false,
-  };
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === MESSAGE_1) member.memberId = reader.string();
-    else if (tag === MESSAGE_2) member.nodeId = reader.string();
-    else if (tag === MESSAGE_3) member.address = reader.string();
-    else if (tag === MESSAGE_4) member.suffrage = reader.string();
-    else if (tag === NUMBER_5) member.matchIndex = reader.int64();
-    else if (tag === MESSAGE_6) member.progress = reader.string();
-    else if (tag === 7 << 3) member.connected = reader.bool();
-    else reader.skip(tag);
-  }
-  return member;
+/** The first field of every response. */
+interface Header {
+  readonly nodeId: string;
+  readonly revision: number;
 }
 
 /** Decodes a `ListResponse`. */
@@ -172,11 +140,14 @@ function* readEntries(bytes: Uint8Array): Generator<Entry, void, undefined> {
 export function decodeWatchResponse(bytes: Uint8Array): WatchResponse | null {
   const reader = responseReader(bytes);
   let response: WatchResponse | null = null;
-  let revision = 0;
+  let header: Uint8Array = NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === MESSAGE_1) ({ revision } = reader.message(readHeader));
+    if (tag === MESSAGE_1) header = reader.bytes();
     else if (tag === MESSAGE_3) {
-      response = { ...reader.message(readCreated), revision };
+      const { revision } = decodeResponse<Header>("Header", header);
+      const created: { fromRevision: number; clusterId: string } =
+        decodeResponse("WatchCreated", reader.bytes());
+      response = { type: "created", ...created, revision };
     } else if (tag === MESSAGE_4) response = reader.message(readEvents);
     else if (tag === MESSAGE_5) response = reader.message(readCancelled);
     else reader.skip(tag);
@@ -186,76 +157,18 @@ export function decodeWatchResponse(bytes: Uint8Array): WatchResponse | null {
 
 /** Decodes a `StatusResponse`. */
 export function decodeStatus(bytes: Uint8Array): NodeStatus {
-  const reader = responseReader(bytes);
-  const members: MemberStatus[] = [];
-  const status = {
-    nodeId: "",
-    revision: 0,
-    cluster: "",
-    role: "",
-    leader: "",
-    term: 0,
-    compactRevision: 0,
-    commitIndex: 0,
-    appliedIndex: 0,
-    firstIndex: 0,
-    lastIndex: 0,
-    stateHash: "",
-    keys: 0,
-    diskBytes: 0,
-    version: "",
-    uptimeMs: 0,
-    writeRefusal: "",
-    notReady: "",
-    warning: "",
-    certificateWarning: "",
-    shards: 0,
-    weakestShard: "",
-    spareReplicas: 0,
-    proxies: false,
-    database: "",
-    members,
-  };
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === MESSAGE_1) Object.assign(status, reader.message(readHeader));
-    else if (tag === MESSAGE_2) status.cluster = reader.string();
-    else if (tag === MESSAGE_3) status.role = reader.string();
-    else if (tag === MESSAGE_4) status.leader = reader.string();
-    else if (tag === NUMBER_5) status.term = reader.int64();
-    else if (tag === NUMBER_6) status.commitIndex = reader.int64();
-    else if (tag === 7 << 3) status.appliedIndex = reader.int64();
-    else if (tag === 8 << 3) status.firstIndex = reader.int64();
-    else if (tag === 9 << 3) status.lastIndex = reader.int64();
-    else if (tag === 10 << 3) status.compactRevision = reader.int64();
-    else if (tag === (11 << 3 | 2)) status.stateHash = reader.string();
-    else if (tag === 12 << 3) status.keys = reader.int64();
-    else if (tag === 13 << 3) status.diskBytes = reader.int64();
-    else if (tag === (14 << 3 | 2)) status.version = reader.string();
-    else if (tag === (15 << 3 | 2)) members.push(reader.message(readMember));
-    else if (tag === 16 << 3) status.uptimeMs = reader.int64();
-    else if (tag === (17 << 3 | 2)) status.writeRefusal = reader.string();
-    else if (tag === (18 << 3 | 2)) status.notReady = reader.string();
-    else if (tag === (19 << 3 | 2)) status.warning = reader.string();
-    else if (tag === (20 << 3 | 2)) status.certificateWarning = reader.string();
-    else if (tag === 21 << 3) status.shards = reader.int64();
-    else if (tag === (22 << 3 | 2)) status.weakestShard = reader.string();
-    else if (tag === 23 << 3) status.spareReplicas = reader.int64();
-    else if (tag === 24 << 3) status.proxies = reader.int64() !== 0;
-    else if (tag === (25 << 3 | 2)) status.database = reader.string();
-    else reader.skip(tag);
-  }
-  return status;
+  const { header, ...status }: NodeStatus & { header: Header | null } =
+    decodeResponse("StatusResponse", bytes);
+  const { nodeId = "", revision = 0 } = header ?? {};
+  return { ...status, nodeId, revision };
 }
 
 /** Decodes a `KeepAliveResponse`. @throws {DkvError} the error in it. */
 export function decodeKeepAlive(bytes: Uint8Array): { ttlMs: number } {
-  const reader = responseReader(bytes);
-  let ttlMs = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === NUMBER_3) ttlMs = reader.int64();
-    else if (tag === MESSAGE_4) throw reader.message(readError);
-    else reader.skip(tag);
-  }
+  const { ttlMs, error } = decodeResponse<
+    { ttlMs: number; error: { code: string; message: string } | null }
+  >("KeepAliveResponse", bytes);
+  if (error !== null) throw wireError(error.code, error.message);
   return { ttlMs };
 }
 
@@ -263,37 +176,14 @@ export function decodeKeepAlive(bytes: Uint8Array): { ttlMs: number } {
 export function decodeTimeToLive(
   bytes: Uint8Array,
 ): { ttlMs: number; remainingMs: number; keys: Uint8Array[] } {
-  const reader = responseReader(bytes);
-  const response = { ttlMs: 0, remainingMs: 0, keys: [] as Uint8Array[] };
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === NUMBER_3) response.ttlMs = reader.int64();
-    else if (tag === NUMBER_4) response.remainingMs = reader.int64();
-    else if (tag === MESSAGE_5) response.keys.push(reader.copy());
-    else reader.skip(tag);
-  }
-  return response;
-}
-
-/** Decodes a `CountResponse`: the number of keys. */
-export function decodeCount(bytes: Uint8Array): number {
-  const reader = responseReader(bytes);
-  let count = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === NUMBER_2) count = reader.int64();
-    else reader.skip(tag);
-  }
-  return count;
-}
-
-/** Decodes a response with a text: the leader of a `TransferLeadershipResponse`, for example. */
-export function decodeText(bytes: Uint8Array): string {
-  const reader = responseReader(bytes);
-  let text = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === MESSAGE_2) text = reader.string();
-    else reader.skip(tag);
-  }
-  return text;
+  const { grantedTtlMs, remainingMs, keys } = decodeResponse<
+    { grantedTtlMs: number; remainingMs: number; keys: Uint8Array[] }
+  >("TimeToLiveResponse", bytes);
+  return {
+    ttlMs: grantedTtlMs,
+    remainingMs,
+    keys: keys.map((key) => key.slice()),
+  };
 }
 
 /** Creates the error that a node sent. */
@@ -449,17 +339,6 @@ function readEntry(reader: Reader): Entry {
     version,
     lease,
   });
-}
-
-function readCreated(reader: Reader) {
-  let fromRevision = 0;
-  let clusterId = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === NUMBER_1) fromRevision = reader.uint64();
-    else if (tag === MESSAGE_2) clusterId = reader.string();
-    else reader.skip(tag);
-  }
-  return { type: "created", fromRevision, clusterId } as const;
 }
 
 function readEvents(reader: Reader): WatchResponse {

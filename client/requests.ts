@@ -4,8 +4,8 @@
  * @module
  */
 
+import { decodeResponse } from "./messages.ts";
 import { closedError } from "./connections.ts";
-import { decodeCount } from "./decode.ts";
 import {
   encodeCount,
   encodeDelete,
@@ -172,7 +172,7 @@ export class StoreRequests implements Requests {
       { method: "KeyValue/Count", request: encodeCount(count) },
       { timeoutMs, signal, spread: !count.serializable },
     );
-    return decodeCount(response);
+    return decodeResponse<{ count: number }>("CountResponse", response).count;
   }
 
   watch(

@@ -5,10 +5,9 @@
  * @module
  */
 
-import { Reader, Writer } from "../base/protobuf.ts";
+import { decodeResponse, MESSAGES } from "./messages.ts";
 import type { Client } from "./client.ts";
-import type { Method } from "./channel.ts";
-import { toBytes, toRange } from "./encode.ts";
+import { toRange } from "./encode.ts";
 import type { CallOptions, Keys } from "./operation.ts";
 
 /** What a role allows. */
@@ -66,9 +65,6 @@ export interface UserList {
   readonly roles: readonly Role[];
 }
 
-/** The index is the enum's number in `proto/kvstore.proto`. */
-const ACCESSES: readonly Access[] = ["read", "write", "readWrite"];
-
 /**
  * The users and roles of a cluster.
  *
@@ -102,10 +98,7 @@ export class Users {
     password?: string,
     { database = "" }: DatabaseOption = {},
   ): Promise<void> {
-    await this.#change(1, (writer) => {
-      writePassword(writer, user, password);
-      writer.nonempty(3, database);
-    });
+    await this.#change({ addUser: { user, password, database } });
   }
 
   /**
@@ -121,17 +114,11 @@ export class Users {
       isReadOnly?: boolean;
     },
   ): Promise<string> {
-    const response = await this.#change(12, (writer) => {
-      writeTexts(writer, [user, database]);
-      if (isReadOnly) writer.bool(3, true);
+    const response = await this.#change({
+      addTokenUser: { user, database, isReadOnly },
     });
-    const reader = new Reader(response, "The node's response", "INTERNAL");
-    let token = "";
-    for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-      if (tag === (2 << 3 | 2)) token = reader.string();
-      else reader.skip(tag);
-    }
-    return token;
+    return decodeResponse<{ token: string }>("ChangeUsersResponse", response)
+      .token;
   }
 
   /**
@@ -140,32 +127,32 @@ export class Users {
    * @throws {DkvError} MALFORMED if the password is empty; USER_NOT_FOUND
    */
   async setPassword(user: string, password: string): Promise<void> {
-    await this.#change(2, (writer) => writePassword(writer, user, password));
+    await this.#change({ setPassword: { user, password } });
   }
 
   /** Deletes a user, whose logins end. */
   async delete(user: string): Promise<void> {
-    await this.#change(3, user);
+    await this.#change({ deleteUser: user });
   }
 
   /** Gives a user the permissions of a role. */
   async grantRole(user: string, role: string): Promise<void> {
-    await this.#change(4, (writer) => writeTexts(writer, [user, role]));
+    await this.#change({ grantRole: { user, role } });
   }
 
   /** Takes the permissions of a role from a user. */
   async revokeRole(user: string, role: string): Promise<void> {
-    await this.#change(5, (writer) => writeTexts(writer, [user, role]));
+    await this.#change({ revokeRole: { user, role } });
   }
 
   /** Adds a role without permissions. */
   async addRole(role: string): Promise<void> {
-    await this.#change(6, role);
+    await this.#change({ addRole: role });
   }
 
   /** Deletes a role. Users lose its permissions. */
   async deleteRole(role: string): Promise<void> {
-    await this.#change(7, role);
+    await this.#change({ deleteRole: role });
   }
 
   /** Allows a role to access keys. Replaces an earlier permission for exactly the same keys. */
@@ -175,11 +162,8 @@ export class Users {
     keys: Keys,
     { database = "" }: DatabaseOption = {},
   ): Promise<void> {
-    const { start, end } = toRange(keys);
-    const permission = { access, start, end, database };
-    await this.#change(8, (writer) => {
-      writePermission(writer, { role, permission });
-    });
+    const permission = { access, range: toRange(keys), database };
+    await this.#change({ grantPermission: { role, permission } });
   }
 
   /** Revokes the permission for exactly these keys. */
@@ -188,156 +172,65 @@ export class Users {
     keys: Keys,
     { database = "" }: DatabaseOption = {},
   ): Promise<void> {
-    const { start, end } = toRange(keys);
-    const permission = { access: "read", start, end, database } as const;
-    await this.#change(9, (writer) => {
-      writePermission(writer, { role, permission });
-    });
+    const permission = { range: toRange(keys), database };
+    await this.#change({ revokePermission: { role, permission } });
   }
 
   /** Starts to check permissions. Also adds the user root with the role root, if it is missing. */
   async enableAuth(): Promise<void> {
-    await this.#call("Users/ChangeUsers", (writer) => writer.bool(10, true));
+    await this.#change({ enableAuth: true });
   }
 
   /** Stops to check permissions. */
   async disableAuth(): Promise<void> {
-    await this.#call("Users/ChangeUsers", (writer) => writer.bool(11, true));
+    await this.#change({ disableAuth: true });
   }
 
   /** All users and roles, or one user with its roles, which that user may see as well. */
   async list(user = ""): Promise<UserList> {
-    const response = await this.#call(
-      "Users/ListUsers",
-      (writer) => writer.nonempty(1, user),
-    );
-    return decodeList(response);
-  }
-
-  async #change(
-    field: number,
-    change: string | ((writer: Writer) => void),
-  ): Promise<Uint8Array> {
-    return await this.#call("Users/ChangeUsers", (writer) => {
-      if (typeof change === "string") return writer.string(field, change);
-      const opened = writer.open(field);
-      change(writer);
-      writer.close(opened);
-    });
-  }
-
-  async #call(
-    method: Method,
-    encode: (writer: Writer) => void,
-  ): Promise<Uint8Array> {
-    const writer = new Writer();
-    encode(writer);
-    return await this.#client.request(method, {
+    const response = await this.#client.request("Users/ListUsers", {
       ...this.#options,
-      request: writer.finish(),
-      write: method === "Users/ChangeUsers",
+      request: MESSAGES.encode("ListUsersRequest", { user }),
+      write: false,
+    });
+    return toUserList(decodeResponse("ListUsersResponse", response));
+  }
+
+  async #change(change: object): Promise<Uint8Array> {
+    return await this.#client.request("Users/ChangeUsers", {
+      ...this.#options,
+      request: MESSAGES.encode("ChangeUsersRequest", change),
+      write: true,
     });
   }
 }
 
-function writePassword(
-  writer: Writer,
-  user: string,
-  password: string | undefined,
-): void {
-  writer.nonempty(1, user);
-  // Written even if empty: without it, the user has no password.
-  if (password !== undefined) writer.string(2, password);
+/** A `ListUsersResponse` message. */
+interface WireUserList {
+  readonly isAuthEnabled: boolean;
+  readonly users: Required<User>[];
+  readonly roles: {
+    name: string;
+    permissions: {
+      access: Access;
+      range: Pick<Permission, "start" | "end">;
+      database: string;
+    }[];
+  }[];
 }
 
-function writeTexts(writer: Writer, texts: readonly string[]): void {
-  for (const [at, text] of texts.entries()) writer.nonempty(at + 1, text);
-}
-
-function writePermission(
-  writer: Writer,
-  { role, permission }: { role: string; permission: Permission },
-): void {
-  writer.nonempty(1, role);
-  const opened = writer.open(2);
-  const access = ACCESSES.indexOf(permission.access);
-  if (access !== 0) writer.int64(1, access);
-  const range = writer.open(2);
-  writer.bytes(1, toBytes(permission.start));
-  writer.bytes(2, permission.end);
-  writer.close(range);
-  writer.nonempty(3, permission.database);
-  writer.close(opened);
-}
-
-// ------------------------------------------------------------------ decoding
-
-function decodeList(bytes: Uint8Array): UserList {
-  const reader = new Reader(bytes, "The node's response", "INTERNAL");
-  let isAuthEnabled = false;
-  const users: User[] = [];
-  const roles: Role[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 2 << 3) isAuthEnabled = reader.int64() !== 0;
-    else if (tag === (3 << 3 | 2)) users.push(reader.message(readUser));
-    else if (tag === (4 << 3 | 2)) roles.push(reader.message(readRole));
-    else reader.skip(tag);
-  }
-  return { isAuthEnabled, users, roles };
-}
-
-function readUser(reader: Reader): User {
-  let name = "";
-  let hasPassword = false;
-  const roles: string[] = [];
-  let denoKvDatabase = "";
-  let isReadOnly = false;
-  let database = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) name = reader.string();
-    else if (tag === 2 << 3) hasPassword = reader.int64() !== 0;
-    else if (tag === (3 << 3 | 2)) roles.push(reader.string());
-    else if (tag === (4 << 3 | 2)) denoKvDatabase = reader.string();
-    else if (tag === 5 << 3) isReadOnly = reader.int64() !== 0;
-    else if (tag === (6 << 3 | 2)) database = reader.string();
-    else reader.skip(tag);
-  }
-  const user = { name, hasPassword, roles, database };
-  return denoKvDatabase === "" ? user : { ...user, denoKvDatabase, isReadOnly };
-}
-
-function readRole(reader: Reader): Role {
-  let name = "";
-  const permissions: Permission[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) name = reader.string();
-    else if (tag === (2 << 3 | 2)) {
-      permissions.push(reader.message(readPermission));
-    } else reader.skip(tag);
-  }
-  return { name, permissions };
-}
-
-function readPermission(reader: Reader): Permission {
-  let access: Access = "read";
-  let range = { start: new Uint8Array(), end: new Uint8Array() };
-  let database = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) access = ACCESSES[reader.int64()] ?? "read";
-    else if (tag === (2 << 3 | 2)) range = reader.message(readRange);
-    else if (tag === (3 << 3 | 2)) database = reader.string();
-    else reader.skip(tag);
-  }
-  return { access, ...range, database };
-}
-
-function readRange(reader: Reader) {
-  let start = new Uint8Array();
-  let end = new Uint8Array();
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) start = reader.bytes().slice();
-    else if (tag === (2 << 3 | 2)) end = reader.bytes().slice();
-    else reader.skip(tag);
-  }
-  return { start, end };
+function toUserList({ isAuthEnabled, users, roles }: WireUserList): UserList {
+  return {
+    isAuthEnabled,
+    users: users.map(({ denoKvDatabase, isReadOnly, ...user }) =>
+      denoKvDatabase === "" ? user : { ...user, denoKvDatabase, isReadOnly }
+    ),
+    roles: roles.map(({ name, permissions }) => ({
+      name,
+      permissions: permissions.map(({ range, ...rest }) => ({
+        ...rest,
+        ...range,
+      })),
+    })),
+  };
 }

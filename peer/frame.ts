@@ -9,6 +9,7 @@
  * @module
  */
 
+import { PEER_MESSAGES } from "../replicate/entry_codec.ts";
 import type { Message } from "../replicate/message.ts";
 import { assert, unreachable } from "../base/errors.ts";
 import {
@@ -176,90 +177,37 @@ export function decodeHello(bytes: Uint8Array): Hello {
 
 /** Encodes the answer to it. */
 export function encodeReport(report: Report): Uint8Array {
-  writer.reset();
-  writeHello(1, report.hello);
-  for (const [nodeId, incarnation] of report.founders) {
-    const founder = writer.open(2);
-    writer.nonempty(1, nodeId);
-    writer.nonempty(2, incarnation);
-    writer.close(founder);
-  }
-  for (const member of report.members) writer.nonempty(3, member);
-  writer.nonzero(4, report.configurationIndex);
-  writer.nonzero(5, report.position);
-  writer.bool(6, report.hasLeader);
-  for (const learner of report.learners) writer.nonempty(7, learner);
-  return writer.finish();
+  const founders = [...report.founders]
+    .map(([nodeId, incarnation]) => ({ nodeId, incarnation }));
+  return PEER_MESSAGES.encode("Report", { ...report, founders });
 }
 
 /** Reverses {@linkcode encodeReport}. Throws `MALFORMED`. */
 export function decodeReport(bytes: Uint8Array): Report {
   const reader = new Reader(bytes, "Report");
-  let hello: Hello | null = null;
-  const founders = new Map<string, string>();
-  const members: string[] = [];
-  const learners: string[] = [];
-  let configurationIndex = 0;
-  let hasLeader = false;
-  let position = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) hello = reader.message(readHello);
-    else if (tag === (2 << 3 | 2)) founders.set(...reader.message(readFounder));
-    else if (tag === (3 << 3 | 2)) members.push(reader.string());
-    else if (tag === 4 << 3) configurationIndex = reader.uint64();
-    else if (tag === 5 << 3) position = reader.uint64();
-    else if (tag === 6 << 3) hasLeader = reader.bool();
-    else if (tag === (7 << 3 | 2)) learners.push(reader.string());
-    else reader.skip(tag, 7);
-  }
-  if (hello === null) throw reader.malformed("report without a hello");
-  return {
-    hello,
-    founders,
-    members,
-    learners,
-    configurationIndex,
-    hasLeader,
-    position,
-  };
-}
-
-function readFounder(reader: Reader): [nodeId: string, incarnation: string] {
-  const texts: [string, string] = ["", ""];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) texts[0] = reader.string();
-    else if (tag === (2 << 3 | 2)) texts[1] = reader.string();
-    else reader.skip(tag, 2);
-  }
-  return texts;
+  const report: Omit<Report, "founders"> & {
+    founders: { nodeId: string; incarnation: string }[];
+  } = PEER_MESSAGES.read(reader, "Report");
+  if (report.hello === null) throw reader.malformed("report without a hello");
+  const founders = new Map(
+    report.founders.map((one) => [one.nodeId, one.incarnation]),
+  );
+  return { ...report, founders };
 }
 
 /** Encodes the reply to a frame. */
 export function encodeReply(reply: FrameReply): Uint8Array {
-  writer.reset();
-  if (reply.type === "welcome") {
-    writeHello(1, reply.hello);
-  } else {
-    writer.nonzero(2, reply.bytes);
-    writer.nonzero(3, reply.pong);
-  }
-  return writer.finish();
+  return PEER_MESSAGES.encode("FrameReply", reply);
 }
 
 /** Reverses {@linkcode encodeReply}. Throws `MALFORMED`. */
-export function decodeReply(encoded: Uint8Array): FrameReply {
-  const reader = new Reader(encoded, "FrameReply");
-  let hello: Hello | null = null;
-  let bytes = 0;
-  let pong = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) hello = reader.message(readHello);
-    else if (tag === 2 << 3) bytes = reader.uint64();
-    else if (tag === 3 << 3) pong = reader.uint64();
-    else reader.skip(tag, 3);
-  }
-  if (hello !== null) return { type: "welcome", hello };
-  return { type: "acknowledge", bytes, pong };
+export function decodeReply(bytes: Uint8Array): FrameReply {
+  const { hello, ...reply }: {
+    hello: Hello | null;
+    bytes: number;
+    pong: number;
+  } = PEER_MESSAGES.read(new Reader(bytes, "FrameReply"), "FrameReply");
+  return hello ? { type: "welcome", hello } : { type: "acknowledge", ...reply };
 }
 
 /** Encodes a chunk of a snapshot. */
@@ -302,30 +250,17 @@ export function decodeSnapshotChunk(bytes: Uint8Array): SnapshotChunk {
 
 /** Encodes a reply to the sender of a snapshot. */
 export function encodeSnapshotReply(reply: SnapshotReply): Uint8Array {
-  writer.reset();
-  if (reply.type === "welcome") {
-    writeHello(1, reply.hello);
-  } else {
-    writer.nonzero(2, reply.bytes);
-    writer.bool(3, reply.done);
-  }
-  return writer.finish();
+  return PEER_MESSAGES.encode("SnapshotReply", reply);
 }
 
 /** Reverses {@linkcode encodeSnapshotReply}. Throws `MALFORMED`. */
-export function decodeSnapshotReply(encoded: Uint8Array): SnapshotReply {
-  const reader = new Reader(encoded, "SnapshotReply");
-  let hello: Hello | null = null;
-  let bytes = 0;
-  let done = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) hello = reader.message(readHello);
-    else if (tag === 2 << 3) bytes = reader.uint64();
-    else if (tag === 3 << 3) done = reader.bool();
-    else reader.skip(tag, 3);
-  }
-  if (hello !== null) return { type: "welcome", hello };
-  return { type: "written", bytes, done };
+export function decodeSnapshotReply(bytes: Uint8Array): SnapshotReply {
+  const { hello, ...reply }: {
+    hello: Hello | null;
+    bytes: number;
+    done: boolean;
+  } = PEER_MESSAGES.read(new Reader(bytes, "SnapshotReply"), "SnapshotReply");
+  return hello ? { type: "welcome", hello } : { type: "written", ...reply };
 }
 
 const writer = new Writer();
@@ -340,53 +275,11 @@ function writeHeader(chunk: SnapshotChunk & { type: "header" }): void {
 }
 
 function writeHello(field: number, hello: Hello): void {
-  const opened = writer.open(field);
-  writer.nonzero(1, hello.protocolVersion);
-  writer.nonempty(2, hello.clusterName);
-  writer.nonempty(3, hello.fingerprint);
-  writer.nonempty(4, hello.clusterId);
-  writer.nonempty(5, hello.nodeId);
-  writer.nonempty(6, hello.memberId);
-  writer.nonempty(7, hello.incarnation);
-  writer.nonempty(8, hello.softwareVersion);
-  writer.nonempty(9, hello.address);
-  writer.nonzero(10, hello.position);
-  writer.close(opened);
+  writer.bytes(field, PEER_MESSAGES.encode("Hello", hello));
 }
 
 function readHello(reader: Reader): Hello {
-  let protocolVersion = 0;
-  let position = 0;
-  const texts = ["", "", "", "", "", "", "", ""];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) protocolVersion = reader.uint64();
-    else if ((tag & 7) === 2 && tag > (1 << 3 | 2) && tag <= (9 << 3 | 2)) {
-      texts[(tag >> 3) - 2] = reader.string();
-    } else if (tag === 10 << 3) position = reader.uint64();
-    else reader.skip(tag, 10);
-  }
-  const [
-    clusterName = "",
-    fingerprint = "",
-    clusterId = "",
-    nodeId = "",
-    memberId = "",
-    incarnation = "",
-    softwareVersion = "",
-    address = "",
-  ] = texts;
-  return {
-    protocolVersion,
-    clusterName,
-    fingerprint,
-    clusterId,
-    nodeId,
-    memberId,
-    incarnation,
-    softwareVersion,
-    address,
-    position,
-  };
+  return PEER_MESSAGES.read(reader, "Hello");
 }
 
 function readHeader(reader: Reader): SnapshotChunk {

@@ -1,28 +1,23 @@
 /**
  * Encodes the messages between replicas: `Envelope` and `Message` of proto/peer.proto. Errors are
- * handled as in `frame.ts`.
+ * handled as in `frame.ts`. The messages that writes, reads and heartbeats need are coded by hand.
  *
  * @module
  */
 
 import type {
-  Configuration,
   ConfigurationChange,
   Entry,
-  MemberId,
   Message,
-  Place,
   SnapshotMeta,
 } from "../replicate/message.ts";
 import { unreachable } from "../base/errors.ts";
 import {
-  readConfiguration,
+  PEER_MESSAGES,
+  placesOf,
   readEntry,
-  readPlace,
-  writeConfiguration,
+  toConfiguration,
   writeEntry,
-  writePlaces,
-  writeStrings,
 } from "../replicate/entry_codec.ts";
 import { Reader, type Writer } from "../base/protobuf.ts";
 
@@ -129,140 +124,35 @@ function writeBody(writer: Writer, message: Message): void {
     case "appendReply":
       writer.nonzero(1, message.index);
       return writer.bool(2, message.awaitsCommit ?? false);
-    case "appendReject":
-      writer.nonzero(1, message.index);
-      writer.nonzero(2, message.hintIndex);
-      writer.nonzero(3, message.hintTerm);
-      return writer.nonzero(4, message.lastIndex);
     case "heartbeat":
       writer.nonzero(1, message.commit);
       return writer.nonzero(2, message.readRound);
     case "heartbeatReply":
       writer.nonzero(1, message.readRound);
       return writer.bool(2, message.diskFull ?? false);
-    case "vote":
-      writer.bool(1, message.preVote);
-      writer.nonzero(2, message.lastIndex);
-      writer.nonzero(3, message.lastTerm);
-      return writer.bool(4, message.transfer);
-    case "voteReply":
-      writer.bool(1, message.preVote);
-      return writer.bool(2, message.granted);
-    case "timeoutNow":
-      return;
     case "readIndex":
       return writer.nonzero(1, message.id);
     case "readIndexReply":
       writer.nonzero(1, message.id);
       if (message.index !== null) writer.uint64(2, message.index);
       return;
-    case "snapshot":
-      return writeSnapshotMeta(writer, message.meta);
     case "forward":
       return writeForward(writer, message);
-    case "forwardRefused":
-      writer.nonzero(1, message.origin);
-      for (const id of message.ids) writer.uint64(2, id);
-      return writer.nonempty(3, message.code);
-    case "transferLeadership":
-      return writeStrings(
-        writer,
-        1,
-        message.target === null ? [] : [message.target],
-      );
+    case "snapshot":
+      return PEER_MESSAGES.write(writer, "SnapshotMeta", message.meta);
     case "configure":
-      writeChange(writer, message.change);
-      return writer.nonzero(CHANGE_PLACES + 1, message.id);
-    case "configureRefused":
-      writer.nonzero(1, message.id);
-      writer.nonempty(2, message.reason);
-      return writer.nonzero(3, message.isBusy ? 1 : 0);
-    case "stateHash":
-      writer.nonzero(1, message.index);
-      return writer.nonzero(2, message.hash);
-    case "sleep":
-      return writer.nonzero(1, message.index);
-    case "load":
-      return writeLoad(writer, message);
+      return PEER_MESSAGES.write(writer, "Configure", {
+        ...message.change,
+        id: message.id,
+      });
     default:
-      unreachable(message);
+      return PEER_MESSAGES.write(writer, bodyName(message.type), message);
   }
 }
 
-function writeLoad(
-  writer: Writer,
-  { isDiskFull, groups }: Message & { type: "load" },
-): void {
-  writer.bool(1, isDiskFull);
-  for (const { group, writes, reads, bytes, voters } of groups) {
-    const opened = writer.open(2);
-    writer.string(1, group);
-    writer.nonzero(2, writes);
-    writer.nonzero(3, bytes);
-    for (const voter of voters) writer.string(4, voter);
-    writer.nonzero(5, reads);
-    writer.close(opened);
-  }
-}
-
-function writeSnapshotMeta(writer: Writer, meta: SnapshotMeta): void {
-  writer.nonzero(1, meta.index);
-  writer.nonzero(2, meta.term);
-  const configuration = writer.open(3);
-  writeConfiguration(writer, meta.configuration);
-  writer.close(configuration);
-}
-
-/** The first fields of `Configure`, all of them lists of members. */
-const CHANGE_PARTS = [
-  "addLearners",
-  "hold",
-  "promote",
-  "demote",
-  "remove",
-] as const satisfies readonly (keyof ConfigurationChange)[];
-/** The field after those. */
-const CHANGE_PLACES = CHANGE_PARTS.length + 1;
-
-function writeChange(writer: Writer, change: ConfigurationChange): void {
-  for (const [at, part] of CHANGE_PARTS.entries()) {
-    writeStrings(writer, at + 1, change[part] ?? []);
-  }
-  writePlaces(writer, CHANGE_PLACES, change.places ?? []);
-}
-
-function readConfigureRefused(
-  reader: Reader,
-): { id: number; reason: string; isBusy: boolean } {
-  const refusal = { id: 0, reason: "", isBusy: false };
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) refusal.id = reader.uint64();
-    else if (tag === (2 << 3 | 2)) refusal.reason = reader.string();
-    else if (tag === 3 << 3) refusal.isBusy = reader.uint64() !== 0;
-    else reader.skip(tag, 3);
-  }
-  return refusal;
-}
-
-function readConfigure(
-  reader: Reader,
-): { change: ConfigurationChange; id: number } {
-  const lists = CHANGE_PARTS.map((): MemberId[] => []);
-  const places: Place[] = [];
-  let id = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    const list = (tag & 7) === 2 ? lists[(tag >> 3) - 1] : undefined;
-    if (list !== undefined) list.push(reader.string());
-    else if (tag === (CHANGE_PLACES << 3 | 2)) {
-      places.push(reader.message(readPlace));
-    } else if (tag === (CHANGE_PLACES + 1) << 3) id = reader.uint64();
-    else reader.skip(tag, CHANGE_PLACES + 1);
-  }
-  const parts = Object.fromEntries(
-    CHANGE_PARTS.map((part, at) => [part, lists[at] ?? []]),
-  );
-  const change = { ...parts, ...(places.length === 0 ? {} : { places }) };
-  return { change, id };
+/** The name of a message's body in proto/peer.proto: `VoteReply` for `voteReply`. */
+function bodyName(type: Message["type"]): string {
+  return type.charAt(0).toUpperCase() + type.slice(1);
 }
 
 function writeForward(
@@ -318,100 +208,60 @@ function readBody(
   switch (type) {
     case "append":
       return readAppend(head, body);
-    case "snapshot":
-      return { ...head, type, meta: readSnapshotMeta(body) };
     case "forward":
       return readForward(head, body);
-    case "forwardRefused":
-      return readForwardRefused(head, body);
-    case "transferLeadership":
-      return { ...head, type, target: readTarget(body) };
-    case "configure":
-      return { ...head, type, ...readConfigure(body) };
-    case "configureRefused":
-      return { ...head, type, ...readConfigureRefused(body) };
-    case "load":
-      return readLoad(head, body);
     case "appendReply":
-    case "appendReject":
     case "heartbeat":
     case "heartbeatReply":
-    case "vote":
-    case "voteReply":
-    case "timeoutNow":
     case "readIndex":
     case "readIndexReply":
-    case "stateHash":
-    case "sleep":
       return readPlain(type, { head, values: readIntegers(body) });
-    default:
-      unreachable(type);
+    case "snapshot":
+      return { ...head, type, meta: readSnapshotMeta(body) };
+    case "configure": {
+      const { id, places, ...lists }: ConfigurationChange & { id: number } =
+        PEER_MESSAGES.read(body, "Configure");
+      return { ...head, type, id, change: { ...lists, ...placesOf(places) } };
+    }
   }
+  const fields = PEER_MESSAGES.read<object>(body, bodyName(type));
+  const message = { ...head, type, ...fields } as Message;
+  if (message.type === "forwardRefused" && !REFUSALS.includes(message.code)) {
+    throw body.malformed(`unknown code ${JSON.stringify(message.code)}`);
+  }
+  if (message.type !== "transferLeadership") return message;
+  return { ...message, target: message.target ?? null };
 }
 
-/** Reads a message that has only numbers. `values` contains them by field number. */
+const REFUSALS: readonly string[] = ["OVERLOADED", "DISK_FULL", "MALFORMED"];
+
+/** Reads a frequent message that has only numbers. `values` contains them by field number. */
 function readPlain(
-  type: Exclude<
-    Message["type"],
-    | "append"
-    | "load"
-    | "snapshot"
-    | "forward"
-    | "forwardRefused"
-    | "transferLeadership"
-    | "configure"
-    | "configureRefused"
-  >,
+  type:
+    | "appendReply"
+    | "heartbeat"
+    | "heartbeatReply"
+    | "readIndex"
+    | "readIndexReply",
   { head, values }: { head: Head; values: readonly (number | undefined)[] },
 ): Message {
   const { from, to, term } = head; // For frequent messages, a spread is too slow.
-  const [, first = 0, second = 0, third = 0, fourth = 0] = values;
+  const [, first = 0, second = 0] = values;
   switch (type) {
     case "appendReply":
       return second === 0
         ? { from, to, term, type, index: first }
         : { from, to, term, type, index: first, awaitsCommit: true };
-    case "appendReject":
-      return {
-        ...head,
-        type,
-        index: first,
-        hintIndex: second,
-        hintTerm: third,
-        lastIndex: fourth,
-      };
     case "heartbeat":
       return { from, to, term, type, commit: first, readRound: second };
     case "heartbeatReply":
       return second === 0
         ? { from, to, term, type, readRound: first }
         : { from, to, term, type, readRound: first, diskFull: true };
-    case "vote":
-      return {
-        ...head,
-        type,
-        preVote: first !== 0,
-        lastIndex: second,
-        lastTerm: third,
-        transfer: fourth !== 0,
-      };
-    case "voteReply":
-      return {
-        ...head,
-        type,
-        preVote: first !== 0,
-        granted: second !== 0,
-      };
-    case "timeoutNow":
-      return { from, to, term, type };
     case "readIndex":
       return { from, to, term, type, id: first };
     case "readIndexReply":
       return { from, to, term, type, id: first, index: values[2] ?? null };
-    case "stateHash":
-      return { from, to, term, type, index: first, hash: second };
-    case "sleep":
-      return { from, to, term, type, index: first };
     default:
       unreachable(type);
   }
@@ -458,20 +308,14 @@ function readAppend({ from, to, term }: Head, reader: Reader): Message {
 }
 
 function readSnapshotMeta(reader: Reader): SnapshotMeta {
-  let index = 0;
-  let term = 0;
-  let configuration: Configuration | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) index = reader.uint64();
-    else if (tag === 2 << 3) term = reader.uint64();
-    else if (tag === (3 << 3 | 2)) {
-      configuration = reader.message(readConfiguration);
-    } else reader.skip(tag, 3);
-  }
-  if (configuration === null) {
+  const meta = PEER_MESSAGES.read<SnapshotMeta>(reader, "SnapshotMeta");
+  if (meta.configuration === null) {
     throw reader.malformed("snapshot without a configuration");
   }
-  return { index, term, configuration };
+  return {
+    ...meta,
+    configuration: toConfiguration(reader, meta.configuration),
+  };
 }
 
 function readForward(head: Head, reader: Reader): Message {
@@ -497,63 +341,4 @@ function readCommand(reader: Reader): { id: number; data: Uint8Array } {
     else reader.skip(tag, 2);
   }
   return { id, data };
-}
-
-function readForwardRefused(head: Head, reader: Reader): Message {
-  const ids: number[] = [];
-  let origin = 0;
-  let code = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) origin = reader.uint64();
-    else if (tag === (2 << 3 | 2)) {
-      const outer = reader.enter();
-      while (reader.more) ids.push(reader.uint64());
-      reader.leave(outer);
-    } else if (tag === 2 << 3) ids.push(reader.uint64());
-    else if (tag === (3 << 3 | 2)) code = reader.string();
-    else reader.skip(tag, 3);
-  }
-  if (
-    code !== "OVERLOADED" && code !== "DISK_FULL" && code !== "MALFORMED"
-  ) {
-    throw reader.malformed(`unknown code ${JSON.stringify(code)}`);
-  }
-  return { ...head, type: "forwardRefused", origin, ids, code };
-}
-
-function readLoad(head: Head, reader: Reader): Message {
-  const groups: ReturnType<typeof readGroupLoad>[] = [];
-  let isDiskFull = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) isDiskFull = reader.bool();
-    else if (tag === (2 << 3 | 2)) groups.push(reader.message(readGroupLoad));
-    else reader.skip(tag, 2);
-  }
-  return { ...head, type: "load", isDiskFull, groups };
-}
-
-function readGroupLoad(reader: Reader) {
-  let group = "";
-  let writes = 0;
-  let reads = 0;
-  let bytes = 0;
-  const voters: string[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) group = reader.string();
-    else if (tag === (4 << 3 | 2)) voters.push(reader.string());
-    else if (tag === 2 << 3) writes = reader.uint64();
-    else if (tag === 3 << 3) bytes = reader.uint64();
-    else if (tag === 5 << 3) reads = reader.uint64();
-    else reader.skip(tag, 5);
-  }
-  return { group, writes, reads, bytes, voters };
-}
-
-function readTarget(reader: Reader): string | null {
-  let target: string | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) target = reader.string();
-    else reader.skip(tag, 1);
-  }
-  return target;
 }

@@ -7,96 +7,42 @@
 
 import type { Configuration, Entry, Place } from "./message.ts";
 import { unreachable } from "../base/errors.ts";
-import { Reader, Writer } from "../base/protobuf.ts";
+import { Reader, type Writer } from "../base/protobuf.ts";
+import { ProtoCodec } from "../base/proto_codec.ts";
+import { schemaOf } from "../base/proto_schema.ts";
+import PROTO from "../proto/peer.proto" with { type: "text" };
 
-/** Writes the fields of a `Configuration`. */
-export function writeConfiguration(
-  writer: Writer,
-  configuration: Configuration,
-): void {
-  writeStrings(writer, 1, configuration.voters);
-  writeStrings(writer, 2, configuration.votersOutgoing);
-  writeStrings(writer, 3, configuration.learners);
-  writeStrings(writer, 4, configuration.learnersNext);
-  writeStrings(writer, 5, configuration.learnersHeld ?? []);
-  writePlaces(writer, 6, configuration.places ?? []);
+/** The codec for the rare messages of `proto/peer.proto`. */
+export const PEER_MESSAGES: ProtoCodec = new ProtoCodec(schemaOf(PROTO), {
+  unknownFields: "skip",
+});
+
+/** Decoded places as a property, without the empty values that replicas leave out. */
+export function placesOf(decoded: readonly Place[] = []): { places?: Place[] } {
+  const places = decoded.map(({ invitedAs, ...place }) =>
+    invitedAs ? { ...place, invitedAs } : place
+  );
+  return places.length === 0 ? {} : { places };
 }
 
-/** Writes a repeated string field. */
-export function writeStrings(
-  writer: Writer,
-  field: number,
-  values: readonly string[],
-): void {
-  for (const value of values) writer.string(field, value);
+/** Checks a decoded `Configuration`, and leaves out its optional lists if they are empty. */
+export function toConfiguration(
+  reader: Reader,
+  decoded: Configuration,
+): Configuration {
+  const { learnersHeld = [], places, ...lists } = decoded;
+  if (lists.voters.length === 0) throw reader.malformed("no voters");
+  const held = learnersHeld.length === 0 ? {} : { learnersHeld };
+  return { ...lists, ...held, ...placesOf(places) };
 }
 
-/** Writes a repeated field of messages `Place`. */
-export function writePlaces(
-  writer: Writer,
-  field: number,
-  places: readonly Place[],
-): void {
-  for (const { member, address, invitedAs = "" } of places) {
-    const place = writer.open(field);
-    writer.nonempty(1, member);
-    writer.nonempty(2, address);
-    writer.nonempty(3, invitedAs);
-    writer.close(place);
-  }
+function readConfiguration(reader: Reader): Configuration {
+  return toConfiguration(reader, PEER_MESSAGES.read(reader, "Configuration"));
 }
-
-/** Reads the fields of a `Place`. */
-export function readPlace(reader: Reader): Place {
-  let member = "";
-  let address = "";
-  let invitedAs = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) member = reader.string();
-    else if (tag === (2 << 3 | 2)) address = reader.string();
-    else if (tag === (3 << 3 | 2)) invitedAs = reader.string();
-    else reader.skip(tag, 3);
-  }
-  return { member, address, ...(invitedAs === "" ? {} : { invitedAs }) };
-}
-
-/** Reads the fields of a `Configuration`. One without voters is malformed. */
-export function readConfiguration(reader: Reader): Configuration {
-  const voters: string[] = [];
-  const votersOutgoing: string[] = [];
-  const learners: string[] = [];
-  const learnersNext: string[] = [];
-  const held: string[] = [];
-  const places: Place[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) voters.push(reader.string());
-    else if (tag === (2 << 3 | 2)) votersOutgoing.push(reader.string());
-    else if (tag === (3 << 3 | 2)) learners.push(reader.string());
-    else if (tag === (4 << 3 | 2)) learnersNext.push(reader.string());
-    else if (tag === (5 << 3 | 2)) held.push(reader.string());
-    else if (tag === (6 << 3 | 2)) places.push(reader.message(readPlace));
-    else reader.skip(tag, 6);
-  }
-  if (voters.length === 0) {
-    throw reader.malformed("no voters");
-  }
-  return {
-    voters,
-    votersOutgoing,
-    learners,
-    learnersNext,
-    ...(held.length === 0 ? {} : { learnersHeld: held }),
-    ...(places.length === 0 ? {} : { places }),
-  };
-}
-
-const writer = new Writer();
 
 /** Encodes a `Configuration` on its own. */
 export function encodeConfiguration(configuration: Configuration): Uint8Array {
-  writer.reset();
-  writeConfiguration(writer, configuration);
-  return writer.finish();
+  return PEER_MESSAGES.encode("Configuration", configuration);
 }
 
 /** Reverses {@linkcode encodeConfiguration}. Throws `MALFORMED`. */
@@ -117,12 +63,9 @@ export function writeEntry(writer: Writer, field: number, entry: Entry): void {
     case "batch":
       writer.bytes(4, entry.data);
       break;
-    case "configuration": {
-      const configuration = writer.open(5);
-      writeConfiguration(writer, entry.configuration);
-      writer.close(configuration);
+    case "configuration":
+      writer.bytes(5, encodeConfiguration(entry.configuration));
       break;
-    }
     default:
       unreachable(entry);
   }

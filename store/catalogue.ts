@@ -18,18 +18,16 @@
  * @module
  */
 
+import { decodeRow, RECORDS } from "./records.ts";
 import {
   type CatalogueChange,
   type HostId,
   type Quota,
-  readQuota,
   UNLIMITED,
-  writeQuota,
 } from "./catalogue_change.ts";
 import type { Digest } from "./digest.ts";
 import { isName } from "../base/names.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import { Reader, Writer } from "../base/protobuf.ts";
 
 export type { HostId, Quota };
 
@@ -131,8 +129,6 @@ const DIGEST_KIND = { database: 9, group: 10, drainingNode: 11 } as const;
 const EMPTY = new Uint8Array(0);
 const HOST_REGEXP = /^([^/]+)(?:\/[a-z0-9]{1,64})?$/;
 
-const writer = new Writer();
-
 export class Catalogue implements CatalogueReader {
   readonly #rows: CatalogueRows;
   readonly #limits: CatalogueLimits;
@@ -171,9 +167,16 @@ export class Catalogue implements CatalogueReader {
     const groups: GroupPlacement[] = [];
     for (const { kind, name, data } of rows.catalogueRows()) {
       if (kind === "database") {
-        this.#databases.set(name, decodeDatabase(name, data));
-      } else if (kind === "group") groups.push(decodeGroup(name, data));
-      else this.#drainingNodes.add(name);
+        this.#databases.set(name, {
+          ...decodeRow<Database>("Database", data),
+          name,
+        });
+      } else if (kind === "group") {
+        groups.push({
+          ...decodeRow<GroupPlacement>("GroupPlacement", data),
+          id: name,
+        });
+      } else this.#drainingNodes.add(name);
     }
     groups.sort((a, b) => compareGroups(a.id, b.id));
     for (const group of groups) this.#setGroup(group);
@@ -423,12 +426,14 @@ export class Catalogue implements CatalogueReader {
   #putDatabase(database: Database): void {
     const { name } = database;
     this.#databases.set(name, database);
-    this.#put({ kind: "database", name, data: encodeDatabase(database) });
+    const data = RECORDS.encode("Database", database);
+    this.#put({ kind: "database", name, data });
   }
 
   #putGroup(group: GroupPlacement): void {
     this.#setGroup(group);
-    this.#put({ kind: "group", name: group.id, data: encodeGroup(group) });
+    const data = RECORDS.encode("GroupPlacement", group);
+    this.#put({ kind: "group", name: group.id, data });
   }
 
   #setGroup(group: GroupPlacement): void {
@@ -510,77 +515,4 @@ export function unknownDatabase(name: string): ErrorResult {
 
 function refused(message: string): ErrorResult {
   return errorResult("MEMBERSHIP_REFUSED", message);
-}
-
-function encodeDatabase(
-  { groups, isSharded, replicas, quota }: Database,
-): Uint8Array {
-  writer.reset();
-  for (const group of groups) writer.string(1, group);
-  writer.bool(2, isSharded);
-  writeQuota(writer, 3, quota);
-  writer.nonzero(4, replicas);
-  return writer.finish();
-}
-
-function decodeDatabase(name: string, data: Uint8Array): Database {
-  const reader = new Reader(data, "Row of a database", "DATA_CORRUPT");
-  const groups: GroupId[] = [];
-  let isSharded = false;
-  let quota = UNLIMITED;
-  let replicas = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) groups.push(reader.string());
-    else if (tag === 2 << 3) isSharded = reader.bool();
-    else if (tag === (3 << 3 | 2)) quota = reader.message(readQuota);
-    else if (tag === 4 << 3) replicas = reader.int64();
-    else throw reader.unexpected(tag);
-  }
-  return { name, groups, isSharded, replicas, quota };
-}
-
-function encodeGroup(group: GroupPlacement): Uint8Array {
-  writer.reset();
-  writer.string(1, group.database);
-  for (const one of group.founders) writeReplica(2, one);
-  for (const one of group.replicas) writeReplica(3, one);
-  for (const one of group.former) writeReplica(4, one);
-  writer.int64(5, group.epoch);
-  return writer.finish();
-}
-
-function decodeGroup(id: GroupId, data: Uint8Array): GroupPlacement {
-  const reader = new Reader(data, "Row of a group", "DATA_CORRUPT");
-  let database = "";
-  const founders: Replica[] = [];
-  const replicas: Replica[] = [];
-  const former: Replica[] = [];
-  let epoch = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) database = reader.string();
-    else if (tag === (2 << 3 | 2)) founders.push(reader.message(readReplica));
-    else if (tag === (3 << 3 | 2)) replicas.push(reader.message(readReplica));
-    else if (tag === (4 << 3 | 2)) former.push(reader.message(readReplica));
-    else if (tag === 5 << 3) epoch = reader.int64();
-    else throw reader.unexpected(tag);
-  }
-  return { id, database, founders, replicas, former, epoch };
-}
-
-function writeReplica(field: number, { id, host }: Replica): void {
-  const start = writer.open(field);
-  writer.string(1, id);
-  writer.string(2, host);
-  writer.close(start);
-}
-
-function readReplica(reader: Reader): Replica {
-  let id = "";
-  let host = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) id = reader.string();
-    else if (tag === (2 << 3 | 2)) host = reader.string();
-    else throw reader.unexpected(tag);
-  }
-  return { id, host };
 }

@@ -5,8 +5,6 @@
  * @module
  */
 
-import type { Reader, Writer } from "../base/protobuf.ts";
-
 /** A replica of the group `default`, and so a node with a certain disk: `node1` or `node1/7f3a`. */
 export type HostId = string;
 
@@ -65,136 +63,55 @@ export interface ChangeCatalogueRequest {
   readonly change: CatalogueChange;
 }
 
-/** The index is the enum's number in `proto/entry.proto`. */
-const TYPES = [
-  "createDatabase",
-  "deleteDatabase",
-  "setQuota",
-  "placeGroup",
-  "settleGroup",
-  "drainNode",
-] as const;
-
-/** Writes message ChangeCatalogue of `proto/entry.proto` as a field. */
-export function writeChangeCatalogue(
-  writer: Writer,
-  field: number,
-  { change }: ChangeCatalogueRequest,
-): void {
-  const start = writer.open(field);
-  writer.nonzero(1, TYPES.indexOf(change.type));
-  if ("name" in change) writer.nonempty(2, change.name);
-  if (change.type === "createDatabase") {
-    writer.bool(3, change.isSharded);
-    for (const hosts of change.hosts) {
-      const inner = writer.open(4);
-      for (const host of hosts) writer.string(1, host);
-      writer.close(inner);
-    }
-  }
-  if ("quota" in change) writeQuota(writer, 5, change.quota);
-  if ("group" in change) {
-    writer.nonempty(6, change.group);
-    const places = change.type === "placeGroup" ? change.hosts : change.members;
-    for (const place of places) writer.string(7, place);
-    if (change.epoch !== 0) writer.int64(8, change.epoch);
-  }
-  if (change.type === "drainNode") {
-    writer.nonempty(9, change.node);
-    writer.bool(10, change.isDraining);
-  }
-  if ("replicas" in change) writer.nonzero(11, change.replicas);
-  writer.close(start);
-}
-
-/**
- * Reads message ChangeCatalogue of `proto/entry.proto`. Throws `DkvError` MALFORMED if the bytes are
- * invalid or hold a field or a type that this version does not know.
- */
-export function readChangeCatalogue(reader: Reader): ChangeCatalogueRequest {
-  let number = 0;
-  let name = "";
-  let isSharded = false;
-  const shards: string[][] = [];
-  let quota = UNLIMITED;
-  let group = "";
-  const places: string[] = [];
-  let epoch = 0;
-  let node = "";
-  let isDraining = false;
-  let replicas = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) number = reader.int64();
-    else if (tag === (2 << 3 | 2)) name = reader.string();
-    else if (tag === 3 << 3) isSharded = reader.bool();
-    else if (tag === (4 << 3 | 2)) shards.push(reader.message(readStrings));
-    else if (tag === (5 << 3 | 2)) quota = reader.message(readQuota);
-    else if (tag === (6 << 3 | 2)) group = reader.string();
-    else if (tag === (7 << 3 | 2)) places.push(reader.string());
-    else if (tag === 8 << 3) epoch = reader.int64();
-    else if (tag === (9 << 3 | 2)) node = reader.string();
-    else if (tag === 10 << 3) isDraining = reader.bool();
-    else if (tag === 11 << 3) replicas = reader.int64();
-    else throw reader.unexpected(tag);
-  }
-  const type = TYPES[number];
-  if (type === undefined) throw reader.malformed(`catalogue change ${number}`);
-  const request = (change: CatalogueChange): ChangeCatalogueRequest => ({
-    type: "changeCatalogue",
-    change,
-  });
-  switch (type) {
-    case "createDatabase":
-      return request({
-        ...{ type, name, isSharded, replicas, hosts: shards, quota },
-      });
-    case "deleteDatabase":
-      return request({ type, name });
-    case "setQuota":
-      return request({ type, name, quota });
-    case "placeGroup":
-      return request({ type, group, hosts: places, epoch });
-    case "settleGroup":
-      return request({ type, group, members: places, epoch });
-    case "drainNode":
-      return request({ type, node, isDraining });
-  }
-}
-
 export const UNLIMITED: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
 
-function readStrings(reader: Reader): string[] {
-  const strings: string[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) strings.push(reader.string());
-    else throw reader.unexpected(tag);
-  }
-  return strings;
+/** Message ChangeCatalogue of `proto/entry.proto`, which has the fields of all changes. */
+export interface CatalogueRecord {
+  readonly type: CatalogueChange["type"];
+  readonly name: string;
+  readonly isSharded: boolean;
+  readonly shards: readonly { readonly hosts: readonly HostId[] }[];
+  readonly quota: Quota | null;
+  readonly group: string;
+  readonly places: readonly string[];
+  readonly epoch: number;
+  readonly node: string;
+  readonly isDraining: boolean;
+  readonly replicas: number;
 }
 
-/** Writes message Quota of `proto/entry.proto` as a field. */
-export function writeQuota(
-  writer: Writer,
-  field: number,
-  { bytes, keys, requestsPerSecond }: Quota,
-): void {
-  const start = writer.open(field);
-  if (bytes !== 0) writer.int64(1, bytes);
-  if (keys !== 0) writer.int64(2, keys);
-  if (requestsPerSecond !== 0) writer.int64(3, requestsPerSecond);
-  writer.close(start);
+export function toCatalogueRecord(
+  change: CatalogueChange,
+): Partial<CatalogueRecord> {
+  switch (change.type) {
+    case "createDatabase":
+      return { ...change, shards: change.hosts.map((hosts) => ({ hosts })) };
+    case "placeGroup":
+      return { ...change, places: change.hosts };
+    case "settleGroup":
+      return { ...change, places: change.members };
+    default:
+      return change;
+  }
 }
 
-/** Reads message Quota of `proto/entry.proto`. */
-export function readQuota(reader: Reader): Quota {
-  let bytes = 0;
-  let keys = 0;
-  let requestsPerSecond = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) bytes = reader.int64();
-    else if (tag === 2 << 3) keys = reader.int64();
-    else if (tag === 3 << 3) requestsPerSecond = reader.int64();
-    else throw reader.unexpected(tag);
+export function toCatalogueChange(record: CatalogueRecord): CatalogueChange {
+  const { type, name, isSharded, replicas, group, places, epoch } = record;
+  const quota = record.quota ?? UNLIMITED;
+  switch (type) {
+    case "createDatabase": {
+      const hosts = record.shards.map(({ hosts }) => hosts);
+      return { type, name, isSharded, replicas, hosts, quota };
+    }
+    case "deleteDatabase":
+      return { type, name };
+    case "setQuota":
+      return { type, name, quota };
+    case "placeGroup":
+      return { type, group, hosts: places, epoch };
+    case "settleGroup":
+      return { type, group, members: places, epoch };
+    case "drainNode":
+      return { type, node: record.node, isDraining: record.isDraining };
   }
-  return { bytes, keys, requestsPerSecond };
 }

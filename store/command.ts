@@ -4,14 +4,14 @@
  *
  * @module
  */
-import { assert, unreachable } from "../base/errors.ts";
+import { RECORDS } from "./records.ts";
+import { assert } from "../base/errors.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "./caller.ts";
-import { type Key, type KeyRange, readRange, writeRange } from "./range.ts";
+import type { Key, KeyRange } from "./range.ts";
 import {
   type DeleteOperation,
   type PutOperation,
   readDelete,
-  readOneString,
   readPut,
   readTransact,
   type TransactRequest,
@@ -26,13 +26,13 @@ import {
 } from "./denokv_atomic_write.ts";
 import {
   type ChangeCatalogueRequest,
-  readChangeCatalogue,
-  writeChangeCatalogue,
+  toCatalogueChange,
+  toCatalogueRecord,
 } from "./catalogue_change.ts";
 import {
   type ChangeUsersRequest,
-  readChangeUsers,
-  writeChangeUsers,
+  toUserChange,
+  toUserRecord,
 } from "./user_change.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 
@@ -172,43 +172,18 @@ function writeRequest(request: Request): void {
       writeTransact(writer, request);
       return writer.close(start);
     }
-    case "grant": {
-      const start = writer.open(9);
-      if (request.lease !== 0n) writer.sfixed64(1, request.lease);
-      if (request.ttlMs !== 0) writer.int64(2, request.ttlMs);
-      return writer.close(start);
-    }
-    case "revoke":
-    case "keepAlive": {
-      const start = writer.open(request.type === "revoke" ? 10 : 11);
-      if (request.lease !== 0n) writer.sfixed64(1, request.lease);
-      for (const range of request.writable ?? []) writeRange(writer, 2, range);
-      return writer.close(start);
-    }
-    case "compact": {
-      const start = writer.open(12);
-      if (request.revision !== 0) writer.int64(1, request.revision);
-      if (request.raise) writer.int64(2, 1);
-      return writer.close(start);
-    }
-    case "identify": {
-      const start = writer.open(13);
-      if (request.clusterId !== "") writer.latin1(1, request.clusterId);
-      return writer.close(start);
-    }
-    case "changeCatalogue":
-      return writeChangeCatalogue(writer, 16, request);
     case "atomicWrite":
       return writeAtomicWriteRequest(writer, 20, request);
+    case "changeCatalogue":
+      return RECORDS.write(writer, "Command", {
+        changeCatalogue: toCatalogueRecord(request.change),
+      });
     case "changeUsers":
-      return writeChangeUsers(writer, 21, request);
-    case "endSessions": {
-      const start = writer.open(22);
-      for (const client of request.clients) writer.latin1(1, client);
-      return writer.close(start);
-    }
+      return RECORDS.write(writer, "Command", {
+        changeUsers: toUserRecord(request.change),
+      });
     default:
-      unreachable(request);
+      return RECORDS.write(writer, "Command", { [request.type]: request });
   }
 }
 
@@ -301,61 +276,49 @@ function readRequestBody(reader: Reader, field: number): Request {
       return readDelete(reader);
     case 8:
       return readTransact(reader);
-    case 9: {
-      let lease = 0n;
-      let ttlMs = 0;
-      for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-        if (tag === (1 << 3 | 1)) lease = reader.sfixed64();
-        else if (tag === 2 << 3) ttlMs = reader.int64();
-        else throw reader.unexpected(tag);
-      }
-      return { type: "grant", lease, ttlMs };
-    }
+    case 9:
+      return readRecord(reader, "Grant", "grant");
     case 10:
     case 11:
       return readLeaseRequest(reader, field === 10 ? "revoke" : "keepAlive");
     case 12: {
-      let revision = 0;
-      let raise = false;
-      for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-        if (tag === 1 << 3) revision = reader.int64();
-        else if (tag === 2 << 3) raise = reader.int64() !== 0;
-        else throw reader.unexpected(tag);
-      }
-      return { type: "compact", revision, ...(raise && { raise }) };
+      const { raise, ...request } = readRecord(reader, "Compact", "compact");
+      return raise ? { ...request, raise } : request;
     }
     case 13:
-      return { type: "identify", clusterId: readOneString(reader) };
-    case 16:
-      return readChangeCatalogue(reader);
+      return readRecord(reader, "Identify", "identify");
+    case 16: {
+      const change = toCatalogueChange(RECORDS.read(reader, "ChangeCatalogue"));
+      return { type: "changeCatalogue", change };
+    }
     case 20:
       return readAtomicWriteRequest(reader);
-    case 21:
-      return readChangeUsers(reader);
-    case 22: {
-      const clients: string[] = [];
-      for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-        if (tag === (1 << 3 | 2)) clients.push(reader.latin1());
-        else throw reader.unexpected(tag);
-      }
-      return { type: "endSessions", clients };
+    case 21: {
+      const change = toUserChange(RECORDS.read(reader, "ChangeUsers"));
+      return { type: "changeUsers", change };
     }
+    case 22:
+      return readRecord(reader, "EndSessions", "endSessions");
     default:
       throw reader.unexpected(field << 3 | 2);
   }
+}
+
+/** Reads a request whose properties are the fields of the message `name`. */
+function readRecord<Type extends Request["type"]>(
+  reader: Reader,
+  name: string,
+  type: Type,
+): Request & { type: Type } {
+  return Object.assign(RECORDS.read<Request>(reader, name), { type });
 }
 
 function readLeaseRequest(
   reader: Reader,
   type: LeaseRequest["type"],
 ): LeaseRequest {
-  let lease = 0n;
-  const writable: KeyRange[] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 1)) lease = reader.sfixed64();
-    else if (tag === (2 << 3 | 2)) writable.push(readRange(reader));
-    else throw reader.unexpected(tag);
-  }
+  const { lease, writable: ranges = [] } = readRecord(reader, "Lease", type);
+  const writable = ranges.map(({ start, end = null }) => ({ start, end }));
   return writable.length === 0 ? { type, lease } : { type, lease, writable };
 }
 

@@ -14,28 +14,21 @@
  *
  * @module
  */
+import { RECORDS } from "./records.ts";
 import type { WriteId } from "./command.ts";
 import { Digest } from "./digest.ts";
-import { assert } from "../base/errors.ts";
+import { assert, isErrorCode } from "../base/errors.ts";
 import {
+  copyResult,
   errorResult,
-  readResult,
   type Result,
   resultBytes,
   stripResult,
-  writeResult,
 } from "./result.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 
 const writer = new Writer();
-
-/** A result whose values are not views of a log entry or of a writer's buffer, which are large. */
-function copyOf(result: Result): Result {
-  writer.reset();
-  writeResult(writer, result);
-  return readResult(new Reader(writer.finish().slice(), "Result"));
-}
 
 /** About how much memory a result takes. It must be the same on all replicas. */
 function memoryBytes(result: Result): number {
@@ -226,7 +219,7 @@ export class Sessions {
     const kept = bytes > REMEMBERED_BYTES_MAX
       ? stripResult(result)
       : bytes > 0
-      ? copyOf(result)
+      ? copyResult(result)
       : result;
     session.results.set(sequence, kept);
     this.#bytes += memoryBytes(kept);
@@ -332,17 +325,12 @@ function encodeSession(session: Session): Uint8Array {
 function writeOthers(results: SlidingMap<Result>): void {
   results.forEach((result, sequence) => {
     if (result.type === "put" && result.previous === null) return;
-    const start = writer.open(6);
-    writer.int64(1, sequence);
-    const inner = writer.open(2);
-    writeResult(writer, result);
-    writer.close(inner);
-    writer.close(start);
+    RECORDS.write(writer, "Session", { results: [{ sequence, result }] });
   });
 }
 
 function decodeSession(row: SessionRow): Session {
-  const reader = new Reader(row.data);
+  const reader = new Reader(row.data, "Session row", "DATA_CORRUPT");
   const numbers = [0, 0, 0, 0];
   const results = new SlidingMap<Result>();
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -389,16 +377,11 @@ function readPuts(
 }
 
 function readOther(reader: Reader, results: SlidingMap<Result>): void {
-  const outer = reader.enter();
-  let sequence = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === 1 << 3) {
-      sequence = reader.int64();
-      continue;
-    }
-    const inner = reader.enter();
-    results.set(sequence, readResult(reader));
-    reader.leave(inner);
+  const { sequence, result } = reader.message<
+    { sequence: number; result: Result }
+  >(() => RECORDS.read(reader, "StoredResult"));
+  if (result.type === "error" && !isErrorCode(result.code)) {
+    throw reader.malformed(`error code ${JSON.stringify(result.code)}`);
   }
-  reader.leave(outer);
+  results.set(sequence, result);
 }

@@ -15,13 +15,25 @@ import { unreachable } from "../base/errors.ts";
 import { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { DatabaseAccess } from "./user_change.ts";
-import {
-  decodeRole,
-  decodeUser,
-  encodeRole,
-  encodeUser,
-  type User,
-} from "./user_rows.ts";
+import { decodeRow, RECORDS } from "./records.ts";
+
+/** Message User of `proto/entry.proto`. */
+export interface User {
+  /** Hashed. Empty for a user without a password. Except for root, it can't get one later. */
+  readonly password: string;
+  /** The revision of the users in which the password or the access token was set. */
+  readonly credential: number;
+  readonly roles: readonly string[];
+  /** Only for a user with an access token, who has neither a password nor roles. */
+  readonly databaseAccess?: DatabaseAccess;
+  /** The database for calls that don't name one. Absent for `default`. */
+  readonly database?: string;
+}
+
+/** Message Role of `proto/entry.proto`. */
+interface Role {
+  readonly permissions: readonly Permission[];
+}
 
 /** A user or a role on disk. */
 export interface UserRow {
@@ -127,8 +139,8 @@ export class Users implements UserDirectory {
     this.#revision = options.state.userRevision;
     this.#tokenSecret = options.state.tokenSecret;
     for (const { kind, name, data } of rows.users()) {
-      if (kind === "user") this.#users.set(name, decodeUser(data));
-      else this.#roles.set(name, decodeRole(data));
+      if (kind === "user") this.#users.set(name, decodeRow("User", data));
+      else this.#roles.set(name, decodeRow<Role>("Role", data).permissions);
     }
   }
 
@@ -466,7 +478,11 @@ export class Users implements UserDirectory {
           if (!user.roles.includes(role)) continue;
           const less = without(user, role);
           this.#users.set(name, less);
-          this.#write({ kind: "user", name, data: encodeUser(less) });
+          this.#write({
+            kind: "user",
+            name,
+            data: RECORDS.encode("User", less),
+          });
         }
         this.#roles.delete(role);
         return this.#remove("role", role);
@@ -493,7 +509,7 @@ export class Users implements UserDirectory {
   }
 
   #putUser(name: string, user: User): Result {
-    const data = encodeUser(user);
+    const data = RECORDS.encode("User", user);
     const error = this.#tooLarge(data);
     if (error !== null) return error;
     this.#users.set(name, user);
@@ -503,7 +519,7 @@ export class Users implements UserDirectory {
   }
 
   #putRole(name: string, permissions: readonly Permission[]): Result {
-    const data = encodeRole(permissions);
+    const data = RECORDS.encode("Role", { permissions });
     const error = this.#tooLarge(data);
     if (error !== null) return error;
     this.#roles.set(name, permissions);

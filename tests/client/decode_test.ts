@@ -2,13 +2,13 @@
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import protobuf from "protobufjs";
+import { decodeResponse } from "../../client/messages.ts";
 import { DkvError } from "../../base/errors.ts";
 import {
   decodeKeepAlive,
   decodeListResponse,
   decodePipelineResponse,
   decodeStatus,
-  decodeText,
   decodeTimeToLive,
   decodeWatchResponse,
   type PipelineResult,
@@ -228,7 +228,10 @@ needs(["read"], "decode: responses about leases and the leader", () => {
   });
   const moved = { header: HEADER, leader: "node2" };
   assertEquals(
-    decodeText(encode("TransferLeadershipResponse", moved)),
+    decodeResponse<typeof moved>(
+      "TransferLeadershipResponse",
+      encode("TransferLeadershipResponse", moved),
+    ).leader,
     "node2",
   );
 });

@@ -7,6 +7,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import protobuf from "protobufjs";
+import { MESSAGES } from "../../client/messages.ts";
 import { DkvError } from "../../base/errors.ts";
 import {
   encodeCompact,
@@ -19,7 +20,6 @@ import {
   encodeList,
   encodePut,
   encodeTransaction,
-  encodeTransferLeadership,
   encodeWatch,
   OPERATION_BYTES_MAX,
   prefixEnd,
@@ -208,7 +208,10 @@ needs(["read"], "encode: requests about leases, history and the leader", () => {
   assertEquals(decodeAs("RevokeRequest", encodeLease(3n)), { lease: "3" });
   assertEquals(decodeAs("CompactRequest", encodeCompact(6)), { revision: "6" });
   assertEquals(
-    decodeAs("TransferLeadershipRequest", encodeTransferLeadership("node2")),
+    decodeAs(
+      "TransferLeadershipRequest",
+      MESSAGES.encode("TransferLeadershipRequest", { nodeId: "node2" }),
+    ),
     { nodeId: "node2" },
   );
 });
