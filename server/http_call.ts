@@ -11,7 +11,7 @@ import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
 import type { CallHandle } from "../base/call.ts";
 import type { PacedCall, Pacer } from "./request_pacer.ts";
-import type { CallStream, StreamOwner } from "./stream_owner.ts";
+import type { CallStream, StreamOwner } from "./call.ts";
 import {
   type AcceptedRequest,
   type BodySource,

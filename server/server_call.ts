@@ -18,8 +18,8 @@ import type { CallStatistics } from "./call_statistics.ts";
 import { InvalidRequest, toStatus } from "../grpc/handler.ts";
 import { RequestDecompressor } from "./request_decompressor.ts";
 import type { PacedCall, Pacer } from "./request_pacer.ts";
-import { RequestQueue } from "./request_queue.ts";
-import type { CallStream, StreamOwner } from "./stream_owner.ts";
+import { RequestQueue } from "./request_input.ts";
+import type { CallStream, StreamOwner } from "./call.ts";
 
 /** A method that the server offers. */
 export interface ServerMethod {

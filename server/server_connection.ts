@@ -33,11 +33,7 @@ import {
   type ServerMethod,
 } from "./server_call.ts";
 import type { Subject } from "../tls/subject.ts";
-import {
-  type CallStream,
-  ENDED_CALL,
-  type StreamOwner,
-} from "./stream_owner.ts";
+import { type CallStream, ENDED_CALL, type StreamOwner } from "./call.ts";
 
 /** What all connections of a server hold in memory. */
 export interface ServerLoad {

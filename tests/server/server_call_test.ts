@@ -10,7 +10,7 @@ import type {
   CallSender,
   ServerCall,
 } from "../../server/server_call.ts";
-import type { CallStream } from "../../server/stream_owner.ts";
+import type { CallStream } from "../../server/call.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { prefixed } from "../harness/raw_http2.ts";
 

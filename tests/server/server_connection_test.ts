@@ -16,13 +16,13 @@ import type { ServerMethod } from "../../server/server_call.ts";
 import type { ServerConnection } from "../../server/server_connection.ts";
 import { StrangerOutput } from "../../server/stranger_output.ts";
 import { StrangerPacer } from "../../server/stranger_pacer.ts";
-import type { CallStream } from "../../server/stream_owner.ts";
+import type { CallStream } from "../../server/call.ts";
 import * as frame from "../../http2/frame.ts";
 import { FrameReader } from "../../http2/frame_reader.ts";
 import { FrameWriter } from "../../http2/frame_writer.ts";
 import { headerOf } from "../../http2/headers.ts";
 import { HpackDecoder } from "../../http2/hpack.ts";
-import { ManualClock } from "../grpc/manual_clock.ts";
+import { ManualClock } from "../harness/manual_clock.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { prefixed } from "../harness/raw_http2.ts";
 

@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
 import { StrangerInput } from "../../server/stranger_input.ts";
 import { StrangerPacer } from "../../server/stranger_pacer.ts";
-import { ManualClock } from "../grpc/manual_clock.ts";
+import { ManualClock } from "../harness/manual_clock.ts";
 
 Deno.test("stranger pacer: a break is nine times the turn, with its promise callbacks", async () => {
   const clock = new ManualClock();
