@@ -239,7 +239,7 @@ export class Node {
       writeRefusal: member.writeRefusal,
       readiness: member.health.readiness,
       certificateWarning: this.#certificate?.warning ?? "",
-      weakest: member.weakest,
+      weakest: member.redundancy.weakest,
     });
   }
 
@@ -253,6 +253,8 @@ export class Node {
         disk: member.disk,
         peers: member.peers,
         health: member.health,
+        redundancy: member.redundancy,
+        isDiskSlow: member.slowDisk.isSlow,
         directory: this.#options.directory,
         version: VERSION,
         connections: this.#server.connections,
@@ -366,8 +368,8 @@ export class Node {
     } else if (decision.replaces) {
       logger.warn(
         `${directory} has no data of ${id}, so the node joins as a new member and copies the data ` +
-          "from the other nodes. If this is the wrong directory, or its disk isn't mounted: stop the " +
-          "node, correct that, empty the right directory and start the node again",
+          "from the other nodes. If this is the wrong directory, or its disk isn't mounted: keep both " +
+          'directories, and see "Start nodes" in docs/configuration.md',
       );
     } else logger.info("joining the cluster as a new member");
   }

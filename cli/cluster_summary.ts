@@ -21,6 +21,8 @@ export const UNREACHABLE = "unreachable";
 
 export interface ClusterSummary {
   readonly acceptsWrites: boolean;
+  /** True if every database keeps its majority when any one node stops. */
+  readonly mayStopNode?: true;
   readonly text: string;
 }
 
@@ -37,9 +39,16 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     const verb = acceptsWrites ? "accepts" : "does not accept";
     return { acceptsWrites, text: `${verb} writes; log in to see more` };
   }
+  // Nodes differ in which replicas they reach, and in how recent their reports are.
+  const [{ weakestShard, spareReplicas } = view] = statuses.filter((one) =>
+    one.weakestShard !== "" && (one === view || one.notReady === "")
+  ).sort((a, b) => a.spareReplicas - b.spareReplicas);
   const warned = statuses.find(({ warning }) => warning !== "");
-  if (warned !== undefined) {
-    return { acceptsWrites: false, text: warned.warning };
+  if (warned !== undefined && spareReplicas >= 0) {
+    return {
+      acceptsWrites: false,
+      text: `${warned.nodeId}: ${warned.warning}`,
+    };
   }
   const members = withoutCutLinks(
     view.members.map((member) => conditionOf(member, { rows, view })),
@@ -58,8 +67,6 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
   if (!acceptsWrites) {
     return { acceptsWrites, text: `cannot accept writes: ${problems}` };
   }
-  const { weakestShard, spareReplicas } =
-    statuses.find(({ weakestShard }) => weakestShard !== "") ?? view;
   if (weakestShard !== "" && spareReplicas < 0) {
     const cause = problems || "its nodes have lost their data";
     const text = `no majority for ${weakestShard}: ${cause}`;
@@ -81,7 +88,7 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     ? complete - majority
     : Math.min(complete - majority, spareReplicas);
   const text = `survives the loss of ${count(spare, "node")}${more}`;
-  return { acceptsWrites, text };
+  return { acceptsWrites, text, mayStopNode: true };
 }
 
 /** True if the node reported only its role and whether it is ready, as it does without a login. */

@@ -214,8 +214,13 @@ export const COMMANDS = {
       "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
       "A second table shows the databases, if there are others than default.",
     ],
-    options: ["watch", "interval", ...CLIENT],
-    meanings: { timeout: "time limit for each node; at most 2s, the default" },
+    options: ["watch", "interval", "wait", ...CLIENT],
+    meanings: {
+      wait:
+        "return when another node may be stopped; exit code 5 after TIME, which is optional",
+      timeout:
+        "time limit for each node; at most 2s, the default. Also limits --wait",
+    },
     examples: ["dkv status", "dkv status --json"],
   },
   compact: {

@@ -37,6 +37,7 @@ import {
 /** A node that doesn't respond within this time is shown as unreachable. */
 const TIMEOUT_MS = 2000;
 const INTERVAL_MS = 1000;
+const WAIT_INTERVAL_MS = 250;
 const INTERVAL_MS_MIN = 100;
 const CLEAR_SCREEN = "\x1b[H\x1b[J";
 
@@ -52,6 +53,15 @@ export async function status(invocation: Invocation): Promise<number> {
   if (intervalMs < INTERVAL_MS_MIN) {
     throw new UsageError(`--interval takes at least ${INTERVAL_MS_MIN} ms`);
   }
+  const waits = args.givenOptions.includes("wait");
+  if (waits && isLive) {
+    throw new UsageError("--wait cannot be combined with --watch");
+  }
+  const endMs = performance.now() +
+    (args.textOrEmpty("wait")
+      ? args.duration("wait")!
+      : args.duration("timeout") ?? Infinity);
+  let noted = "";
   const monitor = new Monitor(
     args,
     Math.min(args.duration("timeout") ?? TIMEOUT_MS, TIMEOUT_MS),
@@ -60,6 +70,15 @@ export async function status(invocation: Invocation): Promise<number> {
   let rows: Row[] = [];
   do {
     rows = await monitor.poll();
+    while (
+      waits && !mayStopNode(rows) && performance.now() < endMs &&
+      stop.received === null
+    ) {
+      const text = summaryOf(rows)?.text ?? "no node responds";
+      if (text !== noted) note(`waiting: ${noted = text}`);
+      await stop.sleep(WAIT_INTERVAL_MS);
+      rows = await monitor.poll();
+    }
     await show(invocation, rows);
     if (!args.flag("json")) {
       for (const line of await monitor.databases(rows)) await out.line(line);
@@ -70,7 +89,8 @@ export async function status(invocation: Invocation): Promise<number> {
   await monitor.close();
   const summary = summaryOf(rows);
   if (summary !== null) {
-    return summary.acceptsWrites ? EXIT.done : EXIT.unavailable;
+    const isDone = waits ? summary.mayStopNode : summary.acceptsWrites;
+    return isDone ? EXIT.done : EXIT.unavailable;
   }
   if (rows.some(hasReason)) {
     return EXIT.unavailable;
@@ -79,6 +99,21 @@ export async function status(invocation: Invocation): Promise<number> {
   const cause = causes.find((cause) => tlsProblemIn(cause) !== null);
   note(`dkv: ${noResponseText(endpointsOf(args), cause)}`);
   return EXIT.unreachable;
+}
+
+/** @throws {DkvError} AUTH_REQUIRED if the nodes don't tell this client. */
+function mayStopNode(rows: readonly Row[]): boolean {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  if (
+    statuses.every(isLimited) &&
+    statuses.some(({ notReady }) => notReady === "")
+  ) {
+    throw new DkvError(
+      "AUTH_REQUIRED",
+      "Log in to see whether a node may be stopped",
+    );
+  }
+  return summaryOf(rows)?.mayStopNode ?? false;
 }
 
 /**

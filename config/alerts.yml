@@ -22,6 +22,23 @@ groups:
         annotations:
           summary: "{{ $labels.job }} stops accepting writes if it loses another node: {{ $value }} are ready"
 
+      # Each node counts the replicas that it can reach. One that is cut off isn't ready, and is left out.
+      - alert: DkvDatabaseNoMajority
+        expr: min by (job) (dkv_failures_tolerated and dkv_ready == 1) < 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "A database of {{ $labels.job }} can't accept writes. dkv status names it"
+
+      - alert: DkvDatabaseCannotLoseNode
+        expr: >
+          min by (job) (dkv_failures_tolerated and dkv_ready == 1) == 0
+          and count by (job) (dkv:node_ready) > 2
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "A database of {{ $labels.job }} stops accepting writes if it loses another node. dkv status names it"
+
       - alert: DkvNodeNotReady
         expr: dkv:node_ready == 0
         for: 10m

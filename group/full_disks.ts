@@ -32,11 +32,6 @@ export class FullDisks {
     else this.#followers.delete(from);
   }
 
-  /** True if a follower has reported a full disk. */
-  has(follower: MemberId): boolean {
-    return this.#followers.has(follower);
-  }
-
   /**
    * True if the leader must refuse writes that need space: its own disk is full, or those of so many
    * followers that no majority could store them.

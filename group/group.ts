@@ -23,11 +23,11 @@ import {
   encodeCommandBatch,
   type Request,
 } from "../store/command.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Effect, Input } from "../replicate/effect.ts";
 import { assert, DkvError, unreachable } from "../base/errors.ts";
-import { foundingRequests } from "./founding.ts";
 import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
 import { FullDisks } from "./full_disks.ts";
 import { Batches } from "./batches.ts";
@@ -66,7 +66,7 @@ import { PendingReads, type ReadCallback } from "./pending_reads.ts";
 import { Replica } from "../replicate.ts";
 import type { Result } from "../store/result.ts";
 import { StateCheck } from "./state_check.ts";
-import { StepDown } from "./step_down.ts";
+import { Leadership } from "./leadership.ts";
 import { Store } from "../store.ts";
 import { Watchers } from "../store/watch.ts";
 
@@ -83,13 +83,14 @@ const APPLY_STEP_BYTES = 64 * 1024;
 
 /** The work of a group that may take longer than a time slice. */
 type Job = "apply" | "deliverHistory" | "removeRows";
+const DIVERGED = "The replica on this node has other data than the others";
 
 /** This node's part in one Raft group. Each member has one such object. */
 export class Group {
   readonly id: string;
   readonly member: MemberId;
   readonly rowRemoval = new RowRemoval();
-  readonly stateCheck = new StateCheck();
+  readonly stateCheck: StateCheck = new StateCheck(() => this.#onVerdict());
   readonly #options: GroupOptions;
   readonly #out: GroupOutputs;
   readonly #disk: ReplicaStorage;
@@ -138,7 +139,12 @@ export class Group {
   readonly #batches: Batches;
   /** True if this leader has proposed the id of the cluster. */
   #hasIdentified = false;
-  readonly #stepDown = new StepDown();
+  readonly leadership: Leadership = new Leadership(
+    this,
+    () =>
+      this.#out.writeRefusal() !== null || this.stateCheck.isDiverged ||
+      this.#out.isDiskSlow?.() === true,
+  );
   readonly #compaction: CompactionPolicy;
   readonly #logRetention = new LogRetention();
 
@@ -227,6 +233,20 @@ export class Group {
     return this.#proposals.failed;
   }
 
+  /** True if this replica counts toward a majority, whichever way a membership change ends. */
+  get isVoting(): boolean {
+    const { voters, votersOutgoing } = this.configuration;
+    return voters.includes(this.member) && !this.stateCheck.isDiverged &&
+      (votersOutgoing.length === 0 || votersOutgoing.includes(this.member));
+  }
+
+  /** The error for all requests if this replica is known to have wrong data; otherwise null. */
+  get divergence(): DkvError | null {
+    if (!this.stateCheck.isDiverged) return null;
+    // With this code, clients of all APIs try another node.
+    return new DkvError("NO_LEADER", `${DIVERGED}. Use another node`);
+  }
+
   // ---------------------------------------------------------------- inputs
 
   /** Call every `settings.tickMs`. */
@@ -241,8 +261,12 @@ export class Group {
     if (message.to !== this.member || message.type === "load") return;
     this.quiescence.received(message);
     this.fullDisks.received(message, this.#core.configuration);
-    const clientsWait = message.type === "forward" ||
-      message.type === "readIndex" ||
+    this.leadership.received(message);
+    const isRequest = message.type === "forward" ||
+      message.type === "readIndex";
+    // A follower forgets on a restart that its data is wrong, until the next comparison.
+    if (isRequest && this.stateCheck.isOutvoted(message.from)) return;
+    const clientsWait = isRequest ||
       "awaitsCommit" in message;
     if (clientsWait) this.#waitUntilTick = this.#ticks + CLIENTS_WAIT_TICKS;
     switch (message.type) {
@@ -301,6 +325,7 @@ export class Group {
     { term, meta }: { term: Term; meta: SnapshotMeta },
   ): (Message & { type: "snapshot" }) | null {
     if (this.#core.role !== "leader" || this.#core.term !== term) return null;
+    if (this.stateCheck.isDiverged) return null; // It would spread the wrong data.
     return { type: "snapshot", from: this.member, to, term, meta };
   }
 
@@ -405,6 +430,7 @@ export class Group {
       else {
         if (input.type === "tick") this.#onTick();
         if (!this.#isPossible(input)) continue;
+        if (input.type === "configure" && this.#isVetoed(input)) continue;
         const effects = this.#step(input);
         if (input.type === "configure") reportRefusal(effects, input.refused);
       }
@@ -452,6 +478,7 @@ export class Group {
   /** Call for each request. */
   #admit(): void {
     this.quiescence.disturb();
+    if (this.stateCheck.isDiverged) throw this.divergence;
     if (!this.isClosed) return;
     const text = "The node is stopping. Nothing was changed";
     throw new DkvError("SHUTTING_DOWN", text);
@@ -461,6 +488,47 @@ export class Group {
     this.quiescence.disturb();
     this.#inbox.push(input);
     this.#out.wake();
+  }
+
+  /** True if other groups need a member that the change removes. Tells the requester why. */
+  #isVetoed(
+    { change: { remove = [] }, refused }: GroupInput & { type: "configure" },
+  ): boolean {
+    const { role, term } = this.#core;
+    if (
+      this.id !== DEFAULT || role !== "leader" || remove.length === 0
+    ) return false;
+    const refusal = this.#appliedTerm < term
+      ? { reason: "the new leader is still applying its log", isBusy: true }
+      : this.#out.refusalToRemove?.(remove) ?? null;
+    if (refusal !== null) refused(refusal);
+    return refusal !== null;
+  }
+
+  /** Logs a new result of the state check, and ends the requests that would get wrong data. */
+  #onVerdict(): void {
+    const { verdict } = this.stateCheck;
+    this.quiescence.disturb();
+    if (verdict === "same") {
+      return this.#out.log(
+        "info",
+        "the replica has the same data as the majority",
+      );
+    }
+    const others = verdict === "minority" ? "the majority" : "another one";
+    this.#out.log(
+      "warn",
+      `the data differs: this replica has other data than ${others}`,
+    );
+    const { divergence } = this;
+    if (divergence === null) return;
+    this.#proposals.close(divergence);
+    this.#reads.close(divergence);
+    this.watchers.cancelAll(divergence);
+  }
+
+  #send(message: Message): void {
+    this.#out.send(this.leadership.report(this.fullDisks.report(message)));
   }
 
   /** False for a message that no correct replica sends. */
@@ -499,7 +567,7 @@ export class Group {
         if (message.type === "append" && message.entries.length > 0) {
           this.#hasSentEntries = true;
         }
-        return this.#out.send(this.fullDisks.report(message));
+        return this.#send(message);
       }
       case "sendAfterPersist":
         this.#afterSync.push(this.#requestCommit(effect.message));
@@ -565,7 +633,7 @@ export class Group {
       this.#afterSync = [];
       for (const message of messages) {
         if (this.#isOutdatedAck(message)) continue;
-        this.#out.send(this.fullDisks.report(message));
+        this.#send(message);
       }
       const { term, index } = this.#written;
       this.#step({ type: "persisted", term, index });
@@ -819,8 +887,8 @@ export class Group {
 
   #doHousekeeping(): void {
     this.#dropLog();
-    this.#stepDown.check(this, { isFull: this.#out.writeRefusal() !== null });
     if (this.#core.role !== "leader") return;
+    this.leadership.stepDownIfUnfit();
     const promote = promotableLearners(this.#core);
     if (promote.length > 0) this.configure({ promote });
     this.#compactHistory();
@@ -846,7 +914,11 @@ export class Group {
     if (!this.#core.canPropose || !this.#core.hasCommittedInTerm) return;
     if (!this.#hasIdentified && this.#store.state.clusterId === "") {
       this.#hasIdentified = true;
-      foundingRequests(this.#options).forEach((one) => this.#proposeOwn(one));
+      const { clusterId, tokenSecret: secret } = this.#options;
+      this.#proposeOwn({ type: "identify", clusterId });
+      // A cluster with TLS begins with authentication.
+      const change = { type: "enableAuth", secret, addRoot: true } as const;
+      if (secret !== "") this.#proposeOwn({ type: "changeUsers", change });
     }
     const deadlineMs = this.#store.nextLeaseDeadlineMs;
     if (this.#clock.isEntryDue(deadlineMs)) this.#proposeBatch([]);
@@ -894,6 +966,7 @@ export class Group {
   #onRole({ role, term, leader }: Effect & { type: "role" }): void {
     this.#forwarded.clear();
     this.fullDisks.clear();
+    this.leadership.roleChanged();
     this.#compaction.reset();
     this.#logRetention.clear();
     this.#hasIdentified = false;

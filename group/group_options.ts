@@ -51,6 +51,10 @@ export interface GroupOutputs {
   writeRefusal(): string | null;
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */
   diskExhausted(): boolean;
+  /** True if syncs take so long that another replica should lead. */
+  isDiskSlow?(): boolean;
+  /** Why the leader must not remove these members; null if it may. Only for `default`. */
+  refusalToRemove?(members: readonly MemberId[]): ChangeRefusal | null;
   log(
     level: "debug" | "info" | "warn",
     text: string,

@@ -126,9 +126,8 @@ export class PendingReads {
     }));
   }
 
-  /** Ends all reads, because the node stops. */
-  close(): void {
-    const error = new DkvError("SHUTTING_DOWN", "The node is stopping");
+  /** Ends all reads, because this replica serves no more requests. */
+  close(error = new DkvError("SHUTTING_DOWN", "The node is stopping")): void {
     const all = [
       ...this.#waiting,
       ...this.#rounds.values().flatMap(({ reads }) => reads),

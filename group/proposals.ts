@@ -246,19 +246,18 @@ export class Proposals {
       ));
   }
 
-  /** Ends all of them, because the node stops. */
-  close(): void {
+  /** Ends all of them, because this replica serves no more requests. */
+  close(
+    { code, message } = new DkvError("SHUTTING_DOWN", "The node is stopping"),
+  ): void {
     this.#settleAll(
       this.#all.values(),
       ({ term }) =>
         term === null
-          ? new DkvError(
-            "SHUTTING_DOWN",
-            "The node is stopping. Nothing was changed",
-          )
+          ? new DkvError(code, `${message}. Nothing was changed`)
           : new DkvError(
             "OUTCOME_UNKNOWN",
-            "The node is stopping: the write was submitted and may or may not take effect",
+            `${message}: the write was submitted and may or may not take effect`,
           ),
     );
   }

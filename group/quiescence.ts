@@ -16,6 +16,7 @@ import { isJoint, membersOf } from "../replicate/members.ts";
 import type { MemberId, Message } from "../replicate/message.ts";
 import type { Replica } from "../replicate.ts";
 import type { GroupOutputs } from "./group_options.ts";
+import type { StateCheck } from "./state_check.ts";
 
 /** How long a group must be idle. */
 const IDLE_TICKS = 60;
@@ -46,6 +47,7 @@ export interface Sleeper {
     | "progress"
   >;
   readonly pending: { readonly proposals: number; readonly reads: number };
+  readonly stateCheck: Pick<StateCheck, "hasCompared">;
   readonly store: { readonly nextLeaseDeadlineMs: number | null };
 }
 
@@ -108,12 +110,16 @@ export class Quiescence {
   /** True if the leader has nothing left to do, and every running follower has the whole log. */
   #mayBegin(): boolean {
     if (this.#idleTicks < IDLE_TICKS || !this.#out.isReachable) return false;
-    const { core, store } = this.#group;
+    const { core, store, member, stateCheck } = this.#group;
     const { configuration, lastIndex } = core;
+    // A quiescent group compares no hashes, but still serves reads.
+    const isCompared = (id: MemberId) =>
+      id === member || !configuration.voters.includes(id) ||
+      stateCheck.hasCompared(id, lastIndex);
     return !isJoint(configuration) && this.#hasNothingPending &&
       store.nextLeaseDeadlineMs === null &&
-      [...core.progress().values()].every(({ isActive, match }) =>
-        !isActive || match === lastIndex
+      [...core.progress()].every(([id, { isActive, match }]) =>
+        !isActive || match === lastIndex && isCompared(id)
       );
   }
 

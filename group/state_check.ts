@@ -9,7 +9,8 @@
  * ```text
  *   leader        hash after entry 70 ─▶ all
  *   others                               hash after entry 70 ─▶ all
- *   leader        hash after entry 95 ─▶ all: compare the hashes after entry 70
+ *   all           compare, as soon as a majority has sent the same hash
+ *   leader        hash after entry 95 ─▶ all: without such a majority by now, it is undecided
  * ```
  *
  * @module
@@ -90,6 +91,36 @@ export class StateCheck {
   /** What each voter has sent last. */
   readonly #others = new Map<MemberId, StateHash>();
   #verdict: StateVerdict = "same";
+  #isDiverged = false;
+  /** The voters whose hash has differed from that of a majority, and hasn't been the same since. */
+  readonly #outvoted = new Set<MemberId>();
+  readonly #onChange: () => void;
+
+  /** `onChange` is called when {@linkcode verdict} or {@linkcode isDiverged} has changed. */
+  constructor(onChange: () => void = () => {}) {
+    this.#onChange = onChange;
+  }
+
+  /**
+   * True if this replica must not serve clients. While no majority decides, the leader's data counts: all
+   * clients then see the same, and a follower can't stop the group with a false hash.
+   */
+  get isDiverged(): boolean {
+    return this.#isDiverged;
+  }
+
+  /** True if another voter is known to have wrong data. */
+  isOutvoted(member: MemberId): boolean {
+    return this.#outvoted.has(member);
+  }
+
+  /** True if the hash of another voter after this entry has arrived, and any difference is reported. */
+  hasCompared(member: MemberId, index: Index): boolean {
+    const other = this.#others.get(member);
+    return other?.index === index &&
+      (other.hash === this.#own?.hash || this.#outvoted.has(member) ||
+        this.#verdict !== "same");
+  }
 
   /** The last result. It stays the same while too few other replicas are running. */
   get verdict(): StateVerdict {
@@ -103,6 +134,7 @@ export class StateCheck {
     if (!isVoter(replica.configuration, from)) return;
     if (from === replica.core.leader) this.#next(index, replica);
     this.#others.set(from, { index, hash });
+    this.#compare(replica, { isFinal: false });
   }
 
   /** Call on each tick. */
@@ -120,21 +152,49 @@ export class StateCheck {
     for (const to of membersOf(configuration)) {
       if (to !== from) send({ type: "stateHash", from, to, term, index, hash });
     }
+    this.#compare(replica, { isFinal: false });
   }
 
   /** Compares the last hashes, and continues with those after another entry. */
-  #next(index: Index, { member, configuration }: CheckedReplica): void {
+  #next(index: Index, replica: CheckedReplica): void {
     this.#dueIndex = index;
+    this.#compare(replica, { isFinal: true });
+  }
+
+  /** `isFinal`: no more hashes after this entry are expected. */
+  #compare(
+    { member, configuration, core }: CheckedReplica,
+    { isFinal }: { isFinal: boolean },
+  ): void {
     const own = this.#own;
     if (own === null) return;
     const hashes = new Map([[member, own.hash]]);
     for (const [id, other] of this.#others) {
-      if (!isVoter(configuration, id)) this.#others.delete(id);
-      else if (other.index === own.index) hashes.set(id, other.hash);
+      if (!isVoter(configuration, id)) {
+        this.#others.delete(id);
+        this.#outvoted.delete(id);
+      } else if (other.index === own.index) hashes.set(id, other.hash);
     }
     const verdict = compareHashes(own.hash, { configuration, hashes });
-    // With fewer replicas than before, a replica in the minority is still wrong.
-    const isNews = verdict !== "undecided" || this.#verdict === "same";
-    if (verdict !== null && isNews) this.#verdict = verdict;
+    if (verdict === null) return;
+    if (verdict === "undecided") {
+      // With fewer replicas than before, those in the minority are still wrong.
+      const isNews = [...hashes].some(([id, hash]) =>
+        hash !== own.hash && !this.#outvoted.has(id)
+      );
+      if (!isFinal || !isNews || this.#verdict === "minority") return;
+    } else {
+      for (const [id, hash] of hashes) {
+        if (verdict === "same" && hash !== own.hash) this.#outvoted.add(id);
+        else this.#outvoted.delete(id);
+      }
+    }
+    const leaderHash = hashes.get(core.leader ?? member) ?? own.hash;
+    const isDiverged = verdict === "minority" ||
+      verdict === "undecided" && leaderHash !== own.hash;
+    if (verdict === this.#verdict && isDiverged === this.#isDiverged) return;
+    this.#verdict = verdict;
+    this.#isDiverged = isDiverged;
+    this.#onChange();
   }
 }

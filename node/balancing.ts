@@ -2,6 +2,7 @@
  * Gives the balancer what it needs to know, and carries out what it decides.
  *
  * ```text
+ *   every node            which of its replicas don't vote ──▶ every node (`placement/redundancy.ts`)
  *   every node            load of the groups that it leads ──▶ leader of `default`
  *   leader of `default`   all reports, catalogue ──▶ balancer ──▶ changes of the catalogue
  *   leader of a group     catalogue ──▶ changes of its members (`hosted_groups.ts`)
@@ -24,10 +25,12 @@ import type { HostedReplica } from "./hosted_replica.ts";
 import type { ClusterState } from "../placement/planned_cluster.ts";
 import type { BalancerGroup, BalancerNode } from "../placement/node_usage.ts";
 import type { NodeLocation } from "../placement/placement.ts";
-import type { WeakestShard } from "./status.ts";
-import { weakestGroup } from "../placement/weakest_group.ts";
+import { Redundancy } from "../placement/redundancy.ts";
+import { futureMembersOf } from "../replicate/members.ts";
 
 const REPORT_TICKS = 40;
+/** How often a node looks for news about its replicas, which it reports at once. */
+const NEWS_TICKS = 5;
 const DECIDE_TICKS = REPORT_TICKS;
 /** A report that is older than this doesn't count: the group has another leader, or none. */
 const REPORT_TICKS_MAX = 3 * REPORT_TICKS;
@@ -52,6 +55,8 @@ export interface BalancingOptions {
   /** All members of `default`, also those that are down. */
   readonly locations: () => readonly NodeLocation[];
   readonly isUp: (host: HostId) => boolean;
+  /** Whether this node's replica of a group votes, and has the right data. */
+  readonly votesIn: (group: string) => boolean;
   readonly isDiskFull: () => boolean;
   readonly send: (message: Message) => void;
   readonly change: (change: CatalogueChange) => void;
@@ -69,7 +74,9 @@ interface Report {
 }
 
 export class Balancing {
+  readonly redundancy: Redundancy;
   readonly #options: BalancingOptions;
+  #ticks = 0;
   /** Null while this node doesn't lead `default`. */
   #balancer: Balancer | null = null;
   /** The last report about each group. */
@@ -82,39 +89,61 @@ export class Balancing {
 
   constructor(options: BalancingOptions) {
     this.#options = options;
+    this.redundancy = new Redundancy(options);
   }
 
   /** Call on every tick. */
   tick(): void {
-    const { main, host, send, isDiskFull } = this.#options;
-    const { role, leader, term } = main.core;
-    // A leader with an older version, without databases, doesn't understand the report.
+    const { main, isDiskFull } = this.#options;
+    this.#ticks++;
+    const hasNewPeer = this.redundancy.tick();
+    // A node with an older version, without databases, doesn't understand the report.
     const isUseful = main.store.catalogue.epoch > 0 || isDiskFull();
-    if (isUseful && main.ticks % REPORT_TICKS === 0 && leader !== null) {
-      const report = {
-        type: "load",
-        from: host,
-        to: leader,
-        term,
-        isDiskFull: isDiskFull(),
-        groups: this.#measure(),
-      } as const;
-      if (leader === host) this.receive(report);
-      else send(report);
+    if (isUseful && (hasNewPeer || this.#ticks % NEWS_TICKS === 0)) {
+      this.#report({ hasNewPeer });
     }
-    if (role !== "leader") {
+    if (main.core.role !== "leader") {
       this.#balancer = null;
       this.#downSinceMs.clear();
       this.#reports.clear();
       return;
     }
     this.#noteDown();
-    if (main.ticks % DECIDE_TICKS === 0) this.#decide();
+    if (this.#ticks % DECIDE_TICKS === 0) this.#decide();
+  }
+
+  #report({ hasNewPeer }: { hasNewPeer: boolean }): void {
+    const { main, host, send, isUp, isDiskFull } = this.#options;
+    const own = this.redundancy.ownReport;
+    const isNews = this.redundancy.receive(host, own);
+    const isDue = this.#ticks % REPORT_TICKS === 0;
+    if (!isDue && !isNews && !hasNewPeer) return;
+    const { leader, term, configuration } = main.core;
+    const loads = isDue ? this.#measure() : [];
+    for (const to of futureMembersOf(configuration).filter(isUp)) {
+      const report = {
+        type: "load",
+        from: host,
+        to,
+        term,
+        isDiskFull: isDiskFull(),
+        epoch: own.epoch,
+        notVoting: [...own.notVoting],
+        groups: to === leader ? loads : [],
+      } as const;
+      if (to === host) this.receive(report);
+      else send(report);
+    }
   }
 
   /** Takes the report of a node. */
-  receive({ from, groups, isDiskFull }: Message & { type: "load" }): void {
+  receive(
+    { from, groups, isDiskFull, epoch, notVoting }: Message & { type: "load" },
+  ): void {
     const { main } = this.#options;
+    if (epoch > 0) {
+      this.redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
+    }
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
     for (const { group, writes, reads, bytes, voters } of groups) {
@@ -179,20 +208,6 @@ export class Balancing {
       nodes: locations().map((location) => this.#nodeAt(location)),
       groups: groups.map((group) => this.#groupAt(group)),
     };
-  }
-
-  /** Null if this node doesn't lead `default`, or if that is the only database. */
-  get weakest(): WeakestShard | null {
-    const { main } = this.#options;
-    if (main.core.role !== "leader") return null;
-    const { catalogue } = main.store;
-    const weakest = weakestGroup(this.state);
-    const group = weakest && catalogue.group(weakest.group);
-    const database = group && catalogue.database(group.database);
-    if (!weakest || !database) return null;
-    const { name, isSharded, groups } = database;
-    const shard = isSharded ? `#${groups.indexOf(weakest.group)}` : "";
-    return { name: name + shard, spareReplicas: weakest.spareReplicas };
   }
 
   #decide(): void {

@@ -358,14 +358,20 @@ export class Bootstrap {
     // A founder only needs the list of founders. There is no leader without it, so it must not wait.
     const mayJoin = nodeId !== "" && asking.memberId === "" &&
       !(isFounder && members.includes(nodeId));
+    const isLed = group !== undefined && mayJoin &&
+      await hasMajority(group, timeoutMs);
+    // The leader checks again when it changes the members. Here, the node learns the reason.
+    const joinRefusal = isLed
+      ? member()!.redundancy.refusalToReplace(nodeId)
+      : "";
     return {
       hello: { ...withDigest(this.#hello()), clusterId: "" },
       founders: isFounder ? known.founders : new Map(),
       members,
       learners: disk?.configuration.configuration.learners ?? [],
       configurationIndex: disk?.configuration.index ?? 0,
-      hasLeader: group !== undefined && mayJoin &&
-        await hasMajority(group, timeoutMs),
+      hasLeader: isLed && joinRefusal === "",
+      joinRefusal,
       position: known.positionOf(incarnation),
     };
   }

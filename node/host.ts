@@ -29,7 +29,8 @@ import type { NodeLocation } from "../placement/placement.ts";
 import type { ClusterState } from "../placement/planned_cluster.ts";
 import { PeerAddresses } from "./peer_addresses.ts";
 import { removed } from "./start_decision.ts";
-import type { WeakestShard } from "./status.ts";
+import type { Redundancy } from "../placement/redundancy.ts";
+import { SlowDisk } from "./slow_disk.ts";
 import type { Cancel } from "../base/clock.ts";
 import type { BalancerOptions } from "../placement/balancer.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -75,6 +76,7 @@ export class NodeHost<N extends Network = Network> {
   readonly replicas: Replicas;
   readonly peers: N;
   readonly health: NodeHealth;
+  readonly slowDisk: SlowDisk;
   /** For the other databases than `default`. */
   readonly users: KnownUsers;
   readonly #options: NodeHostOptions;
@@ -135,7 +137,17 @@ export class NodeHost<N extends Network = Network> {
         }),
     });
     this.peers = this.#makePeers(nodeOf(config, identity.nodeId));
-    this.health = new NodeHealth({
+    const { sync: syncs } = options.metrics.diskTimes;
+    this.slowDisk = new SlowDisk({ ...options, ...config, syncs });
+    this.health = this.#makeHealth();
+  }
+
+  #makeHealth(): NodeHealth {
+    const { config, identity, logger, onReady } = this.#options;
+    return new NodeHealth({
+      clock: this.#environment.clock,
+      redundancy: this.redundancy,
+      replicas: this.replicas,
       group: this.group,
       settings: config.settings,
       isConnected: (nodeId) => this.peers.connected(nodeId),
@@ -144,7 +156,7 @@ export class NodeHost<N extends Network = Network> {
       isReachedBy: (nodeId) => this.peers.isReachedBy(nodeId),
       address: nodeOf(config, identity.nodeId).address,
       writeRefusal: () => this.writeRefusal,
-      onChange: options.onReady,
+      onChange: onReady,
       log: (text) => logger.info(text),
     });
   }
@@ -177,9 +189,8 @@ export class NodeHost<N extends Network = Network> {
     return this.#balancing.state;
   }
 
-  /** Null if this node doesn't lead `default`, or if that is the only database. */
-  get weakest(): WeakestShard | null {
-    return this.#balancing.weakest;
+  get redundancy(): Redundancy {
+    return this.#balancing.redundancy;
   }
 
   /** False also for a former member, whose node runs with another disk. */
@@ -187,7 +198,7 @@ export class NodeHost<N extends Network = Network> {
     const { voters, learners } = this.group.configuration;
     if (!voters.includes(host) && !learners.includes(host)) return false;
     return host === this.#options.identity.memberId ||
-      this.peers.connected(nodeOfMember(host));
+      this.#addresses.isRunning(host);
   }
 
   get #locations(): NodeLocation[] {
@@ -217,6 +228,7 @@ export class NodeHost<N extends Network = Network> {
 
   /** A copy of the store with every write that was acknowledged before this call. */
   snapshot(): Promise<Snapshot> {
+    if (this.group.divergence !== null) throw this.group.divergence;
     this.#try(() => this.disk.commit());
     return this.replicas.main.snapshots.make();
   }
@@ -355,6 +367,7 @@ export class NodeHost<N extends Network = Network> {
       this.#options.known.save();
     }
     this.#options.metrics.tick(this.group.core);
+    this.slowDisk.tick();
     this.health.tick();
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
     this.#endIfRemoved();
@@ -381,6 +394,8 @@ export class NodeHost<N extends Network = Network> {
       outputs: {
         sinceTickMs: () => this.#sinceTickMs(),
         writeRefusal: () => this.writeRefusal,
+        isDiskSlow: () => this.slowDisk.isSlow,
+        refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
         usersChanged: () => this.replicas.checkPermissions(this.users),
       },
       onImpossible: (reason) => {
@@ -400,6 +415,7 @@ export class NodeHost<N extends Network = Network> {
       tickMs: config.settings.tickMs,
       locations: () => this.#locations,
       isUp: (host) => this.isUp(host),
+      votesIn: (id) => this.replicas.votesIn(id),
       isDiskFull: () => this.writeRefusal !== null,
       send: (message) =>
         this.peers.send(nodeOfMember(message.to), DEFAULT, message),

@@ -17,16 +17,20 @@ import type { DiskTimes, ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Peers } from "../peer/peers.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { Group } from "../group/group.ts";
+import type { Redundancy } from "../placement/redundancy.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 import type { NodeHealth } from "./health.ts";
 
 /** The parts of a node that are measured. */
 export interface MeasuredNode {
   readonly group: Group;
-  /** The replicas of the other groups. */
+  /** The replicas of all groups. */
   readonly groups: { readonly all: Iterable<{ readonly group: Group }> };
   readonly disk: ReplicaStorage;
   readonly peers: Peers;
   readonly health: NodeHealth;
+  readonly redundancy: Redundancy;
+  readonly isDiskSlow: boolean;
   /** The data directory. */
   readonly directory: string;
   readonly version: string;
@@ -94,17 +98,12 @@ export class NodeMetrics {
   }
 
   #writeRaft(text: MetricsText, { group, health }: MeasuredNode): void {
-    const { core, member, configuration, stateCheck } = group;
+    const { core, member, configuration } = group;
     text.gauges([
       [
         "dkv_ready",
         READY_HELP,
         Number(health.readiness.isReady),
-      ],
-      [
-        "dkv_data_differs",
-        "Whether other nodes have different data, and no majority has the same as this one.",
-        Number(stateCheck.verdict !== "same"),
       ],
       [
         "etcd_server_has_leader",
@@ -153,7 +152,7 @@ export class NodeMetrics {
 
   #writeDisk(
     text: MetricsText,
-    { disk, directory, group }: MeasuredNode,
+    { disk, directory, group, isDiskSlow }: MeasuredNode,
   ): void {
     const { sync, commit } = this.diskTimes;
     text.histogram("etcd_disk_wal_fsync_duration_seconds", {
@@ -179,6 +178,11 @@ export class NodeMetrics {
         bytes + spaceBytes,
       ],
       ["dkv_disk_full", "Whether the node lives on its reserve.", Number(full)],
+      [
+        "dkv_disk_slow",
+        "Whether syncs are too slow for a leader.",
+        Number(isDiskSlow),
+      ],
       ["dkv_log_size_bytes", "The size of the log entries.", disk.logBytes],
       [
         "dkv_log_entries",
@@ -251,11 +255,35 @@ function writePeers(text: MetricsText, { peers, group }: MeasuredNode): void {
   });
 }
 
-function writeGroups(text: MetricsText, { groups }: MeasuredNode): void {
-  const all = [...groups.all].map(({ group }) => group);
+function writeGroups(
+  text: MetricsText,
+  { groups, redundancy }: MeasuredNode,
+): void {
+  const all = [...groups.all].map(({ group }) => group).filter(({ id }) =>
+    id !== DEFAULT
+  );
   const count = (isCounted: (core: Group["core"]) => boolean) =>
     all.filter(({ core }) => isCounted(core)).length;
   text.gauges([
+    [
+      "dkv_failures_tolerated",
+      "How many more nodes may fail before a database or shard loses its majority.",
+      redundancy.failuresTolerated,
+    ],
+    [
+      "dkv_replicas_not_voting",
+      "Replicas on this node that are opening, damaged, being copied, or have wrong data.",
+      redundancy.ownReport.notVoting.difference(new Set([DEFAULT])).size,
+    ],
+    [
+      "dkv_data_differs",
+      "Whether a replica on this node has other data than others, and no majority has the same.",
+      Number(
+        [...groups.all].some(({ group }) =>
+          group.stateCheck.verdict !== "same"
+        ),
+      ),
+    ],
     ["dkv_groups", "Databases and shards on this node.", all.length],
     [
       "dkv_groups_led",

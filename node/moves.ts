@@ -8,14 +8,10 @@ import { DkvError } from "../base/errors.ts";
 import type { Group } from "../group/group.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { ConfigurationChange, Term } from "../replicate/message.ts";
-import type { GroupPlacement } from "../store/catalogue.ts";
 import { placementChange } from "../placement/placement_change.ts";
-import { PROMOTION_LAG_MAX } from "../replicate/leader.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { CatalogueChange } from "../store/catalogue_change.ts";
 
-/** How long a node leads a group at least, unless it fails. */
-const LEAD_TICKS_MIN = 40;
 /** How often a leader continues a move. Reads on a replica that has left wait until the move ends. */
 const MOVE_TICKS = 4;
 const READ_TIMEOUT_MS = 2000;
@@ -23,8 +19,6 @@ const READ_TIMEOUT_MS = 2000;
 export class Moves {
   /** The group `default`. */
   readonly #main: Group;
-  /** The tick on which this node was first seen to lead a group. */
-  readonly #leadingSince = new WeakMap<Group, number>();
   /** The term of a group in which this node has brought its catalogue up to date. */
   readonly #informedTerm = new WeakMap<Group, Term>();
 
@@ -35,8 +29,8 @@ export class Moves {
   /** Call on every tick, for every replica. */
   tick(group: Group): void {
     if (group.quiescence.isQuiescent) return;
-    if (group.core.role !== "leader") this.#leadingSince.delete(group);
-    else if (group.ticks % MOVE_TICKS === 0) this.#move(group);
+    if (group.core.role !== "leader") return;
+    if (group.ticks % MOVE_TICKS === 0) this.#move(group);
   }
 
   /** Continues to move a group that this node leads, and reports when it has arrived. */
@@ -48,7 +42,7 @@ export class Moves {
       placement.replicas.map(({ id }) => id),
     );
     if (change !== null) return this.#configure(group, change);
-    this.#transferLeadership(group, placement);
+    group.leadership.prefer(placement.replicas[0]!.id);
     if (placement.former.length === 0) return;
     group.quiescence.disturb(); // Until the report has been accepted.
     const members = membersOf(group.configuration);
@@ -80,25 +74,6 @@ export class Moves {
       this.#main,
       () => this.#informedTerm.set(group, term),
     );
-  }
-
-  /** Transfers leadership to the first replica if it can lead. */
-  #transferLeadership(
-    group: Group,
-    { replicas: [first] }: GroupPlacement,
-  ): void {
-    const since = this.#leadingSince.get(group) ?? group.ticks;
-    this.#leadingSince.set(group, since);
-    if (first === undefined || first.id === group.member) return;
-    // Right after an election, the reason for it may persist.
-    if (group.ticks - since < LEAD_TICKS_MIN) return;
-    const follower = group.core.progress().get(first.id);
-    const isReady = follower?.isActive === true &&
-      !group.fullDisks.has(first.id) && // As the leader, it would refuse writes.
-      follower.match >= group.core.lastIndex - PROMOTION_LAG_MAX;
-    if (!isReady) return;
-    this.#leadingSince.delete(group);
-    group.transferLeadership(first.id);
   }
 }
 

@@ -137,6 +137,13 @@ export class PeerAddresses {
     return this.#current.get(nodeId);
   }
 
+  /** True if the node of another member is connected, and runs with that member's data directory. */
+  isRunning(member: MemberId): boolean {
+    const nodeId = nodeOfMember(member);
+    return this.#hellos.get(nodeId)?.memberId === member &&
+      this.#options.isConnected(nodeId);
+  }
+
   /** Updates the connections after a change; call it on every tick. */
   update(peers: Pick<Peers, "setAddresses">): void {
     const { group } = this.#options;
@@ -191,7 +198,7 @@ export class PeerAddresses {
     const members = membersOf(group.core.configuration);
     const isMember = members.includes(memberId);
     if (!isMember && !isRejoined(memberId) && !isRejoined(identity.memberId)) {
-      return `${memberId} is no longer a member: it was replaced. Start it with an empty data directory`;
+      return `${memberId} is no longer a member: it was replaced. Start it with its newer data directory, and keep this one`;
     }
     const last = this.#hellos.get(nodeId);
     // While a node is connected, messages may have overtaken its hello.

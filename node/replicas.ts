@@ -177,6 +177,12 @@ export class Replicas {
     return found;
   }
 
+  /** True if the cluster can count on this node's replica of a group. */
+  votesIn(id: GroupId): boolean {
+    const slot = this.#slots.get(id);
+    return slot?.isVerified === true && slot.replica?.group.isVoting === true;
+  }
+
   /** True while replicas wait for space on the disk. */
   get lacksSpace(): boolean {
     return this.#withoutSpace.size > 0;

@@ -8,6 +8,7 @@
  *                    that it was removed, or that its data is old  stops
  *   empty            data of this cluster, and it has a leader     joins as a new member
  *                    data, but no leader                           waits
+ *                    that a group needs the node's former data     waits
  *                    nothing, and not all nodes have responded     waits
  *                    like all other nodes: no data                 founds the cluster with them, or
  *                                                                  waits for it if it is no founder
@@ -47,6 +48,8 @@ export interface NodeReport {
   readonly learners: readonly MemberId[];
   readonly configurationIndex: Index;
   readonly hasLeader: boolean;
+  /** Why the asking node must not replace its former member; empty or absent if it may. */
+  readonly joinRefusal?: string;
   /** The highest position that the asking node's journal is known to have had. */
   readonly position: number;
 }
@@ -169,6 +172,12 @@ function foundOrJoin(
     members.includes(self.nodeId)
   );
   if (ally !== undefined) return { type: "found", founders: ally.founders };
+  const refusing = withData.find(({ joinRefusal }) => joinRefusal);
+  if (refusing !== undefined) {
+    const reason =
+      `waiting, because its data directory is empty (is --data right?): ${refusing.joinRefusal}`;
+    return { type: "wait", reason };
+  }
   const host = withData.find(({ hasLeader }) => hasLeader);
   if (host !== undefined) {
     return { type: "join", replaces: hasMemberOn(host, self.nodeId) };
@@ -190,7 +199,7 @@ function foundOrJoin(
   if (!self.hasSeenData) return foundTogether(self, reports, inquiry);
   const reason =
     "waiting for a node with data of this cluster, which another node had before. To give it up, " +
-    "stop all nodes and start them with empty data directories";
+    "stop all nodes, move their data directories aside, and start them again";
   return { type: "wait", reason };
 }
 
@@ -263,8 +272,8 @@ export function lostMajority(
     listed(lost.map(nodeOf).sort())
   } lost the data of this cluster, ` +
     "and the other nodes are no majority. Restore the data directories. Or save what the other " +
-    "nodes have with `dkv export --serializable`, start all nodes with empty data directories, " +
-    "and import it";
+    "nodes have with `dkv export --serializable`, for each database. Then move all data " +
+    "directories aside, start the nodes, and import it";
 }
 
 function nodeOf(member: MemberId): string {
@@ -275,8 +284,8 @@ function outdated({ nodeId }: StartingNode): DkvError {
   return new DkvError(
     "DATA_CORRUPT",
     `The data directory of ${nodeId} is an older copy: other nodes have received votes or ` +
-      "acknowledgements from it that it doesn't contain. Restore the latest one, or start the node " +
-      "with an empty data directory",
+      "acknowledgements from it that it doesn't contain. Restore the latest one, or move this one " +
+      "aside and start the node again",
   );
 }
 
@@ -284,8 +293,8 @@ function replaced({ nodeId }: StartingNode): DkvError {
   return new DkvError(
     "MEMBERSHIP_REFUSED",
     `The data directory of ${nodeId} was replaced: the node has since been started with an empty ` +
-      "one. Use that one, or empty this one and start the node again: it copies the data from the " +
-      "other nodes",
+      "one. Use that one. Keep this one until `dkv status --wait` has returned: it may have the last " +
+      "copy of a database",
   );
 }
 
@@ -295,8 +304,7 @@ export function removed(memberId: MemberId): DkvError {
     "MEMBERSHIP_REFUSED",
     `${memberId} was removed from the cluster. To bring ${
       nodeOf(memberId)
-    } back, add it again and start it ` +
-      "with an empty data directory",
+    } back, add it again, move its data ` + "directory aside, and start it",
   );
 }
 

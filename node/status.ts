@@ -7,7 +7,8 @@
 import type { Config } from "../base/config.ts";
 import type { Group } from "../group/group.ts";
 import { type MemberIdentity, nodeOfMember } from "../peer/identity.ts";
-import type { Readiness } from "./readiness.ts";
+import type { Readiness } from "../base/readiness.ts";
+import type { WeakestGroup } from "../placement/redundancy.ts";
 import { membersOf, placeOf } from "../replicate/members.ts";
 
 export interface StatusParts {
@@ -23,14 +24,8 @@ export interface StatusParts {
   readonly readiness: Readiness;
   /** Empty if there is nothing to do about the certificate. */
   readonly certificateWarning: string;
-  /** Null if this node doesn't lead `default`, or if there is no other group. */
-  readonly weakest: WeakestShard | null;
-}
-
-/** The database or shard that can lose the fewest nodes. */
-export interface WeakestShard {
-  readonly name: string;
-  readonly spareReplicas: number;
+  /** Null if `default` is the only group. */
+  readonly weakest: WeakestGroup | null;
 }
 
 /** A `StatusResponse` with `revision` in place of its header. */

@@ -79,6 +79,8 @@ export interface Report {
   readonly learners: readonly string[];
   readonly configurationIndex: number;
   readonly hasLeader: boolean;
+  /** Why the asking node must not replace its former member; empty if it may. */
+  readonly joinRefusal: string;
   readonly position: number;
 }
 

@@ -98,7 +98,7 @@ function firstMismatch(hello: Hello, expected: Expectation): string | null {
       return `${
         differs("cluster id", { theirs: hello.clusterId, ours: clusterId })
       }. One of the two data directories belongs to another cluster: ` +
-        "start that node with the right one, or with an empty one";
+        "start that node with the right one, or move this one aside";
     }
   }
   if (hello.nodeId === identity.nodeId) {

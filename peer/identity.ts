@@ -363,11 +363,11 @@ export class KnownMembers {
     if (known === undefined) return null;
     if (known.incarnation !== incarnation) {
       return `${member} has a new data directory, so the votes and acknowledgements in its old one ` +
-        "are lost. Restore the old directory, or start the node with an empty one";
+        "are lost. Restore the old directory, or move the new one aside and start the node again";
     }
     if (known.position > position) {
       return `the data directory of ${member} is an older copy, so its latest votes and ` +
-        "acknowledgements are lost. Restore the latest copy, or start the node with an empty directory";
+        "acknowledgements are lost. Restore the latest copy, or move this one aside and start the node again";
     }
     return null;
   }

@@ -129,7 +129,8 @@ function writeBody(writer: Writer, message: Message): void {
       return writer.nonzero(2, message.readRound);
     case "heartbeatReply":
       writer.nonzero(1, message.readRound);
-      return writer.bool(2, message.diskFull ?? false);
+      writer.bool(2, message.diskFull ?? false);
+      return writer.bool(3, message.unfit ?? false);
     case "readIndex":
       return writer.nonzero(1, message.id);
     case "readIndexReply":
@@ -255,9 +256,15 @@ function readPlain(
     case "heartbeat":
       return { from, to, term, type, commit: first, readRound: second };
     case "heartbeatReply":
-      return second === 0
+      return second === 0 && !values[3]
         ? { from, to, term, type, readRound: first }
-        : { from, to, term, type, readRound: first, diskFull: true };
+        : {
+          ...head,
+          type,
+          readRound: first,
+          ...second !== 0 && { diskFull: true },
+          ...!!values[3] && { unfit: true },
+        };
     case "readIndex":
       return { from, to, term, type, id: first };
     case "readIndexReply":

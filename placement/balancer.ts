@@ -23,13 +23,18 @@ import { addedConflicts } from "./placement.ts";
 import {
   amountsOn,
   type ClusterState,
+  LARGE_COPY_BYTES,
   leadershipAmounts,
   PlannedCluster,
   type PlannedGroup,
   type PlannedNode,
 } from "./planned_cluster.ts";
 import type { Evenness } from "./node_usage.ts";
-import { type RepairReason, repairReplicas } from "./replica_repair.ts";
+import {
+  type RepairLimits,
+  type RepairReason,
+  repairReplicas,
+} from "./replica_repair.ts";
 
 export type Decision =
   | {
@@ -45,14 +50,14 @@ export type Decision =
     readonly target: HostId;
   };
 
-export interface BalancerOptions {
+export interface BalancerOptions extends RepairLimits {
   /** A node that is down for longer loses its replicas. */
   readonly replaceAfterMs: number;
   /** Nodes must have had too much or too little for this long. */
   readonly unevenMs: number;
   /** How long a group isn't balanced again. */
   readonly restMs: number;
-  /** Replicas that are copied at the same time. Balancing uses at most half of them. */
+  /** Balancing isn't urgent: it waits while this many replicas are being copied. */
   readonly copiesMax: number;
   /** The same, to one node. */
   readonly copiesPerNodeMax: number;
@@ -62,7 +67,9 @@ export const BALANCER_DEFAULTS: BalancerOptions = {
   replaceAfterMs: 300_000,
   unevenMs: 20_000,
   restMs: 30_000,
-  copiesMax: 32,
+  repairBytesMax: 32 * LARGE_COPY_BYTES,
+  repairBytesPerNodeMax: 2 * LARGE_COPY_BYTES,
+  copiesMax: 16,
   copiesPerNodeMax: 2,
 };
 
@@ -180,7 +187,7 @@ export class Balancer {
       return { type: "transferLeadership", group, target: to.host };
     }
     const { copiesMax, copiesPerNodeMax } = this.#options;
-    if (cluster.copies >= copiesMax / 2) return "later";
+    if (cluster.copies >= copiesMax) return "later";
     const isReady = ({ incoming }: PlannedNode) => incoming < copiesPerNodeMax;
     const nodes = emptiestFirst(cluster);
     const isEmpty = nodes.indexOf(node) < nodes.length / 2;

@@ -6,6 +6,7 @@
  */
 
 import { assert } from "../base/errors.ts";
+import { MIB } from "../base/limits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { HostId } from "../store/catalogue.ts";
 import {
@@ -15,6 +16,11 @@ import {
   Evenness,
 } from "./node_usage.ts";
 import type { NodeLocation } from "./placement.ts";
+
+/** What a copy counts at least: it also costs files, syncs and membership changes. */
+const SMALL_COPY_BYTES = MIB;
+/** What it counts at most, so that one huge replica doesn't hold up all other repairs. */
+export const LARGE_COPY_BYTES = 32 * MIB;
 
 export interface ClusterState {
   /** Log time. */
@@ -38,6 +44,8 @@ export interface PlannedNode extends NodeLocation {
   readonly groups: PlannedGroup[];
   /** Replicas that are being copied to this node. */
   incoming: number;
+  /** What they count against the limits, see {@linkcode copyBytesOf}. */
+  incomingBytes: number;
 }
 
 /** A group with its nodes. */
@@ -64,6 +72,7 @@ export class PlannedCluster {
   readonly evenness: Evenness;
   /** Replicas that are being copied. */
   copies = 0;
+  copyBytes = 0;
 
   constructor(
     { nodes, groups, timeMs }: ClusterState,
@@ -80,6 +89,7 @@ export class PlannedCluster {
         amounts: [0, 0, 0, 0],
         groups: [],
         incoming: 0,
+        incomingBytes: 0,
       };
       return [host, planned];
     }));
@@ -113,9 +123,15 @@ export class PlannedCluster {
   #countCopy({ group, replicas }: PlannedGroup): void {
     for (const node of replicas) {
       if (!node.isUp || group.voters.includes(node.host)) continue;
-      node.incoming++;
-      this.copies++;
+      this.#addCopy(group, node);
     }
+  }
+
+  #addCopy(group: BalancerGroup, node: PlannedNode): void {
+    node.incoming++;
+    node.incomingBytes += copyBytesOf(group);
+    this.copies++;
+    this.copyBytes += copyBytesOf(group);
   }
 
   /**
@@ -134,8 +150,7 @@ export class PlannedCluster {
     if (old !== undefined) remove(old, moved);
     if (to !== null) {
       add(to, moved);
-      to.incoming++;
-      this.copies++;
+      this.#addCopy(group, to);
     }
     planned.isFixed = true;
     const hosts = group.hosts.filter((host) => host !== from);
@@ -168,6 +183,12 @@ export function amountsOn(
 /** What a group's leader costs its node more than a follower. */
 export function leadershipAmounts({ group }: PlannedGroup): Amounts {
   return [group.leaderLoad - group.followerLoad, 0, 0, 1];
+}
+
+/** A group whose size hasn't been reported yet may be large. */
+function copyBytesOf({ bytes }: BalancerGroup): number {
+  if (bytes === 0) return LARGE_COPY_BYTES;
+  return Math.min(Math.max(bytes, SMALL_COPY_BYTES), LARGE_COPY_BYTES);
 }
 
 /** Compares the hosts of two sets of replicas. */

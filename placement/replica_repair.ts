@@ -32,10 +32,10 @@ export interface Repair {
 }
 
 export interface RepairLimits {
-  /** Replicas that are copied at the same time. */
-  readonly copiesMax: number;
+  /** No further repair starts while this much is being copied. */
+  readonly repairBytesMax: number;
   /** The same, to one node. */
-  readonly copiesPerNodeMax: number;
+  readonly repairBytesPerNodeMax: number;
 }
 
 /** A replica that must be replaced, added (`from` is null) or removed. */
@@ -57,10 +57,10 @@ export function repairReplicas(
   for (const { planned, reason, from } of needs) {
     const { group } = planned;
     const isSurplus = group.hosts.length > group.replicasWanted;
-    if (!isSurplus && cluster.copies >= limits.copiesMax) break;
+    if (!isSurplus && cluster.copyBytes >= limits.repairBytesMax) break;
     const to = isSurplus ? null : chooseTarget(cluster, {
       ...{ planned, from, reason },
-      copiesPerNodeMax: limits.copiesPerNodeMax,
+      repairBytesPerNodeMax: limits.repairBytesPerNodeMax,
     });
     if (to === null && !isSurplus) continue;
     const hosts = cluster.replace(planned, { from, to });
@@ -154,15 +154,16 @@ function hasMajority(
   { group: { voters } }: PlannedGroup,
 ): boolean {
   const up = voters.filter((host) => nodes.get(host)?.isUp === true).length;
-  return up * 2 > voters.length;
+  // The hosts of a node that has lost its disk again and again have held the same seat.
+  return up * 2 > new Set(voters.map(nodeOfMember)).size;
 }
 
 /** The best node for a new replica, or null if there is none or it has enough to do. */
 function chooseTarget(
   { available, evenness }: PlannedCluster,
-  { planned, from, reason, copiesPerNodeMax }:
+  { planned, from, reason, repairBytesPerNodeMax }:
     & Need
-    & Pick<RepairLimits, "copiesPerNodeMax">,
+    & Pick<RepairLimits, "repairBytesPerNodeMax">,
 ): PlannedNode | null {
   const { group, replicas } = planned;
   const others = replicas.filter(({ host }) => host !== from);
@@ -170,7 +171,8 @@ function chooseTarget(
   const taken = group.hosts.filter((host) => host !== from).map(nodeOfMember);
   const added = amountsOn(undefined, planned);
   const oldNode = from === null ? null : nodeOfMember(from);
-  const isReady = ({ incoming }: PlannedNode) => incoming < copiesPerNodeMax;
+  const isReady = ({ incomingBytes }: PlannedNode) =>
+    incomingBytes < repairBytesPerNodeMax;
   const cost = (node: PlannedNode): number => {
     // The node that the move should have emptied still has the data.
     if (group.voters.includes(node.host)) return -2;

@@ -167,6 +167,8 @@ export type Message =
       readonly readRound: number;
       /** The follower's disk is nearly full. If most are, the leader refuses writes. */
       readonly diskFull?: true;
+      /** The follower should not become the leader (`group/leadership.ts`). */
+      readonly unfit?: true;
     }
     | {
       /** Candidate to voter. In a pre-vote, `term` is the one the candidate would campaign in. */
@@ -271,11 +273,15 @@ export type Message =
     }
     | {
       /**
-       * Any node to the leader of `default`: what the groups that it leads have to do. Handled by the
-       * node.
+       * Any node to any other: the state of its replicas. The leader of `default` also gets the load of
+       * the groups that the node leads. Handled by the node.
        */
       readonly type: "load";
       readonly isDiskFull: boolean;
+      /** The epoch of the sender's catalogue; 0 from versions without `notVoting`. */
+      readonly epoch: number;
+      /** The groups in which the sender should have a voting replica, but hasn't. */
+      readonly notVoting: readonly string[];
       readonly groups: readonly {
         readonly group: string;
         /** Per second, like the reads, of which only those by clients of this node count. */

@@ -31,6 +31,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "moves a database while clients use it: --keys 1000000 --clients 64",
       "run tests/torture/move.ts",
     ],
+    rollout: [
+      "replaces all disks one by one, under load: --runs 10 --shards 64 --nodes 3",
+      "run tests/torture/rollout.ts",
+    ],
     scale: [
       "watches while leaders die, imports and lists: --changes 100000 --keys 1000000",
       "run tests/torture/scale.ts",

@@ -5,7 +5,7 @@
  */
 
 import { MetricsText } from "../base/metrics.ts";
-import type { Readiness } from "../node/readiness.ts";
+import type { Readiness } from "../base/readiness.ts";
 import type { HttpResponse, Route } from "./http_routes.ts";
 
 export interface MonitoringOptions {
@@ -16,13 +16,16 @@ export interface MonitoringOptions {
 /** The version of etcd whose API dkv serves. */
 const ETCD_VERSION = "3.5.0";
 
-/** Serves `/health`, `/metrics` and `/version`. */
+/** Serves `/health`, `/livez`, `/readyz`, `/metrics` and `/version`. */
 export function monitoringRoute(options: MonitoringOptions): Route {
   const pages: Readonly<Record<string, () => HttpResponse>> = {
     "/health": () => {
       const { isReady, reason } = options.health.readiness;
       return json(isReady ? 200 : 503, { health: String(isReady), reason });
     },
+    // A restart helps with nothing that a node can report: after a fatal error, it exits by itself.
+    "/livez": () => probe({ ...options.health.readiness, isReady: true }),
+    "/readyz": () => probe(options.health.readiness),
     "/metrics": () => {
       const text = new MetricsText();
       options.writeMetrics(text);
@@ -36,6 +39,12 @@ export function monitoringRoute(options: MonitoringOptions): Route {
     if (respond === undefined || method !== "GET") return null;
     return { name: path.slice(1), bytesMax: 0, hasPriority: true, respond };
   };
+}
+
+/** `ok` or `not ready`, and the reason in a second line if there is one. */
+function probe({ isReady, reason }: Readiness): HttpResponse {
+  const text = `${isReady ? "ok" : "not ready"}\n${reason && `${reason}\n`}`;
+  return page(isReady ? 200 : 503, { type: "text/plain; charset=utf-8", text });
 }
 
 function json(status: number, value: Record<string, string>): HttpResponse {

@@ -76,6 +76,14 @@ export class Admission {
       const text = "The node is stopping, or no longer has this database";
       return errorResult("SHUTTING_DOWN", text);
     }
+    const { divergence } = this.#group;
+    // The status of the node must stay visible.
+    if (
+      divergence !== null && access.type !== "look" &&
+      access.type !== "administer"
+    ) {
+      return errorResult(divergence.code, divergence.message);
+    }
     const { database, isExposed, users: known } = this.#options;
     const { tokenSecret } = known?.directory ?? this.#group.store.users;
     const isUnprotected = isExposed &&

@@ -19,7 +19,7 @@ import {
   type HostId,
   type Replica,
 } from "../store/catalogue.ts";
-import type { Readiness } from "../node/readiness.ts";
+import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
 import { printable } from "../group/validate.ts";
 import type { CallLimits } from "../base/call.ts";
@@ -166,6 +166,11 @@ export class DatabaseRouter {
     const group = groupOf(name, this.#options.catalogue());
     if (typeof group !== "string") return null;
     const service = this.#services.get(group);
+    if (service?.isDiverged) {
+      const { leader, isLeader } = service;
+      const isNew = leader !== "" && !isLeader && !hop?.via.includes(leader);
+      return isNew ? this.#target(leader, { group, hop }) : null;
+    }
     if (hop !== null && service?.isVoter) return null;
     if (hop === null && service?.isDiskExhausted()) {
       return this.proxyToLeader(group);

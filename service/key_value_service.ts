@@ -187,6 +187,11 @@ export class KeyValueService {
     return this.#group.core.role === "leader";
   }
 
+  /** True if this replica is known to have wrong data, and so serves no requests. */
+  get isDiverged(): boolean {
+    return this.#group.stateCheck.isDiverged;
+  }
+
   /** False while a new replica copies the data. */
   get isVoter(): boolean {
     return this.#group.configuration.voters.includes(this.#group.member);

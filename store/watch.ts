@@ -398,7 +398,7 @@ export class Watchers {
     const ticksMax = LEADERLESS_TIMEOUTS_MAX * this.#limits.electionTicksMin;
     if (this.#leaderlessTicks !== ticksMax) return;
     const text = "Node has no leader and does not receive changes";
-    this.#cancelAll(new DkvError("NO_LEADER", text));
+    this.cancelAll(new DkvError("NO_LEADER", text));
   }
 
   #reportProgress(): void {
@@ -427,10 +427,11 @@ export class Watchers {
   /** Ends all watches and rejects new ones. */
   close(): void {
     this.#isClosed = true;
-    this.#cancelAll(shuttingDown());
+    this.cancelAll(shuttingDown());
   }
 
-  #cancelAll(error: DkvError): void {
+  /** Ends all watches with this error. */
+  cancelAll(error: DkvError): void {
     for (const watcher of this.#all()) {
       if (watcher.state === "ended") continue;
       this.#remove(watcher);

@@ -79,7 +79,7 @@ const PURE_AREAS: readonly string[] = [
 ];
 const PURE_MODULES: readonly string[] = [
   "base/errors.ts",
-  "node/readiness.ts",
+  "node/health.ts",
   "server/http1_chunks.ts",
   "server/http1_connection.ts",
   "server/http1_head.ts",

@@ -160,13 +160,17 @@ const CASES: readonly [readonly Node[], boolean, string][] = [
   [
     [UP, { notReady: "", warning: "different data" }, {}],
     false,
-    "different data",
+    "node2: different data",
   ],
 ];
 
 Deno.test("cluster summary: says how many nodes can be lost", () => {
   for (const [nodes, acceptsWrites, text] of CASES) {
-    assertEquals(summaryOf(rowsOf(nodes)), { acceptsWrites, text });
+    assertEquals(summaryOf(rowsOf(nodes)), {
+      acceptsWrites,
+      text,
+      ...text.startsWith("survives") && { mayStopNode: true },
+    });
   }
   assertEquals(summaryOf([{ address: "a", error: "gone" }]), null);
 });

@@ -478,20 +478,51 @@ Deno.test("group: the leader refuses writes if the disks of most voters are full
   assertEquals(outcomes(), ["done", "done"]);
 });
 
-Deno.test("group: a leader with a full disk steps down, but not repeatedly", () => {
-  const { world, leader } = elected();
-  world.full.add(leader.member);
-  world.tickUntil(() => world.leader.member !== leader.member);
-  // The other disks may be full too, so it keeps leading when it is elected again.
-  world.leader.transferLeadership(leader.member);
-  world.tickUntil(() => world.leader === leader);
+Deno.test("group: a leader with a full disk steps down, but only for a replica with space", () => {
+  const { world, leader, follower } = elected();
+  for (const member of MEMBERS) world.full.add(member);
   world.tick(100);
-  assertEquals(world.leader.member, leader.member);
+  const { term } = world.leader.core;
+  world.tick(1000);
+  assertEquals([world.leader, leader.core.term], [leader, term]);
+  world.full.delete(follower.member);
+  world.tickUntil(() => world.leader === follower);
+});
+
+Deno.test("group: the preferred replica leads only if it is fit, and ever later if it keeps failing", () => {
+  const { world, leader, follower } = elected();
+  const transfersIn = (ticks: number) => {
+    let transfers = 0;
+    for (let tick = 0; tick < ticks; tick++) {
+      leader.leadership.prefer(follower.member);
+      world.tick();
+      if (world.leader === leader) continue;
+      transfers++;
+      follower.transferLeadership(leader.member);
+      world.tickUntil(() => world.leader === leader);
+    }
+    return transfers;
+  };
+  world.full.add(follower.member);
+  assertEquals(transfersIn(200), 0);
   world.full.clear();
-  world.tick(20);
-  world.full.add(leader.member);
-  world.tick(20);
-  assert(world.leader.member !== leader.member);
+  assertEquals(transfersIn(2000), 3);
+});
+
+Deno.test("group: two replicas that differ notice it before they quiesce, and only the leader serves", () => {
+  const world = new World({}, ["a", "b", "a"], { mayQuiesce: true });
+  world.dead.add("n3");
+  const leader = world.elect();
+  world.tickUntil(() => leader.quiescence.isQuiescent);
+  const both = [leader, ...world.followers];
+  assertEquals(both.map(({ stateCheck }) => stateCheck.verdict), [
+    "undecided",
+    "undecided",
+  ]);
+  assertEquals(both.map(({ divergence }) => divergence?.code), [
+    undefined,
+    "NO_LEADER",
+  ]);
 });
 
 Deno.test("group: writes and reads end at their deadline", () => {

@@ -401,6 +401,30 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     });
   }
 
+  /** Fetches a monitoring page of a node, such as `/readyz`. Not with `secure`. */
+  async page(
+    id: string,
+    path: string,
+  ): Promise<{ status: number; text: string }> {
+    const response = await fetch(`http://${this.address(id)}${path}`);
+    return { status: response.status, text: await response.text() };
+  }
+
+  /** The value of a metric without labels; NaN if the node doesn't export it. */
+  async metric(id: string, name: string): Promise<number> {
+    const { text } = await this.page(id, "/metrics");
+    return Number(text.match(new RegExp(`^${name} (.*)$`, "m"))?.[1]);
+  }
+
+  /** Waits until the health check of a node passes. */
+  async ready(id: string): Promise<void> {
+    await eventually(`${id} is ready`, async () => {
+      const { status, text } = await this.page(id, "/health");
+      assert(status === 200, text);
+      return true;
+    }, START_MS_MAX);
+  }
+
   /** All nodes except the leader. */
   async followers(): Promise<string[]> {
     const leader = await this.leader();

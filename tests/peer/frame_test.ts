@@ -111,11 +111,21 @@ const MESSAGES: readonly Message[] = [
   { ...HEAD, type: "timeoutNow" },
   { ...HEAD, type: "stateHash", index: 9, hash: 2 ** 53 - 1 },
   { ...HEAD, type: "sleep", index: 2 ** 40 },
-  { ...HEAD, type: "load", isDiskFull: false, groups: [] },
+  {
+    ...HEAD,
+    type: "load",
+    isDiskFull: false,
+    groups: [],
+    epoch: 0,
+    notVoting: [],
+  },
+  { ...HEAD, type: "heartbeatReply", readRound: 1, unfit: true },
   {
     ...HEAD,
     type: "load",
     isDiskFull: true,
+    epoch: 7,
+    notVoting: ["g3", "g4"],
     groups: [
       { group: "g1", writes: 0, reads: 7, bytes: 2 ** 40, voters: [] },
       {
@@ -227,6 +237,7 @@ const REPORTS: readonly Report[] = [
     learners: ["node2/i3"],
     configurationIndex: 5,
     hasLeader: true,
+    joinRefusal: "orders needs it",
     position: 2 ** 33,
   },
   {
@@ -236,6 +247,7 @@ const REPORTS: readonly Report[] = [
     learners: [],
     configurationIndex: 0,
     hasLeader: false,
+    joinRefusal: "",
     position: 0,
   },
 ];

@@ -1,4 +1,5 @@
 import { assert, assertEquals } from "@std/assert";
+import { MIB } from "../../base/limits.ts";
 import { Balancer } from "../../placement/balancer.ts";
 import { placeNewGroups } from "../../placement/new_groups.ts";
 import { ModelCluster, type ModelOptions, spread } from "../balance/cluster.ts";
@@ -184,10 +185,25 @@ Deno.test("balancer: a node that has lost its disk is replaced at once", () => {
   for (const [host, count] of others) assertEquals(now.get(host), count);
 });
 
+Deno.test("balancer: many small replicas are repaired at once, but only two large ones", () => {
+  for (
+    const [bytes, copies] of [[65_536, 64], [8 * MIB, 8], [900 * MIB, 2], [
+      0,
+      2,
+    ]] as const
+  ) {
+    const cluster = clusterOf({ nodes: 3, groups: 0 });
+    addDatabase(cluster, { groups: 64, bytes });
+    cluster.nodes.delete("node2");
+    cluster.addNode({ host: "node2/7f3a" });
+    assertEquals(cluster.step().length, copies, `${bytes} bytes`);
+  }
+});
+
 Deno.test("balancer: lost replicas are replaced before a node is drained", () => {
   const cluster = clusterOf({
     ...{ nodes: 7, groups: 60 },
-    balancer: { copiesMax: 2 },
+    balancer: { repairBytesMax: 2 * MIB },
   });
   cluster.nodes.get("node1")!.isDraining = true;
   cluster.nodes.delete("node2");
@@ -202,7 +218,7 @@ Deno.test("balancer: lost replicas are replaced before a node is drained", () =>
 Deno.test("balancer: copies that balance leave room for repairs", () => {
   const cluster = clusterOf({
     ...{ nodes: 6, groups: 60, load: 3 },
-    balancer: { copiesMax: 4 },
+    balancer: { copiesMax: 2 },
   });
   for (const host of ["node7", "node8", "node9"]) cluster.addNode({ host });
   let copiesMax = 0;
@@ -239,7 +255,7 @@ Deno.test("balancer: a transfer that fails is not tried again at once", () => {
 Deno.test("balancer: repairs come before moves that balance", () => {
   const cluster = clusterOf({
     ...{ nodes: 6, groups: 60, load: 3 },
-    balancer: { copiesMax: 4 },
+    balancer: { copiesMax: 2, repairBytesMax: 4 * MIB },
   });
   cluster.stopNode("node1");
   cluster.run(270_000);

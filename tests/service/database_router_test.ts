@@ -6,7 +6,7 @@ import {
   DatabaseRouter,
   type ProxyTarget,
 } from "../../service/database_router.ts";
-import type { Readiness } from "../../node/readiness.ts";
+import type { Readiness } from "../../base/readiness.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import type {
   CatalogueReader,
