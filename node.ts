@@ -5,6 +5,8 @@
  * @module
  */
 
+import { ReadQueue } from "./service/read_queue.ts";
+import { NodeResources } from "./base/resources.ts";
 import { SYSTEM_CLOCK } from "./base/clock.ts";
 import { Scheduler } from "./base/scheduler.ts";
 import { type Config, foundersOf, isLocal, nodeOf } from "./base/config.ts";
@@ -148,6 +150,7 @@ export class Node {
     });
     this.#known = new KnownMembers(directory);
     this.#server = new GrpcServer({
+      resources: new NodeResources(this.#scheduler),
       priority: PEER_SERVICE,
       readable: directory,
       tls: this.#certificate,
@@ -425,6 +428,7 @@ export class Node {
       state: () => member.clusterState,
       denoKvDatabases: config.denoKv.databases.map(({ name }) => name),
     });
+    const reads = new ReadQueue(this.#server.resources);
     const router = new DatabaseRouter({
       nodeId: id,
       requestTimeoutMs: config.settings.requestTimeoutMs,
@@ -441,7 +445,7 @@ export class Node {
         users: group.id === DEFAULT ? null : member.users,
         bytes: () => disk.rows.usedBytes,
         isDiskExhausted: () => disk.exhausted,
-        load: this.#server.load,
+        reads,
       });
       router.add(group.id, service);
     };

@@ -16,7 +16,6 @@ import {
   type PutOperation,
   type Request,
   type StoredEntry,
-  type TransactRequest,
 } from "./store/command.ts";
 import {
   type Administration,
@@ -50,7 +49,6 @@ import {
 } from "./store/sessions.ts";
 import {
   applyTransaction,
-  onlyReads,
   responseBytes,
   responseTooLarge,
   type TransactionStore,
@@ -513,12 +511,6 @@ export class Store {
   /** Whether a key exists now. Doesn't read the disk. */
   has(key: Key): boolean {
     return (this.#mvcc.record(key)?.version ?? 0) > 0;
-  }
-
-  /** Runs a read-only transaction on the current state, without a log entry. */
-  query(request: TransactRequest): Result {
-    assert(onlyReads(request), "A query must not write");
-    return applyTransaction(request, this.#transactionStore);
   }
 
   /** Reads one page of a range. Throws like {@linkcode Store.get}. */

@@ -39,6 +39,11 @@ export class Budget {
     return this.#used;
   }
 
+  /** True if more than the limit has been charged to this budget. */
+  get isExceeded(): boolean {
+    return this.#used > this.limit;
+  }
+
   /** How many wait because this budget has no room. */
   get waiting(): number {
     return this.#waiters.size;
@@ -67,6 +72,17 @@ export class Budget {
     if (full === null) return;
     const text = `Too many ${what}: ${full.#used}, at most ${full.limit}`;
     throw new DkvError("OVERLOADED", text);
+  }
+
+  /** Holds one slot until `run` has settled. Rejects like {@linkcode check} if none is free. */
+  async hold<T>(what: string, run: () => T | Promise<T>): Promise<T> {
+    this.check(1, what);
+    this.charge(1);
+    try {
+      return await run();
+    } finally {
+      this.release(1);
+    }
   }
 
   /** Takes `amount` if there is room and nobody waits for it. */

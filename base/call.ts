@@ -4,12 +4,13 @@
  * @module
  */
 
+import type { OutputBudgets } from "./resources.ts";
 /** The call of a client that a read is for. */
 export interface CallHandle {
   /** True if the client doesn't need the result any more. */
   readonly cancelled: boolean;
   /** What the client has not read yet of all responses on its connection; undefined if unknown. */
-  readonly unsentBytes?: number;
+  readonly output?: OutputBudgets;
   /** The address of the client, with its port. */
   getPeer?(): string;
 }

@@ -110,6 +110,8 @@ export const LIMITS = {
    * above half of it, reads of ranges.
    */
   unsentBytesMax: 64 * MIB,
+  /** A connection may leave this much unread before its next reads wait. */
+  connectionUnsentBytesMax: 8 * MIB,
   /** Compressed requests of all clients of a node, after decompression. */
   inflatedBytesPerSecond: 128 * MIB,
   /** Fields of one protobuf message, without those of nested ones. Each element of a list counts. */
@@ -121,16 +123,12 @@ export const LIMITS = {
   /** The same for `Pipeline`: the client sends up to 128 KiB of operations, and then one more. */
   pipelineElementsMax: 48_000,
   pipelineFieldsMax: 250_000,
-  /** After decoding requests for this long, a node does its other work first. */
-  decodeTurnMs: 20,
-  /** The share of a node's time for all connections without a valid login. */
-  strangerTimePercent: 10,
-  /** A larger message on such a connection is refused without decoding it. */
-  strangerMessageBytesMax: 16 * KIB,
+  /** A larger message on a connection without a valid login is refused without decoding it. */
+  unauthenticatedMessageBytesMax: 16 * KIB,
   /** The node closes such a connection above this backlog, which exceeds the HTTP/2 window and a body. */
-  strangerInputBytesMax: 9 * MIB,
+  unauthenticatedInputBytesMax: 9 * MIB,
   /** Unread responses on all such connections. They don't count for `unsentBytesMax`. */
-  strangerUnsentBytesMax: 8 * MIB,
+  unauthenticatedUnsentBytesMax: 8 * MIB,
   /** Requests on a stream whose client is behind: enough to create and cancel all of its watches. */
   unreadRequestsMax: 20_000,
   /** The same for reflection, whose responses are whole `.proto` files. */
@@ -158,7 +156,7 @@ export const LIMITS = {
   /** Unacknowledged append messages to one follower. */
   inflightMessagesMax: 256,
   inflightBytesMax: 8 * MIB,
-  /** Entries applied in one turn, so that a node that catches up still responds. */
+  /** Committed entries that a replica reads from its log at a time, to apply them. */
   applyBytesMax: 4 * MIB,
   /** The log on disk. A follower that needs older entries receives a snapshot. */
   logBytesMax: 256 * MIB,

@@ -66,9 +66,13 @@ export class Writer {
   /** Where the next byte goes. */
   #at = 0;
 
-  /** Discards everything written since the last `finish`, such as a message that threw halfway. */
-  reset(): void {
+  /**
+   * Discards everything written since the last `finish`, such as a message that threw halfway. Knowing
+   * about how large the next message is saves copies.
+   */
+  reset(expectedBytes = 0): void {
     this.#at = this.#start;
+    this.#reserve(expectedBytes);
   }
 
   /** Returns the message. Its bytes never change afterwards. */
@@ -167,6 +171,13 @@ export class Writer {
   /** Like {@linkcode Writer.string}, but leaves out "", the default of proto3. */
   nonempty(field: number, value: string): void {
     if (value !== "") this.string(field, value);
+  }
+
+  /** Begins a nested message whose body of `length` bytes is sent separately. */
+  head(field: number, length: number): void {
+    this.#reserve(20);
+    this.#small(field << 3 | BYTES);
+    this.#small(length);
   }
 
   /** Copies fields that are already encoded. */

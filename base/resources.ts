@@ -4,8 +4,62 @@
  * @module
  */
 
+import { TokenBucket } from "./token_bucket.ts";
+import { SYSTEM_CLOCK } from "./clock.ts";
+import { Scheduler } from "./scheduler.ts";
 import { Budget } from "./budget.ts";
 import { LIMITS } from "./limits.ts";
+
+/** The parts of the node's budgets with the same names that one connection may take. */
+export interface OutputBudgets {
+  readonly unsentBytes: Budget;
+  readonly largeBytes: Budget;
+}
+
+/**
+ * What the calls of clients use.
+ *
+ * ```text
+ *   requestBytes ──────────────────── connection
+ *   unsentBytes ── unsentRangeBytes ── connection
+ *   largeBytes ────────────────────── connection
+ * ```
+ */
+export class NodeResources {
+  readonly scheduler: Scheduler;
+  /** The requests of open calls. */
+  readonly requestBytes = new Budget(LIMITS.requestBytesMax);
+  /** Responses that clients have not read yet, and results that wait for them. */
+  readonly unsentBytes = new Budget(LIMITS.unsentBytesMax);
+  /** The same bytes with a lower limit, so that reads of ranges leave room for reads of one key. */
+  readonly unsentRangeBytes = this.unsentBytes.child(LIMITS.unsentBytesMax / 2);
+  /** One large read, and the unread responses to earlier ones. Small reads never wait for these. */
+  readonly largeBytes = new Budget(
+    LIMITS.rangeBytesMax + LIMITS.unsentBytesMax / 2,
+  );
+  /** Unread responses to unauthenticated clients. Users never wait for these. */
+  readonly unauthenticatedBytes = new Budget(
+    LIMITS.unauthenticatedUnsentBytesMax,
+  );
+  /** Compressed requests, after decompression. */
+  readonly inflatedBytes: TokenBucket;
+
+  constructor(scheduler = new Scheduler(SYSTEM_CLOCK)) {
+    this.scheduler = scheduler;
+    this.inflatedBytes = new TokenBucket(scheduler.clock, {
+      perSecond: LIMITS.inflatedBytesPerSecond,
+    });
+  }
+
+  /** The budgets for a new connection. */
+  newOutput(): OutputBudgets {
+    const { connectionUnsentBytesMax: bytesMax, rangeBytesMax } = LIMITS;
+    return {
+      unsentBytes: this.unsentRangeBytes.child(bytesMax),
+      largeBytes: this.largeBytes.child(rangeBytesMax + bytesMax),
+    };
+  }
+}
 
 /** A node admits as much as so many databases at their limits, so that one can't block the others. */
 const FULL_DATABASES_MAX = 2;

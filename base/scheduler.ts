@@ -16,6 +16,9 @@ import type { Cancel, Clock } from "./clock.ts";
 /** Does a part of a job, ideally in a millisecond or less. Returns true if there is more to do. */
 export type Step = () => boolean;
 
+/** A job as a generator, which yields between its steps. */
+export type Steps<T> = Generator<void, T, void>;
+
 interface Policy {
   /** No step begins after this much work without a pause. */
   readonly sliceMs: number;

@@ -41,7 +41,6 @@ import {
   readWatch,
   type WireMutation,
   writeAtomicWrite,
-  writeSnapshotRead,
 } from "./messages.ts";
 import { entryKey, entryPrefixLength } from "../store/denokv_keys.ts";
 import {
@@ -52,7 +51,7 @@ import {
   toVersionstamp,
 } from "../store/denokv_value.ts";
 import { proxy } from "./proxy.ts";
-import { SnapshotReads } from "./snapshot_reads.ts";
+import { snapshotRead } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
 import type {
   AtomicWriteRequest,
@@ -105,14 +104,12 @@ export class KvConnect {
   readonly #limits: DenoKvLimits;
   readonly #databases: Databases;
   readonly #sweeper: ExpirySweeper;
-  readonly #reads: SnapshotReads;
 
   /** @throws {DkvError} CONFIG_INVALID if a token file cannot be read. */
   constructor(options: KvConnectOptions) {
     this.#options = options;
     this.#limits = options.config.denoKv.limits;
     this.#databases = new Databases(options.config);
-    this.#reads = new SnapshotReads(options.router.serviceOf(DEFAULT).load);
     this.#sweeper = new ExpirySweeper({
       databases: () => this.#led(),
       onError: (error) => void toError(error, options),
@@ -285,14 +282,14 @@ export class KvConnect {
   ): Promise<HttpResponse> {
     const ranges = readSnapshotRead(body);
     this.#checkRanges(ranges);
-    const outputs = await this.#reads.read({
+    const pieces = await snapshotRead({
       service: this.#serviceOf(database),
       database: database.name,
       ranges,
       reader,
       caller,
     });
-    return protobuf(writeSnapshotRead(outputs));
+    return protobuf(pieces);
   }
 
   #checkRanges(ranges: readonly ReadRange[]): void {
@@ -569,6 +566,6 @@ function toExpiry(expireAtMs: number): number {
   throw new RequestError(400, `Invalid expiry time ${expireAtMs}`);
 }
 
-function protobuf(body: Uint8Array): HttpResponse {
+function protobuf(body: HttpResponse["body"]): HttpResponse {
   return { status: 200, type: "application/x-protobuf", body };
 }

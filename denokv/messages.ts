@@ -4,6 +4,7 @@
  * @module
  */
 
+import { lengthOf, type Pieces } from "../base/bytes.ts";
 import type { Key } from "../store/command.ts";
 import { type DenoKvValue, encodingNumber } from "../store/denokv_value.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -172,18 +173,22 @@ export function readWatch(data: Uint8Array): Key[] {
   return keys;
 }
 
-export function writeSnapshotRead(
-  ranges: readonly (readonly DenoKvEntry[])[],
-): Uint8Array {
+/** A piece of one range, for {@linkcode writeSnapshotRead}. */
+export function writeEntries(entries: readonly DenoKvEntry[]): Uint8Array {
   writer.reset();
-  for (const entries of ranges) {
-    const start = writer.open(1);
-    for (const entry of entries) writeEntry(1, entry);
-    writer.close(start);
-  }
+  for (const entry of entries) writeEntry(1, entry);
+  return writer.finish();
+}
+
+export function writeSnapshotRead(ranges: readonly Pieces[]): Pieces {
+  writer.reset();
+  const pieces = ranges.flatMap((range) => {
+    writer.head(1, lengthOf(range));
+    return [writer.finish(), ...range];
+  });
   writer.int64(4, 1);
   writer.int64(8, SUCCESS);
-  return writer.finish();
+  return [...pieces, writer.finish()];
 }
 
 function writeEntry(field: number, entry: DenoKvEntry): void {

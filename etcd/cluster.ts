@@ -9,7 +9,7 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { Wire } from "../grpc/handler.ts";
+import type { Wire } from "../server/call.ts";
 import { isAddress, isSameAddress } from "../base/address.ts";
 import { DkvError } from "../base/errors.ts";
 import { type EtcdContext, unaryHandlers } from "./handler.ts";

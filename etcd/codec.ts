@@ -7,10 +7,12 @@
  * @module
  */
 
+import { BYTES_PER_STEP, KEYS_PER_STEP } from "../store/range_read.ts";
+import type { Steps } from "../base/scheduler.ts";
+import type { Pieces } from "../base/bytes.ts";
 import { toBuffer } from "../base/buffer.ts";
 import type * as grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
-import { joinBytes } from "../base/bytes.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 import { finish, readOrNull } from "../grpc/codec.ts";
 import type { StoredEntry } from "../store/command.ts";
@@ -31,8 +33,8 @@ const largeWriter = new Writer();
 /** A `RangeResponse` message. */
 export type RangeResponse = {
   readonly header: EtcdHeader;
-  /** The results of {@linkcode encodeEntries}. */
-  readonly kvs: readonly Uint8Array[];
+  /** The result of {@linkcode encodeEntries}. */
+  readonly kvs: Pieces;
   readonly more: boolean;
   readonly count: number;
 };
@@ -60,7 +62,7 @@ export function withFastCodecs(
   if (Put) fast["Put"] = withPutCodec(Put);
   if (Range) {
     const encode = (response: unknown) =>
-      encodeRange(response as RangeResponse);
+      encodeRange(response as RangeResponse) as unknown as Buffer; // dkv's server takes pieces.
     fast["Range"] = { ...Range, responseSerialize: encode };
   }
   if (Watch) {
@@ -100,20 +102,30 @@ function writeHeader(writer: Writer, header: EtcdHeader): void {
 
 // ------------------------------------------------------------------ Range and Watch
 
-/** Encodes entries as the field `kvs` of a `RangeResponse`, which may consist of several pieces. */
-export function encodeEntries(entries: readonly StoredEntry[]): Uint8Array {
-  largeWriter.reset();
-  for (const entry of entries) writeEntry(2, entry);
-  return largeWriter.finish();
+/** Encodes entries as the field `kvs` of a `RangeResponse`. */
+export function* encodeEntries(entries: readonly StoredEntry[]): Steps<Pieces> {
+  const pieces: Uint8Array[] = [];
+  for (let start = 0, end = 0; start < entries.length; start = end) {
+    if (start > 0) yield;
+    const endMax = Math.min(entries.length, start + KEYS_PER_STEP);
+    let bytes = 0;
+    while (end < endMax && bytes < BYTES_PER_STEP) {
+      bytes += entryBytes(entries[end++]!);
+    }
+    largeWriter.reset(bytes);
+    for (let at = start; at < end; at++) writeEntry(2, entries[at]!);
+    pieces.push(largeWriter.finish());
+  }
+  return pieces;
 }
 
-function encodeRange({ header, kvs, more, count }: RangeResponse): Buffer {
+function encodeRange({ header, kvs, more, count }: RangeResponse): Pieces {
   writer.reset();
   writeHeader(writer, header);
   writer.bool(3, more);
   writer.nonzero(4, count);
   // The fields of a message can be in any order.
-  return toBuffer(joinBytes([writer.finish(), ...kvs]));
+  return [writer.finish(), ...kvs];
 }
 
 function encodeWatch(response: WatchResponse): Buffer {

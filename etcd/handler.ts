@@ -8,20 +8,19 @@
 import { createHash } from "node:crypto";
 import type { EventEmitter } from "node:events";
 import type * as grpc from "@grpc/grpc-js";
+import { InvalidRequest, type Wire } from "../server/call.ts";
 import {
   type AnyCall,
   type ApiOptions,
   contextOf,
   contextsByService,
   type Handler,
-  InvalidRequest,
   optionsOf,
   ResponseWriter,
   type ServerStream,
   toError,
   type UnaryContext,
   unaryHandler,
-  type Wire,
 } from "../grpc/handler.ts";
 import type { Config } from "../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";

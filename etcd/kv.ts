@@ -28,11 +28,6 @@ import {
 import { EtcdError } from "./errors.ts";
 import { encodeEntries, type RangeResponse } from "./codec.ts";
 import { type EtcdContext, unaryHandlers } from "./handler.ts";
-import { nextTurn } from "../base/next_turn.ts";
-import type { StoredEntry } from "../store/command.ts";
-
-/** Encoding so many entries takes about a millisecond. */
-const ENTRIES_PER_PIECE = 2000;
 
 /** The handlers of `etcdserverpb.KV`. */
 export function kvHandlers(
@@ -57,30 +52,18 @@ async function range(
   // As in etcd, a negative revision means the current one, except inside a transaction.
   const operation = toRangeOperation(wire);
   const revision = Math.max(0, operation.revision);
-  return await service.range({ ...operation, revision }, {
+  const read = await service.range({ ...operation, revision }, {
     ...options,
     serializable,
-    use: async (
-      { entries, more, count, revision },
-    ): Promise<RangeResponse> => ({
-      header: header(revision),
-      kvs: await encodeAll(entries),
-      more,
-      count,
-    }),
+    encode: encodeEntries,
   });
-}
-
-/** Encodes the entries of a response, and lets the node do other work in between. */
-async function encodeAll(
-  entries: readonly StoredEntry[],
-): Promise<Uint8Array[]> {
-  const pieces: Uint8Array[] = [];
-  for (let at = 0; at < entries.length; at += ENTRIES_PER_PIECE) {
-    if (at > 0) await nextTurn();
-    pieces.push(encodeEntries(entries.slice(at, at + ENTRIES_PER_PIECE)));
-  }
-  return pieces;
+  const { encoded: kvs, more, count } = read;
+  return {
+    header: header(read.revision),
+    kvs,
+    more,
+    count,
+  } satisfies RangeResponse;
 }
 
 async function put(

@@ -4,14 +4,10 @@
  * @module
  */
 
+import { type DuplexStream, InvalidRequest } from "../server/call.ts";
 import type { Caller } from "../store/caller.ts";
 import type * as grpc from "@grpc/grpc-js";
-import {
-  duplexHandler,
-  type DuplexStream,
-  InvalidRequest,
-  serveRenewals,
-} from "../grpc/handler.ts";
+import { duplexHandler, serveRenewals } from "../grpc/handler.ts";
 import { LIMITS } from "../base/limits.ts";
 import { fromKey, toLease } from "../grpc/convert.ts";
 import { DkvError } from "../base/errors.ts";

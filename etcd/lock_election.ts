@@ -17,8 +17,8 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
+import type { Wire } from "../server/call.ts";
 import type { Key, KeyRange, StoredEntry } from "../store/command.ts";
-import type { Wire } from "../grpc/handler.ts";
 import { fromKey, toKey } from "../grpc/convert.ts";
 import { assert } from "../base/errors.ts";
 import {

@@ -6,9 +6,9 @@
 
 import { createHash } from "node:crypto";
 import type * as grpc from "@grpc/grpc-js";
-import type { Wire } from "../grpc/handler.ts";
+import { Budget } from "../base/budget.ts";
+import type { Wire } from "../server/call.ts";
 import { LIMITS } from "../base/limits.ts";
-import { nextTurn } from "../base/next_turn.ts";
 import {
   type EtcdContext,
   type EtcdHandler,
@@ -19,7 +19,6 @@ import {
 } from "./handler.ts";
 import { EtcdError, type EtcdErrorName } from "./errors.ts";
 import type { CallOptions } from "../service/admission.ts";
-import { DkvError } from "../base/errors.ts";
 import { readPieces, removeSnapshot } from "../disk/snapshots.ts";
 
 /** The version of etcd whose API dkv serves. Clients look at the major and minor version. */
@@ -32,7 +31,7 @@ const SECTOR_BYTES = 512;
 export function maintenanceHandlers(
   context: EtcdContext,
 ): grpc.UntypedServiceImplementation {
-  const open = { snapshots: 0 };
+  const open = new Budget(SNAPSHOTS_MAX);
   return {
     ...unaryHandlers(context, {
       Alarm: only("read alarms", () => Promise.resolve({ alarms: [] })),
@@ -110,8 +109,6 @@ async function hashKv(
       digest.update(JSON.stringify([key, value.length, ...fixed]));
       digest.update(value);
     }
-    // There may be gigabytes of entries, so let the event loop run after each page.
-    await nextTurn();
   }
   const { compactRevision } = service.replica;
   return {
@@ -157,18 +154,15 @@ const SNAPSHOTS_MAX = 2;
 /** The database file, padded to whole sectors, and its SHA-256, which etcd's clients verify. */
 async function* snapshot(
   context: EtcdContext,
-  { call, open }: { call: StreamCall; open: { snapshots: number } },
+  { call, open }: { call: StreamCall; open: Budget },
 ): Responses {
   await context.admin.administer("read a snapshot", call);
-  if (open.snapshots >= SNAPSHOTS_MAX) {
-    const text = `Too many snapshots are being read: at most ${SNAPSHOTS_MAX}`;
-    throw new DkvError("OVERLOADED", text);
-  }
-  open.snapshots++;
+  open.check(1, "snapshots are being read");
+  open.charge(1);
   try {
     yield* readSnapshot(context, call.signal);
   } finally {
-    open.snapshots--;
+    open.release(1);
   }
 }
 

@@ -10,16 +10,12 @@
  * @module
  */
 
+import { type DuplexStream, InvalidRequest } from "../server/call.ts";
 import type { Caller } from "../store/caller.ts";
 import { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { KeyRange } from "../store/command.ts";
-import {
-  duplexHandler,
-  type DuplexStream,
-  InvalidRequest,
-  ResponseWriter,
-} from "../grpc/handler.ts";
+import { duplexHandler, ResponseWriter } from "../grpc/handler.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
@@ -137,7 +133,7 @@ class EtcdWatchStream {
     this.#writer = new ResponseWriter(
       call,
       () => context.service.resumeWatches(),
-      context.service.load,
+      context.service.reads.resources.unsentBytes,
     );
   }
 

@@ -6,11 +6,19 @@
  */
 
 import type { Buffer } from "node:buffer";
-import * as grpc from "@grpc/grpc-js";
+import type * as grpc from "@grpc/grpc-js";
+import type { Cancel } from "../base/clock.ts";
+import type { Budget } from "../base/budget.ts";
+import {
+  type DuplexStream,
+  InvalidRequest,
+  TOKEN_HEADER,
+  toStatus,
+  type Wire,
+} from "../server/call.ts";
 import type { Settings } from "../base/config.ts";
 import { LIMITS } from "../base/limits.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
-import { ERROR_TABLE } from "../base/error_table.ts";
 import { AssertionError, DkvError, hasCode } from "../base/errors.ts";
 import type { OperationStatistics } from "./operation_statistics.ts";
 import type { Credentials } from "../service/authentication.ts";
@@ -23,22 +31,10 @@ import { DEFAULT } from "../store/catalogue.ts";
 import type { AdminService } from "../service/admin_service.ts";
 import type { DatabaseRouter } from "../service/database_router.ts";
 
-// deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
-export type Wire = any;
 export type ServerStream = grpc.ServerWritableStream<Wire, Wire>;
-export type DuplexStream = grpc.ServerDuplexStream<Wire, Wire>;
 
 /** The node gives up this long before the client's deadline, so that its error still arrives. */
 const DEADLINE_MARGIN_MS = 30;
-
-/** The metadata with the token of a user, as in etcd. */
-export const TOKEN_HEADER = "token";
-
-/** The metadata with the name of the database; without it, a call is for `default`. */
-export const DATABASE_HEADER = "dkv-database";
-
-/** How often a stream checks whether the clients of the node have read enough. */
-const RETRY_MS = 100;
 
 /** What the handlers of every API need from the node. */
 export interface ApiOptions {
@@ -204,22 +200,22 @@ export function toReadOptions(
 export class ResponseWriter {
   readonly #call: ServerStream | DuplexStream;
   readonly #onRoom: () => void;
-  readonly #load: { readonly unsentBytes: number };
+  readonly #unsentBytes: Budget | undefined;
   #waiting: PromiseWithResolvers<void> | null = null;
-  #retry: ReturnType<typeof setTimeout> | undefined;
+  #cancelWait: Cancel | null = null;
 
   /**
-   * `onRoom` is called when a client that was behind has caught up. With `load`, there is also no
-   * room while the clients of the node have not read too much.
+   * `onRoom` is called when a client that was behind has caught up. With the node's `unsentBytes`, there
+   * is also no room while that budget is exceeded.
    */
   constructor(
     call: ServerStream | DuplexStream,
     onRoom: () => void = () => {},
-    load: { readonly unsentBytes: number } = { unsentBytes: 0 },
+    unsentBytes?: Budget,
   ) {
     this.#call = call;
     this.#onRoom = onRoom;
-    this.#load = load;
+    this.#unsentBytes = unsentBytes;
     const resume = () => {
       this.#waiting?.resolve();
       this.#waiting = null;
@@ -228,17 +224,20 @@ export class ResponseWriter {
       resume();
       onRoom();
     });
-    call.on("close", resume);
+    call.on("close", () => {
+      this.#cancelWait?.();
+      resume();
+    });
   }
 
   /** False while the client is behind. */
   get hasRoom(): boolean {
     if (this.#call.writableNeedDrain) return false;
-    if (this.#load.unsentBytes < LIMITS.unsentBytesMax) return true;
-    this.#retry ??= setTimeout(() => {
-      this.#retry = undefined;
+    if (!this.#unsentBytes?.isExceeded) return true;
+    this.#cancelWait ??= this.#unsentBytes.acquire(0, () => {
+      this.#cancelWait = null;
       this.#onRoom();
-    }, RETRY_MS);
+    });
     return false;
   }
 
@@ -289,18 +288,6 @@ export function serveRenewals<Request>(
   });
   call.on("end", () => void last.then(() => call.end()));
   call.on("error", () => {}); // The client is gone; its renewals still take effect.
-}
-
-/** Passed to handlers in place of a request that is too large or cannot be decoded. */
-export class InvalidRequest {
-  readonly error: DkvError;
-  /** The request, if it wasn't decoded only because its client has no valid login. */
-  readonly undecoded: Uint8Array | null;
-
-  constructor(error: DkvError, undecoded: Uint8Array | null = null) {
-    this.undecoded = undecoded;
-    this.error = error;
-  }
 }
 
 /**
@@ -403,17 +390,6 @@ export function toError(
       cause: error,
     },
   );
-}
-
-/** The gRPC status of an error, with its stable code in the trailer `dkv-code`. */
-export function toStatus(error: DkvError): grpc.ServiceError {
-  const metadata = new grpc.Metadata();
-  metadata.set("dkv-code", error.code);
-  return Object.assign(new Error(error.message), {
-    code: ERROR_TABLE[error.code].grpc as grpc.status,
-    details: error.message,
-    metadata,
-  });
 }
 
 /** An `Error` message, which reports an error inside a stream. */

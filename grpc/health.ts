@@ -8,12 +8,8 @@
  */
 
 import * as grpc from "@grpc/grpc-js";
-import {
-  InvalidRequest,
-  type ServerStream,
-  toStatus,
-  type Wire,
-} from "./handler.ts";
+import { InvalidRequest, toStatus, type Wire } from "../server/call.ts";
+import type { ServerStream } from "./handler.ts";
 import { LIMITS } from "../base/limits.ts";
 import HEALTH_PROTO from "../proto/health.proto" with { type: "text" };
 import { definitionsOf } from "./proto.ts";

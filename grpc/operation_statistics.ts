@@ -5,12 +5,12 @@
  * @module
  */
 
+import { BatchClock } from "../server/call_statistics.ts";
 import {
   Histogram,
   type MetricsText,
   REQUEST_BOUNDS_S,
 } from "../base/metrics.ts";
-import { BatchClock } from "../server/batch_clock.ts";
 
 export type OperationType = "get" | "put" | "delete" | "transact";
 

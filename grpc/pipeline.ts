@@ -14,6 +14,8 @@
  * @module
  */
 
+import type { NodeResources } from "../base/resources.ts";
+import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
 import type {
   DeleteOperation,
   Key,
@@ -47,12 +49,9 @@ import {
 } from "../store/result.ts";
 import {
   type Context,
-  type DuplexStream,
   fromError,
-  InvalidRequest,
   ResponseWriter,
   toReadOptions,
-  toStatus,
 } from "./handler.ts";
 import type { OperationType } from "./operation_statistics.ts";
 import type { WriteWaiter } from "../group/proposals.ts";
@@ -158,6 +157,7 @@ class PipelineStream {
   readonly caller: Caller;
   readonly #call: DuplexStream;
   readonly #context: Context;
+  readonly #resources: NodeResources;
   readonly #writer: ResponseWriter;
   /** Operations without a result, or whose result has not been sent. */
   #inFlight = 0;
@@ -179,6 +179,7 @@ class PipelineStream {
     this.caller = caller;
     this.#call = call;
     this.#context = context;
+    this.#resources = context.service.reads.resources;
     this.#writer = new ResponseWriter(call, () => this.#flush());
   }
 
@@ -401,9 +402,10 @@ class PipelineStream {
   }
 
   #nodeRefusal(): DkvError | null {
-    const { unsentBytes } = this.#context.service.load;
-    if (unsentBytes < LIMITS.unsentBytesMax) return null;
-    const text = `Clients have not read ${unsentBytes} bytes from this node`;
+    const { unsentBytes } = this.#resources;
+    if (!unsentBytes.isExceeded) return null;
+    const text =
+      `Clients have not read ${unsentBytes.used} bytes from this node`;
     return new DkvError("OVERLOADED", text);
   }
 
@@ -415,7 +417,7 @@ class PipelineStream {
   #addResult(result: PendingResult): void {
     if (this.#hasFailed || this.#isClosed) return;
     this.#inFlightBytes += result.bytes;
-    this.#context.service.load.unsentBytes += result.bytes;
+    this.#resources.unsentRangeBytes.charge(result.bytes);
     this.#results.push(result);
     this.#resultBytes += result.bytes;
     if (this.#isFlushScheduled) return;
@@ -465,7 +467,7 @@ class PipelineStream {
     for (const { bytes } of results) {
       this.#inFlightBytes -= bytes;
       this.#resultBytes -= bytes;
-      this.#context.service.load.unsentBytes -= bytes;
+      this.#resources.unsentRangeBytes.release(bytes);
     }
   }
 }

@@ -7,14 +7,10 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
 import { ReflectionService } from "@grpc/reflection";
+import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import {
-  checkedDefinition,
-  type DuplexStream,
-  InvalidRequest,
-  toStatus,
-} from "./handler.ts";
+import { checkedDefinition } from "./handler.ts";
 
 export function addReflection(
   server: Pick<grpc.Server, "addService">,

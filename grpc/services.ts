@@ -8,6 +8,12 @@
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
+import {
+  type DuplexStream,
+  InvalidRequest,
+  toStatus,
+  type Wire,
+} from "../server/call.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   fromDelete,
@@ -39,19 +45,15 @@ import {
   contextOf,
   contextsByService,
   duplexHandler,
-  type DuplexStream,
   fromError,
   type GrpcOptions,
-  InvalidRequest,
   optionsOf,
   ResponseWriter,
   serveRenewals,
   type ServerStream,
   toError,
   toReadOptions,
-  toStatus,
   unaryHandler,
-  type Wire,
 } from "./handler.ts";
 import { Health } from "./health.ts";
 import { servePipeline } from "./pipeline.ts";
@@ -213,7 +215,7 @@ async function count(
   const { revision, serializable } = toReadOptions(wire);
   // A range operation also accepts the negative revisions of etcd's API.
   checkRevision(revision);
-  return await service.range({
+  const { count } = await service.range({
     type: "range",
     range: toRange(wire.range),
     revision,
@@ -226,7 +228,8 @@ async function count(
     modRevisionMax: 0,
     createRevisionMin: 0,
     createRevisionMax: 0,
-  }, { ...options, serializable, use: ({ count }) => ({ count }) });
+  }, { ...options, serializable });
+  return { count };
 }
 
 async function grant(

@@ -4,14 +4,8 @@
  * @module
  */
 
-import {
-  type Context,
-  type DuplexStream,
-  fromError,
-  InvalidRequest,
-  ResponseWriter,
-  toStatus,
-} from "./handler.ts";
+import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
+import { type Context, fromError, ResponseWriter } from "./handler.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   toInteger,
@@ -79,7 +73,7 @@ class WatchStream {
     this.#writer = new ResponseWriter(
       call,
       () => context.service.resumeWatches(),
-      context.service.load,
+      context.service.reads.resources.unsentBytes,
     );
   }
 

@@ -1,9 +1,11 @@
 /**
- * What a connection of the server knows about the calls on its streams, gRPC or not.
+ * What connections, calls and their handlers know about each other.
  *
  * @module
  */
 
+import * as grpc from "@grpc/grpc-js";
+import { ERROR_TABLE } from "../base/error_table.ts";
 import type { DkvError } from "../base/errors.ts";
 import type { Http2Stream } from "../http2/stream.ts";
 
@@ -41,3 +43,36 @@ export const ENDED_CALL: StreamOwner = {
   onSent() {},
   fail() {},
 };
+
+/** The metadata with the token of a user, as in etcd. */
+export const TOKEN_HEADER = "token";
+
+/** The metadata with the name of the database; without it, a call is for `default`. */
+export const DATABASE_HEADER = "dkv-database";
+
+// deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
+export type Wire = any;
+export type DuplexStream = grpc.ServerDuplexStream<Wire, Wire>;
+
+/** Passed to handlers in place of a request that is too large or cannot be decoded. */
+export class InvalidRequest {
+  readonly error: DkvError;
+  /** The request, if it wasn't decoded only because its client has no valid login. */
+  readonly undecoded: Uint8Array | null;
+
+  constructor(error: DkvError, undecoded: Uint8Array | null = null) {
+    this.undecoded = undecoded;
+    this.error = error;
+  }
+}
+
+/** The gRPC status of an error, with its stable code in the trailer `dkv-code`. */
+export function toStatus(error: DkvError): grpc.ServiceError {
+  const metadata = new grpc.Metadata();
+  metadata.set("dkv-code", error.code);
+  return Object.assign(new Error(error.message), {
+    code: ERROR_TABLE[error.code].grpc as grpc.status,
+    details: error.message,
+    metadata,
+  });
+}

@@ -5,12 +5,15 @@
  * @module
  */
 
+import { lengthOf, type Pieces } from "../base/bytes.ts";
+import type { Cancel } from "../base/clock.ts";
+import type { Step } from "../base/scheduler.ts";
+import type { OutputBudgets } from "../base/resources.ts";
 import { ERROR_TABLE } from "../base/error_table.ts";
 import type { DkvError } from "../base/errors.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
 import type { CallHandle } from "../base/call.ts";
-import type { PacedCall, Pacer } from "./request_pacer.ts";
 import type { CallStream, StreamOwner } from "./call.ts";
 import {
   type AcceptedRequest,
@@ -24,14 +27,16 @@ import {
 /** What a call needs from its connection. */
 export interface HttpSender {
   /** What the client has not read yet of all responses on its connection. */
-  readonly unsentBytes: number;
+  readonly output: OutputBudgets;
   /** The address of the client, with its port. */
   readonly peer: string;
   hasRoom(stream: CallStream, bytesMax: number): boolean;
   /** Asks a client that waits for it to send the body. */
   continue(stream: CallStream): void;
   sendHeaders(stream: CallStream, headers: HeaderList): void;
-  sendBody(stream: CallStream, data: Uint8Array): void;
+  sendBody(stream: CallStream, data: Uint8Array | Pieces): void;
+  /** See `Scheduler.run`. */
+  runJob(step: Step): Cancel | null;
   end(stream: CallStream): void;
   onDone(call: StreamOwner): void;
 }
@@ -42,8 +47,8 @@ export interface HttpCallOptions {
   readonly routes: HttpRoutes;
   /** True if the node has too many connections. */
   readonly isSpare: boolean;
-  /** Decides when the route responds, unless the request has a login. Null means at once. */
-  readonly pacer: Pacer | null;
+  /** True if the route responds in a time slice, unless the request has a login. */
+  readonly mustWait: boolean;
 }
 
 /** A request without its headers and body, approximately. */
@@ -56,7 +61,7 @@ const REQUEST_TICKS_MAX = 60;
 const QUEUED_BYTES_MAX = 256 * 1024;
 const EMPTY: Uint8Array = new Uint8Array(0);
 
-export class HttpCall implements StreamOwner, CallHandle, PacedCall {
+export class HttpCall implements StreamOwner, CallHandle {
   cancelled = false;
   countedBytes = 0;
   readonly #headers: Headers;
@@ -71,6 +76,7 @@ export class HttpCall implements StreamOwner, CallHandle, PacedCall {
   #requestTicks = 0;
   #isRunning = false;
   #isDone = false;
+  #cancelJob: Cancel | null = null;
   #source: BodySource | null = null;
   /** Set while a streamed response waits for the client. */
   #resume: (() => void) | null = null;
@@ -98,8 +104,8 @@ export class HttpCall implements StreamOwner, CallHandle, PacedCall {
     return CALL_BYTES + this.#headerBytes + this.#body.length;
   }
 
-  get unsentBytes(): number {
-    return this.#options.sender.unsentBytes;
+  get output(): OutputBudgets {
+    return this.#options.sender.output;
   }
 
   getPeer(): string {
@@ -132,14 +138,12 @@ export class HttpCall implements StreamOwner, CallHandle, PacedCall {
     }
     if (!isEnd) return;
     this.#isRunning = true;
-    const { pacer, sender } = this.#options;
-    if (pacer === null || this.hasLogin) this.step();
-    else pacer.run(this, sender);
-  }
-
-  step(): false {
-    void this.#run(this.#accepted!);
-    return false;
+    const { mustWait, sender } = this.#options;
+    if (!mustWait || this.hasLogin) return void this.#run(accepted);
+    this.#cancelJob = sender.runJob(() => {
+      void this.#run(accepted);
+      return false;
+    });
   }
 
   cancel(): void {
@@ -196,14 +200,16 @@ export class HttpCall implements StreamOwner, CallHandle, PacedCall {
   }
 
   #send({ status, type, body }: HttpResponse): void {
-    const isBytes = body instanceof Uint8Array;
+    const isBytes = !("next" in body);
     if (this.#isDone) {
       if (!isBytes) body.stop();
       return;
     }
     this.#isRunning = true;
     const { sender, stream } = this.#options;
-    const length = isBytes ? ["content-length", String(body.length)] : [];
+    const length = isBytes
+      ? ["content-length", String(lengthOf([body].flat()))]
+      : [];
     sender.sendHeaders(stream, {
       constant: [":status", String(status), "content-type", type],
       variable: ["date", new Date().toUTCString(), ...length],
@@ -238,7 +244,7 @@ export class HttpCall implements StreamOwner, CallHandle, PacedCall {
   #close(): void {
     this.#isDone = true;
     this.#resume?.();
-    this.#options.pacer?.remove(this, this.#options.sender);
+    this.#cancelJob?.();
     this.#options.sender.onDone(this);
   }
 }

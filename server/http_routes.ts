@@ -5,6 +5,8 @@
  * @module
  */
 
+import { Budget } from "../base/budget.ts";
+import type { Pieces } from "../base/bytes.ts";
 import { isIpAddress, normalHost } from "../base/address.ts";
 import { parseHostPort } from "../base/host_port.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -36,7 +38,7 @@ export interface BodySource {
 export interface HttpResponse {
   readonly status: number;
   readonly type: string;
-  readonly body: Uint8Array | BodySource;
+  readonly body: Uint8Array | Pieces | BodySource;
 }
 
 /** A request whose headers are fine. */
@@ -84,7 +86,7 @@ interface RouteStatistics {
 export class HttpRoutes {
   readonly #options: HttpRoutesOptions;
   /** Complete requests without a response. */
-  #open = 0;
+  readonly #open = new Budget(LIMITS.httpRequestsMax);
   #isDraining = false;
   readonly #statistics = new Map<string, RouteStatistics>();
 
@@ -96,7 +98,7 @@ export class HttpRoutes {
   async drain(timeoutMs: number): Promise<void> {
     this.#isDraining = true;
     const end = performance.now() + timeoutMs;
-    while (this.#open > 0 && performance.now() < end) {
+    while (this.#open.used > 0 && performance.now() < end) {
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
   }
@@ -128,11 +130,13 @@ export class HttpRoutes {
     { name, respond }: AcceptedRequest,
     { body, client }: { body: Uint8Array; client: CallHandle },
   ): Promise<HttpResponse> {
-    if (this.#open >= LIMITS.httpRequestsMax) {
-      return textResponse(503, `Too many requests are pending: ${this.#open}`);
+    if (!this.#open.tryAcquire(1)) {
+      return textResponse(
+        503,
+        `Too many requests are pending: ${this.#open.used}`,
+      );
     }
     const startedMs = performance.now();
-    this.#open++;
     let response: HttpResponse;
     try {
       response = await respond(body, client);
@@ -142,7 +146,7 @@ export class HttpRoutes {
       const text = "Internal error: the request may have taken effect";
       response = textResponse(409, text);
     }
-    this.#open--;
+    this.#open.release(1);
     this.#count(name, response.status, performance.now() - startedMs);
     return response;
   }

@@ -9,6 +9,12 @@
 
 import * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
+import {
+  DATABASE_HEADER,
+  type DuplexStream,
+  TOKEN_HEADER,
+  toStatus,
+} from "./call.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { targetOf } from "../base/name_resolver.ts";
@@ -16,12 +22,6 @@ import type { Credentials } from "../service/authentication.ts";
 import type { Hop, ProxyTarget } from "../service/database_router.ts";
 import { type PeerCredentials, SERVER_NAME } from "../tls/peer_credentials.ts";
 import { headerOf } from "../http2/headers.ts";
-import {
-  DATABASE_HEADER,
-  type DuplexStream,
-  TOKEN_HEADER,
-  toStatus,
-} from "../grpc/handler.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
 
 /**

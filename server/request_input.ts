@@ -1,11 +1,13 @@
 /**
- * What a call has received and not decoded yet.
+ * What connections and calls have received, and not handled yet because it waits for a time slice.
  *
  * @module
  */
 
+import { gunzipSync, inflateSync } from "node:zlib";
+import { DkvError } from "../base/errors.ts";
 import { ByteBuffer } from "../http2/byte_buffer.ts";
-import type { MessageReader } from "../http2/message_reader.ts";
+import type { Decompressor, MessageReader } from "../http2/message_reader.ts";
 
 /** Data is split into messages in pieces of this size, which may decompress to 1000 times as much. */
 const PIECE_BYTES = 16 * 1024;
@@ -13,29 +15,20 @@ const PIECE_BYTES = 16 * 1024;
 const MESSAGE_OVERHEAD_BYTES = 100;
 const EMPTY: Uint8Array = new Uint8Array(0);
 
-export class RequestQueue {
-  readonly #reader: MessageReader;
-  /** The next one is last. */
-  #messages: Uint8Array[] = [];
-  #messageBytes = 0;
-  /** Follows the messages, from `#at` on. */
+/** Bytes that arrive in chunks of any size, and are taken in pieces. */
+export class ByteQueue {
+  /** Waits from `#at` on. */
   #data = EMPTY;
   #at = 0;
   /** Follows `#data`. */
   #later: ByteBuffer | null = null;
 
-  constructor(reader: MessageReader) {
-    this.#reader = reader;
+  get length(): number {
+    return this.#data.length - this.#at + (this.#later?.length ?? 0);
   }
 
-  /** The memory that it takes, without the reader's. */
-  get bytes(): number {
-    return this.#messageBytes + this.#data.length +
-      (this.#later?.capacity ?? 0);
-  }
-
-  get isEmpty(): boolean {
-    return this.#messages.length === 0 && this.#data === EMPTY;
+  get memoryBytes(): number {
+    return this.#data.length + (this.#later?.capacity ?? 0);
   }
 
   push(data: Uint8Array): void {
@@ -49,13 +42,50 @@ export class RequestQueue {
     if (this.#data !== EMPTY) this.#data = this.#data.slice();
   }
 
+  /** A part of a chunk is copied, because a view would keep all of the chunk in memory. */
+  take(bytesMax: number): Uint8Array {
+    const data = this.#data;
+    const isWhole = this.#at === 0 && data.length <= bytesMax;
+    const piece = isWhole ? data : data.slice(this.#at, this.#at + bytesMax);
+    this.#at += piece.length;
+    if (this.#at === data.length) {
+      this.#data = this.#later?.take() ?? EMPTY;
+      this.#later = null;
+      this.#at = 0;
+    }
+    return piece;
+  }
+}
+
+/** The messages of a call. */
+export class RequestQueue {
+  /** Follows the messages. */
+  readonly data = new ByteQueue();
+  readonly #reader: MessageReader;
+  /** The next one is last. */
+  #messages: Uint8Array[] = [];
+  #messageBytes = 0;
+
+  constructor(reader: MessageReader) {
+    this.#reader = reader;
+  }
+
+  /** The memory that it takes, without the reader's. */
+  get bytes(): number {
+    return this.#messageBytes + this.data.memoryBytes;
+  }
+
+  get isEmpty(): boolean {
+    return this.#messages.length === 0 && this.data.length === 0;
+  }
+
   /**
    * The next message; undefined if the next piece of data completes none.
    *
    * @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED
    */
   shift(): Uint8Array | undefined {
-    if (this.#messages.length === 0 && this.#data !== EMPTY) this.#split();
+    if (this.#messages.length === 0 && this.data.length > 0) this.#split();
     const message = this.#messages.pop();
     if (message !== undefined) {
       this.#messageBytes -= MESSAGE_OVERHEAD_BYTES + message.length;
@@ -63,27 +93,54 @@ export class RequestQueue {
     return message;
   }
 
-  clear(): void {
-    this.#messages = [];
-    this.#messageBytes = this.#at = 0;
-    this.#data = EMPTY;
-    this.#later = null;
-  }
-
   #split(): void {
-    const data = this.#data;
-    const piece = data.length <= PIECE_BYTES
-      ? data
-      : data.slice(this.#at, this.#at + PIECE_BYTES);
-    this.#at += piece.length;
-    if (this.#at === data.length) {
-      this.#data = this.#later?.take() ?? EMPTY;
-      this.#later = null;
-      this.#at = 0;
-    }
-    this.#messages = this.#reader.read(piece).reverse();
+    this.#messages = this.#reader.read(this.data.take(PIECE_BYTES)).reverse();
     for (const { length } of this.#messages) {
       this.#messageBytes += MESSAGE_OVERHEAD_BYTES + length;
+    }
+  }
+}
+
+/** Decompresses the messages of requests. Responses are never compressed. */
+export class RequestDecompressor implements Decompressor {
+  readonly #bytesMax: number;
+  readonly #encoding: string;
+  /** The size of all decompressed messages. */
+  inflatedBytes = 0;
+
+  /** `encoding` is the header `grpc-encoding`. */
+  constructor(bytesMax: number, encoding: string) {
+    this.#bytesMax = bytesMax;
+    this.#encoding = encoding;
+  }
+
+  decompress(message: Uint8Array): Uint8Array {
+    const inflate = this.#encoding === "gzip"
+      ? gunzipSync
+      : this.#encoding === "deflate"
+      ? inflateSync
+      : undefined;
+    if (inflate === undefined) {
+      throw new DkvError(
+        "MALFORMED",
+        `The message is compressed with ${this.#encoding}, which is not supported`,
+      );
+    }
+    try {
+      const inflated = inflate(message, { maxOutputLength: this.#bytesMax });
+      this.inflatedBytes += inflated.length;
+      return inflated;
+    } catch (cause) {
+      if ((cause as { code?: string }).code === "ERR_BUFFER_TOO_LARGE") {
+        throw new DkvError(
+          "REQUEST_TOO_LARGE",
+          `The decompressed message is too large: at most ${this.#bytesMax} bytes`,
+          { cause },
+        );
+      }
+      throw new DkvError("MALFORMED", "The message can't be decompressed", {
+        cause,
+      });
     }
   }
 }

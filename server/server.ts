@@ -1,7 +1,7 @@
 /**
  * The server of a node, for gRPC and plain HTTP, on plain sockets. It serves the same definitions and
  * handlers as the server of grpc-js, on the implementations of HTTP/2 and HTTP/1.1 in `http2/` and
- * `http1/`, and limits what clients can make a node do.
+ * `server/http1_connection.ts`, and limits what clients can make a node do.
  *
  * @module
  */
@@ -9,24 +9,20 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { Socket } from "node:net";
 import { clearImmediate, setImmediate } from "node:timers";
+import { NodeResources } from "../base/resources.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { MetricsText } from "../base/metrics.ts";
-import { BatchClock } from "./batch_clock.ts";
-import { CallStatistics } from "./call_statistics.ts";
+import { BatchClock, CallStatistics } from "./call_statistics.ts";
 import { HttpRoutes } from "./http_routes.ts";
 import { Listener } from "./listener.ts";
 import {
   ServerConnection,
   type ServerConnectionOptions,
-  type ServerLoad,
 } from "./server_connection.ts";
 import type { Credentials } from "../service/authentication.ts";
 import type { NodeCertificate } from "../tls/node_certificate.ts";
 import { PeerCredentials } from "../tls/peer_credentials.ts";
 import { CallProxy, type ProxyRoute } from "./proxy.ts";
-import { RequestPacer } from "./request_pacer.ts";
-import { StrangerOutput } from "./stranger_output.ts";
-import { StrangerPacer } from "./stranger_pacer.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
 
 /** How often connections are checked for timeouts. */
@@ -42,6 +38,8 @@ const DESCRIPTOR_CHECK_INTERVAL = 16;
 export interface GrpcServerOptions {
   /** Default: this node serves all calls. */
   readonly proxyTo?: ProxyRoute;
+  /** Default: the server has its own. */
+  readonly resources?: NodeResources;
   /** Its methods are served even if there are too many connections: those for other nodes. */
   readonly priority?: grpc.ServiceDefinition;
   /** The database for calls that don't name one; undefined for `default`. */
@@ -80,15 +78,9 @@ export class GrpcServer {
   readonly #refusalOfLogin: ServerConnectionOptions["refusalOfLogin"];
   readonly #tls: NodeCertificate | null;
   readonly #connectionsPerAddressMax: number;
-  readonly load: ServerLoad = {
-    requestBytes: 0,
-    unsentBytes: 0,
-    inflatedBytes: 0,
-  };
+  readonly resources: NodeResources;
   readonly #clock = new BatchClock();
-  readonly #pacer = new RequestPacer();
-  readonly #strangerPacer = new StrangerPacer();
-  readonly #strangerOutput = new StrangerOutput(LIMITS.strangerUnsentBytesMax);
+  readonly #behind = new Set<ServerConnection>();
   /** The response to unknown methods while some services are still to be added; null afterwards. */
   notReady: string | null = null;
   readonly #methods = new Map<string, ServerMethod>();
@@ -105,6 +97,7 @@ export class GrpcServer {
 
   constructor(
     {
+      resources = new NodeResources(),
       priority = {},
       readable,
       proxyTo = () => null,
@@ -114,6 +107,7 @@ export class GrpcServer {
       connectionsPerAddressMax = LIMITS.connectionsPerAddressMax,
     }: GrpcServerOptions = {},
   ) {
+    this.resources = resources;
     this.#tls = tls;
     this.#connectionsPerAddressMax = connectionsPerAddressMax;
     this.#proxy = new CallProxy(proxyTo, new PeerCredentials(tls));
@@ -188,7 +182,6 @@ export class GrpcServer {
   }
 
   #tick(): void {
-    this.load.inflatedBytes = 0;
     for (const connection of this.#connections) connection.tick();
     if (this.#hasDescriptors) return;
     this.#hasDescriptors = this.#countDescriptors();
@@ -237,11 +230,9 @@ export class GrpcServer {
     const connection = new ServerConnection(socket, {
       ...offer,
       proxy: (info) => this.#proxy.route(this.#withDatabase(info)),
-      load: this.load,
+      resources: this.resources,
       clock: this.#clock,
-      pacer: this.#pacer,
-      strangerPacer: this.#strangerPacer,
-      strangerOutput: this.#strangerOutput,
+      behind: this.#behind,
       refusalOfLogin: this.#refusalOfLogin,
       isSpare,
       hasPriority: (path) => this.#priorityPaths.includes(path),
@@ -307,17 +298,17 @@ export class GrpcServer {
 }
 
 /**
- * The connection whose requests take the most memory. If strangers take much of it, that is one of
- * theirs: otherwise, many small connections could get those of users and nodes closed.
+ * The connection whose requests take the most memory. If unauthenticated clients take much of it, that
+ * is one of theirs: otherwise, many small connections could get those of users and nodes closed.
  */
 export function connectionToClose<
   T extends Pick<ServerConnection, "requestBytes" | "isUnauthenticated">,
 >(connections: ReadonlySet<T>): T | undefined {
-  let strangerBytes = 0;
+  let unauthenticatedBytes = 0;
   for (const one of connections) {
-    if (one.isUnauthenticated) strangerBytes += one.requestBytes;
+    if (one.isUnauthenticated) unauthenticatedBytes += one.requestBytes;
   }
-  const sparesOthers = strangerBytes > LIMITS.requestBytesMax / 4;
+  const sparesOthers = unauthenticatedBytes > LIMITS.requestBytesMax / 4;
   let largest: T | undefined;
   for (const one of connections) {
     if (sparesOthers && !one.isUnauthenticated) continue;

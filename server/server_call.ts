@@ -4,6 +4,10 @@
  * @module
  */
 
+import type { Pieces } from "../base/bytes.ts";
+import type { Cancel } from "../base/clock.ts";
+import type { Step } from "../base/scheduler.ts";
+import type { OutputBudgets } from "../base/resources.ts";
 import { toBuffer } from "../base/buffer.ts";
 import * as grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
@@ -13,13 +17,14 @@ import { MessageReader } from "../http2/message_reader.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Credentials } from "../service/authentication.ts";
-import type { BatchClock } from "./batch_clock.ts";
-import type { CallStatistics } from "./call_statistics.ts";
-import { InvalidRequest, toStatus } from "../grpc/handler.ts";
-import { RequestDecompressor } from "./request_decompressor.ts";
-import type { PacedCall, Pacer } from "./request_pacer.ts";
-import { RequestQueue } from "./request_input.ts";
-import type { CallStream, StreamOwner } from "./call.ts";
+import type { BatchClock, CallStatistics } from "./call_statistics.ts";
+import { RequestDecompressor, RequestQueue } from "./request_input.ts";
+import {
+  type CallStream,
+  InvalidRequest,
+  type StreamOwner,
+  toStatus,
+} from "./call.ts";
 
 /** A method that the server offers. */
 export interface ServerMethod {
@@ -47,16 +52,18 @@ export interface CallSender {
   readonly peer: string;
   readonly clock: BatchClock;
   /** What the client has not read yet of all responses on its connection. */
-  readonly unsentBytes: number;
+  readonly output: OutputBudgets;
   /** False if more than `bytesMax` is queued; or anything, while clients have not read too much. */
   hasRoom(stream: CallStream, bytesMax: number): boolean;
   sendHeaders(stream: CallStream, headers: HeaderList): void;
-  sendMessage(stream: CallStream, message: Uint8Array): void;
+  sendMessage(stream: CallStream, message: Uint8Array | Pieces): void;
   end(stream: CallStream, trailers: HeaderList): void;
   /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
   mayInflate(bytes: number): boolean;
-  /** Null for methods that never wait: those for other nodes. */
-  pacerOf(path: string): Pacer | null;
+  /** True for methods that never wait: those for other nodes. */
+  isPriorityCall(path: string): boolean;
+  /** See `Scheduler.run`. */
+  runJob(step: Step): Cancel | null;
   /** The error for a large request if nobody has logged in on this connection; otherwise null. */
   refusalOfUnauthenticated(info: CallInfo): DkvError | null;
   /** Called when input that had to wait was handled, which changes the memory of the request. */
@@ -98,7 +105,7 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = {
   n: 0.000_001,
 };
 
-export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
+export class ServerCall extends EventEmitter implements StreamOwner {
   request: unknown;
   cancelled = false;
   /** The part of {@linkcode requestBytes} that the connection has counted. */
@@ -110,11 +117,10 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
   readonly #decompressor: RequestDecompressor | null;
   readonly #deadline: number;
   readonly #startedMs: number;
-  /** Both null while the call needs no pacing. */
+  /** Null while the input is too small to need time slices. */
   #queue: RequestQueue | null = null;
-  #pacer: Pacer | null = null;
-  /** True while the pacer has more steps to run. */
-  #isWaiting = false;
+  /** Not null while input waits for a time slice. */
+  #cancelJob: Cancel | null = null;
   /** True once the client has sent everything. */
   #hasEnd = false;
   #receivedBytes = 0;
@@ -166,8 +172,8 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
   }
 
   /** What the client has not read yet of all responses on its connection. */
-  get unsentBytes(): number {
-    return this.#sender.unsentBytes;
+  get output(): OutputBudgets {
+    return this.#sender.output;
   }
 
   /** True if the call may go on for as long as the client wants. */
@@ -195,14 +201,14 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
     const isCheap = !requestStream &&
       this.#receivedBytes <= SMALL_REQUEST_BYTES &&
       (this.#info.encoding ?? "identity") === "identity";
-    // The pacer changes when the client logs in.
-    if (!isCheap && !this.#isWaiting) this.#pacer = this.#sender.pacerOf(path);
-    if (this.#pacer === null) return this.#receiveNow(data);
-    this.#queue ??= new RequestQueue(this.#reader);
-    this.#queue.push(data);
-    if (this.#isWaiting) return;
-    this.#isWaiting = !this.#pacer.run(this, this.#sender);
-    if (this.#isWaiting) this.#queue.detach();
+    if (isCheap || this.#sender.isPriorityCall(path)) {
+      return this.#receiveNow(data);
+    }
+    const queue = this.#queue ??= new RequestQueue(this.#reader);
+    queue.data.push(data);
+    if (this.#cancelJob !== null) return;
+    this.#cancelJob = this.#sender.runJob(() => this.#step(queue));
+    if (this.#cancelJob !== null) queue.data.detach();
   }
 
   #receiveNow(data: Uint8Array): void {
@@ -219,9 +225,10 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
     }
   }
 
-  step(): boolean {
-    const queue = this.#queue!;
-    if (this.#isWaiting) this.#sender.clock.expire();
+  /** Handles at most one message. Returns true if there is more input. */
+  #step(queue: RequestQueue): boolean {
+    const hasWaited = this.#cancelJob !== null;
+    if (hasWaited) this.#sender.clock.expire();
     try {
       const message = queue.shift();
       this.#limitInflated();
@@ -231,9 +238,9 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
       if (!(error instanceof DkvError)) throw error;
       this.fail(error);
     }
-    if (this.#isWaiting && !this.#isDone) this.#sender.onResumed(this.#stream);
-    this.#isWaiting &&= !queue.isEmpty;
-    return !queue.isEmpty;
+    if (hasWaited && !this.#isDone) this.#sender.onResumed(this.#stream);
+    if (queue.isEmpty) this.#cancelJob = null;
+    return !queue.isEmpty && !this.#isDone;
   }
 
   /** A few compressed bytes can take long to decompress. */
@@ -267,8 +274,8 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
     const seconds = (this.#sender.clock.nowMs - this.#startedMs) / 1000;
     this.#info.method.statistics.handled(status, seconds);
     this.#message = null;
-    this.#queue?.clear();
-    if (this.#isWaiting) this.#pacer?.remove(this, this.#sender);
+    this.#cancelJob?.();
+    this.#queue = this.#cancelJob = null;
     this.#sender.onDone(this);
     this.emit("close");
   }
@@ -346,7 +353,7 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
   }
 
   #decode(bytes: Uint8Array): unknown {
-    if (bytes.length > LIMITS.strangerMessageBytesMax) {
+    if (bytes.length > LIMITS.unauthenticatedMessageBytesMax) {
       const refusal = this.#sender.refusalOfUnauthenticated(this.#info);
       if (refusal !== null) return new InvalidRequest(refusal, bytes);
     }
@@ -448,7 +455,8 @@ export class ServerCall extends EventEmitter implements StreamOwner, PacedCall {
     if (this.#isDone) return false;
     this.sendMetadata();
     const { definition, statistics } = this.#info.method;
-    const bytes = definition.responseSerialize(message);
+    // Unlike with grpc-js, a codec may return pieces.
+    const bytes: Uint8Array | Pieces = definition.responseSerialize(message);
     this.#sender.sendMessage(this.#stream, bytes);
     statistics.sent++;
     return !this.writableNeedDrain;

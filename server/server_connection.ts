@@ -6,7 +6,15 @@
  */
 
 import type { Socket } from "node:net";
-import { joinBytes } from "../base/bytes.ts";
+import { TLSSocket } from "node:tls";
+import { ByteQueue } from "./request_input.ts";
+import type { Budget } from "../base/budget.ts";
+import type { Cancel } from "../base/clock.ts";
+import type { Step } from "../base/scheduler.ts";
+import type { NodeResources, OutputBudgets } from "../base/resources.ts";
+import { PROXIED_USER } from "./proxy.ts";
+import type { BatchClock } from "./call_statistics.ts";
+import { joinBytes, lengthOf, type Pieces } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { Http2Connection } from "../http2/connection.ts";
@@ -15,34 +23,23 @@ import { Http1Connection } from "./http1_connection.ts";
 import { CANCEL, ENHANCE_YOUR_CALM, PREFACE } from "../http2/frame.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
-import type { BatchClock } from "./batch_clock.ts";
 import { HttpCall, type HttpSender } from "./http_call.ts";
-import { TOKEN_HEADER } from "../grpc/handler.ts";
 import type { HttpRoutes } from "./http_routes.ts";
-import { DATABASE_HEADER } from "../grpc/handler.ts";
-import { proxiedUser, subjectOfPeer } from "./client_identity.ts";
 import type { Credentials } from "../service/authentication.ts";
-import type { Pacer, RequestPacer } from "./request_pacer.ts";
-import { StrangerInput } from "./stranger_input.ts";
-import type { StrangerOutput } from "./stranger_output.ts";
-import type { StrangerPacer } from "./stranger_pacer.ts";
 import {
   type CallInfo,
   type CallSender,
   ServerCall,
   type ServerMethod,
 } from "./server_call.ts";
-import type { Subject } from "../tls/subject.ts";
-import { type CallStream, ENDED_CALL, type StreamOwner } from "./call.ts";
-
-/** What all connections of a server hold in memory. */
-export interface ServerLoad {
-  requestBytes: number;
-  /** Unread responses, except those for strangers. */
-  unsentBytes: number;
-  /** What was decompressed in this second. */
-  inflatedBytes: number;
-}
+import { NOBODY, type Subject, subjectOf } from "../tls/subject.ts";
+import {
+  type CallStream,
+  DATABASE_HEADER,
+  ENDED_CALL,
+  type StreamOwner,
+  TOKEN_HEADER,
+} from "./call.ts";
 
 export interface ServerConnectionOptions {
   /** By path. */
@@ -53,11 +50,10 @@ export interface ServerConnectionOptions {
   readonly routes: HttpRoutes;
   /** Returns the call to make instead of this one; usually the same. */
   readonly proxy: (info: CallInfo) => CallInfo;
-  readonly load: ServerLoad;
+  readonly resources: NodeResources;
   readonly clock: BatchClock;
-  readonly pacer: RequestPacer;
-  readonly strangerPacer: StrangerPacer;
-  readonly strangerOutput: StrangerOutput;
+  /** The unauthenticated connections with unread responses, in the order in which they fell behind. */
+  readonly behind: Set<ServerConnection>;
   /** Why a client must log in first; null if it has, or doesn't have to. */
   readonly refusalOfLogin: (credentials: Credentials) => DkvError | null;
   /** True for a connection above the limits: it serves only priority calls. */
@@ -96,6 +92,13 @@ const LOGIN_PATHS: readonly string[] = [
   "/kvstore.v1.Users/LogIn",
 ];
 
+/** Unauthenticated input is handled in pieces of this size, because a few bytes can start a call. */
+const INPUT_PIECE_BYTES = 1024;
+/** After writing this much at once, a connection continues in a time slice. */
+const WRITE_STEP_BYTES = 256 * 1024;
+/** Only a read of several steps has a larger response; see `service/read_queue.ts`. */
+const ORDINARY_RESPONSE_BYTES_MAX = 4 * 1024 * 1024;
+
 /** So many bytes tell HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
 const PREFACE_START_BYTES = 3;
 
@@ -118,7 +121,14 @@ export class ServerConnection implements CallSender, HttpSender {
   #info: CallInfo | null = null;
   /** True until the first valid login, and never again: streams outlive their tokens. */
   #isUnauthenticated: boolean;
-  readonly #strangerInput: StrangerInput;
+  /**
+   * Waits for a time slice while the client is unauthenticated, and counts as requests. A paused socket
+   * would not bound the memory in Deno 2.9.3.
+   */
+  #input = new ByteQueue();
+  #handledBytes = 0;
+  #cancelInput: Cancel | null = null;
+  #cancelWrite: Cancel | null = null;
   #isScheduled = false;
   /** True while the socket does not take more bytes. */
   #isBlocked = false;
@@ -132,11 +142,13 @@ export class ServerConnection implements CallSender, HttpSender {
   #blockedTicks = 0;
   #partialTicks = 0;
   /** What the requests take, and of that, what is in incomplete frames. */
-  #requestBytes = 0;
+  readonly #requestBytes: Budget;
   #partialBytes = 0;
-  #unsentBytes = 0;
-  /** The part of that which counts as the output of a stranger: all or nothing. */
-  #strangerBytes = 0;
+  readonly output: OutputBudgets;
+  /** The streams with unsent responses to large reads. */
+  readonly #largeStreams = new Set<CallStream>();
+  /** What the unread responses count for in each budget. */
+  #unsent = { ordinary: 0, large: 0, unauthenticated: 0 };
 
   constructor(socket: Socket, options: ServerConnectionOptions) {
     this.#socket = socket;
@@ -145,24 +157,17 @@ export class ServerConnection implements CallSender, HttpSender {
     this.clock = options.clock;
     this.peer = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#isUnauthenticated = this.#subject.nodeId === null;
-    const credentials = { token: undefined, ...this.#subject };
-    this.#checkLogin(credentials);
-    this.#strangerInput = new StrangerInput({
-      pacer: options.strangerPacer,
-      connection: this,
-      isUnauthenticated: () => this.#isUnauthenticated,
-      handle: (bytes) => {
-        if (this.#isHungUp) return;
-        this.clock.expire();
-        this.#checkLogin(credentials); // Authentication may have been disabled.
-        this.#handleNow(bytes);
-      },
-    });
+    this.#checkLogin({ token: undefined, ...this.#subject });
+    const { resources } = options;
+    this.#requestBytes = resources.requestBytes.child(
+      LIMITS.connectionRequestBytesMax,
+    );
+    this.output = resources.newOutput();
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("drain", () => {
       this.#isBlocked = false;
       this.#blockedTicks = 0;
-      this.flush();
+      if (this.#cancelWrite === null) this.flush();
     });
     // "close" follows.
     socket.on("error", () => {});
@@ -170,7 +175,7 @@ export class ServerConnection implements CallSender, HttpSender {
     socket.on("close", () => this.#onClose());
   }
 
-  /** Sends everything that is ready. */
+  /** Sends what is ready. */
   flush(): void {
     this.#isScheduled = false;
     const http = this.#http;
@@ -179,11 +184,25 @@ export class ServerConnection implements CallSender, HttpSender {
       if (output.length === 0) break;
       this.#isBlocked = !this.#socket.write(output);
       for (const call of this.#calls) call.onSent();
+      if (output.length < WRITE_STEP_BYTES) continue;
+      this.#flushLater(
+        http.queuedBytes > ORDINARY_RESPONSE_BYTES_MAX ? "bulk" : "request",
+      );
+      break;
     }
     this.#countUnsent();
     if (this.#http1?.hasInput) this.#handle(new Uint8Array(0));
     const isLast = this.#isFinishing || this.#http1?.isClosing;
     if (isLast && this.#isIdle) this.#hangUp();
+  }
+
+  #flushLater(priority: "request" | "bulk"): void {
+    this.#cancelWrite ??= this.#options.resources.scheduler.schedule(() => {
+      this.#cancelWrite = null;
+      this.clock.expire();
+      this.flush();
+      return false;
+    }, { priority });
   }
 
   /** True if the connection has no open calls and no unsent bytes. */
@@ -216,11 +235,7 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   get requestBytes(): number {
-    return this.#requestBytes;
-  }
-
-  get unsentBytes(): number {
-    return this.#unsentBytes;
+    return this.#requestBytes.used;
   }
 
   /** Checks the timeouts. */
@@ -248,9 +263,13 @@ export class ServerConnection implements CallSender, HttpSender {
 
   /** How long a client may read nothing: less if that keeps others from getting their responses. */
   #stalledTicksMax(): number {
-    const { unsentBytes } = this.#options.load;
-    if (unsentBytes < LIMITS.unsentBytesMax / 2) return Infinity;
-    return unsentBytes < LIMITS.unsentBytesMax ? STALLED_TICKS_MAX : 1;
+    const { unsentBytes, unsentRangeBytes, largeBytes } =
+      this.#options.resources;
+    if (unsentBytes.isExceeded) return 1;
+    const isInTheWay = unsentRangeBytes.isExceeded ||
+      unsentRangeBytes.waiting > 0 ||
+      this.#unsent.large > 0 && largeBytes.waiting > 0;
+    return isInTheWay ? STALLED_TICKS_MAX : Infinity;
   }
 
   #resetStalled(ticksMax: number): void {
@@ -282,17 +301,47 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   #handle(bytes: Uint8Array): void {
-    const input = this.#strangerInput;
-    if (!this.#isUnauthenticated && input.waitingBytes === 0) {
+    const input = this.#input;
+    if (!this.#isUnauthenticated && input.length === 0) {
       return this.#handleNow(bytes);
     }
     if (this.#isClosed) return;
     input.push(bytes);
     this.#countPartial((this.#http?.partialBytes ?? 0) + input.memoryBytes);
-    if (input.waitingBytes > LIMITS.strangerInputBytesMax) this.destroy();
+    this.#scheduleInput();
+    if (input.length > LIMITS.unauthenticatedInputBytesMax) this.destroy();
   }
 
-  /** Returns the error for these credentials, if the client is still a stranger. */
+  /** Each piece is a job of its own, so that it waits for the calls that the last one has started. */
+  #scheduleInput(): void {
+    this.#cancelInput ??= this.#options.resources.scheduler.schedule(
+      () => this.#handleInput(),
+      {
+        priority: "unauthenticated",
+        owner: this,
+        // The start of a connection doesn't wait for floods: it is enough to log in and make a call.
+        isUrgent: this.#handledBytes < INPUT_PIECE_BYTES,
+      },
+    );
+  }
+
+  #handleInput(): false {
+    this.#cancelInput = null;
+    this.clock.expire();
+    this.#checkLogin({ token: undefined, ...this.#subject }); // Authentication may have been disabled.
+    do {
+      if (this.#isHungUp) return false;
+      const piece = this.#input.take(
+        this.#isUnauthenticated ? INPUT_PIECE_BYTES : Infinity,
+      );
+      this.#handledBytes += piece.length;
+      this.#handleNow(piece.slice()); // A view would keep the socket's whole buffer in memory.
+    } while (this.#input.length > 0 && !this.#isUnauthenticated);
+    if (this.#input.length > 0) this.#scheduleInput();
+    return false;
+  }
+
+  /** Returns the error for these credentials, if the client is still unauthenticated. */
   #checkLogin(credentials: Credentials): DkvError | null {
     if (!this.#isUnauthenticated) return null;
     const refusal = this.#options.refusalOfLogin(credentials);
@@ -305,7 +354,7 @@ export class ServerConnection implements CallSender, HttpSender {
     const events = this.#http.receive(bytes);
     for (const event of events) this.#onEvent(event);
     this.#countPartial(
-      this.#http.partialBytes + this.#strangerInput.memoryBytes,
+      this.#http.partialBytes + this.#input.memoryBytes,
     );
     if (events.length > 0 || this.#partialBytes === 0) this.#partialTicks = 0;
     this.#schedule();
@@ -357,7 +406,7 @@ export class ServerConnection implements CallSender, HttpSender {
 
   /** Opens a request that isn't a gRPC call. */
   #openPlain(stream: CallStream, headers: Headers): void {
-    const { routes, isSpare, strangerPacer } = this.#options;
+    const { routes, isSpare } = this.#options;
     // A spare connection serves one request, so that monitoring tools still get a response.
     this.#isFinishing ||= isSpare;
     const call = new HttpCall(headers, {
@@ -366,7 +415,7 @@ export class ServerConnection implements CallSender, HttpSender {
       routes,
       isSpare,
       // The first request doesn't wait for floods: most health checks make only one.
-      pacer: this.#isUnauthenticated && stream.id > 1 ? strangerPacer : null,
+      mustWait: this.#isUnauthenticated && stream.id > 1,
     });
     stream.owner = call;
     this.#calls.add(call);
@@ -425,14 +474,22 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#http1?.continue(stream);
   }
 
-  sendBody(stream: CallStream, data: Uint8Array): void {
-    this.#http?.sendData(stream, data);
+  sendBody(stream: CallStream, data: Uint8Array | Pieces): void {
+    if (data instanceof Uint8Array) this.#http?.sendData(stream, data);
+    else {
+      for (const piece of data) this.#http?.sendData(stream, piece);
+      if (lengthOf(data) > ORDINARY_RESPONSE_BYTES_MAX) {
+        this.#largeStreams.add(stream);
+      }
+    }
     this.#countUnsent();
     this.#schedule();
   }
 
-  sendMessage(stream: CallStream, message: Uint8Array): void {
-    const { length } = message;
+  sendMessage(stream: CallStream, message: Uint8Array | Pieces): void {
+    const length = message instanceof Uint8Array
+      ? message.length
+      : lengthOf(message);
     const prefix = Uint8Array.of(
       0,
       length >> 24,
@@ -441,9 +498,7 @@ export class ServerConnection implements CallSender, HttpSender {
       length,
     );
     this.#http?.sendData(stream, prefix);
-    this.#http?.sendData(stream, message);
-    this.#countUnsent();
-    this.#schedule();
+    this.sendBody(stream, message);
   }
 
   end(stream: CallStream, trailers: HeaderList | null = null): void {
@@ -465,9 +520,16 @@ export class ServerConnection implements CallSender, HttpSender {
     return isOwn ? refusal : null;
   }
 
-  pacerOf(path: string): Pacer | null {
-    if (this.#isUnauthenticated) return this.#options.strangerPacer;
-    return this.#options.hasPriority(path) ? null : this.#options.pacer;
+  isPriorityCall(path: string): boolean {
+    return this.#options.hasPriority(path);
+  }
+
+  runJob(step: Step): Cancel | null {
+    const { scheduler } = this.#options.resources;
+    // Only a scheduled slice includes promise callbacks, where handlers refuse most requests.
+    return this.#isUnauthenticated
+      ? scheduler.schedule(step, { priority: "unauthenticated", owner: this })
+      : scheduler.run(step, { priority: "request", owner: this });
   }
 
   onResumed(stream: CallStream): void {
@@ -475,13 +537,11 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   mayInflate(bytes: number): boolean {
-    const { load } = this.#options;
-    load.inflatedBytes += bytes;
-    return load.inflatedBytes <= LIMITS.inflatedBytesPerSecond;
+    return this.#options.resources.inflatedBytes.tryTake(bytes);
   }
 
   hasRoom(stream: CallStream, bytesMax: number): boolean {
-    const isFull = this.#options.load.unsentBytes >= LIMITS.unsentBytesMax;
+    const isFull = this.#options.resources.unsentBytes.isExceeded;
     return stream.queuedBytes <= (isFull ? 0 : bytesMax);
   }
 
@@ -489,13 +549,12 @@ export class ServerConnection implements CallSender, HttpSender {
     const call = stream.owner;
     if (call === null) return;
     this.#countRequest(call);
-    const max = LIMITS.connectionRequestBytesMax;
-    if (this.#requestBytes > max) {
+    if (this.#requestBytes.isExceeded) {
       const text =
-        `Too many bytes in the requests of this connection: at most ${max}`;
+        `Too many bytes in the requests of this connection: at most ${this.#requestBytes.limit}`;
       call.fail(new DkvError("OVERLOADED", text));
       this.#http?.reset(stream, CANCEL);
-    } else if (this.#options.load.requestBytes > LIMITS.requestBytesMax) {
+    } else if (this.#options.resources.requestBytes.isExceeded) {
       this.#options.onOverload();
     }
   }
@@ -504,33 +563,47 @@ export class ServerConnection implements CallSender, HttpSender {
     const bytes = this.#calls.has(call) ? call.requestBytes : 0;
     const more = bytes - call.countedBytes;
     call.countedBytes = bytes;
-    this.#requestBytes += more;
-    this.#options.load.requestBytes += more;
+    this.#requestBytes.charge(more);
   }
 
   #countPartial(bytes: number): void {
     const more = bytes - this.#partialBytes;
     if (more === 0) return;
     this.#partialBytes = bytes;
-    this.#requestBytes += more;
-    this.#options.load.requestBytes += more;
-    const isFull = this.#options.load.requestBytes > LIMITS.requestBytesMax;
+    this.#requestBytes.charge(more);
+    const isFull = this.#options.resources.requestBytes.isExceeded;
     if (isFull && more > 0) this.#options.onOverload();
   }
 
   #countUnsent(): void {
-    const bytes = this.#isClosed
+    // "close" comes later. Until then, a destroyed connection must not get others closed.
+    const bytes = this.#isClosed || this.#socket.destroyed
       ? 0
       : (this.#http?.queuedBytes ?? 0) + this.#socket.writableLength;
-    const { load, strangerOutput } = this.#options;
-    const strangerBytes = this.#isUnauthenticated ? bytes : 0;
-    load.unsentBytes -= this.#unsentBytes - this.#strangerBytes;
-    load.unsentBytes += bytes - strangerBytes;
-    this.#unsentBytes = bytes;
-    if (strangerBytes === this.#strangerBytes) return;
-    this.#strangerBytes = strangerBytes;
-    // "close" comes later. Until then, a destroyed connection must not get others closed.
-    strangerOutput.count(this, this.#socket.destroyed ? 0 : strangerBytes);
+    const unauthenticated = this.#isUnauthenticated ? bytes : 0;
+    let large = 0;
+    for (const stream of this.#largeStreams) {
+      // HTTP/1.1 doesn't update a stream after its end.
+      if (stream.queuedBytes === 0 || bytes === 0) {
+        this.#largeStreams.delete(stream);
+      }
+      large = Math.min(large + stream.queuedBytes, bytes - unauthenticated);
+    }
+    const ordinary = bytes - unauthenticated - large;
+    const before = this.#unsent;
+    this.#unsent = { ordinary, large, unauthenticated };
+    this.output.unsentBytes.charge(ordinary - before.ordinary);
+    this.output.largeBytes.charge(large - before.large);
+    if (unauthenticated === before.unauthenticated) return;
+    const { behind, resources: { unauthenticatedBytes } } = this.#options;
+    unauthenticatedBytes.charge(unauthenticated - before.unauthenticated);
+    if (unauthenticated === 0) return void behind.delete(this);
+    // Not the largest one, which may be a monitoring tool that is about to read its response.
+    for (const oldest of behind.add(this)) {
+      if (!unauthenticatedBytes.isExceeded) return;
+      oldest.destroy();
+      oldest.#countUnsent();
+    }
   }
 
   /** Closes the connection, even if the client doesn't read the last bytes. */
@@ -551,7 +624,9 @@ export class ServerConnection implements CallSender, HttpSender {
     if (this.#isClosed) return;
     this.#isClosed = true;
     for (const call of [...this.#calls]) call.cancel();
-    this.#strangerInput.clear();
+    this.#cancelInput?.();
+    this.#cancelWrite?.();
+    this.#input = new ByteQueue();
     this.#countPartial(0);
     this.#countUnsent();
     this.#options.onClose();
@@ -585,4 +660,25 @@ function refusal(status: number, message: string, code = ""): HeaderList {
     constant: [":status", "200", "content-type", "application/grpc"],
     variable,
   };
+}
+
+/** The user for whom another node makes a call. */
+function proxiedUser(headers: Headers): string | null {
+  const user = headerOf(headers, PROXIED_USER);
+  try {
+    return user === undefined ? null : decodeURIComponent(user);
+  } catch {
+    return null; // Malformed.
+  }
+}
+
+function subjectOfPeer(socket: Socket): Subject {
+  if (!(socket instanceof TLSSocket)) return NOBODY;
+  const certificate = socket.getPeerCertificate();
+  if (socket.authorized) return subjectOf(certificate);
+  if (certificate?.subject === undefined) return NOBODY;
+  // The error of `node:tls` is the same for both.
+  const isExpired = Date.parse(certificate.valid_to) < Date.now();
+  const problem = isExpired ? "has expired" : "is from an unknown authority";
+  return { ...NOBODY, problem };
 }

@@ -6,13 +6,8 @@
  * @module
  */
 
+import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
-
-/** A leaky bucket: failures fill it, and it empties over time. */
-interface Bucket {
-  readonly failures: number;
-  readonly updatedMs: number;
-}
 
 /** Someone who tries a password. */
 export interface Attempt {
@@ -28,8 +23,8 @@ const PER_SECOND = 1;
 const ELEMENTS_MAX = 10_000;
 
 export class AttemptLimiter {
-  readonly #addresses = new Map<string, Bucket>();
-  readonly #names = new Map<string, Bucket>();
+  readonly #addresses = new Map<string, TokenBucket>();
+  readonly #names = new Map<string, TokenBucket>();
   /** From where users have logged in. */
   readonly #known = new Map<string, true>();
   readonly #nowMs: () => number;
@@ -45,10 +40,9 @@ export class AttemptLimiter {
    */
   check(attempt: Attempt): void {
     const { name, address } = attempt;
-    const isLimited = this.#failures(this.#addresses, address) >=
-        PER_ADDRESS_MAX ||
-      this.#failures(this.#names, name) >= PER_NAME_MAX &&
-        !this.#known.has(placeOf(attempt));
+    const isEmpty = (bucket?: TokenBucket) => (bucket?.tokens ?? 1) <= 0;
+    const isLimited = isEmpty(this.#addresses.get(address)) ||
+      isEmpty(this.#names.get(name)) && !this.#known.has(placeOf(attempt));
     if (!isLimited) return;
     const text = "Too many wrong passwords: try again in a second";
     throw new DkvError("OVERLOADED", text);
@@ -70,23 +64,21 @@ export class AttemptLimiter {
   }
 
   #count({ name, address }: Attempt, failures: number): void {
-    const updatedMs = this.#nowMs();
-    for (
-      const [buckets, key] of [
-        [this.#addresses, address],
-        [this.#names, name],
-      ] as const
-    ) {
-      const sum = Math.max(0, this.#failures(buckets, key) + failures);
-      remember(buckets, { key, value: { failures: sum, updatedMs } });
-    }
-  }
-
-  #failures(buckets: ReadonlyMap<string, Bucket>, key: string): number {
-    const { failures, updatedMs } = buckets.get(key) ??
-      { failures: 0, updatedMs: 0 };
-    const emptied = (this.#nowMs() - updatedMs) / 1000 * PER_SECOND;
-    return Math.max(0, failures - emptied);
+    const take = (
+      buckets: Map<string, TokenBucket>,
+      key: string,
+      burst: number,
+    ) => {
+      const value = buckets.get(key) ??
+        new TokenBucket({ nowMs: this.#nowMs }, {
+          perSecond: PER_SECOND,
+          burst,
+        });
+      value.take(failures);
+      remember(buckets, { key, value });
+    };
+    take(this.#addresses, address, PER_ADDRESS_MAX);
+    take(this.#names, name, PER_NAME_MAX);
   }
 }
 

@@ -5,14 +5,14 @@
  * @module
  */
 
+import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Caller } from "../store/caller.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import type { CallOptions } from "./admission.ts";
 import { printable } from "../group/validate.ts";
 
-const FAILURES_PER_MINUTE = 60;
-const MINUTE_MS = 60_000;
+const LOGGED_FAILURES = { perSecond: 1, burst: 60 };
 /** The fields of changes that are logged. */
 const NAMES: readonly string[] = ["user", "role", "database"];
 
@@ -24,14 +24,13 @@ export type AuditLog = (
 
 export class Audit {
   readonly #log: AuditLog;
-  readonly #nowMs: () => number;
-  /** Since `#minuteMs`. */
-  #failures = 0;
-  #minuteMs = -Infinity;
+  readonly #failures: TokenBucket;
+  /** Failures since the last one that was logged. */
+  #skipped = 0;
 
   constructor(log: AuditLog, nowMs: () => number = () => performance.now()) {
     this.#log = log;
-    this.#nowMs = nowMs;
+    this.#failures = new TokenBucket({ nowMs }, LOGGED_FAILURES);
   }
 
   /** Runs an action and logs its outcome. */
@@ -57,14 +56,12 @@ export class Audit {
   }
 
   #mayLogFailure(): boolean {
-    const nowMs = this.#nowMs();
-    if (nowMs - this.#minuteMs >= MINUTE_MS) {
-      const skipped = this.#failures - FAILURES_PER_MINUTE;
-      if (skipped > 0) this.#log(`audit: ${skipped} more actions failed`, {});
-      this.#minuteMs = nowMs;
-      this.#failures = 0;
+    const mayLog = this.#failures.tryTake();
+    if (mayLog && this.#skipped > 0) {
+      this.#log(`audit: ${this.#skipped} more actions failed`, {});
     }
-    return ++this.#failures <= FAILURES_PER_MINUTE;
+    this.#skipped = mayLog ? 0 : this.#skipped + 1;
+    return mayLog;
   }
 }
 

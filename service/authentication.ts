@@ -14,6 +14,7 @@
 
 import { Buffer } from "node:buffer";
 import { createHmac, timingSafeEqual } from "node:crypto";
+import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { ANONYMOUS, type Caller } from "../store/caller.ts";
@@ -43,7 +44,7 @@ export class Authentication {
   readonly #attempts: AttemptLimiter;
   readonly #known = new Map<string, KnownToken>();
   /** See `LIMITS.unknownTokensMax`. */
-  #unknownTokens = 0;
+  readonly #unknownTokens = new Budget(LIMITS.unknownTokensMax);
   /** The secret that signed all `#known` tokens. */
   #secret = "";
 
@@ -188,18 +189,10 @@ export class Authentication {
     token: string,
     ready: () => Promise<void> | void,
   ): Promise<TokenUser | null> {
-    if (this.#unknownTokens >= LIMITS.unknownTokensMax) {
-      throw new DkvError(
-        "OVERLOADED",
-        `Too many unknown access tokens are waiting to be checked: ${this.#unknownTokens}`,
-      );
-    }
-    this.#unknownTokens++;
-    try {
-      await ready();
-    } finally {
-      this.#unknownTokens--;
-    }
+    await this.#unknownTokens.hold(
+      "unknown access tokens are waiting to be checked",
+      ready,
+    );
     return this.userOfToken(token);
   }
 

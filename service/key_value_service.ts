@@ -6,11 +6,18 @@
  * @module
  */
 
+import type { Pieces } from "../base/bytes.ts";
+import type { Steps } from "../base/scheduler.ts";
+import type { RangeResult } from "../store/range.ts";
+import { RangeRead } from "../store/range_read.ts";
+import { query } from "../store/query.ts";
+import type { ReadQueue } from "./read_queue.ts";
 import type {
   AtomicWriteRequest,
   DeleteOperation,
   Key,
   KeyRange,
+  Operation,
   PutOperation,
   RangeOperation,
   Request,
@@ -34,7 +41,7 @@ import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/authorization.ts";
 import type { Caller } from "../store/caller.ts";
 import { LIMITS } from "../base/limits.ts";
-import { assert, DkvError } from "../base/errors.ts";
+import { DkvError } from "../base/errors.ts";
 import {
   Admission,
   type AdmissionOptions,
@@ -45,9 +52,6 @@ import type { Group } from "../group/group.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { CallLimits } from "../base/call.ts";
 import { QuotaCheck, writtenEntries } from "./quota.ts";
-import { ReturningWrites } from "./returning_writes.ts";
-import { type RangeCall, RangeReads } from "./range_reads.ts";
-import { ReadQueue, type ReadQueueOptions } from "./read_queue.ts";
 import type { WriteWaiter } from "../group/proposals.ts";
 import {
   entryBytes,
@@ -92,7 +96,8 @@ export interface KeyValueServiceOptions
   readonly bytes: () => number;
   /** True while the disk takes no more log entries. */
   readonly isDiskExhausted: () => boolean;
-  readonly load: ReadQueueOptions["load"];
+  /** That of the node. */
+  readonly reads: ReadQueue;
   readonly audit: Audit;
 }
 
@@ -114,6 +119,11 @@ export interface ListOptions extends ReadOptions {
   readonly limit: number;
   readonly keysOnly: boolean;
   readonly reverse: boolean;
+}
+
+export interface RangeOptions extends Omit<ReadOptions, "revision"> {
+  /** Encodes the entries, within the time slices and the memory of the read. */
+  readonly encode?: (entries: readonly StoredEntry[]) => Steps<Pieces>;
 }
 
 export interface Page {
@@ -141,21 +151,17 @@ export interface ReplicaState {
 export class KeyValueService {
   readonly database: string;
   readonly isDiskExhausted: () => boolean;
-  readonly load: ReadQueueOptions["load"];
+  /** That of the node. */
+  readonly reads: ReadQueue;
   readonly #group: Group;
   readonly #settings: Settings;
   readonly #admission: Admission;
   readonly quota: QuotaCheck;
   readonly #audit: Audit;
-  /** Reads of one key. They have more room, so that reads of ranges don't delay them. */
-  readonly #keyReads: ReadQueue;
-  readonly #rangeReads: ReadQueue;
-  readonly #ranges: RangeReads;
   readonly #shard: Shard | null;
-  readonly #writes: ReturningWrites;
 
   constructor(group: Group, options: KeyValueServiceOptions) {
-    const { settings, database, load } = options;
+    const { settings, database } = options;
     const { requestTimeoutMs } = settings;
     this.database = database;
     this.isDiskExhausted = options.isDiskExhausted;
@@ -169,12 +175,7 @@ export class KeyValueService {
       ? { number: groups.indexOf(group.id), count: groups.length }
       : null;
     this.#settings = settings;
-    this.load = load;
-    const queue = (bytesMax: number) => new ReadQueue({ load, bytesMax });
-    this.#keyReads = queue(LIMITS.unsentBytesMax);
-    this.#rangeReads = queue(LIMITS.unsentBytesMax / 2);
-    this.#ranges = new RangeReads(() => group.store);
-    this.#writes = new ReturningWrites(group, this.#rangeReads);
+    this.reads = options.reads;
   }
 
   /** The id of the leader's node; empty if this node doesn't know of a leader. */
@@ -246,13 +247,50 @@ export class KeyValueService {
     const propose = () => {
       if (this.#shard !== null) checkShard(request, this.#shard);
       const write = this.#admission.withPermissions(request, caller);
-      this.quota.propose(write, { waiter, writes: this.#writes });
+      this.#reserveAndPropose(write, waiter);
     };
     if (this.#admission.refusalOf(request, caller) === null) return propose();
     // The state may be stale, and the user new.
     this.#admission.checkNow(request, { caller, timeoutMs })
       .then(propose)
       .catch((error) => waiter.settle(error));
+  }
+
+  /**
+   * Holds room in the quota until a write ends, and memory for the entries that it returns: results are
+   * made when writes are applied, many at once. Without that memory, the write waits like a read.
+   */
+  #reserveAndPropose(request: Request, waiter: WriteWaiter): void {
+    const releaseQuota = this.quota.checkWrite(request);
+    const bytes = reservedBytes(request);
+    if (releaseQuota === null && bytes === 0) {
+      return this.#group.propose(request, waiter);
+    }
+    const { writeId, caller, timeoutMs } = waiter;
+    const startMs = performance.now();
+    let heldBytes = 0;
+    const settle = (outcome: Result | Error) => {
+      releaseQuota?.();
+      this.reads.resources.unsentRangeBytes.release(heldBytes);
+      waiter.settle(outcome);
+    };
+    const propose = () => {
+      heldBytes = bytes;
+      const leftMs = timeoutMs && timeoutMs - (performance.now() - startMs);
+      try {
+        this.#group.propose(request, {
+          writeId,
+          caller,
+          timeoutMs: leftMs,
+          settle,
+        });
+      } catch (error) {
+        settle(error as Error);
+      }
+    };
+    const waiting = bytes === 0 ? null : this.reads.reserve(bytes, waiter);
+    if (waiting === null) propose();
+    else waiting.then(propose, settle);
   }
 
   put(request: PutOperation, options: WriteOptions): Promise<ResultOf<"put">> {
@@ -324,8 +362,9 @@ export class KeyValueService {
       { type: "read", range: oneKey(key) },
       options,
     );
-    return this.#keyReads.run(() => this.getNow(key, options), {
+    return this.reads.run(() => this.getNow(key, options), {
       ...options,
+      kind: "key",
       bytesOf: (entry) => entry === null ? 0 : entryBytes(entry),
     });
   }
@@ -376,40 +415,62 @@ export class KeyValueService {
       serializable: false,
       ...options,
     });
-    const query = () => {
-      this.#admission.check(request, options.caller);
-      this.quota.checkRead();
-      return this.#group.store.query(request);
-    };
-    const result = await this.#rangeReads.run(query, {
-      ...options,
-      bytesOf: resultBytes,
-    });
-    if (result.type === "error") {
-      throw new DkvError(result.code, result.message);
-    }
-    assert(result.type === "transact", `A query made a ${result.type}`);
-    return result;
+    const check = () => this.#admission.check(request, options.caller);
+    check();
+    this.quota.checkRead();
+    const { responseBytesMax } = LIMITS;
+    const store = () => this.#group.store;
+    return await this.reads.runSteps(
+      () => query(request, { store, responseBytesMax }),
+      { ...options, kind: "range", bytesOf: resultBytes, check },
+    );
   }
 
   /**
-   * Reads a range with filters and sorting, for a single response, which `use` makes. See
-   * {@linkcode RangeReads}.
+   * Reads a range with filters and sorting, for a single response.
+   *
+   * @throws {DkvError} REQUEST_TOO_LARGE, REVISION_COMPACTED, OVERLOADED, CANCELLED and others
    */
-  async range<T>(
+  async range(
     operation: RangeOperation,
-    options: RangeCall<T> & { serializable: boolean },
-  ): Promise<T> {
+    options: RangeOptions,
+  ): Promise<RangeResult & { encoded: Pieces }> {
     checkRangeOperation(operation);
     const { range } = operation;
     const access = { type: "read", range } as const;
     await this.#admission.readyFor(access, options);
-    const isOneKey = range.end === keyAfter(range.start);
-    const queue = isOneKey ? this.#keyReads : this.#rangeReads;
     const check = () => this.#admission.check(access, options.caller);
     check();
     this.quota.checkRead();
-    return await this.#ranges.run(operation, { ...options, queue, check });
+    return await this.reads.runSteps(
+      () => this.#readRange(operation, options),
+      {
+        reader: options.reader,
+        timeoutMs: options.timeoutMs,
+        kind: range.end === keyAfter(range.start) ? "key" : "range",
+        bytesOf: ({ entries }) => sumBytes(entries),
+        check,
+      },
+    );
+  }
+
+  *#readRange(
+    operation: RangeOperation,
+    { encode }: RangeOptions,
+  ): Steps<RangeResult & { encoded: Pieces }> {
+    const read = new RangeRead(operation, { bytesMax: LIMITS.rangeBytesMax });
+    // A snapshot may replace the store between two steps.
+    while (!this.#group.store.continueRange(read)) yield;
+    if (read.result === null) {
+      throw new DkvError(
+        "REQUEST_TOO_LARGE",
+        `The range is too large for one response: its entries have more than ${LIMITS.rangeBytesMax} ` +
+          "bytes. Read it in parts",
+      );
+    }
+    const { entries, count, more, revision } = read.result;
+    const encoded = encode === undefined ? [] : yield* encode(entries);
+    return { entries, count, more, revision, encoded };
   }
 
   /** Reads a range in pages, in key order and all at one revision. */
@@ -433,7 +494,8 @@ export class KeyValueService {
           reverse: options.reverse,
           bytesMax: LIMITS.listPageBytes,
         });
-      const page = await this.#rangeReads.run(read, {
+      const page = await this.reads.run(read, {
+        kind: start === range.start && end === range.end ? "range" : "nextPage",
         reader: options.reader,
         timeoutMs: Infinity,
         bytesOf: ({ entries }) => sumBytes(entries),
@@ -688,4 +750,42 @@ function checkShard(request: Request, { number, count }: Shard): void {
     } belongs to shard ${shard}, not to shard ${number}`;
     throw new DkvError("CROSS_SHARD", text);
   }
+}
+
+/** Reserved for the entry of one key. Most are smaller. */
+const KEY_BYTES = 64 * 1024;
+/** A read of a range with a higher limit may return as much as a response can have. */
+const SMALL_LIMIT = 8;
+
+/** The memory for the entries that a write returns. */
+function reservedBytes(request: Request | Operation): number {
+  switch (request.type) {
+    case "put":
+    case "atomic":
+      return request.returnPrevious ? KEY_BYTES : 0;
+    case "get":
+      return KEY_BYTES;
+    case "delete":
+      return request.returnPrevious ? rangeBytes(request.range, 0) : 0;
+    case "list":
+    case "range":
+      return request.keysOnly
+        ? KEY_BYTES
+        : rangeBytes(request.range, request.limit);
+    case "transact": {
+      const [a, b] = [request.then, request.else].map((operations) =>
+        operations.reduce((sum, one) => sum + reservedBytes(one), 0)
+      );
+      return Math.min(Math.max(a!, b!), LIMITS.responseBytesMax);
+    }
+    default:
+      return 0;
+  }
+}
+
+function rangeBytes({ start, end }: KeyRange, limit: number): number {
+  if (end === start + "\0") return KEY_BYTES;
+  return limit > 0 && limit <= SMALL_LIMIT
+    ? limit * KEY_BYTES
+    : LIMITS.responseBytesMax;
 }

@@ -7,6 +7,7 @@
 
 import { Buffer } from "node:buffer";
 import { randomBytes, scrypt, timingSafeEqual } from "node:crypto";
+import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
@@ -30,12 +31,12 @@ const UNKNOWN = format(
 
 /** Hashes one password at a time, outside the event loop, so that other requests aren't blocked. */
 export class PasswordHasher {
-  #last: Promise<unknown> = Promise.resolve();
-  #waiting = 0;
+  readonly #pending = new Budget(LIMITS.passwordsMax);
+  readonly #running = new Budget(1);
 
   /** @throws {DkvError} OVERLOADED */
   hash(password: string): Promise<string> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       const salt = randomBytes(SALT_BYTES);
       const cost = { log2: COST_LOG2, blockSize: BLOCK_SIZE, parallel: 1 };
       return format(cost, salt, await derive(password, salt, cost));
@@ -52,7 +53,7 @@ export class PasswordHasher {
     password: string,
     { hash = UNKNOWN, onTurn }: { hash?: string; onTurn: () => void },
   ): Promise<boolean> {
-    return this.#inTurn(async () => {
+    return this.#enqueue(async () => {
       onTurn();
       const { cost, salt, key } = parse(hash);
       return timingSafeEqual(await derive(password, salt, cost), key) &&
@@ -60,21 +61,14 @@ export class PasswordHasher {
     });
   }
 
-  async #inTurn<T>(run: () => Promise<T>): Promise<T> {
-    if (this.#waiting >= LIMITS.passwordsMax) {
-      throw new DkvError(
-        "OVERLOADED",
-        `Too many passwords are waiting to be hashed: ${this.#waiting}, at most ${LIMITS.passwordsMax}`,
-      );
-    }
-    this.#waiting++;
-    const done = this.#last.then(run);
-    this.#last = done.catch(() => {});
-    try {
-      return await done;
-    } finally {
-      this.#waiting--;
-    }
+  async #enqueue<T>(run: () => Promise<T>): Promise<T> {
+    return await this.#pending.hold(
+      "passwords are waiting to be hashed",
+      async () => {
+        await new Promise<void>((resolve) => this.#running.acquire(1, resolve));
+        return await run().finally(() => this.#running.release(1));
+      },
+    );
   }
 }
 

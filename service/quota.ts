@@ -6,13 +6,12 @@
  * @module
  */
 
+import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../store/catalogue_change.ts";
 import type { Key, Operation, Request } from "../store/command.ts";
 import type { Store } from "../store.ts";
-import type { WriteWaiter } from "../group/proposals.ts";
-import type { ReturningWrites } from "./returning_writes.ts";
 import { entryKey } from "../store/denokv_keys.ts";
 
 /** How often the size on disk is measured at most. */
@@ -50,9 +49,8 @@ export class QuotaCheck {
   #pendingKeys = 0;
   #pendingBytes = 0;
   #measuredMs = -Infinity;
-  /** How many requests are allowed at once. Refilled with time, up to those of one second. */
-  #tokens = Infinity;
-  #refilledMs = 0;
+  /** Null if their rate is not limited. */
+  #requests: TokenBucket | null = null;
 
   constructor(options: QuotaCheckOptions) {
     this.#options = options;
@@ -63,7 +61,7 @@ export class QuotaCheck {
   checkRead(): void {
     this.reads++;
     this.#update();
-    if (this.#limits.requestsPerSecond !== 0) this.#takeToken();
+    this.#takeToken();
   }
 
   /**
@@ -77,7 +75,7 @@ export class QuotaCheck {
     const { bytes, keys, requestsPerSecond } = this.#limits;
     if (bytes + keys + requestsPerSecond === 0) return null;
     if (EXEMPT.has(request.type)) return null;
-    if (requestsPerSecond !== 0) this.#takeToken();
+    this.#takeToken();
     const entries = writtenEntries(request);
     if (entries.length === 0 && request.type !== "grant") return null;
     const newKeys = keys === 0 ? 0 : this.#checkKeys(entries);
@@ -91,29 +89,6 @@ export class QuotaCheck {
     };
   }
 
-  /**
-   * Proposes a write if the quota has room for it.
-   *
-   * @throws {DkvError} QUOTA_EXCEEDED, and the errors of `writes`
-   */
-  propose(
-    request: Request,
-    { waiter, writes }: { waiter: WriteWaiter; writes: ReturningWrites },
-  ): void {
-    const release = this.checkWrite(request);
-    if (release === null) return writes.propose(request, waiter);
-    const settle: WriteWaiter["settle"] = (outcome) => {
-      release();
-      waiter.settle(outcome);
-    };
-    try {
-      writes.propose(request, { ...waiter, settle });
-    } catch (error) {
-      release();
-      throw error;
-    }
-  }
-
   #update(): void {
     const { database: name, catalogue } = this.#options;
     const { epoch } = catalogue();
@@ -124,23 +99,23 @@ export class QuotaCheck {
     const { quota, groups } = database;
     const part = (total: number) =>
       Math.ceil(total / Math.max(1, groups.length));
+    const perSecond = part(quota.requestsPerSecond);
+    if (perSecond !== this.#limits.requestsPerSecond) {
+      this.#requests = perSecond === 0
+        ? null
+        : new TokenBucket({ nowMs: this.#nowMs }, { perSecond });
+    }
     this.#limits = {
       bytes: part(quota.bytes),
       keys: part(quota.keys),
-      requestsPerSecond: part(quota.requestsPerSecond),
+      requestsPerSecond: perSecond,
     };
   }
 
   #takeToken(): void {
+    if (this.#requests === null || this.#requests.tryTake()) return;
     const { requestsPerSecond: limit } = this.#limits;
-    const nowMs = this.#nowMs();
-    const refill = (nowMs - this.#refilledMs) * limit / 1000;
-    this.#tokens = Math.min(limit, this.#tokens + refill);
-    this.#refilledMs = nowMs;
-    if (this.#tokens < 1) {
-      throw this.#exceeded(`more than ${limit} requests per second`);
-    }
-    this.#tokens--;
+    throw this.#exceeded(`more than ${limit} requests per second`);
   }
 
   /** Returns the number of new keys. */

@@ -1,179 +1,211 @@
 /**
- * Runs the reads of clients. While clients have not read what the node has already sent them, more
- * reads wait here instead of filling the node's memory with their results. Reads also wait if others
- * have taken long, so that the node sends heartbeats and serves writes in between.
+ * Runs the reads of all databases and APIs of a node, in time slices. While clients have not read what
+ * the node has already sent them, more reads wait here instead of filling its memory with results.
  *
  * ```text
- *   run ─▶ at once, while there is room
- *     └──▶ waiting ─▶ in order, while there is room
- *             └─────▶ dropped, if the client has cancelled the call or its deadline has passed
+ *   wait for room ─▶ first step ─▶ result
+ *                        └─▶ more: wait for the memory of a large read ─▶ all steps ─▶ result
  * ```
  *
- * A client that reads slowly delays only its own reads: those of others overtake them.
+ * A client that reads slowly delays only its own reads, and large reads delay only each other.
  *
  * @module
  */
 
+import type { Budget } from "../base/budget.ts";
+import type { CallLimits } from "../base/call.ts";
+import type { Cancel } from "../base/clock.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { nextTurn } from "../base/next_turn.ts";
-import type { CallHandle, CallLimits } from "../base/call.ts";
+import type { NodeResources } from "../base/resources.ts";
+import type { Steps } from "../base/scheduler.ts";
 
-export interface ReadQueueOptions {
-  /** What clients have not read yet: responses on all connections, and results that wait for them. */
-  readonly load: { unsentBytes: number };
-  /** With so many unsent bytes, reads wait. */
-  readonly bytesMax: number;
+export interface ReadCall<T> extends CallLimits {
+  /** Reads of one key have more room than the others. "nextPage" continues a long listing. */
+  readonly kind: "key" | "range" | "nextPage";
+  readonly bytesOf: (result: T) => number;
 }
 
-/** A client may leave this part of `bytesMax` unread before its next reads wait. */
-const CLIENT_SHARE = 1 / 8;
+/** A smaller result isn't worth counting before its response does. */
+const COUNTED_BYTES_MIN = 4096;
+/** How long a read waits if the client has set no deadline. */
+const WAIT_MS_MAX = 30_000;
+/** How often waiting reads are checked for their deadlines, and for cancelled calls. */
+const SWEEP_MS = 20;
+const BULK = { priority: "bulk" } as const;
 
-export interface QueuedCall<Result> extends CallLimits {
-  readonly bytesOf: (result: Result) => number;
-  /** The read also waits while this returns false. */
-  readonly mayRun?: () => boolean;
-}
-
-interface WaitingRead {
-  readonly run: () => void;
-  readonly mayRun: () => boolean;
-  readonly reject: (error: DkvError) => void;
-  readonly reader: CallHandle | undefined;
+/** A call whose deadline is a time of the clock. */
+interface Deadline extends Pick<CallLimits, "reader"> {
   readonly endMs: number;
 }
 
-/**
- * After results of this size, the queue pauses, in proportion to their size: a write by another
- * client needs several iterations of the event loop.
- */
-const SLICE_BYTES = 1024 * 1024;
-const BYTES_PER_MS = 512 * 1024;
-const POLL_MS = 2;
-/** In one turn of the event loop, reads begin only within this time after the first one. */
-const TURN_MS = 10;
-/** How long a read waits if the client has set no deadline. */
-const WAIT_MS_MAX = 30_000;
+interface Waiter extends Deadline {
+  readonly reject: (error: DkvError) => void;
+  cancel?: Cancel;
+}
 
 export class ReadQueue {
-  readonly #options: ReadQueueOptions;
-  #waiting: WaitingRead[] = [];
-  /** The size of the results since the last pause. */
-  #sliceBytes = 0;
-  #sliceEndMs = 0;
-  /** When reads end in this turn of the event loop; null before the first one. */
-  #turnEndMs: number | null = null;
-  #isScheduled = false;
+  readonly resources: NodeResources;
+  readonly #waiting = new Set<Waiter>();
+  #isSweepScheduled = false;
 
-  constructor(options: ReadQueueOptions) {
-    this.#options = options;
-  }
-
-  get load(): ReadQueueOptions["load"] {
-    return this.#options.load;
+  constructor(resources: NodeResources) {
+    this.resources = resources;
   }
 
   /**
-   * Calls `read` at once or later. `bytesOf` returns the size of its result.
+   * Calls `read` at once or later.
    *
-   * @throws {DkvError} OVERLOADED; DEADLINE_EXCEEDED; CANCELLED
+   * @throws {DkvError} OVERLOADED, DEADLINE_EXCEEDED, CANCELLED
    */
-  run<Result>(
-    read: () => Result,
-    { bytesOf, reader, timeoutMs, mayRun = () => true }: QueuedCall<Result>,
-  ): Result | Promise<Result> {
-    if (reader?.cancelled) throw cancelled();
-    const runNow = () => {
-      this.#beginCycle();
-      const result = read();
-      this.#sliceBytes += bytesOf(result);
-      if (this.#sliceBytes >= SLICE_BYTES) {
-        const pauseMs = this.#sliceBytes / BYTES_PER_MS;
-        this.#sliceEndMs = performance.now() + pauseMs;
-      }
-      return result;
-    };
-    const ownMax = this.#options.bytesMax * CLIENT_SHARE;
-    const mayRunNow = () => (reader?.unsentBytes ?? 0) < ownMax && mayRun();
-    if (this.#waiting.length === 0 && this.#hasRoom() && mayRunNow()) {
-      return runNow();
-    }
-    const { pendingReadsMax: waitingMax } = LIMITS;
-    if (this.#waiting.length >= waitingMax) {
-      const text =
-        `Too many reads wait for earlier ones, or for clients to read the responses: at most ${waitingMax}`;
-      throw new DkvError("OVERLOADED", text);
-    }
-    const { promise, resolve, reject } = Promise.withResolvers<Result>();
-    const run = () => {
-      try {
-        resolve(runNow());
-      } catch (error) {
-        reject(error);
-      }
-    };
-    const endMs = performance.now() + (timeoutMs ?? WAIT_MS_MAX);
-    this.#waiting.push({ run, mayRun: mayRunNow, reject, reader, endMs });
-    this.#schedule();
-    return promise;
-  }
-
-  #beginCycle(): void {
-    if (this.#turnEndMs !== null) return;
-    this.#turnEndMs = performance.now() + TURN_MS;
-    void nextTurn().then(() => this.#turnEndMs = null);
-  }
-
-  #hasRoom(): boolean {
-    const nowMs = performance.now();
-    if (nowMs >= (this.#turnEndMs ?? Infinity)) return false;
-    if (nowMs >= this.#sliceEndMs) {
-      this.#sliceEndMs = nowMs + SLICE_BYTES / BYTES_PER_MS;
-      this.#sliceBytes = 0;
-    }
-    const { load, bytesMax } = this.#options;
-    return this.#sliceBytes < SLICE_BYTES && load.unsentBytes < bytesMax;
-  }
-
-  #schedule(): void {
-    if (this.#isScheduled || this.#waiting.length === 0) return;
-    this.#isScheduled = true;
-    setTimeout(() => this.#continue(), POLL_MS);
-  }
-
-  #continue(): void {
-    this.#isScheduled = false;
-    this.#dropLate();
-    const waiting = this.#waiting;
-    this.#waiting = [];
-    let hasRoom = this.#hasRoom();
-    const left = waiting.filter((read) => {
-      if (!hasRoom || !read.mayRun()) return true;
-      read.run();
-      hasRoom = this.#hasRoom();
-      return false;
+  run<T>(read: () => T, call: ReadCall<T>): Promise<T> {
+    const { scheduler, unsentBytes, unsentRangeBytes } = this.resources;
+    const { reader, kind } = call;
+    const shared = kind === "key" ? unsentBytes : unsentRangeBytes;
+    const own = reader?.output?.unsentBytes ?? shared;
+    let deadline: Deadline | undefined;
+    return new Promise((resolve, reject) => {
+      const step = () => {
+        try {
+          if (reader?.cancelled) throw cancelled();
+          const full = own.isExceeded ? own : shared.lacking(0);
+          if (full !== null) {
+            deadline ??= this.#deadlineOf(call);
+            this.#acquire(full, 0, deadline).then(start, reject);
+            return false;
+          }
+          const result = read();
+          const bytes = call.bytesOf(result);
+          if (bytes >= COUNTED_BYTES_MIN) {
+            own.charge(bytes);
+            this.#releaseSoon(own, bytes);
+          }
+          resolve(result);
+        } catch (error) {
+          reject(error);
+        }
+        return false;
+      };
+      // A scheduled slice includes what the caller does with the page, such as hashing it.
+      const start = () =>
+        kind === "nextPage"
+          ? scheduler.schedule(step, BULK)
+          : scheduler.run(step, { priority: "request", owner: own });
+      start();
     });
-    this.#waiting = [...left, ...this.#waiting];
-    this.#schedule();
   }
 
-  #dropLate(): void {
-    const nowMs = performance.now();
-    this.#waiting = this.#waiting.filter(({ reader, endMs, reject }) => {
-      if (!reader?.cancelled && nowMs < endMs) return true;
-      const text =
-        "The read did not begin before its deadline: earlier reads took too long, or " +
-        "clients did not read the responses";
-      reject(
-        reader?.cancelled
-          ? cancelled()
-          : new DkvError("DEADLINE_EXCEEDED", text),
-      );
-      return false;
+  /**
+   * Like `run`, for a read that may need many steps and `rangeBytesMax` of memory. Such a read begins
+   * twice, so that it keeps nothing in memory while it waits. `check` is called before each step.
+   */
+  async runSteps<T>(
+    begin: () => Steps<T>,
+    call: ReadCall<T> & { readonly check?: () => void },
+  ): Promise<T> {
+    const { kind, reader, timeoutMs, check } = call;
+    const deadline = this.#deadlineOf(call);
+    const advance = (steps: Steps<T>) => {
+      if (reader?.cancelled) throw cancelled();
+      check?.();
+      return steps.next();
+    };
+    const first = await this.run(() => advance(begin()), {
+      kind,
+      reader,
+      timeoutMs,
+      bytesOf: (step) => step.done ? call.bytesOf(step.value) : 0,
+    });
+    if (first.done) return first.value;
+    const { scheduler, largeBytes, unsentRangeBytes } = this.resources;
+    const memory = reader?.output?.largeBytes ?? largeBytes;
+    // The response may turn out to be of ordinary size, so there must be room for that, too.
+    const ordinary = reader?.output?.unsentBytes ?? unsentRangeBytes;
+    while (true) {
+      await this.#acquire(memory, LIMITS.rangeBytesMax, deadline);
+      if (ordinary.lacking(0) === null) break;
+      memory.release(LIMITS.rangeBytesMax);
+      await this.#acquire(ordinary, 0, deadline);
+    }
+    try {
+      const steps = begin();
+      return await scheduler.complete({ next: () => advance(steps) }, BULK);
+    } finally {
+      this.#releaseSoon(memory, LIMITS.rangeBytesMax);
+    }
+  }
+
+  /**
+   * Takes `bytes` of `unsentRangeBytes` for the result of a write; the caller releases them. Null if there
+   * was room at once. Rejects like `run`.
+   */
+  reserve(bytes: number, call: CallLimits): Promise<void> | null {
+    const shared = this.resources.unsentRangeBytes;
+    const own = call.reader?.output?.unsentBytes;
+    if (!own?.isExceeded && shared.tryAcquire(bytes)) return null;
+    const deadline = this.#deadlineOf(call);
+    const acquire = () => this.#acquire(shared, bytes, deadline);
+    return own?.isExceeded
+      ? this.#acquire(own, 0, deadline).then(acquire)
+      : acquire();
+  }
+
+  /** By the next iteration, a result has become a response, which its connection counts. */
+  #releaseSoon(budget: Budget, bytes: number): void {
+    this.resources.scheduler.clock.nextIteration(() => budget.release(bytes));
+  }
+
+  #deadlineOf({ reader, timeoutMs }: CallLimits): Deadline {
+    const nowMs = this.resources.scheduler.clock.nowMs();
+    return { reader, endMs: nowMs + (timeoutMs ?? WAIT_MS_MAX) };
+  }
+
+  #acquire(budget: Budget, bytes: number, deadline: Deadline): Promise<void> {
+    return new Promise((resolve, reject) => {
+      if (this.#waiting.size >= LIMITS.pendingReadsMax) {
+        const text =
+          "Too many reads wait for earlier ones, or for clients to read the responses";
+        throw new DkvError(
+          "OVERLOADED",
+          `${text}: at most ${LIMITS.pendingReadsMax}`,
+        );
+      }
+      const waiter: Waiter = { ...deadline, reject };
+      this.#waiting.add(waiter);
+      waiter.cancel = budget.acquire(bytes, () => {
+        this.#waiting.delete(waiter);
+        resolve();
+      });
+      this.#scheduleSweep();
+    });
+  }
+
+  #scheduleSweep(): void {
+    if (this.#waiting.size === 0 || this.#isSweepScheduled) return;
+    this.#isSweepScheduled = true;
+    const { clock } = this.resources.scheduler;
+    clock.after(SWEEP_MS, () => {
+      this.#isSweepScheduled = false;
+      const nowMs = clock.nowMs();
+      for (const waiter of this.#waiting) {
+        const isCancelled = waiter.reader?.cancelled;
+        if (!isCancelled && nowMs < waiter.endMs) continue;
+        this.#waiting.delete(waiter);
+        waiter.cancel?.();
+        waiter.reject(isCancelled ? cancelled() : tooLate());
+      }
+      this.#scheduleSweep();
     });
   }
 }
 
-export function cancelled(): DkvError {
+function cancelled(): DkvError {
   return new DkvError("CANCELLED", "The client has cancelled the call");
+}
+
+function tooLate(): DkvError {
+  return new DkvError(
+    "DEADLINE_EXCEEDED",
+    "The read did not begin before its deadline: earlier reads took too long, or clients did not read the responses",
+  );
 }

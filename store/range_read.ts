@@ -22,8 +22,8 @@ import {
 } from "./range.ts";
 
 /** Reading this many keys takes some milliseconds if their rows are far apart. */
-const KEYS_PER_STEP = 1000;
-const BYTES_PER_STEP = 1024 * 1024;
+export const KEYS_PER_STEP = 1000;
+export const BYTES_PER_STEP = 1024 * 1024;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 /** Counting a key takes as long as reading an entry of this size. */
 const COUNTED_KEY_BYTES = 16;
@@ -81,6 +81,7 @@ export class RangeRead {
   readonly #runs: StoredEntry[][] = [];
   #count = 0;
   #bytes = 0;
+  #visited = 0;
   #pastCount = 0;
   #arranging: Generator<void, RangeResult> | null = null;
   #result: RangeResult | null = null;
@@ -105,6 +106,16 @@ export class RangeRead {
    */
   get cost(): number {
     return Math.max(this.#bytes, this.#pastCount * COUNTED_KEY_BYTES);
+  }
+
+  /** The size of the entries that were read. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** How many keys were read or counted one by one. */
+  get visited(): number {
+    return this.#visited;
   }
 
   /** Null before the end, and if the entries have more than `bytesMax` bytes. */
@@ -145,6 +156,7 @@ export class RangeRead {
     this.#rest = part.next === null ? null : { ...range, start: part.next };
     this.#count += part.count;
     this.#bytes += part.bytes;
+    this.#visited += Math.max(part.entries.length, part.pastCount);
     this.#pastCount += part.pastCount;
     this.#entriesLeft -= part.entries.length;
     const run = part.entries.filter((entry) => passes(entry, operation));
@@ -160,7 +172,7 @@ export class RangeRead {
     const operation = this.#operation;
     const { sortTarget, sortOrder, limit, keysOnly } = operation;
     const entries = sortTarget === "key"
-      ? this.#runs.flat()
+      ? yield* this.#concatenate()
       : yield* this.#merge();
     if (sortTarget === "key" && sortOrder === "descend") entries.reverse();
     const more = limit > 0 && entries.length > limit;
@@ -168,10 +180,19 @@ export class RangeRead {
     if (keysOnly && needsValues(operation)) {
       for (const [at, entry] of entries.entries()) {
         entries[at] = { ...entry, value: EMPTY_VALUE };
-        if (at % this.#keysPerStep === 0) yield;
+        if ((at + 1) % this.#keysPerStep === 0) yield;
       }
     }
     return { entries, count: this.#count, more, revision: this.#revision };
+  }
+
+  *#concatenate(): Generator<void, StoredEntry[]> {
+    const [entries = [], ...others] = this.#runs;
+    for (const run of others) {
+      yield;
+      for (const entry of run) entries.push(entry);
+    }
+    return entries;
   }
 
   /** Merges neighbors until one run is left, so that equal entries stay in key order. */
@@ -182,6 +203,7 @@ export class RangeRead {
       for (let at = 0; at < runs.length; at += 2) {
         const [a, b] = [runs[at]!, runs[at + 1]];
         merged.push(b === undefined ? a : yield* this.#mergeTwo(a, b));
+        yield;
       }
       runs = merged;
     }
@@ -194,11 +216,18 @@ export class RangeRead {
   ): Generator<void, StoredEntry[]> {
     const merged: StoredEntry[] = [];
     let [i, j] = [0, 0];
+    // Comparing two values may read all of their bytes.
+    let bytes = 0;
     while (i < a.length || j < b.length) {
       const isFirst = j === b.length ||
         i < a.length && compareEntries(this.#operation, [a[i]!, b[j]!]) <= 0;
       merged.push(isFirst ? a[i++]! : b[j++]!);
-      if (merged.length % this.#keysPerStep === 0) yield;
+      bytes += merged.at(-1)!.value.length;
+      if (merged.length % this.#keysPerStep !== 0 && bytes < BYTES_PER_STEP) {
+        continue;
+      }
+      bytes = 0;
+      yield;
     }
     return merged;
   }

@@ -27,11 +27,11 @@ import type { KeyRecord } from "./key_index.ts";
 import { compareBytes, type RangeOperation } from "./range.ts";
 import { RangeRead } from "./range_read.ts";
 import {
-  entryBytes,
   type ErrorResult,
   errorResult,
   type OperationResult,
   type Result,
+  sumBytes,
 } from "./result.ts";
 import { entryAfter, type Mvcc, type WatchEvent } from "./mvcc.ts";
 
@@ -79,7 +79,7 @@ type Prepared =
     readonly operations: readonly Prepared[];
   };
 
-/** Every node reads these values from disk in one turn. */
+/** Every node reads these values from disk in one step. */
 const COMPARED_VALUES_MAX = 10_000;
 
 /** Runs a transaction. If it returns an error, nothing was changed. */
@@ -94,13 +94,8 @@ export function applyTransaction(
       `Transaction writes a key twice: ${JSON.stringify(duplicate)}`,
     );
   }
-  const compared = countComparedValues(request, store.mvcc);
-  if (compared > COMPARED_VALUES_MAX) {
-    return errorResult(
-      "REQUEST_TOO_LARGE",
-      `The transaction compares ${compared} values, at most ${COMPARED_VALUES_MAX}`,
-    );
-  }
+  const refusal = checkComparedValues(request, store.mvcc);
+  if (refusal !== null) return refusal;
   const branch = choose(request, store.mvcc);
   const operations = new Preparation(store).prepare(branch.operations);
   if ("type" in operations) return operations;
@@ -133,8 +128,22 @@ function choose(request: TransactRequest, mvcc: Mvcc): Branch {
   };
 }
 
+type Counter = Pick<Mvcc, "count" | "revision">;
+
+/** The error if a transaction compares too many values, otherwise null. */
+export function checkComparedValues(
+  request: TransactRequest,
+  mvcc: Counter,
+): ErrorResult | null {
+  const compared = countComparedValues(request, mvcc);
+  return compared <= COMPARED_VALUES_MAX ? null : errorResult(
+    "REQUEST_TOO_LARGE",
+    `The transaction compares ${compared} values, at most ${COMPARED_VALUES_MAX}`,
+  );
+}
+
 /** The number of values in the ranges whose values the transaction compares. */
-function countComparedValues(request: TransactRequest, mvcc: Mvcc): number {
+function countComparedValues(request: TransactRequest, mvcc: Counter): number {
   let count = 0;
   for (const { key: start, end, target } of request.compares) {
     if (end === undefined || target.type !== "value") continue;
@@ -150,26 +159,29 @@ function countComparedValues(request: TransactRequest, mvcc: Mvcc): number {
 
 function isTrue(compare: Compare, mvcc: Mvcc): boolean {
   const { key: start, end } = compare;
-  if (end === undefined) {
-    return isTrueFor(compare, { record: mvcc.find(start), mvcc });
-  }
-  let isEmpty = true;
-  let isTrueForAll = true;
-  mvcc.visit({ start, end }, (record) => {
-    isEmpty = false;
-    isTrueForAll = isTrueFor(compare, { record, mvcc });
-    return isTrueForAll;
-  });
-  return isEmpty
-    ? isTrueFor(compare, { record: undefined, mvcc })
-    : isTrueForAll;
+  const holds = (record?: KeyRecord) =>
+    isTrueFor(
+      compare,
+      record && { record, value: () => mvcc.read(record.position).value },
+    );
+  if (end === undefined) return holds(mvcc.find(start));
+  let result = holds(); // An empty range compares like a missing key.
+  mvcc.visit({ start, end }, (record) => result = holds(record));
+  return result;
 }
 
-/** Compares one key; `record` is undefined if the key does not exist. */
-function isTrueFor(
+/** Compares one key; `found` is undefined if the key does not exist. */
+export function isTrueFor(
   { target, relation }: Compare,
-  { record, mvcc }: { record: KeyRecord | undefined; mvcc: Mvcc },
+  found: {
+    record: Pick<
+      KeyRecord,
+      "version" | "createRevision" | "revision" | "lease"
+    >;
+    value: () => Uint8Array;
+  } | undefined,
 ): boolean {
+  const record = found?.record;
   let order: number;
   switch (target.type) {
     case "version":
@@ -187,8 +199,8 @@ function isTrueFor(
       break;
     }
     case "value":
-      if (record === undefined) return false;
-      order = compareBytes(mvcc.read(record.position).value, target.value);
+      if (found === undefined) return false;
+      order = compareBytes(found.value(), target.value);
       break;
     default:
       return unreachable(target);
@@ -377,12 +389,8 @@ function listBytes(range: KeyRange, options: {
   return all ? sumBytes(entries) : Infinity;
 }
 
-function sumBytes(entries: readonly StoredEntry[]): number {
-  return entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
-}
-
 /** The range that contains only `key`. */
-function rangeOf(key: Key): KeyRange {
+export function rangeOf(key: Key): KeyRange {
   return { start: key, end: key + "\0" };
 }
 

@@ -99,7 +99,7 @@ const BARE_FIELDS: Readonly<Record<string, number>> = {
 
 /** Where `any` stands for what a library's types cannot say. */
 const ANY_ALLOWED: readonly string[] = [
-  "grpc/handler.ts",
+  "server/call.ts",
   "links/std_assert/mod.ts",
 ];
 

@@ -1,43 +1,110 @@
-import { assertEquals } from "@std/assert";
-import { StrangerInput } from "../../server/stranger_input.ts";
-import { StrangerPacer } from "../../server/stranger_pacer.ts";
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { SYSTEM_CLOCK } from "../../base/clock.ts";
+import { type JobOptions, Scheduler } from "../../base/scheduler.ts";
 import { ManualClock } from "../harness/manual_clock.ts";
+import { needs } from "../harness/needs.ts";
 
-Deno.test("stranger pacer: a break is nine times the turn, with its promise callbacks", async () => {
-  const clock = new ManualClock();
-  const refuse = async () => {
-    for (let at = 0; at < 9; at++) await Promise.resolve(clock.timeMs++);
-  };
-  let steps = 0;
-  const step = () => {
-    clock.timeMs++;
-    void refuse();
-    return ++steps < 2;
-  };
-  new StrangerPacer(clock).run({ step }, {});
-  await clock.finish();
-  assertEquals(clock.breaksMs, [0, 90, 90]);
-});
-
-Deno.test("stranger pacer: connections take turns, and a new one goes first", async () => {
-  const clock = new ManualClock();
-  const pacer = new StrangerPacer(clock);
-  let order = "";
-  const open = (name: string, bytes: number) => {
-    const handle = () => {
-      order += name;
-      if (order === "aba") open("c", 100);
+Deno.test("scheduler: a pause is in proportion to the slice, with its promise callbacks", async () => {
+  for (
+    const [priority, pauseMs] of [["unauthenticated", 90], [
+      "background",
+      30,
+    ]] as const
+  ) {
+    const clock = new ManualClock();
+    const refuse = async () => {
+      for (let at = 0; at < 9; at++) await Promise.resolve(clock.timeMs++);
     };
-    new StrangerInput({
-      pacer,
-      connection: {},
-      isUnauthenticated: () => true,
-      handle,
-    })
-      .push(new Uint8Array(bytes));
-  };
-  open("a", 3000);
-  open("b", 3000);
-  await clock.finish();
-  assertEquals(order, "abacbab");
+    let steps = 0;
+    new Scheduler(clock).schedule(() => {
+      clock.timeMs++;
+      void refuse();
+      return ++steps < 2;
+    }, { priority });
+    await clock.finish();
+    assertEquals(clock.delaysMs, [pauseMs, pauseMs]);
+  }
 });
+
+Deno.test("scheduler: owners alternate, their jobs keep their order, and urgent ones go first", async () => {
+  const clock = new ManualClock();
+  const scheduler = new Scheduler(clock);
+  let order = "";
+  const add = (name: string, options: Partial<JobOptions>) => {
+    let left = 2;
+    return scheduler.schedule(() => {
+      order += name;
+      return --left > 0;
+    }, { priority: "bulk", ...options });
+  };
+  const owner = {};
+  add("a", { owner });
+  const cancel = add("x", { owner });
+  add("b", { owner });
+  add("c", {});
+  add("u", { isUrgent: true });
+  cancel();
+  await clock.finish();
+  assertEquals(order, "uuacacbb");
+});
+
+Deno.test("scheduler: an endless job starves no other, even if the clock stands still", async () => {
+  const clock = new ManualClock();
+  const scheduler = new Scheduler(clock);
+  scheduler.run(() => true, { priority: "request" });
+  let left = 100;
+  scheduler.schedule(() => --left > 0, { priority: "background" });
+  await clock.finish(100);
+  assertEquals(left, 0);
+  scheduler.stop();
+  await clock.finish();
+});
+
+Deno.test("scheduler: an error ends only its own job", async () => {
+  const clock = new ManualClock();
+  const scheduler = new Scheduler(clock);
+  const errors: unknown[] = [];
+  const options = {
+    priority: "bulk",
+    onError: (error: unknown) => errors.push(error),
+  } as const;
+  const fail = () => {
+    throw new RangeError();
+  };
+  scheduler.schedule(fail, options);
+  const rejected = assertRejects(
+    () => scheduler.complete({ next: fail }, options),
+    RangeError,
+  );
+  await clock.finish();
+  await rejected;
+  assertEquals(errors.length, 1);
+});
+
+needs(
+  ["net"],
+  "scheduler: the runtime reads its sockets between slices",
+  async () => {
+    using listener = Deno.listen({ hostname: "127.0.0.1", port: 0 });
+    using client = await Deno.connect({ port: listener.addr.port });
+    using server = await listener.accept();
+    client.setNoDelay(true);
+    let reads = 0;
+    const reading = (async () => {
+      while (await server.read(new Uint8Array(100)) !== null) reads++;
+    })();
+    let timeMs = 0;
+    const scheduler = new Scheduler({ ...SYSTEM_CLOCK, nowMs: () => timeMs });
+    function* slices() {
+      for (let at = 0; at < 100; at++) {
+        void client.write(new Uint8Array(1));
+        yield timeMs += 10;
+      }
+    }
+    await scheduler.complete(slices(), { priority: "bulk" });
+    scheduler.stop();
+    await client.closeWrite();
+    await reading;
+    assert(reads > 50, `${reads} reads in 100 slices`);
+  },
+);

@@ -2,12 +2,14 @@
 
 import { assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import { joinBytes } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import {
   readAtomicWrite,
   readSnapshotRead,
   readWatch,
   writeAtomicWrite,
+  writeEntries,
   writeSnapshotRead,
   writeWatch,
 } from "../../denokv/messages.ts";
@@ -144,11 +146,21 @@ needs(["read"], "denokv messages: writes what protobufjs reads", async () => {
   };
   fc.assert(
     fc.property(fc.array(fc.array(entry)), (ranges) => {
-      same("SnapshotReadOutput", writeSnapshotRead(ranges), {
-        ranges: ranges.map((values) => ({ values: values.map(entryMessage) })),
-        readIsStronglyConsistent: true,
-        status: 1,
-      });
+      same(
+        "SnapshotReadOutput",
+        joinBytes(
+          writeSnapshotRead(
+            ranges.map((range) => range.map((one) => writeEntries([one]))),
+          ),
+        ),
+        {
+          ranges: ranges.map((values) => ({
+            values: values.map(entryMessage),
+          })),
+          readIsStronglyConsistent: true,
+          status: 1,
+        },
+      );
     }),
     runs(200),
   );

@@ -36,7 +36,6 @@ async function start(revision: number, proxyTo: () => string | null) {
     throw error;
   };
   const service: Partial<KeyValueService> = {
-    load: server.load,
     atomicWrite: () =>
       Promise.resolve({ type: "atomicWrite", revision, failedChecks: [] }),
     ready: () => Promise.resolve(),

@@ -3,6 +3,7 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import type * as grpc from "@grpc/grpc-js";
+import { Buffer } from "node:buffer";
 import { encodeEntries, withFastCodecs } from "../../etcd/codec.ts";
 import { fromEntry, fromOptionalEntry } from "../../etcd/convert.ts";
 import type { StoredEntry } from "../../store/command.ts";
@@ -54,7 +55,9 @@ needs(
       const ours = withFastCodecs(plain)[method]!;
       const theirs = plain[method]!;
       assertEquals(
-        theirs.responseDeserialize(ours.responseSerialize(fast)),
+        theirs.responseDeserialize(
+          Buffer.concat([ours.responseSerialize(fast)].flat()),
+        ),
         theirs.responseDeserialize(theirs.responseSerialize(slow)),
       );
     };
@@ -63,7 +66,10 @@ needs(
     fc.assert(
       fc.property(range, entries, (response, pieces) =>
         compare("KV.Range", [
-          { ...response, kvs: pieces.map(encodeEntries) },
+          {
+            ...response,
+            kvs: pieces.flatMap((one) => encodeEntries(one).next().value!),
+          },
           { ...response, kvs: pieces.flat().map(fromEntry) },
         ])),
       runs(200),

@@ -1,11 +1,12 @@
 /** The `Pipeline` stream, on a single replica in memory. */
 
+import type { DuplexStream } from "../../server/call.ts";
 import { ANONYMOUS, TRUSTED } from "../../store/caller.ts";
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";
-import type { Context, DuplexStream } from "../../grpc/handler.ts";
+import type { Context } from "../../grpc/handler.ts";
 import { defaultSettings } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -19,7 +20,7 @@ import type {
   WirePipelineResponse,
   WirePipelineResult,
 } from "../../grpc/pipeline_codec.ts";
-import { KeyValueService } from "../../service/key_value_service.ts";
+import type { KeyValueService } from "../../service/key_value_service.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { servicesOf } from "../service/single.ts";
 

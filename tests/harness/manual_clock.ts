@@ -1,32 +1,51 @@
 /**
- * A clock for pacers, whose time and turns a test controls.
+ * A clock whose time and event loop a test controls.
  *
  * @module
  */
 
 import { setImmediate } from "node:timers";
-import type { PacerClock } from "../../server/request_pacer.ts";
+import { type Cancel, type Clock, SYSTEM_CLOCK } from "../../base/clock.ts";
 
-export class ManualClock implements PacerClock {
+export class ManualClock implements Clock {
   timeMs = 0;
-  /** The delay before each turn. */
-  readonly breaksMs: number[] = [];
-  readonly #turns: (() => void)[] = [];
+  /** The delay of each timer. Timers don't advance the time. */
+  readonly delaysMs: number[] = [];
+  /** How often the sockets would have been read. */
+  polls = 0;
+  readonly afterMicrotasks = SYSTEM_CLOCK.afterMicrotasks;
+  readonly #callbacks = new Set<{ run: () => void }>();
 
   nowMs(): number {
     return this.timeMs;
   }
 
-  after(delayMs: number, resume: () => void): void {
-    this.breaksMs.push(delayMs);
-    this.#turns.push(resume);
+  after(delayMs: number, run: () => void): Cancel {
+    this.delaysMs.push(delayMs);
+    return this.nextIteration(run);
   }
 
-  /** Runs turns until the pacer wants no more. */
-  async finish(): Promise<void> {
-    while (this.#turns.length > 0) {
-      setImmediate(this.#turns.shift()!);
-      await new Promise((resolve) => setImmediate(() => setImmediate(resolve)));
+  afterPoll(run: () => void): Cancel {
+    return this.nextIteration(() => {
+      this.polls++;
+      run();
+    });
+  }
+
+  nextIteration(run: () => void): Cancel {
+    const callback = { run };
+    this.#callbacks.add(callback);
+    return () => this.#callbacks.delete(callback);
+  }
+
+  /** Runs callbacks until none is left, but at most `max`. */
+  async finish(max = Infinity): Promise<void> {
+    await new Promise((resolve) => setImmediate(resolve));
+    for (const callback of this.#callbacks) {
+      if (max-- === 0) return;
+      this.#callbacks.delete(callback);
+      callback.run();
+      await new Promise((resolve) => setImmediate(resolve));
     }
   }
 }

@@ -185,7 +185,7 @@ test("a client that doesn't read a stream stops it", async (running) => {
   assert(await socket.read(buffer) !== null);
   // What the client has not read stays within bounds: the source waits.
   await new Promise((resolve) => setTimeout(resolve, 100));
-  assert(running.server.load.unsentBytes < 2 * 1024 * 1024);
+  assert(running.server.resources.unsentBytes.used < 2 * 1024 * 1024);
   socket.close();
   await stopped.promise;
 });

@@ -2,9 +2,11 @@
 
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { ManualClock } from "../harness/manual_clock.ts";
+import { Scheduler } from "../../base/scheduler.ts";
+import { NodeResources } from "../../base/resources.ts";
+import { BatchClock } from "../../server/call_statistics.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { BatchClock } from "../../server/batch_clock.ts";
-import { RequestPacer } from "../../server/request_pacer.ts";
 import type {
   CallInfo,
   CallSender,
@@ -20,20 +22,20 @@ const calls = await imported(() => import("../../server/server_call.ts"));
 class Fixture {
   /** The first byte of each decoded message. */
   readonly decoded: number[] = [];
-  readonly turns: (() => void)[] = [];
-  decodeMs = 0;
+  readonly clock = new ManualClock();
+  decodeMs = 1e-6;
   isReading = true;
-  readonly #pacer = new RequestPacer({
-    nowMs: () => this.decoded.length * this.decodeMs,
-    after: (_delayMs, resume) => this.turns.push(resume),
-  });
+  readonly #scheduler = new Scheduler(this.clock);
 
   open({ requestStream }: { requestStream: boolean }): ServerCall {
     const ignore = () => {};
     const method = {
       definition: {
         requestStream,
-        requestDeserialize: (bytes: Buffer) => this.decoded.push(bytes[0]!),
+        requestDeserialize: (bytes: Buffer) => {
+          this.clock.timeMs += this.decodeMs;
+          this.decoded.push(bytes[0]!);
+        },
         responseSerialize: ignore,
       },
       statistics: { handled: ignore },
@@ -42,10 +44,11 @@ class Fixture {
     const sender: CallSender = {
       peer: "",
       clock: new BatchClock(),
-      unsentBytes: 0,
+      output: new NodeResources().newOutput(),
       hasRoom: () => this.isReading,
       mayInflate: () => true,
-      pacerOf: () => this.#pacer,
+      isPriorityCall: () => false,
+      runJob: (step) => this.#scheduler.run(step, { priority: "request" }),
       refusalOfUnauthenticated: () => null,
       sendHeaders: ignore,
       sendMessage: ignore,
@@ -61,10 +64,6 @@ class Fixture {
     });
     call.start();
     return call;
-  }
-
-  finish(): void {
-    while (this.turns.length > 0) this.turns.shift()!();
   }
 }
 
@@ -83,31 +82,35 @@ needs(["env"], "server call: decodes a unary request when it ends", () => {
   assertEquals(fixture.decoded, [1]);
 });
 
-needs(["env"], "server call: slow requests take turns", () => {
+needs(["env"], "server call: slow requests alternate", async () => {
   const fixture = new Fixture();
-  fixture.decodeMs = LIMITS.decodeTurnMs;
+  fixture.decodeMs = 20;
   fixture.open({ requestStream: true }).receive(messages([1, 2, 3]), false);
   fixture.open({ requestStream: true }).receive(messages([4]), false);
   fixture.open({ requestStream: false }).receive(messages([5]), true);
   assertEquals(fixture.decoded, [1, 5]);
-  fixture.finish();
+  await fixture.clock.finish();
   assertEquals(fixture.decoded, [1, 5, 2, 4, 3]);
 });
 
-needs(["env"], "server call: waiting input counts, and stays in order", () => {
-  const fixture = new Fixture();
-  fixture.decodeMs = 1;
-  const values = Array.from({ length: 10_000 }, (_, at) => at % 251);
-  const data = messages(values);
-  const call = fixture.open({ requestStream: true });
-  call.on("end", () => fixture.decoded.push(-1));
-  for (let at = 0; at < data.length; at += 1000) {
-    call.receive(data.subarray(at, at + 1000), at + 1000 === data.length);
-  }
-  assertEquals(call.requestBytes > data.length, true);
-  fixture.finish();
-  assertEquals(fixture.decoded, [...values, -1]);
-});
+needs(
+  ["env"],
+  "server call: waiting input counts, and stays in order",
+  async () => {
+    const fixture = new Fixture();
+    fixture.decodeMs = 1;
+    const values = Array.from({ length: 10_000 }, (_, at) => at % 251);
+    const data = messages(values);
+    const call = fixture.open({ requestStream: true });
+    call.on("end", () => fixture.decoded.push(-1));
+    for (let at = 0; at < data.length; at += 1000) {
+      call.receive(data.subarray(at, at + 1000), at + 1000 === data.length);
+    }
+    assertEquals(call.requestBytes > data.length, true);
+    await fixture.clock.finish();
+    assertEquals(fixture.decoded, [...values, -1]);
+  },
+);
 
 needs(["env"], "server call: ends a stream whose client doesn't read", () => {
   const max = LIMITS.unreadRequestsMax;

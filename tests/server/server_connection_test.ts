@@ -5,17 +5,15 @@ import { EventEmitter } from "node:events";
 import { gzipSync } from "node:zlib";
 import type { Socket } from "node:net";
 import type * as grpc from "@grpc/grpc-js";
+import { Scheduler } from "../../base/scheduler.ts";
+import { NodeResources } from "../../base/resources.ts";
 import { toBuffer } from "../../base/buffer.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { BatchClock } from "../../server/batch_clock.ts";
-import { CallStatistics } from "../../server/call_statistics.ts";
+import { BatchClock, CallStatistics } from "../../server/call_statistics.ts";
 import { HttpRoutes, textResponse } from "../../server/http_routes.ts";
-import { RequestPacer } from "../../server/request_pacer.ts";
 import type { ServerMethod } from "../../server/server_call.ts";
 import type { ServerConnection } from "../../server/server_connection.ts";
-import { StrangerOutput } from "../../server/stranger_output.ts";
-import { StrangerPacer } from "../../server/stranger_pacer.ts";
 import type { CallStream } from "../../server/call.ts";
 import * as frame from "../../http2/frame.ts";
 import { FrameReader } from "../../http2/frame_reader.ts";
@@ -52,6 +50,13 @@ const METHOD: ServerMethod = {
   ) => respond(null, call.request),
 } as unknown as ServerMethod;
 
+/** What the connections of a node share. */
+function newNode() {
+  const clock = new ManualClock();
+  const resources = new NodeResources(new Scheduler(clock));
+  return { clock, resources, behind: new Set<ServerConnection>() };
+}
+
 /** A client whose connection exists only in memory. */
 class FakeClient extends EventEmitter {
   readonly remoteAddress = "10.0.0.1";
@@ -64,10 +69,10 @@ class FakeClient extends EventEmitter {
   pings = 0;
   /** Of the HTTP requests that were served. Each takes a millisecond. */
   readonly bodies: Uint8Array[] = [];
-  readonly clock = new ManualClock();
+  readonly clock: ManualClock;
   /** `grpc-status` of the last response. */
   status = "";
-  readonly load = { requestBytes: 0, unsentBytes: 0, inflatedBytes: 0 };
+  readonly resources: NodeResources;
   readonly connection: ServerConnection;
   readonly #decoder = new HpackDecoder(65_536);
   readonly #reader = new FrameReader({
@@ -77,9 +82,11 @@ class FakeClient extends EventEmitter {
   });
 
   constructor(
-    { needsLogin = false, strangerOutput = new StrangerOutput(MIB) } = {},
+    { needsLogin = false, node = newNode() } = {},
   ) {
     super();
+    this.clock = node.clock;
+    this.resources = node.resources;
     this.connection = new grpcModule.ServerConnection(
       this as unknown as Socket,
       {
@@ -104,14 +111,12 @@ class FakeClient extends EventEmitter {
           onFatalError: () => {},
         }),
         clock: new BatchClock(),
-        pacer: new RequestPacer({ nowMs: () => 0, after: () => {} }),
-        strangerPacer: new StrangerPacer(this.clock),
-        strangerOutput,
+        behind: node.behind,
         refusalOfLogin: ({ token }) =>
           needsLogin && token !== "valid"
             ? new DkvError("AUTH_REQUIRED", "")
             : null,
-        load: this.load,
+        resources: this.resources,
         isSecure: false,
         isSpare: false,
         hasPriority: () => false,
@@ -300,7 +305,7 @@ needs(
 needs(
   ["env"],
   "server connection: a client can't keep the node busy with compressed requests",
-  () => {
+  async () => {
     const client = new FakeClient();
     client.greet();
     // 1 MiB of zeros, compressed to about 1 KiB.
@@ -314,6 +319,7 @@ needs(
       client.frames.dataHead(2 * calls + 1, message.length, true);
       client.frames.append(message);
       client.flush();
+      await client.clock.finish();
     }
     assertEquals(calls, LIMITS.inflatedBytesPerSecond / MIB + 1);
   },
@@ -325,15 +331,15 @@ needs(
   () => {
     const client = new FakeClient();
     client.greet();
-    assertEquals(client.load.requestBytes, 0);
+    assertEquals(client.resources.requestBytes.used, 0);
     // The head of a frame and a part of its payload.
     client.frames.dataHead(1, 10_000, false);
     client.frames.append(new Uint8Array(5000));
     client.flush();
-    assertEquals(client.load.requestBytes, 5009);
+    assertEquals(client.resources.requestBytes.used, 5009);
     assertEquals(client.connection.requestBytes, 5009);
     client.destroy();
-    assertEquals(client.load.requestBytes, 0);
+    assertEquals(client.resources.requestBytes.used, 0);
 
     const other = new FakeClient();
     other.greet();
@@ -342,7 +348,7 @@ needs(
     const head = [9000 >> 16, 9000 >> 8, 9000, frame.HEADERS, 0, 0, 0, 0, 1];
     other.frames.append(Uint8Array.of(...head, ...payload));
     other.flush();
-    assert(other.load.requestBytes >= 9000);
+    assert(other.resources.requestBytes.used >= 9000);
   },
 );
 
@@ -359,7 +365,7 @@ needs(
     }
     assertEquals(client.echo(7, { token: "valid", bytes: 5000 }), "0");
     assertEquals(client.echo(9, { token: "expired" }), "0");
-    assertEquals(client.load.requestBytes, 0);
+    assertEquals(client.resources.requestBytes.used, 0);
   },
 );
 
@@ -370,13 +376,16 @@ needs(
     const client = new FakeClient({ needsLogin: true });
     client.greet();
     await client.clock.finish();
-    client.emit("data", new Uint8Array(LIMITS.strangerInputBytesMax));
-    assertEquals(client.load.requestBytes, LIMITS.strangerInputBytesMax);
+    client.emit("data", new Uint8Array(LIMITS.unauthenticatedInputBytesMax));
+    assertEquals(
+      client.resources.requestBytes.used,
+      LIMITS.unauthenticatedInputBytesMax,
+    );
     assert(!client.isClosed);
     client.emit("data", new Uint8Array(1));
     assert(client.isClosed);
     await client.clock.finish();
-    assertEquals(client.load.requestBytes, 0);
+    assertEquals(client.resources.requestBytes.used, 0);
   },
 );
 
@@ -387,11 +396,11 @@ needs(
     const { connectionToClose } = await import("../../server/server.ts");
     const user = { isUnauthenticated: false, requestBytes: 60 * MIB };
     for (const length of [1, 70]) {
-      const strangers = Array.from(
+      const others = Array.from(
         { length },
         () => ({ isUnauthenticated: true, requestBytes: MIB }),
       );
-      const closed = connectionToClose(new Set([user, ...strangers]));
+      const closed = connectionToClose(new Set([user, ...others]));
       assertEquals(closed?.isUnauthenticated, length > 1);
     }
   },
@@ -424,7 +433,10 @@ needs(
     client.frames.reset(19, frame.CANCEL);
     client.flush();
     await client.clock.finish();
-    assertEquals(Math.max(...client.clock.breaksMs), 9);
+    assert(
+      Math.max(...client.clock.delaysMs) < 18,
+      "the pause after two requests",
+    );
     assertEquals(client.bodies.length, 9);
 
     client.request(21, { path: "/valid" });
@@ -444,12 +456,12 @@ needs(
     client.greet(NO_WINDOW);
     client.echo(1, { token: "wrong", bytes: 995 });
     await client.clock.finish();
-    assertEquals(client.load.unsentBytes, 0);
+    assertEquals(client.resources.unsentBytes.used, 0);
     client.echo(3, { token: "valid", bytes: 995 });
     await client.clock.finish();
-    assertEquals(client.load.unsentBytes, 2000);
+    assertEquals(client.resources.unsentBytes.used, 2000);
     client.destroy();
-    assertEquals(client.load.unsentBytes, 0);
+    assertEquals(client.resources.unsentBytes.used, 0);
   },
 );
 
@@ -457,9 +469,12 @@ needs(
   ["env"],
   "server connection: if strangers read too little, the first to fall behind is closed",
   async () => {
-    const strangerOutput = new StrangerOutput(3500);
+    const node = newNode();
+    node.resources.unauthenticatedBytes.charge(
+      LIMITS.unauthenticatedUnsentBytesMax - 3500,
+    );
     const open = async (...tokens: string[]) => {
-      const client = new FakeClient({ needsLogin: true, strangerOutput });
+      const client = new FakeClient({ needsLogin: true, node });
       client.greet(NO_WINDOW);
       tokens.forEach((token, at) =>
         client.echo(2 * at + 1, { token, bytes: 995 })
@@ -494,14 +509,14 @@ needs(
     client.greet();
     client.request(1, { path: "/".repeat(10_000), isEnd: false });
     client.flush();
-    const headBytes = client.load.requestBytes;
+    const headBytes = client.resources.requestBytes.used;
     const body = Uint8Array.from({ length: 1000 }, (_, at) => at);
     for (const byte of body) {
       client.frames.dataHead(1, 1, false);
       client.frames.append(Uint8Array.of(byte));
     }
     client.flush();
-    assertEquals(client.load.requestBytes - headBytes, 1024);
+    assertEquals(client.resources.requestBytes.used - headBytes, 1024);
     assert(headBytes > 10_000);
     client.frames.dataHead(1, 0, true);
     client.flush();
@@ -520,8 +535,8 @@ needs(
     client.request(1, { isEnd: false });
     client.flush();
     streams[0]!.owner!.fail(new DkvError("OVERLOADED", ""));
-    assert(client.load.unsentBytes > 0);
+    assert(client.resources.unsentBytes.used > 0);
     assertEquals(streams[0]!.owner!.requestBytes, 0);
-    assertEquals(client.load.requestBytes, 0);
+    assertEquals(client.resources.requestBytes.used, 0);
   },
 );

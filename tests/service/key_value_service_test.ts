@@ -2,13 +2,14 @@
 
 import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { clearImmediate, setImmediate } from "node:timers";
 import type { AtomicOperation, RangeOperation } from "../../store/command.ts";
-import type { RangeResult } from "../../store/range.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../store/user_change.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import { keyAfter, KeyValueService } from "../../service/key_value_service.ts";
+import {
+  keyAfter,
+  type KeyValueService,
+} from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
 import { startSingle } from "./single.ts";
 
@@ -39,7 +40,7 @@ async function assertRefuses(
   assertEquals(error.code, code);
 }
 
-Deno.test("service: keyAfter returns the next key", () => {
+Deno.test("service: keyAfter resteps the next key", () => {
   assert(keyAfter("a") > "a");
   assert(keyAfter("a") < "a\x01");
   assert(keyAfter("\xff") > "\xff");
@@ -100,7 +101,7 @@ Deno.test("service: the only node cannot transfer its leadership", async () => {
   );
 });
 
-Deno.test("service: a list returns every key up to its limit, in both directions", async () => {
+Deno.test("service: a list resteps every key up to its limit, in both directions", async () => {
   const { service } = startSingle();
   const count = 2 * LIMITS.listPageEntries + 5;
   const keys = Array.from(
@@ -138,8 +139,9 @@ Deno.test("service: a list returns every key up to its limit, in both directions
   }
 });
 
-Deno.test("service: a read of a large range lets the event loop run", async () => {
+Deno.test("service: a read of a large range takes many steps", async () => {
   const { service } = startSingle();
+  let steps = 0;
   const count = 20_000;
   for (let at = 0; at < count; at += 1000) {
     const keys = Array.from({ length: 1000 }, (_, i) => `k${count + at + i}`);
@@ -147,13 +149,13 @@ Deno.test("service: a read of a large range lets the event loop run", async () =
   }
   const past = 1 + count;
   await put(service, "k20000");
-  let turns = 0;
-  let next = setImmediate(function count() {
-    turns++;
-    next = setImmediate(count);
-  });
-  const use = (result: RangeResult) => result;
-  const options = { ...NOW, use };
+  // Whether the call is cancelled is asked before each step.
+  const reader = {
+    get cancelled() {
+      return ++steps < 0;
+    },
+  };
+  const options = { ...NOW, reader };
   const kinds: Partial<RangeOperation>[] = [
     {},
     { keysOnly: true },
@@ -163,10 +165,10 @@ Deno.test("service: a read of a large range lets the event loop run", async () =
     { sortOrder: "descend", sortTarget: "modRevision" },
   ];
   for (const kind of kinds) {
-    turns = 0;
+    steps = 0;
     const result = await service.range({ ...READ_ALL, ...kind }, options);
     assertEquals(result.count, count);
-    assert(turns >= 15, `${turns} turns for ${JSON.stringify(kind)}`);
+    assert(steps >= 15, `${steps} steps for ${JSON.stringify(kind)}`);
   }
   // Several at once don't fail, nor do small ones that overtake them.
   const range = { start: "k20000", end: "k20010" };
@@ -180,7 +182,6 @@ Deno.test("service: a read of a large range lets the event loop run", async () =
     count,
     10,
   ]);
-  clearImmediate(next);
 });
 
 Deno.test("service: all pages of a list are from one revision", async () => {

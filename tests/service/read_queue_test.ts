@@ -1,27 +1,75 @@
-import { assertEquals, assertLess } from "@std/assert";
-import { clearImmediate, setImmediate } from "node:timers";
+import { assertEquals, assertLess, assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { NodeResources } from "../../base/resources.ts";
+import { Scheduler } from "../../base/scheduler.ts";
 import { ReadQueue } from "../../service/read_queue.ts";
+import { ManualClock } from "../harness/manual_clock.ts";
+
+function start() {
+  const clock = new ManualClock();
+  const resources = new NodeResources(new Scheduler(clock));
+  /** A call on a connection of its own. */
+  const call = () => ({
+    kind: "range" as const,
+    bytesOf: () => 0,
+    timeoutMs: 1000,
+    reader: { cancelled: false, output: resources.newOutput() },
+  });
+  return { clock, resources, call, queue: new ReadQueue(resources) };
+}
 
 Deno.test("read queue: reads that take long don't block the event loop", async () => {
-  const queue = new ReadQueue({ load: { unsentBytes: 0 }, bytesMax: 1000 });
-  let turn = 0;
-  let next = setImmediate(function count() {
-    turn++;
-    next = setImmediate(count);
-  });
-  const readMs = 2;
-  const read = () => {
-    const endMs = performance.now() + readMs;
-    while (performance.now() < endMs);
-    return turn;
-  };
-  const call = { bytesOf: () => 0, timeoutMs: null };
-  const turns = await Promise.all(
-    Array.from({ length: 100 }, () => queue.run(read, call)),
-  );
-  clearImmediate(next);
-  const readsPerTurn = Map.groupBy(turns, (turn) => turn).values()
-    .map(({ length }) => length);
-  assertLess(Math.max(...readsPerTurn) * readMs, 20);
-  assertEquals(turns, turns.toSorted((a, b) => a - b), "in order");
+  const { clock, queue, call } = start();
+  const polls: number[] = [];
+  for (let at = 0; at < 100; at++) {
+    void queue.run(() => {
+      clock.timeMs += 2;
+      polls[at] = clock.polls;
+    }, call());
+  }
+  await clock.finish();
+  const slices = Map.groupBy(polls, (poll) => poll).values();
+  assertLess(2 * Math.max(...slices.map(({ length }) => length)), 20);
+  assertEquals(polls.length, 100);
+  assertEquals(polls, polls.toSorted((a, b) => a - b), "in order");
+});
+
+Deno.test("read queue: an unread large response delays large reads, but no small one", async () => {
+  const { clock, queue, call, resources } = start();
+  const own = call();
+  let order = "";
+  own.reader.output.largeBytes.charge(LIMITS.rangeBytesMax);
+  for (const name of "ab") {
+    void queue.runSteps(function* () {
+      for (let at = 0; at < 3; at++) {
+        yield;
+        clock.timeMs += 10;
+        order += name;
+      }
+    }, call());
+  }
+  void queue.run(() => order += "s", own);
+  await clock.finish(10);
+  assertEquals(order, "s");
+  own.reader.output.largeBytes.release(LIMITS.rangeBytesMax);
+  await clock.finish();
+  assertEquals([order, resources.largeBytes.used], ["saaabbb", 0]);
+});
+
+Deno.test("read queue: a slow client delays only itself, until its deadline or cancellation", async () => {
+  for (const code of ["DEADLINE_EXCEEDED", "CANCELLED"]) {
+    const { clock, queue, call } = start();
+    const slow = call();
+    const { unsentBytes } = slow.reader.output;
+    unsentBytes.charge(unsentBytes.limit + 1);
+    const errors = [queue.run(() => {}, slow), queue.reserve(1, slow)!]
+      .map((waiting) => assertRejects(() => waiting, DkvError));
+    await queue.run(() => {}, call());
+    if (code === "CANCELLED") slow.reader.cancelled = true;
+    else clock.timeMs += slow.timeoutMs;
+    await clock.finish();
+    for (const error of errors) assertEquals((await error).code, code);
+    assertEquals(unsentBytes.waiting, 0);
+  }
 });

@@ -5,6 +5,8 @@
  */
 
 import { assert } from "@std/assert";
+import { ReadQueue } from "../../service/read_queue.ts";
+import { NodeResources } from "../../base/resources.ts";
 import { defaultSettings } from "../../base/config.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
 import { ReplicaStorage } from "../../disk/replica_storage.ts";
@@ -40,7 +42,7 @@ export function servicesOf(
     users: null,
     bytes: () => 0,
     isDiskExhausted: () => false,
-    load: { unsentBytes: 0 },
+    reads: new ReadQueue(new NodeResources()),
   });
   return { group, service, admin: new AdminService(group, shared) };
 }

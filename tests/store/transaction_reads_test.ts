@@ -1,16 +1,56 @@
-/** How much the ranges of one transaction may read, since every node reads them in one turn. */
+/** How much the ranges of one transaction may read, since every node reads them in one step. */
 
+import { DkvError } from "../../base/errors.ts";
+import { query } from "../../store/query.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
-import { assert, assertEquals } from "@std/assert";
-import type { Operation, PutOperation, Request } from "../../store/command.ts";
+import { assert, assertEquals, assertThrows } from "@std/assert";
+import type {
+  Compare,
+  Operation,
+  PutOperation,
+  Request,
+  TransactRequest,
+} from "../../store/command.ts";
 import type { RangeOperation } from "../../store/range.ts";
-import type { Store } from "../../store.ts";
+import type { Result, Store } from "../../store.ts";
 import { READ_ALL } from "./arbitrary.ts";
-import { emptyStore } from "./fake_rows.ts";
+import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
 
 function put(key: string): PutOperation {
   const value = new Uint8Array(1);
   return { type: "put", key, value, lease: 0n, returnPrevious: false };
+}
+
+function apply(store: Store, request: Request): Result {
+  const commands = [{
+    origin: 1,
+    id: 1,
+    caller: ANONYMOUS,
+    writeId: null,
+    request,
+  }];
+  const index = store.appliedIndex + 1;
+  return store.apply({ index, term: 1, batch: { timeMs: 0, commands } })
+    .results[0]!.result;
+}
+
+/** Checks that a query in steps has the result that the transaction has in the log. */
+function readBothWays(
+  store: Store,
+  request: TransactRequest,
+  betweenSteps = () => {},
+): Result {
+  const expected = apply(store, request);
+  const run = () => {
+    const steps = query(request, { ...TEST_LIMITS, store: () => store });
+    for (;; betweenSteps()) {
+      const step = steps.next();
+      if (step.done) return step.value;
+    }
+  };
+  if (expected.type !== "error") assertEquals<Result>(run(), expected);
+  else assertEquals(assertThrows(run, DkvError).code, expected.code);
+  return expected;
 }
 
 function storeWith(keys: readonly string[]): Store {
@@ -31,7 +71,7 @@ Deno.test("transaction reads: a transaction with many counts takes no longer tha
   const store = storeWith(keys);
   const msOf = (operations: readonly Operation[]) => {
     const startMs = performance.now();
-    const result = store.query({
+    const result = apply(store, {
       type: "transact",
       compares: [],
       then: operations,
@@ -60,7 +100,7 @@ Deno.test("transaction reads: what the ranges of a transaction read is limited, 
       () => ({ ...READ_ALL, ...operation }),
     );
     const request = { type: "transact", compares: [], then, else: [] } as const;
-    const result = store.query(request);
+    const result = readBothWays(store, request);
     return result.type === "error" ? result.code : result.type;
   };
   const past = store.revision - 1;
@@ -85,29 +125,81 @@ Deno.test("transaction reads: the limit of a transaction doesn't depend on the r
       range: READ_ALL.range,
       returnPrevious: false,
     } as const;
-    const apply = (request: Request) => {
-      const command = {
-        origin: 1,
-        id: 1,
-        caller: ANONYMOUS,
-        writeId: null,
-        request,
-      };
-      const index = store.appliedIndex + 1;
-      store.apply({
-        index,
-        term: 1,
-        batch: { timeMs: 0, commands: [command] },
-      });
-    };
-    for (const request of [all, put("a"), put("b")]) apply(request);
+    for (const request of [all, put("a"), put("b")]) apply(store, request);
     const revision = store.revision - 1;
-    apply({ type: "compact", revision });
+    apply(store, { type: "compact", revision });
     while (removes && store.removeCompacted(10_000));
     const count = { ...READ_ALL, countOnly: true, revision };
     const then = Array.from({ length: 100 }, () => count);
     const request = { type: "transact", compares: [], then, else: [] } as const;
-    return store.query(request).type;
+    return readBothWays(store, request).type;
   });
   assertEquals(outcomes, ["transact", "transact"]);
+});
+
+Deno.test("transaction reads: a query sees one revision, whatever is written between its steps", () => {
+  const keys = Array.from({ length: 2500 }, (_, at) => `k${at + 10_000}`);
+  const { range } = READ_ALL;
+  const list = {
+    type: "list",
+    range,
+    limit: 0,
+    keysOnly: false,
+    reverse: false,
+  } as const;
+  const all = { key: "k", end: "l", relation: "equal" } as const;
+  const get = { type: "get", key: keys.at(-1)! } as const;
+  const when = (compare: Compare): Operation => ({
+    type: "transact",
+    compares: [compare],
+    then: [get],
+    else: [],
+  });
+  const operations: Operation[] = [
+    list,
+    { ...list, limit: 2000, reverse: true },
+    { ...list, limit: 2500, keysOnly: true },
+    { ...READ_ALL, countOnly: true },
+    { ...READ_ALL, sortTarget: "modRevision", sortOrder: "descend", limit: 3 },
+    { ...READ_ALL, revision: 2502 },
+    when({ ...all, target: { type: "version", number: 1 } }),
+    when({ ...all, target: { type: "value", value: new Uint8Array(1) } }),
+    when({
+      ...all,
+      relation: "less",
+      target: { type: "modRevision", number: 2400 },
+    }),
+    when({
+      key: "new",
+      relation: "equal",
+      target: { type: "version", number: 0 },
+    }),
+  ];
+  for (const operation of operations) {
+    const store = storeWith(keys);
+    const then = [list, operation, get];
+    readBothWays(
+      store,
+      { type: "transact", compares: [], then, else: [] },
+      () => {
+        for (const key of ["new", get.key]) apply(store, put(key));
+      },
+    );
+    assert(store.has("new"), "it took several steps");
+  }
+});
+
+Deno.test("transaction reads: a query begins again if its revision is compacted", () => {
+  const store = storeWith(Array.from({ length: 2500 }, (_, at) => `k${at}`));
+  const steps = query({
+    type: "transact",
+    compares: [],
+    then: [READ_ALL],
+    else: [],
+  }, { ...TEST_LIMITS, store: () => store });
+  let step = steps.next();
+  apply(store, put("new"));
+  apply(store, { type: "compact", revision: store.revision });
+  while (!step.done) step = steps.next();
+  assertEquals(step.value.revision, store.revision);
 });

@@ -1,0 +1,193 @@
+/**
+ * Runs a transaction that only reads, in steps and without a log entry. All steps read the same revision,
+ * so the result is that of `applyTransaction` at that revision.
+ *
+ * @module
+ */
+
+import { AssertionError, DkvError, hasCode } from "../base/errors.ts";
+import type { Steps } from "../base/scheduler.ts";
+import type { Store } from "../store.ts";
+import type {
+  Compare,
+  KeyRange,
+  Operation,
+  RangeOperation,
+  StoredEntry,
+  TransactRequest,
+} from "./command.ts";
+import { BYTES_PER_STEP, KEYS_PER_STEP, RangeRead } from "./range_read.ts";
+import {
+  type ErrorResult,
+  type OperationResult,
+  type ResultOf,
+  sumBytes,
+} from "./result.ts";
+import {
+  checkComparedValues,
+  isTrueFor,
+  rangeOf,
+  responseTooLarge,
+} from "./transaction_apply.ts";
+
+export interface QueryOptions {
+  /** Returns the current store: a snapshot may replace it between two steps. */
+  readonly store: () => Store;
+  readonly responseBytesMax: number;
+}
+
+/** @throws {DkvError} REQUEST_TOO_LARGE, and the errors of `Store.get` */
+export function* query(
+  request: TransactRequest,
+  options: QueryOptions,
+): Steps<ResultOf<"transact">> {
+  while (true) {
+    const { revision } = options.store();
+    const refusal = checkComparedValues(request, options.store());
+    if (refusal !== null) fail(refusal);
+    try {
+      return {
+        ...yield* new Query(options, revision).transact(request),
+        revision,
+      };
+    } catch (error) {
+      // The client has asked for no particular revision, so a later one will do.
+      const isOvertaken = revision < options.store().compactRevision;
+      if (!isOvertaken || !hasCode(error, "REVISION_COMPACTED")) throw error;
+    }
+  }
+}
+
+class Query {
+  readonly #options: QueryOptions;
+  readonly #revision: number;
+  #bytesLeft: number;
+  /** The part of the current step that has been used; 1 is all of it. */
+  #used = 0;
+
+  constructor(options: QueryOptions, revision: number) {
+    this.#options = options;
+    this.#revision = revision;
+    this.#bytesLeft = options.responseBytesMax;
+  }
+
+  *transact(
+    request: TransactRequest,
+  ): Steps<OperationResult & { type: "transact" }> {
+    let succeeded = true;
+    for (const one of request.compares) succeeded &&= yield* this.#isTrue(one);
+    const results: OperationResult[] = [];
+    for (const operation of succeeded ? request.then : request.else) {
+      results.push(yield* this.#run(operation));
+    }
+    return { type: "transact", succeeded, results };
+  }
+
+  *#isTrue(compare: Compare): Steps<boolean> {
+    const { key: start, end, target } = compare;
+    const range = end === undefined ? rangeOf(start) : { start, end };
+    let isTrue = isTrueFor(compare, undefined);
+    const holds = (entry: StoredEntry) =>
+      isTrue = isTrueFor(compare, {
+        record: { ...entry, revision: entry.modRevision },
+        value: () => entry.value,
+      });
+    const keysOnly = target.type !== "value";
+    yield* this.#scan({ range, keysOnly }, (page) => page.every(holds));
+    return isTrue;
+  }
+
+  *#run(operation: Operation): Steps<OperationResult> {
+    const entries: StoredEntry[] = [];
+    const collect = (page: readonly StoredEntry[]) => {
+      this.#spend(sumBytes(page));
+      entries.push(...page);
+      return true;
+    };
+    switch (operation.type) {
+      case "get":
+        yield* this.#scan({ range: rangeOf(operation.key) }, collect);
+        return { type: "get", entry: entries[0] ?? null };
+      case "list":
+        return {
+          type: "list",
+          entries,
+          more: yield* this.#scan(operation, collect),
+        };
+      case "range":
+        return yield* this.#range(operation);
+      case "transact":
+        return yield* this.transact(operation);
+      default:
+        throw new AssertionError(`A query must not ${operation.type}`);
+    }
+  }
+
+  /** Visits pages until `visit` returns false. Returns true if entries are left. */
+  *#scan(
+    options: {
+      range: KeyRange;
+      limit?: number;
+      keysOnly?: boolean;
+      reverse?: boolean;
+    },
+    visit: (page: readonly StoredEntry[]) => boolean,
+  ): Steps<boolean> {
+    const { keysOnly = false, reverse = false } = options;
+    let { start, end } = options.range;
+    let left = options.limit || Infinity;
+    while (true) {
+      yield* this.#pace();
+      const { entries, more } = this.#options.store().list({ start, end }, {
+        revision: this.#revision,
+        limit: Math.min(left, KEYS_PER_STEP),
+        bytesMax: BYTES_PER_STEP,
+        keysOnly,
+        reverse,
+      });
+      this.#count(entries.length, sumBytes(entries));
+      left -= entries.length;
+      if (!visit(entries) || !more || left === 0) return more;
+      if (reverse) end = entries.at(-1)!.key;
+      else start = entries.at(-1)!.key + "\0";
+    }
+  }
+
+  *#range(operation: RangeOperation): Steps<OperationResult> {
+    const revision = this.#revision;
+    if (operation.revision > revision) {
+      const text =
+        `Cannot read at revision ${operation.revision}: the store is at revision ${revision}`;
+      throw new DkvError("REVISION_FUTURE", text);
+    }
+    const at = operation.revision || revision;
+    const read = new RangeRead({ ...operation, revision: at }, {
+      bytesMax: this.#bytesLeft,
+    });
+    yield* this.#pace();
+    while (!this.#options.store().continueRange(read)) yield;
+    // Counting is free at the revision of the query, even if that has become a past one.
+    this.#spend(at === revision ? read.bytes : read.cost);
+    this.#count(read.visited, read.bytes);
+    return { type: "range", ...read.result!, revision };
+  }
+
+  #spend(bytes: number): void {
+    this.#bytesLeft -= bytes;
+    if (this.#bytesLeft < 0) fail(responseTooLarge(this.#options));
+  }
+
+  #count(keys: number, bytes: number): void {
+    this.#used += Math.max(keys / KEYS_PER_STEP, bytes / BYTES_PER_STEP);
+  }
+
+  *#pace(): Steps<void> {
+    if (this.#used < 1) return;
+    this.#used = 0;
+    yield;
+  }
+}
+
+function fail({ code, message }: ErrorResult): never {
+  throw new DkvError(code, message);
+}
