@@ -79,7 +79,7 @@ export async function page(
 }
 
 /**
- * The part of a range that follows a cursor; null if it is empty. The cursor may come from a stranger,
+ * The part of a range that follows a cursor; null if it is empty. The cursor may come from anyone,
  * so it can only make the range smaller.
  */
 function rangeAfter(

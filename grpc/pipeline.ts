@@ -201,7 +201,7 @@ class PipelineStream {
       return this.fail(this.#context.toError(error));
     }
     const gets: WirePipelineGet[] = [];
-    // One error for all operations: a stranger sends them faster than the node could serve them.
+    // One error for all operations: an unauthenticated client sends them faster than the node could serve them.
     const refusal = this.#context.service.refusalOfUnauthenticated(this.caller);
     for (const operation of request.operations) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {

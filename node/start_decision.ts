@@ -230,13 +230,13 @@ function foundTogether(
         "when all nodes of the configuration file are running",
     };
   }
-  const stranger = reports.find(({ fingerprint }) =>
+  const foreign = reports.find(({ fingerprint }) =>
     fingerprint !== self.fingerprint
   );
-  if (stranger !== undefined) {
+  if (foreign !== undefined) {
     return {
       type: "wait",
-      reason: `waiting, because the configuration file of ${stranger.nodeId} ` +
+      reason: `waiting, because the configuration file of ${foreign.nodeId} ` +
         "lists other nodes than the one of this node. Correct one of them",
     };
   }

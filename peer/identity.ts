@@ -19,7 +19,7 @@
  *
  * A program that knows a member's incarnation can pose as that member. Therefore, a node sends its
  * incarnation only to nodes that it connects to, and a digest to nodes that connect to it. This doesn't
- * protect a node that may connect to any address: a stranger can give it the address of a false peer.
+ * protect a node that may connect to any address: an unauthenticated client can give it the address of a false peer.
  *
  * @module
  */

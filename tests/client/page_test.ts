@@ -56,7 +56,7 @@ clusterTest("page: all entries, in pages", { nodes: 1 }, async (cluster) => {
     "p4",
   ]);
 
-  await strangers(kv);
+  await forgedCursors(kv);
   assertEquals(await kv.count(), 7);
   assertEquals(await kv.count({ prefix: "p" }), 5);
   assertEquals(await kv.count({ range: { start: "p3" } }), 3);
@@ -66,7 +66,7 @@ clusterTest("page: all entries, in pages", { nodes: 1 }, async (cluster) => {
 });
 
 /** A cursor from a URL can't reach entries outside the prefix. */
-async function strangers(kv: Client): Promise<void> {
+async function forgedCursors(kv: Client): Promise<void> {
   const cursorOf = (key: string) =>
     btoa(key).replaceAll("=", "").replaceAll("+", "-").replaceAll("/", "_");
   const keys = async (options: PageOptions) =>

@@ -1,4 +1,4 @@
-/** What users and strangers achieve in other databases than `default`. */
+/** What users and unauthenticated clients achieve in other databases than `default`. */
 
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
@@ -46,7 +46,7 @@ clusterTest(
 );
 
 clusterTest(
-  "permissions: strangers don't learn how many shards a database has",
+  "permissions: unauthenticated clients don't learn how many shards a database has",
   { secure: true, nodes: 1 },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");

@@ -1,5 +1,5 @@
 /**
- * Calls every method of every service as a stranger, as a user without roles, and with certificates
+ * Calls every method of every service as an unauthenticated client, as a user without roles, and with certificates
  * that belong to someone else. A new method fails here until it is listed, with a request that would
  * succeed.
  */
@@ -104,7 +104,7 @@ const REFUSAL_REGEXP =
 const TIMEOUT_MS = 5000;
 
 clusterTest(
-  "permissions: every method refuses strangers, users without roles and false certificates",
+  "permissions: every method refuses unauthenticated clients, users without roles and false certificates",
   {
     secure: true,
     nodes: 1,
@@ -167,7 +167,7 @@ clusterTest(
     const root = { type: "user", name: "root" } as const;
     const other = await createAuthority("test");
     const callers = {
-      stranger: open(),
+      unauthenticated: open(),
       user: open(await certificateOf({ type: "user", name: "ann" })),
       "user elsewhere": open(
         await certificateOf({ type: "user", name: "bob" }),
@@ -202,7 +202,7 @@ clusterTest(
       client.close();
     }
     const sorted = (names: readonly string[] = []) => [...names].sort();
-    assertEquals(sorted(allowed["stranger"]), sorted(PUBLIC));
+    assertEquals(sorted(allowed["unauthenticated"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["user"]), sorted([...PUBLIC, ...FOR_USERS]));
     const elsewhere = sorted(allowed["user elsewhere"]);
     const lists = FOR_USERS.filter((name) => name.includes("List"));
@@ -399,12 +399,12 @@ clusterTest(
 );
 
 clusterTest(
-  "permissions: a stranger can't keep the node busy with the passwords of new users",
+  "permissions: an unauthenticated client can't keep the node busy with the passwords of new users",
   { secure: true, nodes: 1 },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
     const method = (await clientMethods())["kvstore.v1.Users.ChangeUsers"]!;
-    const stranger = new grpc.Client(
+    const unauthenticated = new grpc.Client(
       cluster.address("node1"),
       grpc.credentials.createSsl(Buffer.from(cluster.tls.ca)),
       { "grpc.ssl_target_name_override": "localhost" },
@@ -413,10 +413,10 @@ clusterTest(
     const outcomes = await Promise.all(
       Array.from(
         { length: 2 * LIMITS.passwordsMax },
-        () => outcomeOf(stranger, { method, request }),
+        () => outcomeOf(unauthenticated, { method, request }),
       ),
     );
-    stranger.close();
+    unauthenticated.close();
     for (const outcome of outcomes) assertMatch(outcome, REFUSAL_REGEXP);
   },
 );

@@ -249,7 +249,7 @@ needs(
 
 needs(
   ["env"],
-  "grpc/pipeline: the operations of strangers are refused at once, and cost no turn",
+  "grpc/pipeline: the operations of unauthenticated clients are refused at once, and cost no Ready cycle",
   async () => {
     const fixture = new Fixture();
     const change = { type: "enableAuth", addRoot: true } as const;
@@ -271,14 +271,18 @@ needs(
   },
 );
 
-needs(["env"], "pipeline: a stranger can't end a session", () => {
-  const fixture = new Fixture();
-  let ended = 0;
-  fixture.service.endSession = () => void ended++;
-  fixture.endSession();
-  assertEquals(ended, 1);
-  fixture.service.refusalOfUnauthenticated = () =>
-    new DkvError("AUTH_REQUIRED", "Log in");
-  fixture.endSession();
-  assertEquals(ended, 1);
-});
+needs(
+  ["env"],
+  "pipeline: an unauthenticated client can't end a session",
+  () => {
+    const fixture = new Fixture();
+    let ended = 0;
+    fixture.service.endSession = () => void ended++;
+    fixture.endSession();
+    assertEquals(ended, 1);
+    fixture.service.refusalOfUnauthenticated = () =>
+      new DkvError("AUTH_REQUIRED", "Log in");
+    fixture.endSession();
+    assertEquals(ended, 1);
+  },
+);

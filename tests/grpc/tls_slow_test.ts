@@ -67,11 +67,11 @@ needs(
     const address = { address: "", host: "127.0.0.1", port: 0 };
     const plainPort = await plain.listen(address);
     const ca = authority.certificate;
-    const stranger = await createCertificate(
+    const foreign = await createCertificate(
       { type: "user", name: "x" },
       other,
     );
-    const pair = { cert: stranger.certificate, key: stranger.key };
+    const pair = { cert: foreign.certificate, key: foreign.key };
     const cases: [number, ConnectOptions, string][] = [
       [port, { tls: { ca } }, CONNECTED],
       [port, {}, "only accepts encrypted connections"],

@@ -12,7 +12,7 @@ import {
 import { helloOf, ping, rawCall, snapshotMessage } from "../peer/test_peer.ts";
 
 clusterTest(
-  "strangers: whoever takes the place of a stopped node can't pose as a member",
+  "unauthenticated clients: whoever takes the place of a stopped node can't pose as a member",
   {},
   async (cluster) => {
     await cluster.stop("node2");
@@ -35,14 +35,17 @@ clusterTest(
       const envelopes = [{ group: "default", message }];
       return { type: "messages", envelopes, position };
     };
-    await using stranger = await rawCall(port("node1"), "Exchange");
-    stranger.write(encodeFrame({ type: "hello", hello }));
-    stranger.write(encodeFrame(speakAs("node2")));
-    stranger.write(ping());
-    await eventually("node1 answers", () => stranger.replies.length === 2);
-    stranger.end();
+    await using unauthenticated = await rawCall(port("node1"), "Exchange");
+    unauthenticated.write(encodeFrame({ type: "hello", hello }));
+    unauthenticated.write(encodeFrame(speakAs("node2")));
+    unauthenticated.write(ping());
+    await eventually(
+      "node1 answers",
+      () => unauthenticated.replies.length === 2,
+    );
+    unauthenticated.end();
 
-    const [welcome] = stranger.replies;
+    const [welcome] = unauthenticated.replies;
     const node1 = welcome?.type === "welcome" ? welcome.hello : hello;
     assertEquals(node1.nodeId, "node1");
     await using second = await rawCall(port("node3"), "Exchange");
@@ -65,7 +68,7 @@ clusterTest(
 );
 
 clusterTest(
-  "strangers: a node can't speak for another one",
+  "unauthenticated clients: a node can't speak for another one",
   { secure: true, nodes: 2 },
   async (cluster) => {
     const { NodeCertificate } = await import("../../tls/node_certificate.ts");
@@ -94,28 +97,32 @@ clusterTest(
   },
 );
 
-clusterTest("strangers: a large request is refused without decoding it", {
-  secure: true,
-  nodes: 1,
-}, async (cluster) => {
-  const tls = { ca: cluster.tls.ca };
-  const max = LIMITS.strangerMessageBytesMax;
-  using raw = await RawClient.connect(cluster.address("node1"), { tls });
-  const statusOf = async (bytes: number) => {
-    const malformed = new Uint8Array(bytes).fill(255);
-    const id = raw.call("/kvstore.v1.KeyValue/Transact", malformed);
-    await raw.flush();
-    return (await raw.response(id)).status;
-  };
-  assertEquals(await statusOf(max), "3"); // INVALID_ARGUMENT
-  assertEquals(await statusOf(max + 1), "16"); // UNAUTHENTICATED
+clusterTest(
+  "unauthenticated clients: a large request is refused without decoding it",
+  {
+    secure: true,
+    nodes: 1,
+  },
+  async (cluster) => {
+    const tls = { ca: cluster.tls.ca };
+    const max = LIMITS.unauthenticatedMessageBytesMax;
+    using raw = await RawClient.connect(cluster.address("node1"), { tls });
+    const statusOf = async (bytes: number) => {
+      const malformed = new Uint8Array(bytes).fill(255);
+      const id = raw.call("/kvstore.v1.KeyValue/Transact", malformed);
+      await raw.flush();
+      return (await raw.response(id)).status;
+    };
+    assertEquals(await statusOf(max), "3"); // INVALID_ARGUMENT
+    assertEquals(await statusOf(max + 1), "16"); // UNAUTHENTICATED
 
-  const { connect } = await import("../../mod.ts");
-  await using client = await connect(cluster.addresses, { tls });
-  for (const bytes of [1, 2 * max, 1]) {
-    assertEquals(
-      await client.put("k", new Uint8Array(bytes)).catch(({ code }) => code),
-      "AUTH_REQUIRED",
-    );
-  }
-});
+    const { connect } = await import("../../mod.ts");
+    await using client = await connect(cluster.addresses, { tls });
+    for (const bytes of [1, 2 * max, 1]) {
+      assertEquals(
+        await client.put("k", new Uint8Array(bytes)).catch(({ code }) => code),
+        "AUTH_REQUIRED",
+      );
+    }
+  },
+);

@@ -399,9 +399,9 @@ check(
     await using known = await rawCall(n1.port, "Exchange");
     known.write(hello("n2"));
     await until(() => known.replies.length === 1, "n2 is accepted");
-    await using stranger = await rawCall(n1.port, "Exchange");
-    stranger.write(hello("n8"));
-    assertStringIncludes((await stranger.status).details, 'refuses "n8"');
+    await using foreign = await rawCall(n1.port, "Exchange");
+    foreign.write(hello("n8"));
+    assertStringIncludes((await foreign.status).details, 'refuses "n8"');
     await using invited = await rawCall(n1.port, "Exchange");
     invited.write(hello("n7"));
     await until(
@@ -526,13 +526,13 @@ check(
   },
 );
 
-const STRANGERS: readonly [string, Partial<Hello>, string][] = [
+const FOREIGN_HELLOS: readonly [string, Partial<Hello>, string][] = [
   ["an unknown node", { nodeId: "n7" }, 'n1 refuses "n7": expected "n2"'],
   ["the node's own id", { nodeId: "n1" }, "has the same id"],
   ["another protocol", { protocolVersion: 9 }, "speaks version 9"],
 ];
 
-for (const [name, changed, text] of STRANGERS) {
+for (const [name, changed, text] of FOREIGN_HELLOS) {
   check(`peers: ${name} is refused with a status`, async () => {
     await using nodes = await cluster(1, { extra: { n2: "127.0.0.1:9" } });
     const [n1] = nodes.all;

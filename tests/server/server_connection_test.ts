@@ -371,7 +371,7 @@ needs(
 
 needs(
   ["env"],
-  "server connection: limits the waiting input of a stranger",
+  "server connection: limits the waiting input of an unauthenticated client",
   async () => {
     const client = new FakeClient({ needsLogin: true });
     client.greet();
@@ -391,7 +391,7 @@ needs(
 
 needs(
   ["env"],
-  "server connection: strangers who fill the memory are closed first",
+  "server connection: unauthenticated clients who fill the memory are closed first",
   async () => {
     const { connectionToClose } = await import("../../server/server.ts");
     const user = { isUnauthenticated: false, requestBytes: 60 * MIB };
@@ -425,7 +425,7 @@ needs(
 
 needs(
   ["env"],
-  "server connection: each HTTP request of a stranger is a step of its own",
+  "server connection: each HTTP request of an unauthenticated client is a step of its own",
   async () => {
     const client = new FakeClient({ needsLogin: true });
     client.greet();
@@ -450,7 +450,7 @@ needs(
 
 needs(
   ["env"],
-  "server connection: what a stranger hasn't read counts for users only after a login",
+  "server connection: what an unauthenticated client hasn't read counts for users only after a login",
   async () => {
     const client = new FakeClient({ needsLogin: true });
     client.greet(NO_WINDOW);
@@ -467,7 +467,7 @@ needs(
 
 needs(
   ["env"],
-  "server connection: if strangers read too little, the first to fall behind is closed",
+  "server connection: if unauthenticated clients read too little, the first to fall behind is closed",
   async () => {
     const node = newNode();
     node.resources.unauthenticatedBytes.charge(

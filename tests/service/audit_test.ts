@@ -3,7 +3,7 @@ import { DkvError } from "../../base/errors.ts";
 import { Audit, describeChange } from "../../service/audit.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 
-Deno.test("audit: a stranger can't fill the log", async () => {
+Deno.test("audit: an unauthenticated client can't fill the log", async () => {
   const lines: string[] = [];
   let nowMs = 0;
   const audit = new Audit((text) => lines.push(text), () => nowMs);
