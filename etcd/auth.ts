@@ -186,7 +186,6 @@ const ACCESSES: ReadonlyMap<unknown, Permission["access"]> = new Map([
 ]);
 
 function toPermission(wire: WirePermission | null): Permission {
-  // etcd 3.4 crashes here; 3.5 responds with this error.
   if (wire === null) throw new EtcdError("permissionNotGiven");
   const access = ACCESSES.get(wire.permType);
   if (access === undefined) {

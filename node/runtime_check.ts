@@ -3,8 +3,7 @@
  * (https://sqlite.org/wal.html#walresetbug).
  *
  * It refuses none because of TLS: nodes pass its soak test, `deno task torture tls`, on all supported versions.
- * Those before 2.9.5 panic when a `TLSSocket` writes after the socket below it was destroyed, so
- * `server/listener.ts` never lets that happen.
+ * Those before 2.9.5 can panic in their TLS code, which the server works around.
  *
  * @module
  */

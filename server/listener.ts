@@ -1,8 +1,8 @@
 /**
  * Accepts connections on one address.
  *
- * Once Deno 2.9 has no file descriptor for a connection, a server of `node:net` accepts nothing more,
- * and reports no error. So after a shortage, {@linkcode Listener.renew} replaces the server.
+ * In Deno 2.9, a server of `node:net` can stop accepting connections without reporting an error, so
+ * {@linkcode Listener.renew} can replace it.
  *
  * @module
  */
@@ -94,8 +94,7 @@ export class Listener {
       rejectUnauthorized: false,
     });
     server.on("secureConnection", (socket) => {
-      // The client has reset the connection, which has no address any more. So it stays among the
-      // handshakes, whose sockets may be destroyed. Deno 2.9.3 panics if a `TLSSocket` then writes.
+      // Handshakes are tracked by address, so a connection without one must not be served.
       if (socket.remoteAddress === undefined) return socket.destroy();
       this.#handshakes.delete(addressOf(socket));
       this.#options.onConnection(socket);

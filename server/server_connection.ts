@@ -219,8 +219,7 @@ export class ServerConnection implements CallSender, HttpSender {
       if (call.isStream) call.fail(error);
     }
     this.flush();
-    // Deno 2.9.4 to 2.9.6 may abort if they get a GOAWAY without calls in flight. So an idle
-    // connection is just closed, and so is one between nodes, which has only streams.
+    // GOAWAY tells a client which of its calls will still be answered. Other connections are just closed.
     if (this.#http === null || this.#http.streams === 0) return;
     this.#http.goAway();
     this.flush();

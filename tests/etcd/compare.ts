@@ -61,18 +61,9 @@ export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
       "requests do not use them again",
   },
   {
-    what: "a transaction that puts a key and deletes a range with it, if the " +
-      "range has no upper bound (range_end is one zero byte)",
-    reason: "dkv refuses it, as both do for other ranges; etcd accepts it, " +
-      "and crashes if the put has ignore_value or ignore_lease; requests " +
-      "avoid it",
-  },
-  {
-    what:
-      "a transaction with a nested one that puts a key and a later nested " +
-      "one that deletes it",
-    reason: "dkv refuses it as a duplicate key, etcd accepts it; requests " +
-      "avoid it",
+    what: "transactions that change a key twice",
+    reason: "dkv refuses all of them as duplicate keys, etcd accepts some; " +
+      "requests avoid those",
   },
   {
     what: "permissions of a role for two ranges with the same first key",

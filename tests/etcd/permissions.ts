@@ -1,6 +1,6 @@
 /**
  * Random requests of several users to dkv and to a real etcd, both with authentication, while an
- * administrator changes roles.
+ * administrator changes roles. It sends only requests that all supported versions of etcd treat alike.
  *
  * @module
  */
@@ -125,7 +125,6 @@ function requestOf(random: Random): Step {
         prev_kv: random.chance(300),
       }];
     case 3:
-      // etcd 3.4 answers anyone, also with the keys.
       return [random.pick(USERS), "Lease.LeaseTimeToLive", {
         ID: 1 + lease % 2,
       }];
@@ -145,7 +144,6 @@ function requestOf(random: Random): Step {
   }
 }
 
-/** Without what etcd 3.4 doesn't check in transactions: previous values and leases of puts. */
 function operationOf(random: Random): object {
   switch (random.below(3)) {
     case 0:

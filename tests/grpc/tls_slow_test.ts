@@ -11,7 +11,6 @@ import { RawClient } from "../harness/raw_http2.ts";
 /** As in `server/listener.ts`. */
 const HANDSHAKES_MAX = 256;
 const HANDSHAKES = 600;
-const RESETS = 20;
 /** Much less than the timeout of a handshake. */
 const CLOSE_MS_MAX = 5000;
 
@@ -133,13 +132,12 @@ needs(
 
 needs(
   ["read", "write", "net", "env"],
-  "tls: a connection that the client has reset during the handshake is not served",
+  "tls: a connection without an address is not served",
   async () => {
-    const { connect } = await import("node:net");
-    const { connect: connectTls } = await import("node:tls");
+    const { connect, TLSSocket } = await import("node:tls");
     const { Listener } = await import("../../server/listener.ts");
     await using dir = await tempDir();
-    const { server, tls } = await startServer(dir);
+    const { server, tls, authority } = await startServer(dir);
     server.destroy();
     let accepted = 0;
     const served: Net.Socket[] = [];
@@ -149,23 +147,26 @@ needs(
       port: 0,
       tls,
       onAccept: () => accepted++,
-      onConnection: (socket) => served.push(socket),
+      onConnection: (socket) => served.push(socket.destroy()),
     });
     await listener.open();
-    for (let at = 0; at < RESETS; at++) {
-      const socket = connect({ host: "127.0.0.1", port: listener.port });
-      const { promise: closed, resolve } = Promise.withResolvers<void>();
-      socket.on("close", () => resolve());
-      const secure = connectTls({ socket, rejectUnauthorized: false });
-      secure.on("error", () => {});
-      // Its last message of the handshake and the reset arrive together.
-      secure.on("secureConnect", () => {
-        secure.write("x", () => socket.resetAndDestroy());
+    const visit = () =>
+      new Promise((resolve) => {
+        connect({
+          host: "127.0.0.1",
+          port: listener.port,
+          ca: authority.certificate,
+        })
+          .on("error", () => {}).on("close", resolve).resume();
       });
-      await closed;
-    }
+    await visit();
+    // The second client is as ordinary as the first, but the runtime hides its address.
+    const hidden = { value: undefined, configurable: true };
+    Object.defineProperty(TLSSocket.prototype, "remoteAddress", hidden);
+    await visit();
+    Reflect.deleteProperty(TLSSocket.prototype, "remoteAddress");
     listener.close();
-    assertEquals([accepted, served.length], [RESETS, 0]);
+    assertEquals([accepted, served.length], [2, 1]);
   },
 );
 

@@ -22,7 +22,7 @@ export interface RawResponse {
 }
 
 const READ_BYTES = 256 * 1024;
-/** Deno 2.9.3 may panic if a larger write to a TLS connection has to wait. */
+/** The size of one TLS record. */
 const WRITE_BYTES_MAX = 16 * 1024;
 const HEADER_BYTES_MAX = 64 * 1024;
 

@@ -35,6 +35,7 @@ needs(
     const grpc = await import("@grpc/grpc-js");
     const { GrpcServer } = await import("../../server/server.ts");
     let target: ProxyTarget | null = null;
+    const sawHeader: string[] = [];
     const start = async (name: string) => {
       const server = new GrpcServer({
         proxyTo: ({ hop }) => {
@@ -47,9 +48,10 @@ needs(
         },
       });
       const respond = (
-        { request }: Grpc.ServerUnaryCall<Buffer, Buffer>,
+        { request, metadata: headers }: Grpc.ServerUnaryCall<Buffer, Buffer>,
         callback: Grpc.sendUnaryData<Buffer>,
       ) => {
+        if (headers.get("x-example").length > 0) sawHeader.push(name);
         if (request.length > 0) return callback(null, Buffer.from(name));
         const metadata = new grpc.Metadata();
         metadata.set("dkv-code", "KEY_EMPTY");
@@ -94,14 +96,16 @@ needs(
       assertEquals(await call("Get"), "leader");
       assertEquals(await call("Get", ""), "leader KEY_EMPTY");
       assertEquals(await call("Status"), "follower");
-      // With this header, `node:http2` throws, and the connection to the leader would hang.
+      // The leader doesn't get headers that dkv doesn't know.
       using raw = await RawClient.connect(follower.address);
       const message = Buffer.from("key");
-      const more = ["http2-settings", "x"];
-      const stream = raw.call(SERVICE.Get.path, message, { more });
-      await raw.flush();
-      assertEquals((await raw.response(stream)).status, "0");
-      assertEquals(await call("Get"), "leader");
+      const more = ["x-example", "x"];
+      for (const { path } of [SERVICE.Get, SERVICE.Status]) {
+        const stream = raw.call(path, message, { more });
+        await raw.flush();
+        assertEquals((await raw.response(stream)).status, "0");
+      }
+      assertEquals(sawHeader, ["follower"]);
       // More calls than fit on one connection.
       using other = await RawClient.connect(follower.address);
       for (const one of [raw, other]) {

@@ -376,7 +376,6 @@ check(
     const stopped = server.stop();
     await Promise.all([idle.closed(), streaming.closed(), waiting.closed()]);
     await stopped;
-    // Deno 2.9.4 to 2.9.6 may abort if they get one without calls in flight.
     assertEquals([idle.goAwayCode, streaming.goAwayCode], [null, null]);
     assertEquals(streaming.responses.get(stream)?.status, "14");
     assertEquals(waiting.goAwayCode, 0);

@@ -6,8 +6,8 @@
  *     deno task torture tls -- --seconds 600 --seed 7
  *
  * A node fails the test if it exits by itself, or not as it should. Versions of Deno differ in their
- * implementation of TLS, and those before 2.9.5 have a bug that can end a process during a write
- * (https://github.com/denoland/deno/pull/35867). So before the project supports another version, run
+ * implementation of TLS, and those before 2.9.5 have a bug that can end a process.
+ * So before the project supports another version, run
  * this test on it.
  *
  * @module
