@@ -444,8 +444,16 @@ function splitOptions(args: readonly string[], unknown: string[]) {
   const namesOf = (kind: OptionSpec["kind"]) =>
     Object.entries(OPTIONS).filter(([, option]) => option.kind === kind)
       .map(([name]) => name);
-  return parseArgs([...args], {
-    string: ["_", ...namesOf("text"), ...namesOf("list")],
+  const texts = [...namesOf("text"), ...namesOf("list")];
+  // `parseArgs` takes "" and "-" as values only after an equals sign.
+  const joined: string[] = [];
+  for (const arg of args) {
+    const isValue = /^-?$/.test(arg) &&
+      texts.some((name) => joined.at(-1) === `--${name}`);
+    joined.push(isValue ? `${joined.pop()}=${arg}` : arg);
+  }
+  return parseArgs(joined, {
+    string: ["_", ...texts],
     boolean: namesOf("flag"),
     collect: namesOf("list"),
     alias: { help: "h" },

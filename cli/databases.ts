@@ -4,6 +4,7 @@
  * @module
  */
 
+import { format } from "@std/fmt/bytes";
 import { DkvError } from "../base/errors.ts";
 import type {
   Client,
@@ -13,7 +14,7 @@ import type {
 } from "../client/client.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
-import { formatBytes, table } from "./terminal.ts";
+import { table } from "./terminal.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;
@@ -103,7 +104,7 @@ async function list(
     shard.leader || "none",
     shard.nodes.join(", "),
     `${shard.loadPercent} %`,
-    formatBytes(shard.bytes),
+    format(shard.bytes, { binary: true }),
     shard.isMoving ? "moving" : "",
   ]);
   const headings = ["SHARD", "LEADER", "NODES", "LOAD", "SIZE", "STATE"];
@@ -148,7 +149,7 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
     shards.length === 0 ? "all" : nodesText(shards),
     ...shards.length === 0 ? ["", ""] : [
       `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
-      formatBytes(sum(shards.map(({ bytes }) => bytes))),
+      format(sum(shards.map(({ bytes }) => bytes)), { binary: true }),
     ],
     String(shards.filter(({ isMoving }) => isMoving).length),
     quotaText(quota),
@@ -176,7 +177,7 @@ function nodesText(shards: DatabaseInfo["shards"]): string {
 
 function quotaText({ bytes, keys, requestsPerSecond }: Required<Quota>) {
   const limits = [
-    bytes > 0 && formatBytes(bytes),
+    bytes > 0 && format(bytes, { binary: true }),
     keys > 0 && `${keys} keys`,
     requestsPerSecond > 0 && `${requestsPerSecond} requests/s`,
   ];

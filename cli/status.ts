@@ -5,6 +5,7 @@
  */
 
 import { dim, green, red, yellow } from "@std/fmt/colors";
+import { format } from "@std/fmt/bytes";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import {
   hasReason,
@@ -26,7 +27,6 @@ import {
   tlsProblemIn,
 } from "./invocation.ts";
 import {
-  formatBytes,
   isDumbTerminal,
   note,
   oneLine,
@@ -325,7 +325,7 @@ export function statusTable(rows: readonly Row[]): string[] {
         String(newest - status.appliedIndex),
         String(status.revision),
         String(status.keys),
-        formatBytes(status.diskBytes),
+        format(status.diskBytes, { binary: true }),
         status.version,
       ];
   });

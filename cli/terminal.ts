@@ -165,12 +165,6 @@ export function table(
   return [bold(line(headings)), ...rows.map((row) => paint(line(row), row))];
 }
 
-/** `24 KiB`, `1.5 MiB`. */
-export function formatBytes(bytes: number): string {
-  const mib = bytes / (1024 * 1024);
-  return mib < 1 ? `${Math.ceil(bytes / 1024)} KiB` : `${mib.toFixed(1)} MiB`;
-}
-
 /** `1,234,567`. */
 export function formatCount(count: number): string {
   return Math.round(count).toLocaleString("en-US");

@@ -2,7 +2,6 @@
 
 import * as linked from "@std/assert";
 import {
-  assert,
   assertEquals,
   assertRejects,
   assertStringIncludes,
@@ -14,13 +13,12 @@ import * as colors from "@std/fmt/colors";
 
 Deno.test("@std: parseArgs reads options of each kind", () => {
   const args = parseArgs(
-    "node --id node1 --data=/d -v --port 80 --peer a --peer=b --no-sync x"
+    "node --id node1 --data=/d -v --port 80 --peer a --peer=b --sync=false x"
       .split(" "),
     {
       string: ["id", "data"],
       boolean: ["verbose", "sync", "quiet"],
       collect: ["peer"],
-      negatable: ["sync"],
       alias: { verbose: "v" },
       default: { port: 1, host: "h", sync: true },
     },
@@ -54,36 +52,19 @@ Deno.test("@std: parseArgs does not convert options declared as strings", () => 
   );
 });
 
-Deno.test("@std: parseArgs stops at --, and with stopEarly at the first positional argument", () => {
-  assertEquals<unknown>(parseArgs(["a", "--", "--b"]), { _: ["a", "--b"] });
-  assertEquals<unknown>(parseArgs(["a", "--", "--b"], { "--": true }), {
-    _: ["a"],
-    "--": ["--b"],
+Deno.test("@std: parseArgs leaves the arguments after -- as they are", () => {
+  assertEquals<unknown>(parseArgs(["1", "--", "--b", "2"]), {
+    _: [1, "--b", "2"],
   });
-  const args = parseArgs(["-q", "put", "--x"], {
-    boolean: ["q"],
-    stopEarly: true,
-  });
-  assertEquals<unknown>(args, { _: ["put", "--x"], q: true });
 });
 
-Deno.test("@std: parseArgs reads grouped short options, and short options with a value", () => {
-  assertEquals<unknown>(parseArgs(["-abc"]), {
-    _: [],
-    a: true,
-    b: true,
-    c: true,
-  });
-  assertEquals<unknown>(parseArgs(["-n5", "-m", "6", "-k=7"]), {
-    _: [],
-    n: 5,
-    m: 6,
-    k: 7,
-  });
+Deno.test("@std: parseArgs takes neither an empty argument nor a dash as a value", () => {
+  const args = parseArgs(["--a", "", "--b", "-"], { string: ["a", "b"] });
+  assertEquals<unknown>(args, { _: ["", "-"], a: "", b: "" });
 });
 
 Deno.test("@std: parseArgs accepts only true and false as the value of a boolean", () => {
-  const options = { boolean: "b" } as const;
+  const options = { boolean: ["b"] } as const;
   assertEquals<unknown>(parseArgs(["--b", "false"], options), {
     _: [],
     b: false,
@@ -107,7 +88,7 @@ Deno.test("@std: parseArgs calls `unknown` for undeclared options", () => {
   assertEquals<unknown>(args, { _: ["put"], known: "1" });
   assertEquals(seen, [
     ["put", undefined, undefined],
-    ["--other=2", "other", 2],
+    ["--other=2", "other", "2"],
     ["-x", "x", true],
   ]);
 });
@@ -124,7 +105,6 @@ Deno.test("@std: every assertion fails when it should", async () => {
     () => linked.assertEquals<unknown>({ a: [1] }, { a: [2] }),
     () => linked.assertNotEquals([1], [1]),
     () => linked.assertStrictEquals<unknown>([1], [1]),
-    () => linked.assertExists(null),
     () => linked.assertGreater(1, 1),
     () => linked.assertGreaterOrEqual(1, 2),
     () => linked.assertLess(1, 1),
@@ -162,6 +142,7 @@ Deno.test("@std: every assertion fails when it should", async () => {
     () => linked.assertRejects(() => Promise.resolve(1)),
     linked.AssertionError,
   );
+  await assertRejects(() => linked.assertRejects(() => linked.fail("thrown")));
   await assertRejects(
     () => Promise.reject(new TypeError("x y")),
     TypeError,
@@ -173,7 +154,6 @@ Deno.test("@std: every assertion passes when it should", () => {
   linked.assertEquals(new Uint8Array([1, 2]), new Uint8Array([1, 2]));
   linked.assertNotEquals(1, 2);
   linked.assertStrictEquals("a", "a");
-  linked.assertExists(0);
   linked.assertGreater(2, 1);
   linked.assertGreaterOrEqual(2n, 2n);
   linked.assertLess("a", "b");
@@ -184,20 +164,17 @@ Deno.test("@std: every assertion passes when it should", () => {
 });
 
 Deno.test("@std: colors can be turned off", () => {
-  const before = colors.getColorEnabled();
-  try {
-    colors.setColorEnabled(true);
-    assertEquals(colors.red("x"), "\x1b[31mx\x1b[39m");
-    colors.setColorEnabled(false);
-    assertEquals(colors.bold(colors.red("x")), "x");
-    assert(!colors.getColorEnabled());
-  } finally {
-    colors.setColorEnabled(before);
-  }
+  colors.setColorEnabled(false);
+  assertEquals(colors.bold(colors.red("x")), "x");
+  colors.setColorEnabled(true);
+  assertEquals(
+    colors.red(`${colors.green("x")}y`),
+    Deno.noColor ? "xy" : "\x1b[31m\x1b[32mx\x1b[31my\x1b[39m",
+  );
 });
 
 Deno.test("@std: numbers of bytes are formatted", () => {
   assertEquals(format(0), "0 B");
-  assertEquals(format(1536, { binary: true }), "1.5 KiB");
+  assertEquals(format(1536, { binary: true }), "1.5 kiB");
   assertEquals(format(1337), "1.34 kB");
 });

@@ -100,7 +100,6 @@ const BARE_FIELDS: Readonly<Record<string, number>> = {
 /** Where `any` stands for what a library's types cannot say. */
 const ANY_ALLOWED: readonly string[] = [
   "server/call.ts",
-  "links/std_assert/mod.ts",
 ];
 
 /** Limits that the store and the watchers get with the whole table, not by name. */

@@ -1,6 +1,7 @@
 /**
  * The part of `jsr:@std/assert` that dkv uses, with the same names and signatures, built on
- * `node:assert`. Thanks to `links/`, a build needs only the npm registry.
+ * `node:assert`. Thanks to `links/`, a build needs only the npm registry. Unlike the original,
+ * `assertEquals` tells 0 from -0.
  */
 import nodeAssert, { AssertionError } from "node:assert";
 
@@ -26,14 +27,6 @@ export function assertStrictEquals<T>(
 ): asserts actual is T {
   if (msg === undefined) nodeAssert.strictEqual(actual, expected);
   else nodeAssert.strictEqual(actual, expected, msg);
-}
-export function assertExists<T>(
-  actual: T,
-  msg = "Expected a value, got null or undefined",
-): asserts actual is NonNullable<T> {
-  if (actual === null || actual === undefined) {
-    throw new AssertionError({ message: msg });
-  }
 }
 export function assertGreater<T>(actual: T, expected: T, msg?: string): void {
   assert(actual > expected, msg ?? `Expected ${actual} > ${expected}`);
@@ -77,8 +70,7 @@ export function assertMatch(
 }
 export function assertThrows<E extends Error = Error>(
   fn: () => unknown,
-  // deno-lint-ignore no-explicit-any
-  ErrorClass: abstract new (...args: any[]) => E = Error as never,
+  ErrorClass: abstract new (...args: never[]) => E = Error as never,
   msgIncludes = "",
   msg?: string,
 ): E {
@@ -91,13 +83,14 @@ export function assertThrows<E extends Error = Error>(
 }
 export async function assertRejects<E extends Error = Error>(
   fn: () => PromiseLike<unknown>,
-  // deno-lint-ignore no-explicit-any
-  ErrorClass: abstract new (...args: any[]) => E = Error as never,
+  ErrorClass: abstract new (...args: never[]) => E = Error as never,
   msgIncludes = "",
   msg?: string,
 ): Promise<E> {
+  // As in the original, a function that throws instead of rejecting fails the test.
+  const promise = fn();
   try {
-    await fn();
+    await promise;
   } catch (error) {
     return checked(error, ErrorClass, msgIncludes, msg);
   }
@@ -105,8 +98,7 @@ export async function assertRejects<E extends Error = Error>(
 }
 function checked<E extends Error>(
   error: unknown,
-  // deno-lint-ignore no-explicit-any
-  ErrorClass: abstract new (...args: any[]) => E,
+  ErrorClass: abstract new (...args: never[]) => E,
   msgIncludes: string,
   msg?: string,
 ): E {

@@ -78,3 +78,13 @@ Deno.test("arguments: times, numbers and lease ids", () => {
     assertThrows(() => args.number("limit"), UsageError);
   }
 });
+
+Deno.test("arguments: an option's value may be empty or a dash", () => {
+  for (const value of ["", "-"]) {
+    const args = parseArguments(["list", "--prefix", value], {
+      commands: COMMANDS,
+      synonyms: SYNONYMS,
+    });
+    assertEquals([args.textOrEmpty("prefix"), args.positionals], [value, []]);
+  }
+});

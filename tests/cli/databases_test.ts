@@ -64,18 +64,18 @@ clusterTest(
       /^DATABASE +SHARDS +NODES +LOAD +SIZE +MOVING +QUOTA\n/,
     );
     assertMatch(all.out, /^default +1 +all +0$/m);
-    assertMatch(all.out, /^events +3 +node1 +\d+ % +\d+ KiB +0$/m);
+    assertMatch(all.out, /^events +3 +node1 +\d+ % +[\d.]+ (?:ki)?B +0$/m);
     assertMatch(
       all.out,
-      /^orders +1 +node1 +\d+ % +\d+ KiB +0 +2 KiB, 5 keys$/m,
+      /^orders +1 +node1 +\d+ % +[\d.]+ (?:ki)?B +0 +2 kiB, 5 keys$/m,
     );
     assertMatch(
       all.out,
       /^node1 is draining: .* left: 4, none of them moving yet$/m,
     );
-    assertMatch(status.out, /^events +3 +node1 +\d+ % +\d+ KiB +0$/m);
+    assertMatch(status.out, /^events +3 +node1 +\d+ % +[\d.]+ (?:ki)?B +0$/m);
     assertMatch(one.out, /^SHARD +LEADER +NODES +LOAD +SIZE +STATE\n/);
-    assertMatch(one.out, /^2 +node1 +node1 +\d+ % +\d+ KiB$/m);
+    assertMatch(one.out, /^2 +node1 +node1 +\d+ % +[\d.]+ (?:ki)?B$/m);
     assertEquals(await on("user", "list"), await on("user"));
     assertEquals(JSON.parse(json.out).databases.length, 3);
     assertEquals(await on("database", "drain", "node1", "--undo"), done);

@@ -21,8 +21,8 @@ function masked(output: string): string {
   return output
     .replace(/127\.0\.0\.1:\d+/g, "ADDRESS")
     .replace(/\b(leader|follower) +\d+\b/g, "ROLE  LAG")
-    .replace(/\b\d+ KiB +\d+\.\d+\.\d+$/gm, "SIZE  VERSION")
-    .replace(/\b\d+ % +\d+ KiB/g, "LOAD  SIZE")
+    .replace(/\b[\d.]+ (?:ki)?B +\d+\.\d+\.\d+$/gm, "SIZE  VERSION")
+    .replace(/\b\d+ % +[\d.]+ (?:ki)?B/g, "LOAD  SIZE")
     .replace(/\b[0-9a-f]{11,}\b/g, "ID")
     .replace(/in [\d.]+ s, [\d,]+\/s/g, "in TIME")
     .replace(/\d+ ms left/g, "TIME left")

@@ -55,8 +55,8 @@ Deno.test("status: lag is counted from the highest index", () => {
     [
       "no majority: node3 is waiting, as explained below",
       "NODE   ADDRESS  ROLE      LAG  REVISION  KEYS  SIZE   VERSION",
-      "node1  a:1      leader    1    3         2     1 KiB  1.2.3",
-      "node2  b:1      follower  6    3         2     1 KiB  1.2.3",
+      "node1  a:1      leader    1    3         2     1 kiB  1.2.3",
+      "node2  b:1      follower  6    3         2     1 kiB  1.2.3",
       "node3  c:1      waiting for another node",
       "?      d:1      unreachable",
       "The certificate expires",
