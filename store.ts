@@ -303,7 +303,7 @@ export class Store {
 
   /**
    * The error if the caller may not do this, otherwise null. For a read, call it right before, in the
-   * same turn. `default` has the users of all databases.
+   * same step. `default` has the users of all databases.
    */
   refusalOf(
     access: Access,

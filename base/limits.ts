@@ -172,7 +172,7 @@ export const LIMITS = {
   groupRecentBytesMax: 256,
   /**
    * Their appends to one follower. When a node returns, all groups read its entries from disk in the
-   * same turn, and send them over the same connection.
+   * same Ready cycle, and send them over the same connection.
    */
   groupAppendBytesMax: 16 * KIB,
   groupInflightMessagesMax: 16,

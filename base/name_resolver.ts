@@ -30,7 +30,7 @@ class NameResolver {
       listener(experimental.statusOrFromValue(endpoints), {}, null, "");
   }
 
-  /** grpc-js expects the result in a later turn of the event loop. */
+  /** grpc-js expects the result in a later iteration of the event loop. */
   updateResolution(): void {
     this.destroy();
     this.#immediate = setImmediate(this.#report);

@@ -2,7 +2,7 @@
  * This node's part in one Raft group: connects the Raft core (`Replica` in `replicate.ts`) to the
  * store, the watchers and the disk. It is synchronous, so that it can be simulated.
  *
- * It works in turns. What arrives during one turn shares a log entry and an fsync in the next:
+ * It works in Ready cycles. What arrives during one shares a log entry and an fsync in the next:
  *
  * ```text
  *   messages ──▶ core ──▶ the leader's appends are sent
@@ -104,7 +104,7 @@ export class Group {
 
   /** The number of commands since the start. */
   commandsApplied = 0;
-  /** The inputs of the next turn. */
+  /** The inputs of the next cycle. */
   #inbox: GroupInput[] = [];
   #ticks = 0;
   #hasSentEntries = false;
@@ -130,7 +130,7 @@ export class Group {
 
   readonly #clock: LogClock;
   readonly quiescence: Quiescence;
-  /** The remaining parts of the turn. */
+  /** The remaining parts of the cycle. */
   #parts: ("apply" | "persist")[] = [];
 
   // ---- leader only; reset when the role changes
@@ -297,7 +297,7 @@ export class Group {
         break;
       case "appendReply":
         if (clientsWait || !this.#core.canDeferAck(message.index)) break;
-        this.#inbox.push({ type: "message", message }); // Doesn't need its own turn.
+        this.#inbox.push({ type: "message", message }); // Doesn't need its own cycle.
         return;
     }
     this.#inbox.push({ type: "message", message });
@@ -409,16 +409,16 @@ export class Group {
     this.#out.wake();
   }
 
-  // ---------------------------------------------------------------- the turn
+  // ---------------------------------------------------------------- the cycle
 
-  /** Runs a whole turn. */
+  /** Runs a whole cycle. */
   turn(): void {
     this.beginCycle();
     while (this.continueCycle());
   }
 
   /**
-   * Runs the first part of a turn, up to the fsync. Returns true if it sent entries as the leader:
+   * Runs the first part of a cycle, up to the fsync. Returns true if it sent entries as the leader:
    * if they leave before {@linkcode continueCycle}, the followers sync while the leader does.
    */
   beginCycle(): boolean {
@@ -445,8 +445,8 @@ export class Group {
   }
 
   /**
-   * Runs the next part of the turn. Returns true if there is another one; messages and responses
-   * should be sent before it. Inputs that arrive between two parts are handled in the next turn.
+   * Runs the next part of the cycle. Returns true if there is another one; messages and responses
+   * should be sent before it. Inputs that arrive between two parts are handled in the next cycle.
    */
   continueCycle(): boolean {
     if (this.#parts.shift() === "persist") this.#persist();
@@ -622,7 +622,7 @@ export class Group {
     return this.#mustSync || this.#afterSync.length > 0;
   }
 
-  /** Syncs what the turn has written, then sends the messages that depend on it. */
+  /** Syncs what the cycle has written, then sends the messages that depend on it. */
   #persist(): void {
     while (this.#hasToPersist) {
       if (this.#mustSync) {
@@ -651,7 +651,7 @@ export class Group {
 
   /**
    * True for an acknowledgement to the leader of an earlier term: the term has changed within this
-   * turn, and the acknowledged entries may have been truncated.
+   * cycle, and the acknowledged entries may have been truncated.
    */
   #isOutdatedAck(message: Message): boolean {
     return message.type === "appendReply" && message.term < this.#core.term;

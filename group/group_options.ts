@@ -23,7 +23,7 @@ import type { KeyLoader } from "../store/key_loader.ts";
 export interface GroupOutputs {
   /** Sends a message, which may get lost. */
   send(message: Message): void;
-  /** Schedules a turn. */
+  /** Schedules a Ready cycle. */
   wake(): void;
   /**
    * Runs long work with `Scheduler.run`, and returns true if it is done already. Absent in tests without
@@ -117,7 +117,7 @@ export function replicaOptions(
   };
 }
 
-/** An input of the next turn: for the core, or a message with forwarded proposals. */
+/** An input of the next Ready cycle: for the core, or a message with forwarded proposals. */
 export type GroupInput =
   | Exclude<Input, { type: "configure" }>
   | Extract<Input, { type: "configure" }> & {

@@ -35,7 +35,7 @@ export interface WriteWaiter {
   readonly writeId: WriteId | null;
   /** The call of the client, if the write returns entries. */
   readonly reader?: CallHandle | undefined;
-  /** Called once, usually during a turn. Must not throw. */
+  /** Called once, usually during a Ready cycle. Must not throw. */
   settle(outcome: Result | Error): void;
 }
 

@@ -1,5 +1,5 @@
 /**
- * Lets an idle group sleep, so that thousands of them cost nothing: its replicas have no turns, send
+ * Lets an idle group sleep, so that thousands of them cost nothing: its replicas have no Ready cycles, send
  * no heartbeats, and start no elections.
  *
  * ```text

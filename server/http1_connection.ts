@@ -9,8 +9,12 @@
 import { joinBytes } from "../base/bytes.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
 import { type Http2Event, Http2Stream } from "../http2/stream.ts";
-import { ChunkReader } from "./http1_chunks.ts";
-import { Http1Error, parseHead, type RequestHead } from "./http1_head.ts";
+import {
+  ChunkReader,
+  Http1Error,
+  parseHead,
+  type RequestHead,
+} from "./http1_request.ts";
 
 /** How long the head of a request may take, and how long a connection may be unused. */
 const HEAD_TICKS_MAX = 10;

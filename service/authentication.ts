@@ -149,7 +149,7 @@ export class Authentication {
     // An unknown user takes as long, so that the time doesn't reveal which names exist.
     const isCorrect = await this.#passwords.verify(password, {
       ...known,
-      onTurn: () => this.#attempts.begin(attempt),
+      onStart: () => this.#attempts.begin(attempt),
     });
     // Not the password that was current before the wait: it may have changed meanwhile.
     const { tokenSecret } = this.#users();

@@ -45,16 +45,16 @@ export class PasswordHasher {
 
   /**
    * True if the hash is that of the password. Without a hash, it takes as long and returns false.
-   * `onTurn` is called when the password is the next one; if it throws, the password isn't hashed.
+   * `onStart` is called when the password is the next one; if it throws, the password isn't hashed.
    *
    * @throws {DkvError} OVERLOADED
    */
   verify(
     password: string,
-    { hash = UNKNOWN, onTurn }: { hash?: string; onTurn: () => void },
+    { hash = UNKNOWN, onStart }: { hash?: string; onStart: () => void },
   ): Promise<boolean> {
     return this.#enqueue(async () => {
-      onTurn();
+      onStart();
       const { cost, salt, key } = parse(hash);
       return timingSafeEqual(await derive(password, salt, cost), key) &&
         hash !== UNKNOWN;

@@ -80,9 +80,8 @@ const PURE_AREAS: readonly string[] = [
 const PURE_MODULES: readonly string[] = [
   "base/errors.ts",
   "node/health.ts",
-  "server/http1_chunks.ts",
   "server/http1_connection.ts",
-  "server/http1_head.ts",
+  "server/http1_request.ts",
 ];
 /** `node:zlib` computes checksums. */
 const IMPURE_REGEXP =

@@ -1,6 +1,6 @@
 /** Three replicas of a group, with a network in which messages can be lost. */
 
-import { ANONYMOUS } from "../../store/caller.ts";
+import { ANONYMOUS, TRUSTED } from "../../store/caller.ts";
 import {
   assert,
   assertEquals,
@@ -42,6 +42,8 @@ class World {
   readonly sent: Message[] = [];
   /** How often the announcement of a commit index was delayed. */
   delays = 0;
+  /** The jobs that wait for a time slice; null while there is always time. */
+  jobs: (() => boolean)[] | null = null;
   lost: (message: Message) => boolean = () => false;
   readonly #woken = new Set<MemberId>();
   readonly #delayed = new Set<MemberId>();
@@ -72,6 +74,11 @@ class World {
         outputs: {
           send: (message) => this.#send(message),
           wake: () => this.#woken.add(member),
+          runJob: (step) => {
+            if (this.jobs === null) { while (step()); }
+            else this.jobs.push(step);
+            return this.jobs === null;
+          },
           ...mayQuiesce && {
             isReachable: (other: MemberId) => !this.dead.has(other),
           },
@@ -975,4 +982,38 @@ Deno.test("Group: a sleeping one deletes old versions when they are due", () => 
   assertEquals(removed(), [0, 0, 0]);
   world.tick(300);
   assertEquals(removed(), [201, 201, 201]);
+});
+
+Deno.test("group: a backlog is applied in steps, between which Raft goes on and reads wait", () => {
+  const world = new World();
+  const leader = world.elect();
+  const { core: { term }, store: { revision } } = leader;
+  world.jobs = [];
+  const value = new Uint8Array(100_000);
+  for (const key of "abcde") {
+    leader.propose({
+      type: "put",
+      key,
+      value,
+      lease: 0n,
+      returnPrevious: false,
+    }, { caller: TRUSTED, writeId: null, timeoutMs: 60_000, settle() {} });
+    world.run();
+  }
+  const seen: unknown[] = [];
+  for (const group of world.groups.values()) {
+    group.read(
+      (error) => seen.push(error ?? group.store.revision - revision),
+      60_000,
+    );
+  }
+  world.tick(100);
+  assertEquals([seen, world.leader.core.term], [[], term]);
+  for (const step of world.jobs) {
+    let steps = 1;
+    for (; step(); steps++) world.run();
+    assertEquals(steps, 5);
+  }
+  world.run();
+  assertEquals(seen, [5, 5, 5]);
 });

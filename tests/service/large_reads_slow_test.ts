@@ -1,0 +1,79 @@
+/** Large reads on real nodes. `deno task bench stall` measures how long small requests wait meanwhile. */
+
+import { assert, assertEquals } from "@std/assert";
+import { Writer } from "../../base/protobuf.ts";
+import { clusterTest } from "../harness/cluster.ts";
+import {
+  createDatabase,
+  createKinds,
+  type TestDatabase,
+} from "../harness/kinds.ts";
+import { RawClient } from "../harness/raw_http2.ts";
+
+const VALUE_BYTES = 10_000;
+const KEY = "big/";
+
+/** Writes to the part of the database that has `KEY`. */
+async function fill(database: TestDatabase, bytes: number): Promise<void> {
+  await using kv = await database.connect();
+  const keys: string[] = [];
+  for (let at = 0; keys.length < bytes / VALUE_BYTES; at++) {
+    if (database.partOf(KEY + at) === database.partOf(KEY)) keys.push(KEY + at);
+  }
+  const value = new Uint8Array(VALUE_BYTES);
+  while (keys.length > 0) {
+    await Promise.all(keys.splice(0, 100).map((key) => kv.put(key, value)));
+  }
+}
+
+/** Adds a call of etcd's `Range`, and returns the id of its stream. */
+function read(
+  client: RawClient,
+  database: TestDatabase,
+  { end = "big0", timeout = "120S" } = {},
+): number {
+  const writer = new Writer();
+  writer.latin1(1, KEY);
+  writer.latin1(2, end);
+  const more = ["dkv-database", database.partOf(KEY), "grpc-timeout", timeout];
+  return client.call("/etcdserverpb.KV/Range", writer.finish(), { more });
+}
+
+clusterTest("large reads: all databases share the memory for them", {
+  nodes: 1,
+}, async (cluster) => {
+  const databases = await createKinds(cluster);
+  for (const database of databases) await fill(database, 20e6);
+  using client = await RawClient.connect(cluster.addresses[0]!);
+  for (const database of databases) read(client, database, { timeout: "5S" });
+  await client.flush();
+  // The client grants no window, so each response that has begun is in the memory of the node.
+  const responses = [...client.responses.values()];
+  while (responses.some(({ bytes, status }) => bytes === 0 && status === "")) {
+    assert(await client.read());
+  }
+  assertEquals(responses.filter(({ bytes }) => bytes > 0).length, 1);
+});
+
+clusterTest("large reads: small ones overtake them, and the leader stays", {
+  nodes: 3,
+}, async (cluster) => {
+  const database = await createDatabase(cluster, { name: "default" });
+  await fill(database, 60e6);
+  const leader = await cluster.leader();
+  const { term } = await cluster.status(leader);
+  using client = await RawClient.connect(cluster.address(leader));
+  const large = Array.from({ length: 10 }, () => read(client, database));
+  await client.flush();
+  for (const id of large) {
+    while (client.responses.get(id)!.bytes === 0) assert(await client.read());
+    const small = read(client, database, { end: "big/1" });
+    await client.flush();
+    assertEquals((await client.response(small)).status, "0");
+    client.frames.windowUpdate(id, 64e6);
+    await client.flush();
+    const { status, bytes } = await client.response(id);
+    assertEquals([status, bytes > 60e6], ["0", true]);
+  }
+  assertEquals((await cluster.status(leader)).term, term);
+});
