@@ -260,7 +260,7 @@ needs(
       const { success, stderr } = await deno(
         ...command,
         ...BUNDLER,
-        ...["bin", "bundle", "declarations", "with_resolvers"]
+        ...["bin", "bundle", "with_resolvers"]
           .map((name) => `scripts/pack/${name}.ts`),
       );
       assert(success, stderr);

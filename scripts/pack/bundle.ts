@@ -6,9 +6,9 @@
  * @module
  */
 
+import { generateDtsBundle } from "dts-bundle-generator";
 import * as esbuild from "esbuild";
 import { assert } from "../../base/errors.ts";
-import { declarationsOf, mergeDeclarations } from "./declarations.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 const CLIENT = "client/client.ts";
@@ -40,24 +40,23 @@ const OPTIONS = {
   format: "esm",
   platform: "node",
   packages: "external",
-  metafile: true,
   logLevel: "error",
 } as const satisfies esbuild.BuildOptions;
 
 async function main(): Promise<void> {
   const [clientDir, dkvDir] = Deno.args;
   assert(clientDir !== undefined && dkvDir !== undefined, "Missing arguments");
-  const types = await bundleClient(clientDir);
+  await bundleClient(clientDir);
   await bundleDkv(dkvDir);
-  writeTypes(`${clientDir}/client.d.ts`, types, "@dkv/client");
-  writeTypes(`${dkvDir}/lib/client.d.ts`, types, "dkv");
-  writeTypes(`${dkvDir}/lib/mod.d.ts`, nodeTypes(), "dkv");
+  const [client = "", all = ""] = declarationsOf([CLIENT, MODULE]);
+  writeTypes(`${clientDir}/client.d.ts`, client, "@dkv/client");
+  writeTypes(`${dkvDir}/lib/mod.d.ts`, all, "dkv");
   await esbuild.stop();
 }
 
-/** Writes `client.js` and returns the type declarations of its exports. */
-async function bundleClient(dir: string): Promise<string> {
-  const { metafile } = await esbuild.build({
+/** Writes `client.js`. */
+async function bundleClient(dir: string): Promise<void> {
+  await esbuild.build({
     ...OPTIONS,
     entryPoints: [CLIENT],
     outfile: `${dir}/client.js`,
@@ -65,12 +64,6 @@ async function bundleClient(dir: string): Promise<string> {
     define: { "Promise.withResolvers": "withResolvers" },
     inject: ["scripts/pack/with_resolvers.ts"],
   });
-  const modules = Object.keys(metafile.inputs).filter((path) =>
-    /^\w+\/\w+\.ts$/.test(path)
-  );
-  assert(modules.includes(CLIENT), `${modules} are without ${CLIENT}`);
-  const others = modules.filter((path) => path !== CLIENT).sort();
-  return mergeDeclarations([CLIENT, ...others].map(declarationsOf));
 }
 
 /** Writes the programs of `dkv`, and the modules that they share, to `lib/`. */
@@ -99,21 +92,23 @@ async function bundleDkv(dir: string): Promise<void> {
   }
 }
 
-/** The declarations of what `mod.ts` exports in addition to the client. */
-function nodeTypes(): string {
-  const files = ["mod.ts", "base/config.ts", "client/users.ts"]
-    .map(declarationsOf);
-  return [
-    'import type { CallOptions, Client, Keys } from "./client.d.ts";',
-    mergeDeclarations(files),
-    'export * from "./client.d.ts";\n',
-  ].join("\n");
+/** For each module, the declarations of its exports and of all that they refer to, except `@internal` ones. */
+function declarationsOf(modules: readonly string[]): string[] {
+  const output = { noBanner: true, exportReferencedTypes: false };
+  return generateDtsBundle(
+    modules.map((path) => ({ filePath: `${ROOT}${path}`, output })),
+    // It turns off type checks, for which TypeScript would need the types of Deno.
+    { preferredConfigPath: `${ROOT}scripts/pack/declarations.json` },
+  );
 }
 
 function writeTypes(path: string, types: string, packageName: string): void {
   // The examples in docstrings import `@dkv/dkv`.
   const text = types.replaceAll(`"@dkv/dkv"`, `"${packageName}"`);
-  Deno.writeTextFileSync(path, text);
+  Deno.writeTextFileSync(
+    path,
+    `/// <reference lib="esnext.disposable" />\n${text}`,
+  );
 }
 
 await main();
