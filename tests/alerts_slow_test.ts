@@ -5,6 +5,7 @@
 
 import { assertEquals } from "@std/assert";
 import { eventually, TestCluster } from "./harness/cluster.ts";
+import { createDatabase } from "./harness/kinds.ts";
 import { diverge } from "./harness/diverge.ts";
 import { bytes } from "./harness/load.ts";
 import { needs, tempDir } from "./harness/needs.ts";
@@ -21,7 +22,13 @@ const MIB = 1024 * 1024;
 const EXPECTED = {
   "a slow network": ["DkvNetworkSlow"],
   "many elections": ["DkvLeaderChanges"],
-  "a lost node": ["DkvCannotLoseNode", "DkvMemberBehind", "DkvNodeNotReady"],
+  "a lost node": [
+    "DkvCannotLoseNode",
+    "DkvDatabaseCannotLoseNode",
+    "DkvMemberBehind",
+    "DkvNodeNotReady",
+  ],
+  "a lost database": ["DkvDatabaseNoMajority"],
   "different data": ["DkvDataDiffers"],
   "an old certificate": ["DkvCertificateExpires"],
   "no majority": ["DkvNoMajority", "DkvRequestsFail", "DkvWritesFail"],
@@ -132,6 +139,26 @@ programTest(
   },
 );
 
+programTest(
+  ["promtool"],
+  "alerts: fire if one database has no majority",
+  async () => {
+    await using cluster = await TestCluster.start();
+    const database = await createDatabase(cluster, {
+      name: "orders",
+      replicas: 1,
+    });
+    await cluster.kill(await database.leaderOf(""));
+    const id = await cluster.leader();
+    await cluster.ready(id);
+    await eventually(
+      `${id} notices it`,
+      async () => await cluster.metric(id, "dkv_failures_tolerated") < 0,
+    );
+    await assertAlerts(cluster, "a lost database", () => Promise.resolve());
+  },
+);
+
 programTest(["promtool"], "alerts: fire if the data differs", async () => {
   await using cluster = await TestCluster.start();
   const id = await diverge(cluster);
@@ -161,6 +188,7 @@ programTest(["promtool"], "alerts: fire if a disk is slow", async () => {
     nodes: 1,
     program: `${ROOT}tests/harness/slow_disk_node.ts`,
   });
+  await Deno.writeTextFile(`${cluster.dataDir("node1")}/slow`, "");
   const load = { id: "node1", count: 5 };
   await assertAlerts(cluster, "a slow disk", () => write(cluster, load));
 });

@@ -4,38 +4,62 @@
  * @module
  */
 
-import type { TestCluster } from "./cluster.ts";
-import { TestStorage } from "../disk/storage.ts";
-import { putEntry } from "./put_entry.ts";
+import { Journal } from "../../disk/journal.ts";
+import { SegmentFiles } from "../../disk/journal_segments.ts";
+import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
+import { eventually, type TestCluster } from "./cluster.ts";
+import { putEntry } from "./put_entry.ts";
+
+const VICTIM = "node1";
 
 /**
- * Gives a follower a write of the key `lost`, while the others have another write with the same index
- * and term, as if old copies of their disks had been restored. Returns the follower.
+ * Gives one node a write of the key `lost`, while the others have one of `kept` with the same index and
+ * term, as if old copies of their disks had been restored. Restarts all nodes, and returns that one.
  */
-export async function diverge(cluster: TestCluster): Promise<string> {
-  const [id = "", other = ""] = await cluster.followers();
-  const write = async (node: string) => {
-    const bytes = new TextEncoder().encode(node);
-    await cluster.call(node, "KeyValue.Put", { key: bytes, value: bytes });
-  };
-  await write(id); // Now it has an entry of the current term.
-  await cluster.stop(id);
-  await write(other);
-  addEntry(`${cluster.dataDir(id)}/default.db`);
-  await cluster.restart(id);
-  return id;
+export async function diverge(
+  cluster: TestCluster,
+  { database = "default", group = "default" } = {},
+): Promise<string> {
+  await eventually("logs with the same last entry", async () => {
+    await cluster.call(VICTIM, "KeyValue.Get", { key: Uint8Array.of(1) }, {
+      database,
+    });
+    await cluster.agreed(database);
+    await cluster.killAll();
+    const isAdded = addEntries(cluster, group);
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    return isAdded;
+  });
+  return VICTIM;
 }
 
-function addEntry(path: string): void {
-  const disk = new TestStorage({
-    path,
-    bootstrap: simpleConfiguration(["node1"]),
+/** False if the logs end with different entries. */
+function addEntries(cluster: TestCluster, group: string): boolean {
+  const logs = cluster.ids.map((id) => {
+    const path = `${cluster.dataDir(id)}/default.db`;
+    const journal = new Journal({ path, segments: new SegmentFiles(path) });
+    const disk = new ReplicaStorage({
+      path: `${cluster.dataDir(id)}/${group}.db`,
+      group,
+      journal,
+      bootstrap: simpleConfiguration(cluster.ids),
+    });
+    const next = { index: disk.lastIndex + 1, term: disk.term(disk.lastIndex) };
+    return { id, journal, disk, next };
   });
-  const term = disk.term(disk.lastIndex);
-  const index = disk.lastIndex + 1;
-  disk.appendEntries([putEntry("lost", { index, term })], null);
-  disk.saveHardState({ ...disk.hardState, commit: index });
-  disk.sync();
-  disk.close();
+  const isSame =
+    new Set(logs.map(({ next }) => JSON.stringify(next))).size === 1;
+  for (const { id, journal, disk, next } of logs) {
+    if (isSame) {
+      disk.appendEntries(
+        [putEntry(id === VICTIM ? "lost" : "kept", next)],
+        null,
+      );
+    }
+    disk.sync();
+    disk.abandon();
+    journal.close();
+  }
+  return isSame;
 }

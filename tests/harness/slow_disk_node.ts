@@ -1,15 +1,19 @@
 /**
- * Runs `dkv` with a slow disk: every fsync and every commit takes longer.
+ * Runs `dkv` with a slow disk: while its data directory has a file `slow`, every fsync and every commit
+ * takes longer.
  *
  * @module
  */
 
+import { existsSync } from "node:fs";
 import { StatementSync } from "node:sqlite";
 import { main } from "../../cli/main.ts";
 
 const DELAY_MS = 350;
+const SWITCH = `${Deno.args[Deno.args.indexOf("--data") + 1]}/slow`;
 
 function pause(): void {
+  if (!existsSync(SWITCH)) return;
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, DELAY_MS);
 }
 

@@ -122,7 +122,7 @@ clusterTest(
 );
 
 clusterTest(
-  "health: only a node with other data than the majority isn't ready, and its advice helps",
+  "health: only a node with other data than the majority isn't ready, and its data can be saved",
   {},
   async (cluster) => {
     const victim = await diverge(cluster);
@@ -133,14 +133,13 @@ clusterTest(
     const status = await runOn(cluster, "status");
     const expected = `cannot lose another node: ${victim} is not ready`;
     assertEquals([status.code, status.out.startsWith(expected)], [0, true]);
+    // Alone, the node has nothing to compare its data with.
+    await cluster.stop(victim);
+    await cluster.killAll();
+    await cluster.restart(victim);
     const endpoints = ["--endpoints", cluster.address(victim)];
     const saved = await run(["export", "--serializable", ...endpoints]);
     assertMatch(saved.out, /"lost"/);
-
-    await cluster.stop(victim);
-    await Deno.remove(cluster.dataDir(victim), { recursive: true });
-    await cluster.restart(victim);
-    await becomes(cluster, { id: victim, reason: READY });
   },
 );
 

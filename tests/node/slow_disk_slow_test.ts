@@ -1,0 +1,52 @@
+/** One of three real nodes has a slow disk. */
+
+import { assert, assertEquals } from "@std/assert";
+import { clusterTest, eventually } from "../harness/cluster.ts";
+import { createKinds } from "../harness/kinds.ts";
+
+const program = decodeURIComponent(
+  new URL("../harness/slow_disk_node.ts", import.meta.url).pathname,
+);
+/** They take several times as long as a leader waits before it hands a group back. */
+const SYNCS = 30;
+
+clusterTest(
+  "slow disk: its node says so, gives up all its groups, and doesn't get them back",
+  { program },
+  async (cluster) => {
+    const kinds = await createKinds(cluster);
+    const clients = await Promise.all(kinds.map((kind) => kind.connect()));
+    const write = () =>
+      Promise.all(
+        clients.flatMap((kv) =>
+          [..."abcdefghijkl"].map((key) => kv.put(key, "v"))
+        ),
+      );
+    try {
+      await write();
+      const slow = await cluster.leader();
+      const metric = (name: string) => cluster.metric(slow, name);
+      const logged = (text: string) =>
+        cluster.node(slow).lines.filter((line) => line.includes(text));
+      await Deno.writeTextFile(`${cluster.dataDir(slow)}/slow`, "");
+      await eventually(`${slow} leads nothing`, async () => {
+        await write();
+        return await metric("dkv_disk_slow") === 1 &&
+          await metric("dkv_groups_led") +
+                await metric("etcd_server_is_leader") === 0;
+      }, 60_000);
+      assert(
+        logged(cluster.dataDir(slow)).some((line) => line.includes("slow")),
+      );
+
+      const before = logged("became leader");
+      const syncs = () => metric("etcd_disk_wal_fsync_duration_seconds_count");
+      for (const end = await syncs() + SYNCS; await syncs() < end;) {
+        await write();
+      }
+      assertEquals(logged("became leader"), before);
+    } finally {
+      await Promise.all(clients.map((kv) => kv.close()));
+    }
+  },
+);
