@@ -157,10 +157,10 @@ export class ChunkReader {
   /** True at the end of a line, without which no byte may follow a CR. */
   #takeByte(byte: number): boolean {
     const isAfterCr = this.#line.endsWith("\r");
-    if (isAfterCr !== (byte === LF)) refuse();
+    if (isAfterCr !== (byte === LF)) refuseChunk();
     if (isAfterCr) return true;
-    if (this.#line.length >= LINE_BYTES_MAX) refuse();
-    if (byte < 32 && byte !== CR && byte !== 9) refuse();
+    if (this.#line.length >= LINE_BYTES_MAX) refuseChunk();
+    if (byte < 32 && byte !== CR && byte !== 9) refuseChunk();
     this.#line += String.fromCharCode(byte);
     return false;
   }
@@ -171,22 +171,22 @@ export class ChunkReader {
     switch (this.#state) {
       case "size": {
         const [, size] = line.match(/^([0-9a-fA-F]{1,8})(?:[ \t]*;.*)?$/) ?? [];
-        if (size === undefined) refuse();
+        if (size === undefined) refuseChunk();
         this.#left = Number.parseInt(size, 16);
         this.#state = this.#left === 0 ? "trailers" : "data";
         return;
       }
       case "end of data":
-        if (line !== "") refuse();
+        if (line !== "") refuseChunk();
         this.#state = "size";
         return;
       default:
         if (line === "") this.#state = "done";
-        else if (++this.#trailers > TRAILERS_MAX) refuse();
+        else if (++this.#trailers > TRAILERS_MAX) refuseChunk();
     }
   }
 }
 
-function refuse(): never {
+function refuseChunk(): never {
   throw new Http1Error(400, "The chunked body is malformed");
 }
