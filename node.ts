@@ -14,7 +14,6 @@ import { AssertionError, DkvError } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./denokv/kv_connect.ts";
-import { isProxied } from "./denokv/proxy.ts";
 import { EtcdServices } from "./etcd/services.ts";
 import { NodeRoutes } from "./server/node_routes.ts";
 import { textResponse } from "./server/http_routes.ts";
@@ -155,6 +154,8 @@ export class Node {
       readable: directory,
       tls: this.#certificate,
       proxyTo: (call) => this.#proxyTo(call),
+      isConnected: (nodeId) => this.#member?.peers.connected(nodeId) ?? false,
+      isCutOff: () => this.#member?.health.isCutOff ?? false,
       databaseOf: (credentials) =>
         this.#services?.admin.authentication.databaseOf(credentials),
       refusalOfLogin: (credentials) =>
@@ -326,14 +327,11 @@ export class Node {
         { isReady: false, reason: this.#server.notReady ?? "" };
     return new NodeRoutes({
       config,
-      denoKv: {
-        isProxied,
-        // Clients try again after 503, but not after 404.
-        route: (request) =>
-          this.#services === null
-            ? textResponse(503, readiness().reason)
-            : this.#services.denoKv.route(request),
-      },
+      // Clients try again after 503, but not after 404.
+      denoKv: (request) =>
+        this.#services === null
+          ? textResponse(503, readiness().reason)
+          : this.#services.denoKv.route(request),
       health: {
         get readiness() {
           return readiness();
@@ -492,7 +490,7 @@ export class Node {
     const denoKv = new KvConnect({
       ...context,
       config,
-      proxyTls: () => this.#credentials.tlsOptions(null),
+      proxy: this.#server.proxy,
     });
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);

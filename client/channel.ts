@@ -381,7 +381,10 @@ export class ClientCall {
     this.#handlers.onEnd(error);
   }
 
-  /** Later calls use another connection. Those on this one may still end. */
+  /**
+   * Later calls use a new connection, which a load balancer can give to another node. Those on this one
+   * may still end.
+   */
   retireConnection(): void {
     this.#context.retire();
   }

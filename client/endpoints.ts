@@ -134,6 +134,8 @@ export class Endpoint {
       },
       onEnd(error) {
         if (error === null && response !== null) return resolve(response);
+        const isAvoided = error !== null && shouldAvoidNode(error);
+        if (isAvoided && !signal?.aborted) call.retireConnection();
         reject(error ?? cannotReach(address, "the response is empty"));
       },
     }, { timeoutMs, signal });

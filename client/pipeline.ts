@@ -392,6 +392,7 @@ export class Pipeline {
     if (!this.#isOpen(stream)) return;
     this.#open.delete(stream.endpoint);
     this.#endpoints.avoid(stream.endpoint, error);
+    stream.call.retireConnection();
     if (stream.inFlight.size === 0) this.#drop(stream);
   }
 
@@ -402,7 +403,6 @@ export class Pipeline {
     stream.inFlight.clear();
     this.#retire(stream, error);
     this.#drop(stream);
-    stream.call.retireConnection();
     const again: PendingOperation[] = [];
     for (const pending of lost) {
       this.#landed(pending);

@@ -380,7 +380,10 @@ export class StoreWatch implements Watch {
   /** Receives changes from one node; resolves when the stream has ended. */
   #stream(endpoint: Endpoint): Promise<End> {
     const { promise, resolve } = Promise.withResolvers<End>();
-    const failed = (error: DkvError) => resolve({ type: "failed", error });
+    const failed = (error: DkvError) => {
+      if (shouldAvoidNode(error)) call.retireConnection();
+      resolve({ type: "failed", error });
+    };
     const { address } = endpoint;
     const late = new DkvError(
       "UNREACHABLE",
@@ -392,7 +395,8 @@ export class StoreWatch implements Watch {
         try {
           const end = this.#receive(bytes, () => clearTimeout(timer));
           if (end === null) return;
-          resolve(end);
+          if (end.type === "failed") failed(end.error);
+          else resolve(end);
         } catch (error) {
           failed(error as DkvError);
         }

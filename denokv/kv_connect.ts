@@ -50,24 +50,22 @@ import {
   type StoredDenoKvValue,
   toVersionstamp,
 } from "../store/denokv_value.ts";
-import { proxy } from "./proxy.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
 import type {
   AtomicWriteRequest,
   Mutation,
 } from "../store/denokv_atomic_write.ts";
-import type { PeerTlsOptions } from "../tls/peer_credentials.ts";
 import type { TokenUser } from "../service/access_tokens.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import type { CallHandle } from "../base/call.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { AdminService } from "../service/admin_service.ts";
-import { hopOf } from "../server/proxy.ts";
+import { type CallProxy, hopOf } from "../server/proxy.ts";
 
 export interface KvConnectOptions extends ApiOptions {
   readonly config: Config;
-  readonly proxyTls: () => PeerTlsOptions | null;
+  readonly proxy: CallProxy;
 }
 
 /** Newest first. */
@@ -251,11 +249,7 @@ export class KvConnect {
       );
       return target === null
         ? await handler.call(this, access, body, client)
-        : await proxy(request, {
-          ...target,
-          body,
-          tls: this.#options.proxyTls(),
-        });
+        : await this.#options.proxy.forward(request, { ...target, body });
     };
     const length = Number(request.header("content-length") ?? 0);
     if (known === null && length > UNVERIFIED_BYTES_MAX) throw unauthorized();

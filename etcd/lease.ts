@@ -24,6 +24,9 @@ const SECOND_MS = 1000;
  */
 const TTL_ELECTIONS_MIN = 1.5;
 
+/** After so many election timeouts, a renewal fails: the client needs time to try another node. */
+const RENEWAL_ELECTIONS = 4;
+
 interface WireLease {
   ID: string;
 }
@@ -119,15 +122,14 @@ function serveKeepAlive(
   call: DuplexStream,
   { context, caller }: { context: EtcdContext; caller: Caller },
 ): void {
-  const { service, header, toStatus } = context;
+  const { service, header, toStatus, config: { settings } } = context;
+  const timeoutMs = RENEWAL_ELECTIONS * settings.electionTicksMin *
+    settings.tickMs;
   const renew = async (wire: WireLease | InvalidRequest) => {
     if (wire instanceof InvalidRequest) throw wire.error;
     try {
       const lease = toExistingLease(wire);
-      const { ttlMs } = await service.keepAlive(lease, {
-        caller,
-        timeoutMs: null,
-      });
+      const { ttlMs } = await service.keepAlive(lease, { caller, timeoutMs });
       return { header: header(), ID: wire.ID, TTL: ttlMs / SECOND_MS };
     } catch (error) {
       if (!isNotFound(error)) throw error;

@@ -17,7 +17,7 @@ import type * as grpc from "@grpc/grpc-js";
 import type { KeyRange } from "../store/command.ts";
 import { duplexHandler, ResponseWriter } from "../grpc/handler.ts";
 import { LIMITS } from "../base/limits.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
 import type { WatchResponse } from "./codec.ts";
@@ -158,8 +158,16 @@ class EtcdWatchStream {
   /** Ends the stream with an error. */
   fail(error: unknown): void {
     if (this.#isStopped) return;
+    // etcd's client for Go gives up after "no leader", and resumes after "leader changed". So only a client
+    // that requires a leader gets the former, and only when its new stream finds none either.
+    const isFinal = this.#watches.size === 0 &&
+      this.#call.metadata.get("hasleader")[0] === "true";
+    const resumes = hasCode(error, "NO_LEADER") && !isFinal;
     this.stop();
-    this.#call.emit("error", this.#context.toStatus(error));
+    this.#call.emit(
+      "error",
+      this.#context.toStatus(resumes ? new EtcdError("leaderChanged") : error),
+    );
   }
 
   async #create(wire: WireCreate): Promise<void> {

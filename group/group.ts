@@ -107,6 +107,7 @@ export class Group {
   /** The inputs of the next cycle. */
   #inbox: GroupInput[] = [];
   #ticks = 0;
+  #leaderlessMs = 0;
   #hasSentEntries = false;
   isClosed = false;
   /** Messages to send after the next fsync. */
@@ -846,6 +847,19 @@ export class Group {
     return this.#ticks + Math.max(1, ticks);
   }
 
+  /**
+   * Ends the requests whose deadline has passed. After each `requestTimeoutMs` without a leader, it ends
+   * the others, too: their clients can then try a node that has one.
+   */
+  #expire(hasLeader: boolean): void {
+    const { tickMs, requestTimeoutMs } = this.#options.settings;
+    this.#leaderlessMs = hasLeader ? 0 : this.#leaderlessMs + tickMs;
+    const endsAll = this.#leaderlessMs > requestTimeoutMs;
+    if (endsAll) this.#leaderlessMs = 0;
+    this.#proposals.expire(endsAll ? Infinity : this.#ticks);
+    this.#reads.expire(endsAll ? Infinity : this.#ticks);
+  }
+
   #onTick(): void {
     this.#ticks++;
     const hasLeader = this.#core.leader !== null;
@@ -853,8 +867,7 @@ export class Group {
     // With a full disk, a follower receives no changes either.
     const isStale = this.#core.role !== "leader" && this.#out.diskExhausted();
     this.watchers.tick(hasLeader && !isStale);
-    this.#proposals.expire(this.#ticks);
-    this.#reads.expire(this.#ticks);
+    this.#expire(hasLeader);
     if (this.#ticks % RETRY_TICKS === 0) this.#retry();
     this.stateCheck.tick(this, (message) => this.#out.send(message));
     if (this.#core.role === "leader") this.#onLeaderTick();

@@ -7,12 +7,13 @@
  *               sleep ──▶ followers
  *   anyone      gets a request or a message: it is awake, and so are the others once it sends them one
  *   follower    loses the connection to the leader's node: it is awake, and soon campaigns
+ *   leader      loses the connections to a majority: it is awake, and soon steps down
  * ```
  *
  * @module
  */
 
-import { isJoint, membersOf } from "../replicate/members.ts";
+import { hasQuorum, isJoint, membersOf } from "../replicate/members.ts";
 import type { MemberId, Message } from "../replicate/message.ts";
 import type { Replica } from "../replicate.ts";
 import type { GroupOutputs } from "./group_options.ts";
@@ -20,7 +21,7 @@ import type { StateCheck } from "./state_check.ts";
 
 /** How long a group must be idle. */
 const IDLE_TICKS = 60;
-/** How often a sleeping follower checks its connection to the leader. */
+/** How often a sleeping replica checks its connections. */
 const LEADER_CHECK_TICKS = 4;
 /** How often a sleeping replica looks for old versions and uncommitted rows. */
 const HOUSEKEEPING_TICKS = 20;
@@ -67,15 +68,22 @@ export class Quiescence {
 
   /** Call on each tick. Returns true if the group sleeps through it. */
   tick(): boolean {
-    const { role, leader } = this.#group.core;
+    const { role } = this.#group.core;
     this.#idleTicks++;
     if (this.#isQuiescent) {
-      const isLed = role === "leader" ||
-        this.#idleTicks % LEADER_CHECK_TICKS !== 0 ||
-        leader !== null && this.#out.isReachable?.(leader);
-      if (!isLed) this.disturb();
+      const isDue = this.#idleTicks % LEADER_CHECK_TICKS === 0;
+      if (isDue && !this.#isConnected()) this.disturb();
     } else if (role === "leader" && this.#mayBegin()) this.#begin();
     return this.#isQuiescent;
+  }
+
+  /** True if a follower reaches its leader, or a leader a majority. Otherwise, watches may miss changes. */
+  #isConnected(): boolean {
+    const { member, core: { leader, configuration } } = this.#group;
+    const reaches = (id: MemberId) =>
+      id === member || this.#out.isReachable?.(id) === true;
+    if (leader === member) return hasQuorum(configuration, reaches);
+    return leader !== null && reaches(leader);
   }
 
   get isQuiescent(): boolean {

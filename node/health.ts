@@ -130,7 +130,7 @@ export class NodeHealth {
         isConnected(nodeId) && !isReachedBy(nodeId)
       ),
       address: this.#options.address,
-      hasRead: this.#readAgeMs <= this.#readValidMs,
+      hasRead: !this.isCutOff,
       conflict: this.conflict,
       isStalled:
         this.#options.clock.nowMs() - this.#progressMs > this.#readValidMs,
@@ -138,6 +138,11 @@ export class NodeHealth {
       appliedIndex: store.state.appliedIndex,
       commitIndex: core.commit,
     });
+  }
+
+  /** True if no linearizable read has succeeded for longer than an election takes. */
+  get isCutOff(): boolean {
+    return this.#readAgeMs > this.#readValidMs;
   }
 
   /** Call on each tick of the node. */

@@ -38,6 +38,7 @@ export interface HttpSender {
   /** See `Scheduler.run`. */
   runJob(step: Step): Cancel | null;
   end(stream: CallStream): void;
+  askToReconnect(): void;
   onDone(call: StreamOwner): void;
 }
 
@@ -207,6 +208,8 @@ export class HttpCall implements StreamOwner, CallHandle {
     }
     this.#isRunning = true;
     const { sender, stream } = this.#options;
+    // Health checks are about this very node.
+    if (status === 503 && !this.#accepted?.hasPriority) sender.askToReconnect();
     const length = isBytes
       ? ["content-length", String(lengthOf([body].flat()))]
       : [];

@@ -7,12 +7,8 @@
 import type { Readiness } from "../base/readiness.ts";
 import { MetricsText } from "../base/metrics.ts";
 import { type Config, hostNamesOf } from "../base/config.ts";
-import {
-  type HttpRequest,
-  type HttpResponse,
-  HttpRoutes,
-  type Route,
-} from "./http_routes.ts";
+import { type HttpResponse, HttpRoutes, type Route } from "./http_routes.ts";
+import { isProxied } from "./proxy.ts";
 
 export interface MonitoringOptions {
   readonly health: { readonly readiness: Readiness };
@@ -24,11 +20,7 @@ const ETCD_VERSION = "3.5.0";
 
 export interface NodeRoutesOptions extends MonitoringOptions {
   readonly config: Config;
-  readonly denoKv: {
-    readonly route: Route;
-    /** True for a request that another node has passed on. */
-    readonly isProxied: (request: HttpRequest) => boolean;
-  };
+  readonly denoKv: Route;
   readonly onFatalError: (error: unknown) => void;
 }
 
@@ -52,7 +44,7 @@ export class NodeRoutes {
     this.clientPort = new HttpRoutes({
       routes: [
         monitoring,
-        (request) => denoKv.isProxied(request) ? denoKv.route(request) : null,
+        (request) => isProxied(request) ? denoKv(request) : null,
       ],
       hostNames: null,
       notFound:
@@ -60,7 +52,7 @@ export class NodeRoutes {
       onFatalError,
     });
     this.httpPort = new HttpRoutes({
-      routes: [monitoring, denoKv.route],
+      routes: [monitoring, denoKv],
       hostNames: hostNamesOf(config),
       notFound: "Not found",
       onFatalError,

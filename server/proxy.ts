@@ -2,7 +2,8 @@
  * Passes calls of clients on to another node if this one can't serve them itself: because its full
  * disk takes no more log entries, or because it has no replica of the database.
  *
- * The messages are passed on without decoding them, so this works for all methods.
+ * The messages are passed on without decoding them, so this works for all methods of gRPC, and for
+ * Deno KV. All go to the other node's address for gRPC, the only one that every node may connect to.
  *
  * @module
  */
@@ -23,6 +24,10 @@ import type { Hop, ProxyTarget } from "../service/database_router.ts";
 import { type PeerCredentials, SERVER_NAME } from "../tls/peer_credentials.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { CallInfo, ServerMethod } from "./server_call.ts";
+import { type IncomingMessage, request as httpRequest } from "node:http";
+import { request as httpsRequest } from "node:https";
+import { joinBytes } from "../base/bytes.ts";
+import type { BodySource, HttpRequest, HttpResponse } from "./http_routes.ts";
 
 /**
  * Methods that need the current state of the store, and not that of this node. Logins stay here, where
@@ -47,11 +52,18 @@ export interface ProxiedCall {
 export type ProxyRoute = (call: ProxiedCall) => ProxyTarget | null;
 
 /** {@linkcode Hop.via}, with commas. Older nodes send "1", and never pass such a request on again. */
-const PROXIED = "dkv-relayed";
+export const PROXIED = "dkv-relayed";
 /** {@linkcode Hop.epoch}. */
 const EPOCH = "dkv-epoch";
 /** The user in the certificate of the client. */
 export const PROXIED_USER = "dkv-user";
+/** The headers of Deno KV that the other node needs. */
+const HTTP_HEADERS: readonly string[] = [
+  "authorization",
+  "x-denokv-version",
+  "x-denokv-database-id",
+  "x-transaction-domain-id",
+];
 /** Connections to one node. Further calls are refused. */
 const CONNECTIONS_MAX = 16;
 /** Calls of clients without permissions, which must not take the place of others. */
@@ -67,17 +79,23 @@ interface Connection {
   calls: number;
 }
 
+interface CallProxyOptions {
+  readonly route: ProxyRoute;
+  readonly credentials: PeerCredentials;
+  readonly isConnected: (nodeId: string) => boolean;
+}
+
 export class CallProxy {
-  readonly #route: ProxyRoute;
-  readonly #credentials: PeerCredentials;
+  readonly #options: CallProxyOptions;
+  /** For each request in flight: the function that ends it, and the node that has it. */
+  readonly #inFlight = new Map<(error: DkvError) => void, string>();
   /** By address. */
   readonly #connections = new Map<string, Connection[]>();
   #queuedBytes = 0;
   #unverified = 0;
 
-  constructor(route: ProxyRoute, credentials: PeerCredentials) {
-    this.#route = route;
-    this.#credentials = credentials;
+  constructor(options: CallProxyOptions) {
+    this.#options = options;
   }
 
   /** Returns the call that passes this one on, or the same one if this node can serve it. */
@@ -86,7 +104,7 @@ export class CallProxy {
     const { credentials, database, headers } = info;
     const hop = hopOf((name) => headerOf(headers, name));
     try {
-      const target = this.#route({ path, credentials, database, hop });
+      const target = this.#options.route({ path, credentials, database, hop });
       if (target === null || !PATH_REGEXP.test(path)) return info;
       return withHandler(
         info,
@@ -95,6 +113,67 @@ export class CallProxy {
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       return withHandler(info, (call) => call.emit("error", toStatus(error)));
+    }
+  }
+
+  /**
+   * Passes a request of Deno KV on, and returns the response of the other node.
+   *
+   * @throws {DkvError} UNREACHABLE if the node didn't get the request, OUTCOME_UNKNOWN if it may have.
+   */
+  async forward(
+    request: HttpRequest,
+    { body, nodeId, address, ...hop }: ProxyTarget & { body: Uint8Array },
+  ): Promise<HttpResponse> {
+    const headers = Object.fromEntries([
+      ...hopHeaders(hop),
+      ...HTTP_HEADERS.map((name) => [name, request.header(name)]),
+      ["content-length", body.length],
+    ].filter(([, value]) => value !== null));
+    // Without an agent: on a reused connection that breaks, the outcome of a write would be unknown.
+    const options = { method: request.method, headers, agent: false };
+    const tls = this.#options.credentials.tlsOptions(null);
+    try {
+      const call = tls === null
+        ? httpRequest(`http://${address}${request.path}`, options)
+        : httpsRequest(`https://${address}${request.path}`, {
+          ...options,
+          ...tls,
+        });
+      const abort = (error: DkvError) => void call.destroy(error);
+      this.#inFlight.set(abort, nodeId);
+      call.on("close", () => this.#inFlight.delete(abort));
+      const response = await new Promise<IncomingMessage>((resolve, reject) =>
+        call.on("response", resolve).on("error", reject).end(body)
+      );
+      const isStream = response.headers["content-length"] === undefined;
+      return {
+        status: response.statusCode ?? 502,
+        type: response.headers["content-type"] ?? "application/octet-stream",
+        body: isStream
+          ? bodyOf(response)
+          : joinBytes(await Array.fromAsync(response)),
+      };
+    } catch (cause) {
+      const { code, message } = cause as Error & { code?: string };
+      throw new DkvError(
+        code === "ECONNREFUSED" ? "UNREACHABLE" : "OUTCOME_UNKNOWN",
+        `The node at ${address} did not respond: ${message}`,
+        { cause },
+      );
+    }
+  }
+
+  /** Call every second. Without it, a request to a node that has become silent would wait forever. */
+  tick(): void {
+    for (const [abort, nodeId] of this.#inFlight) {
+      if (this.#options.isConnected(nodeId)) continue;
+      abort(
+        new DkvError(
+          "UNREACHABLE",
+          `This node has lost its connection to ${nodeId}`,
+        ),
+      );
     }
   }
 
@@ -116,7 +195,7 @@ export class CallProxy {
     const free = open.find(({ calls }) => calls < LIMITS.concurrentStreamsMax);
     if (free !== undefined) return free;
     if (open.length >= CONNECTIONS_MAX) return null;
-    const credentials = this.#credentials.to(null);
+    const credentials = this.#options.credentials.to(null);
     const client = new grpc.Client(targetOf(address), credentials, {
       ...SERVER_NAME,
       "grpc.use_local_subchannel_pool": 1, // Otherwise, all clients share one connection.
@@ -130,7 +209,9 @@ export class CallProxy {
 
   #passOn(
     call: DuplexStream,
-    { address, isUnverified, info, ...hop }: ProxyTarget & { info: CallInfo },
+    { nodeId, address, isUnverified, info, ...hop }: ProxyTarget & {
+      info: CallInfo;
+    },
   ): void {
     const refuse = (reason: string) => {
       const text = `The node at ${address} is overloaded: ${reason}`;
@@ -148,6 +229,11 @@ export class CallProxy {
       metadataOf(info, hop),
       { deadline: call.getDeadline() },
     );
+    const abort = (error: DkvError) => {
+      call.emit("error", toStatus(error));
+      other.cancel();
+    };
+    this.#inFlight.set(abort, nodeId);
     connection.calls++;
     if (isUnverified) this.#unverified++;
     let queuedBytes = 0;
@@ -172,6 +258,7 @@ export class CallProxy {
     });
     other.on("error", () => {}); // "status" follows.
     other.on("status", (status: grpc.StatusObject) => {
+      this.#inFlight.delete(abort);
       connection.calls--;
       if (isUnverified) this.#unverified--;
       count(-queuedBytes);
@@ -191,7 +278,7 @@ export function hopOf(
   return via ? { via, epoch: Number(header(EPOCH) ?? 0) } : null;
 }
 
-export function hopHeaders({ via, epoch }: Hop): [string, string][] {
+function hopHeaders({ via, epoch }: Hop): [string, string][] {
   return [[PROXIED, via.join()], [EPOCH, String(epoch)]];
 }
 
@@ -209,7 +296,11 @@ function withHandler(
     responseSerialize: (bytes) => bytes as Buffer,
     responseDeserialize: itself,
   };
-  return { ...info, method: { ...info.method, definition, handler } };
+  return {
+    ...info,
+    isProxied: true,
+    method: { ...info.method, definition, handler },
+  };
 }
 
 /**
@@ -232,4 +323,18 @@ function metadataOf(
 
 function itself(bytes: Buffer): Buffer {
   return bytes;
+}
+
+/** True for a request that another node has passed on. Browsers always send an origin with POST. */
+export function isProxied(request: HttpRequest): boolean {
+  return hopOf(request.header) !== null && request.header("origin") === null;
+}
+
+/** The response to a watch. It ends if the connection breaks, and the client opens another watch. */
+function bodyOf(response: IncomingMessage): BodySource {
+  const parts = response[Symbol.asyncIterator]();
+  return {
+    next: () => parts.next().then(({ value }) => value ?? null, () => null),
+    stop: () => void response.destroy(),
+  };
 }

@@ -40,6 +40,10 @@ export interface GrpcServerOptions {
   readonly proxyTo?: ProxyRoute;
   /** Default: the server has its own. */
   readonly resources?: NodeResources;
+  /** False once this node has lost its connection to another one. Default: true. */
+  readonly isConnected?: (nodeId: string) => boolean;
+  /** True while this node can't reach a majority. It then asks its clients to reconnect. */
+  readonly isCutOff?: () => boolean;
   /** Its methods are served even if there are too many connections: those for other nodes. */
   readonly priority?: grpc.ServiceDefinition;
   /** The database for calls that don't name one; undefined for `default`. */
@@ -73,7 +77,8 @@ const NO_METHODS: ReadonlyMap<string, ServerMethod> = new Map();
 export class GrpcServer {
   readonly #priorityPaths: readonly string[];
   readonly #readable: string | undefined;
-  readonly #proxy: CallProxy;
+  readonly proxy: CallProxy;
+  readonly #isCutOff: () => boolean;
   readonly #databaseOf: NonNullable<GrpcServerOptions["databaseOf"]>;
   readonly #refusalOfLogin: ServerConnectionOptions["refusalOfLogin"];
   readonly #tls: NodeCertificate | null;
@@ -101,6 +106,8 @@ export class GrpcServer {
       priority = {},
       readable,
       proxyTo = () => null,
+      isConnected = () => true,
+      isCutOff = () => false,
       databaseOf = () => undefined,
       refusalOfLogin = () => null,
       tls = null,
@@ -110,7 +117,12 @@ export class GrpcServer {
     this.resources = resources;
     this.#tls = tls;
     this.#connectionsPerAddressMax = connectionsPerAddressMax;
-    this.#proxy = new CallProxy(proxyTo, new PeerCredentials(tls));
+    this.proxy = new CallProxy({
+      route: proxyTo,
+      isConnected,
+      credentials: new PeerCredentials(tls),
+    });
+    this.#isCutOff = isCutOff;
     this.#databaseOf = databaseOf;
     this.#refusalOfLogin = refusalOfLogin;
     this.#priorityPaths = Object.values(priority).map(({ path }) => path);
@@ -182,7 +194,12 @@ export class GrpcServer {
   }
 
   #tick(): void {
-    for (const connection of this.#connections) connection.tick();
+    this.proxy.tick();
+    const isCutOff = this.#isCutOff();
+    for (const connection of this.#connections) {
+      connection.tick();
+      if (isCutOff) connection.askToReconnect();
+    }
     if (this.#hasDescriptors) return;
     this.#hasDescriptors = this.#countDescriptors();
     for (const listener of this.#listeners) listener.renew();
@@ -207,7 +224,7 @@ export class GrpcServer {
     for (const listener of this.#listeners) listener.close();
     clearInterval(this.#ticker);
     clearImmediate(this.#flush);
-    this.#proxy.close();
+    this.proxy.close();
     for (const connection of this.#connections) connection.destroy();
   }
 
@@ -229,7 +246,7 @@ export class GrpcServer {
     this.#connectionsByAddress.set(address, sameAddress + 1);
     const connection = new ServerConnection(socket, {
       ...offer,
-      proxy: (info) => this.#proxy.route(this.#withDatabase(info)),
+      proxy: (info) => this.proxy.route(this.#withDatabase(info)),
       resources: this.resources,
       clock: this.#clock,
       behind: this.#behind,

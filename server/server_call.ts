@@ -35,6 +35,8 @@ export interface ServerMethod {
 
 /** What a request's headers say about the call. Equal calls share one. */
 export interface CallInfo {
+  /** True if the handler passes the call on to another node. */
+  readonly isProxied?: boolean;
   readonly method: ServerMethod;
   readonly headers: Headers;
   readonly encoding: string | undefined;
@@ -68,6 +70,7 @@ export interface CallSender {
   refusalOfUnauthenticated(info: CallInfo): DkvError | null;
   /** Called when input that had to wait was handled, which changes the memory of the request. */
   onResumed(stream: CallStream): void;
+  askToReconnect(): void;
   /** Called once for each call, when it is over. */
   onDone(call: StreamOwner): void;
 }
@@ -313,7 +316,11 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   fail(error: DkvError): void {
     if (this.#isDone) return;
     this.cancelled = true;
-    this.#fail(toStatus(error));
+    // The other node may still apply the request, so the code must not promise that it had no effect.
+    const code = this.#isRunning && this.#info.isProxied
+      ? "UNREACHABLE"
+      : error.code;
+    this.#fail(toStatus(new DkvError(code, error.message)));
     this.emit("cancelled", "cancelled");
   }
 
@@ -389,6 +396,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     const code = status.code !== undefined && Number.isInteger(status.code)
       ? status.code
       : grpc.status.UNKNOWN;
+    if (code === grpc.status.UNAVAILABLE) this.#sender.askToReconnect();
     const details = status.details ?? (status as Error).message ?? "";
     const trailers = [
       ...["grpc-status", String(code)],

@@ -12,7 +12,7 @@ import type { Budget } from "../base/budget.ts";
 import type { Cancel } from "../base/clock.ts";
 import type { Step } from "../base/scheduler.ts";
 import type { NodeResources, OutputBudgets } from "../base/resources.ts";
-import { PROXIED_USER } from "./proxy.ts";
+import { PROXIED, PROXIED_USER } from "./proxy.ts";
 import type { BatchClock } from "./call_statistics.ts";
 import { joinBytes, lengthOf, type Pieces } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -133,6 +133,8 @@ export class ServerConnection implements CallSender, HttpSender {
   /** True while the socket does not take more bytes. */
   #isBlocked = false;
   #isFinishing = false;
+  /** True if another node has opened the connection: it must reach this very node. */
+  #isFromNode = false;
   #isHungUp = false;
   #isClosed = false;
   /** True once a spare connection has a priority call. */
@@ -223,6 +225,18 @@ export class ServerConnection implements CallSender, HttpSender {
     if (this.#http === null || this.#http.streams === 0) return;
     this.#http.goAway();
     this.flush();
+  }
+
+  /**
+   * Makes the client open a new connection, which a load balancer can give to another node. Calls in
+   * flight go on.
+   */
+  askToReconnect(): void {
+    if (this.#isFromNode || this.#isFinishing || this.#http === null) return;
+    if (this.#http.streams > 0) this.#http.goAway();
+    // A client that has just sent something may have its next request on the way.
+    else if (this.#isIdle && this.#silentTicks > 1) this.#hangUp();
+    this.#schedule();
   }
 
   destroy(): void {
@@ -439,6 +453,8 @@ export class ServerConnection implements CallSender, HttpSender {
       return refusal(14, "The node has too many connections");
     }
     this.hasPriority = isSpare;
+    this.#isFromNode ||= hasPriority(path) ||
+      headerOf(headers, PROXIED) !== undefined;
     this.#isUnauthenticated &&= !hasPriority(path);
     const method = methods.get(path);
     if (method !== undefined) {

@@ -40,6 +40,7 @@ export interface Hop {
 
 /** The node to which a request is passed on. */
 export interface ProxyTarget extends Hop {
+  readonly nodeId: string;
   readonly address: string;
   /** True if this node knows no permission of the client. The other node decides: the user may be new. */
   readonly isUnverified?: boolean;
@@ -206,6 +207,7 @@ export class DatabaseRouter {
       addressOf(id) !== undefined
     );
     return {
+      nodeId: node,
       address,
       epoch: replica ? epochOf(replica) : 0,
       via: [...via, nodeId],

@@ -240,14 +240,14 @@ needs(
     assertMatch(late.message, /^127\.0\.0\.1:\d+ does not respond$/);
     const lost = rejectsWith("UNREACHABLE", server.call());
     await eventually(
-      "two calls",
-      () => server.connections[0]?.paths.length === 2,
+      "the call after a timeout has a new connection",
+      () => server.connections[1]?.paths.length === 1,
     );
-    server.connections[0]?.destroy();
+    server.connections[1]?.destroy();
     assertMatch((await lost).message, /closed the connection$/);
     // The next call opens a new connection.
     const closed = rejectsWith("UNREACHABLE", server.call());
-    await eventually("a connection", () => server.connections.length === 2);
+    await eventually("a connection", () => server.connections.length === 3);
     server.connection.close();
     await closed;
     await rejectsWith("CANCELLED", server.call());

@@ -26,7 +26,7 @@ export interface ProgramOptions {
   readonly ca?: string;
 }
 
-export interface Program {
+export interface Program extends AsyncDisposable {
   /** Closes its input, at which some programs exit. */
   end(): Promise<void>;
   /** Everything that it printed, when it has exited. Rejects if it failed. */
@@ -77,7 +77,12 @@ export function start(name: string, options: ProgramOptions): Program {
     const timer = setTimeout(() => reject(late), PRINT_MS_MAX);
     return promise.finally(() => clearTimeout(timer));
   };
-  return { end: () => child.stdin.close(), output, printed };
+  return {
+    end: () => child.stdin.close(),
+    output,
+    printed,
+    [Symbol.asyncDispose]: () => child[Symbol.asyncDispose](),
+  };
 }
 
 /** Runs a program and returns what it printed. */

@@ -28,7 +28,6 @@ const WRITE = {
 /** A node whose writes get the given revision. */
 async function start(revision: number, proxyTo: () => string | null) {
   const { KvConnect } = await import("../../denokv/kv_connect.ts");
-  const { isProxied } = await import("../../denokv/proxy.ts");
   const { NodeRoutes } = await import("../../server/node_routes.ts");
   const { GrpcServer } = await import("../../server/server.ts");
   const server = new GrpcServer();
@@ -45,7 +44,9 @@ async function start(revision: number, proxyTo: () => string | null) {
     serviceOf: () => service as KeyValueService,
     proxyTo: (_name, hop) => {
       const address = hop === null ? proxyTo() : null;
-      return address === null ? null : { address, epoch: 0, via: ["n"] };
+      return address === null
+        ? null
+        : { nodeId: "m", address, epoch: 0, via: ["n"] };
     },
   };
   const kv = new KvConnect({
@@ -54,13 +55,13 @@ async function start(revision: number, proxyTo: () => string | null) {
     nodeId: "n",
     config: CONFIG,
     isSecure: false,
-    proxyTls: () => null,
+    proxy: server.proxy,
     onFatalError,
     log: () => {},
   });
   const routes = new NodeRoutes({
     config: CONFIG,
-    denoKv: { route: (request) => kv.route(request), isProxied },
+    denoKv: (request) => kv.route(request),
     health: { readiness: { isReady: true, reason: "" } },
     writeMetrics: () => {},
     onFatalError,

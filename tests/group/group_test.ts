@@ -1017,3 +1017,11 @@ Deno.test("group: a backlog is applied in steps, between which Raft goes on and 
   world.run();
   assertEquals(seen, [5, 5, 5]);
 });
+
+Deno.test("Group: a quiescent leader that is cut off steps down", () => {
+  const world = new World({}, [], { mayQuiesce: true });
+  const leader = world.elect();
+  world.tickUntil(() => leader.quiescence.isQuiescent);
+  for (const { member } of world.followers) world.dead.add(member);
+  world.tickUntil(() => leader.core.leader === null);
+});

@@ -38,7 +38,8 @@ class Gate {
 /** Forwards connections to a target. */
 export class Proxy implements AsyncDisposable {
   readonly #listener: Deno.TcpListener;
-  readonly #target: { hostname: string; port: number };
+  /** Where new connections go, as `host:port`. */
+  target: string;
   readonly #gates = { forward: new Gate(), back: new Gate() };
   readonly #connections = new Set<Deno.TcpConn>();
   readonly #running = new Set<Promise<void>>();
@@ -50,11 +51,7 @@ export class Proxy implements AsyncDisposable {
    * @param target An address as `host:port`.
    */
   constructor(target: string) {
-    const colon = target.lastIndexOf(":");
-    this.#target = {
-      hostname: target.slice(0, colon),
-      port: Number(target.slice(colon + 1)),
-    };
+    this.target = target;
     this.#listener = Deno.listen({ hostname: "127.0.0.1", port: 0 });
     this.#track(this.#accept());
   }
@@ -127,7 +124,8 @@ export class Proxy implements AsyncDisposable {
     this.#connections.add(near);
     let far: Deno.TcpConn;
     try {
-      far = await Deno.connect(this.#target);
+      const { hostname, port } = new URL(`tcp://${this.target}`);
+      far = await Deno.connect({ hostname, port: Number(port) });
     } catch {
       // The target isn't listening. Close the client's connection too.
       this.#end(near);

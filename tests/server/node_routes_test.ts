@@ -3,10 +3,11 @@
 import { assertEquals } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
 import type { HttpRoutes } from "../../server/http_routes.ts";
-import { NodeRoutes } from "../../server/node_routes.ts";
 import { imported, needs } from "../harness/needs.ts";
 
-const { isProxied } = await imported(() => import("../../denokv/proxy.ts"));
+const { NodeRoutes } = await imported(() =>
+  import("../../server/node_routes.ts")
+);
 const PATHS = ["/", "/v2/snapshot_read", "/health", "/metrics", "/version"];
 
 needs(
@@ -18,10 +19,7 @@ needs(
     ];
     const { clientPort, httpPort } = new NodeRoutes({
       config: parseConfig(JSON.stringify({ cluster: "c", nodes }), "n.json"),
-      denoKv: {
-        route: () => ({ status: 200, type: "", body: new Uint8Array() }),
-        isProxied,
-      },
+      denoKv: () => ({ status: 200, type: "", body: new Uint8Array() }),
       health: { readiness: { isReady: true, reason: "" } },
       writeMetrics: () => {},
       onFatalError: () => {},

@@ -90,9 +90,14 @@ needs(
     try {
       assertEquals(await call("Get"), "follower");
       // Both nodes point to the leader, which must serve the call and not pass it on.
-      target = { address: leader.address, epoch: 6, via: ["a", "b"] };
+      target = {
+        address: leader.address,
+        epoch: 6,
+        via: ["a", "b"],
+        nodeId: "c",
+      };
       assertEquals(await call("Get"), "leader 6 NO_LEADER");
-      target = { ...target, epoch: 5, via: ["a", "b"] };
+      target = { ...target, epoch: 5, via: ["a", "b"], nodeId: "c" };
       assertEquals(await call("Get"), "leader");
       assertEquals(await call("Get", ""), "leader KEY_EMPTY");
       assertEquals(await call("Status"), "follower");
@@ -161,6 +166,7 @@ needs(
       address: replica.address,
       epoch: 0,
       via: ["a", "b"],
+      nodeId: "c",
     }));
     // The small window makes this client slower than the node that passes its call on.
     const credentials = grpc.credentials.createInsecure();

@@ -54,6 +54,7 @@ class Fixture {
       sendMessage: ignore,
       end: ignore,
       onResumed: ignore,
+      askToReconnect: ignore,
       onDone: ignore,
     };
     const info = { method, bytes: 0 } as unknown as CallInfo;

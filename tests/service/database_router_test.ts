@@ -87,6 +87,7 @@ Deno.test("router: during a move, the replicas that stay serve new calls", () =>
 
 Deno.test("router: a node refuses requests that need a newer catalogue", () => {
   assertEquals(duringMove("e").proxyTo("orders", null), {
+    nodeId: "b",
     address: "b",
     epoch: 4,
     via: ["e"],
