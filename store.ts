@@ -154,7 +154,9 @@ export class Store {
     const { state, limits, loader = new KeyLoader() } = options;
     this.#limits = limits;
     this.#digest = new Digest(state.hash);
+    while (loader.step(rows));
     this.#leases = new Leases(rows, {
+      index: loader.leases,
       digest: this.#digest,
       leasesMax: limits.leasesMax,
     });
@@ -164,8 +166,7 @@ export class Store {
       users: new Users(rows, shared),
       catalogue: new Catalogue(rows, shared),
     };
-    const attach = (key: Key, lease: bigint) => this.#leases.attach(key, lease);
-    this.#mvcc = new Mvcc(rows, { state, loader, attach });
+    this.#mvcc = new Mvcc(rows, { state, loader });
     this.#transactionStore = {
       mvcc: this.#mvcc,
       responseBytesMax: limits.responseBytesMax,

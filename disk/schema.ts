@@ -191,6 +191,9 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     eventRemove: write("DELETE FROM event WHERE position = ?"),
     leasePut: write("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?)"),
     leaseRemove: write("DELETE FROM lease WHERE id = ?"),
+    leasePage: rows(
+      "SELECT id, ttl_ms, deadline_ms, crc FROM lease WHERE id > ? ORDER BY id LIMIT ?",
+    ),
     leaseAll: rows("SELECT id, ttl_ms, deadline_ms, crc FROM lease"),
     sessionPut: write("INSERT OR REPLACE INTO session VALUES (?, ?, ?)"),
     sessionRemove: write("DELETE FROM session WHERE client = ?"),

@@ -137,8 +137,11 @@ export class SqliteRows implements Rows {
     this.#write(() => this.#sql.leaseRemove.run(lease.toString()));
   }
 
-  leases(): LeaseRow[] {
-    return this.#all<LeaseColumns>(this.#sql.leaseAll)
+  leases(after: bigint | null, limit: number): LeaseRow[] {
+    return this.#all<LeaseColumns>(this.#sql.leasePage, [
+      `${after ?? ""}`,
+      limit,
+    ])
       .map((row) => leaseOf(row, this.#path));
   }
 
@@ -462,8 +465,11 @@ export class SqliteRows implements Rows {
     this.#dirty = true;
   }
 
-  #all<Columns>(statement: StatementSync): Columns[] {
-    return this.#run(() => statement.all()) as unknown as Columns[];
+  #all<Columns>(
+    statement: StatementSync,
+    values: (string | number)[] = [],
+  ): Columns[] {
+    return this.#run(() => statement.all(...values)) as unknown as Columns[];
   }
 }
 

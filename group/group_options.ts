@@ -104,7 +104,8 @@ export function replicaOptions(
     hardState: disk.hardState,
     applied: disk.storeState.appliedIndex,
     configuration: disk.configuration.configuration,
-    configurationIndex: disk.configuration.index,
+    // No applied entry has a later configuration, so the core needn't read those.
+    configurationIndex: disk.storeState.appliedIndex,
     seed,
     electionTicksMin: settings.electionTicksMin,
     heartbeatTicks: settings.heartbeatTicks,

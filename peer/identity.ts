@@ -209,8 +209,9 @@ function checkIdentity(
     );
   };
   if (json["format"] !== FORMAT) {
-    refuse(
-      `it has format ${
+    throw new DkvError(
+      "FORMAT_UNSUPPORTED",
+      `Cannot use data directory ${directory}: it has format ${
         json["format"]
       }, this version of dkv reads format ${FORMAT}. Start the node with the version that created it`,
     );

@@ -203,12 +203,13 @@ class Records {
     positions.push(this.#number(id, POSITION));
   }
 
-  visitLeased(visit: (key: Key, lease: bigint) => void): void {
+  *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
     for (const { keys, leases } of this.#chunks) {
       if (leases === null) continue;
       for (const [at, lease] of leases.entries()) {
         if (lease !== 0n) visit(keys[at]!, lease);
       }
+      yield;
     }
   }
 
@@ -372,9 +373,9 @@ export class KeyIndex {
     return isSmall ? positions.sort((a, b) => a - b) : null;
   }
 
-  /** Visits the keys that are attached to a lease, in no particular order. */
-  visitLeased(visit: (key: Key, lease: bigint) => void): void {
-    this.#records.visitLeased(visit);
+  /** Visits the keys that are attached to a lease, in steps and in no particular order. */
+  visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
+    return this.#records.visitLeased(visit);
   }
 
   /** The revision of the version, put or delete, that was current at `revision`; 0 if none was. */

@@ -1,18 +1,22 @@
 /**
- * Builds the index of keys from the rows, without their values. A million keys take seconds, so a node
- * that receives a snapshot does this in steps, and serves its other databases in between.
+ * Builds the indexes of keys and of their leases from the rows. A million keys take seconds, so a node
+ * does this in steps, and serves its other databases in between.
  *
  * @module
  */
 
 import { KeyIndex } from "./key_index.ts";
-import type { VersionRows } from "./rows.ts";
+import { LeaseIndex } from "./leases.ts";
+import type { Rows } from "./rows.ts";
 
 /** Takes about a millisecond. */
 const STEP_ROWS = 512;
 
 export class KeyLoader {
   readonly keys = new KeyIndex();
+  readonly leases = new LeaseIndex();
+  readonly #steps = this.#load();
+  #rows!: Pick<Rows, "scanVersions" | "leases">;
   #position = 0;
 
   /** The position of the last row in the index. */
@@ -21,10 +25,26 @@ export class KeyLoader {
   }
 
   /** Adds the next rows; false after the last ones. All steps must get rows with the same content. */
-  step(rows: Pick<VersionRows, "scanVersions">): boolean {
-    const page = rows.scanVersions(this.#position + 1, STEP_ROWS);
-    for (const row of page) this.keys.append(row, this.keys.get(row.key));
-    this.#position = page.at(-1)?.position ?? this.#position;
-    return page.length === STEP_ROWS;
+  step(rows: Pick<Rows, "scanVersions" | "leases">): boolean {
+    this.#rows = rows;
+    return !this.#steps.next().done;
+  }
+
+  *#load(): Generator<void> {
+    for (;; yield) {
+      const page = this.#rows.scanVersions(this.#position + 1, STEP_ROWS);
+      for (const row of page) this.keys.append(row, this.keys.get(row.key));
+      this.#position = page.at(-1)?.position ?? this.#position;
+      if (page.length < STEP_ROWS) break;
+    }
+    for (let last: bigint | null = null;; yield) {
+      const page = this.#rows.leases(last, STEP_ROWS);
+      for (const row of page) this.leases.insert(row);
+      if (page.length < STEP_ROWS) break;
+      last = page.at(-1)!.lease;
+    }
+    yield* this.keys.visitLeased((key, lease) =>
+      this.leases.attach(key, lease)
+    );
   }
 }

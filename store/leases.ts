@@ -32,7 +32,8 @@ export interface LeaseRows {
   /** Inserts or replaces. */
   putLease(row: LeaseRow): void;
   removeLease(lease: bigint): void;
-  leases(): LeaseRow[];
+  /** Up to `limit` leases after the given one, or from the first, in an order that the rows choose. */
+  leases(after: bigint | null, limit: number): LeaseRow[];
 }
 
 interface Lease extends LeaseRow {
@@ -65,37 +66,65 @@ export function unknownLease(lease: bigint): ErrorResult {
   return errorResult("LEASE_NOT_FOUND", `Lease not found: ${lease}`);
 }
 
+/** The leases in memory. It writes no rows, so it can be loaded before there is a store. */
+export class LeaseIndex {
+  readonly byId = new Map<bigint, Lease>();
+  /** The same leases, sorted by deadline. */
+  readonly byDeadline = new BTree<Lease, undefined>(
+    undefined,
+    compareDeadlines,
+  );
+  privates = 0;
+
+  insert(row: LeaseRow): void {
+    const { lease, ttlMs, deadlineMs, isPrivate } = row;
+    const keys = isPrivate ? "" : new Set<Key>();
+    const added: Lease = { lease, ttlMs, deadlineMs, isPrivate, keys };
+    this.byId.set(lease, added);
+    this.byDeadline.set(added, undefined);
+    if (isPrivate) this.privates++;
+  }
+
+  attach(key: Key, lease: bigint): void {
+    const found = this.byId.get(lease);
+    assert(found !== undefined, `Key attached to an unknown lease: ${lease}`);
+    for (const writer of found.writers ?? []) {
+      if (!writer.mayWriteKey(key)) found.writers?.delete(writer);
+    }
+    if (typeof found.keys !== "string") return void found.keys.add(key);
+    assert(found.keys === "", `Private lease ${lease} already has a key`);
+    found.keys = key;
+  }
+}
+
 export class Leases {
   readonly #rows: LeaseRows;
   readonly #digest: Digest;
   /** The maximum number of leases that clients grant. Private ones are as many as their keys. */
   readonly #leasesMax: number;
-  readonly #byId = new Map<bigint, Lease>();
-  /** The same leases, sorted by deadline. */
-  readonly #byDeadline = new BTree<Lease, undefined>(
-    undefined,
-    compareDeadlines,
-  );
-  #privates = 0;
+  readonly #index: LeaseIndex;
 
-  /** Loads the leases. Their keys must be attached afterwards. */
   constructor(
     rows: LeaseRows,
-    { digest, leasesMax }: { digest: Digest; leasesMax: number },
+    { index, digest, leasesMax }: {
+      index: LeaseIndex;
+      digest: Digest;
+      leasesMax: number;
+    },
   ) {
     this.#rows = rows;
     this.#digest = digest;
     this.#leasesMax = leasesMax;
-    for (const row of rows.leases()) this.#insert(row);
+    this.#index = index;
   }
 
   /** The number of leases without private ones. */
   get size(): number {
-    return this.#byId.size - this.#privates;
+    return this.#index.byId.size - this.#index.privates;
   }
 
   get(lease: bigint): LeaseRow | undefined {
-    return this.#byId.get(lease);
+    return this.#index.byId.get(lease);
   }
 
   /**
@@ -103,7 +132,7 @@ export class Leases {
    * doesn't take quadratic time.
    */
   isWritable(lease: bigint, grant: Grant): boolean {
-    const found = this.#byId.get(lease);
+    const found = this.#index.byId.get(lease);
     if (found === undefined || found.writers?.has(grant)) return true;
     const keys = typeof found.keys === "string" ? [found.keys] : found.keys;
     for (const key of keys) if (!grant.mayWriteKey(key)) return false;
@@ -117,17 +146,17 @@ export class Leases {
 
   /** The lease that expires next. */
   get next(): LeaseRow | undefined {
-    return this.#byDeadline.minKey();
+    return this.#index.byDeadline.minKey();
   }
 
   /** All lease ids, in the order of their deadlines. */
   ids(): bigint[] {
-    return this.#byDeadline.keysArray().map(({ lease }) => lease);
+    return this.#index.byDeadline.keysArray().map(({ lease }) => lease);
   }
 
   /** The attached keys, sorted. The order of the set would change after a restart. */
   keys(lease: bigint): Key[] {
-    const { keys = [] } = this.#byId.get(lease) ?? {};
+    const { keys = [] } = this.#index.byId.get(lease) ?? {};
     return typeof keys === "string" ? [keys] : [...keys].sort();
   }
 
@@ -135,7 +164,7 @@ export class Leases {
     const { ttlMs } = request;
     const error = checkTtl(ttlMs, at.timeMs);
     if (error !== null) return error;
-    if (this.#byId.has(request.lease)) {
+    if (this.#index.byId.has(request.lease)) {
       return errorResult(
         "LEASE_EXISTS",
         `Lease already exists: ${request.lease}`,
@@ -175,7 +204,7 @@ export class Leases {
     const { key, lease, ttlMs } = put;
     if (ttlMs !== undefined) return checkTtl(ttlMs, timeMs);
     if (lease === 0n) return null;
-    const found = this.#byId.get(lease);
+    const found = this.#index.byId.get(lease);
     const isUsable = found !== undefined &&
       (!found.isPrivate || found.keys === key);
     return isUsable ? null : unknownLease(lease);
@@ -183,7 +212,7 @@ export class Leases {
 
   /** Renews a lease for its full TTL. */
   keepAlive(lease: bigint, timeMs: number): Result {
-    const old = this.#byId.get(lease);
+    const old = this.#index.byId.get(lease);
     if (old === undefined) return unknownLease(lease);
     const { ttlMs } = old;
     this.#renew(old, timeMs + ttlMs);
@@ -194,23 +223,16 @@ export class Leases {
 
   /** Removes a lease whose keys have been deleted. A private one has already ended with its key. */
   end(lease: bigint): void {
-    const old = this.#byId.get(lease);
+    const old = this.#index.byId.get(lease);
     if (old !== undefined) this.#remove(old);
   }
 
   attach(key: Key, lease: bigint): void {
-    const found = this.#byId.get(lease);
-    assert(found !== undefined, `Key attached to an unknown lease: ${lease}`);
-    for (const writer of found.writers ?? []) {
-      if (!writer.mayWriteKey(key)) found.writers?.delete(writer);
-    }
-    if (typeof found.keys !== "string") return void found.keys.add(key);
-    assert(found.keys === "", `Private lease ${lease} already has a key`);
-    found.keys = key;
+    this.#index.attach(key, lease);
   }
 
   detach(key: Key, lease: bigint): void {
-    const found = this.#byId.get(lease);
+    const found = this.#index.byId.get(lease);
     const keys = found?.keys ?? "";
     const isAttached = typeof keys === "string"
       ? keys === key
@@ -227,7 +249,7 @@ export class Leases {
   /** Detaches all keys of a lease, and returns them like {@linkcode Leases.keys}. */
   detachAll(lease: bigint): Key[] {
     const keys = this.keys(lease);
-    const found = this.#byId.get(lease);
+    const found = this.#index.byId.get(lease);
     if (typeof found?.keys === "string") this.detach(keys[0]!, lease);
     else found?.keys.clear();
     return keys;
@@ -248,35 +270,26 @@ export class Leases {
    * clients may choose any.
    */
   #unused(lease: bigint): bigint {
-    while (lease === 0n || this.#byId.has(lease)) {
+    while (lease === 0n || this.#index.byId.has(lease)) {
       lease = (lease * MULTIPLIER + 1n) & MASK_63;
     }
     return lease;
   }
 
   #add(row: LeaseRow): void {
-    this.#insert(row);
+    this.#index.insert(row);
     this.#rows.putLease(row);
     this.#digest.number(DIGEST_KIND.grant);
     this.#digest.bigint(row.lease);
     this.#digest.number(row.ttlMs);
   }
 
-  #insert(row: LeaseRow): void {
-    const { lease, ttlMs, deadlineMs, isPrivate } = row;
-    const keys = isPrivate ? "" : new Set<Key>();
-    const added: Lease = { lease, ttlMs, deadlineMs, isPrivate, keys };
-    this.#byId.set(lease, added);
-    this.#byDeadline.set(added, undefined);
-    if (isPrivate) this.#privates++;
-  }
-
   #renew(old: Lease, deadlineMs: number): void {
     if (old.deadlineMs === deadlineMs) return;
-    this.#byDeadline.delete(old);
+    this.#index.byDeadline.delete(old);
     const renewed = { ...old, deadlineMs };
-    this.#byId.set(old.lease, renewed);
-    this.#byDeadline.set(renewed, undefined);
+    this.#index.byId.set(old.lease, renewed);
+    this.#index.byDeadline.set(renewed, undefined);
     const { lease, ttlMs, isPrivate } = old;
     this.#rows.putLease({ lease, ttlMs, deadlineMs, isPrivate });
   }
@@ -285,9 +298,9 @@ export class Leases {
     const { lease, keys, isPrivate } = old;
     const left = typeof keys === "string" ? keys.length : keys.size;
     assert(left === 0, `Lease ${lease} still has keys`);
-    this.#byId.delete(lease);
-    this.#byDeadline.delete(old);
-    if (isPrivate) this.#privates--;
+    this.#index.byId.delete(lease);
+    this.#index.byDeadline.delete(old);
+    if (isPrivate) this.#index.privates--;
     this.#rows.removeLease(lease);
     this.#digest.number(DIGEST_KIND.end);
     this.#digest.bigint(lease);

@@ -121,28 +121,23 @@ export class Mvcc {
   #physicalRevision: number;
   #physicalPosition: number;
 
-  /**
-   * Completes the index of `loader`. Calls `attach` for each key with a lease.
-   */
+  /** `loader` must have completed its steps. */
   constructor(rows: VersionRows, options: {
     state: StoreState;
     loader: KeyLoader;
-    attach: (key: Key, lease: bigint) => void;
   }) {
-    const { state, loader, attach } = options;
+    const { state, loader } = options;
     this.#rows = rows;
     this.#revision = state.revision;
     this.#position = state.position;
     this.#compactRevision = state.compactRevision;
     this.#physicalRevision = state.physicalRevision;
     this.#physicalPosition = state.physicalPosition;
-    while (loader.step(rows));
     assert(
       loader.position <= this.#position,
       `Row ${loader.position} is after the last position ${this.#position}`,
     );
     this.#keys = loader.keys;
-    this.#keys.visitLeased(attach);
   }
 
   /** The revision of the last change. */

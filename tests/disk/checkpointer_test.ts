@@ -230,6 +230,10 @@ if (has(["read", "write", "mount"]) && !mayMount()) {
     const reserve = new DiskReserve(`${path}.reserve`, 8 * MIB);
     reserve.refill();
     const rows = new SqliteRows({ path, reserve, checkpointer });
+    // The log grows first, so that only the file itself lacks space.
+    Deno.writeFileSync(`${path}-wal`, new Uint8Array(8 * MIB), {
+      append: true,
+    });
     disks.addBallast("a", 0);
     commitUntilBegun(rows, checkpointer);
     await idle(checkpointer);

@@ -328,7 +328,7 @@ Deno.test("journal: the frames before the last commit must exist", () => {
   assertThrows(
     () => open(segments, { mark }),
     DkvError,
-    "its journal ends at frame 2, but the last commit was made after frame 3",
+    "its journal ends at frame 2, but the last commit of default was made after frame 3",
   );
   assertThrows(
     () => open(new SegmentsInMemory(), { mark }),

@@ -251,7 +251,8 @@ Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and a
   for (const row of leases) disk.rows.putLease(row);
   disk.rows.putLease({ ...lease, lease: 7n });
   disk.rows.removeLease(7n);
-  assertEquals(disk.rows.leases(), leases);
+  const [first] = disk.rows.leases(null, 1);
+  assertEquals([first, ...disk.rows.leases(first!.lease, 99)], leases);
   let data = new Uint8Array([1]);
   disk.rows.putSession("\x00\xff", () => data);
   disk.rows.putSession("gone", () => data);

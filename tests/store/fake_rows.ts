@@ -104,8 +104,10 @@ export class FakeRows implements Rows {
     assert(this.#leases.delete(lease), `No lease ${lease}`);
   }
 
-  leases(): LeaseRow[] {
-    return [...this.#leases.values()].reverse();
+  leases(after: bigint | null, limit: number): LeaseRow[] {
+    const all = [...this.#leases.values()].reverse();
+    const from = all.findIndex(({ lease }) => lease === after) + 1;
+    return all.slice(from, from + limit);
   }
 
   putSession(client: string, data: () => Uint8Array): void {

@@ -188,7 +188,7 @@ class Pair {
     assertEquals([keys.size, keys.live], [order.length, live.length]);
     for (const key of asked) this.#compareKey(key);
     const leased: [string, bigint][] = [];
-    keys.visitLeased((key, lease) => leased.push([key, lease]));
+    Array.from(keys.visitLeased((key, lease) => leased.push([key, lease])));
     assertEquals(
       new Map(leased),
       new Map(

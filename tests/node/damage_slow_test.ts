@@ -1,0 +1,222 @@
+/** Real nodes with a damaged or too new file of one replica. */
+
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { DatabaseSync } from "node:sqlite";
+import { crc32 } from "node:zlib";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
+import {
+  createDatabase,
+  createKinds,
+  type TestDatabase,
+} from "../harness/kinds.ts";
+
+const KEYS = Array.from({ length: 100 }, (_, at) => `key${at}`);
+const MARK = "0123456789";
+
+async function fill(database: TestDatabase, value: string): Promise<void> {
+  await using kv = await database.connect();
+  await Promise.all(KEYS.map((key) => kv.put(key, value)));
+}
+
+async function assertValues(
+  database: TestDatabase,
+  { value, address }: { value: string; address: string },
+): Promise<void> {
+  await using kv = await database.connect({ addresses: [address] });
+  for (const key of KEYS) assert((await kv.get(key))?.text() === value, key);
+}
+
+/** Changes the values in the last pages, in place. Only a read of one, or of the whole file, notices. */
+function flipValue(path: string): void {
+  const bytes = Deno.readFileSync(path);
+  const text = new TextDecoder("latin1").decode(bytes);
+  const found = [...text.matchAll(new RegExp(MARK, "g"))].slice(-2000);
+  assert(found.length > 0, `${path} has no value`);
+  using file = Deno.openSync(path, { write: true });
+  for (const { index } of found) {
+    file.seekSync(index, Deno.SeekMode.Start);
+    file.writeSync(Uint8Array.of(0));
+  }
+}
+
+function checksums(directory: string): Record<string, number> {
+  return Object.fromEntries(
+    [...Deno.readDirSync(directory)].map((
+      { name },
+    ) => [name, crc32(Deno.readFileSync(`${directory}/${name}`))]),
+  );
+}
+
+function replicaIds(cluster: TestCluster): Record<string, string> {
+  return JSON.parse(
+    Deno.readTextFileSync(`${cluster.dataDir("node1")}/groups.json`),
+  );
+}
+
+/** Waits until node1 has new replicas of these groups, which vote. */
+async function replaced(
+  cluster: TestCluster,
+  { before, parts }: {
+    before: Record<string, string>;
+    parts: readonly string[];
+  },
+): Promise<void> {
+  for (const [at, database] of parts.entries()) {
+    const group = `g${at + 1}`;
+    await eventually(`a new replica of ${database}`, async () => {
+      if ((replicaIds(cluster)[group] ?? before[group]) === before[group]) {
+        return false;
+      }
+      return (await cluster.status("node1", { database })).keys > 0;
+    }, 60_000);
+  }
+  await eventually(
+    "node1 is ready",
+    async () => (await cluster.status("node1")).notReady === "",
+  );
+}
+
+const DAMAGES: readonly ((path: string) => void)[] = [
+  flipValue,
+  (path) => Deno.writeFileSync(path, new Uint8Array(16_384).fill(7)),
+  (path) => Deno.truncateSync(path, 20_000),
+  (path) => Deno.truncateSync(path, 0),
+  (path) => Deno.removeSync(path),
+];
+
+clusterTest(
+  "damage: replicas that are damaged at startup are copied again, and the others go on",
+  {},
+  async (cluster) => {
+    // A worker verifies the large file.
+    const large = await createDatabase(cluster, { name: "large" });
+    const small = await createDatabase(cluster, {
+      name: "small",
+      shards: DAMAGES.length + 1,
+    });
+    await fill(large, MARK.repeat(3000));
+    await fill(small, MARK);
+    const parts = [...large.parts, ...small.parts];
+    for (const part of parts) await cluster.agreed(part);
+    await cluster.stop("node1");
+    const before = replicaIds(cluster);
+    const directory = cluster.dataDir("node1");
+    [flipValue, ...DAMAGES].forEach((damage, at) =>
+      damage(`${directory}/g${at + 1}.db`)
+    );
+    await cluster.restart("node1");
+    await replaced(cluster, { before, parts: parts.slice(0, -1) });
+    const intact = `g${parts.length}`;
+    assertEquals(replicaIds(cluster)[intact], before[intact]);
+    assert(Deno.statSync(`${directory}/g1.db.damaged`).size > 0);
+    await cluster.kill("node2");
+    const address = cluster.address("node1");
+    await assertValues(large, { value: MARK.repeat(3000), address });
+    await assertValues(small, { value: MARK, address });
+  },
+);
+
+clusterTest(
+  "damage: a read that finds it gets the right value from another replica",
+  {},
+  async (cluster) => {
+    const database = await createDatabase(cluster, { name: "plain" });
+    const value = MARK.repeat(5000); // More than SQLite caches.
+    await fill(database, value);
+    await cluster.agreed("plain");
+    await cluster.stop("node1");
+    await cluster.restart("node1");
+    const address = cluster.address("node1");
+    await assertValues(database, { value, address });
+    const before = replicaIds(cluster);
+    flipValue(`${cluster.dataDir("node1")}/g1.db`);
+    await assertValues(database, { value, address });
+    await replaced(cluster, { before, parts: database.parts });
+  },
+);
+
+clusterTest(
+  "damage: the only copy stays in place, and works again once it is repaired",
+  { nodes: 1 },
+  async (cluster) => {
+    const only = await createDatabase(cluster, { name: "only", replicas: 1 });
+    const other = await createDatabase(cluster, { name: "other", replicas: 1 });
+    await fill(only, MARK);
+    await cluster.stop("node1");
+    const path = `${cluster.dataDir("node1")}/g1.db`;
+    const intact = Deno.readFileSync(path);
+    flipValue(path);
+    await cluster.restart("node1");
+    await cluster.node("node1").waitForLine("g1.db is damaged");
+    await fill(other, MARK);
+    await cluster.stop("node1");
+    Deno.writeFileSync(path, intact, { create: false });
+    await cluster.restart("node1");
+    await assertValues(only, {
+      value: MARK,
+      address: cluster.address("node1"),
+    });
+  },
+);
+
+clusterTest(
+  "damage: a newer format of any file stops the start, and changes nothing",
+  { nodes: 1 },
+  async (cluster) => {
+    const databases = await createKinds(cluster);
+    for (const database of databases) await fill(database, MARK);
+    await cluster.stop("node1");
+    const directory = cluster.dataDir("node1");
+    for (const name of ["default.db", "g1.db", "g4.db"]) {
+      const path = `${directory}/${name}`;
+      const intact = Deno.readFileSync(path);
+      {
+        using db = new DatabaseSync(path);
+        db.exec("PRAGMA user_version=99");
+      }
+      const before = checksums(directory);
+      await assertRejects(
+        () => cluster.restart("node1"),
+        Error,
+        `${name} has format 99`,
+      );
+      assertEquals(checksums(directory), before);
+      Deno.writeFileSync(path, intact);
+    }
+    await cluster.restart("node1");
+    for (const database of databases) {
+      await assertValues(database, {
+        value: MARK,
+        address: cluster.address("node1"),
+      });
+    }
+  },
+);
+
+clusterTest(
+  "damage: replicas that are newer than the file with the catalogue are kept",
+  { nodes: 1 },
+  async (cluster) => {
+    await fill(await createDatabase(cluster, { name: "default" }), MARK);
+    await cluster.stop("node1");
+    const path = `${cluster.dataDir("node1")}/default.db`;
+    const older = Deno.readFileSync(path);
+    await cluster.restart("node1");
+    const database = await createDatabase(cluster, {
+      name: "plain",
+      replicas: 1,
+    });
+    await fill(database, MARK);
+    await cluster.stop("node1");
+    Deno.writeFileSync(path, older);
+    await cluster.restart("node1");
+    await assertValues(database, {
+      value: MARK,
+      address: cluster.address("node1"),
+    });
+  },
+);
