@@ -391,7 +391,7 @@ export class ReplicaStorage implements LogStorage {
   /**
    * Replaces all rows with those in `file`, and keeps this replica's term and vote. The switch is
    * one rename, so a crash leaves either the old state or the new one. The new rows mark the frames
-   * of the old journal as void. The file must have passed {@linkcode ReplicaStorage.verifyCopy}.
+   * of the old journal as void. The file must have passed `verifyCopy` of `sqlite.ts`.
    */
   installSnapshot(file: string, meta: SnapshotMeta): void {
     assert(
@@ -425,25 +425,6 @@ export class ReplicaStorage implements LogStorage {
     incoming.#becomeSnapshot(meta, this);
     this.rows.adopt(incoming.rows);
     this.#loadInstalled();
-  }
-
-  /**
-   * Verifies a copy of another disk's rows, as {@linkcode SqliteRows.verify}, and returns which
-   * state it contains. A damaged copy must not be sent, because a node that installs one stops.
-   *
-   * @throws {DkvError} DATA_CORRUPT
-   */
-  static verifyCopy(file: string, bootstrap: Configuration): SnapshotMeta {
-    const disk = new ReplicaStorage({ path: file, bootstrap, isCopy: true });
-    try {
-      disk.verify();
-      const { appliedIndex, appliedTerm } = disk.#storeState;
-      const configuration = disk.#configuration.configuration;
-      disk.rows.toSingleFile();
-      return { index: appliedIndex, term: appliedTerm, configuration };
-    } finally {
-      disk.abandon();
-    }
   }
 
   // ---------------------------------------------------------------- private

@@ -2,14 +2,16 @@
  * The worker of `snapshots.ts`: copies the committed state of a SQLite file into a new file, and
  * verifies files, on its own thread and connection.
  *
+ * It must not import a `.proto` file, even indirectly: in a worker, Deno 2.9.3 requires read permission
+ * for that, and a node may read only its data.
+ *
  * @module
  */
 
 import { backup, DatabaseSync } from "node:sqlite";
-import { ReplicaStorage } from "./replica_storage.ts";
 import type { DkvError, ErrorCode } from "../base/errors.ts";
 import { translateError } from "./errors.ts";
-import { verifyDatabase } from "./sqlite.ts";
+import { verifyCopy, verifyDatabase } from "./sqlite.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 
 export interface CopyRequest {
@@ -70,5 +72,5 @@ async function copy(
     using db = new DatabaseSync(source);
     await backup(db, target, { rate: ALL_PAGES });
   }
-  return ReplicaStorage.verifyCopy(target, bootstrap);
+  return verifyCopy(target, bootstrap);
 }

@@ -28,9 +28,15 @@ import {
 import { assert, type DkvError, hasCode } from "../base/errors.ts";
 import { VersionTable } from "./version_table.ts";
 import { parentDirectory, syncDirectory } from "../base/sync_directory.ts";
+import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 import type { CatalogueRow } from "../store/catalogue.ts";
 import type { LeaseRow } from "../store/leases.ts";
-import type { Rows, VersionMeta, VersionRow } from "../store/rows.ts";
+import type {
+  Rows,
+  StoreState,
+  VersionMeta,
+  VersionRow,
+} from "../store/rows.ts";
 import type { SessionRow } from "../store/sessions.ts";
 import type { UserRow } from "../store/users.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
@@ -495,4 +501,30 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
   each(sql.sessionAll, sessionOf);
   each(sql.userAll, userOf);
   each(sql.catalogueAll, catalogueOf);
+}
+
+/**
+ * Verifies a copy of a replica's file, and returns which state it contains. A damaged copy must not be
+ * sent, because a replica that installs one stops.
+ *
+ * @throws {DkvError} DATA_CORRUPT
+ */
+export function verifyCopy(
+  path: string,
+  bootstrap: Configuration,
+): SnapshotMeta {
+  const rows = new SqliteRows({ path });
+  try {
+    rows.verify();
+    rows.saved("hard");
+    rows.saved("start");
+    const { appliedIndex: index = 0, appliedTerm: term = 0 } =
+      rows.saved<StoreState>("store") ?? {};
+    const { configuration = bootstrap } =
+      rows.saved<Pick<SnapshotMeta, "configuration">>("configuration") ?? {};
+    rows.toSingleFile();
+    return { index, term, configuration };
+  } finally {
+    rows.abandon();
+  }
 }

@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { crc32 } from "node:zlib";
-import { ReplicaStorage } from "../../disk/replica_storage.ts";
+import { verifyCopy } from "../../disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";
@@ -153,13 +153,13 @@ Deno.test("ReplicaStorage: returns every appended version at once, and keeps all
   // Around the sizes at which versions are flushed.
   for (const count of [1, 3, 4, 15, 16, 17, 37]) {
     const positions = Array.from({ length: count }, (_, at) => at + 1);
-    const fill = (disk: ReplicaStorage) => {
+    const fill = (disk: TestStorage) => {
       for (const position of positions) {
         disk.rows.appendVersion(versionRow(position));
       }
       return disk;
     };
-    const scanned = (disk: ReplicaStorage) =>
+    const scanned = (disk: TestStorage) =>
       disk.rows.scanVersions(0, 100).map(({ position }) => position);
     assertEquals(scanned(fill(inMemory())), positions);
     assertEquals(fill(inMemory()).rows.readVersion(count), versionRow(count));
@@ -477,13 +477,13 @@ needs(
       const damaged = new DatabaseSync(path);
       damaged.exec(damage);
       damaged.close();
-      const verify = () => ReplicaStorage.verifyCopy(path, BOOTSTRAP);
+      const verify = () => verifyCopy(path, BOOTSTRAP);
       assertThrows(verify, DkvError, "fails its checksum", damage);
       Deno.removeSync(path);
     }
     reader.close();
     leader.close();
-    const meta = ReplicaStorage.verifyCopy(`${directory}/copy.db`, BOOTSTRAP);
+    const meta = verifyCopy(`${directory}/copy.db`, BOOTSTRAP);
     assertEquals([meta.index, meta.term, meta.configuration.learners], [
       2,
       1,
