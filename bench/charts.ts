@@ -1,131 +1,147 @@
 /**
- * The chart of `deno task bench`: which results it shows, and with which labels.
+ * The charts of the benchmarks, drawn as SVG by Vega-Lite. Like ioredis, it is imported dynamically and
+ * listed only in `bench/deno.lock`, so that other tasks don't download it.
  *
  * @module
  */
 
-import { barChart, type BarGroup, type Panel } from "./bar_chart.ts";
-import {
-  machineText,
-  numbersOf,
-  ratioOf,
-  type Results,
-  rowOf,
-} from "./results.ts";
-import { median, type Metric } from "./statistics.ts";
-import { COLORS, numberText } from "./svg.ts";
-import { type SystemName, SYSTEMS, TITLES } from "./system.ts";
+import type { Benchmark } from "./options.ts";
+import { type Cells, median, numberText, save } from "./report.ts";
+import { medianOf, ratiosOf, type Results } from "./results.ts";
+import { TITLES } from "./system.ts";
 
-const SYSTEM_COLORS: Readonly<Record<SystemName, string>> = {
-  "dkv": COLORS.blue,
-  "dkv-unary": COLORS.sky,
-  "etcd": COLORS.vermilion,
-  "etcd-txn": COLORS.orange,
-  "redis": COLORS.green,
-  "redis-wait": COLORS.gray,
+const VEGA = "npm:vega@6.4.0";
+const VEGA_LITE = "npm:vega-lite@6.5.0";
+
+/** Most are from the palette of Okabe and Ito, which color-blind people can distinguish. */
+const COLORS = ["#0072b2", "#56b4e9", "#d55e00", "#e69f00", "#009e73", "#999"];
+
+/** The title, the metric and the workloads of each panel. */
+const PANELS = [
+  ["Puts per second", "perSecond", /^put (64|256|1024)$/],
+  ["Linearizable gets per second (Redis: gets)", "perSecond", /^get \d\d+$/],
+  ["Median latency in ms (lower is better)", "p50Ms", /^put 1$/],
+  ["p99 latency in ms (lower is better)", "p99Ms", /^put 256$/],
+] as const;
+
+/** The contents of `growth.json`. */
+export interface Growth {
+  readonly conditions: string;
+  readonly tables: Record<string, Cells[]>;
+}
+
+/** `x` and `lines` are headings in the tables of {@linkcode Growth}. */
+export const GROWTH_CHARTS = ([
+  ["rate", "Throughput by number of keys", "Keys", "puts/s", "gets/s"],
+  ["memory", "Memory of a node by number of keys", "Keys", "memory MiB"],
+  ["file", "Database file of a node by number of keys", "Keys", "file MiB"],
+  ["restart", "Restart time", "Keys", "restart s", "from snapshot s"],
+  ["nodes", "Throughput by number of nodes", "Nodes", "puts/s", "gets/s"],
+  ["values", "Puts per second by value size", "Bytes", "puts/s"],
+  ["bytes", "Bytes per second by value size", "Bytes", "MiB/s"],
+  ["watchers", "Throughput with watchers", "Watchers", "puts/s", "delivered/s"],
+] as const).map(([name, title, x, ...lines]) => {
+  return { file: `growth-${name}.svg`, title, x, lines };
+});
+
+export const charts: Benchmark = {
+  usage: `draws the charts again from bench/results.json and bench/growth.json
+  --out DIR        output directory (bench)`,
+  async run({ out }) {
+    const read = (name: string) =>
+      JSON.parse(Deno.readTextFileSync(new URL(name, import.meta.url)));
+    await save(out, await comparisonChart(read("results.json")));
+    await save(out, await growthCharts(read("growth.json")));
+  },
 };
 
-/** A group of bars: a workload, and its label in the panel. */
-type Choice = readonly [workload: string, label: string];
-
-const PANELS: readonly {
-  readonly title: string;
-  readonly metric: Metric;
-  readonly choices: readonly Choice[];
-}[] = [
-  {
-    title: "Puts per second",
-    metric: "perSecond",
-    choices: [
-      ["put 64", "64 in flight"],
-      ["put 256", "256"],
-      ["put 1024", "1,024"],
-    ],
-  },
-  {
-    title: "Linearizable gets per second (Redis: gets)",
-    metric: "perSecond",
-    choices: [
-      ["get 64", "64 in flight"],
-      ["get 256", "256"],
-      ["get 1024", "1,024"],
-    ],
-  },
-  {
-    title: "Median latency of puts, 1 in flight, ms",
-    metric: "p50Ms",
-    choices: [["put 1", "p50"]],
-  },
-  {
-    title: "p99 latency of puts, 256 in flight, ms",
-    metric: "p99Ms",
-    choices: [["put 256", "p99"]],
-  },
-];
-
-/** Returns the chart of a run as SVG. */
-export function chartOf(results: Results): string {
-  const present = SYSTEMS.filter((name) =>
-    results.rows.some(({ system }) => system === name)
-  );
-  const panels = PANELS.map(({ title, metric, choices }): Panel => ({
-    title,
-    hint: metric === "perSecond" ? "higher is better" : "lower is better",
-    groups: choices.map((choice) => groupOf(results, { choice, metric }))
-      .filter(({ bars }) => bars.length > 0),
-  })).filter(({ groups }) => groups.length > 0);
-  const missing = results.subjects.filter(({ version }) => version === null)
-    .map(({ title }) => title);
-  const notes = [
-    "dkv and etcd acknowledge a put when a majority has it on disk, Redis " +
-    "when the primary has it on disk (with WAIT 1, a replica must also have received it).",
-    `Medians of ${results.rounds} rounds, with the systems taking turns. ` +
-    machineText(results.machine),
+/** Returns the chart of a comparison by file name. */
+export async function comparisonChart({ conditions, rows }: Results) {
+  const concat = PANELS.map(([title, metric, workloads]) => {
+    const shown = rows.filter(({ workload }) => workloads.test(workload));
+    const values = shown.map((row) => {
+      const value = medianOf(row, metric);
+      const ratio = median(ratiosOf(rows, { ...row, metric }));
+      let text = numberText(value);
+      if (row.system === "dkv" && ratio) {
+        text += ` (${numberText(ratio)} × etcd)`;
+      }
+      return {
+        workload: row.workload,
+        system: TITLES[row.system],
+        value,
+        text,
+      };
+    });
+    const system = { field: "system", sort: Object.values(TITLES) };
+    const encoding = {
+      x: { field: "value", type: "quantitative", axis: null },
+      y: { field: "workload", sort: null, title: null },
+      yOffset: system,
+      text: { field: "text" },
+    };
+    const layer = [
+      { mark: "bar", encoding: { color: { ...system, title: null } } },
+      { mark: { type: "text", align: "left", dx: 4 } },
+    ];
+    return { title, width: 320, data: { values }, encoding, layer };
+  }).filter(({ data }) => data.values.length > 0);
+  const text = "Three nodes, 100-byte values, every put synced to disk";
+  const subtitle = [
+    "A put is acknowledged when it is on the disks of a majority (dkv, etcd) or of the primary (Redis).",
+    "Medians of all rounds. The number after put or get is that of the operations in flight.",
+    ...conditions,
   ];
-  if (missing.length > 0) notes.push(`Not installed: ${missing.join("; ")}.`);
-  const versions = [
-    ...new Set(results.subjects.flatMap(({ version }) => version ?? [])),
-  ];
-  return barChart({
-    title: "Three nodes, 100-byte values, every put synced to disk",
-    subtitle: `${versions.join(" · ")} · three processes each, on the same ` +
-      "machine as the client",
-    legend: present.map((name) => ({
-      label: TITLES[name],
-      color: SYSTEM_COLORS[name],
-    })),
-    panels,
-    notes,
-  });
+  const title = { text, subtitle };
+  return { "chart.svg": await draw({ title, columns: 2, concat }) };
 }
 
-function groupOf(
-  results: Results,
-  { choice: [workload, label], metric }: { choice: Choice; metric: Metric },
-): BarGroup {
-  const bars = SYSTEMS.flatMap((system) => {
-    const values = numbersOf(rowOf(results.rows, workload, system), metric);
-    if (values.length === 0) return [];
-    const value = median(values);
-    const bold = system === "dkv";
-    const beside = bold ? besideEtcd(results, { workload, metric }) : "";
-    return [{
-      value,
-      text: `${numberText(value)}${beside}`,
-      color: SYSTEM_COLORS[system],
-      bold,
-    }];
-  });
-  return { label, bars };
+/** Returns a chart of everything that was measured, by file name. Proportional growth is a straight line. */
+export async function growthCharts({ conditions, tables }: Growth) {
+  const files: Record<string, string> = {};
+  for (const { file, title, x, lines } of GROWTH_CHARTS) {
+    const rows = Object.values(tables).flat().filter((row) => x in row);
+    const xs = rows.map((row) => Number(`${row[x]}`.replaceAll(",", "")));
+    const values = rows.flatMap((row, at) =>
+      lines.map((line) => ({ [x]: xs[at], y: Number(row[line]), line }))
+    ).filter(({ y }) => y > 0).map((one) => ({
+      ...one,
+      text: numberText(one.y),
+    }));
+    if (values.length === 0) continue;
+    // Unlike "log", this scale has a place for 0.
+    const scale = { type: "symlog", zero: false, nice: false, padding: 30 };
+    const type = "quantitative";
+    files[file] = await draw({
+      title: { text: title, subtitle: conditions },
+      width: 640,
+      data: { values },
+      encoding: {
+        x: { field: x, type, scale, axis: { values: xs, format: ",d" } },
+        y: { field: "y", type, scale: { type: "log" }, title: null },
+        color: { field: "line", sort: null, title: null },
+      },
+      layer: [
+        { mark: { type: "line", point: true } },
+        {
+          mark: { type: "text", dy: -10 },
+          encoding: { text: { field: "text" } },
+        },
+      ],
+    });
+  }
+  return files;
 }
 
-function besideEtcd(
-  { ratios }: Results,
-  { workload, metric }: { workload: string; metric: Metric },
-): string {
-  const wanted = { workload, system: "dkv", other: "etcd", metric } as const;
-  const ratio = ratioOf(ratios, wanted);
-  return ratio === undefined
-    ? ""
-    : ` (${numberText(Number(ratio.spread.median.toPrecision(2)))} × etcd)`;
+async function draw(chart: object): Promise<string> {
+  const { parse, View } = await import(VEGA);
+  const { compile } = await import(VEGA_LITE);
+  const config = {
+    range: { category: COLORS },
+    legend: { orient: "top" },
+    title: { anchor: "start" },
+    view: { stroke: null },
+  };
+  const { spec } = compile({ ...chart, config, padding: 20 });
+  return await new View(parse(spec), { renderer: "none" }).toSVG();
 }

@@ -54,7 +54,7 @@ export class Cleanup {
 
 /** Runs a program until it ends or is interrupted, cleans up, and returns the exit code. */
 export async function withCleanup(
-  program: (cleanup: Cleanup) => Promise<number>,
+  program: (cleanup: Cleanup) => Promise<void>,
 ): Promise<number> {
   const cleanup = new Cleanup();
   const interrupted = Promise.withResolvers<number>();
@@ -64,7 +64,7 @@ export async function withCleanup(
     event.preventDefault();
     interrupted.reject(event.reason);
   });
-  const running = program(cleanup);
+  const running = program(cleanup).then(() => 0);
   // An interrupted program fails at some point, after `race` has settled.
   running.catch(() => {});
   try {

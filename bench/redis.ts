@@ -9,12 +9,12 @@
  */
 
 import { Buffer } from "node:buffer";
+import { setImmediate } from "node:timers/promises";
+import { freeAddresses, Subprocess } from "../cli/launch.ts";
+import { eventually } from "../tests/harness/cluster.ts";
 import { tempDir } from "../tests/harness/needs.ts";
-import { freePorts, outputOf, Process } from "./processes.ts";
-import type { Deployment, OnChange, System } from "./system.ts";
+import { deploy, type Deployment, type System, versionOf } from "./system.ts";
 
-const NODES = 3;
-const START_MS_MAX = 20_000;
 /** The timeout of WAIT. */
 const WAIT_MS_MAX = 10_000;
 const IOREDIS = "npm:ioredis@5.11.1";
@@ -35,183 +35,94 @@ interface Redis {
   set(key: string, value: Buffer): Promise<unknown>;
   getBuffer(key: string): Promise<Buffer | null>;
   wait(replicas: number, timeoutMs: number): Promise<number>;
-  defineCommand(
-    name: string,
-    script: { numberOfKeys: number; lua: string },
-  ): void;
+  defineCommand(name: string, script: object): void;
   replaceBuffer(
     key: string,
     old: Buffer,
     value: Buffer,
   ): Promise<Buffer | null>;
   psubscribe(pattern: string): Promise<unknown>;
-  on(event: "error", listener: () => void): void;
-  on(
-    event: "pmessage",
-    listener: (pattern: string, channel: string) => void,
-  ): void;
+  on(event: string, listener: (...args: string[]) => void): void;
   disconnect(): void;
 }
 
-interface RedisOptions {
-  readonly host: string;
-  readonly port: number;
-  readonly enableAutoPipelining: boolean;
-  readonly maxRetriesPerRequest: number;
-}
-
-/** Opens a connection to one node. */
-type Connect = (port: number, autoPipelining: boolean) => Redis;
-
-/** Puts are acknowledged when the primary has them on disk. */
-class RedisPlain implements System {
-  readonly name = "redis";
-  readonly #all: readonly Redis[];
-  readonly #primary: Redis;
-  readonly #subscribe: () => Redis;
-  #next = 0;
-
-  /** @param all Connections to all nodes, the primary first. */
-  constructor(
-    all: readonly [Redis, ...Redis[]],
-    { subscribe }: { subscribe: () => Redis },
-  ) {
-    this.#all = all;
-    [this.#primary] = all;
-    this.#subscribe = subscribe;
-    this.#primary.defineCommand("replace", { numberOfKeys: 1, lua: REPLACE });
-  }
-
-  put(key: string, value: Uint8Array): Promise<unknown> {
-    return this.#primary.set(key, bufferOf(value));
-  }
-
-  get(key: string): Promise<unknown> {
-    return this.#primary.getBuffer(key);
-  }
-
-  getSerializable(key: string): Promise<unknown> {
-    const node = this.#all[this.#next++ % this.#all.length] ?? this.#primary;
-    return node.getBuffer(key);
-  }
-
-  async update(key: string, value: Uint8Array): Promise<void> {
-    let old = await this.#primary.getBuffer(key);
-    for (;;) {
-      const now = await this.#primary.replaceBuffer(
-        key,
-        old ?? Buffer.alloc(0),
-        bufferOf(value),
-      );
-      if (now === null) return;
-      old = now;
-    }
-  }
-
-  async watch(
-    prefix: string,
-    { count, onChange }: { count: number; onChange: OnChange },
-  ): Promise<AsyncDisposable> {
-    const watchers = Array.from({ length: count }, this.#subscribe);
-    await Promise.all(watchers.map(async (watcher) => {
-      watcher.on("pmessage", (_, channel) => {
-        onChange(channel.slice(CHANNEL_PREFIX.length));
-      });
-      await watcher.psubscribe(`${CHANNEL_PREFIX}${prefix}*`);
-    }));
-    return {
-      [Symbol.asyncDispose]() {
-        for (const watcher of watchers) watcher.disconnect();
-        return Promise.resolve();
-      },
-    };
-  }
+/** Puts are acknowledged when the primary, the first of `all`, has them on disk. */
+function plainSystem(all: readonly Redis[], subscribe: () => Redis): System {
+  const primary = all[0]!;
+  primary.defineCommand("replace", { numberOfKeys: 1, lua: REPLACE });
+  let next = 0;
+  return {
+    name: "redis",
+    put: (key, value) => primary.set(key, bufferOf(value)),
+    get: (key) => primary.getBuffer(key),
+    getSerializable: (key) => all[next++ % all.length]!.getBuffer(key),
+    async update(key, value) {
+      let old: Buffer | null = await primary.getBuffer(key) ?? Buffer.alloc(0);
+      while (old) old = await primary.replaceBuffer(key, old, bufferOf(value));
+    },
+    async watch(prefix, { count, onChange }) {
+      const stack = new DisposableStack();
+      for (const watcher of Array.from({ length: count }, subscribe)) {
+        stack.defer(() => watcher.disconnect());
+        watcher.on("pmessage", (_, channel) => {
+          onChange(channel.slice(CHANNEL_PREFIX.length));
+        });
+        await watcher.psubscribe(`${CHANNEL_PREFIX}${prefix}*`);
+      }
+      return stack;
+    },
+  };
 }
 
 /**
  * Puts are acknowledged when a replica has received them, too. WAIT covers all earlier writes of
- * its connection, so one WAIT is enough for all puts issued in one turn of the event loop.
+ * its connection, so one WAIT is enough for all puts of one iteration of the event loop.
  */
-class RedisWait implements System {
-  readonly name = "redis-wait";
-  readonly #primary: Redis;
-  #received: Promise<unknown> | null = null;
-
-  constructor(primary: Redis) {
-    this.#primary = primary;
-  }
-
-  async put(key: string, value: Uint8Array): Promise<void> {
-    await Promise.all([
-      this.#primary.set(key, bufferOf(value)),
-      this.#received ??= this.#wait(),
-    ]);
-  }
-
-  async #wait(): Promise<void> {
-    // Send WAIT after the pipeline that ioredis sends at the end of this turn.
-    await new Promise<void>((resolve) => setImmediate(resolve));
-    this.#received = null;
-    const replicas = await this.#primary.wait(1, WAIT_MS_MAX);
-    if (replicas < 1) {
-      throw new Error("WAIT timed out: no replica has received the write");
-    }
-  }
+function waitSystem(primary: Redis): System {
+  let received: Promise<void> | null = null;
+  const wait = async () => {
+    // Send WAIT after the pipeline that ioredis sends at the end of this iteration.
+    await setImmediate();
+    received = null;
+    if (await primary.wait(1, WAIT_MS_MAX) >= 1) return;
+    throw new Error("WAIT timed out: no replica has received the write");
+  };
+  return {
+    name: "redis-wait",
+    put: (key, value) =>
+      Promise.all([primary.set(key, bufferOf(value)), received ??= wait()]),
+  };
 }
 
 /** Starts a primary and two replicas. Returns null if Redis isn't installed. */
-export async function startRedis(): Promise<Deployment | null> {
-  const text = await outputOf("redis-server", ["--version"]);
-  if (text === null) return null;
-  const [, version = "?"] = /v=(\S+)/.exec(text) ?? [];
-  const connect = await connector();
-  await using stack = new AsyncDisposableStack();
-  const dir = stack.use(await tempDir());
-  const ports = freePorts(NODES);
-  const [primaryPort = 0] = ports;
-  const nodes: Redis[] = [];
-  const pids: number[] = [];
-  for (const [at, port] of ports.entries()) {
-    const name = `redis${at + 1}`;
-    const path = `${dir.path}/${name}`;
-    await Deno.mkdir(path);
-    const args = argsOf({ port, dir: path });
-    if (at > 0) args.push("--replicaof", `127.0.0.1 ${primaryPort}`);
-    const process = stack.use(new Process("redis-server", args, name));
-    pids.push(process.pid);
-    await process.ready(() => listens(port), START_MS_MAX);
-    const node = connect(port, true);
-    stack.defer(() => node.disconnect());
-    nodes.push(node);
-    await process.ready(() => hasReplicas(nodes[0], at), START_MS_MAX);
-  }
-  const subscribe = () => connect(primaryPort, false);
-  const plain = new RedisPlain(nodes as [Redis, ...Redis[]], { subscribe });
-  const owned = stack.move();
-  return {
-    version: `Redis ${version}`,
-    systems: [plain, new RedisWait(nodes[0] as Redis)],
-    bulk: plain,
-    pids,
-    [Symbol.asyncDispose]: () => owned.disposeAsync(),
-  };
-}
-
-async function connector(): Promise<Connect> {
-  const { Redis } = await import(IOREDIS) as {
-    Redis: new (options: RedisOptions) => Redis;
-  };
-  return (port, enableAutoPipelining) => {
-    const connection = new Redis({
-      host: "127.0.0.1",
-      port,
-      enableAutoPipelining,
-      maxRetriesPerRequest: 3,
-    });
+export async function deployRedis(): Promise<Deployment | null> {
+  const version = await versionOf("redis-server");
+  if (version === null) return null;
+  const { Redis } = await import(IOREDIS);
+  const connect = (port: number, enableAutoPipelining: boolean): Redis => {
+    const options = { enableAutoPipelining, maxRetriesPerRequest: 3 };
     // Failed operations reject their promises. Without a listener, ioredis would also print errors.
-    connection.on("error", () => {});
-    return connection;
+    return new Redis(port, "127.0.0.1", options).on("error", () => {});
   };
+  return await deploy(async (stack) => {
+    const ports = freeAddresses(3).map((one) => Number(one.split(":")[1]));
+    const nodes: Redis[] = [];
+    const pids: number[] = [];
+    for (const [at, port] of ports.entries()) {
+      const args = argsOf({ port, dir: stack.use(await tempDir()).path });
+      if (at > 0) args.push("--replicaof", `127.0.0.1 ${ports[0]}`);
+      const process = stack.use(new Subprocess("redis-server", { args }));
+      pids.push(process.pid);
+      await process.waitForLine("Ready to accept connections");
+      nodes.push(stack.adopt(connect(port, true), (one) => one.disconnect()));
+    }
+    await eventually("both replicas are online", async () => {
+      const text = await nodes[0]!.info("replication");
+      return text.match(/^slave\d+:.*state=online/gm)?.length === 2;
+    });
+    const bulk = [plainSystem(nodes, () => connect(ports[0]!, false))];
+    return { version, systems: [...bulk, waitSystem(nodes[0]!)], bulk, pids };
+  });
 }
 
 function argsOf({ port, dir }: { port: number; dir: string }): string[] {
@@ -228,21 +139,6 @@ function argsOf({ port, dir }: { port: number; dir: string }): string[] {
     // Publish a message for every command that changes a key; watches need them.
     ...["--notify-keyspace-events", "KA"],
   ];
-}
-
-async function listens(port: number): Promise<boolean> {
-  const connection = await Deno.connect({ hostname: "127.0.0.1", port });
-  connection.close();
-  return true;
-}
-
-async function hasReplicas(
-  primary: Redis | undefined,
-  count: number,
-): Promise<boolean> {
-  const text = await primary?.info("replication") ?? "";
-  const online = text.match(/^slave\d+:.*state=online/gm)?.length ?? 0;
-  return online === count;
 }
 
 function bufferOf(bytes: Uint8Array): Buffer {

@@ -1,210 +1,156 @@
 /**
- * The results of a run, as in `results.json`: the numbers of every round, and ratios between
- * systems.
+ * The results of a comparison, as in `results.json`, their tables, and the targets that dkv should meet.
  *
  * @module
  */
 
+import type { Sample } from "../cli/load.ts";
 import {
-  type Metric,
+  type Bounds,
+  median,
+  numberText,
   pairRatios,
-  type Sample,
-  type Spread,
-  spread,
-} from "./statistics.ts";
-import { type SystemName, SYSTEMS } from "./system.ts";
+  spreadText,
+  type Tables,
+  targetCells,
+} from "./report.ts";
+import { type SystemName, TITLES } from "./system.ts";
 
-/** The machine on which a benchmark ran. */
-export interface Machine {
-  /** The model name. */
-  readonly processor: string;
-  readonly cores: number;
-  readonly memoryGib: number;
-  /** The operating system and its version, such as `linux 6.1.0`. */
-  readonly system: string;
-  readonly deno: string;
-  /** Time to append 4 KiB to a file and sync it. No durable put can be faster. */
-  readonly syncP50Ms: number;
-  readonly syncP99Ms: number;
-}
+/** Each metric with its name in tables. */
+const METRICS = { perSecond: "rate", p50Ms: "p50", p99Ms: "p99", maxMs: "max" };
+export type Metric = keyof typeof METRICS;
 
-/** The results of one system in one workload: a number per round, null if the round failed. */
-export interface Row {
+/** The results of one system in one workload: for each metric a number per round, null if it failed. */
+export interface Row extends Partial<Record<Metric, (number | null)[]>> {
   readonly workload: string;
   readonly system: SystemName;
   /** True if the workload determines the rate, so that only the latencies are of interest. */
   readonly paced: boolean;
-  readonly perSecond: (number | null)[];
-  readonly p50Ms: (number | null)[];
-  readonly p99Ms: (number | null)[];
-  readonly maxMs: (number | null)[];
   /** The error of the latest failed round. */
   error?: string;
 }
 
-/** A metric of `system` divided by the same metric of `other`, compared within each round. */
-export interface Ratio {
-  readonly workload: string;
-  readonly system: SystemName;
-  readonly other: SystemName;
-  readonly metric: Metric;
-  /** The number of rounds in which both were measured. */
-  readonly rounds: number;
-  readonly spread: Spread;
-}
-
-/** A system that was selected for a run. */
-export interface Subject {
-  readonly name: SystemName;
-  readonly title: string;
-  /** Such as `etcd 3.4.23`. Null if it isn't installed. */
-  readonly version: string | null;
-  /** CPU use of its three idle processes, as a fraction of one core. Null if it wasn't measured. */
-  readonly idleShare: number | null;
-}
-
 /** The contents of `results.json`. */
 export interface Results {
-  /** ISO 8601. */
-  readonly startedAt: string;
-  readonly machine: Machine;
-  /** The duration of each measurement. */
-  readonly seconds: number;
-  readonly rounds: number;
-  readonly keys: number;
-  /** True if only one system ran at a time. */
-  readonly apart: boolean;
-  readonly subjects: readonly Subject[];
-  readonly rows: readonly Row[];
-  readonly ratios: readonly Ratio[];
+  /** Sentences about the machine, the options and the systems. */
+  readonly conditions: string[];
+  readonly rows: Row[];
 }
 
-/** The systems that are compared with all others. */
-const BASES: readonly SystemName[] = ["dkv", "dkv-unary"];
-const METRICS: readonly Metric[] = ["perSecond", "p50Ms", "p99Ms"];
+/** A metric of `system` divided by the same metric of `other`. Defaults: `dkv`, `etcd`, `perSecond`. */
+interface Ratio {
+  readonly workload: string;
+  readonly system?: SystemName;
+  readonly other?: SystemName;
+  readonly metric?: Metric;
+}
 
-/** Collects samples by workload and system. */
-export class Rows {
-  readonly #rows = new Map<string, Row>();
+/** The workloads in which dkv is compared with another checkout. */
+export const CHECKOUT_WORKLOADS = ["put 1", "put 256", "get 256"];
 
-  /** All rows, in the order of their first samples. */
-  get all(): readonly Row[] {
-    return [...this.#rows.values()];
-  }
+const TARGETS: readonly (Ratio & Bounds)[] = [
+  { workload: "put 64", atLeast: 6 },
+  { workload: "put 256", atLeast: 8 },
+  { workload: "put 1024", atLeast: 10 },
+  { workload: "put 64", other: "etcd-txn", atLeast: 1.5 },
+  { workload: "put 256", other: "etcd-txn", atLeast: 1.5 },
+  { workload: "put 1024", other: "etcd-txn", atLeast: 1.5 },
+  { workload: "put 1", metric: "p50Ms", atMost: 0.9 },
+  { workload: "put 256", metric: "p99Ms", atMost: 1 },
+  { workload: "get 256", atLeast: 8 },
+  { workload: "put 64", system: "dkv-unary", atLeast: 1 },
+  { workload: "put 256", system: "dkv-unary", atLeast: 1 },
+  { workload: "get 64", system: "dkv-unary", atLeast: 1 },
+  { workload: "get 256", system: "dkv-unary", atLeast: 1 },
+  { workload: "put 256", other: "redis", atLeast: 0.5 },
+  { workload: "put 256", system: "dkv-tls", other: "dkv" },
+  { workload: "put 256", system: "dkv-user", other: "dkv-tls" },
+  ...CHECKOUT_WORKLOADS.flatMap((workload): (Ratio & Bounds)[] => [
+    { workload, other: "other", atLeast: 0.95 },
+    { workload, system: "dkv-shards", other: "other-shards", atLeast: 0.95 },
+  ]),
+];
 
-  add(
-    key: {
-      workload: string;
-      system: SystemName;
-      paced: boolean;
-      round: number;
-    },
-    outcome: Sample | { error: string },
-  ): void {
-    const row = this.#row(key);
-    const { round } = key;
-    const sample = "error" in outcome ? null : outcome;
-    if ("error" in outcome) row.error = outcome.error;
-    row.perSecond[round] = rounded(sample?.perSecond);
-    row.p50Ms[round] = rounded(sample?.p50Ms);
-    row.p99Ms[round] = rounded(sample?.p99Ms);
-    row.maxMs[round] = rounded(sample?.maxMs);
-  }
-
-  #row(
-    { workload, system, paced }: {
-      workload: string;
-      system: SystemName;
-      paced: boolean;
-    },
-  ): Row {
-    const key = `${workload}\n${system}`;
-    let row = this.#rows.get(key);
-    if (row === undefined) {
-      const numbers = { perSecond: [], p50Ms: [], p99Ms: [], maxMs: [] };
-      row = { workload, system, paced, ...numbers };
-      this.#rows.set(key, row);
-    }
-    return row;
+/** Adds the next round of a row: a sample, or the text of an error. */
+export function addRound(
+  rows: Row[],
+  { outcome, ...key }: Row & { outcome: Sample | string },
+): void {
+  const row = rowOf(rows, key) ?? key;
+  if (row === key) rows.push(row);
+  const hasFailed = typeof outcome === "string";
+  if (hasFailed) row.error = outcome;
+  for (const metric of Object.keys(METRICS) as Metric[]) {
+    // Four digits are more than the accuracy of any measurement.
+    const value = hasFailed ? null : Number(outcome[metric].toPrecision(4));
+    (row[metric] ??= []).push(value);
   }
 }
 
-/** Describes a machine in one sentence. */
-export function machineText(machine: Machine): string {
-  const { processor, cores, memoryGib, system, deno } = machine;
-  return `${processor}, ${cores} cores, ${memoryGib} GiB, ${system}, ` +
-    `Deno ${deno}; a sync of 4 KiB takes ${machine.syncP50Ms} ms ` +
-    `(p99 ${machine.syncP99Ms} ms).`;
+/** The median of the rounds that didn't fail; NaN if there are none. */
+export function medianOf(row: Row, metric: Metric): number {
+  return median(row[metric]?.filter((value) => value !== null) ?? []);
 }
 
-/** Returns the numbers of a row, without failed rounds. */
-export function numbersOf(row: Row | undefined, metric: Metric): number[] {
-  return row?.[metric].filter((value) => value !== null) ?? [];
+/** Returns the ratio for each round in which both systems were measured. */
+export function ratiosOf(rows: readonly Row[], ratio: Ratio): number[] {
+  const { workload, other = "etcd", metric = "perSecond" } = ratio;
+  const theirs = rowOf(rows, { workload, system: other });
+  return pairRatios(rowOf(rows, ratio)?.[metric], theirs?.[metric]);
 }
 
-export function rowOf(
-  rows: readonly Row[],
-  workload: string,
-  system: SystemName,
-): Row | undefined {
+export function tablesOf(rows: readonly Row[]): Tables {
+  const unpaced = rows.filter(({ paced }) => !paced);
+  const text = (row: Row, metric: Metric) => numberText(medianOf(row, metric));
+  const ratios = (some: readonly Row[], metric: Metric) =>
+    bySystem(
+      some.filter(({ system }) => system !== "dkv"),
+      ({ workload, system: other }) =>
+        spreadText(ratiosOf(rows, { workload, other, metric })),
+    );
+  const divided =
+    "of dkv's client library divided by that of the other system: median (minimum to maximum) of all rounds";
+  return {
+    "Operations per second (median)": bySystem(
+      unpaced,
+      (row) => text(row, "perSecond"),
+    ),
+    "Latency in ms: p50 / p99 (median)": bySystem(
+      rows,
+      (row) => `${text(row, "p50Ms")} / ${text(row, "p99Ms")}`,
+    ),
+    [`Throughput ${divided}`]: ratios(unpaced, "perSecond"),
+    [`p99 latency ${divided}`]: ratios(rows, "p99Ms"),
+    "Targets": TARGETS.flatMap((target) => {
+      const { system = "dkv", other = "etcd", metric = "perSecond" } = target;
+      const ratios = ratiosOf(rows, target);
+      const pair = `${TITLES[system]} / ${TITLES[other]}`;
+      return ratios.length === 0 ? [] : [{
+        Ratio: `${target.workload}, ${METRICS[metric]}: ${pair}`,
+        measured: spreadText(ratios),
+        ...targetCells(ratios, target),
+      }];
+    }),
+    "Failed rounds": rows.flatMap(({ workload, system, error }) =>
+      error === undefined ? [] : [{ Workload: workload, system, error }]
+    ),
+  };
+}
+
+function rowOf(rows: readonly Row[], { workload, system = "dkv" }: Ratio) {
   return rows.find((row) => row.workload === workload && row.system === system);
 }
 
-/** Computes all ratios, each from two measurements of the same round. */
-export function ratiosOf(rows: readonly Row[]): Ratio[] {
-  const ratios: Ratio[] = [];
-  const workloads = new Set(rows.map(({ workload }) => workload));
-  for (const workload of workloads) {
-    for (const system of BASES) {
-      for (const other of SYSTEMS) {
-        if (other === system) continue;
-        for (const metric of METRICS) {
-          const ours = byRound(rowOf(rows, workload, system), metric);
-          const theirs = byRound(rowOf(rows, workload, other), metric);
-          const values = pairRatios(ours, theirs);
-          if (values.length === 0) continue;
-          ratios.push({
-            workload,
-            system,
-            other,
-            metric,
-            rounds: values.length,
-            spread: roundedSpread(spread(values)),
-          });
-        }
-      }
-    }
-  }
-  return ratios;
-}
-
-/** Returns the ratio between two systems, if both were measured. */
-export function ratioOf(
-  ratios: readonly Ratio[],
-  wanted: Pick<Ratio, "workload" | "system" | "other" | "metric">,
-): Ratio | undefined {
-  return ratios.find((ratio) =>
-    ratio.workload === wanted.workload && ratio.system === wanted.system &&
-    ratio.other === wanted.other && ratio.metric === wanted.metric
-  );
-}
-
-function byRound(row: Row | undefined, metric: Metric): Map<number, number> {
-  const values = new Map<number, number>();
-  for (const [round, value] of row?.[metric].entries() ?? []) {
-    // Rounds that weren't measured are holes in the array.
-    if (value !== null && value !== undefined) values.set(round, value);
-  }
-  return values;
-}
-
-function roundedSpread({ min, median, max }: Spread): Spread {
-  const of = (value: number) => Number(value.toPrecision(3));
-  return { min: of(min), median: of(median), max: of(max) };
-}
-
-/** Rounds to four significant digits, more than the accuracy of any measurement. */
-function rounded(value: number | undefined): number | null {
-  if (value === undefined || !Number.isFinite(value)) return null;
-  return Number(value.toPrecision(4));
+/** A table with a row for each workload and a column for each system. */
+function bySystem(rows: readonly Row[], cell: (row: Row) => string) {
+  const systems = Object.entries(TITLES)
+    .filter(([name]) => rows.some(({ system }) => system === name));
+  const workloads = Map.groupBy(rows, ({ workload }) => workload);
+  return Array.from(workloads, ([workload, own]) => {
+    const cells = systems.map(([name, title]) => {
+      const row = own.find(({ system }) => system === name);
+      return [title, row === undefined ? "-" : cell(row)];
+    });
+    return { Workload: workload, ...Object.fromEntries(cells) };
+  });
 }

@@ -5,30 +5,25 @@
  * @module
  */
 
-/** Each store with each way to call it, in the order of tables and charts. */
-export const SYSTEMS = [
-  "dkv",
-  "dkv-unary",
-  "etcd",
-  "etcd-txn",
-  "redis",
-  "redis-wait",
-] as const;
+import { outcomeOf } from "../tests/harness/outcome.ts";
+import { missingProgram, type Program } from "../tests/harness/programs.ts";
 
-export type SystemName = typeof SYSTEMS[number];
-
-/** The names in tables and charts. */
-export const TITLES: Readonly<Record<SystemName, string>> = {
+/** Each store with each way to call it, and its name in tables and charts, in their order. */
+export const TITLES = {
   "dkv": "dkv, client library",
   "dkv-unary": "dkv, unary calls",
   "etcd": "etcd, unary calls",
   "etcd-txn": "etcd, 64 puts a transaction",
   "redis": "Redis, no WAIT",
   "redis-wait": "Redis, WAIT 1",
+  "dkv-tls": "dkv, TLS",
+  "dkv-user": "dkv, TLS and a user",
+  "dkv-shards": "dkv, shards",
+  "other": "other checkout",
+  "other-shards": "other checkout, shards",
 };
 
-/** Called with the key of each change that a watch delivers. */
-export type OnChange = (key: string) => void;
+export type SystemName = keyof typeof TITLES;
 
 /**
  * A client of a running system. If a method is missing, the workloads that need it are skipped.
@@ -36,22 +31,24 @@ export type OnChange = (key: string) => void;
 export interface System {
   readonly name: SystemName;
   /** Finds the leader. Called before each measurement. */
-  prepare?(): Promise<void>;
+  prepare?(): Promise<unknown>;
+  /** Costs little more than a call, so it shows the speed of the machine and of grpc-js. */
+  status?(): Promise<unknown>;
   /** README.md describes when each system acknowledges a put. */
-  put?(key: string, value: Uint8Array): Promise<unknown>;
+  put(key: string, value: Uint8Array): Promise<unknown>;
   /** Linearizable, except in Redis. */
   get?(key: string): Promise<unknown>;
   /** Reads from any node. The value may be stale. */
   getSerializable?(key: string): Promise<unknown>;
   /** Reads a key and replaces the value that was read. Retries until no other write intervened. */
   update?(key: string, value: Uint8Array): Promise<unknown>;
-  /** Reads all keys with a prefix, and their values. Returns the number of keys. */
-  list?(prefix: string): Promise<number>;
+  /** Reads all keys with a prefix, and their values. Returns an item for each key. */
+  list?(prefix: string): Promise<unknown[]>;
   /** Opens `count` watches on a prefix. Each of them calls `onChange` for every change. */
   watch?(
     prefix: string,
-    options: { count: number; onChange: OnChange },
-  ): Promise<AsyncDisposable>;
+    options: { count: number; onChange: (key: string) => void },
+  ): Promise<AsyncDisposable | Disposable>;
 }
 
 /** The running processes of a system, and its clients. */
@@ -59,22 +56,31 @@ export interface Deployment extends AsyncDisposable {
   /** Such as `etcd 3.4.23`. */
   readonly version: string;
   readonly systems: readonly System[];
-  /** The client that stores many keys fastest. */
-  readonly bulk: System;
+  /** For each database, the client that stores many keys fastest. */
+  readonly bulk: readonly System[];
   readonly pids: readonly number[];
 }
 
 /** Nodes that serve etcd's API. */
 export interface EtcdApi extends Deployment {
-  /** Returns the address and the process of the current leader. */
-  leader(): Promise<{ readonly address: string; readonly pid: number }>;
+  readonly addresses: readonly string[];
+  /** Returns the position of the current leader in `addresses` and `pids`. */
+  findLeader(): Promise<number>;
 }
 
-/** Returns the exclusive end of the range of all keys with a prefix, for etcd and dkv. */
-export function prefixEnd(prefix: string): Uint8Array {
-  const end = new TextEncoder().encode(prefix);
-  const last = end.length - 1;
-  // The benchmark's prefixes end in "/", so incrementing the last byte can't overflow.
-  end[last] = (end[last] ?? 0) + 1;
-  return end;
+/** Makes the result of `start` own what `start` puts on the stack. Disposes of that if `start` fails. */
+export async function deploy<T>(
+  start: (stack: AsyncDisposableStack) => Promise<T>,
+): Promise<T & AsyncDisposable> {
+  await using stack = new AsyncDisposableStack();
+  const started = await start(stack);
+  const owned = stack.move();
+  return { ...started, [Symbol.asyncDispose]: () => owned.disposeAsync() };
+}
+
+/** Such as `etcd 3.4.23`. Null if the program isn't installed. */
+export async function versionOf(command: Program): Promise<string | null> {
+  if (missingProgram(command) !== null) return null;
+  const { stdout } = await outcomeOf(["--version"], { command });
+  return `${command} ${stdout.match(/\d+\.[\d.]+/)}`;
 }

@@ -5,34 +5,24 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import type { Client } from "../client/client.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { connectClient, exitCodeOf, type Invocation } from "./invocation.ts";
 import { formatCount, note, oneLine, StopSignals, table } from "./terminal.ts";
+import { closedLoop, type Sample } from "./load.ts";
 
 const CLIENTS = 64;
 const CLIENTS_MAX = 10_000;
 const SECONDS = 3;
 const SECONDS_MAX = 3600;
 const VALUE_BYTES = 100;
-/** Each concurrent caller reads the keys that it has written before. */
+/** Few, so that the gets read keys that the puts have written. */
 const KEYS_PER_CLIENT = 16;
-/** Each bucket of a histogram is wider than the previous one by this factor. */
-const BUCKET_GROWTH = 1.05;
-const LATENCY_MS_MIN = 0.01;
 
 /** The result for one kind of operation. */
-interface Measurement {
-  readonly operation: string;
-  readonly count: number;
-  readonly failed: number;
-  readonly perSecond: number;
-  readonly p50Ms: number;
-  readonly p99Ms: number;
-  readonly maxMs: number;
-}
+type Measurement = Sample & { operation: string; failed: number };
 
 /** `dkv bench`: uses keys under a random prefix and deletes them at the end. */
 export async function bench(invocation: Invocation): Promise<number> {
@@ -44,28 +34,37 @@ export async function bench(invocation: Invocation): Promise<number> {
   const valueBytes = args.number("value-bytes", {
     max: LIMITS.valueBytesMax,
   }) ?? VALUE_BYTES;
-  const pattern = crypto.getRandomValues(
-    new Uint8Array(Math.min(valueBytes, 64)),
-  );
+  const pattern = crypto.getRandomValues(new Uint8Array(64));
   using stop = new StopSignals();
   await using client = await connectClient(args, { stop });
   const prefix = `bench/${crypto.randomUUID()}/`;
-  const load = new Load({
-    client,
-    prefix,
-    clients,
-    value: repeated(pattern, valueBytes),
-  });
+  const value = Buffer.alloc(valueBytes, pattern);
+  const load = {
+    inFlight: clients,
+    forMs: 1000 * seconds,
+    signal: stop.abortSignal,
+  };
   try {
     const rows: Measurement[] = [];
-    for (const operation of ["put", "get"] as const) {
-      rows.push(
-        await load.run(operation, { seconds, signal: stop.abortSignal }),
-      );
+    let error: DkvError | undefined;
+    for (const operation of ["put", "get"]) {
+      let failed = 0;
+      const sample = await closedLoop((n) => {
+        const key = `${prefix}${n % (clients * KEYS_PER_CLIENT)}`;
+        const call = operation === "put"
+          ? client.put(key, value)
+          : client.get(key);
+        return call.catch((thrown) => {
+          if (!(thrown instanceof DkvError)) throw thrown;
+          failed++;
+          error ??= thrown;
+          return false;
+        });
+      }, load);
+      rows.push({ operation, count: sample.count, failed, ...rounded(sample) });
     }
     if (stop.received !== null) return exitCodeOf(stop.received);
     await report(invocation, rows);
-    const [error] = load.errors;
     if (error !== undefined) {
       note(`dkv: ${oneLine(error.message)} (${error.code})`);
     }
@@ -87,106 +86,14 @@ function secondsOf(args: Arguments): number {
   );
 }
 
-function repeated(bytes: Uint8Array, length: number): Uint8Array {
-  const value = new Uint8Array(length);
-  for (let at = 0; at < length; at += bytes.length) {
-    value.set(bytes.subarray(0, length - at), at);
-  }
-  return value;
-}
-
-/** Runs operations from several concurrent callers, each with one operation at a time. */
-class Load {
-  /** The first ten errors. */
-  readonly errors: DkvError[] = [];
-  readonly #client: Client;
-  readonly #prefix: string;
-  readonly #clients: number;
-  readonly #value: Uint8Array;
-
-  constructor(
-    fields: {
-      client: Client;
-      prefix: string;
-      clients: number;
-      value: Uint8Array;
-    },
-  ) {
-    this.#client = fields.client;
-    this.#prefix = fields.prefix;
-    this.#clients = fields.clients;
-    this.#value = fields.value;
-  }
-
-  async run(
-    operation: "put" | "get",
-    { seconds, signal }: { seconds: number; signal: AbortSignal },
-  ): Promise<Measurement> {
-    const histogram = new Histogram();
-    const startMs = performance.now();
-    const endMs = startMs + 1000 * seconds;
-    let failed = 0;
-    const caller = async (id: number) => {
-      for (let at = 0; !signal.aborted; at++) {
-        const beganMs = performance.now();
-        if (beganMs >= endMs) return;
-        const key = `${this.#prefix}${id}/${at % KEYS_PER_CLIENT}`;
-        try {
-          if (operation === "put") await this.#client.put(key, this.#value);
-          else await this.#client.get(key);
-          histogram.add(performance.now() - beganMs);
-        } catch (error) {
-          if (!(error instanceof DkvError)) throw error;
-          failed++;
-          if (this.errors.length < 10) this.errors.push(error);
-        }
-      }
-    };
-    await Promise.all(
-      Array.from({ length: this.#clients }, (_, id) => caller(id)),
-    );
-    const elapsedMs = performance.now() - startMs;
-    return {
-      operation,
-      count: histogram.count,
-      failed,
-      perSecond: Math.round(1000 * histogram.count / elapsedMs),
-      p50Ms: rounded(histogram.quantile(0.5)),
-      p99Ms: rounded(histogram.quantile(0.99)),
-      maxMs: rounded(histogram.max),
-    };
-  }
-}
-
-function rounded(ms: number): number {
-  return Number(ms.toPrecision(3));
-}
-
-/** Counts latencies in buckets, each 5% wider than the previous one, in constant memory. */
-export class Histogram {
-  count = 0;
-  max = 0;
-  readonly #buckets: number[] = [];
-
-  add(ms: number): void {
-    this.count++;
-    this.max = Math.max(this.max, ms);
-    const at = Math.floor(
-      Math.log(Math.max(1, ms / LATENCY_MS_MIN)) / Math.log(BUCKET_GROWTH),
-    );
-    this.#buckets[at] = (this.#buckets[at] ?? 0) + 1;
-  }
-
-  /** The latency that the given share of operations did not exceed, accurate to 5%; 0 if empty. */
-  quantile(share: number): number {
-    let left = Math.ceil(share * this.count);
-    for (const [at, count = 0] of this.#buckets.entries()) {
-      left -= count;
-      if (left > 0) continue;
-      return Math.min(this.max, LATENCY_MS_MIN * BUCKET_GROWTH ** (at + 1));
-    }
-    return this.max;
-  }
+function rounded({ perSecond, p50Ms, p99Ms, maxMs }: Sample) {
+  const round = (ms: number) => Number(ms.toPrecision(3));
+  return {
+    perSecond: Math.round(perSecond),
+    p50Ms: round(p50Ms),
+    p99Ms: round(p99Ms),
+    maxMs: round(maxMs),
+  };
 }
 
 async function report(

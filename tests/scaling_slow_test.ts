@@ -77,7 +77,7 @@ clusterTest(
 );
 
 needs(CLUSTER_NEEDS, "scaling: the task measures the rates", async () => {
-  const args = "task measure:shards -- rate --seconds 0.2 --rounds 1";
+  const args = "task bench shards --parts rate --seconds 0.2 --rounds 1";
   const { stdout: out } = await outcomeOf(args.split(" "));
   assertMatch(
     out,

@@ -86,6 +86,8 @@ export interface Status {
   readonly compactRevision: number;
   readonly stateHash: string;
   readonly keys: number;
+  readonly diskBytes: number;
+  readonly version: string;
   readonly writeRefusal: string;
   readonly notReady: string;
   readonly certificateWarning: string;

@@ -1,21 +1,90 @@
 /**
- * Measures the resident memory of another process. A separate `deno` process reads `/proc`, because
- * tests have no permission to.
+ * Measures the CPU time and memory of other processes. Works on Linux only. A separate `deno`
+ * process reads `/proc`, because tests and benchmarks have no permission to.
  *
  * @module
  */
 
-/** In bytes. Null on systems without `/proc`. */
-export async function memoryOf(pid: number): Promise<number | null> {
-  const { stdout, success } = await new Deno.Command("deno", {
-    args: [
-      "eval",
-      `console.log(Deno.readTextFileSync("/proc/${pid}/status"))`,
-    ],
-    stderr: "null",
-  }).output();
-  if (!success) return null;
-  const [, kib] = /VmRSS:\s+(\d+) kB/.exec(new TextDecoder().decode(stdout)) ??
-    [];
-  return kib === undefined ? null : Number(kib) * 1024;
+import { outcomeOf } from "./outcome.ts";
+
+/** Prints `ticks KiB` for each process that exists. */
+const SAMPLER = `
+for (const pid of Deno.args) {
+  try {
+    const stat = Deno.readTextFileSync("/proc/" + pid + "/stat");
+    const fields = stat.slice(stat.lastIndexOf(")") + 2).split(" ");
+    const status = Deno.readTextFileSync("/proc/" + pid + "/status");
+    const kib = /VmRSS:\\s+(\\d+) kB/.exec(status)?.[1];
+    console.log(Number(fields[11]) + Number(fields[12]) + " " + kib);
+  } catch {}
+}
+`;
+
+/** The unit of CPU time in `/proc`: 1 / USER_HZ, which is 10 ms on all common platforms. */
+const TICK_MS = 10;
+const SAMPLE_MS = 2000;
+
+/** The resources that a process uses. */
+export interface Usage {
+  /** CPU time since the process started. */
+  readonly cpuMs: number;
+  /** Resident memory. */
+  readonly rssBytes: number;
+}
+
+/** Processes that have exited are missing in the result; all are missing without `/proc`. */
+export async function usageOf(pids: readonly number[]): Promise<Usage[]> {
+  const args = ["eval", "--quiet", "--no-config", SAMPLER, ...pids.map(String)];
+  const lines = (await outcomeOf(args)).stdout.matchAll(/^(\d+) (\d+)$/gm);
+  return Array.from(lines, ([, ticks, kib]) => ({
+    cpuMs: Number(ticks) * TICK_MS,
+    rssBytes: Number(kib) * 1024,
+  }));
+}
+
+/** The highest resident memory of the processes, in bytes. Null without `/proc`. */
+export async function memoryOf(...pids: number[]): Promise<number | null> {
+  const sizes = (await usageOf(pids)).map(({ rssBytes }) => rssBytes);
+  return sizes.length === 0 ? null : Math.max(...sizes);
+}
+
+/** Measures the CPU time that the processes use together while `run` runs; NaN without `/proc`. */
+export async function cpuMsDuring<T>(
+  pids: readonly number[],
+  run: () => Promise<T>,
+) {
+  const total = async () => {
+    const all = await usageOf(pids);
+    return pids.reduce((sum, _, at) => sum + (all[at]?.cpuMs ?? NaN), 0);
+  };
+  const before = await total();
+  const startMs = performance.now();
+  const result = await run();
+  const cpuMs = await total() - before;
+  return { result, cpuMs, elapsedMs: performance.now() - startMs };
+}
+
+/** Tracks the highest resident memory of any process. */
+export class Memory implements AsyncDisposable {
+  /** Null without `/proc`. */
+  highestMib: number | null = null;
+  readonly #timer: ReturnType<typeof setInterval>;
+  #sampling: Promise<void> | null = null;
+
+  /** @param pids Returns the processes to measure. */
+  constructor(pids: () => readonly number[]) {
+    this.#timer = setInterval(() => {
+      this.#sampling ??= memoryOf(...pids()).then((bytes) => {
+        this.#sampling = null;
+        if (bytes === null) return;
+        const mib = Math.round(bytes / 2 ** 20);
+        this.highestMib = Math.max(this.highestMib ?? 0, mib);
+      });
+    }, SAMPLE_MS);
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    clearInterval(this.#timer);
+    await this.#sampling;
+  }
 }

@@ -8,7 +8,7 @@ import { CLUSTER_NEEDS, needs } from "./needs.ts";
 
 /**
  * On Debian, all but h2spec (github.com/summerwind/h2spec) are in the packages etcd-server, etcd-client,
- * nghttp2-client and prometheus.
+ * nghttp2-client, prometheus and redis-server.
  */
 export type Program =
   | "etcd"
@@ -18,6 +18,7 @@ export type Program =
   | "nghttp"
   | "openssl"
   | "promtool"
+  | "redis-server"
   /** Python with the library grpcio. `.ci/run` makes it from Debian's package of this name. */
   | "python3-grpcio";
 

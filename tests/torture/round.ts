@@ -21,7 +21,7 @@ import { ClientProcesses } from "./client_processes.ts";
 import { checkRecords, type CheckResult } from "./checker.ts";
 import { Databases, DEFAULT } from "./databases.ts";
 import { databaseOf, keyspaceOf } from "./keyspaces.ts";
-import { Memory } from "./memory.ts";
+import { Memory } from "../harness/memory.ts";
 import {
   type Deck,
   type FaultKind,

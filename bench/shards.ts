@@ -1,35 +1,54 @@
 /**
- * `deno task measure:shards`: measures the figures in docs/scaling.md. CPU time, memory and syncs come
- * from the metrics of the nodes.
- *
- *     deno task measure:shards -- rate --seconds 5 --rounds 7
+ * Measures the figures in docs/scaling.md. CPU time, memory and syncs come from the metrics of the nodes.
  *
  * @module
  */
 
-import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../../cli/launch.ts";
-import { type Client, connect } from "../../client/client.ts";
-import { delay } from "../../client/endpoints.ts";
-import { addNode } from "../torture/new_nodes.ts";
-import { TestCluster } from "./cluster.ts";
-import { loops, shown, VALUE } from "./workload.ts";
+import { setTimeout as delay } from "node:timers/promises";
+import { closedLoop } from "../cli/load.ts";
+import type { Client } from "../client/client.ts";
+import {
+  TestCluster,
+  type TestClusterOptions,
+} from "../tests/harness/cluster.ts";
+import { addNode } from "../tests/torture/new_nodes.ts";
+import { connectTo, SHARDS } from "./dkv.ts";
+import type { Benchmark } from "./options.ts";
+import { spreadText, sum } from "./report.ts";
+import { fill, VALUE } from "./workloads.ts";
 
-const SHARDS = 64;
-const TIMEOUT_MS = 60_000;
-/** Until new groups sleep, and V8 has collected the garbage of their start. */
+const KEYS = 10_000;
+/** Until new groups quiesce, and V8 has collected the garbage of their start. */
 const SETTLE_MS = 30_000;
 const IDLE_MS = 30_000;
 const GROWTH_MS = 180_000;
 const GROWTH_STEP_MS = 15_000;
 
-const options = parseArgs([...taskArgs(Deno.args)], {
-  string: ["seconds", "rounds"],
-});
-const measureMs = 1000 * Number(options.seconds ?? 5);
-/** Until the leaders of a new database are where they should be, and its code is optimized. */
-const warmMs = 5 * measureMs;
-const rounds = Number(options.rounds ?? 7);
+interface Context {
+  start(options?: TestClusterOptions): Promise<TestCluster>;
+  readonly measureMs: number;
+  /** Until the leaders of a new database are where they should be, and its code is optimized. */
+  readonly warmMs: number;
+  readonly rounds: number;
+}
+
+export const shards: Benchmark = {
+  usage: `what shards cost, and how load spreads to new nodes
+  --parts A,B      idle,rate,cost,growth (all; up to five minutes each)
+  --seconds S      duration of each measurement (5)
+  --rounds N       number of rounds (7)`,
+  async run(options, cleanup) {
+    const measureMs = 1000 * options.number("seconds", 5);
+    const rounds = options.number("rounds", 7);
+    for (const part of options.select("parts", [idle, rate, cost, growth])) {
+      console.log(`${part.name}:`);
+      await cleanup.within((inner) => {
+        const start = (more = {}) => inner.own(() => TestCluster.start(more));
+        return part({ start, measureMs, warmMs: 5 * measureMs, rounds });
+      });
+    }
+  },
+};
 
 /** What a node has used. */
 interface Usage {
@@ -66,10 +85,6 @@ async function usageDuring(
   }));
 }
 
-function sum(values: readonly number[]): number {
-  return values.reduce((total, one) => total + one, 0);
-}
-
 /** Creates the database `events`, and connects to it. */
 async function sharded(cluster: TestCluster, shards: number): Promise<Client> {
   await using admin = await connectTo(cluster, "default");
@@ -77,21 +92,17 @@ async function sharded(cluster: TestCluster, shards: number): Promise<Client> {
   return await connectTo(cluster, "events");
 }
 
-function connectTo(cluster: TestCluster, database: string): Promise<Client> {
-  return connect(cluster.addresses, { database, timeoutMs: TIMEOUT_MS });
-}
-
 /** Each key is its own shard key. */
 async function puts(
   cluster: TestCluster,
   { kv, inFlight, forMs }: { kv: Client; inFlight: number; forMs: number },
 ) {
-  const run = (key: string) => kv.put(key.replace("/", "-"), VALUE);
+  const run = (n: number) => kv.put(`key-${n % KEYS}`, VALUE);
   let count = 0;
   let seconds = 0;
   const nodes = await usageDuring(cluster, async () => {
     const startMs = performance.now();
-    count = (await loops({ name: "put", inFlight, run }, forMs)).length;
+    count = (await closedLoop(run, { inFlight, forMs })).count;
     seconds = (performance.now() - startMs) / 1000;
   });
   const cpuMs = nodes.map(({ cpuMs }) => cpuMs);
@@ -107,16 +118,15 @@ async function puts(
 type Puts = Awaited<ReturnType<typeof puts>>;
 
 /** Two idle clusters at the same time, one of them with shards that have been used. */
-async function idle(): Promise<void> {
-  await using one = await TestCluster.start();
-  await using many = await TestCluster.start();
+async function idle({ start }: Context) {
+  const one = await start();
+  const many = await start();
   const clients = [connectTo(one, "default"), sharded(many, SHARDS)];
   for (await using kv of await Promise.all(clients)) {
-    const keys = Array.from({ length: 1000 }, (_, at) => String(at));
-    await Promise.all(keys.map((key) => kv.put(key, VALUE)));
+    await fill(1000, (n) => kv.put(String(n), VALUE));
   }
-  await delay(SETTLE_MS, undefined);
-  const wait = () => delay(IDLE_MS, undefined);
+  await delay(SETTLE_MS);
+  const wait = () => delay(IDLE_MS);
   const usages = await Promise.all(
     [one, many].map((cluster) => usageDuring(cluster, wait)),
   );
@@ -124,18 +134,18 @@ async function idle(): Promise<void> {
     const percent = nodes.map(({ cpuMs }) => 100 * cpuMs / IDLE_MS);
     const megabytes = nodes.map(({ memoryBytes }) => memoryBytes / 1e6);
     console.log(
-      `  ${at * SHARDS} shards: ${shown(percent, 2)} % of a core, ` +
-        `${shown(megabytes, 0)} MB per node`,
+      `  ${at * SHARDS} shards: ${spreadText(percent)} % of a core, ` +
+        `${spreadText(megabytes)} MB per node`,
     );
   }
 }
 
 /** `default` on one cluster and shards on another take turns; each ratio is from one round. */
-async function rate(): Promise<void> {
+async function rate({ start, measureMs, warmMs, rounds }: Context) {
   // Otherwise, only the single group would have enough revisions to delete old ones.
   const settings = { historyRevisionsMax: 1_000_000_000 };
-  await using one = await TestCluster.start({ settings });
-  await using many = await TestCluster.start({ settings });
+  const one = await start({ settings });
+  const many = await start({ settings });
   await using single = await connectTo(one, "default");
   await using events = await sharded(many, SHARDS);
   const both = async (inFlight: number, forMs: number) =>
@@ -152,9 +162,9 @@ async function rate(): Promise<void> {
       const name of ["perSecond", "syncsPerSecond", "cpuUsPerPut"] as const
     ) {
       const columns = [
-        shown(pairs.map(([a]) => a[name]), 0),
-        shown(pairs.map(([, b]) => b[name]), 0),
-        shown(pairs.map(([a, b]) => b[name] / a[name]), 2),
+        spreadText(pairs.map(([a]) => a[name])),
+        spreadText(pairs.map(([, b]) => b[name])),
+        spreadText(pairs.map(([a, b]) => b[name] / a[name])),
       ];
       console.log(`    ${name}: ${columns.join("; ")}`);
     }
@@ -162,24 +172,26 @@ async function rate(): Promise<void> {
 }
 
 /** CPU time per put while nodes, shards and load grow together, so that batches keep their size. */
-async function cost(): Promise<void> {
+async function cost({ start, measureMs, warmMs, rounds }: Context) {
   for (const nodes of [3, 6, 9]) {
-    await using cluster = await TestCluster.start({ nodes });
+    const cluster = await start({ nodes });
     const shards = 8 * nodes;
-    await using kv = await sharded(cluster, shards);
+    const kv = await sharded(cluster, shards);
     const load = { kv, inFlight: 64 * shards };
     await puts(cluster, { ...load, forMs: warmMs * nodes / 3 });
     const us: number[] = [];
     while (us.length < rounds) {
       us.push((await puts(cluster, { ...load, forMs: measureMs })).cpuUsPerPut);
     }
-    console.log(`  ${nodes} nodes, ${shards} shards: ${shown(us, 1)} µs`);
+    console.log(`  ${nodes} nodes, ${shards} shards: ${spreadText(us)} µs`);
+    await kv.close();
+    await cluster.stopAll(0);
   }
 }
 
 /** Six busy nodes become nine. Times count from when the last one has joined. */
-async function growth(): Promise<void> {
-  await using cluster = await TestCluster.start({ nodes: 6, spares: 3 });
+async function growth({ start }: Context) {
+  const cluster = await start({ nodes: 6, spares: 3 });
   const step = async (kv: Client, label: () => string) => {
     const load = { kv, inFlight: 1024, forMs: GROWTH_STEP_MS };
     const { perSecond, cpuUsPerPut, shares } = await puts(cluster, load);
@@ -201,11 +213,3 @@ async function growth(): Promise<void> {
     await step(kv, () => `${Math.round(elapsedMs() / 1000)} s`);
   }
 }
-
-const parts = [idle, rate, cost, growth]
-  .filter(({ name }) => options._.length === 0 || options._.includes(name));
-for (const part of parts) {
-  console.log(`${part.name}, up to five minutes with the default options:`);
-  await part();
-}
-Deno.exit(parts.length === 0 ? 2 : 0);

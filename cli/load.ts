@@ -1,0 +1,136 @@
+/**
+ * The load generator of `dkv bench`, the demo, the benchmarks and the tests. In a closed loop, each
+ * response triggers the next operation. In an open loop, operations start at a fixed rate.
+ *
+ * After a failure, both start no more operations, wait for those in flight, so that these can't disturb
+ * the next measurement, and throw the first error.
+ *
+ * @module
+ */
+
+import { setTimeout as delay } from "node:timers/promises";
+
+/** Each bucket of a histogram is wider than the previous one by this factor. */
+const BUCKET_GROWTH = 1.01;
+const LATENCY_MS_MIN = 0.01;
+/** The maximum number of operations in flight in an open loop; it bounds the client's memory. */
+const OUTSTANDING_MAX = 20_000;
+
+/** The result of one measurement. */
+export interface Sample {
+  readonly count: number;
+  readonly perSecond: number;
+  readonly p50Ms: number;
+  readonly p99Ms: number;
+  readonly maxMs: number;
+}
+
+/** Counts latencies in constant memory. */
+export class Histogram {
+  count = 0;
+  max = 0;
+  readonly #buckets: number[] = [];
+  readonly #startMs = performance.now();
+
+  add(ms: number): void {
+    this.count++;
+    this.max = Math.max(this.max, ms);
+    const at = Math.floor(
+      Math.log(Math.max(1, ms / LATENCY_MS_MIN)) / Math.log(BUCKET_GROWTH),
+    );
+    this.#buckets[at] = (this.#buckets[at] ?? 0) + 1;
+  }
+
+  /** The latency that the given share of operations did not exceed, accurate to 1%; 0 if empty. */
+  quantile(share: number): number {
+    let left = Math.ceil(share * this.count);
+    for (const [at, count = 0] of this.#buckets.entries()) {
+      left -= count;
+      if (left > 0) continue;
+      return Math.min(this.max, LATENCY_MS_MIN * BUCKET_GROWTH ** (at + 1));
+    }
+    return this.max;
+  }
+
+  /** @param elapsedMs Default: the time since the histogram was created. */
+  sample(elapsedMs = performance.now() - this.#startMs): Sample {
+    return {
+      count: this.count,
+      perSecond: elapsedMs > 0 ? 1000 * this.count / elapsedMs : 0,
+      p50Ms: this.quantile(0.5),
+      p99Ms: this.quantile(0.99),
+      maxMs: this.max,
+    };
+  }
+}
+
+/** A closed loop ends after `forMs`, after `count` operations or with `signal`, whichever is first. */
+export interface LoopOptions {
+  readonly inFlight: number;
+  readonly forMs?: number;
+  readonly count?: number;
+  readonly signal?: AbortSignal;
+}
+
+/**
+ * Runs `inFlight` callers, each with one operation at a time.
+ *
+ * @param issue Gets the numbers of the operation and of its caller, both from 0. If it resolves with
+ * `false`, the sample leaves the operation out.
+ */
+export async function closedLoop(
+  issue: (n: number, caller: number) => Promise<unknown>,
+  { inFlight, forMs = Infinity, count = Infinity, signal }: LoopOptions,
+): Promise<Sample> {
+  const histogram = new Histogram();
+  const endMs = performance.now() + forMs;
+  const errors: unknown[] = [];
+  let next = 0;
+  const loop = async (caller: number) => {
+    let now = performance.now();
+    while (now < endMs && next < count && errors.length === 0) {
+      if (signal?.aborted) return;
+      const startMs = now;
+      const result = await issue(next++, caller);
+      now = performance.now();
+      if (result !== false) histogram.add(now - startMs);
+    }
+  };
+  await Promise.all(Array.from(
+    { length: inFlight },
+    (_, caller) => loop(caller).catch((error) => errors.push(error)),
+  ));
+  if (errors.length > 0) throw errors[0];
+  return histogram.sample();
+}
+
+/**
+ * Starts operations at a fixed rate, for `forMs` or until `signal`. Latency counts from the time an
+ * operation was due, so that a stall shows in every operation it delays. Timers add up to a millisecond.
+ */
+export async function openLoop(
+  issue: (n: number) => Promise<unknown>,
+  options: { perSecond: number } & Pick<LoopOptions, "forMs" | "signal">,
+): Promise<Sample> {
+  const { perSecond, forMs = Infinity, signal } = options;
+  const histogram = new Histogram();
+  const startMs = performance.now();
+  const count = Math.max(1, Math.floor(forMs * perSecond / 1000));
+  const errors: unknown[] = [];
+  let outstanding = 0;
+  for (let n = 0; n < count && errors.length === 0 && !signal?.aborted; n++) {
+    const dueMs = startMs + 1000 * n / perSecond;
+    while (performance.now() < dueMs || outstanding >= OUTSTANDING_MAX) {
+      // With shorter timers, the client would take CPU time from the nodes.
+      await delay(Math.max(1, dueMs - performance.now()));
+    }
+    outstanding++;
+    issue(n).then(
+      () => histogram.add(performance.now() - dueMs),
+      (error) => errors.push(error),
+    ).finally(() => outstanding--);
+  }
+  while (outstanding > 0) await delay(1);
+  if (errors.length > 0) throw errors[0];
+  return histogram.sample();
+}
