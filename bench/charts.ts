@@ -15,6 +15,7 @@ const VEGA_LITE = "npm:vega-lite@6.5.0";
 
 /** Most are from the palette of Okabe and Ito, which color-blind people can distinguish. */
 const COLORS = ["#0072b2", "#56b4e9", "#d55e00", "#e69f00", "#009e73", "#999"];
+const LABEL = { text: { field: "text" } };
 
 /** The title, the metric and the workloads of each panel. */
 const PANELS = [
@@ -78,11 +79,10 @@ export async function comparisonChart({ conditions, rows }: Results) {
       x: { field: "value", type: "quantitative", axis: null },
       y: { field: "workload", sort: null, title: null },
       yOffset: system,
-      text: { field: "text" },
     };
     const layer = [
       { mark: "bar", encoding: { color: { ...system, title: null } } },
-      { mark: { type: "text", align: "left", dx: 4 } },
+      { mark: { type: "text", align: "left", dx: 4 }, encoding: LABEL },
     ];
     return { title, width: 320, data: { values }, encoding, layer };
   }).filter(({ data }) => data.values.length > 0);
@@ -113,7 +113,7 @@ export async function growthCharts({ conditions, tables }: Growth) {
     const scale = { type: "symlog", zero: false, nice: false, padding: 30 };
     const type = "quantitative";
     files[file] = await draw({
-      title: { text: title, subtitle: conditions },
+      title: { text: title, subtitle: conditions.split("; ") },
       width: 640,
       data: { values },
       encoding: {
@@ -123,10 +123,7 @@ export async function growthCharts({ conditions, tables }: Growth) {
       },
       layer: [
         { mark: { type: "line", point: true } },
-        {
-          mark: { type: "text", dy: -10 },
-          encoding: { text: { field: "text" } },
-        },
+        { mark: { type: "text", dy: -10 }, encoding: LABEL },
       ],
     });
   }
@@ -137,8 +134,8 @@ async function draw(chart: object): Promise<string> {
   const { parse, View } = await import(VEGA);
   const { compile } = await import(VEGA_LITE);
   const config = {
-    range: { category: COLORS },
-    legend: { orient: "top" },
+    range: { category: COLORS, ordinal: COLORS },
+    legend: { orient: "top", labelLimit: 0 },
     title: { anchor: "start" },
     view: { stroke: null },
   };

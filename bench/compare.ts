@@ -48,7 +48,7 @@ const STORES: readonly Store[] = [
 
 export const compare: Benchmark = {
   usage:
-    `dkv next to etcd and Redis, where installed (default; about 14 minutes)
+    `dkv next to etcd and Redis, where installed (default; about 15 minutes)
   --against DIR    next to another checkout instead (about 3 minutes)
   --seconds S      duration of each measurement (1.25)
   --rounds N       number of rounds (5; 7 with --against)
