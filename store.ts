@@ -5,10 +5,10 @@
  *
  * @module
  */
-import type { Applied, AppliedEntry, AppliedResult } from "./store/applied.ts";
-import { KeyLoader } from "./store/key_loader.ts";
+import { type ErrorResult, errorResult, type Result } from "./store/result.ts";
 import {
   type Command,
+  type CommandBatch,
   type DeleteOperation,
   type Key,
   type KeyRange,
@@ -18,28 +18,39 @@ import {
   type StoredEntry,
 } from "./store/command.ts";
 import {
-  type Administration,
-  changeCatalogue,
-  changeUsers,
-} from "./store/administration.ts";
-import { type Access, refusalOf } from "./store/authorization.ts";
-import type { Caller } from "./store/caller.ts";
+  type DatabaseUsers,
+  type UserDirectory,
+  type UserLimits,
+  type UserRow,
+  Users,
+} from "./store/users.ts";
+import type { UserChange } from "./store/user_change.ts";
+import type { CatalogueChange } from "./store/catalogue_change.ts";
 import {
   Catalogue,
   type CatalogueLimits,
   type CatalogueReader,
   type CatalogueRow,
   DEFAULT,
+  unknownDatabase,
 } from "./store/catalogue.ts";
-import { compactionError } from "./store/compaction.ts";
-import { Digest } from "./store/digest.ts";
+import {
+  type HistoryOptions,
+  type HistoryPage,
+  type ListOptions,
+  type ListPage,
+  Mvcc,
+  type WatchEvent,
+} from "./store/mvcc.ts";
+import { KeyLoader } from "./store/key_loader.ts";
+import { type Access, refusalOf } from "./store/authorization.ts";
+import type { Caller } from "./store/caller.ts";
+import { Digest, RecentHashes } from "./store/digest.ts";
 import { assert, unreachable } from "./base/errors.ts";
 import type { KeyRecord } from "./store/key_index.ts";
 import { type LeaseRow, Leases, unknownLease } from "./store/leases.ts";
 import { applyAtomicWrite } from "./store/denokv_atomic_write_apply.ts";
 import type { RangeRead } from "./store/range_read.ts";
-import { RecentHashes } from "./store/recent_hashes.ts";
-import { type ErrorResult, errorResult, type Result } from "./store/result.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
 import {
   type LogPosition,
@@ -53,21 +64,6 @@ import {
   responseTooLarge,
   type TransactionStore,
 } from "./store/transaction_apply.ts";
-import {
-  type DatabaseUsers,
-  type UserDirectory,
-  type UserLimits,
-  type UserRow,
-  Users,
-} from "./store/users.ts";
-import {
-  type HistoryOptions,
-  type HistoryPage,
-  type ListOptions,
-  type ListPage,
-  Mvcc,
-  type WatchEvent,
-} from "./store/mvcc.ts";
 
 export type {
   CatalogueRow,
@@ -81,7 +77,6 @@ export type {
   WatchEvent,
 };
 export type { OperationResult, Result } from "./store/result.ts";
-export type { Applied, AppliedEntry, AppliedResult };
 export { EMPTY_STATE } from "./store/rows.ts";
 export type { Rows, StoreState } from "./store/rows.ts";
 
@@ -96,6 +91,28 @@ export interface StoreLimits
   readonly valueBytesMax: number;
   /** Maximum size of the entries in the result of one command. */
   readonly responseBytesMax: number;
+}
+
+/** A decoded log entry; `batch` is null for an empty or a configuration entry. */
+export interface AppliedEntry {
+  readonly index: number;
+  readonly term: number;
+  readonly batch: CommandBatch | null;
+}
+
+/** The result of one command, with the `origin` and `id` of its command. */
+export interface AppliedResult {
+  readonly origin: number;
+  readonly id: number;
+  readonly result: Result;
+}
+
+/** The effects of one log entry. */
+export interface Applied {
+  /** One per command, in order. */
+  readonly results: readonly AppliedResult[];
+  /** All changes, in order. Pass them to `Watchers.publish` before the next `apply`. */
+  readonly events: readonly WatchEvent[];
 }
 
 export interface LeaseInfo {
@@ -574,11 +591,6 @@ export class Store {
     return this.#leases.next?.deadlineMs ?? null;
   }
 
-  /** True if a lease expires by log time `timeMs`. It ends only when an entry is applied. */
-  hasDueLeases(timeMs: number): boolean {
-    return (this.nextLeaseDeadlineMs ?? Infinity) <= timeMs;
-  }
-
   /** Removes compacted rows from the disk. Returns true if there are more to remove. */
   removeCompacted(rowsMax: number): boolean {
     return this.#mvcc.removeCompacted(rowsMax);
@@ -588,4 +600,77 @@ export class Store {
   assertInvariants(): void {
     this.#mvcc.assertInvariants();
   }
+}
+
+/** Users and databases depend on each other: permissions are for databases that exist, and end with them. */
+interface Administration {
+  readonly users: Users;
+  readonly catalogue: Catalogue;
+}
+
+function changeUsers(
+  change: UserChange,
+  { users, catalogue }: Administration,
+): Result {
+  const { database } = change.type === "grantPermission"
+    ? change.permission
+    : change.type === "addUser" ||
+        change.type === "addTokenUser" && change.isInCatalogue
+    ? change
+    : {};
+  const isKnown = database === undefined ||
+    catalogue.database(database) !== null;
+  return isKnown ? users.apply(change) : unknownDatabase(database);
+}
+
+function changeCatalogue(
+  change: CatalogueChange,
+  { users, catalogue }: Administration,
+): Result {
+  const result = catalogue.apply(change);
+  if (change.type === "deleteDatabase" && result.type === "done") {
+    users.databaseDeleted(change.name);
+  }
+  return result;
+}
+
+/**
+ * Leaves enough revisions for later changes. Some encodings double revisions, so the store can't go
+ * beyond 2^52.
+ */
+const RAISED_REVISION_MAX = 2 ** 50;
+
+/** The error if the store can't be compacted to this revision, otherwise null. */
+function compactionError(
+  { revision, raise = false }: Request & { type: "compact" },
+  { revision: current, compactRevision }: {
+    readonly revision: number;
+    readonly compactRevision: number;
+  },
+): ErrorResult | null {
+  if (!Number.isSafeInteger(revision) || revision <= 0) {
+    return errorResult(
+      "REVISION_INVALID",
+      `Revision is not a positive integer: ${revision}`,
+    );
+  }
+  if (raise && revision > RAISED_REVISION_MAX) {
+    return errorResult(
+      "REVISION_INVALID",
+      `Revision is too high: ${revision}`,
+    );
+  }
+  if (revision > current && !raise) {
+    return errorResult(
+      "REVISION_FUTURE",
+      `Cannot compact to revision ${revision}: the store is at revision ${current}`,
+    );
+  }
+  if (revision <= compactRevision) {
+    return errorResult(
+      "REVISION_COMPACTED",
+      `Cannot compact to revision ${revision}: already compacted to revision ${compactRevision}`,
+    );
+  }
+  return null;
 }

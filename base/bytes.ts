@@ -1,8 +1,10 @@
 /**
- * Joins pieces of binary data.
+ * Joins and converts binary data.
  *
  * @module
  */
+
+import { Buffer } from "node:buffer";
 
 /** A message in pieces, because joining a large one would take long and double its memory. */
 export type Pieces = readonly Uint8Array[];
@@ -20,4 +22,9 @@ export function joinBytes(parts: Pieces): Uint8Array {
     at += part.length;
   }
   return all;
+}
+
+/** The same bytes as a `Buffer`, which the types of grpc-js require, without a copy. */
+export function toBuffer(bytes: Uint8Array): Buffer {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

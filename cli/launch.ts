@@ -14,7 +14,7 @@
 import { isIpAddress } from "../base/address.ts";
 import { type Address, type Config, nodeOf } from "../base/config.ts";
 import { assert, DkvError } from "../base/errors.ts";
-import { parentDirectory } from "../base/sync_directory.ts";
+import { parentDirectory } from "../base/files.ts";
 import { certificatesBeside } from "./node_certificates.ts";
 import { NODE_V8_FLAGS, NODE_VARIABLES } from "./node_flags.ts";
 import { programOf, readableFolders } from "./installation.ts";

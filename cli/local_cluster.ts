@@ -14,7 +14,7 @@
 import { joinHostPort } from "../base/host_port.ts";
 import { type Config, type NodeConfig, readConfig } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { writeJson } from "../base/json_file.ts";
+import { writeJson } from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
 
 /** A node as the configuration file lists it. */

@@ -9,7 +9,7 @@
  * @module
  */
 
-import { parentDirectory } from "../base/sync_directory.ts";
+import { parentDirectory } from "../base/files.ts";
 
 /** Null if the node has none, and so no TLS. */
 export function certificatesBeside(dataDir: string, id: string): string | null {

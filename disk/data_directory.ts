@@ -13,11 +13,15 @@
  */
 
 import { type DkvError, hasCode } from "../base/errors.ts";
-import { damaged, readJson, writeJson } from "../base/json_file.ts";
+import {
+  damaged,
+  isNoSpace,
+  readJson,
+  syncDirectory,
+  writeJson,
+} from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
-import { isNoSpace } from "../base/no_space.ts";
-import { syncDirectory } from "../base/sync_directory.ts";
 import type { MemberId } from "../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../store/catalogue.ts";
 import { CheckpointThread } from "./checkpointer.ts";

@@ -5,7 +5,7 @@
  */
 
 import { statfsSync } from "node:fs";
-import { isNoSpace } from "../base/no_space.ts";
+import { isNoSpace } from "../base/files.ts";
 
 /** More than SQLite writes at a time. */
 const PROBE_BYTES = 128 * 1024;

@@ -25,7 +25,7 @@ import {
   decodeConfiguration,
   encodeConfiguration,
 } from "../replicate/entry_codec.ts";
-import { toBuffer } from "../base/buffer.ts";
+import { toBuffer } from "../base/bytes.ts";
 import type { Segment } from "./journal_segments.ts";
 import { unreachable } from "../base/errors.ts";
 import type { Entry, HardState, Index } from "../replicate/message.ts";

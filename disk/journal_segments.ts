@@ -6,8 +6,7 @@
  */
 
 import { assert, DkvError } from "../base/errors.ts";
-import { isNoSpace } from "../base/no_space.ts";
-import { parentDirectory, syncDirectory } from "../base/sync_directory.ts";
+import { isNoSpace, parentDirectory, syncDirectory } from "../base/files.ts";
 
 /** One file of a journal. */
 export interface Segment {

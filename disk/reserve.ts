@@ -8,7 +8,7 @@
  * @module
  */
 
-import { isNoSpace } from "../base/no_space.ts";
+import { isNoSpace } from "../base/files.ts";
 import { fileBytes } from "./free_space.ts";
 
 const ZEROS = new Uint8Array(1024 * 1024);

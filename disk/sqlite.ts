@@ -27,7 +27,7 @@ import {
 } from "./row_codec.ts";
 import { assert, type DkvError, hasCode } from "../base/errors.ts";
 import { VersionTable } from "./version_table.ts";
-import { parentDirectory, syncDirectory } from "../base/sync_directory.ts";
+import { parentDirectory, syncDirectory } from "../base/files.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 import type { CatalogueRow } from "../store/catalogue.ts";
 import type { LeaseRow } from "../store/leases.ts";

@@ -9,8 +9,7 @@
 
 import { BYTES_PER_STEP, KEYS_PER_STEP } from "../store/range_read.ts";
 import type { Steps } from "../base/scheduler.ts";
-import type { Pieces } from "../base/bytes.ts";
-import { toBuffer } from "../base/buffer.ts";
+import { type Pieces, toBuffer } from "../base/bytes.ts";
 import type * as grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
 import { Reader, Writer } from "../base/protobuf.ts";

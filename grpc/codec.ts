@@ -9,7 +9,7 @@
  * @module
  */
 
-import { toBuffer } from "../base/buffer.ts";
+import { toBuffer } from "../base/bytes.ts";
 import type { Buffer } from "node:buffer";
 import { DkvError } from "../base/errors.ts";
 import { Reader, Writer } from "../base/protobuf.ts";

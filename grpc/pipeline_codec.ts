@@ -17,8 +17,7 @@
 import type { Buffer } from "node:buffer";
 import type { Key, PutOperation, StoredEntry } from "../store/command.ts";
 import type { WireHeader } from "./handler.ts";
-import { toBuffer } from "../base/buffer.ts";
-import { joinBytes } from "../base/bytes.ts";
+import { joinBytes, toBuffer } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   type fromDelete,

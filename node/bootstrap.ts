@@ -7,7 +7,7 @@
 
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
-import { toBuffer } from "../base/buffer.ts";
+import { toBuffer } from "../base/bytes.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import {

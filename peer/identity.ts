@@ -28,8 +28,7 @@ import { createHash } from "node:crypto";
 import { randomHex } from "../base/random.ts";
 import { fingerprint } from "../base/config.ts";
 import { DkvError, isErrorCode } from "../base/errors.ts";
-import { isNoSpace } from "../base/no_space.ts";
-import { damaged, readJson, writeJson } from "../base/json_file.ts";
+import { damaged, isNoSpace, readJson, writeJson } from "../base/files.ts";
 import type { MemberId } from "../replicate/message.ts";
 
 const FORMAT = 1;

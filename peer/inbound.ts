@@ -5,7 +5,7 @@
  * @module
  */
 
-import { toBuffer } from "../base/buffer.ts";
+import { toBuffer } from "../base/bytes.ts";
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import { assert, DkvError, unreachable } from "../base/errors.ts";

@@ -15,7 +15,7 @@
  * @module
  */
 
-import { toBuffer } from "../base/buffer.ts";
+import { toBuffer } from "../base/bytes.ts";
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { Message } from "../replicate/message.ts";

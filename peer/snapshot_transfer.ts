@@ -17,7 +17,7 @@
  * @module
  */
 
-import { toBuffer } from "../base/buffer.ts";
+import { toBuffer } from "../base/bytes.ts";
 import { createHash } from "node:crypto";
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";

@@ -1,6 +1,6 @@
 /**
  * The inputs and effects of the Raft core (`replicate.ts`). The group performs the effects strictly
- * in order. One turn of the group:
+ * in order. One Ready cycle of the group:
  *
  * ```text
  *   step(input) … step(input) step(flush)   persist: write to the journal; send: send right away
@@ -107,7 +107,7 @@ export type Input =
   }
   | {
     /**
-     * Ends the inputs of a turn and sends the messages they require. A follower that needs no
+     * Ends the inputs of a Ready cycle and sends the messages they require. A follower that needs no
      * entries gets a message just for a new commit index only up to `announceCommit`. Later commit
      * indexes are sent along with the next entries, or by a later flush.
      */

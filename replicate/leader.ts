@@ -3,8 +3,8 @@
  * leadership transfer. `replicate.ts` creates a {@linkcode Leader} when it wins an election and
  * drops it when it steps down, so no state survives from one term to the next.
  *
- * Handlers only record what must be sent. {@linkcode Leader.flush} sends it at the end of a turn,
- * so that each follower gets one message for everything that happened in the turn.
+ * Handlers only record what must be sent. {@linkcode Leader.flush} sends it at the end of a Ready cycle,
+ * so that each follower gets one message for everything that happened in the Ready cycle.
  *
  * @module
  */
@@ -150,7 +150,7 @@ export class Leader {
     }
   }
 
-  /** Sends what became due in this turn. */
+  /** Sends what became due in this Ready cycle. */
   flush({ announceCommit }: { announceCommit: Index }): void {
     if (this.#reads.begin()) this.#isHeartbeatDue = true;
     for (const [id, follower] of this.#followers) {

@@ -3,7 +3,7 @@
  *
  * The leader notes its commit index when a read arrives. The read is ready as soon as a majority
  * has confirmed, in a heartbeat round that began later, that this replica still leads. All reads of
- * one turn share a round:
+ * one Ready cycle share a round:
  *
  * ```text
  *   add a, add b | flush: round 7 -> heartbeats | add c | flush: round 8 -> heartbeats

@@ -4,11 +4,10 @@
  * @module
  */
 
-import type { Pieces } from "../base/bytes.ts";
+import { type Pieces, toBuffer } from "../base/bytes.ts";
 import type { Cancel } from "../base/clock.ts";
 import type { Step } from "../base/scheduler.ts";
 import type { OutputBudgets } from "../base/resources.ts";
-import { toBuffer } from "../base/buffer.ts";
 import * as grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";

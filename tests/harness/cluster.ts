@@ -20,7 +20,7 @@ import type { TlsOptions } from "../../client/operation.ts";
 import type { KeyPair } from "../../tls/issuer.ts";
 import { assert } from "@std/assert";
 import { readConfig, type Settings } from "../../base/config.ts";
-import { parentDirectory } from "../../base/sync_directory.ts";
+import { parentDirectory } from "../../base/files.ts";
 import {
   ClusterLauncher,
   type Exit,

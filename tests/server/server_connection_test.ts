@@ -7,7 +7,7 @@ import type { Socket } from "node:net";
 import type * as grpc from "@grpc/grpc-js";
 import { Scheduler } from "../../base/scheduler.ts";
 import { NodeResources } from "../../base/resources.ts";
-import { toBuffer } from "../../base/buffer.ts";
+import { toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { BatchClock, CallStatistics } from "../../server/call_statistics.ts";

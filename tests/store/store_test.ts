@@ -736,10 +736,7 @@ Deno.test("store: leases expire by log time, in the order of their deadlines", (
   );
   test.timeMs = 9;
   assertEquals(test.apply().events, []);
-  assertEquals([test.store.hasDueLeases(9), test.store.hasDueLeases(10)], [
-    false,
-    true,
-  ]);
+  assertEquals(test.store.nextLeaseDeadlineMs, 10);
   test.timeMs = 25;
   test.reload();
   const { events } = test.apply(put("z"));

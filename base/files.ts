@@ -1,11 +1,10 @@
 /**
- * Small JSON files in the data directory, which a crash can't damage.
+ * Changes files in the data directory so that a crash can't damage them.
  *
  * @module
  */
 
 import { DkvError } from "./errors.ts";
-import { parentDirectory, syncDirectory } from "./sync_directory.ts";
 
 /**
  * The contents of a file; undefined if it doesn't exist.
@@ -59,4 +58,26 @@ export function damaged(
     `${path} is damaged: ${how}. Move the data directory away and start the node again`,
     options,
   );
+}
+
+/**
+ * Makes created, renamed and removed files durable. Syncing a file only syncs its contents: its
+ * name belongs to the directory.
+ */
+export function syncDirectory(directory: string): void {
+  using file = Deno.openSync(directory);
+  file.syncSync();
+}
+
+/** The directory that contains a file. */
+export function parentDirectory(path: string): string {
+  const slash = path.lastIndexOf("/");
+  return slash < 0 ? "." : path.slice(0, slash) || "/";
+}
+
+/** Recognizes a full disk: ENOSPC or EDQUOT. Deno has no error class for them. */
+export function isNoSpace(error: unknown): boolean {
+  const { code, message } = error as { code?: string; message?: string };
+  return code === "ENOSPC" || code === "EDQUOT" ||
+    /os error (28|122)/.test(message ?? "");
 }
