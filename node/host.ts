@@ -5,6 +5,7 @@
  * @module
  */
 
+import { parseHostPort } from "../base/host_port.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import { type Config, type NodeConfig, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
@@ -210,7 +211,8 @@ export class NodeHost<N extends Network = Network> {
         ? nodeOf(config, own).address
         : this.addressOf(nodeId);
       if (isInvited(host) || address === undefined) return [];
-      const machine = address.slice(0, address.lastIndexOf(":"));
+      const parsed = parseHostPort(address);
+      const machine = typeof parsed === "string" ? address : parsed.host;
       const zone = config.nodes.find(({ id }) => id === nodeId)?.zone ?? null;
       return [{ host, machine, zone }];
     });

@@ -1,5 +1,7 @@
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { isAddress, isLoopback, isSameAddress } from "../../base/address.ts";
+import { DkvError, startNode } from "../../mod.ts";
+import { needs, NODE_NEEDS, tempDir } from "../harness/needs.ts";
 
 Deno.test("address: a name is not loopback because it looks like a loopback address", () => {
   const remote = [
@@ -28,3 +30,14 @@ Deno.test("address: spellings of one address are the same", () => {
   assert(!isSameAddress("host:1", "host:2"));
   assert(!isSameAddress("", "host:2"));
 });
+
+needs(
+  NODE_NEEDS,
+  "address: a node with a name like a loopback address needs certificates",
+  async () => {
+    await using dir = await tempDir();
+    const nodes = [{ id: "a", address: "127.kv.test:50051" }];
+    const start = () => startNode({ id: "a", nodes, directory: dir.path });
+    await assertRejects(start, DkvError, "insecure");
+  },
+);
