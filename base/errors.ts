@@ -236,17 +236,26 @@ export class OutcomeUnknownError extends DkvError {
   /** The name of the class. */
   override name = "OutcomeUnknownError";
 
-  /** Creates an error from the last failure. */
-  constructor(cause: unknown) {
+  /** Creates an error from the last failure, and from what is known about the write. */
+  constructor(
+    cause: unknown,
+    known = "The write may or may not have been applied",
+  ) {
     const reason = cause instanceof Error ? cause.message : String(cause);
-    const text = `The write may or may not have been applied: ${reason}`;
-    super("OUTCOME_UNKNOWN", text, { cause });
+    super("OUTCOME_UNKNOWN", `${known}: ${reason}`, { cause });
   }
 }
 
 /** True if this is a {@linkcode DkvError} with the code. */
 export function hasCode(error: unknown, code: ErrorCode): error is DkvError {
   return error instanceof DkvError && error.code === code;
+}
+
+/** Awaits a step after a change, whose error must not have `noEffect`. `known` says what was changed. */
+export function afterChange<T>(step: Promise<T>, known: string): Promise<T> {
+  return step.catch((cause) =>
+    Promise.reject(new OutcomeUnknownError(cause, known))
+  );
 }
 
 /** True if the text is an error code that this version of dkv knows. */

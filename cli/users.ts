@@ -16,6 +16,7 @@ import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
 import { readPassword } from "./password.ts";
 import { note, printable, table } from "./terminal.ts";
+import { afterChange } from "../base/errors.ts";
 
 interface UserCommand {
   readonly users: Users;
@@ -58,10 +59,16 @@ const USER_ACTIONS: Readonly<Record<string, Action>> = {
         : await readPassword(`New password of ${name}: `);
       if (role !== undefined) await checkRole(users, role);
       await users.add(name, password, database);
-      if (role !== undefined) await users.grantRole(name, role);
+      if (role !== undefined) {
+        await afterChange(
+          users.grantRole(name, role),
+          `User ${name} was added, but may lack the role ${role}`,
+        );
+      }
     }
-    const { isAuthEnabled } = await users.list(name);
-    if (!isAuthEnabled) {
+    // Only for a hint: the command has succeeded.
+    const listed = await users.list(name).catch(() => null);
+    if (listed?.isAuthEnabled === false) {
       note(
         "dkv: Users and roles have no effect yet. Enable them with: dkv auth enable",
       );

@@ -88,6 +88,13 @@ const TTL_MS = 10_000;
 /** Ends an attempt that doesn't wait for other candidates. */
 class TakenError extends Error {}
 
+/** The error of a candidate that failed to leave the queue, and delays others until its lease expires. */
+class StillQueuedError extends DkvError {
+  override get noEffect(): boolean {
+    return false;
+  }
+}
+
 /** One candidate in the queue. */
 export class Candidate {
   readonly key: string;
@@ -147,6 +154,7 @@ export class Candidate {
         waits: true,
       });
     } catch (error) {
+      if (error instanceof StillQueuedError && !signal?.aborted) throw error;
       // Not OutcomeUnknownError: if the put took effect, the key is deleted with its lease.
       throw either.aborted ? either.reason : error;
     } finally {
@@ -207,7 +215,11 @@ export class Candidate {
       await candidate.#first(signal, waits);
       return candidate;
     } catch (error) {
-      await revokeAfter(error, lease);
+      const hasLeft = await revokeAfter(error, lease);
+      const cause = AbortSignal.any([signal, lease.signal]).reason ?? error;
+      if (!hasLeft && cause instanceof DkvError) {
+        throw new StillQueuedError(cause.code, cause.message, { cause });
+      }
       // Here, too, the outcome of the put doesn't matter once the lease is lost.
       throw lease.signal.aborted && !signal.aborted
         ? lease.signal.reason
@@ -395,14 +407,15 @@ const REVOKE_MS = 1000;
 
 /**
  * Revokes the lease of a candidate that failed with `error`. If that fails as well, the lease
- * expires on its own, so the caller only reports the first error.
+ * expires on its own, so the caller only reports the first error. Returns false in that case.
  */
-async function revokeAfter(error: unknown, lease: Lease): Promise<void> {
+async function revokeAfter(error: unknown, lease: Lease): Promise<boolean> {
   try {
     await lease.revoke({ timeoutMs: REVOKE_MS });
+    // A closed client revokes nothing.
+    return !hasCode(lease.signal.reason, "CANCELLED");
   } catch (second) {
-    if (!(second instanceof DkvError)) {
-      throw new AggregateError([error, second]);
-    }
+    if (second instanceof DkvError) return false;
+    throw new AggregateError([error, second]);
   }
 }

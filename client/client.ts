@@ -282,7 +282,7 @@ export class Client extends Keyspace implements AsyncDisposable {
    * ```
    *
    * @throws {DkvError} MEMBERSHIP_REFUSED if the node isn't a voter of the cluster;
-   * DEADLINE_EXCEEDED if the leadership didn't move in time.
+   * OUTCOME_UNKNOWN if the leadership didn't move in time, but still may.
    */
   async transferLeadership(
     nodeId = "",
@@ -290,10 +290,11 @@ export class Client extends Keyspace implements AsyncDisposable {
   ): Promise<string> {
     checkArgument("nodeId", { kind: "text", value: nodeId });
     const request = MESSAGES.encode("TransferLeadershipRequest", { nodeId });
-    const response = await this.#endpoints.call(
-      { method: "Cluster/TransferLeadership", request },
-      this.#callOptions(options),
-    );
+    const response = await this.request("Cluster/TransferLeadership", {
+      ...options,
+      request,
+      write: true,
+    });
     return decodeResponse<{ leader: string }>(
       "TransferLeadershipResponse",
       response,

@@ -14,6 +14,7 @@ import {
 import { encodeCount } from "./encode.ts";
 import { Endpoints, type RetryOptions } from "./endpoints.ts";
 import type { CallOptions } from "./operation.ts";
+import { afterChange } from "../base/errors.ts";
 
 /** What the clients of a database may use together. A limit that is absent or 0 doesn't apply. */
 export interface Quota {
@@ -147,7 +148,10 @@ export class Databases {
     const parts = shards === undefined
       ? [name]
       : Array.from({ length: shards }, (_, shard) => `${name}#${shard}`);
-    await Promise.all(parts.map((part) => this.#awaitLeader(part, retry)));
+    await afterChange(
+      Promise.all(parts.map((part) => this.#awaitLeader(part, retry))),
+      `Database ${name} was created, but does not serve requests yet`,
+    );
   }
 
   /**
@@ -176,7 +180,7 @@ export class Databases {
     checkArgument("name", { kind: "text", value: name });
     checkOptions(quota, QUOTA_OPTIONS);
     const change = changeOf({ setQuota: { name, quota } });
-    await this.#endpoints.call(change, this.#retryOptions(options));
+    await this.#endpoints.write(change, this.#retryOptions(options));
   }
 
   /**
@@ -190,7 +194,7 @@ export class Databases {
   ): Promise<void> {
     checkArgument("node", { kind: "text", value: node });
     const change = changeOf({ drain: { node, isDraining } });
-    await this.#endpoints.call(change, this.#retryOptions(options));
+    await this.#endpoints.write(change, this.#retryOptions(options));
   }
 
   /** Reads from a new database or shard, which only succeeds when it has a leader. */

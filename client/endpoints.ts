@@ -305,7 +305,7 @@ export class Endpoints {
     { method, request, alreadyDone }: {
       method: Method;
       request: Uint8Array;
-      alreadyDone: DkvError["code"];
+      alreadyDone?: DkvError["code"];
     },
     options: RetryOptions,
   ): Promise<void> {
@@ -318,7 +318,9 @@ export class Endpoints {
           signal: options.signal,
         });
       } catch (error) {
-        if (!maybeApplied || !hasCode(error, alreadyDone)) throw error;
+        if (!(maybeApplied && alreadyDone && hasCode(error, alreadyDone))) {
+          throw error;
+        }
       }
     }, { ...options, write: true });
   }

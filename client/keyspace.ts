@@ -71,6 +71,7 @@ import type {
   TransactResult,
 } from "./result.ts";
 import { type Watch, WATCH_OPTIONS, type WatchOptions } from "./watch.ts";
+import { afterChange } from "../base/errors.ts";
 
 /** The operations on keys. A {@linkcode Client} has them for the whole store. */
 export class Keyspace {
@@ -364,6 +365,7 @@ export class Keyspace {
    * ```
    *
    * @throws {DkvError} VALUE_TOO_LARGE if the new value would be too large.
+   * @throws {OutcomeUnknownError} if the value may have been changed.
    */
   async append(
     key: Key,
@@ -701,7 +703,10 @@ export class Keyspace {
     const { revision, results: [result] } = await atomic.commit(options);
     if (result?.type === "modify") return result;
     // The store has forgotten the result (see TransactResult.results), but not the value.
-    const entry = await this.get(key, { ...options, revision });
+    const entry = await afterChange(
+      this.get(key, { ...options, revision }),
+      `The write was applied in revision ${revision}, but its result could not be read`,
+    );
     const { version = 0, value = new Uint8Array(0) } = entry ?? {};
     return { revision, version, value, previous: null };
   }

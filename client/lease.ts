@@ -286,8 +286,11 @@ export class Leases {
         });
         return decodeKeepAlive(response);
       },
-      this.#retryOptions(options),
-    );
+      { ...this.#retryOptions(options), write: true },
+    ).catch((error) => {
+      // Once the lease has ended, it doesn't matter whether an earlier attempt renewed it.
+      throw hasCode(error?.cause, "LEASE_NOT_FOUND") ? error.cause : error;
+    });
   }
 
   async timeToLive(

@@ -88,8 +88,8 @@ const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 500;
 
 /**
- * With these errors, the operation itself is at fault. An earlier attempt was then refused as well, so it
- * certainly had no effect.
+ * If a node refuses an operation with these errors, the operation itself is at fault. An earlier attempt
+ * was then refused as well, so it certainly had no effect.
  */
 const INVALID_CODES: readonly ErrorCode[] = [
   "KEY_EMPTY",
@@ -370,6 +370,7 @@ export class Pipeline {
     { pending, error }: { pending: PendingOperation; error: DkvError },
   ): void {
     if (shouldAvoidNode(error)) this.#retire(stream, error);
+    if (INVALID_CODES.includes(error.code)) pending.maybeApplied = false;
     if (!isTransient(error)) return this.#fail(pending, error);
     this.#retryLater(pending, error);
   }
@@ -460,7 +461,7 @@ export class Pipeline {
   /** Rejects an operation: with OUTCOME_UNKNOWN if it is a write that may have taken effect. */
   #fail(pending: PendingOperation, error: DkvError): void {
     const sent = pending.sequence > 0 && this.#mayTakeEffect(pending);
-    const unknown = sent && !INVALID_CODES.includes(error.code) &&
+    const unknown = sent &&
       !(error instanceof OutcomeUnknownError);
     this.#settle(pending).resolve(
       rejected(unknown ? new OutcomeUnknownError(error) : error),

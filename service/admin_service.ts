@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { afterChange, DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import {
@@ -284,7 +284,10 @@ export class AdminService {
       const isRefused = error instanceof DkvError &&
         error.code === "MEMBERSHIP_REFUSED";
       if (isNew && isRefused) {
-        await drain(false);
+        await afterChange(
+          drain(false),
+          `${nodeId} was not removed, but may still be draining`,
+        );
       }
       throw error;
     }

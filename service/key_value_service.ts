@@ -729,8 +729,8 @@ export class KeyValueService {
     };
     if (await this.#waitFor(hasMoved, options)) return this.leader;
     throw new DkvError(
-      "DEADLINE_EXCEEDED",
-      "Leadership was not transferred before the deadline",
+      "OUTCOME_UNKNOWN",
+      "Leadership was not transferred before the deadline, but may still be",
     );
   }
 }

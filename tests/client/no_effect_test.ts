@@ -1,0 +1,104 @@
+/** `noEffect` of methods that make several calls or attempts, with a fake node that fails a later one. */
+
+import type * as Grpc from "@grpc/grpc-js";
+import { assertEquals, assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { type Client, connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
+import { needs, NODE_NEEDS } from "../harness/needs.ts";
+
+/** A message, or the gRPC status of a call that breaks. Later calls are refused. */
+type Response = object | number;
+type Case = [(kv: Client) => Promise<unknown>, ...Response[]];
+
+const UNAVAILABLE = 14;
+const RESOURCE_EXHAUSTED = 8;
+const REFUSAL = "PERMISSION_DENIED";
+/** What the retry of an applied transaction gets if the store hasn't kept its results. */
+const APPLIED = {
+  results: [{ id: 1, transact: { revision: 2, succeeded: true } }],
+};
+
+const CASES: Record<string, Case> = {
+  append: [(kv) => kv.append("a", "b"), APPLIED],
+  increment: [(kv) => kv.increment("a"), APPLIED],
+  min: [(kv) => kv.min("a", 1), APPLIED],
+  max: [(kv) => kv.max("a", 1), APPLIED],
+  lock: [(kv) => kv.lock("a"), {}, APPLIED],
+  tryLock: [(kv) => kv.tryLock("a"), {}, {}, APPLIED],
+  campaign: [(kv) => kv.election("a").campaign("b"), {}, APPLIED],
+  grant: [(kv) => kv.grant({ ttlMs: 5000 }), UNAVAILABLE],
+  keepAlive: [(kv) => kv.keepAlive(1n), UNAVAILABLE],
+  revoke: [(kv) => kv.revoke(1n), UNAVAILABLE],
+  compact: [(kv) => kv.compact(1), UNAVAILABLE],
+  transferLeadership: [(kv) => kv.transferLeadership(), UNAVAILABLE],
+  "databases.create": [(kv) => kv.databases.create("a"), {}],
+  "databases.delete": [(kv) => kv.databases.delete("a"), UNAVAILABLE],
+  "databases.setQuota": [(kv) => kv.databases.setQuota("a", {}), UNAVAILABLE],
+  "databases.drain": [(kv) => kv.databases.drain("a"), UNAVAILABLE],
+  "users.add": [(kv) => new Users(kv).add("ann", "secret"), UNAVAILABLE],
+  "a put whose streams break": [
+    (kv) => kv.put("a", "b", { timeoutMs: 1000 }),
+    ...Array(10_000).fill(RESOURCE_EXHAUSTED),
+  ],
+};
+
+/** The error of a method whose calls get these responses, whichever services they are for. */
+async function errorOf(run: Case[0], responses: Response[]): Promise<DkvError> {
+  const grpc = await import("@grpc/grpc-js");
+  const { loadSync } = await import("@grpc/proto-loader");
+  const path = new URL("../../proto/kvstore.proto", import.meta.url).pathname;
+  const server = new grpc.Server();
+  const metadata = new grpc.Metadata();
+  metadata.set("dkv-code", REFUSAL);
+  const serve = (call: Grpc.ServerDuplexStream<object, object>) => {
+    call.on("end", () => call.end()).on("data", (request) => {
+      if (call.getPath().endsWith("/Status")) {
+        return call.write({ role: "leader", leader: "x" });
+      }
+      const id = request.operations?.[0].id;
+      const next = responses.shift() ??
+        (id && { results: [{ id, error: { code: REFUSAL } }] });
+      if (typeof next === "object") return call.write(next);
+      return call.emit("error", next ? { code: next } : { code: 7, metadata });
+    });
+  };
+  for (const service of Object.values(loadSync(path))) {
+    if ("format" in service) continue;
+    for (
+      const { path, responseSerialize, requestDeserialize } of Object.values(
+        service,
+      )
+    ) {
+      server.register(
+        path,
+        serve,
+        responseSerialize,
+        requestDeserialize,
+        "bidi",
+      );
+    }
+  }
+  const port = await new Promise<number>((resolve, reject) =>
+    server.bindAsync(
+      "127.0.0.1:0",
+      grpc.ServerCredentials.createInsecure(),
+      (error, port) => error ? reject(error) : resolve(port),
+    )
+  );
+  try {
+    await using kv = await connect(`127.0.0.1:${port}`);
+    return await assertRejects(() => run(kv), DkvError);
+  } finally {
+    server.forceShutdown();
+  }
+}
+
+for (const [name, [run, ...responses]] of Object.entries(CASES)) {
+  needs(NODE_NEEDS, `noEffect: ${name}`, async () => {
+    const first = await errorOf(run, []);
+    assertEquals([first.code, first.noEffect], [REFUSAL, true]);
+    const later = await errorOf(run, responses);
+    assertEquals(later.noEffect, false, later.message);
+  }, { sanitizeOps: false, sanitizeResources: false });
+}
