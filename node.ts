@@ -9,7 +9,12 @@ import { ReadQueue } from "./service/read_queue.ts";
 import { NodeResources } from "./base/resources.ts";
 import { SYSTEM_CLOCK } from "./base/clock.ts";
 import { Scheduler } from "./base/scheduler.ts";
-import { type Config, foundersOf, isLocal, nodeOf } from "./base/config.ts";
+import {
+  type Config,
+  initialMembersOf,
+  isLocal,
+  nodeOf,
+} from "./base/config.ts";
 import { AssertionError, DkvError } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
@@ -70,7 +75,7 @@ export interface NodeOptions {
   /** The folder with the certificate of this node; null for connections without TLS. */
   certificates?: string | null;
   /**
-   * Found a new cluster without these nodes, which are down. If one of them has data of this cluster,
+   * Bootstrap a new cluster without these nodes, which are down. If one of them has data of this cluster,
    * that data is lost.
    */
   without?: readonly string[];
@@ -144,7 +149,7 @@ export class Node {
     this.#identity = openIdentity({
       directory,
       cluster: config.cluster,
-      founders: foundersOf(config),
+      founders: initialMembersOf(config),
       nodeId: id,
     });
     this.#known = new KnownMembers(directory);
@@ -349,10 +354,10 @@ export class Node {
     const { directory } = this.#options;
     let identity = this.#identity;
     if (!isMember(identity)) {
-      const isFounder = decision.type === "found";
-      // Saved before the first vote: so a founder that loses its disk is recognized.
-      if (isFounder) this.#known.found(decision.founders);
-      identity = becomeMember(directory, { identity, isFounder });
+      const isInitialMember = decision.type === "bootstrap";
+      // Saved before the first vote: so an initial member that loses its disk is recognized.
+      if (isInitialMember) this.#known.bootstrap(decision.founders);
+      identity = becomeMember(directory, { identity, isInitialMember });
       this.#identity = identity;
       this.#bootstrap.announce();
       this.#member = this.#open(identity as MemberIdentity);
@@ -364,7 +369,7 @@ export class Node {
   #logEntry(decision: FinalDecision): void {
     const { config, directory, id, logger } = this.#options;
     if (decision.type !== "join") {
-      const text = "founding the cluster with the other nodes";
+      const text = "bootstrapping the cluster with the other nodes";
       if (config.nodes.length > 1) logger.info(text);
     } else if (decision.replaces) {
       logger.warn(
@@ -564,12 +569,12 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
     const text = `The configuration file has no node ${unknown}`;
     throw new DkvError("CONFIG_INVALID", text);
   }
-  const founders = foundersOf(config);
-  const missing = founders.filter((id) => absent.includes(id));
-  if (2 * missing.length < founders.length) return;
+  const initial = initialMembersOf(config);
+  const missing = initial.filter((id) => absent.includes(id));
+  if (2 * missing.length < initial.length) return;
   throw new DkvError(
     "CONFIG_INVALID",
-    `Cannot found a cluster without ${missing.length} of its ${founders.length} founders: a majority ` +
+    `Cannot bootstrap a cluster without ${missing.length} of its ${initial.length} initial members: a majority ` +
       "must be running",
   );
 }

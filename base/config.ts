@@ -319,13 +319,13 @@ export function nodeOf(config: Config, id: string): NodeConfig {
   refuse(config.path, `nodes: no node has the id ${show(id)}, only ${known}`);
 }
 
-/** The nodes that found a new cluster, and are its first voters. The others join it. */
-export function foundersOf({ nodes }: Pick<Config, "nodes">): string[] {
+/** The nodes that bootstrap a new cluster, and are its first voters. The others join it. */
+export function initialMembersOf({ nodes }: Pick<Config, "nodes">): string[] {
   return nodes.slice(0, LIMITS.votersMax).map(({ id }) => id);
 }
 
 /**
- * Hashes the name of a cluster and the ids of its founders. Founders compare it when they connect:
+ * Hashes the name of a cluster and the ids of its initial members. Initial members compare it when they connect:
  * if their lists differed, they would count different majorities. Addresses are not included,
  * because nodes can move, and because two nodes may reach a third one at different addresses.
  */

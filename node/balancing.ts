@@ -22,8 +22,11 @@ import {
 } from "../placement/balancer.ts";
 import type { Group } from "../group/group.ts";
 import type { HostedReplica } from "./hosted_replica.ts";
-import type { ClusterState } from "../placement/planned_cluster.ts";
-import type { BalancerGroup, BalancerNode } from "../placement/node_usage.ts";
+import type {
+  BalancerGroup,
+  BalancerNode,
+  ClusterState,
+} from "../placement/planned_cluster.ts";
 import type { NodeLocation } from "../placement/placement.ts";
 import { Redundancy } from "../placement/redundancy.ts";
 import { futureMembersOf } from "../replicate/members.ts";

@@ -164,7 +164,7 @@ export class Bootstrap {
     const { disk, group } = this.#options.member() ?? {};
     if (disk === undefined || group?.core.leader !== null) return null;
     const { founders } = this.#options.known;
-    // A founder that hasn't heard yet that the cluster is founded has lost nothing.
+    // An initial member that hasn't heard yet that the cluster is bootstrapped has lost nothing.
     const empty = [...this.#seen.values()]
       .filter(({ memberId, nodeId, incarnation }) =>
         memberId === "" && founders.get(nodeId) !== incarnation
@@ -173,7 +173,7 @@ export class Bootstrap {
     return lostMajority(disk.configuration.configuration.voters, empty);
   }
 
-  /** Tells the other nodes that this one has founded the cluster, so that they needn't wait. */
+  /** Tells the other nodes that this one has bootstrapped the cluster, so that they needn't wait. */
   announce(): void {
     for (const [nodeId, address] of this.#addresses()) {
       void this.#ask(nodeId, address);
@@ -351,13 +351,13 @@ export class Bootstrap {
       else remembered.catch(() => {}); // The node may have moved.
     }
     const { disk, group } = member() ?? {};
-    const isFounder = known.founders.get(nodeId) === incarnation;
+    const isInitialMember = known.founders.get(nodeId) === incarnation;
     const members = disk === undefined
       ? [...known.founders.keys()]
       : membersOf(disk.configuration.configuration);
-    // A founder only needs the list of founders. There is no leader without it, so it must not wait.
+    // An initial member only needs the list of initial members. There is no leader without it, so it must not wait.
     const mayJoin = nodeId !== "" && asking.memberId === "" &&
-      !(isFounder && members.includes(nodeId));
+      !(isInitialMember && members.includes(nodeId));
     const isLed = group !== undefined && mayJoin &&
       await hasMajority(group, timeoutMs);
     // The leader checks again when it changes the members. Here, the node learns the reason.
@@ -366,7 +366,7 @@ export class Bootstrap {
       : "";
     return {
       hello: { ...withDigest(this.#hello()), clusterId: "" },
-      founders: isFounder ? known.founders : new Map(),
+      founders: isInitialMember ? known.founders : new Map(),
       members,
       learners: disk?.configuration.configuration.learners ?? [],
       configurationIndex: disk?.configuration.index ?? 0,

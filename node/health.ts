@@ -19,6 +19,7 @@ import type { Readiness } from "../base/readiness.ts";
 import type { StateVerdict } from "../group/state_check.ts";
 import type { Redundancy } from "../placement/redundancy.ts";
 import type { Replicas } from "./replicas.ts";
+import { listed } from "./start_decision.ts";
 import { isJoint } from "../replicate/members.ts";
 
 export interface NodeHealthOptions {
@@ -272,7 +273,7 @@ function isSameText(one: string, other: string): boolean {
 /** What a node knows about itself. */
 export interface NodeCondition {
   /**
-   * What keeps the node out of its cluster, such as "waiting for the founders node2 and node3" or
+   * What keeps the node out of its cluster, such as "waiting for the initial members node2 and node3" or
    * "the cluster has rejected this node: …"; null if nothing does.
    */
   readonly obstacle: string | null;
@@ -385,12 +386,4 @@ function behindReason({ appliedIndex, commitIndex }: NodeCondition): string {
   }
   const percent = Math.floor(100 * appliedIndex / commitIndex);
   return `the node is catching up: ${percent} % of the log is applied`;
-}
-
-/** `node1`, `node1 and node2`, `node1, node2 and node3`. */
-function listed(names: readonly string[]): string {
-  const last = names.at(-1) ?? "";
-  return names.length < 2
-    ? last
-    : `${names.slice(0, -1).join(", ")} and ${last}`;
 }

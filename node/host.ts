@@ -473,7 +473,7 @@ export class NodeHost<N extends Network = Network> {
   }
 }
 
-/** The configuration to start with: the founders. A joining node isn't one of the voters. */
+/** The configuration to start with: the initial members. A joining node isn't one of the voters. */
 function bootstrapOf({ founders, memberId }: MemberIdentity): Configuration {
   if (!isRejoined(memberId)) return simpleConfiguration(founders, []);
   const others = founders.filter((id) => id !== nodeOfMember(memberId));

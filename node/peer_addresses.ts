@@ -83,7 +83,7 @@ export class PeerAddresses {
   }
 
   /**
-   * Checks that the address of every member is known. Only for founders: a node that joined later
+   * Checks that the address of every member is known. Only for initial members: a node that joined later
    * may have to learn the addresses from the cluster.
    *
    * @throws {DkvError} IDENTITY_MISMATCH

@@ -10,38 +10,38 @@
  *                    data, but no leader                           waits
  *                    that a group needs the node's former data     waits
  *                    nothing, and not all nodes have responded     waits
- *                    like all other nodes: no data                 founds the cluster with them, or
- *                                                                  waits for it if it is no founder
+ *                    like all other nodes: no data                 bootstraps the cluster with them, or
+ *                                                                  waits for it if it is no initial member
  * ```
  *
  * An empty node can't know whether there was a cluster. Two nodes that have lost their disks are a
- * majority of three, and would found a second, empty cluster. So a cluster is founded only when all
+ * majority of three, and would bootstrap a second, empty cluster. So a cluster is bootstrapped only when all
  * nodes of the configuration file are running and none has data. The first seven of them are its
- * founders. One of these decides which data directories belong to the cluster, and saves their
- * incarnations. The others learn them from it, or from each other. A founder that finds its incarnation
+ * initial members. One of these decides which data directories belong to the cluster, and saves their
+ * incarnations. The others learn them from it, or from each other. An initial member that finds its incarnation
  * in the list is a member from then on; one that finds another incarnation in its place has lost its
- * disk. The nodes that aren't founders join the cluster.
+ * disk. The nodes that aren't initial members join the cluster.
  *
  * @module
  */
 
 import { DkvError } from "../base/errors.ts";
-import { isInvited } from "../peer/identity.ts";
+import { isInvited, nodeOfMember } from "../peer/identity.ts";
 import type { Index, MemberId } from "../replicate/message.ts";
 
-/** The incarnations of the founders' data directories, by node id. Here, only their digests are used. */
-export type Founders = ReadonlyMap<string, string>;
+/** The incarnations of the initial members' data directories, by node id. Here, only their digests are used. */
+export type Incarnations = ReadonlyMap<string, string>;
 
 /** What a node reports to another one that starts. */
 export interface NodeReport {
   readonly nodeId: string;
   readonly incarnation: string;
-  /** Hash of the cluster's name and the founders in its configuration file. */
+  /** Hash of the cluster's name and the initial members in its configuration file. */
   readonly fingerprint: string;
   /** Empty if the node has no data. */
   readonly memberId: MemberId | "";
-  /** Empty unless the data directory of the asking node is one of the founders'. */
-  readonly founders: Founders;
+  /** Empty unless the data directory of the asking node is one of the initial members'. */
+  readonly founders: Incarnations;
   /** The committed members, and the index of their configuration. Empty if the node has no data. */
   readonly members: readonly MemberId[];
   /** Those that don't vote. */
@@ -62,19 +62,19 @@ export interface StartingNode {
   readonly nodeId: string;
   readonly incarnation: string;
   readonly fingerprint: string;
-  /** The nodes that found a new cluster. This one may not be one of them. */
+  /** The nodes that bootstrap a new cluster. This one may not be one of them. */
   readonly founders: readonly string[];
   /** Nodes that the operator has declared to be without data. */
   readonly absent: readonly string[];
   /** Null if the data directory is empty. */
   readonly member: StartingMember | null;
   /**
-   * True if another node has had data since this directory was created. Then the node never founds a
+   * True if another node has had data since this directory was created. Then the node never bootstraps a
    * cluster, even if that data has gone: only an operator can give it up.
    */
   readonly hasSeenData: boolean;
   /** The newest incarnation of each node that has asked this one since it started. */
-  readonly seen: Founders;
+  readonly seen: Incarnations;
 }
 
 export interface StartingMember {
@@ -88,7 +88,7 @@ export interface StartingMember {
 
 export type StartDecision =
   | { readonly type: "continue" }
-  | { readonly type: "found"; readonly founders: Founders }
+  | { readonly type: "bootstrap"; readonly founders: Incarnations }
   | {
     readonly type: "join";
     /** True if the node had data before, which the cluster then no longer accepts. */
@@ -118,7 +118,7 @@ export function decideStart(
   if (position > (self.member?.position ?? 0)) {
     return { type: "stop", error: outdated(self) };
   }
-  if (self.member === null) return foundOrJoin(self, reports, inquiry);
+  if (self.member === null) return bootstrapOrJoin(self, reports, inquiry);
   const { member } = self;
   const later = reports.find((report) => excludes(report, member));
   if (later !== undefined) {
@@ -150,7 +150,7 @@ function excludes(report: NodeReport, member: StartingMember): boolean {
 /** True if the node is a member, and not only invited. */
 function hasMemberOn({ members }: NodeReport, nodeId: string): boolean {
   return members.some((member) =>
-    nodeOf(member) === nodeId && !isInvited(member)
+    nodeOfMember(member) === nodeId && !isInvited(member)
   );
 }
 
@@ -161,7 +161,7 @@ export function hasData(answers: ReadonlyMap<string, Answer>): boolean {
   );
 }
 
-function foundOrJoin(
+function bootstrapOrJoin(
   self: StartingNode,
   reports: readonly NodeReport[],
   inquiry: Inquiry,
@@ -171,7 +171,7 @@ function foundOrJoin(
     founders.get(self.nodeId) === self.incarnation &&
     members.includes(self.nodeId)
   );
-  if (ally !== undefined) return { type: "found", founders: ally.founders };
+  if (ally !== undefined) return { type: "bootstrap", founders: ally.founders };
   const refusing = withData.find(({ joinRefusal }) => joinRefusal);
   if (refusing !== undefined) {
     const reason =
@@ -196,7 +196,7 @@ function foundOrJoin(
     return { type: "wait", reason };
   }
 
-  if (!self.hasSeenData) return foundTogether(self, reports, inquiry);
+  if (!self.hasSeenData) return bootstrapTogether(self, reports, inquiry);
   const reason =
     "waiting for a node with data of this cluster, which another node had before. To give it up, " +
     "stop all nodes, move their data directories aside, and start them again";
@@ -204,7 +204,7 @@ function foundOrJoin(
 }
 
 /** Founds a cluster if all nodes are there and empty. */
-function foundTogether(
+function bootstrapTogether(
   self: StartingNode,
   reports: readonly NodeReport[],
   { asked, answers }: Inquiry,
@@ -243,18 +243,18 @@ function foundTogether(
   const present = self.founders
     .filter((nodeId) => !self.absent.includes(nodeId)).sort();
   const [first] = present;
-  const mayFound = present.includes(self.nodeId) && self.absent.length > 0;
-  if (first !== self.nodeId && !mayFound) {
+  const mayBootstrap = present.includes(self.nodeId) && self.absent.length > 0;
+  if (first !== self.nodeId && !mayBootstrap) {
     return {
       type: "wait",
-      reason: `waiting for ${first} to found the cluster`,
+      reason: `waiting for ${first} to bootstrap the cluster`,
     };
   }
   const founders = new Map([[self.nodeId, self.incarnation]]);
   for (const { nodeId, incarnation } of reports) {
     if (present.includes(nodeId)) founders.set(nodeId, incarnation);
   }
-  return { type: "found", founders };
+  return { type: "bootstrap", founders };
 }
 
 /**
@@ -266,18 +266,14 @@ export function lostMajority(
   voters: readonly MemberId[],
   empty: readonly string[],
 ): string | null {
-  const lost = voters.filter((member) => empty.includes(nodeOf(member)));
+  const lost = voters.filter((member) => empty.includes(nodeOfMember(member)));
   if (2 * (voters.length - lost.length) > voters.length) return null;
   return `waiting for an operator: ${
-    listed(lost.map(nodeOf).sort())
+    listed(lost.map(nodeOfMember).sort())
   } lost the data of this cluster, ` +
     "and the other nodes are no majority. Restore the data directories. Or save what the other " +
     "nodes have with `dkv export --serializable`, for each database. Then move all data " +
     "directories aside, start the nodes, and import it";
-}
-
-function nodeOf(member: MemberId): string {
-  return member.split("/")[0]!;
 }
 
 function outdated({ nodeId }: StartingNode): DkvError {
@@ -303,12 +299,13 @@ export function removed(memberId: MemberId): DkvError {
   return new DkvError(
     "MEMBERSHIP_REFUSED",
     `${memberId} was removed from the cluster. To bring ${
-      nodeOf(memberId)
+      nodeOfMember(memberId)
     } back, add it again, move its data ` + "directory aside, and start it",
   );
 }
 
-function listed(names: readonly string[]): string {
+/** `node1`, `node1 and node2`, `node1, node2 and node3`. */
+export function listed(names: readonly string[]): string {
   return names.length < 2
     ? names.join()
     : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;

@@ -72,7 +72,7 @@ export type FrameReply =
 /** What a node tells another one that starts. `proto/peer.proto` describes the fields. */
 export interface Report {
   readonly hello: Hello;
-  /** The digests of the founders' data directories, by node id. */
+  /** The digests of the initial members' data directories, by node id. */
   readonly founders: ReadonlyMap<string, string>;
   readonly members: readonly string[];
   /** Those of the members that don't vote. */

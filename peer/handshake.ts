@@ -14,7 +14,7 @@ export type NodeId = string;
 /** How a node introduces itself. */
 export interface PeerIdentity {
   readonly clusterName: string;
-  /** Hash of the cluster's name and the ids of its founders. */
+  /** Hash of the cluster's name and the ids of its initial members. */
   readonly fingerprint: string;
   /** Empty until the node has learned it. */
   readonly clusterId: () => string;
@@ -90,8 +90,8 @@ function firstMismatch(hello: Hello, expected: Expectation): string | null {
     const text = differs("cluster", { theirs, ours });
     return `${text}. Correct the configuration file of the node that is wrong`;
   }
-  const founding = foundingMismatch(hello, identity);
-  if (founding !== null) return founding;
+  const initial = fingerprintMismatch(hello, identity);
+  if (initial !== null) return initial;
   const clusterId = identity.clusterId();
   if (hello.clusterId !== "" && clusterId !== "") {
     if (hello.clusterId !== clusterId) {
@@ -114,10 +114,10 @@ function firstMismatch(hello: Hello, expected: Expectation): string | null {
 }
 
 /**
- * Founders must agree on the list of founders, or they would disagree on what a majority is. A node
+ * Initial members must agree on the list of initial members, or they would disagree on what a majority is. A node
  * that joined later learned the voters from the cluster, so its configuration file may differ.
  */
-function foundingMismatch(
+function fingerprintMismatch(
   hello: Hello,
   identity: PeerIdentity,
 ): string | null {
@@ -125,7 +125,7 @@ function foundingMismatch(
   const { fingerprint: theirs } = hello;
   const { fingerprint: ours } = identity;
   if (theirs === ours) return null;
-  const text = differs("fingerprint of the founding nodes", { theirs, ours });
+  const text = differs("fingerprint of the initial members", { theirs, ours });
   return `${text}. List the same node ids in both configuration files, or, if one of the nodes is ` +
     "new, add it to the cluster and start it with an empty data directory";
 }

@@ -10,7 +10,7 @@
  * ```text
  *   node id   member id          incarnation
  *   node2                        5d41…         an empty directory
- *   node2     node2              5d41…         the same one, once the cluster is founded
+ *   node2     node2              5d41…         the same one, once the cluster is bootstrapped
  *   node2     node2/7f3a…        7f3a…         the node after it lost its disk
  * ```
  *
@@ -39,12 +39,12 @@ const DIRECTORY_MODE = 0o700;
 export interface Identity {
   readonly format: number;
   readonly cluster: string;
-  /** Hash of the cluster's name and founders. */
+  /** Hash of the cluster's name and initial members. */
   readonly fingerprint: string;
-  /** The founders in the configuration file at the time the directory was created. */
+  /** The initial members in the configuration file at the time the directory was created. */
   readonly founders: readonly string[];
   readonly nodeId: string;
-  /** Null until the node has founded a cluster or joined one. */
+  /** Null until the node has bootstrapped a cluster or joined one. */
   readonly memberId: MemberId | null;
   /** The random id of this data directory: 32 hexadecimal digits. */
   readonly incarnation: string;
@@ -58,7 +58,7 @@ export type MemberIdentity = Identity & { readonly memberId: MemberId };
 export interface IdentityOptions {
   directory: string;
   cluster: string;
-  /** The nodes in the configuration file that found a new cluster. */
+  /** The nodes in the configuration file that bootstrap a new cluster. */
   founders: readonly string[];
   nodeId: string;
 }
@@ -95,7 +95,7 @@ export function isInvitedByAddress(member: MemberId): boolean {
   return isInvited(member) && member.includes(":");
 }
 
-/** True for a member that joined after the cluster was founded. */
+/** True for a member that joined after the cluster was bootstrapped. */
 export function isRejoined(member: MemberId): boolean {
   return member.includes("/");
 }
@@ -141,7 +141,7 @@ export function openIdentity(options: IdentityOptions): Identity {
       );
     }
   }
-  // An empty directory keeps its incarnation, which other founders may have saved. The rest may
+  // An empty directory keeps its incarnation, which other initial members may have saved. The rest may
   // have been corrected in the configuration file.
   const incarnation = isEmpty && isText(known["incarnation"])
     ? known["incarnation"]
@@ -161,20 +161,25 @@ export function openIdentity(options: IdentityOptions): Identity {
   return identity;
 }
 
-/** Remembers that another node has data: from now on, this directory never founds a cluster. */
+/** Remembers that another node has data: from now on, this directory never bootstraps a cluster. */
 export function noteData(directory: string, identity: Identity): Identity {
   const noted = { ...identity, hasSeenData: true };
   writeJson(pathIn(directory), noted);
   return noted;
 }
 
-/** Makes the node a member of a cluster: a founder, or a new member in place of its former one. */
+/** Makes the node a member of a cluster: an initial member, or a new member in place of its former one. */
 export function becomeMember(
   directory: string,
-  { identity, isFounder }: { identity: Identity; isFounder: boolean },
+  { identity, isInitialMember }: {
+    identity: Identity;
+    isInitialMember: boolean;
+  },
 ): MemberIdentity {
   const { nodeId, incarnation } = identity;
-  const memberId = isFounder ? nodeId : `${nodeId}/${incarnation.slice(0, 12)}`;
+  const memberId = isInitialMember
+    ? nodeId
+    : `${nodeId}/${incarnation.slice(0, 12)}`;
   const member = { ...identity, memberId };
   writeJson(pathIn(directory), member);
   return member;
@@ -219,7 +224,7 @@ function checkIdentity(
     if (isText(json[name])) continue;
     throw damaged(path, `it has no ${name}`);
   }
-  const known = withFounders(json, options);
+  const known = withInitialMembers(json, options);
   const { memberId } = known;
   if (nodeOfMember(memberId) !== known.nodeId) {
     throw damaged(
@@ -239,25 +244,25 @@ function checkIdentity(
     );
   }
   if (known.fingerprint !== fingerprint(cluster, known.founders)) {
-    // A directory of an older version, which didn't save the founders.
+    // A directory of an older version, which didn't save the initial members.
     if (json["founders"] !== undefined) {
       throw damaged(path, "its founders do not match its fingerprint");
     }
     refuse(
       `it belongs to a cluster ${cluster} with other nodes than the configuration file lists. Start ` +
-        "the node once with the nodes with which the cluster was founded",
+        "the node once with the nodes with which the cluster was bootstrapped",
     );
   }
-  // Once the founders are saved, the configuration file can list more nodes.
+  // Once the initial members are saved, the configuration file can list more nodes.
   if (json["founders"] === undefined) writeJson(path, known);
   return known;
 }
 
 /**
- * Adds the founders to the identity of an older version. The configuration file must still list
+ * Adds the initial members to the identity of an older version. The configuration file must still list
  * them.
  */
-function withFounders(
+function withInitialMembers(
   json: Record<string, unknown>,
   { founders: listed, path }: { founders: readonly string[]; path: string },
 ): MemberIdentity {
@@ -321,8 +326,8 @@ export class KnownMembers {
     );
   }
 
-  /** Replaces everything with the founders of a new cluster. */
-  found(founders: ReadonlyMap<string, string>): void {
+  /** Replaces everything with the initial members of a new cluster. */
+  bootstrap(founders: ReadonlyMap<string, string>): void {
     this.#known.clear();
     for (const [nodeId, incarnation] of founders) {
       this.#known.set(nodeId, { incarnation, position: 0 });
@@ -331,7 +336,7 @@ export class KnownMembers {
     this.#write();
   }
 
-  /** The digests of the founders' data directories that are known. */
+  /** The digests of the initial members' data directories that are known. */
   get founders(): ReadonlyMap<string, string> {
     return new Map(
       [...this.#known].filter(([member]) => !isRejoined(member))

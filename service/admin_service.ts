@@ -24,9 +24,11 @@ import {
   type CallOptions,
 } from "./admission.ts";
 import { type Audit, describeChange } from "./audit.ts";
-import { placeNewGroups } from "../placement/new_groups.ts";
-import type { BalancerGroup } from "../placement/node_usage.ts";
-import type { ClusterState } from "../placement/planned_cluster.ts";
+import { placeNewGroups } from "../placement/placement.ts";
+import type {
+  BalancerGroup,
+  ClusterState,
+} from "../placement/planned_cluster.ts";
 import { printable } from "../group/validate.ts";
 import type { Request } from "../store/command.ts";
 import type { Settings } from "../base/config.ts";

@@ -16,7 +16,7 @@ import {
 import type {
   BalancerGroup,
   BalancerNode,
-} from "../../placement/node_usage.ts";
+} from "../../placement/planned_cluster.ts";
 import { nodeOfMember } from "../../peer/identity.ts";
 import { Random } from "../sim/random.ts";
 

@@ -10,7 +10,7 @@ import {
   configJsonSchema,
   defaultSettings,
   fingerprint,
-  foundersOf,
+  initialMembersOf,
   nodeOf,
   parseConfig,
   readConfig,
@@ -72,8 +72,9 @@ Deno.test("config: a valid file is read without warnings", () => {
   assertEquals(config.notices, []);
 });
 
-Deno.test("config: the first 7 of up to 64 nodes found the cluster", () => {
-  const ids = (count: number) => foundersOf(parse({ nodes: nodes(count) }));
+Deno.test("config: the first 7 of up to 64 nodes bootstrap the cluster", () => {
+  const ids = (count: number) =>
+    initialMembersOf(parse({ nodes: nodes(count) }));
   assertEquals(ids(3), ["node1", "node2", "node3"]);
   assertEquals(ids(64), nodes(7).map(({ id }) => id));
   assertEquals(parse({ nodes: nodes(64) }).notices, []);

@@ -34,7 +34,7 @@ needs(
         founders: ["node1"],
         nodeId: "node1",
       }),
-      isFounder: true,
+      isInitialMember: true,
     });
     const logger = new Logger({ node: "node1", sink: () => {} });
     const metrics = new NodeMetrics(config.settings);

@@ -260,7 +260,7 @@ Deno.test("peer addresses: remembers at most as many unknown nodes as a cluster 
   assert(fixture.connect(hello("far")));
 });
 
-Deno.test("peer addresses: a founder refuses members whose address is unknown", () => {
+Deno.test("peer addresses: an initial member refuses members whose address is unknown", () => {
   new Fixture().addresses.checkMembers();
   const { addresses } = new Fixture(simpleConfiguration(["node1", "node8"]));
   const error = assertThrows(() => addresses.checkMembers(), DkvError);

@@ -50,7 +50,7 @@ async function startNode(
 
 needs(
   NODE_NEEDS,
-  "bootstrap: false founders don't keep a cluster from starting",
+  "bootstrap: false initial members don't keep a cluster from starting",
   async () => {
     const grpc = await import("@grpc/grpc-js");
     const { ask, PEER_LIMITS } = await import("../../peer/rpc.ts");
@@ -79,12 +79,12 @@ needs(
     const others = [await start("node2"), await start("node3")];
     let type = "";
     void first.decision.then((decision) => type = decision?.type ?? "");
-    await eventually("node1 founds the cluster", async () => {
+    await eventually("node1 bootstraps the cluster", async () => {
       await claim();
       return type !== "";
     });
     assertStringIncludes(await claim(), "the address of node2, is another one");
-    assertEquals(type, "found");
+    assertEquals(type, "bootstrap");
     for (const { bootstrap, server } of [first, ...others]) {
       bootstrap.stop();
       server.destroy();

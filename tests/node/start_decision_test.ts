@@ -18,7 +18,10 @@ const EMPTY: StartingNode = {
   hasSeenData: false,
   seen: new Map(),
 };
-const FOUNDERS = new Map([["node1", "aa"], ["node2", "bb"], ["node3", "cc"]]);
+const INITIAL_MEMBERS = new Map([["node1", "aa"], ["node2", "bb"], [
+  "node3",
+  "cc",
+]]);
 const MEMBER: StartingNode = {
   ...EMPTY,
   member: {
@@ -73,10 +76,13 @@ function reasonOf(decision: StartDecision): string {
     : decision.type;
 }
 
-Deno.test("start decision: a cluster is founded only by all founders together", () => {
+Deno.test("start decision: a cluster is bootstrapped only by all initial members together", () => {
   const others = [report("node2", "bb"), report("node3", "cc")];
-  assertEquals(decide(EMPTY, ...others), { type: "found", founders: FOUNDERS });
-  // Only the first founder decides who belongs to the cluster.
+  assertEquals(decide(EMPTY, ...others), {
+    type: "bootstrap",
+    founders: INITIAL_MEMBERS,
+  });
+  // Only the first initial member decides who belongs to the cluster.
   const second = { ...EMPTY, nodeId: "node2", incarnation: "bb" };
   const waits = decide(second, report("node1", "aa"), report("node3", "cc"));
   assertStringIncludes(reasonOf(waits), "node1 to found");
@@ -100,7 +106,7 @@ Deno.test("start decision: a cluster is founded only by all founders together", 
   assertStringIncludes(reasonOf(decide(EMPTY, others[0]!, other)), "node3");
 });
 
-Deno.test("start decision: nodes after the founders wait for them, and they for all nodes", () => {
+Deno.test("start decision: nodes after the initial members wait for them, and they for all nodes", () => {
   const last = { ...EMPTY, nodeId: "node4", incarnation: "dd" };
   const asked = new Map([["node1", "a:1"], ["node2", "b:1"], ["node3", "c:1"]]);
   const empty = [
@@ -113,21 +119,24 @@ Deno.test("start decision: nodes after the founders wait for them, and they for 
     new Map(reports.map((one) => [one.nodeId, one]));
   const waits = decideStart(last, { asked, answers: answersOf(empty) });
   assertStringIncludes(reasonOf(waits), "waiting for node1 to found");
-  const founds = (reports: readonly NodeReport[]) =>
+  const bootstraps = (reports: readonly NodeReport[]) =>
     decideStart(EMPTY, {
       asked: new Map([["node2", "b:1"], ["node3", "c:1"], ["node4", "d:1"]]),
       answers: answersOf(reports),
     });
-  assertEquals(founds(empty.slice(1)), { type: "found", founders: FOUNDERS });
+  assertEquals(bootstraps(empty.slice(1)), {
+    type: "bootstrap",
+    founders: INITIAL_MEMBERS,
+  });
   // It may have data: the file may list new nodes before the old ones.
-  const silent = founds(empty.slice(1, 3));
+  const silent = bootstraps(empty.slice(1, 3));
   assertStringIncludes(reasonOf(silent), "waiting for node4 at d:1");
 });
 
-Deno.test("start decision: an operator can found a cluster without a node that is down", () => {
+Deno.test("start decision: an operator can bootstrap a cluster without a node that is down", () => {
   const self = { ...EMPTY, absent: ["node3"] };
   assertEquals(decide(self, report("node2", "bb"), "connection refused"), {
-    type: "found",
+    type: "bootstrap",
     founders: new Map([["node1", "aa"], ["node2", "bb"]]),
   });
   // It has data after all.
@@ -137,15 +146,18 @@ Deno.test("start decision: an operator can found a cluster without a node that i
   );
 });
 
-Deno.test("start decision: an empty node never founds a cluster if another one has data", () => {
+Deno.test("start decision: an empty node never bootstraps a cluster if another one has data", () => {
   assertEquals(decide(EMPTY, withData("node2", "bb")).type, "join");
   assertEquals(
     decide(EMPTY, report("node2", "bb"), withData("node3", "cc")).type,
     "join",
   );
-  // Its own data directory is one of the founders'.
-  const ally = { ...withData("node2", "bb"), founders: FOUNDERS };
-  assertEquals(decide(EMPTY, ally), { type: "found", founders: FOUNDERS });
+  // Its own data directory is one of the initial members'.
+  const ally = { ...withData("node2", "bb"), founders: INITIAL_MEMBERS };
+  assertEquals(decide(EMPTY, ally), {
+    type: "bootstrap",
+    founders: INITIAL_MEMBERS,
+  });
   // But it has been replaced since.
   const members = ["node1/dd", "node2", "node3"];
   assertEquals(decide(EMPTY, { ...ally, members }).type, "join");
@@ -158,7 +170,7 @@ Deno.test("start decision: an empty node waits while the others have no leader",
   assertStringIncludes(lost, "node1 and node3 lost the data");
 });
 
-Deno.test("start decision: a node that has seen data never founds a cluster without it", () => {
+Deno.test("start decision: a node that has seen data never bootstraps a cluster without it", () => {
   const self = { ...EMPTY, hasSeenData: true, absent: ["node3"] };
   const waits = decide(self, report("node2", "bb"), report("node3", "cc"));
   assertStringIncludes(reasonOf(waits), "waiting for a node with data");
@@ -167,7 +179,7 @@ Deno.test("start decision: a node that has seen data never founds a cluster with
 
 Deno.test("start decision: the answer of a data directory that was replaced doesn't count", () => {
   const self = { ...EMPTY, seen: new Map([["node2", "b2"]]) };
-  const late = { ...withData("node2", "bb"), founders: FOUNDERS };
+  const late = { ...withData("node2", "bb"), founders: INITIAL_MEMBERS };
   assertStringIncludes(reasonOf(decide(self, late)), "waiting for node2");
 });
 

@@ -41,10 +41,10 @@ function options(
   };
 }
 
-/** The identity of a new directory whose node has founded a cluster. */
-function found(directory: string): MemberIdentity {
+/** The identity of a new directory whose node has bootstrapped a cluster. */
+function bootstrap(directory: string): MemberIdentity {
   const identity = openIdentity(options(directory));
-  return becomeMember(directory, { identity, isFounder: true });
+  return becomeMember(directory, { identity, isInitialMember: true });
 }
 
 /** Asserts that `run` throws an error with this code, whose message contains all of `says`. */
@@ -89,9 +89,9 @@ needs(
       options(directory, { founders: nodes }),
     );
     assertEquals([founders, incarnation], [nodes, first.incarnation]);
-    const founder = found(directory);
-    assertEquals(founder, { ...first, memberId: "node1" });
-    assertEquals(openIdentity(options(directory)), founder);
+    const member = bootstrap(directory);
+    assertEquals(member, { ...first, memberId: "node1" });
+    assertEquals(openIdentity(options(directory)), member);
     const other = openIdentity(options(`${dir.path}/c`));
     assertNotEquals(other.incarnation, first.incarnation);
   },
@@ -123,7 +123,7 @@ needs(
   "identity: a directory of another node is refused, naming both",
   async () => {
     await using dir = await tempDir();
-    found(dir.path);
+    bootstrap(dir.path);
     const cases: [Partial<IdentityOptions>, string[]][] = [
       [{ nodeId: "node2" }, ["node1", "node2"]],
       [{ cluster: "other" }, ["test", "other"]],
@@ -139,15 +139,15 @@ needs(
 
 needs(
   DISK,
-  "identity: a directory keeps its founders when the configuration file lists more nodes",
+  "identity: a directory keeps its initial members when the configuration file lists more nodes",
   async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/identity.json`;
-    const first = found(dir.path);
+    const first = bootstrap(dir.path);
     assertEquals(first.founders, ["node1", "node2"]);
     const grown = options(dir.path, { founders: ["node3", "node2", "node1"] });
     assertEquals(openIdentity(grown), first);
-    // An older version didn't save the founders, so the file must still list the same nodes.
+    // An older version didn't save the initial members, so the file must still list the same nodes.
     const { founders: _, ...older } = first;
     Deno.writeTextFileSync(path, JSON.stringify(older));
     assertRefuses(() => openIdentity(grown), {
@@ -171,7 +171,7 @@ needs(
   async () => {
     await using dir = await tempDir();
     const identity = openIdentity(options(dir.path));
-    const first = becomeMember(dir.path, { identity, isFounder: false });
+    const first = becomeMember(dir.path, { identity, isInitialMember: false });
     assertEquals(first.memberId, `node1/${first.incarnation.slice(0, 12)}`);
     assertEquals(openIdentity(options(dir.path)), first);
   },
@@ -183,7 +183,7 @@ needs(
   async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/identity.json`;
-    const identity = found(dir.path);
+    const identity = bootstrap(dir.path);
     const damaged: [string, ErrorCode][] = [
       ["", "DATA_CORRUPT"],
       ["{", "DATA_CORRUPT"],
@@ -254,7 +254,7 @@ needs(
     assertEquals(again.positionOf("aa"), 5);
     again.save();
     assertEquals(new KnownMembers(dir.path).positionOf("aa"), 5);
-    again.found(new Map([["node1", "dd"], ["node2", "ee"]]));
+    again.bootstrap(new Map([["node1", "dd"], ["node2", "ee"]]));
     assertEquals([...new KnownMembers(dir.path).founders], [
       ["node1", "dd"],
       ["node2", "ee"],
