@@ -156,7 +156,7 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
     "delete keys, send fewer requests, or raise the quota with: dkv database quota",
   CONFIG_INVALID: "correct the field that the message names",
   IDENTITY_MISMATCH:
-    "use the data directory of this node, or an empty one if that was lost",
+    "use the data directory of this node, or a new one if that was lost; keep this one",
   MEMBERSHIP_REFUSED:
     "wait for the previous change to finish, or do what the message says",
   DATA_CORRUPT: "move its data directory away, and start the node again",

@@ -127,7 +127,7 @@ function fingerprintMismatch(
   if (theirs === ours) return null;
   const text = differs("fingerprint of the initial members", { theirs, ours });
   return `${text}. List the same node ids in both configuration files, or, if one of the nodes is ` +
-    "new, add it to the cluster and start it with an empty data directory";
+    "new, add it to the cluster and start it with a new data directory";
 }
 
 function differs(

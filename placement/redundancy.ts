@@ -163,7 +163,7 @@ export class Redundancy {
         `Keep that directory. Start the nodes that are down, or run ${nodes} with it until ` +
         "`dkv status --wait` returns or the node is drained. If the data is lost for good, save " +
         `what is left with \`dkv export --serializable --database ${first.database}\`, and only ` +
-        `then give it up with \`dkv database delete ${first.database}\``,
+        `then give it up with \`dkv database del ${first.database}\``,
       // The replicas run, so their reports or the end of a move may change the answer.
       isBusy: endangered.every(({ replicas }) =>
         spareOf([replicas], stays) >= 0

@@ -16,7 +16,7 @@ async function findsLost(
   { id, database }: { id: string; database: string },
 ): Promise<(boolean | "fails")[]> {
   using etcd = await GrpcClient.open(cluster.address(id), ETCD_API);
-  const options = { metadata: { "dkv-database": database }, timeoutMs: 2000 };
+  const options = { metadata: { "dkv-database": database }, timeoutMs: 1000 };
   const compare = [{ key, target: "VERSION", result: "GREATER", version: 0 }];
   const reads = [false, true].flatMap((serializable) => [
     cluster.call<{ entry: unknown }>(
@@ -111,7 +111,7 @@ kindsTest(
       cluster.dataDir(id) + (group === "default" ? "" : `/${group}.db`),
       cluster.path(`aside-${group}`),
     );
-    await cluster.restart(id);
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
     assertEquals((await runOn(cluster, "status", "--wait", "60s")).code, 0);
     await cluster.agreed(database);
   },
