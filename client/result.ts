@@ -330,7 +330,7 @@ export interface NodeStatus {
    */
   readonly shards: number;
   /**
-   * Only on the leader of `default`: the database, or the shard such as `events#12`, that can lose the
+   * The database, or the shard such as `events#12`, that can lose the
    * fewest nodes. Empty if there is only `default`.
    */
   readonly weakestShard: string;

@@ -87,23 +87,16 @@ kindsTest(
       group === "default" ? 503 : 200,
     );
 
-    for (const other of others) {
-      cluster.freeze(other);
-    }
-    await eventually("no leader", async () => {
-      assertEquals(
-        new Set(await findsLost(cluster, { id, database })),
-        new Set(["fails"] as const),
-      );
-      return (await cluster.status(id, { database })).leader === "";
-    });
+    // Also if there is no other node to pass the requests on to.
+    for (const other of others) await cluster.kill(other);
+    await eventually(
+      "no leader",
+      async () => (await cluster.status(id, { database })).leader === "",
+    );
     assertEquals(
       new Set(await findsLost(cluster, { id, database })),
       new Set(["fails"] as const),
     );
-    for (const other of others) {
-      cluster.thaw(other);
-    }
 
     // As the node advises.
     await cluster.stop(id);

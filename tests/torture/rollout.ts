@@ -52,7 +52,9 @@ export async function rollout(
   cluster: TestCluster,
   { shards }: { shards: number },
 ): Promise<string> {
-  await using admin = await connect(cluster.addresses);
+  await using admin = await connect(cluster.addresses, {
+    timeoutMs: TIMEOUT_MS,
+  });
   await admin.databases.create("plain", {
     replicas: cluster.ids.length < 5 ? 3 : 5,
   });
