@@ -45,6 +45,7 @@ import {
   openIdentity,
   retire,
 } from "./peer/identity.ts";
+import { askWith, serveQuestions } from "./peer/questions.ts";
 import { PEER_SERVICE, quietGrpc } from "./peer/rpc.ts";
 import { NodeCertificate } from "./tls/node_certificate.ts";
 import { PeerCredentials } from "./tls/peer_credentials.ts";
@@ -178,7 +179,8 @@ export class Node {
       absent,
       known: this.#known,
       version: VERSION,
-      credentials: this.#credentials,
+      clock: SYSTEM_CLOCK,
+      ask: askWith(this.#credentials),
       member: () => this.#member,
       onData: () => {
         this.#identity = noteData(directory, this.#identity);
@@ -189,7 +191,7 @@ export class Node {
       },
       log: (reason) => logger.info(reason),
     });
-    this.#bootstrap.addTo(this.#server);
+    serveQuestions(this.#server, this.#bootstrap);
   }
 
   /** Resolves when the node has ended: with undefined after `stop`, otherwise with the error. */
@@ -349,7 +351,10 @@ export class Node {
 
   /** Takes part in the cluster as soon as that is possible. */
   async #enter(): Promise<void> {
-    const decision = await this.#bootstrap.decide();
+    const decision = await new Promise<FinalDecision | null>((
+      resolve,
+      reject,
+    ) => this.#bootstrap.decide({ resolve, reject }));
     if (decision === null) return;
     const { directory } = this.#options;
     let identity = this.#identity;

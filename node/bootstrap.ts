@@ -5,37 +5,18 @@
  * @module
  */
 
-import type { Buffer } from "node:buffer";
-import type * as grpc from "@grpc/grpc-js";
-import { toBuffer } from "../base/bytes.ts";
+import type { Clock } from "../base/clock.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import {
-  decodeHello,
-  decodeReport,
-  encodeHello,
-  encodeReport,
-  type Hello,
-  PROTOCOL_VERSION,
-  type Report,
-} from "../peer/frame.ts";
+import { type Hello, PROTOCOL_VERSION, type Report } from "../peer/frame.ts";
 import { withDigest } from "../peer/handshake.ts";
 import {
   digestOf,
   type Identity,
   type KnownMembers,
 } from "../peer/identity.ts";
-import {
-  ask,
-  certificateRefusal,
-  PEER_LIMITS,
-  PEER_SERVICE,
-  statusOfError,
-  toDkvError,
-} from "../peer/rpc.ts";
+import type { Ask, Question } from "../peer/questions.ts";
 import { membersOf } from "../replicate/members.ts";
-import type { PeerCredentials } from "../tls/peer_credentials.ts";
-import type { Group } from "../group/group.ts";
 import type { NodeHost } from "./host.ts";
 import {
   type Answer,
@@ -73,7 +54,8 @@ export interface BootstrapOptions {
   readonly version: string;
   /** Null while the data directory is empty. */
   readonly member: () => NodeHost | null;
-  readonly credentials: PeerCredentials;
+  readonly clock: Clock;
+  readonly ask: Ask;
   /** Called when a node without data learns that another one has data. */
   readonly onData: () => void;
   /** Called whenever the node has to wait for others. */
@@ -85,14 +67,22 @@ export interface BootstrapOptions {
 /** How the node starts, once it needn't wait any longer. */
 export type FinalDecision = Exclude<StartDecision, { type: "wait" | "stop" }>;
 
+interface Outcome {
+  resolve(decision: FinalDecision | null): void;
+  reject(error: unknown): void;
+}
+
 export class Bootstrap {
   readonly #options: BootstrapOptions;
   /** The last hello of each node that has asked this one, and has confirmed it. */
   readonly #seen = new Map<string, Hello>();
   /** Nodes whose hello has changed since they were asked. */
   readonly #news = new Set<string>();
-  /** Questions to other nodes for their current hello. */
-  readonly #checks = new Map<string, Promise<Hello>>();
+  /** Who waits for the current hello of each node. */
+  readonly #checks = new Map<string, Question["respond"][]>();
+  readonly #answers = new Map<string, Answer>();
+  #startMs = 0;
+  #refreshMs = 0;
   #isStopped = false;
   #reason = "";
   /** Ends the pause before the next question. */
@@ -102,61 +92,70 @@ export class Bootstrap {
     this.#options = options;
   }
 
-  /** Adds the method with which other nodes ask this one. */
-  addTo(server: Pick<grpc.Server, "addService">): void {
-    const { Ask } = PEER_SERVICE;
-    server.addService({ Ask }, {
-      Ask: (
-        call: grpc.ServerUnaryCall<Buffer, Buffer>,
-        respond: grpc.sendUnaryData<Buffer>,
-      ) => {
-        this.#answer(call).then(
-          (report) => respond(null, toBuffer(encodeReport(report))),
-          (error) => respond(statusOfError(toDkvError(error))),
-        );
-      },
-    });
+  /**
+   * Asks the other nodes until it is clear how this one starts. `resolve` gets null if it was stopped
+   * before, and `reject` a {@linkcode DkvError} if the node can't start with its data directory.
+   */
+  decide(outcome: Outcome): void {
+    this.#startMs = this.#options.clock.nowMs();
+    this.#askAll(outcome);
   }
 
-  /**
-   * Asks the other nodes until it is clear how this one starts. Null if it was stopped before.
-   *
-   * @throws {DkvError} if the node can't start with its data directory.
-   */
-  async decide(): Promise<FinalDecision | null> {
-    const answers = new Map<string, Answer>();
-    const startMs = performance.now();
-    let refreshMs = 0;
-    while (true) {
-      const addresses = this.#addresses();
-      const again = new Promise<void>((resolve) => this.#askAgain = resolve);
-      const nowMs = performance.now();
-      const isRefresh = nowMs >= refreshMs;
-      const timeoutMs = Math.min(
-        ANSWER_MS_MIN + PATIENCE * (nowMs - startMs),
-        ANSWER_MS_MAX,
-      );
-      if (isRefresh) refreshMs = nowMs + REFRESH_MS_PER_NODE * addresses.size;
-      await Promise.all([...addresses].map(async ([nodeId, address]) => {
-        const isNews = this.#news.delete(nodeId);
-        if (!isRefresh && !isNews && isEmpty(answers.get(nodeId))) return;
-        answers.set(nodeId, await this.#ask(nodeId, address, timeoutMs));
-      }));
-      if (this.#isStopped) return null;
-      const decision = this.#decide(addresses, answers);
-      if (decision.type === "stop") throw decision.error;
-      if (decision.type !== "wait") return decision;
-      const { reason } = decision;
-      const { identity, onData, onWaiting } = this.#options;
-      if (!identity().hasSeenData && hasData(answers)) onData();
-      onWaiting(reason);
-      const isLasting = performance.now() - startMs >= QUIET_MS;
-      if (isLasting && reason !== this.#reason) {
-        this.#reason = reason;
-        this.#options.log(reason);
-      }
-      await this.#pause(again);
+  #askAll(outcome: Outcome): void {
+    const addresses = this.#addresses();
+    const nowMs = this.#options.clock.nowMs();
+    const isRefresh = nowMs >= this.#refreshMs;
+    const timeoutMs = Math.min(
+      ANSWER_MS_MIN + PATIENCE * (nowMs - this.#startMs),
+      ANSWER_MS_MAX,
+    );
+    if (isRefresh) {
+      this.#refreshMs = nowMs + REFRESH_MS_PER_NODE * addresses.size;
     }
+    const due = [...addresses].filter(([nodeId]) =>
+      this.#news.has(nodeId) || isRefresh || !isEmpty(this.#answers.get(nodeId))
+    );
+    this.#news.clear();
+    let open = due.length;
+    for (const [nodeId, address] of due) {
+      const respond = (response: Report | DkvError) => {
+        this.#answers.set(nodeId, answerOf(response, { nodeId, address }));
+        if (--open === 0) this.#conclude(addresses, outcome);
+      };
+      const hello = this.#hello();
+      this.#options.ask({ nodeId, address }, { hello, timeoutMs, respond });
+    }
+    if (due.length === 0) this.#conclude(addresses, outcome);
+  }
+
+  #conclude(asked: ReadonlyMap<string, string>, outcome: Outcome): void {
+    if (this.#isStopped) return outcome.resolve(null);
+    try {
+      const decision = this.#decide(asked, this.#answers);
+      if (decision.type === "stop") outcome.reject(decision.error);
+      else if (decision.type === "wait") this.#wait(decision.reason, outcome);
+      else outcome.resolve(decision);
+    } catch (error) {
+      outcome.reject(error);
+    }
+  }
+
+  #wait(reason: string, outcome: Outcome): void {
+    const { clock, identity, log, onData, onWaiting } = this.#options;
+    if (!identity().hasSeenData && hasData(this.#answers)) onData();
+    onWaiting(reason);
+    if (clock.nowMs() - this.#startMs >= QUIET_MS && reason !== this.#reason) {
+      this.#reason = reason;
+      log(reason);
+    }
+    const cancel = clock.after(RETRY_MS, () => this.#askAgain());
+    this.#askAgain = () => {
+      cancel();
+      this.#askAgain = () => {};
+      if (this.#isStopped) outcome.resolve(null);
+      else this.#askAll(outcome);
+    };
+    if (this.#news.size > 0) this.#askAgain();
   }
 
   /** Describes a problem that only an operator can solve; null if there is none. */
@@ -176,20 +175,17 @@ export class Bootstrap {
   /** Tells the other nodes that this one has bootstrapped the cluster, so that they needn't wait. */
   announce(): void {
     for (const [nodeId, address] of this.#addresses()) {
-      void this.#ask(nodeId, address);
+      this.#options.ask({ nodeId, address }, {
+        hello: this.#hello(),
+        timeoutMs: ANSWER_MS_MIN,
+        respond: () => {},
+      });
     }
   }
 
   stop(): void {
     this.#isStopped = true;
     this.#askAgain();
-  }
-
-  async #pause(again: Promise<void>): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>();
-    const timer = setTimeout(resolve, RETRY_MS);
-    await Promise.race([promise, again]);
-    clearTimeout(timer);
   }
 
   #decide(
@@ -226,84 +222,49 @@ export class Bootstrap {
     );
   }
 
-  async #ask(
-    nodeId: string,
-    address: string,
-    timeoutMs = ANSWER_MS_MIN,
-  ): Promise<Answer> {
-    try {
-      const { hello, ...report } = await this.#request(
-        { nodeId, address },
-        this.#hello(),
-        timeoutMs,
-      );
-      if (hello.nodeId !== nodeId) {
-        return `${address} is the address of ${hello.nodeId}`;
-      }
-      const { fingerprint, memberId, incarnation } = hello;
-      return { ...report, nodeId, incarnation, fingerprint, memberId };
-    } catch (error) {
-      if (error instanceof DkvError) return error.message;
-      throw error;
-    }
-  }
-
-  async #request(
-    { nodeId, address }: { nodeId: string; address: string },
-    hello: Hello,
-    timeoutMs: number,
-  ): Promise<Report> {
-    const response = await ask(address, {
-      request: toBuffer(encodeHello(hello)),
-      timeoutMs,
-      limits: PEER_LIMITS,
-      credentials: this.#options.credentials.to(nodeId),
-    });
-    return decodeReport(response);
-  }
-
   /**
    * Remembers the hello of a node that asks. Anyone who reaches this port can send one. So this node
-   * first asks at the node's address whether it is right.
-   *
-   * @throws {DkvError} if it isn't, or if the node doesn't respond.
+   * first asks at the node's address whether it is right. If it isn't, or if the node doesn't respond,
+   * `done` gets an error.
    */
-  async #remember(asking: Hello, timeoutMs: number): Promise<void> {
-    const { nodeId, incarnation, memberId } = asking;
-    const last = this.#seen.get(nodeId);
-    if (last?.incarnation === incarnation && last.memberId === memberId) return;
+  #remember(
+    { hello, timeoutMs }: Question,
+    done: (error?: DkvError) => void,
+  ): void {
+    const { nodeId, incarnation, memberId } = hello;
+    const isSame = (other: Hello | undefined) =>
+      other?.nodeId === nodeId && other.memberId === memberId &&
+      other.incarnation === incarnation;
+    if (isSame(this.#seen.get(nodeId))) return done();
     const address = this.#addresses().get(nodeId) ?? "";
-    const hello = await this.#check({ nodeId, address }, timeoutMs);
-    const isSame = hello.nodeId === nodeId && hello.memberId === memberId &&
-      hello.incarnation === incarnation;
-    if (!isSame) {
-      const text =
-        `the node at ${address}, the address of ${nodeId}, is another one`;
-      throw new DkvError("IDENTITY_MISMATCH", text);
-    }
-    this.#seen.set(nodeId, asking);
-    this.#news.add(nodeId);
-    this.#askAgain();
-  }
-
-  /** The current hello of another node. Questions at the same time share one response. */
-  #check(
-    other: { nodeId: string; address: string },
-    timeoutMs: number,
-  ): Promise<Hello> {
-    const { nodeId, address } = other;
-    const running = this.#checks.get(nodeId);
-    if (running !== undefined) return running;
-    const anonymous = { ...this.#hello(), nodeId: "" };
-    const check = this.#request(other, anonymous, timeoutMs)
-      .then(({ hello }) => hello, (error) => {
-        const { code, message } = toDkvError(error);
-        const text = `it cannot reach ${nodeId} at ${address}: ${message}`;
-        throw new DkvError(code, text);
-      })
-      .finally(() => this.#checks.delete(nodeId));
-    this.#checks.set(nodeId, check);
-    return check;
+    // Questions at the same time share one response.
+    const waiting = this.#checks.get(nodeId) ?? [];
+    this.#checks.set(nodeId, waiting);
+    waiting.push((response) => {
+      if (response instanceof DkvError) {
+        const text =
+          `it cannot reach ${nodeId} at ${address}: ${response.message}`;
+        return done(new DkvError(response.code, text));
+      }
+      if (!isSame(response.hello)) {
+        const text =
+          `the node at ${address}, the address of ${nodeId}, is another one`;
+        return done(new DkvError("IDENTITY_MISMATCH", text));
+      }
+      this.#seen.set(nodeId, hello);
+      this.#news.add(nodeId);
+      done();
+      this.#askAgain();
+    });
+    if (waiting.length > 1) return;
+    this.#options.ask({ nodeId, address }, {
+      hello: { ...this.#hello(), nodeId: "" },
+      timeoutMs,
+      respond: (response) => {
+        this.#checks.delete(nodeId);
+        for (const check of waiting) check(response);
+      },
+    });
   }
 
   #hello(): Hello {
@@ -324,32 +285,35 @@ export class Bootstrap {
     };
   }
 
-  async #answer(
-    call: grpc.ServerUnaryCall<Buffer, Buffer>,
-  ): Promise<Report> {
-    const asking = withDigest(decodeHello(call.request));
+  /** Answers the question of another node. */
+  answer({ hello, timeoutMs: leftMs, respond }: Question): void {
+    const { config, identity, member } = this.#options;
     // The rest is for the response.
-    const leftMs = Number(call.getDeadline()) - Date.now();
     const timeoutMs = Math.max(1, Math.min(leftMs, ANSWER_MS_MAX) / 2);
-    const { config, known, member } = this.#options;
-    const self = this.#options.identity().nodeId;
-    const { nodeId, clusterName, incarnation } = asking;
+    const question = { hello: withDigest(hello), timeoutMs, respond };
+    const { nodeId, clusterName } = hello;
     if (clusterName !== config.cluster) {
       const text = `it belongs to the cluster ${config.cluster}`;
-      throw new DkvError("IDENTITY_MISMATCH", text);
+      return respond(new DkvError("IDENTITY_MISMATCH", text));
     }
-    const refusal = nodeId === "" ? null : certificateRefusal(call, nodeId);
-    if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
-    if (nodeId === self) {
+    if (nodeId === identity().nodeId) {
       const text = `it also has the id ${nodeId}, or its address is wrong`;
-      throw new DkvError("IDENTITY_MISMATCH", text);
+      return respond(new DkvError("IDENTITY_MISMATCH", text));
     }
-    if (config.nodes.some(({ id }) => id === nodeId)) {
-      const remembered = this.#remember(asking, timeoutMs);
+    const report = () => this.#report(question);
+    if (!config.nodes.some(({ id }) => id === nodeId)) report();
+    else if (member() === null) {
       // The other node may rely on the answer that this one has no data. Then this one must know of it.
-      if (member() === null) await remembered;
-      else remembered.catch(() => {}); // The node may have moved.
+      this.#remember(question, (error) => error ? respond(error) : report());
+    } else {
+      this.#remember(question, () => {}); // The node may have moved.
+      report();
     }
+  }
+
+  #report({ hello: asking, timeoutMs, respond }: Question): void {
+    const { known, member } = this.#options;
+    const { nodeId, incarnation } = asking;
     const { disk, group } = member() ?? {};
     const isInitialMember = known.founders.get(nodeId) === incarnation;
     const members = disk === undefined
@@ -358,22 +322,29 @@ export class Bootstrap {
     // An initial member only needs the list of initial members. There is no leader without it, so it must not wait.
     const mayJoin = nodeId !== "" && asking.memberId === "" &&
       !(isInitialMember && members.includes(nodeId));
-    const isLed = group !== undefined && mayJoin &&
-      await hasMajority(group, timeoutMs);
-    // The leader checks again when it changes the members. Here, the node learns the reason.
-    const joinRefusal = isLed
-      ? member()!.redundancy.refusalToReplace(nodeId)
-      : "";
-    return {
-      hello: { ...withDigest(this.#hello()), clusterId: "" },
-      founders: isInitialMember ? known.founders : new Map(),
-      members,
-      learners: disk?.configuration.configuration.learners ?? [],
-      configurationIndex: disk?.configuration.index ?? 0,
-      hasLeader: isLed && joinRefusal === "",
-      joinRefusal,
-      position: known.positionOf(incarnation),
+    const finish = (isLed: boolean) => {
+      // The leader checks again when it changes the members. Here, the node learns the reason.
+      const joinRefusal = isLed
+        ? member()!.redundancy.refusalToReplace(nodeId)
+        : "";
+      respond({
+        hello: { ...withDigest(this.#hello()), clusterId: "" },
+        founders: isInitialMember ? known.founders : new Map(),
+        members,
+        learners: disk?.configuration.configuration.learners ?? [],
+        configurationIndex: disk?.configuration.index ?? 0,
+        hasLeader: isLed && joinRefusal === "",
+        joinRefusal,
+        position: known.positionOf(incarnation),
+      });
     };
+    if (group === undefined || !mayJoin) return finish(false);
+    try {
+      // A majority must confirm the leader, which may just have lost it.
+      group.read((error) => finish(error === null), timeoutMs);
+    } catch {
+      finish(false); // The node is overloaded or stopping.
+    }
   }
 }
 
@@ -382,13 +353,15 @@ function isEmpty(answer: Answer | undefined): boolean {
   return typeof answer === "object" && answer.memberId === "";
 }
 
-/** True if a majority confirms the leader now, which may just have lost it. */
-function hasMajority(group: Group, timeoutMs: number): Promise<boolean> {
-  const { promise, resolve } = Promise.withResolvers<boolean>();
-  try {
-    group.read((error) => resolve(error === null), timeoutMs);
-  } catch {
-    resolve(false); // The node is overloaded or stopping.
+function answerOf(
+  response: Report | DkvError,
+  { nodeId, address }: { nodeId: string; address: string },
+): Answer {
+  if (response instanceof DkvError) return response.message;
+  const { hello, ...report } = response;
+  if (hello.nodeId !== nodeId) {
+    return `${address} is the address of ${hello.nodeId}`;
   }
-  return promise;
+  const { fingerprint, memberId, incarnation } = hello;
+  return { ...report, nodeId, incarnation, fingerprint, memberId };
 }

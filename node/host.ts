@@ -64,7 +64,8 @@ export interface NodeHostOptions {
   readonly version: string;
   /** Describes a problem that only an operator can solve; null if there is none. */
   readonly problem: () => string | null;
-  readonly credentials: PeerCredentials;
+  /** Default: connections without TLS. */
+  readonly credentials?: PeerCredentials;
   /** In place of the usual ones. */
   readonly balancer?: Partial<BalancerOptions>;
   /** Called when the node becomes ready or unready. */
@@ -112,7 +113,7 @@ export class NodeHost<N extends Network = Network> {
     this.replicas = new Replicas({
       host: identity.memberId,
       bootstrap: bootstrapOf(identity),
-      tokenSecret: options.credentials.isSecure
+      tokenSecret: options.credentials?.isSecure
         ? environment.randomHex(32)
         : "",
       directory,

@@ -304,11 +304,13 @@ interface KnownDirectory {
 export class KnownMembers {
   readonly #path: string;
   readonly #known: Map<MemberId, KnownDirectory>;
+  readonly #writeJson: typeof writeJson;
   #isSaved = true;
 
-  constructor(directory: string) {
+  constructor(directory: string, files = { readJson, writeJson }) {
+    this.#writeJson = files.writeJson;
     this.#path = `${directory}/peers.json`;
-    const saved = readJson(this.#path);
+    const saved = files.readJson(this.#path);
     const json = saved === undefined ? {} : saved;
     if (!isRecord(json)) throw damaged(this.#path, "it is not an object");
     this.#known = new Map(
@@ -403,7 +405,7 @@ export class KnownMembers {
       const { incarnation: digest, position } = known;
       return [member, { digest, position }];
     });
-    writeJson(this.#path, Object.fromEntries(saved));
+    this.#writeJson(this.#path, Object.fromEntries(saved));
     this.#isSaved = true;
   }
 }

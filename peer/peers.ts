@@ -68,7 +68,7 @@ export interface PeersOptions {
   /** Overrides some of {@linkcode PEER_LIMITS}. */
   readonly limits?: Partial<PeerLimits>;
   /** For the connections that this node opens. Default: not encrypted. */
-  readonly credentials?: PeerCredentials;
+  readonly credentials?: PeerCredentials | undefined;
   readonly log: LogFunction;
   /** Whether this node is permitted to connect to an address that another node has reported. */
   readonly mayReach?: (address: string) => boolean;

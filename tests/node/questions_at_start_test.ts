@@ -1,5 +1,7 @@
 /** What nodes that start ask each other: false claims, and wrong addresses. */
 
+import { SYSTEM_CLOCK } from "../../base/clock.ts";
+import type { FinalDecision } from "../../node/bootstrap.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
@@ -15,6 +17,7 @@ async function startNode(
   { dir, addresses }: { dir: TempDir; addresses: readonly string[] },
 ) {
   const { GrpcServer } = await import("../../server/server.ts");
+  const { askWith, serveQuestions } = await import("../../peer/questions.ts");
   const { Bootstrap } = await import("../../node/bootstrap.ts");
   const { PeerCredentials } = await import(
     "../../tls/peer_credentials.ts"
@@ -36,16 +39,24 @@ async function startNode(
     absent: [],
     known: new KnownMembers(directory),
     version: "0",
-    credentials: new PeerCredentials(null),
+    clock: SYSTEM_CLOCK,
+    ask: askWith(new PeerCredentials(null)),
     member: () => null,
     onData: () => {},
     onWaiting: (reason) => reasons.push(reason),
     log: () => {},
   });
   const server = new GrpcServer();
-  bootstrap.addTo(server);
+  serveQuestions(server, bootstrap);
   await server.listen(config.nodes.find((node) => node.id === id)!);
-  return { bootstrap, server, reasons, decision: bootstrap.decide() };
+  return {
+    bootstrap,
+    server,
+    reasons,
+    decision: new Promise<FinalDecision | null>((resolve, reject) =>
+      bootstrap.decide({ resolve, reject })
+    ),
+  };
 }
 
 needs(
