@@ -53,10 +53,10 @@ export class NodeResources {
 
   /** The budgets for a new connection. */
   newOutput(): OutputBudgets {
-    const { connectionUnsentBytesMax: bytesMax, rangeBytesMax } = LIMITS;
+    const bytesMax = LIMITS.connectionUnsentBytesMax;
     return {
       unsentBytes: this.unsentRangeBytes.child(bytesMax),
-      largeBytes: this.largeBytes.child(rangeBytesMax + bytesMax),
+      largeBytes: this.largeBytes.child(LIMITS.rangeBytesMax + bytesMax),
     };
   }
 }

@@ -1,12 +1,13 @@
 /**
- * Hand-written codecs for etcd's most frequent and its largest messages: puts, and the responses of
- * `Range` and `Watch`. They write the types of the store directly, whereas proto-loader's codecs create
+ * Hand-written codecs for etcd's most frequent and its largest messages: puts, and all responses
+ * with many entries. They write the types of the store directly, whereas proto-loader's codecs create
  * several objects for each entry. proto-loader's codec, here called the fallback, handles puts with
  * options and all malformed messages.
  *
  * @module
  */
 
+import { AssertionError } from "../base/errors.ts";
 import { BYTES_PER_STEP, KEYS_PER_STEP } from "../store/range_read.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { type Pieces, toBuffer } from "../base/bytes.ts";
@@ -15,7 +16,11 @@ import { Buffer } from "node:buffer";
 import { Reader, Writer } from "../base/protobuf.ts";
 import { finish, readOrNull } from "../grpc/codec.ts";
 import type { StoredEntry } from "../store/command.ts";
-import { entryBytes } from "../store/result.ts";
+import {
+  entryBytes,
+  type OperationResult,
+  type ResultOf,
+} from "../store/result.ts";
 import type { WatchEvent } from "../store.ts";
 import type { WirePut } from "./convert.ts";
 import type { EtcdHeader } from "./handler.ts";
@@ -56,9 +61,12 @@ type Method = grpc.MethodDefinition<unknown, unknown>;
 export function withFastCodecs(
   service: grpc.ServiceDefinition,
 ): grpc.ServiceDefinition {
-  const { Put, Range, Watch } = service;
+  const { Put, Range, Watch, Txn, DeleteRange } = service;
   const fast: Record<string, Method> = {};
   if (Put) fast["Put"] = withPutCodec(Put);
+  const responseSerialize = encodeResult as Method["responseSerialize"];
+  if (Txn) fast["Txn"] = { ...Txn, responseSerialize };
+  if (DeleteRange) fast["DeleteRange"] = { ...DeleteRange, responseSerialize };
   if (Range) {
     const encode = (response: unknown) =>
       encodeRange(response as RangeResponse) as unknown as Buffer; // dkv's server takes pieces.
@@ -163,6 +171,91 @@ function writeEntry(field: number, entry: StoredEntry): void {
   if (value.length > 0) largeWriter.bytes(5, value);
   if (lease !== 0n) largeWriter.bigint(6, lease);
   largeWriter.close(opened);
+}
+
+// ------------------------------------------------------------------ DeleteRange and Txn
+
+/** The fields of the message `ResponseOp`. */
+const RESULT_FIELDS: Partial<Record<OperationResult["type"], number>> = {
+  range: 1,
+  put: 2,
+  atomic: 2,
+  delete: 3,
+  transact: 4,
+};
+
+/** As in etcd, operations report the revision before their transaction until one changes something. */
+interface Revisions {
+  current: number;
+  readonly last: number;
+}
+
+function encodeResult(
+  { header, result }: {
+    header: EtcdHeader;
+    result: ResultOf<"delete" | "transact">;
+  },
+): Buffer {
+  const { revision: last } = result;
+  largeWriter.reset();
+  writeHeader(largeWriter, header);
+  writeResult(result, { current: hasChanged(result) ? last - 1 : last, last });
+  return finish(largeWriter);
+}
+
+/** Writes the fields of the response to an operation, except the header. */
+function writeResult(result: OperationResult, revisions: Revisions): void {
+  switch (result.type) {
+    case "put":
+    case "atomic":
+      if (result.previous !== null) writeEntry(2, result.previous);
+      return;
+    case "delete":
+      largeWriter.nonzero(2, result.deleted);
+      return result.previous.forEach((entry) => writeEntry(3, entry));
+    case "range":
+      for (const entry of result.entries) writeEntry(2, entry);
+      largeWriter.bool(3, result.more);
+      return largeWriter.nonzero(4, result.count);
+    case "transact":
+      largeWriter.bool(2, result.succeeded);
+      for (const part of result.results) writeResponseOp(part, revisions);
+  }
+}
+
+/** As in etcd, its header has only the revision, and that of a nested transaction is empty. */
+function writeResponseOp(result: OperationResult, revisions: Revisions): void {
+  const field = RESULT_FIELDS[result.type];
+  if (field === undefined) {
+    throw new AssertionError(`etcd's API has no operation ${result.type}`);
+  }
+  const outer = largeWriter.open(3);
+  const inner = largeWriter.open(field);
+  const header = largeWriter.open(1);
+  if (result.type !== "transact") {
+    if (hasChanged(result)) revisions.current = revisions.last;
+    largeWriter.int64(3, revisions.current);
+  }
+  largeWriter.close(header);
+  writeResult(result, revisions);
+  largeWriter.close(inner);
+  largeWriter.close(outer);
+}
+
+function hasChanged(result: OperationResult): boolean {
+  switch (result.type) {
+    case "put":
+    case "atomic":
+      return true;
+    case "delete":
+      return result.deleted > 0;
+    case "transact":
+      return result.results.some(hasChanged);
+    case "get":
+    case "list":
+    case "range":
+      return false;
+  }
 }
 
 // ------------------------------------------------------------------ parts of messages

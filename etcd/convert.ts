@@ -7,6 +7,7 @@
  */
 
 import type { Buffer } from "node:buffer";
+import { AssertionError } from "../base/errors.ts";
 import type {
   Compare,
   Key,
@@ -16,11 +17,8 @@ import type {
   StoredEntry,
   TransactRequest,
 } from "../store/command.ts";
-import { AssertionError } from "../base/errors.ts";
 import { fromKey, fromLease, toKey, toLease } from "../grpc/convert.ts";
 import { keyAfter } from "../service/key_value_service.ts";
-import type { RangeResult } from "../store/range.ts";
-import type { OperationResult, ResultOf } from "../store/result.ts";
 
 // ------------------------------------------------------------------ messages
 
@@ -248,76 +246,4 @@ export function fromEntry(entry: StoredEntry) {
 
 export function fromOptionalEntry(entry: StoredEntry | null) {
   return entry === null ? null : fromEntry(entry);
-}
-
-export function fromRangeResult({ entries, more, count }: RangeResult) {
-  return { kvs: entries.map(fromEntry), more, count };
-}
-
-/** The responses of a `TxnResponse`, and whether its comparisons held. */
-export function fromTransact(
-  { revision, succeeded, results }: ResultOf<"transact">,
-) {
-  const state = {
-    hasChanged: false,
-    revisionBefore: revision - (results.some(hasChanged) ? 1 : 0),
-  };
-  return {
-    succeeded,
-    responses: results.map((result) => fromOperationResult(result, state)),
-  };
-}
-
-function hasChanged(result: OperationResult): boolean {
-  switch (result.type) {
-    case "put":
-    case "atomic":
-      return true;
-    case "delete":
-      return result.deleted > 0;
-    case "transact":
-      return result.results.some(hasChanged);
-    case "get":
-    case "list":
-    case "range":
-      return false;
-  }
-}
-
-/**
- * A `ResponseOp` message. As in etcd, its header has only the revision, which is one higher from
- * the first change of the transaction on.
- */
-function fromOperationResult(
-  result: OperationResult,
-  state: { hasChanged: boolean; readonly revisionBefore: number },
-): Record<string, unknown> {
-  state.hasChanged ||= result.type !== "transact" && hasChanged(result);
-  const header = {
-    revision: state.revisionBefore + (state.hasChanged ? 1 : 0),
-  };
-  switch (result.type) {
-    case "put":
-    case "atomic":
-      return {
-        response_put: { header, prev_kv: fromOptionalEntry(result.previous) },
-      };
-    case "delete": {
-      const { deleted, previous } = result;
-      const prev_kvs = previous.map(fromEntry);
-      return { response_delete_range: { header, deleted, prev_kvs } };
-    }
-    case "range":
-      return { response_range: { header, ...fromRangeResult(result) } };
-    case "transact": {
-      const { succeeded, results } = result;
-      const responses = results.map((one) => fromOperationResult(one, state));
-      return { response_txn: { header: {}, succeeded, responses } };
-    }
-    case "get":
-    case "list":
-      throw new AssertionError(
-        `etcd's API has no operation ${result.type}`,
-      );
-  }
 }

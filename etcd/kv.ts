@@ -8,9 +8,7 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { CallOptions } from "../service/admission.ts";
 import {
-  fromEntry,
   fromOptionalEntry,
-  fromTransact,
   type Int64,
   SORT_ORDERS,
   SORT_TARGETS,
@@ -101,16 +99,12 @@ async function deleteRange(
   options: CallOptions,
 ) {
   checkDelete(wire);
-  const { revision, deleted, previous } = await service.delete({
+  const result = await service.delete({
     type: "delete",
     range: toRange(wire),
     returnPrevious: wire.prev_kv,
   }, { ...options, writeId: null });
-  return {
-    header: header(revision),
-    deleted,
-    prev_kvs: previous.map(fromEntry),
-  };
+  return { header: header(result.revision), result };
 }
 
 async function txn(
@@ -127,7 +121,7 @@ async function txn(
     writeId: null,
     serializable: isSerializable,
   });
-  return { header: header(result.revision), ...fromTransact(result) };
+  return { header: header(result.revision), result };
 }
 
 async function compact(

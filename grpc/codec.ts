@@ -10,8 +10,9 @@
  */
 
 import { toBuffer } from "../base/bytes.ts";
+import type { OperationResult, ResultOf } from "../store/result.ts";
 import type { Buffer } from "node:buffer";
-import { DkvError } from "../base/errors.ts";
+import { AssertionError, DkvError } from "../base/errors.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 import type { PutOperation, StoredEntry } from "../store/command.ts";
 import type { WatchEvent } from "../store.ts";
@@ -122,14 +123,76 @@ function writeWireEntry(entry: ReturnType<typeof fromEntry>): void {
   writer.close(body);
 }
 
+// ------------------------------------------------------------------ Delete and Transact
+
+/** A response can have 100,000 entries, for which proto-loader would stop the node for too long. */
+export function encodeResult(
+  { header, result }: {
+    header: WireHeader;
+    result: ResultOf<"delete" | "transact">;
+  },
+): Buffer {
+  writer.reset();
+  writeHeader(writer, header);
+  writeResult(writer, result, result.revision);
+  return finish(writer);
+}
+
+/** The fields of the message `OperationResult`. */
+const RESULT_FIELDS: Partial<Record<OperationResult["type"], number>> = {
+  put: 1,
+  get: 2,
+  delete: 3,
+  list: 4,
+  atomic: 5,
+};
+
+/** Writes the fields of the response to an operation, except the header. */
+export function writeResult(
+  to: Writer,
+  result: OperationResult,
+  revision: number,
+): void {
+  if (result.type === "get") return writeEntry(to, 2, result.entry);
+  to.int64(2, revision);
+  switch (result.type) {
+    case "put":
+      to.int64(3, result.version);
+      return writeEntry(to, 4, result.previous);
+    case "delete":
+      to.int64(3, result.deleted);
+      return result.previous.forEach((entry) => writeEntry(to, 4, entry));
+    case "list":
+      for (const entry of result.entries) writeEntry(to, 3, entry);
+      return to.bool(4, result.more);
+    case "atomic":
+      to.int64(3, result.entry.version);
+      to.bytes(4, result.entry.value);
+      return writeEntry(to, 5, result.previous);
+    case "transact":
+      to.bool(3, result.succeeded);
+      for (const part of result.results) {
+        const field = RESULT_FIELDS[part.type];
+        if (field === undefined) {
+          throw new AssertionError(
+            `dkv's own API has no operation ${part.type}`,
+          );
+        }
+        const outer = to.open(4);
+        const inner = to.open(field);
+        writeResult(to, part, revision);
+        to.close(inner);
+        to.close(outer);
+      }
+  }
+}
+
 // ------------------------------------------------------------------ List and Watch
 
 export function encodeListResponse(response: WireListResponse): Buffer {
   streamWriter.reset();
   writeHeader(streamWriter, response.header);
-  writeNumber(2, response.revision);
-  for (const entry of response.entries) writeEntryField(3, entry);
-  writeNumber(4, response.more ? 1 : 0);
+  writeResult(streamWriter, { ...response, type: "list" }, response.revision);
   return finish(streamWriter);
 }
 
@@ -148,14 +211,8 @@ function writeEvent(event: WatchEvent): void {
   const opened = streamWriter.open(1);
   writeNumber(1, event.type === "put" ? 0 : 1);
   const { previous } = event;
-  writeEntryField(2, event);
-  if (previous !== null) writeEntryField(3, previous);
-  streamWriter.close(opened);
-}
-
-function writeEntryField(field: number, entry: StoredEntry): void {
-  const opened = streamWriter.open(field);
-  writeEntry(streamWriter, entry);
+  writeEntry(streamWriter, 2, event);
+  writeEntry(streamWriter, 3, previous);
   streamWriter.close(opened);
 }
 
@@ -228,14 +285,21 @@ export function writeHeader(
   writer.close(opened);
 }
 
-/** Writes the fields of an `Entry` message. */
-export function writeEntry(writer: Writer, entry: StoredEntry): void {
+/** Writes an `Entry` message, if there is one. */
+function writeEntry(
+  writer: Writer,
+  field: number,
+  entry: StoredEntry | null,
+): void {
+  if (entry === null) return;
+  const opened = writer.open(field);
   writer.latin1(1, entry.key);
   writer.bytes(2, entry.value);
   writer.int64(3, entry.createRevision);
   writer.int64(4, entry.modRevision);
   writer.int64(5, entry.version);
   if (entry.lease !== 0n) writer.bigint(6, entry.lease);
+  writer.close(opened);
 }
 
 /** The finished message as a `Buffer`, which grpc-js requires. */

@@ -25,8 +25,8 @@ import type {
 } from "../store/command.ts";
 import { printable } from "../group/validate.ts";
 import { LIMITS } from "../base/limits.ts";
-import { AssertionError, DkvError } from "../base/errors.ts";
-import type { OperationResult, Result } from "../store/result.ts";
+import { DkvError } from "../base/errors.ts";
+import type { Result } from "../store/result.ts";
 import { keyAfter } from "../service/key_value_service.ts";
 
 // ------------------------------------------------------------------ messages
@@ -399,49 +399,4 @@ export function fromOptionalEntry(entry: StoredEntry | null) {
 export function fromPut(result: Extract<Result, { type: "put" }>) {
   const { revision, version, previous } = result;
   return { revision, version, previous: fromOptionalEntry(previous) };
-}
-
-export function fromDelete(result: Extract<Result, { type: "delete" }>) {
-  const { revision, deleted, previous } = result;
-  return { revision, deleted, previous: previous.map(fromEntry) };
-}
-
-export function fromTransact(result: Extract<Result, { type: "transact" }>) {
-  const { revision, succeeded, results } = result;
-  return {
-    revision,
-    succeeded,
-    results: results.map((part) => fromOperationResult(part, revision)),
-  };
-}
-
-function fromOperationResult(result: OperationResult, revision: number) {
-  switch (result.type) {
-    case "put":
-      return { put: fromPut({ ...result, revision }) };
-    case "delete":
-      return { delete: fromDelete({ ...result, revision }) };
-    case "get":
-      return { get: { entry: fromOptionalEntry(result.entry) } };
-    case "list":
-      return {
-        list: {
-          revision,
-          entries: result.entries.map(fromEntry),
-          more: result.more,
-        },
-      };
-    case "range":
-    case "transact":
-      throw new AssertionError(`dkv's own API has no operation ${result.type}`);
-    case "atomic":
-      return {
-        modify: {
-          revision,
-          version: result.entry.version,
-          value: result.entry.value,
-          previous: fromOptionalEntry(result.previous),
-        },
-      };
-  }
 }

@@ -28,8 +28,6 @@ import type { Caller } from "../store/caller.ts";
 import {
   checkClient,
   checkWriteId,
-  fromDelete,
-  fromTransact,
   refuseWriteId,
   sessionOf,
   toDelete,
@@ -510,9 +508,9 @@ function toResult(
     case "put":
       return { id, put: result, bytes };
     case "delete":
-      return { id, delete: fromDelete(result), bytes };
+      return { id, delete: result, bytes };
     case "transact":
-      return { id, transact: fromTransact(result), bytes };
+      return { id, transact: result, bytes };
     default:
       return unreachable(result);
   }

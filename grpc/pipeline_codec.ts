@@ -1,10 +1,9 @@
 /**
- * The hand-written codec of the `Pipeline` stream. As in `codec.ts`, it handles plain puts and
- * gets, which make up nearly all operations, and errors, and leaves the others to proto-loader's codec.
+ * The hand-written codec of the `Pipeline` stream. As in `codec.ts`, it decodes plain puts and
+ * gets, which make up nearly all operations, and leaves the others to proto-loader's codec.
  *
  * A protobuf message may be split between any two fields, and each part is a valid message. So the
- * bytes of a single operation can be decoded as a separate request, and a result can be encoded as
- * a separate response and appended:
+ * bytes of a single operation can be decoded as a separate request:
  *
  * ```text
  *   request   client │ done_below │ operation │ operation │ operation
@@ -20,10 +19,6 @@ import type { WireHeader } from "./handler.ts";
 import { joinBytes, toBuffer } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
-  type fromDelete,
-  fromOptionalEntry,
-  fromPut,
-  type fromTransact,
   toKey,
   type WireDelete,
   type WireGet,
@@ -36,8 +31,8 @@ import {
   readOrNull,
   readPlainGet,
   readPlainPut,
-  writeEntry,
   writeHeader,
+  writeResult,
 } from "./codec.ts";
 import type { ResultOf } from "../store/result.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
@@ -70,8 +65,8 @@ export interface WirePipelineResult {
   error?: { code: string; message: string };
   put?: ResultOf<"put">;
   get?: { entry: StoredEntry | null };
-  delete?: ReturnType<typeof fromDelete>;
-  transact?: ReturnType<typeof fromTransact>;
+  delete?: ResultOf<"delete">;
+  transact?: ResultOf<"transact">;
 }
 
 /** A `PipelineResponse` message. */
@@ -85,7 +80,6 @@ export interface FallbackCodec {
   decode(
     request: Buffer,
   ): Omit<WirePipelineRequest, "client"> & { client: Buffer };
-  encode(response: { results: readonly object[] }): Uint8Array;
 }
 
 // Tags: the number of a field × 8 + its wire type.
@@ -103,8 +97,7 @@ const OPERATION_GET = 5 << 3 | 2;
 const RESPONSE_RESULTS = 2;
 const RESULT_ID = 1;
 const RESULT_ERROR = 2;
-const RESULT_PUT = 3;
-const RESULT_GET = 4;
+const RESULT_FIELDS = { put: 3, get: 4, delete: 5, transact: 6 } as const;
 
 /** Decodes requests and encodes responses. */
 export class PipelineCodec {
@@ -167,11 +160,7 @@ export class PipelineCodec {
     const writer = this.#writer;
     writer.reset();
     writeHeader(writer, header);
-    for (const result of results) {
-      if (!writePlain(writer, result)) {
-        writer.raw(this.#fallback.encode({ results: [toWire(result)] }));
-      }
-    }
+    for (const result of results) writePipelineResult(writer, result);
     return finish(writer);
   }
 }
@@ -233,49 +222,20 @@ function readPlain(reader: Reader): WirePipelineOperation | null {
   return { id, sequence, timeoutMs, get };
 }
 
-/** Converts a result to the object that proto-loader encodes. */
-function toWire(result: WirePipelineResult): object {
-  const { id, put, get } = result;
-  if (put !== undefined) return { id, put: fromPut(put) };
-  if (get === undefined) return result;
-  return { id, get: { entry: fromOptionalEntry(get.entry) } };
-}
-
-/** Writes an error, or the result of a plain put or get; returns false for any other result. */
-function writePlain(writer: Writer, result: WirePipelineResult): boolean {
-  const { id, error, put, get } = result;
-  if (typeof id !== "number") return false;
-  if (error !== undefined) {
-    const opened = writer.open(RESPONSE_RESULTS);
-    writer.int64(RESULT_ID, id);
-    const inner = writer.open(RESULT_ERROR);
+function writePipelineResult(writer: Writer, result: WirePipelineResult): void {
+  const { id, error, get } = result;
+  const write = result.put ?? result.delete ?? result.transact;
+  const outer = writer.open(RESPONSE_RESULTS);
+  if (typeof id === "number") writer.int64(RESULT_ID, id);
+  else writer.bigint(RESULT_ID, BigInt(id));
+  const inner = writer.open(
+    error ? RESULT_ERROR : RESULT_FIELDS[write?.type ?? "get"],
+  );
+  if (error) {
     writer.string(1, error.code);
     writer.string(2, error.message);
-    writer.close(inner);
-    writer.close(opened);
-    return true;
-  }
-  if (put !== undefined && put.previous === null) {
-    const opened = writer.open(RESPONSE_RESULTS);
-    writer.int64(RESULT_ID, id);
-    const inner = writer.open(RESULT_PUT);
-    writer.int64(2, put.revision);
-    writer.int64(3, put.version);
-    writer.close(inner);
-    writer.close(opened);
-    return true;
-  }
-  if (get === undefined) return false;
-  const { entry } = get;
-  const opened = writer.open(RESPONSE_RESULTS);
-  writer.int64(RESULT_ID, id);
-  const inner = writer.open(RESULT_GET);
-  if (entry !== null) {
-    const body = writer.open(2);
-    writeEntry(writer, entry);
-    writer.close(body);
-  }
+  } else if (write) writeResult(writer, write, write.revision);
+  else if (get) writeResult(writer, { type: "get", entry: get.entry }, 0);
   writer.close(inner);
-  writer.close(opened);
-  return true;
+  writer.close(outer);
 }

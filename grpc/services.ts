@@ -16,12 +16,10 @@ import {
 } from "../server/call.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
-  fromDelete,
   fromKey,
   fromLease,
   fromOptionalEntry,
   fromPut,
-  fromTransact,
   toDelete,
   toInteger,
   toKey,
@@ -67,6 +65,7 @@ import { checkRevision } from "../group/validate.ts";
 import {
   type Codec,
   encodeListResponse,
+  encodeResult,
   encodeWatchEvents,
   getCodec,
   putCodec,
@@ -191,9 +190,9 @@ async function remove(
   options: CallOptions,
 ) {
   const writeId = toWriteId(wire.writeId, options.caller);
-  return fromDelete(
-    await service.delete(toDelete(wire), { ...options, writeId }),
-  );
+  return {
+    result: await service.delete(toDelete(wire), { ...options, writeId }),
+  };
 }
 
 async function transact(
@@ -202,9 +201,9 @@ async function transact(
   options: CallOptions,
 ) {
   const writeId = toWriteId(wire.writeId, options.caller);
-  return fromTransact(
-    await service.transact(toTransact(wire), { ...options, writeId }),
-  );
+  return {
+    result: await service.transact(toTransact(wire), { ...options, writeId }),
+  };
 }
 
 async function count(
@@ -399,6 +398,8 @@ function withFastCodecs(
     },
     Put: withCodec(Put, putCodec(codecOf(Put))),
     Get: withCodec(Get, getCodec(codecOf(Get))),
+    Delete: { ...others["Delete"]!, responseSerialize: encodeResult },
+    Transact: { ...others["Transact"]!, responseSerialize: encodeResult },
     List: { ...List, responseSerialize: encodeListResponse },
     Watch: {
       ...Watch,

@@ -10,6 +10,7 @@
 
 import * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
+import { Budget } from "../base/budget.ts";
 import {
   DATABASE_HEADER,
   type DuplexStream,
@@ -91,8 +92,8 @@ export class CallProxy {
   readonly #inFlight = new Map<(error: DkvError) => void, string>();
   /** By address. */
   readonly #connections = new Map<string, Connection[]>();
-  #queuedBytes = 0;
-  #unverified = 0;
+  readonly #queuedBytes = new Budget(QUEUED_BYTES_MAX);
+  readonly #unverified = new Budget(UNVERIFIED_MAX);
 
   constructor(options: CallProxyOptions) {
     this.#options = options;
@@ -217,7 +218,7 @@ export class CallProxy {
       const text = `The node at ${address} is overloaded: ${reason}`;
       call.emit("error", toStatus(new DkvError("OVERLOADED", text)));
     };
-    const isFull = isUnverified && this.#unverified >= UNVERIFIED_MAX;
+    const isFull = isUnverified && this.#unverified.lacking(1) !== null;
     const connection = isFull ? null : this.#connectionTo(address);
     if (connection === null) {
       return refuse("too many calls are passed on to it");
@@ -235,20 +236,16 @@ export class CallProxy {
     };
     this.#inFlight.set(abort, nodeId);
     connection.calls++;
-    if (isUnverified) this.#unverified++;
-    let queuedBytes = 0;
-    const count = (bytes: number) => {
-      queuedBytes += bytes;
-      this.#queuedBytes += bytes;
-    };
+    if (isUnverified) this.#unverified.charge(1);
+    const queued = this.#queuedBytes.child(Infinity);
     call.on("data", (message: Buffer) => {
-      if (this.#queuedBytes >= QUEUED_BYTES_MAX) {
+      if (this.#queuedBytes.isExceeded) {
         other.cancel();
-        return refuse(`${this.#queuedBytes} bytes wait for it`);
+        return refuse(`${this.#queuedBytes.used} bytes wait for it`);
       }
       const bytes = MESSAGE_BYTES + message.length;
-      count(bytes);
-      other.write(message, () => count(-Math.min(bytes, queuedBytes)));
+      queued.charge(bytes);
+      other.write(message, () => queued.release(Math.min(bytes, queued.used)));
     });
     call.on("end", () => other.end());
     call.on("cancelled", () => other.cancel());
@@ -260,8 +257,8 @@ export class CallProxy {
     other.on("status", (status: grpc.StatusObject) => {
       this.#inFlight.delete(abort);
       connection.calls--;
-      if (isUnverified) this.#unverified--;
-      count(-queuedBytes);
+      if (isUnverified) this.#unverified.release(1);
+      queued.release(queued.used);
       if (status.code !== grpc.status.OK) call.emit("error", status);
       // The status overtakes responses that wait for a slow client.
       else if (other.readableEnded) call.end();

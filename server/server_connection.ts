@@ -382,6 +382,7 @@ export class ServerConnection implements CallSender, HttpSender {
         return;
       }
       case "data":
+        if (event.data.length > 0) this.#admit(event.stream, event.data.length);
         event.stream.owner?.receive(event.data, event.isEnd);
         this.#limitRequests(event.stream);
         return;
@@ -415,6 +416,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#calls.add(call);
     call.start();
     this.#limitRequests(stream);
+    this.#admit(stream, 0);
   }
 
   /** Opens a request that isn't a gRPC call. */
@@ -435,6 +437,7 @@ export class ServerConnection implements CallSender, HttpSender {
     call.start();
     this.#isUnauthenticated &&= !call.hasLogin;
     this.#limitRequests(stream);
+    this.#admit(stream, 0);
   }
 
   /** The call that a request makes, or the response if it is not a call of a known method. */
@@ -560,18 +563,20 @@ export class ServerConnection implements CallSender, HttpSender {
     return stream.queuedBytes <= (isFull ? 0 : bytesMax);
   }
 
-  #limitRequests(stream: CallStream): void {
-    const call = stream.owner;
-    if (call === null) return;
-    this.#countRequest(call);
-    if (this.#requestBytes.isExceeded) {
-      const text =
-        `Too many bytes in the requests of this connection: at most ${this.#requestBytes.limit}`;
-      call.fail(new DkvError("OVERLOADED", text));
-      this.#http?.reset(stream, CANCEL);
-    } else if (this.#options.resources.requestBytes.isExceeded) {
-      this.#options.onOverload();
-    }
+  /** Refuses a call before it gets more bytes: they may start its handler, and OVERLOADED means no effect. */
+  #admit(stream: CallStream, bytes: number): void {
+    const { used, limit } = this.#requestBytes;
+    if (used + bytes <= limit) return;
+    const text =
+      `Too many bytes in the requests of this connection: at most ${limit}`;
+    stream.owner?.fail(new DkvError("OVERLOADED", text));
+    this.#http?.reset(stream, CANCEL);
+  }
+
+  #limitRequests({ owner }: CallStream): void {
+    if (owner !== null) this.#countRequest(owner);
+    const { resources, onOverload } = this.#options;
+    if (resources.requestBytes.isExceeded) onOverload();
   }
 
   #countRequest(call: StreamOwner): void {

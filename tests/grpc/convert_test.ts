@@ -2,13 +2,15 @@
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { Buffer } from "node:buffer";
+import type { MethodDefinition } from "@grpc/grpc-js";
+import { keyValueMethods } from "./reference_codec.ts";
+import { needs } from "../harness/needs.ts";
+import { encodeResult } from "../../grpc/codec.ts";
 import {
   checkWriteId,
-  fromDelete,
   fromEntry,
   fromKey,
   fromPut,
-  fromTransact,
   toDelete,
   toInteger,
   toKey,
@@ -300,38 +302,50 @@ Deno.test("grpc/convert: entries and results", () => {
     fromPut({ type: "put", revision: 5, version: 6, previous: null }).previous,
     null,
   );
-  assertEquals(
-    fromDelete({ type: "delete", revision: 5, deleted: 1, previous: [ENTRY] }),
-    { revision: 5, deleted: 1, previous: [WIRE_ENTRY] },
-  );
 });
 
-Deno.test("grpc/convert: the results of a transaction are in the order of its operations", () => {
-  const wire = fromTransact({
-    type: "transact",
-    revision: 9,
-    succeeded: true,
-    results: [
-      { type: "put", version: 1, previous: null },
-      { type: "get", entry: ENTRY },
-      { type: "get", entry: null },
-      { type: "delete", deleted: 2, previous: [] },
-      { type: "list", entries: [ENTRY], more: true },
-      { type: "atomic", entry: ENTRY, previous: null },
-      { type: "atomic", entry: { ...ENTRY, version: 4 }, previous: ENTRY },
-    ],
-  });
-  assertEquals(wire, {
-    revision: 9,
-    succeeded: true,
-    results: [
-      { put: { revision: 9, version: 1, previous: null } },
-      { get: { entry: WIRE_ENTRY } },
-      { get: { entry: null } },
-      { delete: { revision: 9, deleted: 2, previous: [] } },
-      { list: { revision: 9, entries: [WIRE_ENTRY], more: true } },
-      { modify: { revision: 9, version: 3, value, previous: null } },
-      { modify: { revision: 9, version: 4, value, previous: WIRE_ENTRY } },
-    ],
-  } as never);
-});
+needs(
+  ["read", "env"],
+  "grpc/convert: the results of a transaction are in the order of its operations",
+  async () => {
+    const { Transact } = await keyValueMethods<
+      { Transact: MethodDefinition<object, object> }
+    >();
+    const header = { revision: 9, nodeId: "a", leader: "b" };
+    const wire = encodeResult({
+      header,
+      result: {
+        type: "transact",
+        revision: 9,
+        succeeded: true,
+        results: [
+          { type: "put", version: 1, previous: null },
+          { type: "get", entry: ENTRY },
+          { type: "get", entry: null },
+          { type: "delete", deleted: 2, previous: [ENTRY] },
+          { type: "list", entries: [ENTRY], more: true },
+          { type: "atomic", entry: ENTRY, previous: null },
+          { type: "atomic", entry: { ...ENTRY, version: 4 }, previous: ENTRY },
+        ],
+      },
+    });
+    const expected = Transact.responseSerialize({
+      header,
+      revision: 9,
+      succeeded: true,
+      results: [
+        { put: { revision: 9, version: 1, previous: null } },
+        { get: { entry: WIRE_ENTRY } },
+        { get: { entry: null } },
+        { delete: { revision: 9, deleted: 2, previous: [WIRE_ENTRY] } },
+        { list: { revision: 9, entries: [WIRE_ENTRY], more: true } },
+        { modify: { revision: 9, version: 3, value, previous: null } },
+        { modify: { revision: 9, version: 4, value, previous: WIRE_ENTRY } },
+      ],
+    });
+    assertEquals(
+      Transact.responseDeserialize(wire),
+      Transact.responseDeserialize(expected),
+    );
+  },
+);

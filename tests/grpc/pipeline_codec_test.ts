@@ -41,10 +41,9 @@ async function reference() {
   return service.Pipeline;
 }
 
-/** A fallback that counts the operations and results that it handles. */
+/** A fallback that counts the operations that it handles. */
 class Counting implements FallbackCodec {
   operations = 0;
-  results = 0;
   readonly #fallback: FallbackCodec;
 
   constructor(fallback: FallbackCodec) {
@@ -56,18 +55,12 @@ class Counting implements FallbackCodec {
     this.operations += request.operations.length;
     return request;
   }
-
-  encode(response: { results: readonly object[] }) {
-    this.results += response.results.length;
-    return this.#fallback.encode(response);
-  }
 }
 
 async function codec() {
   const method = await reference();
   const fallback = new Counting({
     decode: method.requestDeserialize,
-    encode: method.responseSerialize,
   });
   return { method, fallback, codec: new PipelineCodec(fallback) };
 }
@@ -220,7 +213,7 @@ needs(
   ["read", "env"],
   "grpc/pipeline_codec: encodes responses like protobufjs",
   async () => {
-    const { method, fallback, codec: own } = await codec();
+    const { method, codec: own } = await codec();
     const random = new Random(7);
     const entry = () => ({
       key: toKey(randomBytes(random, 300)),
@@ -230,7 +223,6 @@ needs(
       version: 1 + random.below(300),
       lease: random.chance(200) ? 9223372036854775807n : 0n,
     });
-    let count = 0;
     for (let round = 0; round < 300; round++) {
       const results = Array.from({ length: random.below(8) }, (): [
         own: WirePipelineResult,
@@ -259,13 +251,15 @@ needs(
             return [{ id, error }, { id, error }];
           }
           default: {
-            const previous = [fromEntry(entry())];
-            const result = { id, delete: { revision, deleted: 1, previous } };
-            return [result, result];
+            const one = entry();
+            const fields = { revision, deleted: 1 };
+            return [{
+              id,
+              delete: { ...fields, type: "delete", previous: [one] },
+            }, { id, delete: { ...fields, previous: [fromEntry(one)] } }];
           }
         }
       });
-      count += results.length;
       const header = { revision: 5, nodeId: "node1", leader: "node2" };
       const found = own.encode({
         header,
@@ -280,7 +274,6 @@ needs(
         method.responseDeserialize(expected),
       );
     }
-    assert(fallback.results > count / 3 && fallback.results < count * 0.9);
   },
 );
 

@@ -540,3 +540,29 @@ needs(
     assertEquals(client.resources.requestBytes.used, 0);
   },
 );
+
+needs(
+  ["env"],
+  "server connection: a request that is refused for its memory has not run",
+  () => {
+    const client = new FakeClient();
+    client.greet();
+    const frameBytes = frame.FRAME_BYTES_MAX;
+    const send = (id: number, bytes: number, isEnd: boolean) => {
+      client.request(id, { isEnd: false });
+      for (let left = bytes; left > 0; left -= frameBytes) {
+        client.frames.dataHead(id, frameBytes, isEnd);
+        client.frames.append(new Uint8Array(frameBytes));
+      }
+      client.flush();
+    };
+    const free = () =>
+      LIMITS.connectionRequestBytesMax - client.connection.requestBytes;
+    let id = -1;
+    while (free() > 2 * MIB) send(id += 2, MIB, false);
+    while (free() > 2 * frameBytes) send(id += 2, frameBytes, false);
+    while (free() > frameBytes) send(id += 2, 0, false);
+    send(id += 2, frameBytes, true);
+    assertEquals(client.bodies.length, 0);
+  },
+);
