@@ -91,6 +91,7 @@ function cellsOf(own: Series, all: readonly Series[]): report.Cells {
     "seconds": report.median(of("seconds")),
     "elections": report.sum(of("elections")),
     "failed": report.sum(of("failed")),
+    "first ms": report.median(of("firstMs")),
     "p50 ms": report.median(of("p50Ms")),
     "p99 ms": report.median(of("p99Ms")),
     "max ms": report.spreadText(of("maxMs")),
@@ -197,7 +198,9 @@ async function probe(address: string, work: () => Promise<unknown>) {
   const request = { key: Buffer.from("small"), value: VALUE };
   const call = (n: number) =>
     node.unary(n % 2 ? "KV.Range" : "KV.Put", request);
+  const connectMs = performance.now();
   await eventually(`${address} serves`, () => call(0));
+  const firstMs = performance.now() - connectMs;
   const stop = new AbortController();
   let failed = 0;
   const sample = openLoop((n) => call(n).catch(() => failed++), {
@@ -207,7 +210,7 @@ async function probe(address: string, work: () => Promise<unknown>) {
   const startMs = performance.now();
   await work().then(() => delay(AFTER_MS)).finally(() => stop.abort());
   const seconds = (performance.now() - startMs - AFTER_MS) / 1000;
-  return { ...await sample, failed, seconds };
+  return { ...await sample, failed, seconds, firstMs };
 }
 
 if (import.meta.main) {

@@ -5,6 +5,7 @@
  */
 
 import { type Client, DkvError } from "../client/client.ts";
+import { closedLoop } from "../cli/load.ts";
 
 /** An acknowledged write. */
 export interface Acknowledged {
@@ -25,8 +26,8 @@ export class Load {
   /** Number of writes whose outcome is unknown. */
   unknown = 0;
   readonly #startedMs = performance.now();
-  readonly #writers: Promise<void>[];
-  #stopping = false;
+  readonly #writers: Promise<unknown>;
+  readonly #stop = new AbortController();
 
   /** Starts the writers. They share the clients evenly. */
   constructor(
@@ -34,14 +35,12 @@ export class Load {
     { prefix, writers }: { prefix: string; writers: number },
   ) {
     this.prefix = prefix;
-    this.#writers = Array.from({ length: writers }, (_, at) => {
-      const client = clients[at % clients.length];
-      return client === undefined
-        ? Promise.resolve()
-        : this.#write(client, `${prefix}${at + 1}/`);
-    });
+    this.#writers = closedLoop(
+      (n, writer) => this.#write(clients[writer % clients.length]!, n),
+      { inFlight: writers, signal: this.#stop.signal },
+    );
     // `stop` reports errors; until then they are not unhandled.
-    for (const writer of this.#writers) writer.catch(() => {});
+    this.#writers.catch(() => {});
   }
 
   /** Milliseconds since the start. */
@@ -61,23 +60,21 @@ export class Load {
 
   /** Resolves when every writer has finished its last write. */
   async stop(): Promise<void> {
-    this.#stopping = true;
-    await Promise.all(this.#writers);
+    this.#stop.abort();
+    await this.#writers;
   }
 
-  async #write(client: Client, prefix: string): Promise<void> {
-    for (let number = 1; !this.#stopping; number++) {
-      const key = `${prefix}${number}`;
-      const value = `value ${number}`;
-      try {
-        const { revision } = await client.put(key, value);
-        this.acknowledged.set(key, { value, revision });
-        this.timesMs.push(this.elapsedMs);
-      } catch (error) {
-        if (!(error instanceof DkvError)) throw error;
-        if (!error.noEffect) this.unknown++;
-        await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
-      }
+  async #write(client: Client, number: number): Promise<void> {
+    const key = `${this.prefix}${number}`;
+    const value = `value ${number}`;
+    try {
+      const { revision } = await client.put(key, value);
+      this.acknowledged.set(key, { value, revision });
+      this.timesMs.push(this.elapsedMs);
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      if (!error.noEffect) this.unknown++;
+      await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
     }
   }
 }

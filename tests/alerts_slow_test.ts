@@ -8,13 +8,12 @@ import { eventually, TestCluster } from "./harness/cluster.ts";
 import { createDatabase } from "./harness/kinds.ts";
 import { diverge } from "./harness/diverge.ts";
 import { bytes } from "./harness/load.ts";
-import { needs, tempDir } from "./harness/needs.ts";
+import { needs, ROOT, tempDir } from "./harness/needs.ts";
 import { programTest } from "./harness/programs.ts";
 import { alertsIn, firing, scrape } from "./harness/prometheus.ts";
 import { Rpc } from "./harness/rpc.ts";
 import { mayMount, SmallDisks } from "./harness/small_disks.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const RULES = `${ROOT}config/alerts.yml`;
 const MIB = 1024 * 1024;
 

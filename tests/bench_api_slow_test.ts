@@ -2,11 +2,9 @@
 
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
 import { API_WORKLOADS, apiCells, framed, resultOf } from "../bench/api.ts";
-import { tempDir } from "./harness/needs.ts";
+import { ROOT, tempDir } from "./harness/needs.ts";
 import { programTest } from "./harness/programs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
-
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 
 const OUTPUT = `
 finished in 1.00s, 1889.50 req/s, 175.34KB/s

@@ -4,10 +4,9 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { READABLE_VARIABLES } from "../cli/launch.ts";
 import { NODE_V8_FLAGS } from "../cli/node_flags.ts";
 import { importsOf, resolved } from "./harness/imports.ts";
-import { needs, tempDir } from "./harness/needs.ts";
+import { needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const FILE_REGEXP =
   /\$\{import\.meta\.dirname\}\/([\w./-]+)|new URL\(\s*"([\w./-]+)",\s*import\.meta\.url/g;
 

@@ -6,11 +6,10 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { clusterTest } from "./harness/cluster.ts";
-import { CLUSTER_NEEDS, needs } from "./harness/needs.ts";
+import { clusterTest, freeAddresses } from "./harness/cluster.ts";
+import { CLUSTER_NEEDS, needs, ROOT } from "./harness/needs.ts";
 import { type Outcome, outcomeOf } from "./harness/outcome.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const DEMO = ["task", "-q", "demo", "--"];
 
 function demo(...args: readonly string[]): Promise<Outcome> {
@@ -97,11 +96,8 @@ needs(
   CLUSTER_NEEDS,
   "demo: an unreachable cluster is reported in one line",
   async () => {
-    const listener = Deno.listen({ hostname: "127.0.0.1", port: 0 });
-    const { port } = listener.addr;
-    listener.close();
     const { code, stdout, stderr } = await demo(
-      `--endpoints=127.0.0.1:${port}`,
+      `--endpoints=${freeAddresses(1)}`,
     );
     assertEquals({ code, stderr }, { code: 1, stderr: "" });
     assertMatch(stdout.trim(), /^✗ [^\n]*127\.0\.0\.1:\d+[^\n]*$/);

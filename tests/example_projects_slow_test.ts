@@ -3,11 +3,10 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { eventually, freeAddresses, TestCluster } from "./harness/cluster.ts";
 import { ClusterTask as Program } from "./harness/cluster_task.ts";
-import { CLUSTER_NEEDS, needs, tempDir } from "./harness/needs.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 import { packInto } from "./harness/packed.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const EXAMPLES = `${ROOT}examples`;
 const LINES_MAX = 150;
 

@@ -17,10 +17,9 @@ import {
 } from "./harness/cluster.ts";
 import { isRewriting } from "./harness/golden.ts";
 import { resolved } from "./harness/imports.ts";
-import { needs } from "./harness/needs.ts";
+import { needs, ROOT } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const PAGES: readonly string[] = [
   "README.md",
   "docs/guide.md",

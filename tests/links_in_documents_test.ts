@@ -2,9 +2,8 @@
 
 import { assertEquals } from "@std/assert";
 import { resolved } from "./harness/imports.ts";
-import { needs } from "./harness/needs.ts";
+import { needs, ROOT } from "./harness/needs.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 /** Files that a node or a build creates, and names in examples. */
 const NOT_IN_CHECKOUT: readonly string[] = [
   "identity.json",

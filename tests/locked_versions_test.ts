@@ -1,9 +1,8 @@
 /** Dependencies whose older versions have known vulnerabilities. */
 
 import { assert } from "@std/assert";
-import { needs } from "./harness/needs.ts";
+import { needs, ROOT } from "./harness/needs.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const LOCK_FILES = ["deno.lock", "bench/deno.lock", "tests/etcd3/deno.lock"];
 /** Before 7.6.1, a message could exhaust the stack or change prototypes (CVE-2026-44289). */
 const PROTOBUFJS_MIN = [7, 6, 1];

@@ -1,10 +1,9 @@
 /** A package that someone installs in the checkout with npm doesn't break the tasks. */
 
 import { assert, assertEquals } from "@std/assert";
-import { CLUSTER_NEEDS, needs, tempDir } from "./harness/needs.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 /** Everything in the checkout that Deno and npm read before they run or install anything. */
 const FILES = [
   ".npmrc",

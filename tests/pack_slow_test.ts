@@ -6,11 +6,11 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { CLUSTER_NEEDS, needs, tempDir } from "./harness/needs.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { cannotFetch, type Outcome, outcomeOf } from "./harness/outcome.ts";
 import { BUNDLER, PackedProject } from "./harness/packed.ts";
+import { blocksOf } from "./harness/markdown.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 const NODE_TYPES = "@types/node@26.6.12";
 const BUN = "bun@1.4.5";
 /** Runs a program with the packages of the project and only the network permission. */
@@ -120,7 +120,7 @@ async function compile(project: PackedProject): Promise<void> {
 /** The example in the README of `@dkv/client`, on the nodes of the test. */
 function readmeExample(endpoints: string): string {
   const text = Deno.readTextFileSync(`${ROOT}scripts/pack/client_readme.md`);
-  const [, example = ""] = text.match(/^```ts\n([\s\S]*?)^```$/m) ?? [];
+  const [example = ""] = blocksOf(text, "ts");
   const shown = "127.0.0.1:50051,127.0.0.1:50052,127.0.0.1:50053";
   assertStringIncludes(example, shown);
   return example.replace(shown, endpoints);

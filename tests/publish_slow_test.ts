@@ -4,10 +4,8 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { CLUSTER_NEEDS, needs, tempDir } from "./harness/needs.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { cannotFetch, outcomeOf } from "./harness/outcome.ts";
-
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 
 const CLIENT = `
 import { connect } from "PACKAGE";

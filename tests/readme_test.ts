@@ -10,44 +10,21 @@ import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
 import {
   CLUSTER_NEEDS,
   needs,
+  ROOT,
   type TempDir,
   tempDir,
 } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 import { PackedProject } from "./harness/packed.ts";
-
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
-const README_LINES_MAX = 200;
-
-/** A command of a `console` block and the lines that README.md shows below it. */
-interface Command {
-  readonly words: readonly string[];
-  readonly output: readonly string[];
-}
+import { blocksOf, commandsOf } from "./harness/markdown.ts";
 
 function read(path: string): string {
   return Deno.readTextFileSync(`${ROOT}${path}`);
 }
 
-function commandsOf(text: string): Command[] {
-  const blocks = Array.from(
-    text.matchAll(/^```console\n([\s\S]*?)^```$/gm),
-    ([, block = ""]) => block,
-  );
-  return blocks.flatMap((block) => block.split(/^\$ /m).slice(1))
-    .map((one) => {
-      const [line = "", ...output] = one.trimEnd().split("\n");
-      const words = Array.from(
-        line.matchAll(/"([^"]*)"|(\S+)/g),
-        ([, quoted, bare]) => quoted ?? bare ?? "",
-      );
-      return { words, output };
-    });
-}
-
 /** Replaces what differs from run to run: which node leads, process numbers, ports, hashes. */
-function comparable(lines: readonly string[]): string[] {
-  return lines.map((line) =>
+function comparable(text: string): string[] {
+  return text.trimEnd().split("\n").map((line) =>
     line.replace(/\bnode\d\b/g, "NODE").replace(
       /\b(leader|follower)\b/g,
       "ROLE",
@@ -79,8 +56,8 @@ class Walkthrough {
       `${this.#dir.path}/data`,
     );
     await task.printed(" is the leader");
-    const printed = comparable(task.output.split("\n"));
-    for (const line of comparable(start?.output ?? [])) {
+    const printed = comparable(task.output);
+    for (const line of comparable(start?.output ?? "")) {
       assert(line === "…" || printed.includes(line), `${line}\n${task.output}`);
     }
     const [, leader = ""] = task.output.match(/leader \(process (\d+)\)/) ?? [];
@@ -96,7 +73,7 @@ class Walkthrough {
   async #output(
     [program, ...args]: readonly string[],
     { leader }: { leader: string },
-  ): Promise<string[] | null> {
+  ): Promise<string | null> {
     switch (program) {
       case "export":
         return null;
@@ -118,21 +95,21 @@ class Walkthrough {
     }
   }
 
-  async #deno(...args: readonly string[]): Promise<string[]> {
+  async #deno(...args: readonly string[]): Promise<string> {
     const env = { DKV_ENDPOINTS: this.#endpoints(), NO_COLOR: "1" };
     const { code, stdout, stderr } = await outcomeOf(args, { env });
     assertEquals({ code, stderr }, { code: 0, stderr: "" }, args.join(" "));
-    return stdout.trimEnd().split("\n");
+    return stdout;
   }
 
-  async #etcdctl(args: readonly string[]): Promise<string[] | null> {
+  async #etcdctl(args: readonly string[]): Promise<string | null> {
     const command = new Deno.Command("etcdctl", {
       args: [...args],
       env: { ETCDCTL_API: "3", ETCDCTL_ENDPOINTS: this.#endpoints() },
     });
     try {
       const { stdout } = await command.output();
-      return new TextDecoder().decode(stdout).trimEnd().split("\n");
+      return new TextDecoder().decode(stdout);
     } catch (error) {
       if (error instanceof Deno.errors.NotFound) return null;
       throw error;
@@ -140,7 +117,7 @@ class Walkthrough {
   }
 
   /** Runs the program for Deno KV on a node that hasn't been killed. */
-  async #openKv(args: readonly string[]): Promise<string[]> {
+  async #openKv(args: readonly string[]): Promise<string> {
     const [, token = ""] =
       this.#text.match(/^\$ export DENO_KV_ACCESS_TOKEN=(\w+)$/m) ?? [];
     const reachable = await Promise.all(this.#http.map(isReachable));
@@ -155,7 +132,7 @@ class Walkthrough {
       { env },
     );
     assertEquals(stderr, "");
-    return stdout.trimEnd().split("\n");
+    return stdout;
   }
 
   #endpoints(): string {
@@ -180,7 +157,7 @@ class Walkthrough {
     replacements: Readonly<Record<string, string>>,
   ): string {
     const [, after = ""] = this.#text.split(`ave this as \`${name}\``);
-    let [, program = ""] = after.match(/^```ts\n([\s\S]*?)^```$/m) ?? [];
+    let [program = ""] = blocksOf(after, "ts");
     for (const [text, replacement] of Object.entries(replacements)) {
       assertStringIncludes(program, text);
       program = program.replace(text, replacement);
@@ -233,8 +210,7 @@ needs(
     assertEquals(start?.words, ["npx", "--no-install", "dkv", "cluster"]);
     await using cluster = project.startCluster();
     await cluster.printed(" is the leader");
-    const [, program = ""] =
-      projectSection().match(/^```js\n([\s\S]*?)^```$/m) ?? [];
+    const [program = ""] = blocksOf(projectSection(), "js");
     assertStringIncludes(program, "await connect();");
     assertEquals(runs.map(({ words }) => words[0]), ["deno", "node"]);
     for (const { words: [command = "", ...args], output } of runs) {
@@ -244,23 +220,26 @@ needs(
         : "connect()";
       project.write("app.mjs", program.replace("connect()", connect));
       const printed = await project.run(command, ...args);
-      assertEquals(printed.trimEnd().split("\n"), output);
+      assertEquals(printed, output);
     }
   },
   { sanitizeOps: false, sanitizeResources: false },
 );
 
-needs(["read"], "readme: it takes three minutes to read", () => {
-  const lines = read("README.md").split("\n").length - 1;
-  assert(lines <= README_LINES_MAX, `${lines} lines`);
+needs(["read"], "readme: CI runs its first two commands", () => {
+  const [first = ""] = blocksOf(read("README.md"), "sh");
+  const commands = first.trimEnd().replace(/ +#.*/g, "").split("\n");
+  assertEquals(commands.length, 2);
+  for (const one of commands) {
+    assertStringIncludes(read(".ci/run"), ` ${one}\n`);
+  }
 });
 
 needs(
   ["read"],
   "configuration: the example is valid and has a database of Deno KV",
   () => {
-    const [, json = ""] =
-      read("docs/configuration.md").match(/^```json\n([\s\S]*?)^```$/m) ?? [];
+    const [json = ""] = blocksOf(read("docs/configuration.md"), "json");
     const { nodes, denoKv } = parseConfig(json, "nodes.json");
     assert(nodes.every(({ http }) => http !== null));
     assertEquals(denoKv.databases.length, 1);

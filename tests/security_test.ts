@@ -4,34 +4,20 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { eventually } from "./harness/cluster.ts";
 import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
 import { run } from "./harness/dkv.ts";
-import { CLUSTER_NEEDS, needs, tempDir } from "./harness/needs.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 import { missingProgram } from "./harness/programs.ts";
+import { blocksOf, wordsOf } from "./harness/markdown.ts";
 
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 /** Commands until three nodes use TLS and the administrator has connected. */
 const SETUP_COMMANDS_MAX = 4;
-
-/** The code blocks of the page in a language. */
-function blocksOf(language: string): string[] {
-  const text = Deno.readTextFileSync(`${ROOT}docs/security.md`);
-  const regexp = new RegExp(`^\`\`\`${language}\n([\\s\\S]*?)^\`\`\`$`, "gm");
-  return Array.from(text.matchAll(regexp), ([, block = ""]) => block);
-}
-
-/** The words of a command, without the quotes around them. */
-function wordsOf(line: string): string[] {
-  return Array.from(
-    line.matchAll(/((?:"[^"]*"|[^\s"])+)/g),
-    ([word]) => word.replaceAll('"', ""),
-  );
-}
 
 needs(
   [...CLUSTER_NEEDS, "run"],
   "security: the commands and the program of docs/security.md work",
   async () => {
     await using dir = await tempDir();
+    const page = Deno.readTextFileSync(`${ROOT}docs/security.md`);
     const certs = `${dir.path}/data/certs`;
     const nodes = freeNodes();
     const endpoints = nodes.map(({ address }) => address).join();
@@ -43,7 +29,7 @@ needs(
       etcdctl = "",
       oneDatabase = "",
       renewal = "",
-    ] = blocksOf("sh");
+    ] = blocksOf(page, "sh");
 
     /** Runs `dkv` with these nodes and folders in place of the default ones. */
     const dkv = async (line: string, more: readonly string[]) => {
@@ -72,7 +58,7 @@ needs(
     );
 
     for (const line of users.trimEnd().split("\n")) await dkv(line, admin);
-    const [program = ""] = blocksOf("ts");
+    const [program = ""] = blocksOf(page, "ts");
     const path = `${dir.path}/program.ts`;
     const local = (text: string) =>
       text.replaceAll("data/certs", certs)

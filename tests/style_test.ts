@@ -9,7 +9,7 @@ import { assertEquals } from "@std/assert";
 import { LIMITS } from "../base/limits.ts";
 import { READABLE_VARIABLES } from "../cli/launch.ts";
 import { importsOf, withoutComments } from "./harness/imports.ts";
-import { needs } from "./harness/needs.ts";
+import { needs, ROOT } from "./harness/needs.ts";
 
 /**
  * Each area of the code, and the areas that its modules may import beside their own and `base`. An
@@ -136,8 +136,6 @@ interface Source {
   readonly path: string;
   readonly text: string;
 }
-
-const ROOT = decodeURIComponent(new URL("..", import.meta.url).pathname);
 
 function sources(dir = ""): Source[] {
   const found: Source[] = [];
@@ -441,25 +439,12 @@ needs(
   },
 );
 
-needs(
-  ["read"],
-  "style: a task may use exact ports, or its description says why not",
-  () => {
-    const { tasks, permissions } = JSON.parse(
-      Deno.readTextFileSync(`${ROOT}deno.json`),
-    ) as {
-      tasks: Record<string, { description: string; command: string }>;
-      permissions: Record<string, { net?: true | string[] }>;
-    };
-    const wrong = Object.entries(tasks).filter(([, task]) => {
-      const [, set = ""] = task.command.match(/ -P=(\S+)/) ?? [];
-      const { net = [] } = permissions[set] ?? {};
-      const isExact = net !== true && net.every((one) => /:\d+$/.test(one));
-      const isExplained =
-        /free ports of 127\.0\.0\.1|May use any address|permissions of the task/
-          .test(task.description);
-      return !isExact && !isExplained;
-    });
-    assertEquals(wrong.map(([name]) => name), []);
-  },
-);
+needs(["read"], "style: only the command line may reach other machines", () => {
+  const { permissions } = JSON.parse(Deno.readTextFileSync(`${ROOT}deno.json`));
+  const open = Object.entries<{ net?: true | string[] }>(permissions)
+    .filter(([, { net = [] }]) =>
+      net === true ||
+      net.some((one) => !/^(127\.0\.0\.1|localhost)(:\d+)?$/.test(one))
+    );
+  assertEquals(open.map(([name]) => name), ["dkv", "compile"]);
+});

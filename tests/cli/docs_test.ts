@@ -3,18 +3,7 @@
 import { assertEquals, assertGreater } from "@std/assert";
 import { TestCluster } from "../harness/cluster.ts";
 import { ROOT, runInShell, terminalTest } from "../harness/dkv.ts";
-
-/** The commands of all `console` blocks, each with the output below it. */
-function shownCommands(): { line: string; output: string }[] {
-  const text = Deno.readTextFileSync(`${ROOT}docs/cli.md`);
-  const blocks = text.matchAll(/^```console\n([\s\S]*?)^```$/gm);
-  return Array.from(blocks, ([, block = ""]) => block)
-    .flatMap((block) => block.split(/^\$ /m).slice(1))
-    .map((command) => {
-      const end = command.indexOf("\n");
-      return { line: command.slice(0, end), output: command.slice(end + 1) };
-    });
-}
+import { commandsOf } from "../harness/markdown.ts";
 
 /** Replaces everything that differs from run to run or depends on the version of dkv. */
 function masked(output: string): string {
@@ -33,7 +22,7 @@ terminalTest(
   "cli: the commands in docs/cli.md print what it shows",
   async () => {
     await using cluster = await TestCluster.start();
-    const shown = shownCommands();
+    const shown = commandsOf(Deno.readTextFileSync(`${ROOT}docs/cli.md`));
     assertGreater(shown.length, 20);
     const results = await runInShell(cluster, shown.map(({ line }) => line));
     assertEquals(

@@ -1,7 +1,11 @@
 /** Databases of the catalogue through `Deno.openKv`, without any in the configuration file. */
 
-import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { clusterTest, type TestCluster } from "../harness/cluster.ts";
+import { assertEquals, assertMatch, assertRejects } from "@std/assert";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { run as runDkv } from "../harness/dkv.ts";
 import { run, start } from "./process.ts";
 
@@ -13,13 +17,6 @@ async function dkv(cluster: TestCluster, ...args: string[]): Promise<string> {
   const { out, err } = await runDkv([...args, ...options]);
   if (err !== "") throw new Error(err);
   return out.trimEnd();
-}
-
-async function until(isDone: () => Promise<boolean>): Promise<void> {
-  const endMs = performance.now() + 20_000;
-  while (!await isDone()) {
-    assert(performance.now() < endMs, "not done in time");
-  }
 }
 
 clusterTest(
@@ -65,7 +62,10 @@ clusterTest(
     assertMatch(await entries("shop"), /^.*"denoKey":"denokv\/shop\/\[.*$/);
 
     await on(outsider, token, ["expire", ["brief"], 1, 50]);
-    await until(async () => !(await entries("shop")).includes("brief"));
+    await eventually(
+      "the entry expires",
+      async () => !(await entries("shop")).includes("brief"),
+    );
 
     const reader = await addUser("reader", "--deno-kv", "shop", "--read-only");
     await assertRejects(

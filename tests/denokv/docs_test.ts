@@ -6,6 +6,7 @@ import { TestCluster } from "../harness/cluster.ts";
 import { ROOT, runInShell, terminalTest } from "../harness/dkv.ts";
 import { has, needs } from "../harness/needs.ts";
 import { packageUrl } from "./process.ts";
+import { blocksOf, commandsOf } from "../harness/markdown.ts";
 
 /** The address of a node in `config/nodes.json`, which the page uses. */
 const ADDRESS = "127.0.0.1:8051";
@@ -28,16 +29,6 @@ function programsOf(page: string): Map<string, string> {
   return new Map(
     Array.from(found, ([, name = "", program = ""]) => [name, program]),
   );
-}
-
-/** The commands of all `console` blocks, each with the output below it. */
-function commandsOf(page: string): { line: string; output: string }[] {
-  return Array.from(page.matchAll(/^```console\n([^]*?)^```$/gm))
-    .flatMap(([, block = ""]) => block.split(/^\$ /m).slice(1))
-    .map((command) => {
-      const end = command.indexOf("\n");
-      return { line: command.slice(0, end), output: command.slice(end + 1) };
-    });
 }
 
 terminalTest("denokv: the steps in docs/denokv.md work", async () => {
@@ -71,7 +62,7 @@ terminalTest("denokv: the steps in docs/denokv.md work", async () => {
 });
 
 needs(["read"], "denokv: the configuration in docs/denokv.md is valid", () => {
-  const [, json = ""] = readPage().match(/^```json\n([^]*?)^```$/m) ?? [];
+  const [json = ""] = blocksOf(readPage(), "json");
   const nodes = [{ id: "a", address: "10.0.0.1:50051", http: "10.0.0.1:8051" }];
   const text = `{"cluster": "a", "nodes": ${JSON.stringify(nodes)}, ${json}}`;
   const { denoKv } = parseConfig(text, "nodes.json");

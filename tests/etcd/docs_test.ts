@@ -5,28 +5,18 @@ import { TestCluster } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
 import { cannotFetch, outcomeOf } from "../harness/outcome.ts";
 import { programTest, run } from "../harness/programs.ts";
+import { blocksOf, commandsOf } from "../harness/markdown.ts";
 
 const PAGE = new URL("../../docs/etcd.md", import.meta.url);
 /** An address that no node of the cluster has. */
 const NEW_ADDRESS = "127.0.0.1:50054";
 
-/** The code blocks in a language, with the addresses of a cluster. */
-function blocksOf(language: string, cluster: TestCluster): string[] {
-  const blocks = Deno.readTextFileSync(PAGE)
-    .matchAll(new RegExp(`^\`\`\`${language}\n(.*?)^\`\`\`$`, "gms"));
-  return Array.from(blocks, ([, block = ""]) =>
-    block.replace(
-      /127\.0\.0\.1:5005([123])/g,
-      (_, number) => cluster.addresses[Number(number) - 1] ?? "",
-    ));
-}
-
-/** The commands of a console session, each with its expected output; empty if none is shown. */
-function commandsOf(session: string): { command: string; output: string }[] {
-  return session.split(/^\$ /m).slice(1).map((part) => {
-    const [command = "", ...lines] = part.split("\n");
-    return { command, output: lines.join("\n") };
-  });
+/** The page, with the addresses of a cluster. */
+function pageFor(cluster: TestCluster): string {
+  return Deno.readTextFileSync(PAGE).replace(
+    /127\.0\.0\.1:5005([123])/g,
+    (_, number) => cluster.address(`node${number}`),
+  );
 }
 
 programTest(["etcdctl"], "docs/etcd.md: the commands work", async () => {
@@ -34,10 +24,9 @@ programTest(["etcdctl"], "docs/etcd.md: the commands work", async () => {
     allowedPeers: [NEW_ADDRESS],
   });
   const env: Record<string, string> = {};
-  const commands = blocksOf("console", cluster).flatMap(commandsOf);
+  const commands = commandsOf(pageFor(cluster));
   assert(commands.length > 0);
-  for (const { command, output } of commands) {
-    const [program, ...args] = command.split(" ");
+  for (const { line, words: [program, ...args], output } of commands) {
     if (program === "export") {
       const [name = "", value = ""] = (args[0] ?? "").split("=");
       env[name] = value;
@@ -48,8 +37,8 @@ programTest(["etcdctl"], "docs/etcd.md: the commands work", async () => {
     const [out, errors] = [stdout, stderr].map((bytes) =>
       new TextDecoder().decode(bytes)
     );
-    assertEquals(code, 0, `${command}\n${errors}`);
-    if (output !== "") assertEquals(out, output, command);
+    assertEquals(code, 0, `${line}\n${errors}`);
+    if (output !== "") assertEquals(out, output, line);
   }
 });
 
@@ -65,7 +54,7 @@ needs(
     ]);
     if (await cannotFetch(t, cached)) return;
     await using cluster = await TestCluster.start();
-    const [program = ""] = blocksOf("js", cluster);
+    const [program = ""] = blocksOf(pageFor(cluster), "js");
     const path = cluster.path("program.ts");
     await Deno.writeTextFile(path, program);
     const { code, stdout, stderr } = await outcomeOf([

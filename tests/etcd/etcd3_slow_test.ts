@@ -7,10 +7,9 @@ import { assert, assertEquals } from "@std/assert";
 import { TestCluster } from "../harness/cluster.ts";
 import { missingProgram } from "../harness/programs.ts";
 import { startEtcd } from "./real_etcd.ts";
-import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
+import { CLUSTER_NEEDS, needs, ROOT } from "../harness/needs.ts";
 import { cannotFetch, outcomeOf } from "../harness/outcome.ts";
 
-const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
 const PROGRAM = "tests/etcd3/program.ts";
 /** etcd3 is only needed here, so it has its own lock file. */
 const CONFIG = ["-q", "--config=tests/etcd3/deno.json", "--frozen"];

@@ -32,6 +32,7 @@ import {
 import { CLUSTER_NEEDS, needs, type TempDir, tempDir } from "./needs.ts";
 import { type Direction, Proxy } from "./proxy.ts";
 import { GrpcClient } from "./grpc_client.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 export { freeAddresses };
 
@@ -104,7 +105,7 @@ export interface Status {
 
 const START_MS_MAX = 60_000;
 const WAIT_MS_MAX = 30_000;
-const POLL_MS = 20;
+const POLL_MS_MAX = 20;
 const CALL_MS = 2000;
 /** How many lines of each node's output a failed test prints. */
 const LINES_SHOWN = 60;
@@ -141,6 +142,7 @@ export async function eventually<T>(
 ): Promise<T> {
   const end = performance.now() + timeoutMs;
   let last: unknown;
+  let polls = 0;
   do {
     try {
       const result = await attempt();
@@ -150,7 +152,7 @@ export async function eventually<T>(
       if (error instanceof Diverged) throw error;
       last = error;
     }
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
+    await delay(Math.min(++polls, POLL_MS_MAX));
   } while (performance.now() < end);
   const why = last instanceof Error ? `: ${last.message}` : "";
   throw new Error(`Not within ${timeoutMs} ms: ${what}${why}`, { cause: last });

@@ -8,11 +8,9 @@
 import { assert } from "@std/assert";
 import { existsSync } from "node:fs";
 import type { TestCluster } from "./cluster.ts";
-import { CLUSTER_NEEDS, has, needs } from "./needs.ts";
+import { CLUSTER_NEEDS, has, needs, ROOT } from "./needs.ts";
 
-export const ROOT = decodeURIComponent(
-  new URL("../..", import.meta.url).pathname,
-);
+export { ROOT };
 
 /** The output and exit code of a process. */
 export interface Result {

@@ -5,8 +5,7 @@
  */
 
 import { assertMatch } from "@std/assert";
-
-const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
+import { ROOT } from "./needs.ts";
 
 /** The exit code and the output of a process. */
 export interface Outcome {

@@ -9,6 +9,7 @@ import {
 import { runOn } from "../harness/dkv.ts";
 import { missingProgram, run } from "../harness/programs.ts";
 import { checkMetrics, metricsOf } from "../harness/prometheus.ts";
+import { blocksOf } from "../harness/markdown.ts";
 
 /** What etcd's alert rules read. */
 const USED_BY_ALERTS: readonly string[] = [
@@ -88,7 +89,7 @@ clusterTest("metrics: the other examples of the documentation work", {
     return await response.text() === expected;
   });
   if (missingProgram("promtool") !== null) return;
-  const [, config = ""] = page.match(/^```yaml\n([\s\S]*?)^```$/m) ?? [];
+  const [config = ""] = blocksOf(page, "yaml");
   const rules = decodeURIComponent(
     new URL("../../config/alerts.yml", import.meta.url).pathname,
   );

@@ -29,8 +29,8 @@ import {
   snapshotOf,
   testPeer,
   TestSink,
-  until,
 } from "./test_peer.ts";
+import { eventually } from "../harness/cluster.ts";
 
 const NEEDS: readonly Need[] = ["net", "env"];
 
@@ -49,7 +49,10 @@ checkClean(
     const [n1, n2] = nodes.all;
     await connected(n1, n2);
     await n2.stop();
-    await until(() => !n1.peers.connected("n2"), "n1 loses the connection");
+    await eventually(
+      "n1 loses the connection",
+      () => !n1.peers.connected("n2"),
+    );
     assertEquals(n1.unreachable, ["n2"]);
     n1.peers.send("n2", "g", heartbeat(1));
     n1.peers.flush();
@@ -57,9 +60,9 @@ checkClean(
     const again = await nodes.restart("n2");
     await connected(n1, again);
     n1.peers.send("n2", "g", heartbeat(2));
-    await until(
-      () => messages(again).length === 1,
+    await eventually(
       "n2 receives a message after its restart",
+      () => messages(again).length === 1,
     );
     assertEquals(rounds(again), [2]);
   },
@@ -78,11 +81,11 @@ checkClean(
       limits: { peerHandshakeMsMax: 60_000 },
     });
     n1.peers.start();
-    await until(() => silent.hellos() > 0, "n1 dials the old address");
+    await eventually("n1 dials the old address", () => silent.hellos() > 0);
     n1.peers.setAddresses(new Map([["n2", `127.0.0.1:${n2.port}`]]));
-    await until(
-      () => n1.peers.connected("n2"),
+    await eventually(
       "n1 connects to the new address",
+      () => n1.peers.connected("n2"),
     );
     assert(n1.peers.has("n2"));
     n1.peers.setAddresses(new Map());
@@ -111,7 +114,7 @@ checkClean(
     await connected(n1, n2);
     const sending = n1.peers.sendSnapshot("n2", snapshotOf(random(1000), 100));
     const failed = assertFails(sending, { code: "SHUTTING_DOWN", text: "" });
-    await until(() => sink.writing, "the transfer starts");
+    await eventually("the transfer starts", () => sink.writing);
     n1.peers.send("n2", "g", heartbeat(1));
     const startMs = performance.now();
     // The sender first, so that the receiver doesn't end the transfer.
@@ -120,7 +123,7 @@ checkClean(
     assertLess(performance.now() - startMs, 1000);
     await failed;
     gate.resolve();
-    await until(() => sink.end === "aborted", "the sink is aborted");
+    await eventually("the sink is aborted", () => sink.end === "aborted");
     assert(!n1.peers.connected("n2"));
     n1.peers.send("n2", "g", heartbeat(2));
     await assertFails(

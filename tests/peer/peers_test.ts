@@ -26,6 +26,7 @@ import { digestOf } from "../../peer/identity.ts";
 import type { PeersOptions } from "../../peer/peers.ts";
 import { type Need, needs } from "../harness/needs.ts";
 import { Proxy } from "../harness/proxy.ts";
+import { eventually } from "../harness/cluster.ts";
 
 import {
   append,
@@ -51,7 +52,6 @@ import {
   testPeer,
   TestSink,
   turns,
-  until,
 } from "./test_peer.ts";
 
 const NEEDS: readonly Need[] = ["net", "env"];
@@ -81,13 +81,22 @@ check(
     for (let i = 1; i <= 500; i++) n1.peers.send("n2", "g", heartbeat(i));
     n1.peers.send("n3", "h", heartbeat(1));
     n1.peers.flush();
-    await until(() => messages(n2).length === 500, "all messages arrive at n2");
-    await until(() => messages(n3).length === 1, "the message arrives at n3");
+    await eventually(
+      "all messages arrive at n2",
+      () => messages(n2).length === 500,
+    );
+    await eventually(
+      "the message arrives at n3",
+      () => messages(n3).length === 1,
+    );
     assertEquals(rounds(n2), Array.from({ length: 500 }, (_, i) => i + 1));
     assertEquals(n2.received.length, 1);
     assertEquals(n2.received[0]?.from, "n1");
     assertEquals(messages(n3), [{ group: "h", message: heartbeat(1) }]);
-    await until(() => n1.peers.bytesInFlight("n2") === 0, "n2 acknowledges");
+    await eventually(
+      "n2 acknowledges",
+      () => n1.peers.bytesInFlight("n2") === 0,
+    );
   },
 );
 
@@ -99,7 +108,7 @@ check(
     await connected(n1, n2);
     n1.peers.send("n2", "g", heartbeat(1));
     n1.peers.send("n2", "g", heartbeat(2));
-    await until(() => messages(n2).length === 2, "both messages arrive");
+    await eventually("both messages arrive", () => messages(n2).length === 2);
     assertEquals(n2.received.length, 1);
   },
 );
@@ -113,9 +122,9 @@ check(
     const sizes = [400, 400, 400, 3000, 1, 1].map((kib) => kib * KIB);
     for (const size of sizes) n1.peers.send("n2", "g", append(size));
     n1.peers.flush();
-    await until(
-      () => messages(n2).length === sizes.length,
+    await eventually(
       "all messages arrive",
+      () => messages(n2).length === sizes.length,
     );
     assertEquals(n2.received.map(({ envelopes }) => envelopes.length), [
       2,
@@ -137,7 +146,7 @@ check(
     });
     const [n1, n2] = nodes.all;
     await connected(n1, n2);
-    await until(() => n1.peers.connected("mute"), "n1 connects to mute");
+    await eventually("n1 connects to mute", () => n1.peers.connected("mute"));
     let sent = 0;
     while (n1.unreachable.length === 0) {
       assertLess(sent++, 100);
@@ -149,13 +158,16 @@ check(
     assertEquals(sent, 15 + 1);
     // Other nodes are unaffected.
     n1.peers.send("n2", "g", heartbeat(1));
-    await until(() => messages(n2).length === 1, "the message arrives at n2");
-    await until(
-      () => n1.logs.some(({ text }) => text.includes("no response for")),
+    await eventually(
+      "the message arrives at n2",
+      () => messages(n2).length === 1,
+    );
+    await eventually(
       "n1 closes the connection",
+      () => n1.logs.some(({ text }) => text.includes("no response for")),
     );
     const hellos = silent.hellos();
-    await until(() => silent.hellos() > hellos, "n1 dials again");
+    await eventually("n1 dials again", () => silent.hellos() > hellos);
   },
 );
 
@@ -166,12 +178,12 @@ check("peers: the number of messages in flight is limited, too", async () => {
     extra: { mute: silent.address },
   });
   const [n1] = nodes.all;
-  await until(() => n1.peers.connected("mute"), "n1 connects to mute");
+  await eventually("n1 connects to mute", () => n1.peers.connected("mute"));
   for (let i = 0; i < 25; i++) n1.peers.send("mute", "g", heartbeat(i));
   assertEquals(n1.unreachable, [], "nothing is reported from within send");
   n1.peers.flush();
   assertEquals(n1.unreachable, ["mute"]);
-  await until(() => silent.messages() === 10, "10 messages arrive");
+  await eventually("10 messages arrive", () => silent.messages() === 10);
 });
 
 check(
@@ -182,13 +194,16 @@ check(
     });
     const [n1, n2] = nodes.all;
     await connected(n1, n2);
-    await until(
-      () => n1.peers.bytesInFlight("n2") === 0,
+    await eventually(
       "n2 acknowledges pings",
+      () => n1.peers.bytesInFlight("n2") === 0,
     );
     n1.peers.send("n2", "g", append(1 * MIB));
     n1.peers.send("n2", "g", heartbeat(1));
-    await until(() => messages(n2).length === 1, "the large message arrives");
+    await eventually(
+      "the large message arrives",
+      () => messages(n2).length === 1,
+    );
     assertEquals(messages(n2)[0]?.message.type, "append");
     assertEquals(n1.unreachable, ["n2"]);
   },
@@ -208,7 +223,7 @@ check("peers: a node that connects is dialed back at once", async () => {
   });
   const [n1] = nodes.all;
   // The server has no services yet, so the call fails.
-  await until(() => n1.logs.length === 1, "the first dial fails");
+  await eventually("the first dial fails", () => n1.logs.length === 1);
   await using late = await testPeer("n9", {
     bound,
     addresses: new Map([["n1", `127.0.0.1:${n1.port}`]]),
@@ -230,16 +245,16 @@ check(
     });
     const startMs = performance.now();
     n1.peers.start();
-    await until(() => n1.logs.length > 0, "the first dial fails");
+    await eventually("the first dial fails", () => n1.logs.length > 0);
     const warnings = () => n1.logs.filter(({ level }) => level === "warn");
-    await until(() => warnings().length > 0, "n1 logs a warning");
+    await eventually("n1 logs a warning", () => warnings().length > 0);
     assert(performance.now() - startMs >= quietMs, "the warning came too soon");
     const before = n1.logs.length;
     const dials = n1.logs.filter(({ level }) => level === "debug").length;
     assert(dials >= 2, `${dials} dials before the warning`);
-    await until(
-      () => performance.now() - startMs > 3 * quietMs,
+    await eventually(
       "more attempts fail",
+      () => performance.now() - startMs > 3 * quietMs,
     );
     assertEquals(n1.logs.length, before);
     assertEquals(warnings().map(({ text }) => text), [
@@ -262,21 +277,24 @@ check(
       addresses: new Map([["n1", `127.0.0.1:${n1.port}`]]),
     });
     n1.peers.start();
-    await until(() => n1.peers.connected("n2"), "n1 connects");
+    await eventually("n1 connects", () => n1.peers.connected("n2"));
     proxy.pause("back");
-    await until(() => !n1.peers.connected("n2"), "n1 closes the connection");
+    await eventually(
+      "n1 closes the connection",
+      () => !n1.peers.connected("n2"),
+    );
     assertEquals(n1.unreachable, ["n2"]);
     assertStringIncludes(n1.logs.at(-1)?.text ?? "", "no response for");
-    await until(
-      () => n1.logs.at(-1)?.text.includes("no handshake for") ?? false,
+    await eventually(
       "the next handshake times out",
+      () => n1.logs.at(-1)?.text.includes("no handshake for") ?? false,
     );
     proxy.resume("back");
-    await until(() => n1.peers.connected("n2"), "n1 connects again");
+    await eventually("n1 connects again", () => n1.peers.connected("n2"));
     n1.peers.send("n2", "g", heartbeat(7));
-    await until(
-      () => rounds(n2).includes(7),
+    await eventually(
       "a message arrives after the pause",
+      () => rounds(n2).includes(7),
     );
   },
 );
@@ -289,7 +307,7 @@ check(
     await using first = await rawCall(n1.port, "Exchange");
     first.write(hello("n2"));
     first.write(ping());
-    await until(() => first.replies.length === 2, "n1 answers the first");
+    await eventually("n1 answers the first", () => first.replies.length === 2);
     await using second = await rawCall(n1.port, "Exchange");
     second.write(hello("n2"));
     second.write(ping());
@@ -297,9 +315,9 @@ check(
     assertEquals(code, 14);
     assertStringIncludes(details, "newer stream");
     second.write(frameOf(heartbeat(3)));
-    await until(
-      () => messages(n1).length === 1,
+    await eventually(
       "a message arrives on the second",
+      () => messages(n1).length === 1,
     );
   },
 );
@@ -315,19 +333,28 @@ check(
     const bound = await bind();
     n1.peers.setAddresses(new Map([["n2", `127.0.0.1:${bound.port}`]]));
     n1.peers.send("n2", "g", heartbeat(1));
-    await until(() => messages(n2).length === 1, "the old connection is used");
+    await eventually(
+      "the old connection is used",
+      () => messages(n2).length === 1,
+    );
     await n2.stop();
-    await until(() => !n1.peers.connected("n2"), "the old connection ends");
+    await eventually(
+      "the old connection ends",
+      () => !n1.peers.connected("n2"),
+    );
     await using moved = await testPeer("n2", {
       bound,
       addresses: new Map([["n1", `127.0.0.1:${n1.port}`]]),
     });
-    await until(
-      () => n1.peers.connected("n2"),
+    await eventually(
       "n1 connects to the new address",
+      () => n1.peers.connected("n2"),
     );
     n1.peers.send("n2", "g", heartbeat(2));
-    await until(() => messages(moved).length === 1, "a message arrives there");
+    await eventually(
+      "a message arrives there",
+      () => messages(moved).length === 1,
+    );
   },
 );
 
@@ -357,7 +384,7 @@ check("peers: an address without permission is not dialed", async () => {
     addresses: new Map([["n1", `127.0.0.1:${n1.port}`]]),
   });
   n2.peers.start();
-  await until(() => told.length > 0, "n2 connects to n1");
+  await eventually("n2 connects to n1", () => told.length > 0);
   assertEquals(told, [`127.0.0.1:${n2.port}`]);
   n1.peers.setAddresses(new Map([["n2", `127.0.0.1:${n2.port}`]]));
   await connected(n1, n2);
@@ -372,10 +399,13 @@ check("peers: reports when the last stream of a node has ended", async () => {
   await using first = await rawCall(n1.port, "Exchange");
   assert(!n1.peers.isReachedBy("n2"), "without a hello");
   first.write(hello("n2"));
-  await until(() => first.replies.length === 1, "the first welcome");
+  await eventually("the first welcome", () => first.replies.length === 1);
   assert(!n1.peers.isReachedBy("n2"), "n2 may still refuse this node");
   first.write(ping());
-  await until(() => n1.peers.isReachedBy("n2"), "the first stream is open");
+  await eventually(
+    "the first stream is open",
+    () => n1.peers.isReachedBy("n2"),
+  );
   await using second = await rawCall(n1.port, "Exchange");
   second.write(hello("n2"));
   second.write(ping());
@@ -383,7 +413,7 @@ check("peers: reports when the last stream of a node has ended", async () => {
   assertEquals(parted, [], "the second stream is open");
   assert(n1.peers.isReachedBy("n2"));
   second.end();
-  await until(() => parted.length > 0, "the second stream ends");
+  await eventually("the second stream ends", () => parted.length > 0);
   assertEquals(parted, ["n2"]);
   assert(!n1.peers.isReachedBy("n2"), "no stream is left");
 });
@@ -398,16 +428,13 @@ check(
     n1.peers.start();
     await using known = await rawCall(n1.port, "Exchange");
     known.write(hello("n2"));
-    await until(() => known.replies.length === 1, "n2 is accepted");
+    await eventually("n2 is accepted", () => known.replies.length === 1);
     await using foreign = await rawCall(n1.port, "Exchange");
     foreign.write(hello("n8"));
     assertStringIncludes((await foreign.status).details, 'refuses "n8"');
     await using invited = await rawCall(n1.port, "Exchange");
     invited.write(hello("n7"));
-    await until(
-      () => invited.replies.length === 1,
-      "n7 is accepted",
-    );
+    await eventually("n7 is accepted", () => invited.replies.length === 1);
     assert(!n1.peers.has("n7"));
     n1.peers.setAddresses(new Map([["n7", "127.0.0.1:9"]]));
     assertStringIncludes(
@@ -415,7 +442,10 @@ check(
       "no longer a node of this",
     );
     invited.write(frameOf(heartbeat(3)));
-    await until(() => messages(n1).length === 1, "a message of n7 arrives");
+    await eventually(
+      "a message of n7 arrives",
+      () => messages(n1).length === 1,
+    );
     assertEquals(n1.received[0]?.from, "n7");
   },
 );
@@ -444,9 +474,9 @@ for (const [name, changed, text] of REFUSALS) {
       const reasons = (node: TestPeer) =>
         node.logs.filter(({ level }) => level === "error");
       // Each node logs its own refusal and the one that it received.
-      await until(
-        () => reasons(n1).length > 0 && reasons(n2).length > 0,
+      await eventually(
         "both nodes log a refusal",
+        () => reasons(n1).length > 0 && reasons(n2).length > 0,
       );
       for (const { text: line } of [...reasons(n1), ...reasons(n2)]) {
         assertStringIncludes(line, text);
@@ -470,8 +500,8 @@ check(
       },
     });
     const [n1, n2] = nodes.all;
-    await until(() => asked > 10, "n1 has refused many times");
-    await until(() => n2.logs.length > 0, "n2 logs something");
+    await eventually("n1 has refused many times", () => asked > 10);
+    await eventually("n2 logs something", () => n2.logs.length > 0);
     const refusals = (node: TestPeer) =>
       node.logs.filter(({ text }) =>
         text.includes(`directory is new: ${digestOf("n2-disk").slice(0, 9)}`)
@@ -495,13 +525,13 @@ check(
     });
     n1.peers.start();
     const text = 'n1 refuses "n3": expected "n2"';
-    await until(
-      () => n1.logs.some((log) => log.text.includes(text)),
+    await eventually(
       "n1's log",
+      () => n1.logs.some((log) => log.text.includes(text)),
     );
-    await until(
-      () => n3.logs.some((log) => log.text.includes(text)),
+    await eventually(
       "n3's log",
+      () => n3.logs.some((log) => log.text.includes(text)),
     );
     assert(!n1.peers.connected("n2"));
   },
@@ -516,9 +546,9 @@ check(
     const address = `127.0.0.1:${n1.port}`;
     n2.peers.setAddresses(new Map([["n1", address], ["n3", address]]));
     const text = 'n2 refuses "n1": expected "n3"';
-    await until(
-      () => n1.logs.some((log) => log.text.includes(text)),
+    await eventually(
       "n2 refuses n1 instead of n3",
+      () => n1.logs.some((log) => log.text.includes(text)),
     );
     const texts = n1.logs.map((log) => log.text);
     assertEquals(texts.filter((log) => log.startsWith("closed")), []);
@@ -567,7 +597,7 @@ for (const [name, frames, text] of MALFORMED) {
     assertStringIncludes(status.details, text);
     assert(n1.logs.some(({ level }) => level === "warn"));
     n2.peers.send("n1", "g", heartbeat(4));
-    await until(() => rounds(n1).includes(4), "a message of n2 arrives");
+    await eventually("a message of n2 arrives", () => rounds(n1).includes(4));
   });
 }
 
@@ -608,13 +638,13 @@ check("peers: a snapshot arrives completely before its message", async () => {
   await connected(n1, n2);
   const content = random(5 * MIB + 7);
   const sending = n1.peers.sendSnapshot("n2", snapshotOf(content, 100_001));
-  await until(() => sinks.length === 1, "n2 opens a sink");
+  await eventually("n2 opens a sink", () => sinks.length === 1);
   n1.peers.send("n2", "g", heartbeat(1));
   await sending;
   const [sink] = sinks;
   assertEquals(sink?.end, "finished");
   assert(Buffer.from(content).equals(Buffer.concat(sink?.written ?? [])));
-  await until(() => messages(n2).length === 2, "both messages arrive");
+  await eventually("both messages arrive", () => messages(n2).length === 2);
   assertEquals(
     messages(n2).filter(({ message }) => message.type === "snapshot"),
     [
@@ -632,10 +662,10 @@ check("peers: the message of a snapshot waits for the sink", async () => {
   await using nodes = await cluster(2, { snapshotSink: () => sink });
   const [n1, n2] = nodes.all;
   const sending = n1.peers.sendSnapshot("n2", snapshotOf(random(1000), 100));
-  await until(() => sink.finishing, "the sink is finishing");
+  await eventually("the sink is finishing", () => sink.finishing);
   await connected(n1, n2);
   n1.peers.send("n2", "g", heartbeat(1));
-  await until(() => messages(n2).length === 1, "another message arrives");
+  await eventually("another message arrives", () => messages(n2).length === 1);
   assertEquals(rounds(n2), [1]);
   gate.resolve();
   await sending;
@@ -663,8 +693,11 @@ check(
     const snapshot = snapshotOf(content, 256 * KIB, (bytes) => read += bytes);
     const sending = n1.peers.sendSnapshot("n2", snapshot);
     // The limit, and the piece that waits until it can be sent.
-    await until(() => read === 4 * MIB + 256 * KIB, "the limit is reached");
-    await until(() => sink.writing, "the sink starts to write");
+    await eventually(
+      "the limit is reached",
+      () => read === 4 * MIB + 256 * KIB,
+    );
+    await eventually("the sink starts to write", () => sink.writing);
     await turns(100);
     assertEquals(read, 4 * MIB + 256 * KIB);
     gate.resolve();
@@ -702,7 +735,7 @@ check(
       { code: "DEADLINE_EXCEEDED", text: "0 of 1000 bytes" },
     );
     gate.resolve();
-    await until(() => sink.end === "aborted", "the sink is aborted");
+    await eventually("the sink is aborted", () => sink.end === "aborted");
     assertEquals(messages(n2), []);
   },
 );
@@ -718,7 +751,7 @@ check("peers: a snapshot whose source hangs is aborted", async () => {
     code: "DEADLINE_EXCEEDED",
     text: "of 10 bytes",
   });
-  await until(() => sink.end === "aborted", "the sink is aborted");
+  await eventually("the sink is aborted", () => sink.end === "aborted");
 });
 
 check("peers: the sender can cancel a snapshot", async () => {
@@ -732,11 +765,11 @@ check("peers: the sender can cancel a snapshot", async () => {
     signal: controller.signal,
   });
   const failed = assertFails(sending, { code: "CANCELLED", text: "canceled" });
-  await until(() => sink.writing, "the sink starts to write");
+  await eventually("the sink starts to write", () => sink.writing);
   controller.abort();
   await failed;
   gate.resolve();
-  await until(() => sink.end === "aborted", "the sink is aborted");
+  await eventually("the sink is aborted", () => sink.end === "aborted");
   assertEquals(messages(n2), []);
 });
 
@@ -763,7 +796,7 @@ check("peers: a failing sink ends the transfer", async () => {
   const [n1, n2] = nodes.all;
   const sending = n1.peers.sendSnapshot("n2", snapshotOf(random(10), 10));
   await assertFails(sending, { code: "INTERNAL", text: "EIO" });
-  await until(() => sink.end === "aborted", "the sink is aborted");
+  await eventually("the sink is aborted", () => sink.end === "aborted");
   assertEquals(messages(n2), []);
 });
 
@@ -779,7 +812,7 @@ check(
         () => n1.peers.sendSnapshot("n2", snapshot),
         DkvError,
       );
-      await until(() => sink.end === "aborted", "the sink is aborted");
+      await eventually("the sink is aborted", () => sink.end === "aborted");
       assertEquals(messages(n2), []);
     }
   },
@@ -850,7 +883,7 @@ for (const [name, chunks, code] of BAD_TRANSFERS) {
       const status = await call.status;
       assertEquals(status.metadata.get("dkv-code"), [code]);
       for (const sink of sinks) {
-        await until(() => sink.end === "aborted", "the sink is aborted");
+        await eventually("the sink is aborted", () => sink.end === "aborted");
       }
       assertEquals(messages(n1), []);
     },
@@ -872,11 +905,11 @@ check(
     const [n1] = nodes.all;
     await using first = await rawCall(n1.port, "InstallSnapshot");
     first.write(encodeSnapshotChunk(HEADER));
-    await until(() => sinks.length === 1, "the first sink is open");
+    await eventually("the first sink is open", () => sinks.length === 1);
     await using second = await rawCall(n1.port, "InstallSnapshot");
     second.write(encodeSnapshotChunk(HEADER));
     assertEquals((await first.status).metadata.get("dkv-code"), ["CANCELLED"]);
-    await until(() => sinks.length === 2, "the second sink is open");
+    await eventually("the second sink is open", () => sinks.length === 2);
     assertEquals(sinks.map(({ end }) => end), ["aborted", null]);
   },
 );

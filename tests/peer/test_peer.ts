@@ -26,9 +26,7 @@ import type {
   SnapshotSink,
   SnapshotSource,
 } from "../../peer/peers.ts";
-
-/** The time after which a test fails instead of waiting forever. */
-const PATIENCE_MS = 10_000;
+import { eventually } from "../harness/cluster.ts";
 
 /** Short enough for tests, long enough for a busy machine. */
 const QUICK: Partial<PeerLimits> = {
@@ -422,26 +420,13 @@ export function random(bytes: number): Uint8Array {
 
 export async function connected(...nodes: TestPeer[]): Promise<void> {
   const ids = nodes.map(({ id }) => id);
-  await until(
+  await eventually(
+    `${ids.join(", ")} connected`,
     () =>
       nodes.every(({ id, peers }) =>
         ids.every((other) => other === id || peers.connected(other))
       ),
-    `${ids.join(", ")} connected`,
   );
-}
-
-export async function until(
-  condition: () => boolean,
-  what: string,
-): Promise<void> {
-  const startMs = performance.now();
-  while (!condition()) {
-    if (performance.now() - startMs > PATIENCE_MS) {
-      throw new Error(`Timed out waiting for: ${what}`);
-    }
-    await new Promise((resolve) => setTimeout(resolve, 2));
-  }
 }
 
 /** Runs the event loop `count` times. */

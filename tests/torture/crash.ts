@@ -15,6 +15,7 @@ import { parseArgs } from "@std/cli/parse-args";
 import { TestCluster } from "../harness/cluster.ts";
 import { Writers } from "../harness/load.ts";
 import { taskArgs } from "../../cli/launch.ts";
+import { Random } from "../sim/random.ts";
 
 /** A new cluster starts after this many runs, so that both short and long logs are tested. */
 const RUNS_PER_CLUSTER = 20;
@@ -32,15 +33,7 @@ const endMs = performance.now() + 1000 * Number(options.seconds ?? 1500);
 const VICTIMS = ["leader", "follower", "two", "all"] as const;
 type Victims = typeof VICTIMS[number];
 
-let state = seed >>> 0;
-
-/** Returns a random integer from 0 to `bound` - 1 (xorshift). */
-function random(bound: number): number {
-  state ^= state << 13;
-  state ^= state >>> 17;
-  state ^= state << 5;
-  return (state >>> 0) % bound;
-}
+const random = new Random(seed);
 
 async function chosen(
   cluster: TestCluster,
@@ -69,12 +62,16 @@ async function crash(
   options: { run: number; victims: Victims },
 ): Promise<{ acknowledged: number; gapMs: number }> {
   await using writers = new Writers(cluster, { prefix: `run${options.run}` });
-  await writers.more(10 + random(40));
+  await writers.more(10 + random.below(40));
   const killed = await chosen(cluster, options.victims);
-  await new Promise((resolve) => setTimeout(resolve, random(LOAD_MS_MAX)));
+  await new Promise((resolve) =>
+    setTimeout(resolve, random.below(LOAD_MS_MAX))
+  );
   await Promise.all(killed.map((id) => cluster.kill(id)));
   // Sometimes the other nodes continue alone for a while.
-  if (killed.length === 1 && random(2) === 0) await writers.more(WRITES_AFTER);
+  if (killed.length === 1 && random.below(2) === 0) {
+    await writers.more(WRITES_AFTER);
+  }
   await Promise.all(killed.map((id) => cluster.restart(id)));
   await writers.more(WRITES_AFTER);
   await writers.stop();
@@ -96,10 +93,10 @@ async function main(): Promise<void> {
         await cluster?.[Symbol.asyncDispose]();
         cluster = await TestCluster.start({
           // Sometimes keep a short log, so that kills also interrupt snapshots.
-          settings: random(2) === 0 ? { catchUpEntries: 50 } : {},
+          settings: random.below(2) === 0 ? { catchUpEntries: 50 } : {},
         });
       }
-      const victims = VICTIMS[random(VICTIMS.length)] ?? "leader";
+      const victims = random.pick(VICTIMS);
       const result = await crash(cluster, { run, victims });
       acknowledged += result.acknowledged;
       if (victims === "leader") gapsMs.push(result.gapMs);

@@ -13,13 +13,14 @@
 import { assert, assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
 import { Buffer } from "node:buffer";
-import { type Client, connect } from "../../client/client.ts";
+import { connect } from "../../client/client.ts";
 import { taskArgs } from "../../cli/launch.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
+import { closedLoop } from "../../cli/load.ts";
 
 const DATABASE = "orders";
 const TIMEOUT_MS = 30_000;
-const BATCH = 2000;
+const VALUE = new Uint8Array(100).fill(120);
 
 const options = parseArgs([...taskArgs(Deno.args)], {
   string: ["keys", "clients"],
@@ -27,33 +28,15 @@ const options = parseArgs([...taskArgs(Deno.args)], {
 const keys = Number(options.keys ?? 1_000_000);
 const clients = Number(options.clients ?? 64);
 
-async function fill(kv: Client): Promise<void> {
-  const value = new Uint8Array(100).fill(120);
-  for (let at = 0; at < keys; at += BATCH) {
-    const count = Math.min(BATCH, keys - at);
-    await Promise.all(
-      Array.from({ length: count }, (_, i) => kv.put(`key/${at + i}`, value)),
-    );
-  }
-}
-
 /** Keeps `inFlight` requests in flight until `signal` is aborted. */
 async function load(
   request: (key: string) => Promise<unknown>,
   { inFlight, signal }: { inFlight: number; signal: AbortSignal },
 ): Promise<string> {
-  let [count, longestMs] = [0, 0];
-  const loop = async (_: unknown, at: number) => {
-    while (!signal.aborted) {
-      const startMs = performance.now();
-      await request(`busy/${at}`);
-      longestMs = Math.max(longestMs, performance.now() - startMs);
-      count++;
-    }
-  };
-  await Promise.all(Array.from({ length: inFlight }, loop));
+  const issue = (_: number, caller: number) => request(`busy/${caller}`);
+  const { count, maxMs } = await closedLoop(issue, { inFlight, signal });
   assert(count > 0);
-  return `${count} requests, longest wait ${Math.round(longestMs)} ms`;
+  return `${count} requests, longest wait ${Math.round(maxMs)} ms`;
 }
 
 await using cluster = await TestCluster.start({ nodes: 4 });
@@ -64,7 +47,8 @@ await using kv = await connect(cluster.addresses, {
   database: DATABASE,
   timeoutMs: TIMEOUT_MS,
 });
-await fill(kv);
+const fill = (n: number) => kv.put(`key/${n}`, VALUE);
+await closedLoop(fill, { count: keys, inFlight: 2000 });
 const shard = async () => {
   const { databases: all } = await admin.databases.list();
   return all.find(({ name }) => name === DATABASE)!.shards[0]!;

@@ -13,6 +13,7 @@ import { memoryOf } from "../harness/memory.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { clusterSteps } from "../harness/steps.ts";
+import { closedLoop } from "../../cli/load.ts";
 
 const MIB = 1024 * 1024;
 const VALUE_BYTES = 512 * 1024;
@@ -44,14 +45,10 @@ async function write(
   prefix: keyof typeof COUNTS,
 ): Promise<void> {
   const value = new Uint8Array(VALUE_BYTES).fill(120);
-  let next = 0;
-  const writer = async () => {
-    while (next < COUNTS[prefix]) {
-      const key = bytes(`${prefix}/${next++}`);
-      await rpc.call("KeyValue.Put", { key, value }, { timeoutMs: 20_000 });
-    }
-  };
-  await Promise.all(Array.from({ length: IN_FLIGHT }, writer));
+  await closedLoop((n) => {
+    const key = bytes(`${prefix}/${n}`);
+    return rpc.call("KeyValue.Put", { key, value }, { timeoutMs: 20_000 });
+  }, { inFlight: IN_FLIGHT, count: COUNTS[prefix] });
 }
 
 interface WatchResponse {

@@ -12,6 +12,7 @@ import { bytes } from "../harness/load.ts";
 import { memoryOf } from "../harness/memory.ts";
 import { openSocket, RawClient } from "../harness/raw_http2.ts";
 import { Rpc } from "../harness/rpc.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 const MIB = 1024 * 1024;
 /** How much larger than at the start "level" may be. */
@@ -61,10 +62,6 @@ async function sample(
   await ended;
   samples.sort((a, b) => a - b);
   return { median: samples[samples.length >> 1]!, highest: samples.at(-1)! };
-}
-
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
 async function put(rpc: Rpc, prefix: string, count: number): Promise<void> {
@@ -134,7 +131,7 @@ const LOADS: Readonly<
   Record<string, (target: Target) => Promise<[before: number, after: number]>>
 > = {
   async unread(target) {
-    const { median: idle } = await sample(target, pause(3000));
+    const { median: idle } = await sample(target, delay(3000));
     const clients: RawClient[] = [];
     const open = async () => {
       for (let i = 0; i < 300; i++) {
@@ -145,7 +142,7 @@ const LOADS: Readonly<
         await client.flush();
         clients.push(client);
       }
-      await pause(15_000);
+      await delay(15_000);
     };
     const { highest } = await sample(target, open());
     for (const client of clients) client[Symbol.dispose]();

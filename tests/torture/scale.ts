@@ -15,10 +15,12 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
-import { type Client, connect } from "../../client/client.ts";
+import { connect } from "../../client/client.ts";
 import { taskArgs } from "../../cli/launch.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
-import { endpoints, ROOT, run } from "../harness/dkv.ts";
+import { endpoints, run } from "../harness/dkv.ts";
+import { closedLoop } from "../../cli/load.ts";
+import { outcomeOf } from "../harness/outcome.ts";
 
 const LOOPS = 64;
 const KILLS = 3;
@@ -33,20 +35,6 @@ const keys = Number(options.keys ?? 1_000_000);
 
 function seconds(sinceMs: number): string {
   return `${((performance.now() - sinceMs) / 1000).toFixed(1)} s`;
-}
-
-/** Makes `changes` puts. Each loop has its own key, whose version counts the puts. */
-async function write(kv: Client, progress: (done: number) => void) {
-  let begun = 0;
-  let done = 0;
-  const loop = async (_: unknown, at: number) => {
-    while (begun < changes) {
-      begun++;
-      await kv.put(`scale/${at}`, VALUE);
-      progress(++done);
-    }
-  };
-  await Promise.all(Array.from({ length: LOOPS }, loop));
 }
 
 /** Reads all changes and checks that the versions of each key are consecutive. */
@@ -80,7 +68,11 @@ async function watched(cluster: TestCluster): Promise<void> {
   await watch.started();
   const taken = take(watch);
   let reached = 0;
-  const written = write(writer, (done) => reached = done);
+  // Each caller has its own key, whose version counts the puts.
+  const written = closedLoop(
+    (_, caller) => writer.put(`scale/${caller}`, VALUE).then(() => reached++),
+    { inFlight: LOOPS, count: changes },
+  );
   for (let kill = 1; kill <= KILLS; kill++) {
     const goal = Math.floor(kill * changes / (KILLS + 1));
     await eventually(`${goal} changes`, () => reached >= goal, 600_000);
@@ -127,24 +119,12 @@ async function imported(cluster: TestCluster): Promise<void> {
 /** Lists all keys in a separate process, to measure its memory. */
 async function listed(cluster: TestCluster): Promise<void> {
   const startMs = performance.now();
-  const { success, stdout, stderr } = await new Deno.Command("deno", {
-    args: [
-      "run",
-      "-q",
-      `--config=${ROOT}deno.json`,
-      "--lock",
-      "--frozen",
-      "--no-prompt",
-      "-P=test",
-      `${ROOT}tests/torture/scale_list.ts`,
-      cluster.addresses.join(","),
-    ],
-    cwd: ROOT,
-  }).output();
-  assert(success, new TextDecoder().decode(stderr));
-  const { entries, highestBytes } = JSON.parse(
-    new TextDecoder().decode(stdout),
-  ) as { entries: number; highestBytes: number };
+  const { success, stdout, stderr } = await outcomeOf([
+    ...["run", "-q", "--lock", "--frozen", "--no-prompt", "-P=test"],
+    ...["tests/torture/scale_list.ts", cluster.addresses.join()],
+  ]);
+  assert(success, stderr);
+  const { entries, highestBytes } = JSON.parse(stdout);
   assertEquals(entries, keys);
   console.log(
     `list: ${entries} entries: ${seconds(startMs)}, ` +

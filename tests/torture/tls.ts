@@ -23,6 +23,7 @@ import { TestCluster } from "../harness/cluster.ts";
 import { Writers } from "../harness/load.ts";
 import { openSocket, RawClient } from "../harness/raw_http2.ts";
 import { Random } from "../sim/random.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 const KIB = 1024;
 const SECONDS_DEFAULT = 300;
@@ -59,7 +60,7 @@ const VISITS: Readonly<Record<string, Visit>> = {
           : kv.get(keyOf(random)),
     );
     const results = Promise.allSettled([watch, ...calls]);
-    await pause(random.below(VISIT_MS_MAX));
+    await delay(random.below(VISIT_MS_MAX));
     await kv.close();
     await results;
   },
@@ -69,7 +70,7 @@ const VISITS: Readonly<Record<string, Visit>> = {
       client.call("/etcdserverpb.KV/Range", RANGE_ALL);
     }
     await client.flush();
-    await pause(random.below(VISIT_MS_MAX));
+    await delay(random.below(VISIT_MS_MAX));
   },
   "reads slowly, and resets calls": async (cluster, random) => {
     const client = await rawClient(cluster, random);
@@ -79,12 +80,12 @@ const VISITS: Readonly<Record<string, Visit>> = {
     );
     await client.flush();
     const reading = (async () => {
-      while (await client.read()) await pause(random.below(READ_PAUSE_MS_MAX));
+      while (await client.read()) await delay(random.below(READ_PAUSE_MS_MAX));
     })();
     for (const call of calls) {
       if (random.chance(1, 2)) client.frames.reset(call, CANCEL);
       await client.flush();
-      await pause(random.below(VISIT_MS_MAX / CALLS_MAX));
+      await delay(random.below(VISIT_MS_MAX / CALLS_MAX));
     }
     client[Symbol.dispose]();
     await reading;
@@ -106,7 +107,7 @@ const VISITS: Readonly<Record<string, Visit>> = {
     // The head of a record with a ClientHello.
     const bytes = Uint8Array.of(22, 3, 1, 2, 0, 1, 0, 1, 252, 3, 3);
     await socket.write(bytes.subarray(0, random.between(1, bytes.length)));
-    await pause(random.below(VISIT_MS_MAX));
+    await delay(random.below(VISIT_MS_MAX));
   },
 };
 
@@ -122,10 +123,6 @@ function keyOf(random: Random): string {
 
 function valueOf(random: Random): Uint8Array {
   return new Uint8Array(random.below(random.pick(VALUE_BYTES)));
-}
-
-function pause(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
 /** Returns what happened, by its name. */
@@ -146,7 +143,7 @@ async function soak(
   });
   const random = new Random(seed, "restarts");
   while (performance.now() < endMs) {
-    await pause(RESTART_MS);
+    await delay(RESTART_MS);
     const running = cluster.running();
     assertEquals(running, cluster.ids, "a node has exited by itself");
     const id = random.pick(running);

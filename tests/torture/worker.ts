@@ -33,6 +33,7 @@ import {
   type Response,
   type WorkerRecord,
 } from "./record.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 /** A line of standard input. */
 export type Order =
@@ -84,10 +85,6 @@ function write(line: Line): void {
   while (bytes.length > 0) bytes = bytes.subarray(Deno.stdout.writeSync(bytes));
 }
 
-function sleep(ms: number): Promise<void> {
-  return new Promise((resolve) => setTimeout(resolve, ms));
-}
-
 /** Shared by all clients of this process. */
 const state = { epoch: 0, settling: false };
 
@@ -103,7 +100,7 @@ async function connectEventually(
       return keyspaceOf(client, keyspace);
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
-      await sleep(CONNECT_PAUSE_MS);
+      await delay(CONNECT_PAUSE_MS);
     }
   }
 }
@@ -132,10 +129,10 @@ class Sequence {
   async run(pauseMsMax: number): Promise<void> {
     while (!state.settling) {
       await this.#step();
-      await sleep(this.#random.between(1, pauseMsMax));
+      await delay(this.#random.between(1, pauseMsMax));
     }
     // After all faults have ended, every client must be served again.
-    while (await this.#put(COUNTER_KEYS[0]) === null) await sleep(20);
+    while (await this.#put(COUNTER_KEYS[0]) === null) await delay(20);
     write({ t: "settled", client: this.#name });
   }
 
