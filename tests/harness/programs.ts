@@ -8,11 +8,12 @@ import { CLUSTER_NEEDS, needs } from "./needs.ts";
 
 /**
  * On Debian, all but h2spec (github.com/summerwind/h2spec) are in the packages etcd-server, etcd-client,
- * nghttp2-client, prometheus and redis-server.
+ * git, nghttp2-client, prometheus and redis-server.
  */
 export type Program =
   | "etcd"
   | "etcdctl"
+  | "git"
   | "h2load"
   | "h2spec"
   | "nghttp"

@@ -1,0 +1,131 @@
+/** Nodes of this checkout work with the running nodes and the data directories of the previous release. */
+
+import { assert, assertEquals } from "@std/assert";
+import { openLoop } from "../../cli/load.ts";
+import { Users } from "../../client/users.ts";
+import { EtcdClient, type WireMember } from "../etcd/client.ts";
+import { eventually, TestCluster } from "../harness/cluster.ts";
+import {
+  createDatabase,
+  createKinds,
+  type TestDatabase,
+} from "../harness/kinds.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
+import { outcomeOf } from "../harness/outcome.ts";
+import { missingProgram } from "../harness/programs.ts";
+
+/** The commit of the previous release. */
+const RELEASE = "13a1797add6479a984f601be0061c3bbc7cc2f3e";
+
+needs(
+  CLUSTER_NEEDS,
+  "upgrade: a mixed cluster serves all databases, and a rolling upgrade loses nothing",
+  async (t) => {
+    await using dir = await tempDir();
+    if (!await checkOut(dir.path)) {
+      const name = `(ignored: needs git, and commit ${RELEASE} in the history)`;
+      await t.step({ name, ignore: true, fn: () => {} });
+      return;
+    }
+    const upgraded = new Set<string>();
+    await using cluster = await TestCluster.start({
+      checkout: (id) => upgraded.has(id) ? undefined : dir.path,
+    });
+    await upgrade(cluster, upgraded).catch((cause) => {
+      const message = `After ${upgraded.size} upgrades: ${cause}`;
+      throw new Error(`${message}\n${cluster.output()}`, { cause });
+    });
+  },
+  { sanitizeOps: false, sanitizeResources: false },
+);
+
+/** Returns false if the release isn't available, as in a shallow clone. */
+async function checkOut(path: string): Promise<boolean> {
+  const git = async (...args: string[]) =>
+    (await outcomeOf(args, { command: "git" })).success;
+  if (missingProgram("git") || !await git("cat-file", "-e", RELEASE)) {
+    return false;
+  }
+  assert(await git("clone", "--shared", "--no-checkout", ROOT, path));
+  assert(await git("-C", path, "checkout", RELEASE));
+  return true;
+}
+
+async function upgrade(cluster: TestCluster, upgraded: Set<string>) {
+  const databases = await createKinds(cluster);
+  /** The number of acknowledged puts by database and key, which must be the version of the key. */
+  const counts = new Map(
+    databases.map((one) => [one, new Map<string, number>()]),
+  );
+  for (const id of cluster.ids) {
+    const stop = new AbortController();
+    const loads = Array.from(counts, async ([database, own]) => {
+      await using kv = await database.connect();
+      await openLoop(async (n) => {
+        const key = `key${n % 12}`;
+        await kv.put(key, id);
+        own.set(key, (own.get(key) ?? 0) + 1);
+      }, { perSecond: 20, signal: stop.signal });
+    });
+    const step = async () => {
+      assertEquals(await cluster.stop(id), { code: 0, signal: null });
+      upgraded.add(id);
+      await cluster.restart(id);
+      // Until the last step, node3 is old: both versions lead, and propose to the other one.
+      for (const leader of new Set([id, "node3"])) {
+        await transferLeadership(cluster, leader);
+        databases.push(await administer(cluster, `${id}-${leader}`));
+      }
+    };
+    await Promise.all([...loads, step().finally(() => stop.abort())]);
+    for (const part of databases.flatMap(({ parts }) => parts)) {
+      await cluster.agreed(part, cluster.ids);
+    }
+    for (const [database, own] of counts) {
+      for (const address of cluster.addresses) {
+        await using kv = await database.connect({ addresses: [address] });
+        for (const [key, count] of own) {
+          assertEquals((await kv.get(key))?.version, count, database.name);
+        }
+      }
+    }
+  }
+}
+
+/** Creates a database, and sends other kinds of log commands than puts through each node. */
+async function administer(
+  cluster: TestCluster,
+  name: string,
+): Promise<TestDatabase> {
+  const database = await createDatabase(cluster, { name });
+  for (const id of cluster.ids) {
+    const addresses = [cluster.address(id)];
+    await using admin = await database.connect({
+      addresses,
+      database: "default",
+    });
+    const users = new Users(admin);
+    await users.addRole(`${name}-${id}`);
+    await users.grantPermission(`${name}-${id}`, "read", { prefix: "a/" });
+    await using kv = await database.connect({ addresses });
+    await kv.put(id, "brief", { ttlMs: 600_000 });
+    const { succeeded } = await kv.transact({
+      compares: [{ key: id, version: 1 }],
+      then: [{ type: "delete", key: id }],
+    });
+    assert(succeeded);
+  }
+  return database;
+}
+
+async function transferLeadership(cluster: TestCluster, to: string) {
+  await eventually(`${to} leads`, async () => {
+    const leader = await cluster.leader();
+    if (leader === to) return true;
+    using client = await EtcdClient.open(cluster.address(leader));
+    const { members } = await client.call("Cluster.MemberList");
+    const target = (members as WireMember[]).find(({ name }) => name === to);
+    await client.call("Maintenance.MoveLeader", { targetID: target?.ID });
+    return false;
+  });
+}
