@@ -22,12 +22,12 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 const FIRST_PUT_MS_MAX = 100;
 
 /**
- * The size of the client, bundled and minified, which is 97.4 KB. The goal is 60 KB, but even without
+ * The size of the client, bundled and minified, which is 104.4 KB. The goal is 60 KB, but even without
  * HTTP/2, the client would be larger:
  *
  * ```text
  *   18.6  http2/
- *   13.9  protobuf: encode.ts, decode.ts, base/protobuf.ts
+ *   20.2  protobuf: encode.ts, decode.ts, messages.json, base/protobuf.ts, base/proto_codec.ts
  *   15.6  sending: pipeline.ts, endpoints.ts, channel.ts
  *    9.4  error messages, checks of arguments, TLS and login
  *   32.9  all that users call: keyspaces, watches, leases, locks, elections, databases
@@ -37,7 +37,7 @@ const FIRST_PUT_MS_MAX = 100;
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
  * that is worth it.
  */
-const CLIENT_BYTES_MAX = 98_000;
+const CLIENT_BYTES_MAX = 106_000;
 
 const FIRST_PUT = `
 const start = performance.now();
