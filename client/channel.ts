@@ -239,7 +239,7 @@ export class Channel {
     this.flush();
   }
 
-  /** Everything that is sent in one turn of the event loop leaves in one write. */
+  /** Everything that is sent in one iteration of the event loop leaves in one write. */
   #schedule(): void {
     if (this.#isBlocked || this.#isClosed) return;
     this.#flush ??= setImmediate(() => {

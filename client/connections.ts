@@ -79,7 +79,7 @@ export class Connections {
   waitingBytes = 0;
   /** The same for the operations in flight. */
   inFlightBytes = 0;
-  /** Called at the end of this turn of the event loop. */
+  /** Called at the end of this iteration of the event loop. */
   #senders: (() => void)[] = [];
   readonly #connecting: Connecting;
   readonly #login: Login | null;
@@ -99,7 +99,7 @@ export class Connections {
   }
 
   /**
-   * Calls `send` at the end of this turn of the event loop, and then writes once to each node. With
+   * Calls `send` at the end of this iteration of the event loop, and then writes once to each node. With
    * many shards, this takes much less CPU time than a write for each.
    */
   atEndOfTurn(send: () => void): void {

@@ -10,7 +10,7 @@
  *              └── pause ◀─ NO_LEADER … ┘
  * ```
  *
- * All operations issued in one turn of the event loop form one message. A message that contains a
+ * All operations issued in one iteration of the event loop form one message. A message that contains a
  * write goes to the leader, one with only reads to the followers in turn.
  *
  * A write keeps its sequence number when it is sent again, so the store applies it once. If a
@@ -228,7 +228,7 @@ export class Pipeline {
 
   // ---------------------------------------------------------------- sending
 
-  /** Flushes at the end of this turn of the event loop. */
+  /** Flushes at the end of this iteration of the event loop. */
   #schedule(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;

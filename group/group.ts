@@ -876,7 +876,7 @@ export class Group {
     if (isDue || this.rowRemoval.isRunning) this.#removeRows();
   }
 
-  /** The history ages during sleep, too. A compaction wakes the group. */
+  /** The history ages during quiescence, too. A compaction wakes the group. */
   #onQuiescentTick(): void {
     this.#clock.tick({ hasLeader: true });
     if (this.watchers.size > 0) this.watchers.tick(true);

@@ -1,5 +1,5 @@
 /**
- * Lets an idle group sleep, so that thousands of them cost nothing: its replicas have no Ready cycles, send
+ * Lets an idle group quiesce, so that thousands of them cost nothing: its replicas have no Ready cycles, send
  * no heartbeats, and start no elections.
  *
  * ```text
@@ -21,9 +21,9 @@ import type { StateCheck } from "./state_check.ts";
 
 /** How long a group must be idle. */
 const IDLE_TICKS = 60;
-/** How often a sleeping replica checks its connections. */
+/** How often a quiescent replica checks its connections. */
 const LEADER_CHECK_TICKS = 4;
-/** How often a sleeping replica looks for old versions and uncommitted rows. */
+/** How often a quiescent replica looks for old versions and uncommitted rows. */
 const HOUSEKEEPING_TICKS = 20;
 /** Messages that an idle group exchanges, too. */
 const ROUTINE: ReadonlySet<Message["type"]> = new Set([
@@ -33,8 +33,8 @@ const ROUTINE: ReadonlySet<Message["type"]> = new Set([
   "stateHash",
 ]);
 
-/** The replica that may sleep. */
-export interface Sleeper {
+/** The replica that may quiesce. */
+export interface QuiescingReplica {
   readonly member: MemberId;
   readonly core: Pick<
     Replica,
@@ -53,20 +53,20 @@ export interface Sleeper {
 }
 
 export class Quiescence {
-  readonly #group: Sleeper;
+  readonly #group: QuiescingReplica;
   readonly #out: Pick<GroupOutputs, "isReachable" | "send">;
   #isQuiescent = false;
   #idleTicks = 0;
 
   constructor(
-    group: Sleeper,
+    group: QuiescingReplica,
     out: Pick<GroupOutputs, "isReachable" | "send">,
   ) {
     this.#group = group;
     this.#out = out;
   }
 
-  /** Call on each tick. Returns true if the group sleeps through it. */
+  /** Call on each tick. Returns true if the group skips it. */
   tick(): boolean {
     const { role } = this.#group.core;
     this.#idleTicks++;
@@ -108,7 +108,7 @@ export class Quiescence {
     else this.disturb();
   }
 
-  /** The leader sleeps. If this replica can't, it soon campaigns, which wakes the leader. */
+  /** The leader quiesces. If this replica can't, it soon campaigns, which wakes the leader. */
   requested({ from, term, index }: Message & { type: "sleep" }): void {
     const { core } = this.#group;
     this.#isQuiescent = from === core.leader && term === core.term &&

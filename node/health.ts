@@ -187,7 +187,7 @@ export class NodeHealth {
     this.#warning = this.#findWarning();
     if (this.#isComplete) return;
     const opening = [...replicas.unavailable].filter(([, { state }]) =>
-      state === "opening"
+      state !== "damaged"
     ).map(([id]) => id);
     const groups = [...new Set([...opening, ...redundancy.awaitedGroups()])];
     this.#awaited = groups.length === 0 ? null : redundancy.namesOf(groups);
@@ -214,9 +214,15 @@ export class NodeHealth {
       return `${redundancy.namesOf(undecided)}: ${UNDECIDED}`;
     }
     const { weakest } = redundancy;
-    return weakest !== null && weakest.spareReplicas < 0
-      ? `no majority for ${weakest.name}`
-      : "";
+    const damaged = [...replicas.unavailable].filter(([, { state }]) =>
+      state === "damaged"
+    ).map(([id]) => id);
+    return [
+      weakest !== null && weakest.spareReplicas < 0 &&
+      `no majority for ${weakest.name}`,
+      damaged.length > 0 &&
+      `the replica of ${redundancy.namesOf(damaged)} is damaged`,
+    ].filter(Boolean).join("; ");
   }
 
   get #readAgeMs(): number {

@@ -215,6 +215,10 @@ export class Replicas {
     if (isCurrent || this.#isReconciling || store.state.clusterId === "") {
       return;
     }
+    // If the file of `default` has lost commits, the catalogue first catches up from the log.
+    const isNewer = (id: MemberId) =>
+      epochOf({ id, host: "" }) > this.#catalogue.epoch;
+    if (this.#created.values().some(isNewer)) return;
     this.#isReconciling = true;
     this.#schedule(this.#reconcile(), this.#slots.get(DEFAULT)!);
   }
@@ -430,10 +434,7 @@ export class Replicas {
     let isComplete = true;
     for (const [id, created] of this.#created) {
       if (this.#ownReplica(id)?.id === created) continue;
-      // If the file of `default` has lost commits, the catalogue catches up from the log.
-      const isNewer =
-        epochOf({ id: created, host: "" }) > this.#catalogue.epoch;
-      if (isNewer || !this.#remove(id)) isComplete = false;
+      if (!this.#remove(id)) isComplete = false;
       yield;
     }
     for (const id of this.#withoutSpace) {
