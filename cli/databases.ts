@@ -13,21 +13,24 @@ import type {
   Quota,
 } from "../client/client.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { connectClient, type Invocation, printResult } from "./invocation.ts";
+import {
+  actionOf,
+  type Actions,
+  connectClient,
+  type Invocation,
+  printResult,
+} from "./invocation.ts";
 import { table } from "./terminal.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;
 
-type Action = readonly [
-  names: readonly string[],
-  run: (
-    client: Client,
-    command: { args: Arguments; name: string },
-  ) => Promise<void>,
-];
+type Action = (
+  client: Client,
+  command: { args: Arguments; name: string },
+) => Promise<void>;
 
-const ACTIONS: Readonly<Record<string, Action>> = {
+const ACTIONS: Actions<Action> = {
   create: [["NAME"], async ({ databases }, { args, name }) => {
     const shards = args.number("shards", { min: 1, max: 9999 });
     const replicas = args.number("replicas", { min: 1, max: 99 });
@@ -70,16 +73,8 @@ export async function database(invocation: Invocation): Promise<number> {
     await list(invocation, names);
     return EXIT.done;
   }
-  const found = Object.hasOwn(ACTIONS, action) ? ACTIONS[action] : undefined;
-  if (found === undefined) {
-    const known = ["list", ...Object.keys(ACTIONS)].join(", ");
-    throw new UsageError(`database takes ${known}, not ${action}`);
-  }
-  const [expected, run] = found;
+  const run = actionOf(args, ACTIONS);
   const [name = ""] = names;
-  if (names.length !== 1 || name === "") {
-    throw new UsageError(`database ${action} takes ${expected.join()}`);
-  }
   await using client = await connectClient(args, { timeoutMs: TIMEOUT_MS });
   await run(client, { args, name });
   return EXIT.done;

@@ -171,3 +171,23 @@ export function notFound(message: string): number {
   note(`dkv: ${message}`);
   return EXIT.notFound;
 }
+
+/** The actions of a command such as `dkv user`, each with the names of its arguments. */
+export type Actions<Run> = Readonly<Record<string, readonly [string[], Run]>>;
+
+/** @throws {UsageError} if the action is unknown, or has the wrong number of arguments. */
+export function actionOf<Run>(args: Arguments, actions: Actions<Run>): Run {
+  const { command, positionals: [name = "", ...names] } = args;
+  const action = Object.hasOwn(actions, name) ? actions[name] : undefined;
+  if (action === undefined) {
+    const known = ["list", ...Object.keys(actions)].join(", ");
+    throw new UsageError(`${command} takes ${known}, not ${name}`);
+  }
+  const [expected, run] = action;
+  if (names.length !== expected.length || names.includes("")) {
+    throw new UsageError(
+      `${command} ${name} takes ${expected.join(" and ") || "no arguments"}`,
+    );
+  }
+  return run;
+}

@@ -13,7 +13,13 @@ import {
   Users,
 } from "../client/users.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { connectClient, type Invocation, printResult } from "./invocation.ts";
+import {
+  actionOf,
+  type Actions,
+  connectClient,
+  type Invocation,
+  printResult,
+} from "./invocation.ts";
 import { readPassword } from "./password.ts";
 import { note, printable, table } from "./terminal.ts";
 import { afterChange } from "../base/errors.ts";
@@ -25,12 +31,9 @@ interface UserCommand {
   readonly names: readonly string[];
 }
 
-type Action = readonly [
-  names: readonly string[],
-  run: (command: UserCommand) => Promise<void>,
-];
+type Action = (command: UserCommand) => Promise<void>;
 
-const USER_ACTIONS: Readonly<Record<string, Action>> = {
+const USER_ACTIONS: Actions<Action> = {
   add: [["NAME"], async ({ users, invocation, names: [name = ""] }) => {
     const { args } = invocation;
     const denoKv = args.text("deno-kv");
@@ -95,7 +98,7 @@ const ACCESSES: Readonly<Record<string, Access>> = {
   "read-write": "readWrite",
 };
 
-const ROLE_ACTIONS: Readonly<Record<string, Action>> = {
+const ROLE_ACTIONS: Actions<Action> = {
   add: [["NAME"], ({ users, names: [name = ""] }) => users.addRole(name)],
   del: [["NAME"], ({ users, names: [name = ""] }) => users.deleteRole(name)],
   grant: [
@@ -122,7 +125,7 @@ const ROLE_ACTIONS: Readonly<Record<string, Action>> = {
   ],
 };
 
-const AUTH_ACTIONS: Readonly<Record<string, Action>> = {
+const AUTH_ACTIONS: Actions<Action> = {
   enable: [[], ({ users }) => users.enableAuth()],
   disable: [[], ({ users }) => users.disableAuth()],
 };
@@ -198,23 +201,12 @@ export async function auth(invocation: Invocation): Promise<number> {
 /** Runs an action that changes something. False if the command has no action. */
 async function changed(
   invocation: Invocation,
-  actions: Readonly<Record<string, Action>>,
+  actions: Actions<Action>,
 ): Promise<boolean> {
   const { args } = invocation;
-  const { command } = args;
   const [name, ...names] = args.positionals;
   if (name === undefined || name === "list" && names.length === 0) return false;
-  const action = Object.hasOwn(actions, name) ? actions[name] : undefined;
-  if (action === undefined) {
-    const known = Object.keys(actions).join(", ");
-    throw new UsageError(`${command} takes ${known}, not ${name}`);
-  }
-  const [expected, run] = action;
-  if (names.length !== expected.length || names.includes("")) {
-    throw new UsageError(
-      `${command} ${name} takes ${expected.join(" and ") || "no arguments"}`,
-    );
-  }
+  const run = actionOf(args, actions);
   await using client = await connectClient(args);
   await run({ users: new Users(client), invocation, names });
   return true;

@@ -2,7 +2,7 @@
  * A connection to one node and the gRPC calls on it, over a plain socket.
  *
  * ```text
- *   ClientCall ──▶ Http2Connection ──▶ one write per turn ──▶ socket
+ *   ClientCall ──▶ Http2Connection ──▶   one batch write  ──▶ socket
  *       ▲               │   ▲                                   │
  *       └── messages ◀──┘   └───────────────────────────────────┘
  * ```
@@ -203,7 +203,7 @@ export class Channel {
     return call;
   }
 
-  /** Sends everything that is ready. Without this call, it is sent at the end of the turn. */
+  /** Sends everything that is ready. Without this call, it is sent with `setImmediate`. */
   flush(): void {
     while (!this.#isBlocked && !this.#isClosed) {
       const output = this.#http2.takeOutput();
@@ -304,7 +304,7 @@ interface CallContext {
   readonly http2: Http2Connection<ClientCall>;
   readonly stream: Http2Stream<ClientCall>;
   readonly address: string;
-  /** Sends the pending frames at the end of the turn. */
+  /** Sends the pending frames in this event-loop iteration. */
   readonly schedule: () => void;
   /** Sends it now. */
   readonly flush: () => void;
@@ -329,7 +329,7 @@ export class ClientCall {
     return this.#context.stream.id;
   }
 
-  /** Sends a message at the end of the turn. */
+  /** Sends a message in this event-loop iteration. */
   send(message: Uint8Array): void {
     this.queue([message]);
     this.#context.schedule();

@@ -102,7 +102,7 @@ export class Connections {
    * Calls `send` at the end of this iteration of the event loop, and then writes once to each node. With
    * many shards, this takes much less CPU time than a write for each.
    */
-  atEndOfTurn(send: () => void): void {
+  atEndOfIteration(send: () => void): void {
     if (this.#senders.push(send) > 1) return;
     setImmediate(() => {
       const senders = this.#senders;

@@ -3,7 +3,7 @@
  * retries them.
  *
  * ```text
- *             one message per turn            response
+ *             one message per iteration       response
  *   submit ─▶ queue ─────────────▶ in flight ─────────▶ settled
  *              ▲                        │
  *              ├── stream failed ◀──────┤
@@ -47,7 +47,6 @@ import {
   isTransient,
   shouldAvoidNode,
 } from "./endpoints.ts";
-import { PendingOperation } from "./pending_operation.ts";
 
 /** Operations in flight, on all streams together. A node allows twice as many on one stream. */
 const IN_FLIGHT_MAX = 2048;
@@ -113,6 +112,51 @@ export interface SubmitOptions<Operation> {
   readonly write: boolean;
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
+}
+
+type PendingFields = Pick<
+  PendingOperation,
+  "encoded" | "id" | "sequence" | "timeoutMs" | "resolve" | "reject"
+>;
+
+/**
+ * An operation whose promise is not settled.
+ *
+ * This is a class for the sake of garbage collection. When many objects of one literal have lived
+ * for a while, V8 allocates the next ones in the old generation, where each would keep everything it
+ * refers to alive long after its response. V8 doesn't do that for objects made by a constructor.
+ */
+class PendingOperation {
+  readonly encoded: EncodedOperation;
+  readonly id: number;
+  /** 0 for a read. */
+  readonly sequence: number;
+  readonly timeoutMs: number;
+  readonly resolve: (result: PipelineResult | Promise<never>) => void;
+  readonly reject: (reason: unknown) => void;
+  /** Infinity until the first flush after it was issued. All times are by `performance.now()`. */
+  deadlineMs = Infinity;
+  /** Removes the listener from the caller's abort signal. */
+  unlisten: (() => void) | null = null;
+  attempts = 0;
+  /** If there is no response by then, the stream counts as dead. */
+  responseDueMs = Infinity;
+  /** After a failed attempt: when to send it again. */
+  retryAtMs = 0;
+  /** True if an earlier attempt of this write may have taken effect. */
+  maybeApplied = false;
+  /** Why the last attempt failed. */
+  error: DkvError | null = null;
+  settled = false;
+
+  constructor(fields: PendingFields) {
+    this.encoded = fields.encoded;
+    this.id = fields.id;
+    this.sequence = fields.sequence;
+    this.timeoutMs = fields.timeoutMs;
+    this.resolve = fields.resolve;
+    this.reject = fields.reject;
+  }
 }
 
 /** A stream to one node. */
@@ -232,7 +276,7 @@ export class Pipeline {
   #schedule(): void {
     if (this.#scheduled) return;
     this.#scheduled = true;
-    this.#all.atEndOfTurn(() => {
+    this.#all.atEndOfIteration(() => {
       this.#scheduled = false;
       this.#flush();
     });

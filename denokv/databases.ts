@@ -1,7 +1,7 @@
 /**
  * The databases for Deno KV. Those in the configuration file have their data in the database `default`,
  * each with its own prefix. The file can also list tokens for them. Users can have access tokens for
- * these databases and for those of the catalogue: see `service/access_tokens.ts`.
+ * these databases and for those of the catalogue: see `service/authentication.ts`.
  *
  * ```text
  *   access token ──metadata exchange──▶ data token = HMAC(access token, database id)
@@ -26,6 +26,8 @@ import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "../store/caller.ts";
 import { DEFAULT } from "../store/catalogue.ts";
+import { digestOf, type TokenUser } from "../service/authentication.ts";
+import type { DatabaseRouter } from "../service/database_router.ts";
 
 /**
  * The token of the first database without tokens, if all addresses of the nodes are loopback addresses.
@@ -33,7 +35,7 @@ import { DEFAULT } from "../store/catalogue.ts";
  */
 export const DEVELOPMENT_TOKEN = "development";
 
-export interface Database {
+export interface DenoKvDatabase {
   /** Part of the keys of the database's entries. */
   readonly name: string;
   /** A UUID that clients compare: the same on all nodes, and constant. */
@@ -44,7 +46,7 @@ export interface Database {
 
 /** The access that a token gives. */
 export interface Access {
-  readonly database: Database;
+  readonly database: DenoKvDatabase;
   /** The token for the data path. */
   readonly dataToken: string;
   readonly isReadOnly: boolean;
@@ -58,10 +60,10 @@ interface Secret {
   readonly access: Access;
 }
 
-export class Databases {
+export class DenoKvDatabases {
   readonly #cluster: string;
   /** Those with their data in `default`. */
-  readonly list: readonly Database[];
+  readonly list: readonly DenoKvDatabase[];
   readonly #accessSecrets: Secret[] = [];
   readonly #dataSecrets: Secret[] = [];
 
@@ -114,9 +116,20 @@ export class Databases {
     return find(this.#dataSecrets, token);
   }
 
-  /** A database of the catalogue. `group` has its data, and no other database ever had it. */
-  inCatalogue(name: string, group: string): Database {
-    return { name, id: databaseId(this.#cluster, name, group), home: name };
+  /** The database of a user; undefined if the configuration file no longer lists it. */
+  ofUser(
+    { database: name, isInCatalogue }: TokenUser,
+    router: Pick<DatabaseRouter, "groupOf">,
+  ): DenoKvDatabase | undefined {
+    if (!isInCatalogue) return this.list.find((one) => one.name === name);
+    // No other database ever has this group, so a database that is created again gets a new id.
+    const id = databaseId(this.#cluster, name, router.groupOf(name));
+    return { name, id, home: name };
+  }
+
+  /** The names of those with their data in this database of the catalogue. */
+  namesIn(home: string): string[] {
+    return home === DEFAULT ? this.list.map(({ name }) => name) : [home];
   }
 
   #addToken(
@@ -139,10 +152,6 @@ function find(secrets: readonly Secret[], token: string): Access | null {
     if (timingSafeEqual(secret.digest, digest)) found = secret.access;
   }
   return found;
-}
-
-function digestOf(token: string): Uint8Array {
-  return createHash("sha256").update(token).digest();
 }
 
 /** A version 8 UUID, derived from the names of cluster and database. */

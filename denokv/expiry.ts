@@ -11,6 +11,7 @@ import { DkvError } from "../base/errors.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import type { Mutation } from "../store/denokv_atomic_write.ts";
 import type { Key } from "../store/command.ts";
+import { rangeOf } from "../store/range.ts";
 
 const SWEEP_MS = 500;
 /** Entries per command. */
@@ -96,7 +97,7 @@ export class ExpirySweeper {
 
 /** Removes a key that isn't part of the index, because it would come first in each sweep. */
 async function deleteKey(key: Key, service: KeyValueService): Promise<void> {
-  const range = { start: key, end: `${key}\0` };
+  const range = rangeOf(key);
   await service.delete(
     { type: "delete", range, returnPrevious: false },
     { caller: TRUSTED, writeId: null, timeoutMs: null },

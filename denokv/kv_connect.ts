@@ -23,7 +23,11 @@ import type { Key } from "../store/command.ts";
 import { type ApiOptions, toError } from "../grpc/handler.ts";
 import type { Config, DenoKvLimits } from "../base/config.ts";
 import { LIMITS } from "../base/limits.ts";
-import { type Access, type Database, Databases } from "./databases.ts";
+import {
+  type Access,
+  type DenoKvDatabase,
+  DenoKvDatabases,
+} from "./databases.ts";
 import { ERROR_TABLE } from "../base/error_table.ts";
 import { ExpirySweeper } from "./expiry.ts";
 import {
@@ -56,7 +60,7 @@ import type {
   AtomicWriteRequest,
   Mutation,
 } from "../store/denokv_atomic_write.ts";
-import type { TokenUser } from "../service/access_tokens.ts";
+import type { TokenUser } from "../service/authentication.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import type { CallHandle } from "../base/call.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -100,31 +104,24 @@ class RequestError extends Error {
 export class KvConnect {
   readonly #options: KvConnectOptions;
   readonly #limits: DenoKvLimits;
-  readonly #databases: Databases;
+  readonly #databases: DenoKvDatabases;
   readonly #sweeper: ExpirySweeper;
 
   /** @throws {DkvError} CONFIG_INVALID if a token file cannot be read. */
   constructor(options: KvConnectOptions) {
     this.#options = options;
     this.#limits = options.config.denoKv.limits;
-    this.#databases = new Databases(options.config);
+    this.#databases = new DenoKvDatabases(options.config);
     this.#sweeper = new ExpirySweeper({
-      databases: () => this.#led(),
+      databases: () =>
+        [...options.router.led()].flatMap((service) =>
+          this.#databases.namesIn(service.database).map((name) => ({
+            name,
+            service,
+          }))
+        ),
       onError: (error) => void toError(error, options),
     });
-  }
-
-  /** The databases whose expired entries this node must delete. */
-  *#led(): Generator<
-    { readonly name: string; readonly service: KeyValueService }
-  > {
-    for (const service of this.#options.router.led()) {
-      if (service.database !== DEFAULT) {
-        yield { name: service.database, service };
-      } else {for (const { name } of this.#databases.list) {
-          yield { name, service };
-        }}
-    }
   }
 
   /** Starts deleting expired entries. */
@@ -205,13 +202,9 @@ export class KvConnect {
     return this.#toAccess(token, user);
   }
 
-  #toAccess(
-    dataToken: string,
-    { caller, database: name, isInCatalogue }: TokenUser,
-  ): Access {
-    const database = isInCatalogue
-      ? this.#databases.inCatalogue(name, this.#options.router.groupOf(name))
-      : this.#databases.list.find((one) => one.name === name);
+  #toAccess(dataToken: string, user: TokenUser): Access {
+    const { caller, database: name } = user;
+    const database = this.#databases.ofUser(user, this.#options.router);
     if (database === undefined) {
       const text = `The configuration file has no database ${name} any more`;
       throw new RequestError(404, text);
@@ -263,7 +256,7 @@ export class KvConnect {
     };
   }
 
-  #serviceOf({ home }: Database): KeyValueService {
+  #serviceOf({ home }: DenoKvDatabase): KeyValueService {
     return this.#options.router.serviceOf(home);
   }
 

@@ -12,10 +12,8 @@ import type { Caller } from "../store/caller.ts";
 import { isExpired, type StoredDenoKvValue } from "../store/denokv_value.ts";
 import { type DenoKvEntry, writeWatch } from "./messages.ts";
 import type { BodySource } from "../server/http_routes.ts";
-import {
-  keyAfter,
-  type KeyValueService,
-} from "../service/key_value_service.ts";
+import type { KeyValueService } from "../service/key_value_service.ts";
+import { rangeOf } from "../store/range.ts";
 
 export interface WatchBodyOptions {
   readonly service: KeyValueService;
@@ -66,7 +64,7 @@ class KeysWatch implements BodySource {
     const { service, caller } = this.#options;
     const { stop } = service.watch({
       caller,
-      range: { start: key, end: keyAfter(key) },
+      range: rangeOf(key),
       fromRevision: service.revision + 1,
       withPrevious: false,
       noPuts: false,

@@ -4,16 +4,13 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
+import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { Permission } from "../store/command.ts";
-import { fromKey, toKey } from "../grpc/convert.ts";
+import { fromKey, fromName, toKey, toName } from "../grpc/convert.ts";
 import { DkvError } from "../base/errors.ts";
-import {
-  type EtcdContext,
-  type EtcdHandler,
-  unaryHandlers,
-} from "./handler.ts";
+import type { EtcdContext, EtcdHandler } from "./handler.ts";
+import { unaryHandlers } from "../grpc/handler.ts";
 import { fromBytes } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
 import { addressOf } from "../service/authentication.ts";
@@ -168,15 +165,6 @@ const reads: Readonly<Record<string, EtcdHandler>> = {
 
 function administer(action: string) {
   return { type: "administer", action } as const;
-}
-
-/** Names are stored as their UTF-8 bytes, like keys, which gives them the same order as in etcd. */
-function toName(text: string): string {
-  return toKey(Buffer.from(text));
-}
-
-function fromName(name: string): string {
-  return fromKey(name).toString();
 }
 
 const ACCESSES: ReadonlyMap<unknown, Permission["access"]> = new Map([

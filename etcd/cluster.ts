@@ -12,7 +12,8 @@ import type * as grpc from "@grpc/grpc-js";
 import type { Wire } from "../server/call.ts";
 import { isAddress, isSameAddress } from "../base/address.ts";
 import { DkvError } from "../base/errors.ts";
-import { type EtcdContext, unaryHandlers } from "./handler.ts";
+import type { EtcdContext } from "./handler.ts";
+import { unaryHandlers } from "../grpc/handler.ts";
 import { EtcdError } from "./errors.ts";
 import type { MemberInfo } from "../service/membership.ts";
 import type { CallOptions } from "../service/admission.ts";
@@ -36,12 +37,12 @@ async function memberList(
   context: EtcdContext,
   options: CallOptions,
 ) {
-  const serializable = !wire.linearizable;
-  const members = await context.admin.members({
-    ...options,
-    serializable,
-  });
-  return { members: members.map((member) => wireMember(member, context)) };
+  return {
+    members: await membersOf(context, {
+      ...options,
+      serializable: !wire.linearizable,
+    }),
+  };
 }
 
 async function memberAdd(
@@ -51,7 +52,7 @@ async function memberAdd(
 ) {
   const { admin, config } = context;
   const address = addressIn(wire.peerURLs);
-  const before = await currentMembers(context, options);
+  const before = await context.admin.membersToChange(options);
   // A node that was added by this address and has since moved still has the id derived from it.
   const isTaken = before.some((member) =>
     member.invitedAs === address || isAt(member, address, context)
@@ -64,7 +65,7 @@ async function memberAdd(
   const nodeId = known?.id ?? address;
   refuseUnreachable(address, context);
   const hold = wire.isLearner as boolean;
-  await admin.addMember(nodeId, { ...options, address, hold });
+  await admin.changeMember(nodeId, { type: "add", address, hold }, options);
   const member = wireMember({
     nodeId,
     isLearner: hold,
@@ -72,7 +73,7 @@ async function memberAdd(
     address,
     invitedAs: nodeId,
   }, context);
-  return { member, members: await membersNow(context, options) };
+  return { member, members: await membersOf(context, options) };
 }
 
 async function memberRemove(
@@ -81,8 +82,8 @@ async function memberRemove(
   options: CallOptions,
 ) {
   const { nodeId } = await memberOf(wire.ID, context, options);
-  await context.admin.removeMember(nodeId, options);
-  return { members: await membersNow(context, options) };
+  await context.admin.changeMember(nodeId, { type: "remove" }, options);
+  return { members: await membersOf(context, options) };
 }
 
 async function memberUpdate(
@@ -92,14 +93,14 @@ async function memberUpdate(
 ) {
   const { nodeId } = await memberOf(wire.ID, context, options);
   const address = addressIn(wire.peerURLs);
-  const others = (await currentMembers(context, options))
+  const others = (await context.admin.membersToChange(options))
     .filter((member) => member.nodeId !== nodeId);
   if (others.some((member) => isAt(member, address, context))) {
     throw new EtcdError("peerUrlExists");
   }
   refuseUnreachable(address, context);
-  await context.admin.moveMember(nodeId, { ...options, address });
-  return { members: await membersNow(context, options) };
+  await context.admin.changeMember(nodeId, { type: "move", address }, options);
+  return { members: await membersOf(context, options) };
 }
 
 async function memberPromote(
@@ -112,33 +113,25 @@ async function memberPromote(
   if (!member.isStarted) throw new EtcdError("learnerNotReady");
   const { nodeId } = member;
   try {
-    await context.admin.promoteMember(nodeId, options);
+    await context.admin.changeMember(nodeId, { type: "promote" }, options);
   } catch (error) {
     const isRefused = error instanceof DkvError &&
       error.code === "MEMBERSHIP_REFUSED";
     throw isRefused ? new EtcdError("learnerNotReady") : error;
   }
-  return { members: await membersNow(context, options) };
+  return { members: await membersOf(context, options) };
 }
 
-/** The members after a change, from this node's own state. */
-async function membersNow(
+/** By default from this node's own state, which has the change that it has just made. */
+async function membersOf(
   context: EtcdContext,
-  { caller }: CallOptions,
+  options: CallOptions & { serializable?: boolean },
 ): Promise<object[]> {
   const members = await context.admin.members({
-    caller,
     serializable: true,
-    timeoutMs: null,
+    ...options,
   });
   return members.map((member) => wireMember(member, context));
-}
-
-function currentMembers(
-  { admin }: EtcdContext,
-  options: CallOptions,
-): Promise<MemberInfo[]> {
-  return admin.membersToChange(options);
 }
 
 /** A `Member` message. */
@@ -163,7 +156,7 @@ async function memberOf(
   context: EtcdContext,
   options: CallOptions,
 ): Promise<MemberInfo> {
-  const members = await currentMembers(context, options);
+  const members = await context.admin.membersToChange(options);
   const member = members.find(({ nodeId }) =>
     context.memberId(nodeId) === number
   );

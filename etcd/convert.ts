@@ -18,7 +18,7 @@ import type {
   TransactRequest,
 } from "../store/command.ts";
 import { fromKey, fromLease, toKey, toLease } from "../grpc/convert.ts";
-import { keyAfter } from "../service/key_value_service.ts";
+import { keyAfter } from "../store/range.ts";
 
 // ------------------------------------------------------------------ messages
 

@@ -6,25 +6,20 @@
  */
 
 import { createHash } from "node:crypto";
-import type { EventEmitter } from "node:events";
 import type * as grpc from "@grpc/grpc-js";
-import { InvalidRequest, type Wire } from "../server/call.ts";
+import type { Wire } from "../server/call.ts";
 import {
-  type AnyCall,
   type ApiOptions,
-  contextOf,
   contextsByService,
   type Handler,
-  optionsOf,
-  ResponseWriter,
-  type ServerStream,
+  signalOf,
+  type StreamCall,
   toError,
   type UnaryContext,
   unaryHandler,
 } from "../grpc/handler.ts";
 import type { Config } from "../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
-import type { CallOptions } from "../service/admission.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import type { Snapshot } from "../disk/snapshots.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -103,56 +98,6 @@ export function makeEtcdContext(options: EtcdOptions): EtcdContext {
   return inDatabase(DEFAULT);
 }
 
-/** Adapts the unary handlers of one service to the signature that grpc-js calls. */
-export function unaryHandlers(
-  context: EtcdContext,
-  handlers: Readonly<Record<string, EtcdHandler>>,
-): grpc.UntypedServiceImplementation {
-  return Object.fromEntries(
-    Object.entries(handlers).map((
-      [name, handler],
-    ) => [name, unaryHandler(context, handler)]),
-  );
-}
-
-/** The options of a call that can take a long time. */
-export interface StreamCall extends CallOptions {
-  /** Aborted when the client cancels the call or disconnects. */
-  readonly signal: AbortSignal;
-}
-
-export type Responses = AsyncGenerator<object>;
-
-/**
- * Serves a call with one request and a stream of responses. The generator advances at the pace of
- * the client, and is closed when the client is gone.
- */
-export function streamHandler(
-  context: EtcdContext,
-  respond: (wire: Wire, context: EtcdContext, call: StreamCall) => Responses,
-) {
-  return async (call: ServerStream): Promise<void> => {
-    try {
-      if (call.request instanceof InvalidRequest) throw call.request.error;
-      const writer = new ResponseWriter(call);
-      const signal = signalOf(call);
-      const own = contextOf(context, call as AnyCall);
-      const responses = respond(call.request, own, {
-        signal,
-        ...optionsOf(call, own),
-      });
-      for await (const response of responses) {
-        await writer.ready();
-        if (signal.aborted) return;
-        writer.write(response);
-      }
-      call.end();
-    } catch (error) {
-      if (!call.cancelled) call.emit("error", context.toStatus(error));
-    }
-  };
-}
-
 /**
  * Like `unaryHandler`, for a handler that may wait for a long time and must stop when the client is
  * gone.
@@ -176,19 +121,6 @@ export function cancellableHandler(
     );
     return serve(call, callback);
   };
-}
-
-/** A signal that is aborted when the client cancels the call or disconnects. */
-export function signalOf(
-  call: Pick<EventEmitter, "on"> & { readonly cancelled: boolean },
-): AbortSignal {
-  const controller = new AbortController();
-  const abort = () => controller.abort();
-  if (call.cancelled) abort();
-  call.on("cancelled", abort);
-  call.on("close", abort);
-  call.on("error", abort);
-  return controller.signal;
 }
 
 /** A 64-bit hash of some strings, never 0, as a decimal string. */

@@ -25,7 +25,8 @@ import {
 } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
 import { encodeEntries, type RangeResponse } from "./codec.ts";
-import { type EtcdContext, unaryHandlers } from "./handler.ts";
+import type { EtcdContext } from "./handler.ts";
+import { unaryHandlers } from "../grpc/handler.ts";
 
 /** The handlers of `etcdserverpb.KV`. */
 export function kvHandlers(

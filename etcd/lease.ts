@@ -7,11 +7,15 @@
 import { type DuplexStream, InvalidRequest } from "../server/call.ts";
 import type { Caller } from "../store/caller.ts";
 import type * as grpc from "@grpc/grpc-js";
-import { duplexHandler, serveRenewals } from "../grpc/handler.ts";
+import {
+  duplexHandler,
+  serveRenewals,
+  unaryHandlers,
+} from "../grpc/handler.ts";
 import { LIMITS } from "../base/limits.ts";
 import { fromKey, toLease } from "../grpc/convert.ts";
 import { DkvError } from "../base/errors.ts";
-import { type EtcdContext, unaryHandlers } from "./handler.ts";
+import type { EtcdContext } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
 import { toClamped } from "./convert.ts";
 import type { CallOptions } from "../service/admission.ts";

@@ -21,22 +21,20 @@ import type { Wire } from "../server/call.ts";
 import type { Key, KeyRange, StoredEntry } from "../store/command.ts";
 import { fromKey, toKey } from "../grpc/convert.ts";
 import { assert } from "../base/errors.ts";
+import { cancellableHandler, type EtcdContext } from "./handler.ts";
 import {
-  cancellableHandler,
-  type EtcdContext,
   type Responses,
   type StreamCall,
   streamHandler,
   unaryHandlers,
-} from "./handler.ts";
+} from "../grpc/handler.ts";
 import { EtcdError } from "./errors.ts";
 import { fromEntry } from "./convert.ts";
-import { compareBytes } from "../store/range.ts";
+import { compareBytes, rangeOf } from "../store/range.ts";
 import type { CallOptions } from "../service/admission.ts";
-import {
-  keyAfter,
-  type KeyValueService,
-  type WriteOptions,
+import type {
+  KeyValueService,
+  WriteOptions,
 } from "../service/key_value_service.ts";
 import { checkKey } from "../group/validate.ts";
 import type { WatchEvent } from "../store.ts";
@@ -404,10 +402,6 @@ async function* changesOf(
 /** The keys in the queue of a name: all keys that begin with the name and a slash. */
 function queueRange(name: Key): KeyRange {
   return { start: `${name}/`, end: `${name}0` };
-}
-
-function rangeOf(key: Key): KeyRange {
-  return { start: key, end: keyAfter(key) };
 }
 
 function createdAt(key: Key, revision: number) {

@@ -9,21 +9,18 @@ import type * as grpc from "@grpc/grpc-js";
 import { Budget } from "../base/budget.ts";
 import type { Wire } from "../server/call.ts";
 import { LIMITS } from "../base/limits.ts";
+import type { EtcdContext, EtcdHandler } from "./handler.ts";
 import {
-  type EtcdContext,
-  type EtcdHandler,
   type Responses,
   type StreamCall,
   streamHandler,
   unaryHandlers,
-} from "./handler.ts";
+} from "../grpc/handler.ts";
 import { EtcdError, type EtcdErrorName } from "./errors.ts";
 import type { CallOptions } from "../service/admission.ts";
 import { readPieces, removeSnapshot } from "../disk/snapshots.ts";
+import { ETCD_VERSION } from "../server/node_routes.ts";
 
-/** The version of etcd whose API dkv serves. Clients look at the major and minor version. */
-const ETCD_VERSION = "3.5.0";
-const CLUSTER_VERSION = "3.5.0";
 /** Clients expect a multiple of this size, followed by the digest. */
 const SECTOR_BYTES = 512;
 
@@ -143,7 +140,7 @@ function downgrade(wire: Wire): Promise<Record<string, unknown>> {
     return refuse("wrongDowngradeVersionFormat");
   }
   if (wire.version.startsWith("3.4") && wire.action === "VALIDATE") {
-    return Promise.resolve({ version: CLUSTER_VERSION });
+    return Promise.resolve({ version: ETCD_VERSION });
   }
   return refuse("invalidDowngradeTargetVersion");
 }

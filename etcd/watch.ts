@@ -76,12 +76,13 @@ const DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream";
 export function watchHandlers(
   context: EtcdContext,
 ): grpc.UntypedServiceImplementation {
-  return {
-    Watch: duplexHandler(
-      context,
-      serveWatch,
-    ),
-  };
+  const toStatus = (error: unknown) => context.toStatus(resumable(error));
+  return { Watch: duplexHandler({ ...context, toStatus }, serveWatch) };
+}
+
+/** etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed". */
+function resumable(error: unknown): unknown {
+  return hasCode(error, "NO_LEADER") ? new EtcdError("leaderChanged") : error;
 }
 
 function serveWatch(
@@ -158,16 +159,12 @@ class EtcdWatchStream {
   /** Ends the stream with an error. */
   fail(error: unknown): void {
     if (this.#isStopped) return;
-    // etcd's client for Go gives up after "no leader", and resumes after "leader changed". So only a client
-    // that requires a leader gets the former, and only when its new stream finds none either.
-    const isFinal = this.#watches.size === 0 &&
+    // A client that requires a leader gives up only when its new stream finds none either.
+    const givesUp = hasCode(error, "NO_LEADER") && this.#watches.size === 0 &&
       this.#call.metadata.get("hasleader")[0] === "true";
-    const resumes = hasCode(error, "NO_LEADER") && !isFinal;
+    const reason = givesUp ? new EtcdError("noLeader") : resumable(error);
     this.stop();
-    this.#call.emit(
-      "error",
-      this.#context.toStatus(resumes ? new EtcdError("leaderChanged") : error),
-    );
+    this.#call.emit("error", this.#context.toStatus(reason));
   }
 
   async #create(wire: WireCreate): Promise<void> {

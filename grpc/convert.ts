@@ -27,7 +27,7 @@ import { printable } from "../group/validate.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Result } from "../store/result.ts";
-import { keyAfter } from "../service/key_value_service.ts";
+import { rangeOf } from "../store/range.ts";
 
 // ------------------------------------------------------------------ messages
 
@@ -144,6 +144,15 @@ export function toKey(bytes: Buffer | Key): Key {
   return typeof bytes === "string" ? bytes : bytes.toString("latin1");
 }
 
+/** Names are stored as their UTF-8 bytes, like keys, which gives them the same order as in etcd. */
+export function toName(text: string): string {
+  return toKey(Buffer.from(text));
+}
+
+export function fromName(name: string): string {
+  return fromKey(name).toString();
+}
+
 export function toRange(wire: WireRange | null | undefined): KeyRange {
   if (wire === null || wire === undefined) return { start: "", end: null };
   const start = toKey(wire.start);
@@ -170,7 +179,7 @@ export function toTarget(wire: WireTarget): KeyRange {
   }
   const key = toKey(wire.key);
   if (key.length === 0) throw new DkvError("KEY_EMPTY", "The key is empty");
-  return { start: key, end: keyAfter(key) };
+  return rangeOf(key);
 }
 
 export function toWriteId(

@@ -12,7 +12,6 @@ import type { Budget } from "../base/budget.ts";
 import {
   type DuplexStream,
   InvalidRequest,
-  TOKEN_HEADER,
   toStatus,
   type Wire,
 } from "../server/call.ts";
@@ -25,11 +24,11 @@ import type { Credentials } from "../service/authentication.ts";
 import type { CallOptions } from "../service/admission.ts";
 import type { CallHandle } from "../base/call.ts";
 import type { Caller } from "../store/caller.ts";
-import { NOBODY } from "../tls/subject.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { AdminService } from "../service/admin_service.ts";
 import type { DatabaseRouter } from "../service/database_router.ts";
+import type { EventEmitter } from "node:events";
 
 export type ServerStream = grpc.ServerWritableStream<Wire, Wire>;
 
@@ -94,7 +93,7 @@ export type Handler<Request, C extends UnaryContext> = (
  *
  * @throws {DkvError} DATABASE_NOT_FOUND and others; without a login, AUTH_REQUIRED
  */
-export function contextOf<C extends UnaryContext>(
+function contextOf<C extends UnaryContext>(
   context: C,
   call: AnyCall,
 ): C {
@@ -151,12 +150,12 @@ export function unaryHandler<Request, C extends UnaryContext>(
   handler: Handler<Request, C>,
 ) {
   return async (
-    call: grpc.ServerUnaryCall<Request | InvalidRequest, unknown>,
+    call: grpc.ServerUnaryCall<Request | InvalidRequest, unknown> & AnyCall,
     callback: grpc.sendUnaryData<unknown>,
   ): Promise<void> => {
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
-      const found = contextOrWait(context, call as AnyCall);
+      const found = contextOrWait(context, call);
       const own = found instanceof Promise ? await found : found;
       const options = optionsOf(call, own);
       const fields = await handler(call.request, own, options);
@@ -167,14 +166,77 @@ export function unaryHandler<Request, C extends UnaryContext>(
   };
 }
 
+/** Adapts the unary handlers of one service to the signature that grpc-js calls. */
+export function unaryHandlers<C extends UnaryContext>(
+  context: C,
+  handlers: Readonly<Record<string, Handler<Wire, C>>>,
+): grpc.UntypedServiceImplementation {
+  return Object.fromEntries(
+    Object.entries(handlers).map((
+      [name, handler],
+    ) => [name, unaryHandler(context, handler)]),
+  );
+}
+
+/** The options of a call that can take a long time. */
+export interface StreamCall extends CallOptions {
+  /** Aborted when the client cancels the call or disconnects. */
+  readonly signal: AbortSignal;
+}
+
+export type Responses = AsyncGenerator<object>;
+
+/**
+ * Serves a call with one request and a stream of responses. The generator advances at the pace of
+ * the client, and is closed when the client is gone.
+ */
+export function streamHandler<C extends UnaryContext>(
+  context: C,
+  respond: (wire: Wire, context: C, call: StreamCall) => Responses,
+) {
+  return async (call: ServerStream & AnyCall): Promise<void> => {
+    try {
+      if (call.request instanceof InvalidRequest) throw call.request.error;
+      const writer = new ResponseWriter(call);
+      const signal = signalOf(call);
+      const own = contextOf(context, call);
+      const responses = respond(call.request, own, {
+        signal,
+        ...optionsOf(call, own),
+      });
+      for await (const response of responses) {
+        await writer.ready();
+        if (signal.aborted) return;
+        writer.write(response);
+      }
+      call.end();
+    } catch (error) {
+      if (!call.cancelled) call.emit("error", context.toStatus(error));
+    }
+  };
+}
+
+/** A signal that is aborted when the client cancels the call or disconnects. */
+export function signalOf(
+  call: Pick<EventEmitter, "on"> & { readonly cancelled: boolean },
+): AbortSignal {
+  const controller = new AbortController();
+  const abort = () => controller.abort();
+  if (call.cancelled) abort();
+  call.on("cancelled", abort);
+  call.on("close", abort);
+  call.on("error", abort);
+  return controller.signal;
+}
+
 /** Adapts a handler of a stream in both directions. */
 export function duplexHandler<C extends UnaryContext>(
   context: C,
   serve: (call: DuplexStream, options: { context: C; caller: Caller }) => void,
 ) {
-  return (call: DuplexStream): void => {
+  return (call: DuplexStream & AnyCall): void => {
     try {
-      const own = contextOf(context, call as AnyCall);
+      const own = contextOf(context, call);
       serve(call, { context: own, caller: callerOf(call, own) });
     } catch (error) {
       call.on("error", () => {});
@@ -330,7 +392,7 @@ export type AnyCall =
   & { readonly credentials?: Credentials; readonly database?: string };
 
 /** What the service needs to know about a call. */
-export function optionsOf(
+function optionsOf(
   call: AnyCall,
   context: ApiOptions,
 ): CallOptions {
@@ -346,13 +408,8 @@ export function optionsOf(
  *
  * @throws {DkvError} AUTH_TOKEN_INVALID
  */
-export function callerOf(call: AnyCall, { admin }: ApiOptions): Caller {
-  // The server of grpc-js knows no credentials, and serves only tests.
-  const credentials = call.credentials ?? {
-    token: call.metadata.get(TOKEN_HEADER)[0]?.toString(),
-    ...NOBODY,
-  };
-  return admin.authentication.callerOf(credentials);
+function callerOf(call: AnyCall, { admin }: ApiOptions): Caller {
+  return admin.authentication.callerOf(call.credentials!);
 }
 
 /** The time left until shortly before the client's deadline; null if it set none. */

@@ -53,7 +53,6 @@ import {
 } from "./handler.ts";
 import type { OperationType } from "./operation_statistics.ts";
 import type { WriteWaiter } from "../group/proposals.ts";
-import { keyAfter } from "../service/key_value_service.ts";
 import { readOrNull } from "./codec.ts";
 import {
   readOperationIds,
@@ -61,6 +60,7 @@ import {
   type WirePipelineRequest,
   type WirePipelineResult,
 } from "./pipeline_codec.ts";
+import { rangeOf } from "../store/range.ts";
 
 /** The common fields of all operations of a request. */
 interface Sender {
@@ -314,7 +314,7 @@ class PipelineStream {
         const timeoutMs = toTimeoutMs(operation);
         const others = byTimeout.get(timeoutMs);
         const { service } = this.#context;
-        const range = { start: key, end: keyAfter(key) };
+        const range = rangeOf(key);
         const access = { type: "read", range } as const;
         if (!service.isAllowed(access, this.caller)) {
           const options = { caller: this.caller, timeoutMs, serializable };

@@ -40,15 +40,12 @@ import {
   checkedDefinition,
   clusterContext,
   type Context,
-  contextOf,
   contextsByService,
   duplexHandler,
   fromError,
   type GrpcOptions,
-  optionsOf,
-  ResponseWriter,
   serveRenewals,
-  type ServerStream,
+  streamHandler,
   toError,
   toReadOptions,
   unaryHandler,
@@ -154,7 +151,7 @@ export class GrpcServices {
         Revoke: unaryHandler(context, revoke),
         TimeToLive: unaryHandler(context, timeToLive),
         Compact: unaryHandler(context, compact),
-        List: (call: ServerStream) => void serveList(call, context),
+        List: streamHandler(context, list),
         KeepAlive: duplexHandler(context, serveKeepAlive),
         Watch: duplexHandler(context, serveWatch),
         Pipeline: duplexHandler(context, servePipeline),
@@ -322,37 +319,20 @@ async function transferLeadership(
 // ------------------------------------------------------------------ streams
 
 /** Sends pages at the pace of the client, so that only one page is in memory. */
-async function serveList(call: ServerStream, main: Context): Promise<void> {
-  let context = main;
-  try {
-    context = contextOf(main, call as AnyCall);
-    if (call.request instanceof InvalidRequest) throw call.request.error;
-    const wire = call.request as WireList;
-    const pages = context.service.list({
-      ...toReadOptions(wire),
-      ...optionsOf(call, context),
-      range: toRange(wire.range),
-      limit: toInteger(wire.limit, "limit"),
-      keysOnly: wire.keysOnly,
-      reverse: wire.reverse,
-    });
-    const writer = new ResponseWriter(call);
-    for await (const { entries, revision, more } of pages) {
-      await writer.ready();
-      if (call.cancelled) return;
-      writer.write(
-        {
-          header: context.header(),
-          revision,
-          entries,
-          more,
-        } satisfies WireListResponse,
-      );
-    }
-    call.end();
-  } catch (error) {
-    call.emit("error", toStatus(context.toError(error)));
-  }
+async function* list(
+  wire: WireList,
+  { service, header }: Context,
+  options: CallOptions,
+): AsyncGenerator<WireListResponse> {
+  const pages = service.list({
+    ...toReadOptions(wire),
+    ...options,
+    range: toRange(wire.range),
+    limit: toInteger(wire.limit, "limit"),
+    keysOnly: wire.keysOnly,
+    reverse: wire.reverse,
+  });
+  for await (const page of pages) yield { header: header(), ...page };
 }
 
 /** If a lease doesn't exist, the response contains an error, and the stream continues. */

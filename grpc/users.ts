@@ -4,18 +4,22 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../base/errors.ts";
-import { addressOf } from "../service/authentication.ts";
-import { createAccessToken } from "../service/access_tokens.ts";
-import { keyAfter } from "../service/key_value_service.ts";
+import { addressOf, createAccessToken } from "../service/authentication.ts";
+import { keyAfter } from "../store/range.ts";
 import type { CallOptions } from "../service/admission.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { Permission } from "../store/command.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import type { UserDirectory } from "../store/users.ts";
-import { fromKey, toKey, toRange, type WireRange } from "./convert.ts";
+import {
+  fromKey,
+  fromName,
+  toName,
+  toRange,
+  type WireRange,
+} from "./convert.ts";
 import { type Context, unaryHandler } from "./handler.ts";
 import type { AdminService } from "../service/admin_service.ts";
 
@@ -272,13 +276,4 @@ function fromPermission(
   const name = Object.entries(ACCESSES).find(([, one]) => one === access)?.[0];
   const range = { start: fromKey(key), end: fromKey(end) };
   return { access: name, range, database };
-}
-
-/** Names are stored as their UTF-8 bytes, as through etcd's API. */
-function toName(text: string): string {
-  return toKey(Buffer.from(text));
-}
-
-function fromName(name: string): string {
-  return fromKey(name).toString();
 }

@@ -15,8 +15,8 @@ export interface MonitoringOptions {
   writeMetrics(text: MetricsText): void;
 }
 
-/** The version of etcd whose API dkv serves. */
-const ETCD_VERSION = "3.5.0";
+/** The version of etcd whose API dkv serves. Clients look at the major and minor version. */
+export const ETCD_VERSION = "3.5.0";
 
 export interface NodeRoutesOptions extends MonitoringOptions {
   readonly config: Config;

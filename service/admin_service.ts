@@ -52,6 +52,11 @@ const CHANGE_MEMBERS = {
 } as const;
 const REPLICAS = 3;
 
+type MemberChange =
+  | { readonly type: "add"; readonly address: string; readonly hold: boolean }
+  | { readonly type: "move"; readonly address: string }
+  | { readonly type: "promote" | "remove" };
+
 /** A new database. */
 export interface DatabaseOptions {
   /** Null for a database without shard keys, which has all data in one group. */
@@ -229,40 +234,27 @@ export class AdminService {
     return this.#membership.invitedAs(nodeId);
   }
 
-  /**
-   * Invites a node by its id or, if that is unknown, by its address. The node joins when it is
-   * started without data. With `hold` it stays a learner until it is promoted.
-   */
-  async addMember(
+  /** Makes a change of `service/membership.ts` once this node has the current configuration. */
+  changeMember(
     nodeId: string,
-    options: CallOptions & { hold: boolean; address: string },
+    change: MemberChange,
+    options: CallOptions,
   ): Promise<void> {
-    await this.#configure(
-      `add member ${printable(nodeId)}`,
-      options,
-      (timeoutMs) => this.#membership.add(nodeId, { ...options, timeoutMs }),
-    );
-  }
-
-  /** Sets the address at which the others connect to a node. */
-  async moveMember(
-    nodeId: string,
-    options: CallOptions & { address: string },
-  ): Promise<void> {
-    await this.#configure(
-      `move member ${printable(nodeId)}`,
-      options,
-      (timeoutMs) => this.#membership.move(nodeId, { ...options, timeoutMs }),
-    );
-  }
-
-  /** Removes a node, whose process then exits. */
-  async removeMember(nodeId: string, options: CallOptions): Promise<void> {
-    await this.#configure(
-      `remove member ${printable(nodeId)}`,
-      options,
-      (timeoutMs) => this.#remove(nodeId, { ...options, timeoutMs }),
-    );
+    const action = `${change.type} member ${printable(nodeId)}`;
+    return this.#audit.run(action, options, async () => {
+      await this.#admission.checkNow(CHANGE_MEMBERS, options);
+      const timeoutMs = this.#admission.timeoutOf(options);
+      switch (change.type) {
+        case "add":
+          return this.#membership.add(nodeId, { ...change, timeoutMs });
+        case "move":
+          return this.#membership.move(nodeId, { ...change, timeoutMs });
+        case "promote":
+          return this.#membership.promote(nodeId, { timeoutMs });
+        case "remove":
+          return this.#remove(nodeId, { ...options, timeoutMs });
+      }
+    });
   }
 
   /** Drains the node first. Otherwise, a node in the configuration file would join again. */
@@ -293,27 +285,6 @@ export class AdminService {
       }
       throw error;
     }
-  }
-
-  /** Makes a learner that has caught up a voter. */
-  async promoteMember(nodeId: string, options: CallOptions): Promise<void> {
-    await this.#configure(
-      `promote member ${printable(nodeId)}`,
-      options,
-      (timeoutMs) => this.#membership.promote(nodeId, { timeoutMs }),
-    );
-  }
-
-  /** Runs a change when this node has the current configuration, which changes are based on. */
-  async #configure(
-    what: string,
-    options: CallOptions,
-    change: (timeoutMs: number) => Promise<void>,
-  ): Promise<void> {
-    await this.#audit.run(what, options, async () => {
-      await this.#admission.checkNow(CHANGE_MEMBERS, options);
-      await change(this.#admission.timeoutOf(options));
-    });
   }
 
   // ---------------------------------------------------------------- databases

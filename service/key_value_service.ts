@@ -8,7 +8,12 @@
 
 import type { Pieces } from "../base/bytes.ts";
 import type { Steps } from "../base/scheduler.ts";
-import type { RangeResult } from "../store/range.ts";
+import {
+  keyAfter,
+  rangeAfter,
+  rangeOf,
+  type RangeResult,
+} from "../store/range.ts";
 import { RangeRead } from "../store/range_read.ts";
 import { query } from "../store/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
@@ -70,15 +75,6 @@ import type { Watch, WatchOptions } from "../store/watch.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../base/shard_key.ts";
-
-/** The smallest key after `key`: the end of a range that contains only `key`. */
-export function keyAfter(key: Key): Key {
-  return key + "\0";
-}
-
-function oneKey(key: Key): KeyRange {
-  return { start: key, end: keyAfter(key) };
-}
 
 /** One shard of a database. */
 interface Shard {
@@ -359,7 +355,7 @@ export class KeyValueService {
   async get(key: Key, options: ReadOptions): Promise<StoredEntry | null> {
     this.checkGet(key, options.revision);
     await this.#admission.readyFor(
-      { type: "read", range: oneKey(key) },
+      { type: "read", range: rangeOf(key) },
       options,
     );
     return this.reads.run(() => this.getNow(key, options), {
@@ -391,7 +387,7 @@ export class KeyValueService {
     key: Key,
     { revision, caller }: { revision: number; caller: Caller },
   ): StoredEntry | null {
-    this.#admission.check({ type: "read", range: oneKey(key) }, caller);
+    this.#admission.check({ type: "read", range: rangeOf(key) }, caller);
     this.quota.checkRead();
     return this.#group.store.get(key, revision);
   }
@@ -480,13 +476,13 @@ export class KeyValueService {
     checkCount("limit", options.limit);
     const { range, caller } = options;
     await this.#admission.readyFor({ type: "read", range }, options);
-    let { start, end } = range;
+    let rest = range;
     let revision = options.revision;
     let left = options.limit === 0 ? Infinity : options.limit;
     while (true) {
       const limit = Math.min(left, LIMITS.listPageEntries);
       const read = () =>
-        this.listNow({ start, end }, {
+        this.listNow(rest, {
           caller,
           revision,
           limit,
@@ -495,19 +491,17 @@ export class KeyValueService {
           bytesMax: LIMITS.listPageBytes,
         });
       const page = await this.reads.run(read, {
-        kind: start === range.start && end === range.end ? "range" : "nextPage",
+        kind: rest === range ? "range" : "nextPage",
         reader: options.reader,
         timeoutMs: Infinity,
         bytesOf: ({ entries }) => sumBytes(entries),
       });
       revision = page.revision;
       left -= page.entries.length;
-      const last = page.entries.at(-1);
-      const done = !page.more || left === 0 || last === undefined;
+      const done = !page.more || left === 0 || page.entries.length === 0;
       yield { entries: page.entries, revision, more: done && page.more };
       if (done) return;
-      if (options.reverse) end = last.key;
-      else start = keyAfter(last.key);
+      rest = rangeAfter(rest, { ...page, reverse: options.reverse });
     }
   }
 
@@ -626,7 +620,7 @@ export class KeyValueService {
   /** The state of the lease that a key is attached to; lease 0n if the key doesn't expire. */
   async keyTimeToLive(key: Key, options: CallOptions): Promise<LeaseInfo> {
     checkKey(key);
-    const range = oneKey(key);
+    const range = rangeOf(key);
     await this.#admission.checkNow({ type: "read", range }, options);
     const { store, logTimeMs } = this.#group;
     const info = store.keyLeaseInfo(key, logTimeMs);

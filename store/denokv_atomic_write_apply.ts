@@ -29,6 +29,7 @@ import {
 import type { AtomicWriteRequest, Mutation } from "./denokv_atomic_write.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { TransactionStore } from "./transaction_apply.ts";
+import { rangeOf } from "./range.ts";
 
 /** The part of the store that an atomic write reads. */
 export interface AtomicWriteState {
@@ -93,7 +94,7 @@ export function applyAtomicWrite(
   }
   for (const { key, value } of outcome.changes) {
     if (value === null) {
-      const range = { start: key, end: `${key}\0` };
+      const range = rangeOf(key);
       state.delete({ type: "delete", range, returnPrevious: false }, revision);
     } else {
       const put = { type: "put", key, value, lease: 0n } as const;

@@ -26,9 +26,9 @@ import {
 import {
   checkComparedValues,
   isTrueFor,
-  rangeOf,
   responseTooLarge,
 } from "./transaction_apply.ts";
+import { rangeAfter, rangeOf } from "./range.ts";
 
 export interface QueryOptions {
   /** Returns the current store: a snapshot may replace it between two steps. */
@@ -134,11 +134,11 @@ class Query {
     visit: (page: readonly StoredEntry[]) => boolean,
   ): Steps<boolean> {
     const { keysOnly = false, reverse = false } = options;
-    let { start, end } = options.range;
+    let { range } = options;
     let left = options.limit || Infinity;
     while (true) {
       yield* this.#pace();
-      const { entries, more } = this.#options.store().list({ start, end }, {
+      const { entries, more } = this.#options.store().list(range, {
         revision: this.#revision,
         limit: Math.min(left, KEYS_PER_STEP),
         bytesMax: BYTES_PER_STEP,
@@ -148,8 +148,7 @@ class Query {
       this.#count(entries.length, sumBytes(entries));
       left -= entries.length;
       if (!visit(entries) || !more || left === 0) return more;
-      if (reverse) end = entries.at(-1)!.key;
-      else start = entries.at(-1)!.key + "\0";
+      range = rangeAfter(range, { entries, reverse });
     }
   }
 

@@ -23,6 +23,25 @@ export interface KeyRange {
   readonly end: Key | null;
 }
 
+/** The smallest key after `key`: the end of a range that contains only `key`. */
+export function keyAfter(key: Key): Key {
+  return key + "\0";
+}
+
+/** The range that contains only `key`. */
+export function rangeOf(key: Key): KeyRange {
+  return { start: key, end: keyAfter(key) };
+}
+
+/** What is left of a range after a page, which must have an entry. */
+export function rangeAfter(
+  range: KeyRange,
+  { entries, reverse }: { entries: readonly StoredEntry[]; reverse: boolean },
+): KeyRange {
+  const { key } = entries.at(-1)!;
+  return reverse ? { ...range, end: key } : { ...range, start: keyAfter(key) };
+}
+
 /** A key and its value, as written by the put of `modRevision`. */
 export interface StoredEntry {
   readonly key: Key;

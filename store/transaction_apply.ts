@@ -24,7 +24,7 @@ import type {
 import { assert, DkvError, unreachable } from "../base/errors.ts";
 import { applyAtomicOperation } from "./atomic_op.ts";
 import type { KeyRecord } from "./key_index.ts";
-import { compareBytes, type RangeOperation } from "./range.ts";
+import { compareBytes, rangeOf, type RangeOperation } from "./range.ts";
 import { RangeRead } from "./range_read.ts";
 import {
   type ErrorResult,
@@ -387,11 +387,6 @@ function listBytes(range: KeyRange, options: {
   const { entries, more } = mvcc.list(range, page);
   const all = !more || limit > 0 && entries.length === limit;
   return all ? sumBytes(entries) : Infinity;
-}
-
-/** The range that contains only `key`. */
-export function rangeOf(key: Key): KeyRange {
-  return { start: key, end: key + "\0" };
 }
 
 export function responseTooLarge(

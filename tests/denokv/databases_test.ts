@@ -6,7 +6,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import { type Config, parseConfig } from "../../base/config.ts";
-import { Databases, DEVELOPMENT_TOKEN } from "../../denokv/databases.ts";
+import { DenoKvDatabases, DEVELOPMENT_TOKEN } from "../../denokv/databases.ts";
 import { DkvError } from "../../base/errors.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 
@@ -41,7 +41,7 @@ function errorOf(run: () => unknown): string {
 }
 
 Deno.test("databases: a token gives access to its own database only", () => {
-  const databases = new Databases(
+  const databases = new DenoKvDatabases(
     config([{ name: "a", tokens: [A] }, { name: "b", tokens: [B] }]),
   );
   const [a, b] = [databases.forAccessToken(A), databases.forAccessToken(B)];
@@ -63,9 +63,10 @@ Deno.test("databases: a token gives access to its own database only", () => {
 
 Deno.test("databases: ids and data tokens are the same on all nodes, and never change", () => {
   const open = (cluster: string, tokens: string[]) =>
-    new Databases(config([{ name: "a", tokens }], { cluster })).forAccessToken(
-      A,
-    );
+    new DenoKvDatabases(config([{ name: "a", tokens }], { cluster }))
+      .forAccessToken(
+        A,
+      );
   assertEquals(open("dkv", [A]), open("dkv", [B, A]));
   // A different id would break existing clients.
   assertEquals(
@@ -79,7 +80,7 @@ Deno.test("databases: the built-in token is valid on loopback addresses only", (
   // The second one is for users.
   const open = [{ name: "a" }, { name: "b" }];
   for (const http of ["127.0.0.1:8051", "localhost:8051", "[::1]:8051"]) {
-    const databases = new Databases(config(open, { http }));
+    const databases = new DenoKvDatabases(config(open, { http }));
     assertEquals(
       databases.forAccessToken(DEVELOPMENT_TOKEN)?.database.name,
       "a",
@@ -95,7 +96,7 @@ Deno.test("databases: the built-in token is valid on loopback addresses only", (
       { address: "10.0.0.1:50051" },
     ]
   ) {
-    const databases = new Databases(config(open, exposed));
+    const databases = new DenoKvDatabases(config(open, exposed));
     assertEquals(databases.forAccessToken(DEVELOPMENT_TOKEN), null);
   }
 });
@@ -140,7 +141,7 @@ Deno.test("databases: error messages do not contain tokens", () => {
 needs(["read", "write"], "databases: reads tokens from a file", async () => {
   await using dir = await tempDir();
   const tokenFile = `${dir.path}/tokens`;
-  const read = () => new Databases(config([{ name: "a", tokenFile }]));
+  const read = () => new DenoKvDatabases(config([{ name: "a", tokenFile }]));
   assertMatch(errorOf(read), /^Cannot read the token file .* of database a: /);
   await Deno.writeTextFile(tokenFile, `${A}\n${B}\n`);
   assertEquals(read().forAccessToken(B)?.database.name, "a");

@@ -8,8 +8,10 @@ import { createHmac } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { AttemptLimiter } from "../../service/attempt_limiter.ts";
-import { createAccessToken } from "../../service/access_tokens.ts";
-import { Authentication } from "../../service/authentication.ts";
+import {
+  Authentication,
+  createAccessToken,
+} from "../../service/authentication.ts";
 import { PasswordHasher } from "../../service/passwords.ts";
 import { Digest } from "../../store/digest.ts";
 import { Users } from "../../store/users.ts";

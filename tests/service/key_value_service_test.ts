@@ -6,10 +6,8 @@ import type { AtomicOperation, RangeOperation } from "../../store/command.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../store/user_change.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import {
-  keyAfter,
-  type KeyValueService,
-} from "../../service/key_value_service.ts";
+import { keyAfter } from "../../store/range.ts";
+import type { KeyValueService } from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
 import { startSingle } from "./single.ts";
 
