@@ -146,8 +146,19 @@ export function openIdentity(options: IdentityOptions): Identity {
   const incarnation = isEmpty && isText(known["incarnation"])
     ? known["incarnation"]
     : randomHex(16);
+  const hasSeenData = isEmpty && known["hasSeenData"] === true;
+  const identity = { ...newIdentity(options, incarnation), hasSeenData };
+  writeJson(path, identity);
+  return identity;
+}
+
+/** The identity of an empty directory. */
+export function newIdentity(
+  options: Omit<IdentityOptions, "directory">,
+  incarnation: string,
+): Identity {
   const founders = options.founders.toSorted();
-  const identity: Identity = {
+  return {
     format: FORMAT,
     cluster: options.cluster,
     fingerprint: fingerprint(options.cluster, founders),
@@ -155,10 +166,8 @@ export function openIdentity(options: IdentityOptions): Identity {
     nodeId: options.nodeId,
     memberId: null,
     incarnation,
-    hasSeenData: isEmpty && known["hasSeenData"] === true,
+    hasSeenData: false,
   };
-  writeJson(path, identity);
-  return identity;
 }
 
 /** Remembers that another node has data: from now on, this directory never bootstraps a cluster. */
@@ -176,13 +185,21 @@ export function becomeMember(
     isInitialMember: boolean;
   },
 ): MemberIdentity {
+  const member = asMember(identity, { isInitialMember });
+  writeJson(pathIn(directory), member);
+  return member;
+}
+
+/** The identity that {@linkcode becomeMember} saves. */
+export function asMember(
+  identity: Identity,
+  { isInitialMember }: { isInitialMember: boolean },
+): MemberIdentity {
   const { nodeId, incarnation } = identity;
   const memberId = isInitialMember
     ? nodeId
     : `${nodeId}/${incarnation.slice(0, 12)}`;
-  const member = { ...identity, memberId };
-  writeJson(pathIn(directory), member);
-  return member;
+  return { ...identity, memberId };
 }
 
 function pathIn(directory: string): string {

@@ -3,173 +3,100 @@
  * of the source, and prints how many seeds or states it takes to detect it. A mutant that survives
  * shows a gap.
  *
- * ```text
- *   deno task mutants                 all mutants of tests/sim/mutants.ts and tests/sim/groups/mutants.ts
- *   deno task mutants -- NAME …       only these
- *   deno task mutants -- --seeds N    give up after N seeds
- *   deno task mutants -- --explore    the exhaustive search, with the mutants of the Raft core
- * ```
- *
  * @module
  */
 
-import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../cli/launch.ts";
 import { CORE_MUTANTS } from "../tests/explore/mutants.ts";
-import { GROUP_MUTANTS } from "../tests/sim/groups/mutants.ts";
 import { type Mutant, MUTANTS } from "../tests/sim/mutants.ts";
 
-/** A mutant that isn't detected within this many seeds has survived. */
-const SEEDS_MAX = 1000;
-/** Folders without source. Copies are made in `.tmp`. */
+/** All mutants share one copy, so that Deno compiles only the changed file again. */
+const COPY = `.tmp/mutants-${Deno.pid}`;
+/** Folders without source. */
 const SKIPPED_REGEXP = /^(\..*|data|dist|node_modules)$/;
-
 /**
  * How much of each scenario the search explores, in several attempts: most mutants are detected soon
  * in one of the scenarios.
  */
 const STATES_MAX: readonly number[] = [10_000, 100_000, 1_000_000];
 
-const args = parseArgs([...taskArgs(Deno.args)], {
-  string: ["seeds"],
-  boolean: ["explore"],
-});
-const seedsMax = Number(args["seeds"] ?? SEEDS_MAX);
-const wanted = args._.map(String);
-const ofCore = MUTANTS.filter(({ file }) => file.startsWith("replicate"));
-const mutants = args.explore
-  ? [...ofCore, ...CORE_MUTANTS]
-  : [...MUTANTS, ...GROUP_MUTANTS];
-let survivors = 0;
-for (const mutant of mutants) {
-  if (wanted.length > 0 && !wanted.includes(mutant.name)) continue;
-  const outcome = await runMutant(mutant);
-  if (!outcome.isCaught) survivors++;
-  console.log(`${mutant.name.padEnd(30)} ${outcome.text}`);
-}
-if (survivors > 0) {
-  console.log(`\n${survivors} survived`);
-  Deno.exit(1);
-}
+/** The runs that have passed without a mutant. */
+const passed = new Set<string>();
 
-interface Outcome {
-  readonly isCaught: boolean;
-  readonly text: string;
-}
-
-/** Copies the source, applies the mutant and tries to detect it. */
-async function runMutant(mutant: Mutant): Promise<Outcome> {
-  const directory = `.tmp/mutants/${mutant.name}`;
-  await Deno.remove(directory, { recursive: true }).catch(() => {});
-  await copyFolder("", directory);
-  const path = `${directory}/${mutant.file}`;
-  const source = await Deno.readTextFile(path);
-  if (source.split(mutant.find).length !== 2) {
-    return { isCaught: false, text: `doesn't apply to ${mutant.file}` };
+/** Tries to detect the named mutants, or all. Sets the exit code if one survives. */
+export function runMutants(
+  names: readonly string[],
+  { seeds, isSearch }: { seeds: number; isSearch: boolean },
+): void {
+  const ofCore = MUTANTS.filter(({ file }) => file.startsWith("replicate"));
+  const mutants = (isSearch ? [...ofCore, ...CORE_MUTANTS] : MUTANTS)
+    .filter(({ name }) => names.length === 0 || names.includes(name));
+  let caught = 0;
+  copyFolder("");
+  for (const mutant of mutants) {
+    const { name, what, file, find, replace } = mutant;
+    const path = `${COPY}/${file}`;
+    const source = Deno.readTextFileSync(path);
+    Deno.writeTextFileSync(path, source.replace(find, replace));
+    const { isCaught, text } = source.split(find).length !== 2
+      ? survived(`it doesn't apply to ${file}`)
+      : isSearch
+      ? search()
+      : simulate(mutant, seeds);
+    Deno.writeTextFileSync(path, source);
+    if (isCaught) caught++;
+    console.log(`${name}: ${what}\n    ${text.slice(0, 150)}`);
   }
-  await Deno.writeTextFile(path, source.replace(mutant.find, mutant.replace));
-  const outcome = args.explore
-    ? await exploreMutant(mutant, directory)
-    : await simulateMutant(mutant, directory);
-  await Deno.remove(directory, { recursive: true });
-  return outcome;
+  Deno.removeSync(COPY, { recursive: true });
+  const wanted = Math.max(mutants.length, names.length);
+  console.log(`\n${caught} of ${wanted} mutants were caught`);
+  if (caught < wanted) Deno.exitCode = 1;
 }
 
-async function simulateMutant(
-  mutant: Mutant,
-  directory: string,
-): Promise<Outcome> {
-  const hasGroups = GROUP_MUTANTS.includes(mutant);
-  const { text, problem } = await simulate(directory, {
-    seed: 1,
-    seeds: seedsMax,
-    hasGroups,
-  });
-  const found = /seed (\d+) fails after \d+ ms: (.*)/.exec(text);
-  if (found !== null) {
-    const [, seed, reason] = found;
-    const original = await simulate(".", {
-      seed: Number(seed),
-      seeds: 1,
-      hasGroups,
-    });
-    if (!original.text.includes("1 seeds, 0 failures")) {
-      return {
-        isCaught: false,
-        text: `seed ${seed} also fails without the mutant: ${reason}`,
-      };
-    }
-    return {
-      isCaught: true,
-      text: `${seed!.padStart(4)} seeds  ${mutant.what}\n${" ".repeat(42)}${
-        reason!.slice(0, 120)
-      }`,
-    };
-  }
-  const isRun = text.includes(`${seedsMax} seeds, 0 failures`);
-  const reason = isRun ? "SURVIVED" : problem;
-  return { isCaught: false, text: `${reason}  ${mutant.what}` };
+function survived(reason: string) {
+  return { isCaught: false, text: `SURVIVED ${reason}` };
 }
 
-async function exploreMutant(
-  { what }: Mutant,
-  directory: string,
-): Promise<Outcome> {
-  let reason = "SURVIVED";
+function simulate({ options = "--groups 1" }: Mutant, seeds: number) {
+  const rest = `--no-shorten --trace 0 ${options}`;
+  const { text, problem } = run(`--seed 1 --seeds ${seeds} ${rest}`, COPY);
+  const [, seed, rule] = /seed (\d+) fails after \d+ ms: (.*)/.exec(text) ?? [];
+  if (seed === undefined) return survived(problem);
+  const control = `--seed ${seed} ${rest}`;
+  if (!passed.has(control) && run(control, ".").success) passed.add(control);
+  return passed.has(control)
+    ? { isCaught: true, text: `${seed} seeds: ${rule}` }
+    : survived(`seed ${seed} also fails without the mutant: ${rule}`);
+}
+
+function search() {
   for (const states of STATES_MAX) {
-    const script = `scripts/explore.ts --states ${states}`;
-    const { text, problem } = await run(script, directory);
-    const [, count, events] =
-      /^(\d+) states until a violation after (\d+) events/m.exec(text) ?? [];
-    if (count !== undefined) {
-      const rule = text.trimEnd().split("\n").at(-1)!;
-      return {
-        isCaught: true,
-        text: `${count.padStart(7)} states, ${events!.padStart(2)} events  ` +
-          `${what}\n${" ".repeat(31)}${rule.slice(0, 120)}`,
-      };
-    }
-    if (!text.includes("no violation")) reason = problem;
+    const { text, problem, success } = run(`explore --states ${states}`, COPY);
+    if (success) continue;
+    const [found] = /^\d+ states until a violation.*/m.exec(text) ?? [];
+    if (found === undefined) return survived(problem);
+    const rule = text.trimEnd().split("\n").at(-1);
+    return { isCaught: true, text: `${found} ${rule}` };
   }
-  return { isCaught: false, text: `${reason}  ${what}` };
+  return survived("");
 }
 
-/** Runs the simulator in a folder; it stops at the first failure. */
-function simulate(
-  cwd: string,
-  { seed, seeds, hasGroups }: {
-    seed: number;
-    seeds: number;
-    hasGroups: boolean;
-  },
-): Promise<{ text: string; problem: string }> {
-  const kind = hasGroups ? " --groups" : "";
-  const script = `scripts/sim.ts --seed ${seed} --seeds ${seeds}${kind}`;
-  return run(`${script} --no-shorten --trace 0`, cwd);
-}
-
-/** Runs a script without permissions and returns what it prints. */
-async function run(
-  script: string,
-  cwd: string,
-): Promise<{ text: string; problem: string }> {
-  const args = `run -q --no-check --no-prompt ${script}`;
-  const command = new Deno.Command("deno", { args: args.split(" "), cwd });
-  const { stdout, stderr } = await command.output();
-  const decoder = new TextDecoder();
-  return { text: decoder.decode(stdout), problem: decoder.decode(stderr) };
+/** Runs `deno task sim` without permissions and returns what it prints. */
+function run(options: string, cwd: string) {
+  const args = `run -q --no-prompt scripts/sim.ts ${options}`.split(" ");
+  const output = new Deno.Command("deno", { args, cwd }).outputSync();
+  const text = new TextDecoder().decode(output.stdout);
+  const problem = new TextDecoder().decode(output.stderr);
+  return { text, problem, success: output.success };
 }
 
 /** Copies the source files of a folder and its subfolders; `path` is empty or ends with a slash. */
-async function copyFolder(path: string, to: string): Promise<void> {
-  await Deno.mkdir(`${to}/${path}`, { recursive: true });
-  for await (
-    const { name, isFile, isDirectory } of Deno.readDir(`./${path}`)
-  ) {
+function copyFolder(path: string): void {
+  Deno.mkdirSync(`${COPY}/${path}`, { recursive: true });
+  for (const { name, isFile, isDirectory } of Deno.readDirSync(`./${path}`)) {
     if (isFile && /\.(ts|js|json|lock|proto)$/.test(name)) {
-      await Deno.copyFile(`${path}${name}`, `${to}/${path}${name}`);
+      Deno.copyFileSync(`${path}${name}`, `${COPY}/${path}${name}`);
     } else if (isDirectory && !SKIPPED_REGEXP.test(name)) {
-      await copyFolder(`${path}${name}/`, to);
+      copyFolder(`${path}${name}/`);
     }
   }
 }

@@ -1,172 +1,240 @@
 /**
- * Runs the simulator: `deno task sim` explores random seeds, `deno task sim --seed N` repeats a
- * run.
- *
- * ```text
- *   --seed N          the first seed; default: random
- *   --seeds M         the number of seeds; default: 1 with --seed, otherwise unlimited
- *   --seconds S       stop after this time; default: 60, unlimited with --seeds
- *   --failures F      stop after this many failing seeds; default: 1
- *   --trace L         for a failing run, print the last L events; default: 60
- *   --without A,B     leave out these kinds of faults
- *   --no-noise        no lost, duplicated or reordered messages
- *   --clients C       the number of clients
- *   --watches W       the number of watches
- *   --safety-ms MS    the length of the phase with faults
- *   --no-shorten      don't look for a shorter run that fails
- *   --groups          nodes with replicas of many groups; only with --seed, --seeds, --seconds,
- *                     --failures and --trace
- * ```
+ * `deno task sim`: the long tests that need no real nodes. `tests/README.md` describes them.
  *
  * @module
  */
 
 import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../cli/launch.ts";
-import { type Fault, FAULTS, type PlanReduction } from "../tests/sim/plan.ts";
+import {
+  largeCluster,
+  SCENARIOS as LOADS,
+} from "../tests/balance/scenarios.ts";
+import {
+  ALLOWED_MAX,
+  KINDS,
+  type Scenario,
+  SCENARIOS,
+} from "../tests/explore/scenarios.ts";
+import { Search } from "../tests/explore/search.ts";
+import { traceText } from "../tests/explore/trace.ts";
+import { fuzz } from "../tests/http2/fuzz.ts";
+import { FAULTS, type PlanChanges } from "../tests/sim/plan.ts";
 import {
   commandFor,
   type Outcome,
-  runGroupsSeed,
   runSeed,
   shorten,
 } from "../tests/sim/run.ts";
+import { runMutants } from "./mutants.ts";
 
-const args = parseArgs([...taskArgs(Deno.args)], {
-  string: [
-    "seed",
-    "seeds",
-    "seconds",
-    "failures",
-    "trace",
-    "without",
-    "clients",
-    "watches",
-    "safety-ms",
-  ],
-  boolean: ["groups", "no-noise", "no-shorten"],
-});
+const USAGE = `deno task sim             simulates clusters with faults
+  --seed N                the first seed; default: random
+  --seeds N               the number of seeds; default: 1 with --seed, otherwise unlimited
+  --seconds N             stop after this time; default: 60, unlimited with --seeds
+  --failures N            stop after this many failing seeds; default: 1
+  --trace N               for a failing run, print the last events; default: 60
+  --only A,B              these kinds of faults in every run, and no others
+  --without A,B           leave out these kinds of faults
+  --no-noise              no lost, duplicated or reordered messages
+  --groups N              the number of Raft groups, including default
+  --clients N             the number of clients of each group
+  --watches N             the number of watches of each group
+  --safety-ms N           the length of the phase with faults
+  --no-shorten            don't look for a shorter run that fails
 
-const totals = {
-  seeds: 0,
-  failures: 0,
-  simulatedMs: 0,
-  turns: 0,
-  elections: 0,
-  snapshots: 0,
-  operations: { ok: 0, failed: 0, unknown: 0 },
-  faults: new Map<string, number>(),
-};
+deno task sim explore     visits every state of the Raft core within some bounds
+  --scenario A,B          only these scenarios of tests/explore/scenarios.ts
+  --depth N               at most N events in a run; default: unlimited
+  --states N              stop a scenario after N states; default: 100 million
+  --allow K=N,L=M         how often these kinds of events may happen, instead of the scenario's limits
 
-/** The integer value of an option; `otherwise` if it isn't given. */
-function number(name: keyof typeof args, otherwise: number): number {
-  const text = args[name];
-  if (text === undefined) return otherwise;
-  const value = Number(text);
-  if (Number.isInteger(value)) return value;
-  console.error(`--${name} must be an integer, not ${text}`);
+deno task sim mutants     introduces defects, and prints how soon the simulator detects them
+  NAME …                  only these
+  --seeds N               give up after N seeds; default: 1000
+  --explore               the exhaustive search instead, with the mutants of the Raft core
+
+deno task sim balance     runs the balancer on a model of a large cluster: see docs/scaling.md
+  --seed N                default: random
+  --nodes N               default: 100
+  --groups N              default: 10000
+  --seconds N             stop after this time, between two rows; default: 600
+
+deno task sim fuzz        sends random bytes to the HTTP/2 implementation
+  --seed N                default: random
+  --bytes N               default: 100 million`;
+
+const args: { _: unknown[]; [option: string]: unknown } = parseArgs(
+  Deno.args.filter((arg) => arg !== "--"),
+  {
+    boolean: ["explore", "help", "no-noise", "no-shorten"],
+  },
+);
+const [command = "seeds", ...names] = args._.map(String);
+const seed = integer("seed") ?? Math.floor(Math.random() * 2 ** 30);
+const startMs = performance.now();
+
+function fail(message: string): never {
+  console.error(message);
   Deno.exit(2);
 }
 
-function reductionFromArgs(): PlanReduction {
-  const names = String(args["without"] ?? "").split(",").filter((name) =>
-    name !== ""
-  );
-  const faults = names.map((name): Fault => {
-    const fault = FAULTS.find((known) => known === name);
-    if (fault !== undefined) return fault;
-    console.error(`Unknown fault ${name}. Known faults: ${FAULTS.join(", ")}`);
-    Deno.exit(2);
-  });
-  return {
-    ...faults.length > 0 ? { faults } : {},
-    ...args["no-noise"] ? { noise: true } : {},
-    ...args["clients"] !== undefined ? { clients: number("clients", 1) } : {},
-    ...args["watches"] !== undefined ? { watches: number("watches", 0) } : {},
-    ...args["safety-ms"] !== undefined
-      ? { safetyMs: number("safety-ms", 1000) }
-      : {},
+function integer(option: string): number | undefined {
+  const value = args[option];
+  if (value === undefined) return undefined;
+  if (/^\d+$/.test(String(value))) return Number(value);
+  fail(`--${option} must be an integer, not ${value}`);
+}
+
+function oneOf<T extends string>(name: string, known: readonly T[]): T {
+  return known.find((one) => one === name) ??
+    fail(`Expected one of ${known.join(", ")}, not ${name}`);
+}
+
+function list<T extends string>(option: string, known: readonly T[]) {
+  if (args[option] === undefined) return undefined;
+  return String(args[option]).split(",").map((name) => oneOf(name, known));
+}
+
+function secondsSince(ms: number): number {
+  return Math.round((performance.now() - ms) / 100) / 10;
+}
+
+function simulate(): void {
+  const seeds = integer("seeds") ?? ("seed" in args ? 1 : Infinity);
+  const seconds = integer("seconds") ?? (seeds === Infinity ? 60 : Infinity);
+  const changes: PlanChanges = {
+    only: list("only", FAULTS),
+    without: list("without", FAULTS),
+    isQuiet: Boolean(args["no-noise"]),
+    groups: integer("groups"),
+    clients: integer("clients"),
+    watches: integer("watches"),
+    safetyMs: integer("safety-ms"),
   };
+  const totals = new Map<string, number>();
+  let [runs, failures, simulatedMs] = [0, 0, 0];
+  console.log(`first seed: ${seed}`);
+  while (runs < seeds && secondsSince(startMs) < seconds) {
+    const outcome = runSeed(seed + runs++, changes);
+    simulatedMs += outcome.simulatedMs;
+    for (const [name, count] of outcome.counts) {
+      totals.set(name, (totals.get(name) ?? 0) + count);
+    }
+    if (outcome.error === null) continue;
+    report(outcome, changes);
+    Deno.exitCode = 1;
+    if (++failures >= (integer("failures") ?? 1)) break;
+  }
+  const hours = (simulatedMs / 3_600_000).toFixed(2);
+  const time = `${hours} simulated hours in ${secondsSince(startMs)} s`;
+  console.log(`\n${runs} seeds, ${failures} failures, ${time}`);
+  console.log([...totals].map((pair) => pair.join(" ")).sort().join(", "));
 }
 
-function add(outcome: Outcome): void {
-  totals.seeds++;
-  totals.simulatedMs += outcome.simulatedMs;
-  totals.turns += outcome.turns;
-  totals.elections += outcome.elections;
-  totals.snapshots += outcome.snapshots;
-  for (const kind of ["ok", "failed", "unknown"] as const) {
-    totals.operations[kind] += outcome.operations[kind];
-  }
-  for (const [fault, count] of outcome.faults) {
-    totals.faults.set(fault, (totals.faults.get(fault) ?? 0) + count);
-  }
-}
-
-function report(outcome: Outcome, reduction: PlanReduction): void {
-  totals.failures++;
-  const { seed, error, simulatedMs } = outcome;
-  console.log(
-    `\nseed ${seed} fails after ${simulatedMs} ms: ${error?.message}`,
-  );
+function report(outcome: Outcome, changes: PlanChanges): void {
+  const { seed, error, simulatedMs: ms } = outcome;
+  console.log(`\nseed ${seed} fails after ${ms} ms: ${error?.message}`);
   if (error?.name !== "Violation") console.log(error?.stack);
-  if (args.groups) {
-    console.log(`again:   deno task sim --groups --seed ${seed}`);
-    return print(outcome);
+  console.log(`again:   ${commandFor(seed, changes)}`);
+  if (!args["no-shorten"]) {
+    const shorter = shorten(outcome, changes);
+    outcome = runSeed(seed, shorter);
+    console.log(`shorter: ${commandFor(seed, shorter)}`);
+    console.log(`         ${outcome.error?.message}`);
   }
-  console.log(`again:   ${commandFor(seed, reduction)}`);
-  if (args["no-shorten"]) return print(outcome);
-  const shorter = shorten(seed, reduction);
-  console.log(`shorter: ${commandFor(seed, shorter)}`);
-  const again = runSeed(seed, shorter);
-  console.log(`         ${again.error?.message}`);
-  print(again);
+  for (const line of outcome.trace(integer("trace") ?? 60)) console.log(line);
 }
 
-function print(outcome: Outcome): void {
-  for (const line of outcome.trace(number("trace", 60))) console.log(line);
+function explore(): void {
+  const wanted = list("scenario", SCENARIOS.map(({ name }) => name));
+  const depth = integer("depth") ?? Infinity;
+  const states = integer("states") ?? 100_000_000;
+  let total = 0;
+  for (const scenario of SCENARIOS) {
+    if (wanted?.includes(scenario.name) === false) continue;
+    const allowed = "allow" in args ? parseAllowed() : scenario.allowed;
+    const bounds = Object.entries(allowed).map(([kind, n]) => `${n} ${kind}`);
+    console.log(`${scenario.name}: ${scenario.what} (${bounds.join(", ")})`);
+    const search = new Search({ ...scenario, allowed });
+    const beganMs = performance.now();
+    const result = search.run({ depth, states });
+    total += result.states;
+    if (result.violation !== null) {
+      const events = result.violation.trace.length;
+      console.log(`${total} states until a violation after ${events} events:`);
+      console.log(traceText(result.violation, search.steps));
+      Deno.exit(1);
+    }
+    const end = result.isComplete ? "complete" : "not complete";
+    const committed = Math.round(100 * result.committed / result.states);
+    console.log(
+      `  ${result.states} states (${committed} % with new commits), ${result.depth} events, ${end}, ` +
+        `${secondsSince(beganMs)} s\n` +
+        `  ${result.replicaStates} states of replicas, ${result.coreRuns} runs of the core`,
+    );
+  }
+  console.log(`${total} states in ${secondsSince(startMs)} s, no violation`);
 }
 
-function summary(realMs: number): void {
-  const { simulatedMs, operations, faults } = totals;
-  console.log(
-    `\n${totals.seeds} seeds, ${totals.failures} failures, ` +
-      `${(simulatedMs / 3_600_000).toFixed(2)} simulated hours in ` +
-      `${(realMs / 1000).toFixed(0)} s (${
-        (simulatedMs / realMs).toFixed(0)
-      } times real time)`,
-  );
-  console.log(
-    `operations: ${operations.ok} ok, ${operations.failed} failed, ` +
-      `${operations.unknown} unknown; ${totals.turns} turns, ${totals.elections} leaders, ` +
-      `${totals.snapshots} snapshots`,
-  );
-  const kinds = [...faults].sort(([a], [b]) => a < b ? -1 : 1);
-  console.log(
-    `faults: ${kinds.map(([name, count]) => `${name} ${count}`).join(", ")}`,
+/** Parses `--allow timeout=2,crash=1`. */
+function parseAllowed(): Scenario["allowed"] {
+  const pairs = String(args["allow"]).split(",").map((pair) => pair.split("="));
+  return Object.fromEntries(
+    pairs.map(([kind = "", count = ""]) =>
+      /^\d+$/.test(count) && Number(count) <= ALLOWED_MAX
+        ? [oneOf(kind, KINDS), Number(count)]
+        : fail(`${kind} can be allowed up to ${ALLOWED_MAX} times`)
+    ),
   );
 }
 
-const isOne = args["seed"] !== undefined;
-const first = number(
-  "seed",
-  crypto.getRandomValues(new Uint32Array(1))[0]! & 0x3fffffff,
-);
-const seeds = number("seeds", isOne ? 1 : Infinity);
-const untilMs = number("seconds", seeds === Infinity ? 60 : 1_000_000) * 1000;
-const failuresMax = number("failures", 1);
-const reduction = reductionFromArgs();
-const startMs = performance.now();
-console.log(`first seed: ${first}`);
-for (
-  let seed = first;
-  seed < first + seeds && performance.now() - startMs < untilMs &&
-  totals.failures < failuresMax;
-  seed++
-) {
-  const outcome = args.groups ? runGroupsSeed(seed) : runSeed(seed, reduction);
-  add(outcome);
-  if (outcome.error !== null) report(outcome, reduction);
+function balance(): void {
+  const nodes = integer("nodes") ?? 100;
+  const groups = integer("groups") ?? 10_000;
+  console.log(`seed ${seed}, ${nodes} nodes, ${groups} groups\n`);
+  const cluster = largeCluster({ seed, nodes, groups });
+  const widths = [9, 10, 11, 9, 10, 15, 14];
+  const print = (name: string, cells: readonly string[]) => {
+    const padded = cells.map((cell, at) => cell.padStart(widths[at]!));
+    console.log(name.padEnd(30) + padded.join(""));
+  };
+  const minutes = (ms: number | null) =>
+    ms === null ? "-" : `${(ms / 60_000).toFixed(1)} min`;
+  const columns = ["even", "settled", "transfers", "copies", "copied"];
+  print("", [...columns, "load max/mean", "CPU per call"]);
+  for (const { name, run } of LOADS) {
+    if (secondsSince(startMs) > (integer("seconds") ?? 600)) break;
+    const row = run(cluster);
+    print(name, [
+      minutes(row.evenMs),
+      minutes(row.settledMs),
+      String(row.transfers),
+      String(row.copies),
+      `${(row.copiedBytes / 1e9).toFixed(0)} GB`,
+      `${row.spreadBefore.toFixed(2)} → ${row.spreadAfter.toFixed(2)}`,
+      `${row.callMs.median.toFixed(0)}, ${row.callMs.max.toFixed(0)} ms`,
+    ]);
+  }
 }
-summary(performance.now() - startMs);
-if (totals.failures > 0) Deno.exit(1);
+
+function fuzzHttp2(): void {
+  const bytes = integer("bytes") ?? 100_000_000;
+  console.log(`fuzz: ${bytes} bytes, seed ${seed}`);
+  const result = fuzz({ bytes, seed });
+  const mib = Math.round(Deno.memoryUsage().rss / 2 ** 20);
+  console.log(
+    `ok: ${result.bytes} bytes in ${result.sessions} sessions, ` +
+      `${result.failures} of which failed; ${secondsSince(startMs)} s, ` +
+      `slowest call ${Math.ceil(result.slowestMs)} ms, memory ${mib} MiB`,
+  );
+}
+
+if (args["help"]) console.log(USAGE);
+else if (command === "seeds") simulate();
+else if (command === "explore") explore();
+else if (command === "balance") balance();
+else if (command === "fuzz") fuzzHttp2();
+else if (command === "mutants") {
+  const seeds = integer("seeds") ?? 1000;
+  runMutants(names, { seeds, isSearch: Boolean(args["explore"]) });
+} else fail(USAGE);

@@ -2,7 +2,7 @@
  * Sends random bytes to both ends of HTTP/2, and checks that no exception leaves `receive`, that it
  * returns soon, and that little is kept for a peer that misbehaves.
  *
- *     deno task fuzz -- --bytes 100000000 --seed 1
+ *     deno task sim fuzz --bytes 100000000 --seed 1
  *
  * Most sessions consist of valid frames, some of whose bytes are then changed, removed, repeated or
  * inserted. A session ends when the connection fails; only bytes until then count.
@@ -10,18 +10,15 @@
  * @module
  */
 
-import { parseArgs } from "@std/cli/parse-args";
 import { assert } from "@std/assert";
 import { ByteBuffer } from "../../http2/byte_buffer.ts";
 import { Http2Connection } from "../../http2/connection.ts";
 import * as frame from "../../http2/frame.ts";
 import { type Headers, HpackEncoder } from "../../http2/hpack.ts";
 import type { Http2Event, Http2Stream } from "../../http2/stream.ts";
-import { taskArgs } from "../../cli/launch.ts";
 import { Random } from "../sim/random.ts";
 import * as write from "./frames.ts";
 
-const BYTES = 100_000_000;
 const FRAMES_MAX = 300;
 const STREAMS_MAX = 20;
 /** What the application sends on each stream at most. */
@@ -271,22 +268,4 @@ function changed(random: Random, input: Uint8Array): Uint8Array {
 
 function randomBytes(random: Random, length: number): Uint8Array {
   return Uint8Array.from({ length }, () => random.below(256));
-}
-
-if (import.meta.main) {
-  const options = parseArgs([...taskArgs(Deno.args)], {
-    string: ["bytes", "seed"],
-  });
-  const bytes = Number(options.bytes ?? BYTES);
-  const seed = Number(options.seed ?? 1 + Date.now() % 1_000_000);
-  console.log(`fuzz: ${bytes} bytes, seed ${seed}`);
-  const start = performance.now();
-  const result = fuzz({ bytes, seed });
-  const seconds = Math.round((performance.now() - start) / 1000);
-  const mib = Math.round(Deno.memoryUsage().rss / 2 ** 20);
-  console.log(
-    `ok: ${result.bytes} bytes in ${result.sessions} sessions, ` +
-      `${result.failures} of which failed; ${seconds} s, ` +
-      `slowest call ${Math.ceil(result.slowestMs)} ms, memory ${mib} MiB`,
-  );
 }

@@ -1,4 +1,4 @@
-/** Checks with real nodes how they start: `tests/sim/bootstrap.ts` simulates every order. */
+/** Checks with real nodes how they start: the simulator tries many more orders. */
 
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import { EtcdClient } from "../etcd/client.ts";

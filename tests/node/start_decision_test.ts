@@ -6,7 +6,6 @@ import {
   type StartDecision,
   type StartingNode,
 } from "../../node/start_decision.ts";
-import { simulateBootstrap } from "../sim/bootstrap.ts";
 
 const EMPTY: StartingNode = {
   nodeId: "node1",
@@ -203,16 +202,4 @@ Deno.test("start decision: a node with data continues unless another one knows b
   // It was removed, and then added again.
   const invited = { ...later, members: ["node1/invited", "node2", "node3"] };
   assertStringIncludes(reasonOf(decide(MEMBER, invited)), "was removed");
-});
-
-Deno.test("start decision: any order of starts, crashes, lost and restored disks", () => {
-  for (let seed = 1; seed <= 3000; seed++) {
-    try {
-      simulateBootstrap(seed);
-    } catch (error) {
-      throw new Error(`Seed ${seed}: ${(error as Error).message}`, {
-        cause: error,
-      });
-    }
-  }
 });

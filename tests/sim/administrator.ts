@@ -9,22 +9,20 @@ import { DkvError } from "../../base/errors.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { UserChange } from "../../store/command.ts";
 import { DELETE_WEB, permit, SET_UP } from "../store/permission_model.ts";
-import type { ClientHost } from "./clients.ts";
+import type { SimGroup } from "./group.ts";
 import type { Random } from "./random.ts";
 
 const PAUSE_MS_MAX = 500;
 const TIMEOUT_MS = 2000;
 
-type Host = Pick<ClientHost, "clock" | "clientTargets" | "idleMs">;
-
 export class Administrator {
-  readonly #host: Host;
+  readonly #host: SimGroup;
   readonly #random: Random;
   /** How many changes of `SET_UP` are confirmed. */
   #confirmed = 0;
   #isStopped = false;
 
-  constructor(host: Host, random: Random) {
+  constructor(host: SimGroup, random: Random) {
     this.#host = host;
     this.#random = random;
   }
@@ -41,7 +39,7 @@ export class Administrator {
     if (this.#isStopped) return;
     const waitMs = 1 + this.#random.below(PAUSE_MS_MAX);
     this.#host.clock.after(
-      this.#host.idleMs + waitMs,
+      this.#host.cluster.idleMs + waitMs,
       () => this.#change(),
     );
   }
@@ -57,16 +55,16 @@ export class Administrator {
   }
 
   #propose(change: UserChange, done: (isConfirmed: boolean) => void): void {
-    const machine = this.#random.pick(this.#host.clientTargets());
-    if (!machine.isUp) return done(false);
+    const replica = this.#random.pick(this.#host.clientTargets());
+    if (!replica.isUp) return done(false);
     let isOpen = true;
     const finish = (isConfirmed: boolean) => {
       if (isOpen) done(isConfirmed);
       isOpen = false;
     };
-    // The machine may crash before it responds.
+    // The replica may crash before it responds.
     this.#host.clock.after(2 * TIMEOUT_MS, () => finish(false));
-    machine.whenAvailable((group) => {
+    replica.whenAvailable((group) => {
       try {
         group.propose({ type: "changeUsers", change }, {
           caller: TRUSTED,

@@ -1,7 +1,7 @@
 /**
- * The clients of a simulated cluster. A client sends one request at a time to one machine. After an
- * error it moves to another machine, and retries a write with the same sequence number until the
- * outcome is known. Watches move between machines too.
+ * The clients of a simulated cluster. A client sends one request at a time to one replica. After an
+ * error it moves to another replica, and retries a write with the same sequence number until the
+ * outcome is known. Watches move between replicas too.
  *
  * @module
  */
@@ -17,13 +17,12 @@ import { DkvError } from "../../base/errors.ts";
 import type { Group } from "../../group/group.ts";
 import type { Result } from "../../store/result.ts";
 import type { Watch } from "../../store/watch.ts";
-import type { LeaseTimes } from "./checks/leases.ts";
 import { textOf } from "./checks/states.ts";
 import { WatchCheck } from "./checks/watches.ts";
-import type { Clock } from "./clock.ts";
+import type { SimGroup } from "./group.ts";
+import { GUEST, WEB } from "../store/permission_model.ts";
 import {
   COUNTER,
-  type History,
   type Operation,
   type Query,
   type QueryResponse,
@@ -35,10 +34,8 @@ import {
   dueRange,
   sweep,
 } from "./denokv_writes.ts";
-import type { Oracle } from "./oracle.ts";
-import type { Random } from "./random.ts";
+import { Random } from "./random.ts";
 import type { SimReplica } from "./replica.ts";
-import type { Trace } from "./trace.ts";
 import { must } from "./violation.ts";
 
 /** The behavior of the clients. */
@@ -47,30 +44,13 @@ export interface ClientPlan {
   readonly keys: number;
   /** Of 1,000 responses, how many are lost. */
   readonly lostResponses: number;
-  /** Of 1,000 writes, how many are sent to two machines at once. */
+  /** Of 1,000 writes, how many are sent to two replicas at once. */
   readonly doubledWrites: number;
   readonly timeoutMs: number;
-  /** Before 1,000 calls, how often a client moves to another machine. */
+  /** Before 1,000 calls, how often a client moves to another replica. */
   readonly moves: number;
   /** Before 1,000 calls, how often a client closes and continues as a new one. */
   readonly renewals: number;
-}
-
-/** What a client needs from the simulation. */
-export interface ClientHost {
-  readonly clock: Clock;
-  readonly trace: Trace;
-  readonly machines: readonly SimReplica[];
-  /** The running machines that are members of the cluster. */
-  members(): SimReplica[];
-  readonly isHealed: boolean;
-  /** How long clients stay idle from now on, so that the group can sleep. */
-  readonly idleMs: number;
-  /** The machines that clients may use: all until the cluster is healed, then only members. */
-  clientTargets(): readonly SimReplica[];
-  readonly history: History;
-  readonly oracle: Oracle;
-  readonly leaseTimes: LeaseTimes;
 }
 
 /** The result of one attempt. */
@@ -91,10 +71,10 @@ const SWEPT_MAX = 5;
 /** One client. */
 export class Client {
   readonly name: string;
-  readonly #host: ClientHost;
+  readonly #host: SimGroup;
   readonly #plan: ClientPlan;
   readonly #random: Random;
-  #machine: SimReplica;
+  #replica: SimReplica;
   /** Its id in the store. */
   #id: string;
   #renewals = 0;
@@ -112,25 +92,19 @@ export class Client {
   readonly #caller: Caller;
   #counts = 0;
 
-  constructor(
-    options: {
-      name: string;
-      plan: ClientPlan;
-      random: Random;
-      /** The client sends only atomic writes and reads. */
-      usesDenoKv: boolean;
-      caller: Caller;
-    },
-    host: ClientHost,
-  ) {
-    this.name = options.name;
-    this.#id = options.name;
-    this.#usesDenoKv = options.usesDenoKv;
-    this.#caller = options.caller;
-    this.#plan = options.plan;
-    this.#random = options.random;
+  /** A client whose name starts with `d` sends only the atomic writes and reads of Deno KV. */
+  constructor(name: string, host: SimGroup) {
+    const { plan } = host.cluster;
+    this.name = this.#id = name;
+    this.#usesDenoKv = name.startsWith("d");
+    // Every other client is a user whose permissions the administrator changes.
+    const isUser = plan.hasAdministrator && host.id === "default" &&
+      Number(name.slice(1)) % 2 === 1;
+    this.#caller = !isUser ? TRUSTED : this.#usesDenoKv ? WEB : GUEST;
+    this.#plan = plan.client;
+    this.#random = new Random(plan.seed, `${host.id} ${name}`);
     this.#host = host;
-    this.#machine = options.random.pick(host.machines);
+    this.#replica = this.#random.pick(host.replicas);
   }
 
   start(): void {
@@ -145,7 +119,7 @@ export class Client {
   #think(): void {
     if (this.#isStopped) return;
     const waitMs = 1 + this.#random.below(this.#plan.thinkMsMax);
-    this.#host.clock.after(this.#host.idleMs + waitMs, () => {
+    this.#host.clock.after(this.#host.cluster.idleMs + waitMs, () => {
       if (!this.#isStopped) this.#request();
     });
   }
@@ -186,9 +160,9 @@ export class Client {
   /** Ends its session, if that is safe, and continues under another id. */
   #renew(): void {
     const id = this.#id;
-    const machine = this.#machine;
-    if (!this.#hasLostWrites && machine.isUp) {
-      machine.whenAvailable((group) => group.endSession(id));
+    const replica = this.#replica;
+    if (!this.#hasLostWrites && replica.isUp) {
+      replica.whenAvailable((group) => group.endSession(id));
     }
     this.#id = `${this.name}#${++this.#renewals}`;
     this.#hasLostWrites = false;
@@ -434,7 +408,7 @@ export class Client {
   #run(operation: Operation, done: (reply: Reply) => void): void {
     const { history } = this.#host;
     if (this.#random.chance(this.#plan.moves)) {
-      this.#machine = this.#random.pick(this.#host.clientTargets());
+      this.#replica = this.#random.pick(this.#host.clientTargets());
     }
     let attempts = 0;
     let isUncertain = false;
@@ -449,13 +423,13 @@ export class Client {
           this.#plan.doubledWrites,
         )
       ) {
-        const other = this.#random.pick(this.#host.machines);
-        if (other !== this.#machine) {
+        const other = this.#random.pick(this.#host.clientTargets());
+        if (other !== this.#replica) {
           uncertain();
           this.#call(other, operation, () => {});
         }
       }
-      this.#call(this.#machine, operation, (reply) => {
+      this.#call(this.#replica, operation, (reply) => {
         switch (reply.type) {
           case "result":
             this.#checkSequence(operation, reply.result);
@@ -468,7 +442,7 @@ export class Client {
             break;
         }
         if (!(reply.error?.noEffect ?? false)) uncertain();
-        this.#machine = this.#random.pick(this.#host.clientTargets());
+        this.#replica = this.#random.pick(this.#host.clientTargets());
         const isFinal = reply.error?.code.startsWith("REVISION_") ||
           operation.request !== null && operation.writeId === null;
         if (isFinal || attempts >= ATTEMPTS_MAX) {
@@ -490,9 +464,9 @@ export class Client {
     );
   }
 
-  /** Makes one attempt at one machine. Calls `done` exactly once. */
+  /** Makes one attempt at one replica. Calls `done` exactly once. */
   #call(
-    machine: SimReplica,
+    replica: SimReplica,
     operation: Operation,
     done: (reply: Reply) => void,
   ): void {
@@ -501,17 +475,17 @@ export class Client {
     const finish = (reply: Reply) => {
       if (!isOpen) return;
       isOpen = false;
-      machine.calls.delete(lost);
+      replica.calls.delete(lost);
       done(reply);
     };
     const lost = () =>
       clock.after(1, () => finish({ type: "error", error: null }));
     const respond = (reply: Reply) => {
       const isLost = this.#random.chance(this.#plan.lostResponses);
-      if (isLost && !this.#host.isHealed) return;
-      machine.calls.delete(lost);
+      if (isLost && !this.#host.cluster.isHealed) return;
+      replica.calls.delete(lost);
       clock.after(
-        machine.turnMs + this.#random.between(0, 2),
+        (replica.machine.process?.spentMs ?? 0) + this.#random.between(0, 2),
         () => finish(reply),
       );
     };
@@ -520,13 +494,13 @@ export class Client {
       respond({ type: "error", error });
     };
     clock.after(this.#random.between(0, 2), () => {
-      if (!machine.isUp) {
+      if (!replica.isUp) {
         return fail(new DkvError("UNREACHABLE", "connection refused"));
       }
-      machine.calls.add(lost);
-      machine.whenAvailable((group) => {
+      replica.calls.add(lost);
+      replica.whenAvailable((group) => {
         try {
-          this.#execute(group, { machine, operation, respond, fail });
+          this.#execute(group, { operation, respond, fail });
         } catch (error) {
           fail(error);
         }
@@ -540,8 +514,7 @@ export class Client {
 
   #execute(
     group: Group,
-    { machine, operation, respond, fail }: {
-      machine: SimReplica;
+    { operation, respond, fail }: {
       operation: Operation;
       respond: (reply: Reply) => void;
       fail: (error: unknown) => void;
@@ -566,15 +539,19 @@ export class Client {
       try {
         respond({ type: "query", response: readLocally(group, query!) });
       } catch (error) {
-        if (!(error instanceof DkvError) || error.code === "DATA_CORRUPT") {
-          throw error;
-        }
         fail(error);
       }
     };
-    if (query!.isLinearizable) {
-      group.read((error) => error === null ? read() : fail(error), timeoutMs);
-    } else machine.guard(read);
+    if (!query!.isLinearizable) return read();
+    group.read((error) => {
+      if (error !== null) return fail(error);
+      must(
+        group.stateCheck.verdict !== "minority",
+        "a replica that is known to differ serves no reads",
+        () => `${group.member} of ${group.id} serves ${this.name}`,
+      );
+      read();
+    }, timeoutMs);
   }
 }
 
@@ -602,7 +579,7 @@ function readLocally(group: Group, { range, revision }: Query): QueryResponse {
 
 /** A watch that lasts for the whole run. */
 export class WatchClient {
-  readonly #host: ClientHost;
+  readonly #host: SimGroup;
   readonly #random: Random;
   readonly #name: string;
   readonly #range: KeyRange;
@@ -610,26 +587,29 @@ export class WatchClient {
   readonly #fullPerMille: number;
   readonly #withPrevious: boolean;
   #check: WatchCheck | null = null;
-  #machine: SimReplica | null = null;
+  #replica: SimReplica | null = null;
   #watch: Watch | null = null;
   #generation = 0;
-  /** Checks of the events delivered in the current turn. */
+  /** Checks of the events delivered since the last Ready cycle. */
   #pending: (() => void)[] = [];
   #isStable = false;
 
-  constructor(
-    options: { name: string; range: KeyRange; random: Random },
-    host: ClientHost,
-  ) {
-    this.#name = options.name;
-    this.#range = options.range;
-    this.#random = options.random;
-    this.#fullPerMille = options.random.pick([0, 100, 600, 950]);
-    this.#withPrevious = options.random.chance(500);
+  constructor(name: string, host: SimGroup) {
+    const random = new Random(host.cluster.plan.seed, `${host.id} ${name}`);
+    this.#name = name;
+    this.#range = random.pick([
+      { start: "", end: null },
+      { start: "k", end: "l" },
+      { start: "l", end: null },
+      only("c"),
+    ]);
+    this.#random = random;
+    this.#fullPerMille = random.pick([0, 100, 600, 950]);
+    this.#withPrevious = random.chance(500);
     this.#host = host;
   }
 
-  /** From now on the buffer is never full, and the watch stays at its machine. */
+  /** From now on the buffer is never full, and the watch stays at its replica. */
   stabilize(): void {
     this.#isStable = true;
   }
@@ -642,9 +622,9 @@ export class WatchClient {
     });
   }
 
-  /** Checks the delivered events, once the oracle contains what the turn committed. */
-  afterTurn(machine: SimReplica): void {
-    if (machine !== this.#machine) return;
+  /** Checks the delivered events, once the oracle contains what the cycle committed. */
+  afterCycle(replica: SimReplica): void {
+    if (replica !== this.#replica) return;
     const pending = this.#pending;
     this.#pending = [];
     for (const check of pending) check();
@@ -655,28 +635,29 @@ export class WatchClient {
   }
 
   #checkConnection(): void {
-    const machine = this.#machine;
+    const replica = this.#replica;
+    if (replica !== null) this.afterCycle(replica);
     const choice = this.#host.clientTargets().filter(({ isUp }) => isUp);
     if (
-      machine !== null && machine.generation === this.#generation &&
-      choice.includes(machine)
+      replica !== null && replica.generation === this.#generation &&
+      choice.includes(replica)
     ) {
-      if (this.#watch === null) return this.#connect(machine);
+      if (this.#watch === null) return this.#connect(replica);
       if (this.#isStable || !this.#random.chance(30)) return;
     }
     this.#watch?.stop();
-    this.#machine = null;
+    this.#replica = null;
     this.#watch = null;
     if (choice.length > 0) this.#connect(this.#random.pick(choice));
   }
 
-  #connect(machine: SimReplica): void {
-    this.#machine = machine;
-    this.#generation = machine.generation;
+  #connect(replica: SimReplica): void {
+    this.#replica = replica;
+    this.#generation = replica.generation;
     this.#pending = [];
-    machine.whenAvailable((group) => {
-      if (this.#machine !== machine || this.#watch !== null) return;
-      this.#watch = this.#add(group, machine);
+    replica.whenAvailable((group) => {
+      if (this.#replica !== replica || this.#watch !== null) return;
+      this.#watch = this.#add(group, replica);
       this.#check ??= new WatchCheck(this.#host.oracle, {
         name: this.#name,
         range: this.#range,
@@ -685,7 +666,7 @@ export class WatchClient {
     });
   }
 
-  #add(group: Group, machine: SimReplica): Watch {
+  #add(group: Group, replica: SimReplica): Watch {
     const random = this.#random;
     const isFull = () => !this.#isStable && random.chance(this.#fullPerMille);
     const session = {};
@@ -713,10 +694,11 @@ export class WatchClient {
       },
       cancel: (error, compactRevision) => {
         if (session !== this.#session) return;
-        // The node deletes the replica.
-        if (error.code === "SHUTTING_DOWN") return;
+        // The node deletes the replica, or stops it.
+        if (error.code === "SHUTTING_DOWN" || replica.disk.rows.damage) return;
         const isAlone = error.code === "NO_LEADER" &&
-          (group.core.leader === null || machine.diskExhausted);
+          (group.core.leader === null || replica.disk.exhausted ||
+            group.divergence !== null);
         must(
           isAlone || error.code === "REVISION_COMPACTED",
           "watches end only for a known reason",

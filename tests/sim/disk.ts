@@ -1,5 +1,5 @@
 /**
- * The disk of a simulated machine: the product's disk in memory, which can fail at every sync and
+ * The disk of a simulated replica: the real storage in memory, which can fail at every sync and
  * commit, and a copy of what it must contain. Checkers use the copy, and after each crash the disk
  * is compared with it.
  *
@@ -7,19 +7,22 @@
  */
 
 import { DatabaseSync } from "node:sqlite";
+import { crc32 } from "node:zlib";
+import type { OpenOptions } from "../../disk/data_directory.ts";
+import { SqliteRows } from "../../disk/sqlite.ts";
 import { assert } from "../../base/errors.ts";
 import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { decodeFrame } from "../../disk/journal_frame.ts";
-import { SegmentsInMemory } from "../../disk/journal_segments.ts";
+import type { SegmentsInMemory } from "../../disk/journal_segments.ts";
 import type { Position } from "../../replicate/log.ts";
 import type {
-  Configuration,
   Entry,
   HardState,
   Index,
   SnapshotMeta,
   Term,
 } from "../../replicate/message.ts";
+import type { SimFiles } from "./directory.ts";
 import type { Random } from "./random.ts";
 import { must } from "./violation.ts";
 
@@ -33,19 +36,18 @@ export interface DiskContents {
   readonly applied: Index;
 }
 
-/**
- * Called before and after each sync and commit that writes something. May throw to make it fail.
- */
-export type CommitHook = (phase: "before" | "after") => void;
+/** Before or after a write. */
+export type Phase = "before" | "after";
 
-/** Everything that survives a crash. */
-export interface DiskImage {
+/** Thrown by a write when the machine loses power or its disk fails. */
+export class Crashed extends Error {}
+
+/** A closed SQLite file, and what it must contain together with the journal. */
+export interface ReplicaFile {
   readonly rows: Uint8Array;
-  readonly segments: SegmentsInMemory;
+  readonly held: DiskContents;
 }
 
-/** Small, so that many segments are started, filled and reused. */
-const SEGMENT_BYTES = 16 * 1024;
 /** Small, so that crashes find the rows behind the log by varying amounts. */
 const COMMIT_BYTES = 2 * 1024;
 
@@ -57,50 +59,44 @@ export class SimDisk extends ReplicaStorage {
   durable: DiskContents;
   /** Called for every entry written, with the position before it. */
   onAppend: (entry: Entry, before: Position) => void = () => {};
-  onCommit: CommitHook = () => {};
-  /** The segments of the journal. */
-  readonly segments: SegmentsInMemory;
-  /** Bytes were changed, so the contents may differ from what was written. */
-  readonly #isDamaged: boolean;
-  /** The rows after {@linkcode abandon}. */
-  #left: Uint8Array | null = null;
-  /** The disks that use the same journal, this one included. */
-  readonly #sharers: Set<SimDisk>;
+  /** What was opened; undefined for a new file. */
+  readonly file: ReplicaFile | undefined;
+  /** More than 0 if the file counts as large: then the replica runs while it is verified. */
+  readonly verifyMs: number;
+  readonly #files: SimFiles;
+  readonly #id: string;
 
-  /**
-   * An empty disk, or the damaged image of a disk that contained `held`. With `shared`, it uses the
-   * journal of another one.
-   */
   constructor(
-    options: {
-      bootstrap: Configuration;
-      image?: DiskImage;
-      held?: DiskContents;
-      shared?: { main: SimDisk; group: string; rows: Uint8Array | undefined };
-      segmentBytes?: number;
-    },
+    files: SimFiles,
+    { id, ...options }: OpenOptions & { id: string },
   ) {
-    const { bootstrap, image, held, shared } = options;
-    const { segmentBytes = SEGMENT_BYTES } = options;
-    const segments = image?.segments ?? new SegmentsInMemory();
+    const file = files.directory.files.get(id);
     super({
+      ...options,
       path: ":memory:",
-      bootstrap,
-      image: shared?.rows ?? image?.rows,
-      segments,
-      ...shared !== undefined && {
-        group: shared.group,
-        journal: shared.main.journal,
-      },
-      segmentBytes,
+      image: file?.rows,
+      group: id,
+      journal: files.journal,
       commitBytes: COMMIT_BYTES,
     });
-    this.segments = segments;
-    this.#isDamaged = held !== undefined;
-    this.written = options.held ?? this.#read();
-    this.durable = this.written;
-    this.#sharers = shared === undefined ? new Set() : shared.main.#sharers;
-    this.#sharers.add(this);
+    this.file = file;
+    this.verifyMs = files.process.machine.random.pick([0, 0, 100, 3000]);
+    this.#files = files;
+    this.#id = id;
+    this.written = this.durable = this.#read();
+    if (file !== undefined) this.#mustContain(file.held);
+  }
+
+  override get full(): boolean {
+    return this.#files.process.machine.space !== "enough";
+  }
+
+  override get exhausted(): boolean {
+    return this.#files.process.machine.space === "exhausted";
+  }
+
+  override makeSpace(): void {
+    this.commit();
   }
 
   override appendEntries(
@@ -133,10 +129,10 @@ export class SimDisk extends ReplicaStorage {
 
   override sync(): void {
     if (this.isSynced) return;
-    this.onCommit("before");
-    super.sync();
-    for (const disk of this.#sharers) disk.#logIsDurable();
-    this.onCommit("after");
+    this.#files.write(() => {
+      super.sync();
+      for (const disk of this.#files.disks.values()) disk.#logIsDurable();
+    });
   }
 
   #logIsDurable(): void {
@@ -153,21 +149,17 @@ export class SimDisk extends ReplicaStorage {
   }
 
   override commit(): void {
-    if (!this.dirty) return;
-    this.onCommit("before");
-    super.commit();
-    this.written = {
-      ...this.written,
-      hardState: this.hardState,
-      applied: this.storeState.appliedIndex,
-    };
-    this.#becomeDurable(this.written);
-    this.onCommit("after");
-  }
-
-  /** A copy of everything that would survive a crash now. */
-  image(): DiskImage {
-    return { rows: this.copy(), segments: this.segments.copy() };
+    this.sync();
+    if (!this.rows.dirty) return;
+    this.#files.write(() => {
+      super.commit();
+      this.written = {
+        ...this.written,
+        hardState: this.hardState,
+        applied: this.storeState.appliedIndex,
+      };
+      this.#becomeDurable(this.written);
+    });
   }
 
   /** Records durable contents and checks that a node could start from them. */
@@ -191,32 +183,17 @@ export class SimDisk extends ReplicaStorage {
     );
   }
 
-  /** Simulates a crash. The disk must contain exactly what was durable. */
-  override reopen(): void {
-    super.reopen();
-    this.#sharers.clear();
-    this.#sharers.add(this);
-    this.written = this.durable;
-    if (!this.#isDamaged) this.mustContain(this.durable);
-  }
-
-  /** The durable rows of a disk that uses the journal of another one. Closes it. */
-  crash(): Uint8Array {
-    this.abandon();
-    return this.#left!;
-  }
-
   override abandon(): void {
-    if (this.#left !== null) return;
+    const { disks, directory } = this.#files;
+    if (!disks.delete(this.#id)) return;
     this.rows.rollback();
-    this.#left = this.copy();
-    this.#sharers.delete(this);
+    directory.files.set(this.#id, { rows: this.copy(), held: this.durable });
     super.abandon();
   }
 
-  /** Checks what is left after a crash. */
-  mustContain(expected: DiskContents): void {
-    const read = this.#read();
+  /** After a crash, the disk must contain exactly what was durable. */
+  #mustContain(expected: DiskContents): void {
+    const read = this.durable;
     const { base, entries, hardState, applied } = expected;
     assert(
       read.base.index === base.index && read.base.term === base.term &&
@@ -232,11 +209,11 @@ export class SimDisk extends ReplicaStorage {
   }
 
   override installCopy(image: Uint8Array, meta: SnapshotMeta): void {
-    this.onCommit("before");
-    super.installCopy(image, meta);
-    this.written = this.#read();
-    this.#becomeDurable(this.written);
-    this.onCommit("after");
+    this.#files.write(() => {
+      super.installCopy(image, meta);
+      this.written = this.#read();
+      this.#becomeDurable(this.written);
+    });
   }
 
   #read(): DiskContents {
@@ -290,37 +267,60 @@ const DAMAGES = [
   "UPDATE state SET data = replace(data, '1', '3')",
 ] as const;
 
-/** Changes some bytes in a copy of a disk; returns null if nothing matched. */
-export function damage(
-  { rows, segments }: DiskImage,
-  random: Random,
-): { image: DiskImage; what: string } | null {
-  if (random.chance(400)) {
-    const what = damageJournal(segments, random);
-    return what === null ? null : { image: { rows, segments }, what };
-  }
-  const db = new DatabaseSync(":memory:");
-  const serial = db as unknown as {
+function edited(
+  rows: Uint8Array,
+  edit: (db: DatabaseSync) => void,
+): Uint8Array {
+  using db = new DatabaseSync(":memory:") as DatabaseSync & {
     serialize(): Uint8Array;
     deserialize(image: Uint8Array): void;
   };
-  serial.deserialize(rows);
-  const sql = random.pick(DAMAGES);
-  const statement = db.prepare(sql);
-  const { changes } = sql.includes("?")
-    ? statement.run(random.below(8))
-    : statement.run();
-  const damaged = serial.serialize();
-  db.close();
-  if (Number(changes) === 0) return null;
-  return { image: { rows: damaged, segments }, what: sql };
+  db.deserialize(rows);
+  edit(db);
+  return db.serialize();
+}
+
+/** Changes some bytes in a copy of a SQLite file, if it has the chosen kind of rows. */
+export function damageRows(rows: Uint8Array, random: Random): Uint8Array {
+  const sql = random.pick(DAMAGES).replace("?", String(random.below(4)));
+  return edited(rows, (db) => db.exec(sql));
+}
+
+/**
+ * A copy of a SQLite file with the hash of a replica that has applied another write. That is all that
+ * dkv can see of different data. The values stay right, so that all checks of responses still hold.
+ */
+export function withOtherHash(rows: Uint8Array): Uint8Array {
+  return edited(rows, (db) => {
+    const row = db.prepare("SELECT data FROM state WHERE name = 'store'").get();
+    if (row === undefined) return;
+    const state = JSON.parse(String(row["data"]));
+    const data = JSON.stringify({ ...state, hash: crc32(rows) });
+    db.prepare("REPLACE INTO state VALUES ('store', ?, ?)").run(
+      data,
+      crc32(data),
+    );
+  });
+}
+
+/** Verifies a SQLite file as a worker does. Returns the error, or null. */
+export function damageIn(image: Uint8Array): unknown {
+  const rows = new SqliteRows({ path: ":memory:", image });
+  try {
+    rows.verify();
+    return null;
+  } catch (error) {
+    return error;
+  } finally {
+    rows.abandon();
+  }
 }
 
 /**
  * Flips one bit of a frame. Spares the last frame, because the disk can't tell a damaged last frame
  * from one that a crash interrupted.
  */
-function damageJournal(
+export function damageJournal(
   segments: SegmentsInMemory,
   random: Random,
 ): string | null {

@@ -1,388 +1,308 @@
 /**
- * The faults of a run: when they happen, to which machines, and for how long.
+ * The faults of a run: what each kind does, and to which machines.
  *
  * @module
  */
 
-import type { LeaseTimes } from "./checks/leases.ts";
-import type { Clock } from "./clock.ts";
+import { nodeOf } from "../../base/config.ts";
 import { invitedMember, isInvited, nodeOfMember } from "../../peer/identity.ts";
-import type { ConfigurationChange, MemberId } from "../../replicate/message.ts";
-import { damage, SimDisk } from "./disk.ts";
-import { bootstrapFor, type Machine } from "./machine.ts";
-import type { Network } from "./network.ts";
-import type { Fault, Plan } from "./plan.ts";
+import { membersOf } from "../../replicate/members.ts";
+import type { ConfigurationChange } from "../../replicate/message.ts";
+import type { Cluster } from "./cluster.ts";
+import { damageJournal, damageRows, withOtherHash } from "./disk.ts";
+import type { SimGroup } from "./group.ts";
+import type { Machine, Process } from "./machine.ts";
+import type { Route } from "./network.ts";
+import type { Fault } from "./plan.ts";
 import { Random } from "./random.ts";
-import type { Trace } from "./trace.ts";
 
-/** What the faults need from the simulation. */
-export interface FaultHost {
-  readonly clock: Clock;
-  readonly trace: Trace;
-  readonly plan: Plan;
-  readonly network: Network;
-  readonly machines: readonly Machine[];
-  readonly founderNames: readonly string[];
-  readonly leaseTimes: LeaseTimes;
-  /** Kills a process; uncommitted writes are lost. */
-  crash(machine: Machine, why: string): void;
-  /** True if the machine may lose its disk without losing acknowledged writes. */
-  mayLoseDisk(machine: Machine): boolean;
-  /** True if a member has lost its disk and is not replaced yet. */
-  readonly hasLostDisk: boolean;
-  /** Removes or abandons the disk. The machine rejoins as another member. */
-  loseDisk(machine: Machine, why: string): void;
+/** What a fault may hit: a random running machine with its process, and a random group. */
+interface Target {
+  readonly cluster: Cluster;
+  readonly machine: Machine;
+  readonly process: Process;
+  readonly group: SimGroup;
+  readonly random: Random;
 }
 
-/** The time of two elections with the default settings. */
-const ELECTION_MS = 1000;
-
-/** Draws and causes the faults of a run. */
-export class Faults {
-  readonly counts = new Map<Fault, number>();
-  readonly #host: FaultHost;
-  #isOver = false;
-
-  constructor(host: FaultHost) {
-    this.#host = host;
+/** Causes the faults of the plan, until the cluster is healed. */
+export function startFaults(cluster: Cluster): void {
+  for (const [fault, meanMs] of cluster.plan.faults) {
+    const random = new Random(cluster.plan.seed, fault);
+    const wait = () =>
+      cluster.clock.after(random.between(meanMs >> 1, meanMs * 3 >> 1), strike);
+    const strike = () => {
+      if (cluster.isHealed) return;
+      wait();
+      const machine = random.pick(
+        cluster.machines.filter((one) => one.process),
+      );
+      if (!machine?.process) return;
+      const group = random.pick(cluster.liveGroups);
+      const { process } = machine;
+      const detail = STRIKES[fault]({
+        cluster,
+        machine,
+        process,
+        group,
+        random,
+      });
+      if (detail === null) return;
+      cluster.count(fault);
+      cluster.note(
+        "fault",
+        fault,
+        `${machine.name} ${group.id} ${detail ?? ""}`,
+      );
+    };
+    wait();
   }
+}
 
-  start(): void {
-    for (const [fault, meanMs] of this.#host.plan.faults) {
-      const random = new Random(this.#host.plan.seed, fault);
-      this.#schedule(fault, { meanMs, random });
-    }
-  }
-
-  /** Stops causing faults. */
-  stop(): void {
-    this.#isOver = true;
-  }
-
-  #schedule(
-    fault: Fault,
-    how: { meanMs: number; random: Random },
-  ): void {
-    const { meanMs, random } = how;
-    const waitMs = random.between(meanMs >> 1, meanMs + (meanMs >> 1));
-    this.#host.clock.after(waitMs, () => {
-      if (this.#isOver) return;
-      const what = this.#strike(fault, random);
-      if (what !== null) {
-        this.counts.set(fault, (this.counts.get(fault) ?? 0) + 1);
-        this.#host.trace.add(this.#host.clock.nowMs, {
-          who: "fault",
-          what: fault,
-          detail: what,
-        });
-      }
-      this.#schedule(fault, how);
-    });
-  }
-
-  /** Causes a fault; returns null if it doesn't apply now. */
-  #strike(fault: Fault, random: Random): string | null {
-    const { machines } = this.#host;
-    const up = machines.filter(({ isUp }) => isUp);
-    if (up.length === 0) return null;
-    const one = random.pick(up);
-    switch (fault) {
-      case "crash":
-        return this.#crash([one], random);
-      case "crashSome":
-        return this.#crash(
-          random.sample(up, random.between(1, up.length)),
-          random,
-        );
-      case "crashAll":
-        return this.#crash(up, random);
-      case "crashInCommit":
-        one.commitsUntilCrash = {
-          count: random.below(6),
-          phase: random.pick(["before", "after"]),
-        };
-        return `${one.name} at commit ${one.commitsUntilCrash.count}, ${one.commitsUntilCrash.phase}`;
-      case "failedCommit":
-        one.commitsUntilCrash = { count: 0, phase: "before" };
-        return one.name;
-      case "pause": {
-        const ms = random.between(1, 20) * ELECTION_MS / 2;
-        one.pause(ms);
-        return `${one.name} for ${ms} ms`;
-      }
-      case "suspend":
-        return this.#suspend(this.#leader() ?? one, random);
-      case "clockJump": {
-        const ms = random.between(100, 3_600_000);
-        one.jump(ms);
-        this.#host.leaseTimes.jumped();
-        return `${one.name} by ${ms} ms`;
-      }
-      case "partition":
-      case "oneWay":
-      case "clog":
-        return this.#disturbLinks(fault, random);
-      case "slowDisk":
-      case "fullDisk":
-        return this.#disturbDisk(fault, { machine: one, random });
-      case "damage":
-      case "wipe":
-        return this.#lose(fault, { machine: one, random });
-      case "restore":
-        return this.#copyOrRestore(one, random);
-      case "membership":
-        return this.#changeMembers(random);
-      case "transfer": {
-        const target = random.chance(500) ? null : random.pick(machines).member;
-        one.whenAvailable((group) => group.transferLeadership(target));
-        return `to ${target}, requested at ${one.name}`;
-      }
-      case "unreachable": {
-        const { member } = random.pick(machines);
-        one.whenAvailable((group) => group.unreachable(member));
-        return `${member} from ${one.name}`;
-      }
-    }
-  }
-
-  #crash(victims: readonly Machine[], random: Random): string {
-    for (const machine of victims) {
-      this.#host.crash(machine, "crash");
-      this.restartAfter(machine, random.between(0, 3 * ELECTION_MS));
-    }
-    return victims.map(({ name }) => name).join(" ");
-  }
-
-  /** Restarts a machine after a while, unless it is already running. */
-  restartAfter(machine: Machine, ms: number): void {
-    this.#host.clock.after(ms, () => {
-      if (!machine.isUp && !machine.isLost && !this.#isOver) machine.start();
-    });
-  }
-
-  #disturbLinks(fault: "partition" | "oneWay" | "clog", random: Random) {
-    const { network, machines } = this.#host;
-    const names = machines.map(({ name }) => name);
-    if (names.length < 2) return null;
-    const ms = random.between(1, 8) * ELECTION_MS / 2;
-    if (fault === "clog") {
-      const [from, to] = random.sample(names, 2);
-      network.clog(from!, to!, ms);
-      return `${from}>${to} for ${ms} ms`;
-    }
-    const cuts = fault === "oneWay"
-      ? oneWay(names, random)
-      : partition(names, { random, leader: this.#leader()?.name });
-    this.#cut(cuts, ms);
-    return `${
-      cuts.map(([from, to]) => `${from}>${to}`).join(" ")
-    } for ${ms} ms`;
-  }
-
-  /** Pauses a machine. Its connections stay broken for a while after it wakes up. */
-  #suspend(machine: Machine, random: Random): string {
-    const sleepMs = random.between(2, 8) * ELECTION_MS / 2;
-    const deafMs = sleepMs + random.between(0, 4) * ELECTION_MS / 4;
-    machine.pause(sleepMs);
-    this.#cut(this.#alone(machine.name), deafMs);
-    return `${machine.name} for ${sleepMs} ms, cut off for ${deafMs} ms`;
-  }
-
-  #alone(name: string): Cut[] {
-    const names = this.#host.machines.map((machine) => machine.name);
-    return both([name], names.filter((other) => other !== name));
-  }
-
-  #cut(cuts: readonly Cut[], ms: number): void {
-    const { clock, network } = this.#host;
-    for (const [from, to] of cuts) network.cut(from, to);
-    clock.after(ms, () => {
-      if (this.#isOver) return;
-      for (const [from, to] of cuts) network.mend(from, to);
-    });
-  }
-
-  #leader(): Machine | undefined {
-    return this.#host.machines.find(({ group }) =>
-      group?.core.role === "leader"
+/** Each returns null if the fault doesn't apply now; otherwise any details for the trace. */
+const STRIKES: Record<Fault, (target: Target) => unknown> = {
+  crash: ({ machine }) => machine.crash("crash"),
+  crashSome: (target) => some(target).forEach((one) => one.crash("crash")),
+  crashAll: ({ cluster }) =>
+    cluster.machines.forEach((one) => one.crash("crash")),
+  crashInWrite({ process, random }) {
+    const phase = random.pick(["before", "after"] as const);
+    process.writesUntilCrash = { count: random.below(12), phase };
+  },
+  failedWrite({ process }) {
+    process.writesUntilCrash = { count: 0, phase: "before" };
+  },
+  outage: ({ cluster, machine }) =>
+    cluster.machines.every((one) => one.process)
+      ? machine.crash("outage", 15_000)
+      : null,
+  pause: ({ machine, random }) => pause(machine, random.between(500, 10_000)),
+  suspend({ cluster, machine, group, random }) {
+    const victim = group.leader?.machine ?? machine;
+    const ms = random.between(1000, 4000);
+    pause(victim, ms);
+    return cluster.network.cut(
+      both([victim.name], namesOf(cluster)),
+      ms + random.below(1000),
     );
-  }
-
-  #disturbDisk(
-    fault: "slowDisk" | "fullDisk",
-    { machine, random }: { machine: Machine; random: Random },
-  ): string {
-    const ms = random.between(1, 6) * ELECTION_MS;
-    if (fault === "slowDisk") {
-      machine.commitMsMax = random.pick([10, 50, 200, 1000]);
-      this.#host.clock.after(ms, () => machine.commitMsMax = 0);
-      return `${machine.name}: up to ${machine.commitMsMax} ms for ${ms} ms`;
-    }
-    machine.writeRefusal = "the disk is nearly full";
-    machine.diskExhausted = random.chance(400);
-    this.#host.clock.after(ms, () => {
-      machine.writeRefusal = null;
-      machine.diskExhausted = false;
-    });
-    return `${machine.name}${
-      machine.diskExhausted ? " completely" : ""
-    } for ${ms} ms`;
-  }
-
-  #lose(
-    fault: "damage" | "wipe",
-    { machine, random }: { machine: Machine; random: Random },
-  ): string | null {
-    const host = this.#host;
-    if (!host.mayLoseDisk(machine)) return null;
-    if (fault === "wipe") {
-      host.loseDisk(machine, "wiped");
-      return machine.name;
-    }
-    host.crash(machine, "bits flip");
-    const damaged = damage(machine.disk.image(), random);
-    if (damaged === null) {
-      this.restartAfter(machine, ELECTION_MS);
+  },
+  clockJump({ cluster, process, random }) {
+    for (const { leaseTimes } of cluster.groups.values()) leaseTimes.jumped();
+    return process.jumpedMs += random.between(100, 3_600_000);
+  },
+  partition({ cluster, group, random }) {
+    const leader = group.leader?.machine.name;
+    const routes = partition(namesOf(cluster), { random, leader });
+    return cluster.network.cut(routes, random.between(500, 6000));
+  },
+  oneWay: ({ cluster, random }) =>
+    cluster.network.cut(
+      oneWay(namesOf(cluster), random),
+      random.between(500, 6000),
+    ),
+  clog({ cluster, machine, random }) {
+    const to = random.pick(
+      namesOf(cluster).filter((one) => one !== machine.name),
+    );
+    cluster.network.clog(machine.name, to, random.between(500, 6000));
+    return to;
+  },
+  unreachable({ machine, group, random }) {
+    const { member } = random.pick(group.replicas);
+    group.on(machine).whenAvailable((own) => own.unreachable(member));
+  },
+  slowDisk({ cluster, machine, random }) {
+    cluster.clock.after(
+      random.between(1000, 6000),
+      () => machine.writeMsMax = 0,
+    );
+    return machine.writeMsMax = random.pick([10, 50, 200, 1000]);
+  },
+  fullDisk({ cluster, machine, random }) {
+    cluster.clock.after(
+      random.between(1000, 6000),
+      () => machine.space = "enough",
+    );
+    return machine.space = random.chance(400) ? "exhausted" : "full";
+  },
+  damage,
+  diverge(target) {
+    const { machine, group } = target;
+    // Several replicas with wrong data could outvote the others.
+    if (!group.members.every(({ member }) => group.isIntact(member))) {
       return null;
     }
-    machine.isDamaged = true;
-    machine.damagedImage = damaged.image;
-    this.restartAfter(machine, random.between(0, 2 * ELECTION_MS));
-    // If the machine doesn't read the changed bytes, an operator notices them after a while.
-    host.clock.after(random.between(1, 6) * ELECTION_MS, () => {
-      if (machine.isDamaged && !machine.isLost && !this.#isOver) {
-        host.loseDisk(machine, "found by the operator");
+    const file = closeFile(target);
+    const rows = file && withOtherHash(file.rows);
+    if (!rows) return null;
+    machine.directory.files.set(group.id, { ...file, rows });
+    group.diverged.add(group.on(machine).member);
+  },
+  wipe: ({ cluster, machine }) =>
+    cluster.mayLose(machine) ? machine.replaceDirectory("wiped") : null,
+  restore,
+  disaster(target) {
+    const { cluster, random } = target;
+    const survivor = random.pick(cluster.machines.filter((one) => one.member));
+    if (random.chance(500)) survivor?.crash("it is down during a disaster");
+    for (const one of some(target)) {
+      if (one !== survivor && cluster.canRejoin(one)) {
+        one.replaceDirectory("wiped");
       }
-    });
-    return `${machine.name}: ${damaged.what}`;
-  }
-
-  /**
-   * Copies a disk, or replaces it with an earlier copy. Other machines must not know of a higher
-   * position of its journal: a real node would refuse to start. So what the copy lacks must not
-   * matter to anyone.
-   */
-  #copyOrRestore(machine: Machine, random: Random): string | null {
-    const { copy } = machine;
-    if (copy === null || random.chance(300)) {
-      if (machine.isDamaged) return null;
-      this.#host.crash(machine, "its disk is copied");
-      const { position } = machine.disk;
-      machine.copy = { image: machine.disk.image(), position };
-      this.restartAfter(machine, 0);
-      return `${machine.name} is copied at ${machine.copy.position}`;
     }
-    const { position } = machine.disk;
-    if (machine.isDamaged || position === copy.position) return null;
-    if (machine.toldPosition > copy.position) return null;
-    this.#host.crash(machine, "gets an older copy of its disk");
-    machine.restore(copy.image);
-    this.restartAfter(machine, random.between(0, ELECTION_MS));
-    return `${machine.name} goes back from ${position} to ${copy.position}`;
-  }
-
-  #changeMembers(random: Random): string | null {
-    const leader = this.#leader();
-    if (leader === undefined) return null;
-    const { voters, learners, learnersHeld = [] } =
-      leader.group!.core.configuration;
-    const members = [...voters, ...learners];
-    const nodes = members.map(nodeOfMember);
-    const outside = this.#host.machines.filter(({ name, address, isUp }) =>
-      isUp && !nodes.includes(name) && !nodes.includes(address)
-    );
-    if (random.chance(250)) return this.#invite(leader, { outside, random });
-    if (random.chance(200)) return this.#move(leader, { members, random });
-    const held = learnersHeld.filter((member) => !isInvited(member));
-    if (held.length > 0 && random.chance(300)) {
-      return this.#configure(leader, { promote: random.sample(held, 1) });
-    }
-    const change = {
-      addLearners: random.chance(600)
-        ? random.sample(outside, 1).map(({ member }) => member)
-        : [],
-      remove: random.chance(400) && voters.length > 1
-        ? random.sample(members, 1)
-        : [],
-      demote: [] as string[],
-    };
-    if (change.remove.length === 0 && voters.length > 2 && random.chance(200)) {
-      change.demote = random.sample(voters, 1);
-    }
-    return this.#configure(leader, change);
-  }
-
-  /** Invites a machine that will join with an empty disk, by its name or only by its address. */
-  #invite(
-    leader: Machine,
-    { outside, random }: { outside: readonly Machine[]; random: Random },
-  ): string | null {
-    const [machine] = random.sample(outside, 1);
-    if (machine === undefined || !this.#host.mayLoseDisk(machine)) return null;
-    const { name, address } = machine;
-    const member = invitedMember(random.chance(500) ? name : address);
-    this.#host.loseDisk(machine, "is invited");
-    return this.#configure(leader, {
-      addLearners: [member],
-      places: [{ member, address }],
-      hold: random.chance(300) ? [member] : [],
-    });
-  }
-
-  /**
-   * Changes the recorded address of a member. The simulated network ignores it, but it must be
-   * preserved.
-   */
-  #move(
-    leader: Machine,
-    { members, random }: { members: readonly MemberId[]; random: Random },
-  ): string | null {
-    const [member] = random.sample(members, 1);
-    if (member === undefined || isInvited(member)) return null;
-    const address = `${nodeOfMember(member)}:${random.between(2, 9)}`;
-    return this.#configure(leader, { places: [{ member, address }] });
-  }
-
-  #configure(leader: Machine, change: ConfigurationChange): string {
-    leader.whenAvailable((group) => {
-      // An operator doesn't remove members while a disk is lost. And after healing, the machines
-      // that stay dead are already chosen, so a late change could leave no majority.
-      if (!this.#host.hasLostDisk && !this.#isOver) group.configure(change);
+  },
+  rollout: ({ cluster, machine }) => cluster.operator.continueRollout(machine),
+  wrongDirectory: ({ cluster, machine }) =>
+    cluster.operator.useWrongDirectory(machine),
+  membership(target) {
+    const { cluster, cluster: { main } } = target;
+    const change = main.leader && changeOfMembers(target);
+    if (!change) return null;
+    main.leader!.whenAvailable((group) => {
+      // An operator doesn't remove members while a disk is lost. And after healing, the machines that
+      // stay dead are already chosen, so a late change could leave no majority.
+      const isWhole = membersOf(main.configuration).every((one) =>
+        main.isIntact(one)
+      );
+      if (isWhole && !cluster.isHealed) group.configure(change);
     });
     return JSON.stringify(change);
+  },
+  transfer({ machine, group, random }) {
+    const to = random.chance(500) ? null : random.pick(group.replicas).member;
+    group.on(machine).whenAvailable((own) => own.transferLeadership(to));
+  },
+  move({ cluster: { catalogue, operator }, group: { id: group } }) {
+    const count = catalogue?.group(group)?.replicas.length ?? Infinity;
+    const hosts = operator.hosts(count);
+    if (hosts.length < count) return null;
+    const { epoch } = catalogue!;
+    return operator.change({ type: "placeGroup", group, hosts, epoch });
+  },
+  drain({ cluster: { catalogue, operator }, machine }) {
+    if (catalogue === null) return null;
+    const [node = machine.name] = catalogue.drainingNodes();
+    const isDraining = !catalogue.isDraining(node);
+    return operator.change({ type: "drainNode", node, isDraining });
+  },
+  deleteDatabase({ cluster: { catalogue, operator }, group }) {
+    const name = catalogue?.group(group.id)?.database;
+    return name ? operator.change({ type: "deleteDatabase", name }) : null;
+  },
+};
+
+function namesOf({ machines }: Cluster): string[] {
+  return machines.map(({ name }) => name);
+}
+
+function some({ cluster: { machines }, random }: Target): Machine[] {
+  return random.sample(machines, random.between(1, machines.length));
+}
+
+function pause({ cluster, process }: Machine, ms: number): number {
+  const untilMs = cluster.clock.nowMs + ms;
+  return process!.pausedUntilMs = Math.max(process!.pausedUntilMs, untilMs);
+}
+
+/** Stops the node and returns the file of its replica, if the cluster can do without it. */
+function closeFile({ cluster, machine, group }: Target) {
+  const isSafe = group === cluster.main
+    ? cluster.mayLose(machine)
+    : group.mayLose([machine]);
+  const { isUp, member } = group.on(machine);
+  if (!isSafe || !isUp || !group.isIntact(member)) return null;
+  machine.crash(`the file of ${group.id} changes`);
+  machine.backup = null;
+  return machine.directory.files.get(group.id)!;
+}
+
+function damage(target: Target): string | null {
+  const { cluster, machine, machine: { directory }, group, random } = target;
+  const file = closeFile(target);
+  if (file === null) return null;
+  group.damaged.add(group.on(machine).member);
+  if (group === cluster.main) directory.isDamaged = true;
+  if (random.chance(600)) {
+    const rows = damageRows(file.rows, random);
+    directory.files.set(group.id, { ...file, rows });
+    return "rows";
   }
+  if (group === cluster.main) return damageJournal(directory.segments, random);
+  directory.files.delete(group.id);
+  return "the file is deleted";
 }
 
-/** The disk of a machine that rejoins as another member. */
-export function emptyDisk(
-  founderNames: readonly string[],
-  name: string,
-): SimDisk {
-  return new SimDisk({ bootstrap: bootstrapFor(founderNames, name) });
+/** Copies a directory, or goes back to the copy. That must be harmless, or the node must refuse it. */
+function restore({ cluster, machine, random }: Target): string | null {
+  const { backup, directory } = machine;
+  if (machine.member === null) return null;
+  if (backup === null || random.chance(300)) {
+    machine.crash("its directory is copied", 0);
+    const [segments, files] = [
+      directory.segments.copy(),
+      new Map(directory.files),
+    ];
+    machine.backup = { ...directory, segments, files };
+    return `is copied at ${directory.position}`;
+  }
+  if (backup.isOutdated && !(random.chance(200) && cluster.mayLose(machine))) {
+    return null;
+  }
+  machine.replaceDirectory("it gets an older copy", backup);
+  return `goes back from ${directory.position} to ${backup.position}`;
 }
 
-export type Cut = readonly [from: string, to: string];
+function changeOfMembers(
+  { cluster, random }: Target,
+): ConfigurationChange | null {
+  const { configuration } = cluster.main.leader!.group!.core;
+  const { voters, learnersHeld = [] } = configuration;
+  const machine = random.pick(cluster.machines);
+  const { id, address, host } = nodeOf(cluster.config, machine.name);
+  const member = membersOf(configuration).find((one) =>
+    [id, address].includes(nodeOfMember(one))
+  );
+  if (member === undefined) {
+    const member = invitedMember(random.pick([id, address]));
+    const hold = random.chance(300) ? [member] : [];
+    return { addLearners: [member], places: [{ member, address }], hold };
+  }
+  if (isInvited(member)) return null;
+  if (learnersHeld.includes(member)) return { promote: [member] };
+  if (random.chance(200)) {
+    // The simulated network ignores the address, but the nodes must preserve it.
+    return {
+      places: [{ member, address: `${host}:${random.between(10, 9999)}` }],
+    };
+  }
+  if (voters.length > 2 && random.chance(400)) return { demote: [member] };
+  const isSpare = voters.length > 1 && cluster.canRejoin(machine) &&
+    cluster.liveGroups.every((one) =>
+      one === cluster.main || one.mayLose([machine])
+    );
+  return isSpare ? { remove: [member] } : null;
+}
 
-function both(a: readonly string[], b: readonly string[]): Cut[] {
+function both(a: readonly string[], b: readonly string[]): Route[] {
   return a.flatMap((from) =>
-    b.flatMap((to): Cut[] => from === to ? [] : [[from, to], [to, from]])
+    b.flatMap((to): Route[] => from === to ? [] : [[from, to], [to, from]])
   );
 }
 
 /** Cuts one direction between a machine and some others. */
-export function oneWay(names: readonly string[], random: Random): Cut[] {
+function oneWay(names: readonly string[], random: Random): Route[] {
   const [from, ...others] = random.sample(names, names.length);
   const to = random.sample(others, random.between(1, others.length));
   return random.chance(500)
-    ? to.map((name): Cut => [from!, name])
-    : to.map((name): Cut => [name, from!]);
+    ? to.map((name): Route => [from!, name])
+    : to.map((name): Route => [name, from!]);
 }
 
 /** Cuts links in both directions. */
-export function partition(
+function partition(
   names: readonly string[],
   { random, leader }: { random: Random; leader: string | undefined },
-): Cut[] {
+): Route[] {
   const mixed = random.sample(names, names.length);
   const half = random.between(1, names.length - 1);
   switch (random.below(5)) {
@@ -398,7 +318,7 @@ export function partition(
     }
     case 3: // A ring: each machine reaches only its neighbors.
       return mixed.flatMap((a, i) =>
-        mixed.flatMap((b, j): Cut[] => {
+        mixed.flatMap((b, j): Route[] => {
           const distance = Math.abs(i - j);
           return distance > 1 && distance < mixed.length - 1 ? [[a, b]] : [];
         })

@@ -1,388 +1,326 @@
 /**
- * One simulated machine: a real group with a disk in memory and a clock of its own. It can be
- * paused, slowed down, killed and restarted. It does what `node.ts` does, without sockets and
- * files.
+ * A simulated machine, and the process of its node: the real `Bootstrap` and `NodeHost` on a simulated
+ * clock, network and data directory. The process can be paused, slowed down and killed.
  *
  * @module
  */
 
-import { KeyLoader } from "../../store/key_loader.ts";
-import type { JoinRequest } from "../../group/join.ts";
-import { defaultSettings, type Settings } from "../../base/config.ts";
-import { assert, DkvError } from "../../base/errors.ts";
-import { Group } from "../../group/group.ts";
-import type {
-  Configuration,
-  MemberId,
-  Message,
-  SnapshotMeta,
-  Term,
-} from "../../replicate/message.ts";
-import type { Clock } from "./clock.ts";
-import { type DiskImage, SimDisk } from "./disk.ts";
-import type { Random } from "./random.ts";
-import type { Trace } from "./trace.ts";
+import type { Cancel, Clock } from "../../base/clock.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { Logger } from "../../base/log.ts";
+import { Scheduler } from "../../base/scheduler.ts";
+import { Bootstrap, type FinalDecision } from "../../node/bootstrap.ts";
+import { NodeHost } from "../../node/host.ts";
+import { NodeMetrics } from "../../node/metrics.ts";
+import type { Report } from "../../peer/frame.ts";
+import { asMember, KnownMembers, newIdentity } from "../../peer/identity.ts";
+import type { Question } from "../../peer/questions.ts";
+import type { Cluster } from "./cluster.ts";
+import { type Directory, emptyDirectory, SimFiles } from "./directory.ts";
+import { Crashed, type Phase } from "./disk.ts";
+import { SimPeers } from "./peers.ts";
+import { Random } from "./random.ts";
+import { must } from "./violation.ts";
 
-/** As in `node.ts`: after a pause, at most this many ticks are made up for. */
-const CATCH_UP_TICKS_MAX = 2;
-
-/** Thrown inside a turn when the machine loses power or its disk fails. */
-export class Crashed extends Error {
-  override name = "Crashed";
-}
-
-/** What a machine needs from the simulation. */
-export interface MachineHost {
-  readonly clock: Clock;
-  readonly trace: Trace;
-  readonly settings: Settings;
-  /** Sends a message after `delayMs`. */
-  send(from: Machine, message: Message, delayMs: number): void;
-  ship(from: Machine, to: MemberId, term: Term): void;
-  /** Whether a machine is connected to that of a member. Null if the group must not sleep. */
-  readonly isReachable:
-    | ((from: Machine, member: MemberId) => boolean)
-    | null;
-  /** Requests to join from members that rejoined and are connected to this machine. */
-  joiners(machine: Machine): JoinRequest[];
-  beforeTurn(machine: Machine): void;
-  afterTurn(machine: Machine): void;
-  /** Handles an error thrown by a turn or a start. */
-  failed(machine: Machine, error: unknown): void;
-}
-
-/** The default settings with the given changes. */
-export function simSettings(changes: Partial<Settings>): Settings {
-  return { ...defaultSettings(), ...changes };
-}
-
-/** One machine. */
 export class Machine {
+  readonly cluster: Cluster;
   readonly name: string;
-  readonly #host: MachineHost;
-  readonly #random: Random;
-  /** The member on this machine. Changes when the machine rejoins after losing its disk. */
-  member: MemberId;
-  disk: SimDisk;
-  group: Group | null = null;
-  /** The number of starts. Callbacks meant for an earlier run are dropped. */
-  generation = 0;
-  /** The disk is damaged or gone, so the machine must rejoin as another member. */
-  isLost = false;
-  /** Bytes on the disk were changed. */
-  isDamaged = false;
-  /** The changed disk, which is used from the next start on. */
-  damagedImage: DiskImage | null = null;
-  /** An earlier copy of the disk. */
-  copy: { readonly image: DiskImage; readonly position: number } | null = null;
-  /** The highest position of the journal that was sent to another machine. */
-  toldPosition = 0;
-  pausedUntilMs = 0;
-  busyUntilMs = 0;
-  /** How long the commits of the current turn took. */
-  turnMs = 0;
-  /** Each commit takes a random time up to this. */
-  commitMsMax = 0;
-  /** Makes one of the next commits lose power or fail. */
-  commitsUntilCrash: { count: number; phase: "before" | "after" } | null = null;
-  /** Speed of the machine's clock; 1000 is exact. */
-  readonly ratePerMille: number;
-  writeRefusal: string | null = null;
-  diskExhausted = false;
-  /** Snapshots received completely, as `disk/snapshots.ts` stores them. */
-  readonly #arrived = new Map<string, Uint8Array>();
-  /** Callbacks of pending client calls, which fail when the machine dies. */
-  readonly calls = new Set<() => void>();
-  #jumpedMs = 0;
-  #lastTickMs = 0;
-  #isTurnScheduled = false;
+  readonly random: Random;
+  directory: Directory;
+  /** An earlier copy of the directory. */
+  backup: Directory | null = null;
+  /** Null while the node is down. */
+  process: Process | null = null;
+  /** Each write to the disk takes a random time up to this. */
+  writeMsMax = 0;
+  space: "enough" | "full" | "exhausted" = "enough";
 
-  constructor(
-    options: {
-      name: string;
-      member: MemberId;
-      disk: SimDisk;
-      random: Random;
-      ratePerMille: number;
-    },
-    host: MachineHost,
-  ) {
-    this.name = options.name;
-    this.member = options.member;
-    this.disk = options.disk;
-    this.#random = options.random;
-    this.ratePerMille = options.ratePerMille;
-    this.#host = host;
+  constructor(name: string, cluster: Cluster) {
+    this.cluster = cluster;
+    this.name = name;
+    this.random = new Random(cluster.plan.seed, name);
+    this.directory = this.#emptyDirectory();
   }
 
-  /** The machine's real address, whatever the configuration contains. */
-  get address(): string {
-    return `${this.name}:1`;
+  /** The id in `default`; null while the directory is empty. */
+  get member(): string | null {
+    return this.directory.identity.memberId;
   }
 
-  get isUp(): boolean {
-    return this.group !== null;
+  /** Undefined unless the node takes part in the cluster. */
+  get host(): NodeHost<SimPeers> | undefined {
+    return this.process?.isServing ? this.process.host! : undefined;
   }
 
-  /** When the process can run again. */
-  get availableMs(): number {
-    return Math.max(this.pausedUntilMs, this.busyUntilMs);
+  get isReady(): boolean {
+    return this.host?.health.readiness.isReady ?? false;
   }
 
-  /** Starts the process. May fail if the disk is damaged. */
   start(): void {
-    assert(!this.isLost, `${this.name} cannot start from a lost disk`);
-    this.generation++;
-    this.#isTurnScheduled = false;
-    this.#arrived.clear();
-    this.pausedUntilMs = 0;
-    this.busyUntilMs = 0;
-    this.#note("start", `as ${this.member}`);
-    try {
-      this.#putDamagedDisk();
-      this.#listenToDisk();
-      // Large files are not verified at start.
-      if (this.#random.chance(500)) this.disk.verify();
-      this.group = this.#makeGroup();
-    } catch (error) {
-      this.#host.failed(this, error);
-      return;
-    }
-    this.#lastTickMs = this.#localMs();
-    const generation = this.generation;
-    const phaseMs = this.#random.below(this.#host.settings.tickMs);
-    this.#host.clock.after(phaseMs, () => this.#onTimer(generation));
+    if (this.process !== null || this.cluster.dead.includes(this)) return;
+    this.cluster.note(this.name, "start", `as ${this.member}`);
+    this.process = new Process(this);
+    this.process.start();
   }
 
-  /** Kills the process; uncommitted writes are lost. */
-  kill(why: string): void {
-    if (this.group === null) return;
-    this.#note("dies", why);
-    this.group = null;
-    this.generation++;
-    this.commitsUntilCrash = null;
-    const calls = [...this.calls];
-    this.calls.clear();
-    for (const lost of calls) lost();
+  /** Kills the process, which loses what isn't durable. It starts again after `downMs`. */
+  crash(why: string, downMs = this.random.below(3000)): void {
+    const { process } = this;
+    if (process === null) return;
+    this.cluster.note(this.name, "dies", why);
+    this.process = null;
+    process.files?.crash();
+    for (const group of this.cluster.groups.values()) group.on(this).end();
+    this.cluster.clock.after(downMs, () => this.start());
   }
 
-  /** Suspends the process. */
-  pause(ms: number): void {
-    this.pausedUntilMs = Math.max(
-      this.pausedUntilMs,
-      this.#host.clock.nowMs + ms,
-    );
+  /** Restarts the node with another directory. */
+  replaceDirectory(why: string, directory = this.#emptyDirectory()): void {
+    this.crash(why, this.random.below(this.random.pick([100, 3000])));
+    this.directory = directory;
+    this.backup = null;
   }
 
-  /** Moves the machine's clock forward. */
-  jump(ms: number): void {
-    this.#jumpedMs += ms;
+  #emptyDirectory(): Directory {
+    const { config: { cluster }, initialMembers: founders } = this.cluster;
+    const options = { cluster, founders, nodeId: this.name };
+    return emptyDirectory(newIdentity(options, this.random.hex(16)));
   }
+}
 
-  /** Runs a function in the process as soon as it can run, unless it dies before. */
-  whenAvailable(run: (group: Group) => void): void {
-    const generation = this.generation;
-    const attempt = () => {
-      if (generation !== this.generation || this.group === null) return;
-      const waitMs = this.availableMs - this.#host.clock.nowMs;
-      if (waitMs > 0) this.#host.clock.after(waitMs, attempt);
-      else run(this.group);
-    };
-    attempt();
-  }
+/** One run of a node. It is the clock and the event loop of the node's code. */
+export class Process implements Clock {
+  readonly machine: Machine;
+  /** Both are null while the directory is empty. */
+  files: SimFiles | null = null;
+  host: NodeHost<SimPeers> | null = null;
+  /** True once the node has decided how to start. */
+  isServing = false;
+  pausedUntilMs = 0;
+  /** How far the clock has jumped forward. */
+  jumpedMs = 0;
+  /** How long the writes of the current callback took. */
+  spentMs = 0;
+  /** Makes one of the next writes lose power or fail. */
+  writesUntilCrash: { count: number; phase: Phase } | null = null;
+  readonly #cluster: Cluster;
+  readonly #known: KnownMembers;
+  readonly #bootstrap: Bootstrap;
+  readonly #metrics: NodeMetrics;
+  /** The speed of the clock; 1 is exact. */
+  readonly #rate: number;
+  /** The callback that runs, and those that wait for it. */
+  readonly #callbacks: (() => void)[] = [];
+  #busyUntilMs = 0;
+  /** Why the process ends after the current callback. */
+  #failure: unknown = null;
+  /** The highest position of this node's journal that another node has reported. */
+  #reportedPosition = 0;
 
-  /** Runs a function outside of turns that may find the disk damaged. */
-  guard(run: () => void): void {
-    try {
-      run();
-    } catch (error) {
-      this.#host.failed(this, error);
-    }
-  }
-
-  /** Receives a message, with the snapshot's data if it is a snapshot message. */
-  receive(message: Message, snapshot: Uint8Array | null): void {
-    this.whenAvailable((group) => {
-      if (message.type === "snapshot") {
-        assert(snapshot !== null, "A snapshot arrives before its message");
-        this.#arrived.set(nameOf(message.meta), snapshot);
-      }
-      group.receive(message);
+  constructor(machine: Machine) {
+    const { cluster, directory, name } = machine;
+    this.machine = machine;
+    this.#cluster = cluster;
+    this.#rate = cluster.plan.clockRates[cluster.machines.indexOf(machine)]! /
+      1000;
+    this.#metrics = new NodeMetrics(cluster.config.settings);
+    this.#known = new KnownMembers(name, {
+      readJson: () => directory.peers,
+      writeJson: (_path, peers) => directory.peers = peers,
     });
-  }
-
-  /** Replaces the disk with a copy. */
-  restore(image: DiskImage): void {
-    const { onAppend } = this.disk;
-    const { configuration } = this.disk.configuration;
-    this.disk = new SimDisk({ bootstrap: configuration, image });
-    this.disk.onAppend = onAppend;
-    this.copy = null;
-  }
-
-  #putDamagedDisk(): void {
-    const image = this.damagedImage;
-    if (image === null) return;
-    this.damagedImage = null;
-    const { durable: held, onAppend } = this.disk;
-    const { configuration } = this.disk.configuration;
-    this.disk = new SimDisk({ bootstrap: configuration, image, held });
-    this.disk.onAppend = onAppend;
-  }
-
-  #listenToDisk(): void {
-    this.disk.onCommit = (phase) => {
-      const death = this.commitsUntilCrash;
-      if (death !== null && death.phase === phase && --death.count < 0) {
-        throw new Crashed(`${phase} a commit`);
-      }
-      if (phase === "before" && this.commitMsMax > 0) {
-        this.turnMs += this.#random.below(this.commitMsMax + 1);
-      }
-    };
-  }
-
-  #makeGroup(): Group {
-    const generation = this.generation;
-    const random = this.#random;
-    const { isReachable } = this.#host;
-    return new Group({
-      id: "default",
-      member: this.member,
-      disk: this.disk,
-      settings: this.#host.settings,
-      seed: random.next(),
-      origin: random.next() * 2 ** 16 + random.below(2 ** 16),
-      clusterId: random.next().toString(16),
-      tokenSecret: "",
-      outputs: {
-        send: (message) => this.#host.send(this, message, this.turnMs),
-        wake: () => this.#wake(generation),
-        sinceTickMs: () =>
-          Math.min(
-            this.#localMs() - this.#lastTickMs,
-            CATCH_UP_TICKS_MAX * this.#host.settings.tickMs,
-          ),
-        ...isReachable !== null && {
-          isReachable: (member: MemberId) => isReachable(this, member),
-        },
-        announceCommitAfter: (delayMs) => this.#remind(generation, delayMs),
-        sendSnapshot: (to, term) => this.#host.ship(this, to, term),
-        installSnapshot: (_disk, meta) => {
-          this.#install(meta);
-          return new KeyLoader();
-        },
-        refused: (message, reason) => {
-          throw new Error(`${reason}: ${JSON.stringify(message)}`);
-        },
-        writeRefusal: () => this.writeRefusal,
-        diskExhausted: () => this.diskExhausted,
-        log: (level, text, fields) => {
-          if (level === "debug") return;
-          this.#note(level, `${text} ${fields ? JSON.stringify(fields) : ""}`);
-        },
+    this.#bootstrap = new Bootstrap({
+      config: cluster.config,
+      identity: () => directory.identity,
+      absent: [],
+      known: this.#known,
+      version: "",
+      member: () => this.host,
+      clock: this,
+      ask: ({ nodeId }, question) => this.#ask(nodeId, question),
+      onData: () => {
+        directory.identity = { ...directory.identity, hasSeenData: true };
       },
+      onWaiting: () => {},
+      log: (reason) => cluster.note(name, "waits", reason),
     });
   }
 
-  #install(meta: SnapshotMeta): void {
-    const image = this.#arrived.get(nameOf(meta));
-    assert(
-      image !== undefined,
-      `No snapshot was received for index ${meta.index}`,
+  // ---------------------------------------------------------------- event loop
+
+  nowMs(): number {
+    return Math.floor(this.#cluster.clock.nowMs * this.#rate) + this.jumpedMs;
+  }
+
+  after(delayMs: number, callback: () => void): Cancel {
+    const trueMs = Math.ceil(delayMs / this.#rate);
+    this.#cluster.clock.after(trueMs, () => this.run(() => callback()));
+    return () => callback = () => {};
+  }
+
+  nextIteration(callback: () => void): Cancel {
+    // Sometimes other events come first.
+    return this.after(this.machine.random.chance(100) ? 1 : 0, callback);
+  }
+
+  afterPoll(callback: () => void): Cancel {
+    return this.after(1, callback);
+  }
+
+  afterMicrotasks(callback: () => void): void {
+    callback();
+  }
+
+  get isAlive(): boolean {
+    return this.machine.process === this;
+  }
+
+  /** Runs a function in the process as soon as it is neither paused nor busy, unless it dies before. */
+  run(callback: () => void): void {
+    if (this.#callbacks.push(callback) === 1) this.#runCallbacks();
+  }
+
+  #runCallbacks(): void {
+    const { clock } = this.#cluster;
+    while (this.isAlive && this.#callbacks.length > 0) {
+      const waitMs = Math.max(this.pausedUntilMs, this.#busyUntilMs) -
+        clock.nowMs;
+      if (waitMs > 0) return clock.after(waitMs, () => this.#runCallbacks());
+      try {
+        this.#callbacks[0]!();
+      } catch (error) {
+        this.#failure ??= error;
+      }
+      this.#callbacks.shift();
+      this.#busyUntilMs = clock.nowMs + this.spentMs;
+      this.spentMs = 0;
+      if (this.host !== null) {
+        this.#cluster.follow(this.host.group.store.catalogue);
+      }
+      if (this.#failure !== null) this.#end(this.#failure as Error);
+    }
+  }
+
+  /** Called before and after each write to the disk. Throws if the machine loses power. */
+  onWrite(phase: Phase): void {
+    const death = this.writesUntilCrash;
+    if (death?.phase === phase && --death.count < 0) {
+      throw new Crashed(`${phase} a write`);
+    }
+    if (phase === "after") return;
+    const ms = this.machine.random.between(0, this.machine.writeMsMax);
+    this.spentMs += ms;
+    this.#metrics.diskTimes.sync.observe(ms / 1000);
+  }
+
+  /** Rethrows the error, unless a fault explains it. */
+  #end(error: Error): void {
+    const { machine } = this;
+    const { isDamaged, isOutdated } = machine.directory;
+    const isUnusable = hasCode(error, "MEMBERSHIP_REFUSED") ||
+      hasCode(error, "DATA_CORRUPT") && (isDamaged || isOutdated);
+    if (isUnusable) return machine.replaceDirectory(error.message);
+    if (!(error instanceof Crashed)) throw error;
+    machine.crash(error.message);
+  }
+
+  // ---------------------------------------------------------------- start, in the order of `node.ts`
+
+  start(): void {
+    this.run(() => {
+      if (this.machine.member !== null) this.#open();
+      this.#bootstrap.decide({
+        resolve: (decision) => this.#enter(decision!),
+        reject: (error) => this.#failure ??= error,
+      });
+    });
+  }
+
+  #enter(decision: FinalDecision): void {
+    const { directory, name } = this.machine;
+    this.#cluster.note(name, "decides", decision.type);
+    if (this.host === null) {
+      const isInitialMember = decision.type === "bootstrap";
+      if (isInitialMember) {
+        this.#cluster.bootstrapped(decision.founders);
+        this.#known.bootstrap(decision.founders);
+      }
+      directory.identity = asMember(directory.identity, { isInitialMember });
+      this.#bootstrap.announce();
+      this.#open();
+    }
+    must(
+      this.#reportedPosition <= this.host!.position,
+      "an older copy is refused",
+      () => `${name} starts before position ${this.#reportedPosition}`,
     );
-    this.disk.installCopy(image, meta);
-    this.#arrived.delete(nameOf(meta));
-  }
-
-  #localMs(): number {
-    const { nowMs } = this.#host.clock;
-    return Math.floor(nowMs * this.ratePerMille / 1000) + this.#jumpedMs;
-  }
-
-  #onTimer(generation: number): void {
-    if (generation !== this.generation) return;
-    const { clock, settings: { tickMs } } = this.#host;
-    const waitMs = this.availableMs - clock.nowMs;
-    if (waitMs > 0) {
-      clock.after(waitMs, () => this.#onTimer(generation));
-      return;
-    }
-    const ticks = Math.floor((this.#localMs() - this.#lastTickMs) / tickMs);
-    this.#lastTickMs += ticks * tickMs;
-    for (let i = 0; i < Math.min(ticks, CATCH_UP_TICKS_MAX); i++) {
-      this.group?.tick();
-    }
-    if (this.group?.core.role === "leader") {
-      for (const request of this.#host.joiners(this)) this.group.join(request);
-    }
-    const nextMs = Math.ceil(tickMs * 1000 / this.ratePerMille);
-    clock.after(nextMs, () => this.#onTimer(generation));
-  }
-
-  #remind(generation: number, delayMs: number): void {
-    this.#host.clock.after(delayMs, () => {
-      if (generation === this.generation) this.group?.announceCommit();
+    // dkv promises nothing if no running node can tell, so the operator steps in.
+    if (directory.isOutdated) throw new DkvError("DATA_CORRUPT", "old copy");
+    this.host!.start();
+    this.isServing = true;
+    const replicaOf = (id: string) =>
+      this.#cluster.groups.get(id)!.on(this.machine);
+    this.host!.replicas.observe({
+      opened: (hosted) => replicaOf(hosted.group.id).open(hosted),
+      closed: ({ id }) => replicaOf(id).end(),
+      readsOf: () => 0,
     });
   }
 
-  #wake(generation: number): void {
-    if (generation !== this.generation || this.#isTurnScheduled) return;
-    this.#isTurnScheduled = true;
-    const { clock } = this.#host;
-    clock.after(Math.max(0, this.availableMs - clock.nowMs), () => {
-      if (generation !== this.generation) return;
-      this.#isTurnScheduled = false;
-      if (this.availableMs > clock.nowMs) this.#wake(generation);
-      else this.#turn();
+  #open(): void {
+    const { cluster, directory, member, name, random } = this.machine;
+    const sink = (line: string, level: string) =>
+      cluster.note(
+        name,
+        level,
+        line.slice(line.indexOf(name) + name.length + 1),
+      );
+    this.files = new SimFiles(this);
+    let peers: SimPeers;
+    this.host = new NodeHost({
+      config: cluster.config,
+      directory: name,
+      identity: { ...directory.identity, memberId: member! },
+      known: this.#known,
+      logger: new Logger({ node: name, sink }),
+      metrics: this.#metrics,
+      version: "",
+      balancer: cluster.plan.balancer,
+      problem: () => this.#bootstrap.problem(),
+      onReady: () => {},
+      onFailure: (error) => this.#failure ??= error,
+    }, {
+      clock: this,
+      scheduler: new Scheduler(this),
+      files: this.files,
+      randomHex: (bytes) => random.hex(bytes),
+      mayReach: () => true,
+      connect: (options) => peers = new SimPeers(this, options),
+      snapshotsOf: (replica) => SimPeers.snapshotsOf(replica, () => peers),
     });
   }
 
-  #turn(): void {
-    const { group } = this;
-    assert(group !== null, `${this.name} has no group to run`);
-    this.turnMs = 0;
-    this.#host.beforeTurn(this);
-    try {
-      group.turn();
-      // Commit at random times when idle, so that crashes meet different states.
-      if (this.#random.chance(300)) this.disk.maintain();
-    } catch (error) {
-      this.#host.failed(this, error);
-      return;
-    }
-    this.busyUntilMs = this.#host.clock.nowMs + this.turnMs;
-    this.#host.afterTurn(this);
-    this.turnMs = 0;
-  }
-
-  #note(what: string, detail: string): void {
-    this.#host.trace.add(this.#host.clock.nowMs, {
-      who: this.name,
-      what,
-      detail,
+  #ask(nodeId: string, question: Question): void {
+    const { cluster: { network }, name } = this.machine;
+    let isOpen = true;
+    const finish = (response: Report | DkvError) => {
+      if (!isOpen) return;
+      isOpen = false;
+      if ("position" in response) {
+        this.#reportedPosition = Math.max(
+          this.#reportedPosition,
+          response.position,
+        );
+      }
+      question.respond(response);
+    };
+    const respond = (response: Report | DkvError) =>
+      network.send([nodeId, name], () => this.run(() => finish(response)));
+    const silence = new DkvError("UNREACHABLE", "no response");
+    this.after(question.timeoutMs, () => finish(silence));
+    network.send([name, nodeId], () => {
+      const other = this.#cluster.machine(nodeId)?.process;
+      if (!other) return respond(silence);
+      other.run(() => other.#bootstrap.answer({ ...question, respond }));
     });
   }
-}
-
-/** True if a disk reported damaged data. */
-export function isCorruption(error: unknown): boolean {
-  return error instanceof DkvError && error.code === "DATA_CORRUPT";
-}
-
-/** The bootstrap configuration of a member that rejoins: all founders except its former self. */
-export function bootstrapFor(
-  founders: readonly string[],
-  name: string,
-): Configuration {
-  return {
-    voters: founders.filter((founder) => founder !== name).sort(),
-    votersOutgoing: [],
-    learners: [],
-    learnersNext: [],
-  };
-}
-
-function nameOf({ index, term }: SnapshotMeta): string {
-  return `${term}/${index}`;
 }

@@ -13,6 +13,8 @@ export interface Mutant {
   /** Must occur exactly once in the file. */
   readonly find: string;
   readonly replace: string;
+  /** Options of `deno task sim` with which fewer or shorter runs detect it. Default: `--groups 1`. */
+  readonly options?: string;
 }
 
 export const MUTANTS: readonly Mutant[] = [
@@ -33,6 +35,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "commit-old-term",
+    options: "--groups 1 --only partition,crash,transfer",
     what: "an entry of an earlier term is committed by counting copies",
     file: "replicate/leader.ts",
     find: "if (index < this.#termStartIndex) return;",
@@ -40,6 +43,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "entries-before-term",
+    options: "--groups 1 --only partition,crash,transfer",
     what: "entries become durable before their term",
     file: "group/group.ts",
     find: "this.#disk.appendEntries(effect.entries, effect.truncateFrom);",
@@ -48,6 +52,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "read-round-reused",
+    options: "--groups 1 --only suspend,partition",
     what: "all read rounds have the same number",
     file: "replicate/read_index.ts",
     find: "this.#round += 1;",
@@ -62,6 +67,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "read-without-majority",
+    options: "--groups 1 --only suspend,partition",
     what: "reads need no confirmation by a majority",
     file: "replicate/read_index.ts",
     find: "if (this.#waiting.length === 0) return [];",
@@ -70,6 +76,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "two-changes",
+    options: "--groups 1 --only membership,partition",
     what: "a membership change can start during another one",
     file: "replicate/leader.ts",
     find: "if (latest.index > log.commit || isJoint(latest.configuration)) {",
@@ -91,6 +98,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "failed-write-ignored",
+    options: "--groups 1 --only crashInWrite",
     what: "a failed sync is ignored",
     file: "group/group.ts",
     find: "this.#mustSync = false;\n        this.#disk.sync();",
@@ -99,6 +107,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "applied-index-apart",
+    options: "--groups 1 --only crashInWrite",
     what: "the state and its applied index are committed separately",
     file: "group/group.ts",
     find:
@@ -116,6 +125,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "vote-for-shorter-log",
+    options: "--groups 1 --only partition,crash,transfer",
     what: "a vote is granted to a candidate with a shorter log",
     file: "replicate.ts",
     find:
@@ -131,6 +141,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "heartbeat-commits-unverified",
+    options: "--groups 1 --only partition,crash,transfer",
     what: "a heartbeat commits everything on disk",
     file: "replicate.ts",
     find: "if (this.#installing === null) this.#commitTo(message.commit);",
@@ -139,6 +150,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "snapshot-brings-vote",
+    options: "--groups 1 --only crash,transfer",
     what: "a snapshot replaces the term and vote by the leader's",
     file: "disk/replica_storage.ts",
     find: '"hard", { ...own.#hardState, commit: index }',
@@ -153,6 +165,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "requeue-too-early",
+    options: "--groups 1 --only partition,crash,transfer",
     what:
       "a proposal is submitted again while the first copy can still be committed",
     file: "group/proposals.ts",
@@ -183,6 +196,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "watch-skips-snapshot",
+    options: "--groups 1 --only crash,transfer",
     what: "a watch misses the events covered by a snapshot",
     file: "store/watch.ts",
     find: "          this.#published + 1,\n        );",
@@ -190,6 +204,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "log-time-ignored",
+    options: "--groups 1 --only partition,crash,transfer",
     what: "a follower ignores the log time in the entries",
     file: "group/log_clock.ts",
     find: 'if (newest?.type === "batch") this.set(batchTimeMs(newest.data));',
@@ -204,6 +219,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "unchecked-frames",
+    options: "--groups 1 --only damage",
     what: "checksums of the journal are not verified",
     file: "disk/journal_frame.ts",
     find: "if (crc !== buffer.readUInt32LE(at)) return null;",
@@ -211,6 +227,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "damage-treated-as-crash",
+    options: "--groups 1 --only damage",
     what: "a damaged journal is cut off before the damage",
     file: "disk/journal.ts",
     find: "if (!hasLaterFrame(bytes, { from, number })) return;",
@@ -219,6 +236,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "vote-left-in-old-frames",
+    options: "--groups 1 --only crashInWrite",
     what: "a commit omits the term and vote of the frames it covers",
     file: "disk/replica_storage.ts",
     find: 'this.rows.save("hard", this.#hardState);',
@@ -226,6 +244,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "old-log-after-snapshot",
+    options: "--groups 1 --only crash,transfer",
     what: "entries replaced by a snapshot reappear after a restart",
     file: "disk/replica_storage.ts",
     find: "voidFrame: frame });",
@@ -240,6 +259,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "snapshot-in-later-term",
+    options: "--groups 1 --only crash,transfer",
     what:
       "a leader sends a snapshot in a later term than the one that requested it",
     file: "group/group.ts",
@@ -249,13 +269,15 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "sleep-through-requests",
+    options: "--groups 3 --only drain",
     what: "a request doesn't wake a sleeping replica",
     file: "group/group.ts",
-    find: "this.quiescence.disturb();\n    if (!this.isClosed) return;",
-    replace: "if (!this.isClosed) return;",
+    find: "#admit(): void {\n    this.quiescence.disturb();",
+    replace: "#admit(): void {",
   },
   {
     name: "second-cluster",
+    options: "--groups 1 --only disaster",
     what: "a majority of empty nodes founds a cluster",
     file: "node/start_decision.ts",
     find: "if (silent.length > 0) {",
@@ -263,6 +285,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "old-copy",
+    options: "--groups 1 --only restore",
     what: "a node starts with an older copy of its data",
     file: "node/start_decision.ts",
     find: "if (position > (self.member?.position ?? 0)) {",
@@ -274,5 +297,127 @@ export const MUTANTS: readonly Mutant[] = [
     file: "store.ts",
     find: "const refusal = this.refusalOf(request, caller);",
     replace: "const refusal = null as ErrorResult | null; void caller;",
+  },
+  {
+    name: "replica-returns",
+    options: "--groups 4 --only move,crashInWrite",
+    what: "a node deletes a replica before it has stored the newest catalogue",
+    file: "node/replicas.ts",
+    find: "const isStored = this.#storeCatalogue();",
+    replace: "const isStored = true;",
+  },
+  {
+    name: "deleted-before-moved",
+    options: "--groups 4 --only move,crashInWrite",
+    what: "a node deletes a replica that is still a member of its group",
+    file: "node/replicas.ts",
+    find: "return [...replicas, ...former].find(",
+    replace: "return replicas.find(",
+  },
+  {
+    name: "listed-before-created",
+    options: "--groups 4 --only move,crashInWrite",
+    what: "a node lists a replica before its file exists",
+    file: "node/replicas.ts",
+    find: "if (isNew && !this.#files.exists(id)) this.#files.remove(id);",
+    replace:
+      "if (isNew) this.#files.saveList(new Map(this.#created).set(id, member));",
+  },
+  {
+    name: "segment-of-others-released",
+    options: "--groups 4 --only move,crashInWrite",
+    what: "a segment is released although one of several groups needs it",
+    file: "disk/journal.ts",
+    find: "return [...uses].some(",
+    replace: "return [...uses].every(",
+  },
+  {
+    name: "records-of-earlier-replica",
+    options: "--groups 4 --only move,crashInWrite",
+    what: "a new replica continues with the log of a deleted one",
+    file: "disk/replica_storage.ts",
+    find: "this.#start = { ...EMPTY_START, frame, voidFrame: frame };",
+    replace: "this.#start = { ...EMPTY_START, frame };",
+  },
+  {
+    name: "move-to-dead-node",
+    options: "--groups 4 --only move",
+    what: "the balancer waits forever for a new replica on a dead node",
+    file: "node/balancing.ts",
+    find: "report === undefined || report.voters.includes(id)",
+    replace: 'id !== ""',
+  },
+  {
+    name: "ready-before-replicas",
+    options: "--groups 3 --only rollout",
+    what: "a replacement is ready before its replicas of databases vote",
+    file: "node/health.ts",
+    find: "...redundancy.awaitedGroups()",
+    replace: "",
+  },
+  {
+    name: "ready-before-vote",
+    options: "--groups 1 --only rollout",
+    what: "a replacement is ready before it votes in default",
+    file: "node/health.ts",
+    find: "if (isVoting) return false;",
+    replace: "return false;",
+  },
+  {
+    name: "any-replacement-accepted",
+    options: "--groups 3 --only wrongDirectory",
+    what: "the cluster accepts a replacement that costs a group its majority",
+    file: "placement/redundancy.ts",
+    find: "if (first === undefined) return null;",
+    replace: "return null;",
+  },
+  {
+    name: "divergence-unreported",
+    options: "--groups 3 --only diverge",
+    what: "a node reports different data only for default",
+    file: "node/health.ts",
+    find: "this.#warning = this.#findWarning();",
+    replace: "",
+  },
+  {
+    name: "diverged-replica-serves",
+    options: "--groups 3 --only diverge",
+    what: "a replica that is known to differ serves reads",
+    file: "group/group.ts",
+    find: "if (this.stateCheck.isDiverged) throw this.divergence;",
+    replace: "",
+  },
+  {
+    name: "only-default-verified",
+    options: "--groups 4 --only damage",
+    what: "a node verifies only the file of default",
+    file: "node/replicas.ts",
+    find: "this.#files.verify(disk,",
+    replace:
+      "if (database !== DEFAULT) slot.isVerified = true; else this.#files.verify(disk,",
+  },
+  {
+    name: "damage-stops-node",
+    options: "--groups 4 --only damage",
+    what: "one damaged replica stops the whole node",
+    file: "node/replicas.ts",
+    find: "if (!isLocal)",
+    replace: "if (true)",
+  },
+  {
+    name: "damaged-replica-stays",
+    options: "--groups 4 --only damage",
+    what: "a damaged replica is never copied again",
+    file: "node/replicas.ts",
+    find: "this.#leave(spec.id);",
+    replace: "",
+  },
+  {
+    name: "lost-file-starts-empty",
+    options: "--groups 4 --only damage",
+    what: "a replica that has lost its file begins again under the same id",
+    file: "node/replicas.ts",
+    find: 'isNew ? "new" : "damaged"',
+    replace: '"new"',
   },
 ];

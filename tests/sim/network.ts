@@ -4,10 +4,11 @@
  * @module
  */
 
-import { decodeFrame, encodeFrame } from "../../peer/frame.ts";
-import type { Message } from "../../replicate/message.ts";
 import type { Clock } from "./clock.ts";
-import type { Random } from "./random.ts";
+import type { Cluster } from "./cluster.ts";
+import { Random } from "./random.ts";
+
+export type Route = readonly [from: string, to: string];
 
 /** The behavior of all links. */
 export interface NetworkPlan {
@@ -30,63 +31,38 @@ interface Link {
   lastMs: number;
 }
 
-/** Statistics of a run. */
-export interface NetworkCounts {
-  sent: number;
-  lost: number;
-  duplicated: number;
-  cut: number;
-}
-
 /** All links. */
 export class Network {
   plan: NetworkPlan;
-  readonly counts: NetworkCounts = { sent: 0, lost: 0, duplicated: 0, cut: 0 };
+  readonly #cluster: Cluster;
   readonly #clock: Clock;
   readonly #random: Random;
   readonly #links = new Map<string, Link>();
 
-  constructor(plan: NetworkPlan, options: { clock: Clock; random: Random }) {
-    this.plan = plan;
-    this.#clock = options.clock;
-    this.#random = options.random;
+  constructor(cluster: Cluster) {
+    this.plan = cluster.plan.network;
+    this.#cluster = cluster;
+    this.#clock = cluster.clock;
+    this.#random = new Random(cluster.plan.seed, "network");
   }
 
   /** Sends a message. Calls `arrive` for each copy that arrives, if any. */
-  send(
-    from: string,
-    to: string,
-    { delayMs, message, arrive }: {
-      delayMs: number;
-      message: Message;
-      arrive: (message: Message) => void;
-    },
-  ): void {
+  send([from, to]: Route, arrive: () => void, delayMs = 0): void {
     const link = this.#link(from, to);
-    this.counts.sent++;
-    if (link.cuts > 0) {
-      this.counts.cut++;
-      return;
-    }
     const random = this.#random;
+    if (link.cuts > 0) return this.#cluster.count("messages cut off");
     if (random.chance(this.plan.losses)) {
-      this.counts.lost++;
-      return;
+      return this.#cluster.count("messages lost");
     }
     const isTwice = random.chance(this.plan.duplicates);
-    if (isTwice) this.counts.duplicated++;
+    if (isTwice) this.#cluster.count("messages duplicated");
     for (let copy = 0; copy < (isTwice ? 2 : 1); copy++) {
       const { delayMsMin, delayMsMax, isReordering } = this.plan;
       const { nowMs } = this.#clock;
       let atMs = nowMs + delayMs + random.between(delayMsMin, delayMsMax);
       atMs = Math.max(atMs, link.clogUntilMs);
       if (!isReordering) atMs = link.lastMs = Math.max(atMs, link.lastMs);
-      // Encode and decode a sample of the messages, as real nodes do.
-      const copied = random.chance(100) ? throughBytes(message) : message;
-      this.#clock.after(atMs - nowMs, () => {
-        if (link.cuts > 0) this.counts.cut++;
-        else arrive(copied);
-      });
+      this.#clock.after(atMs - nowMs, () => link.cuts === 0 && arrive());
     }
   }
 
@@ -95,13 +71,13 @@ export class Network {
     return link.cuts === 0 && link.clogUntilMs <= this.#clock.nowMs;
   }
 
-  cut(from: string, to: string): void {
-    this.#link(from, to).cuts++;
-  }
-
-  mend(from: string, to: string): void {
-    const link = this.#link(from, to);
-    link.cuts = Math.max(0, link.cuts - 1);
+  /** Cuts links for a while, and describes that. */
+  cut(routes: readonly Route[], ms: number): string {
+    for (const link of routes.map((route) => this.#link(...route))) {
+      link.cuts++;
+      this.#clock.after(ms, () => link.cuts = Math.max(0, link.cuts - 1));
+    }
+    return `${routes.map((route) => route.join(">")).join(" ")} for ${ms} ms`;
   }
 
   clog(from: string, to: string, ms: number): void {
@@ -132,15 +108,4 @@ export class Network {
     }
     return link;
   }
-}
-
-function throughBytes(message: Message): Message {
-  if (message.type === "snapshot") return message;
-  const frame = encodeFrame({
-    type: "messages",
-    envelopes: [{ group: "default", message }],
-    position: 0,
-  });
-  const decoded = decodeFrame(frame);
-  return decoded.type === "messages" ? decoded.envelopes[0]!.message : message;
 }

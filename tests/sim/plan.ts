@@ -7,57 +7,64 @@
  */
 
 import type { Settings } from "../../base/config.ts";
+import type { BalancerOptions } from "../../placement/balancer.ts";
 import type { ClientPlan } from "./clients.ts";
 import type { NetworkPlan } from "./network.ts";
 import { Random } from "./random.ts";
 
-/** All faults except lost, delayed and duplicated messages. */
-export const FAULTS = [
-  "crash",
-  "crashSome",
-  "crashAll",
-  "crashInCommit",
-  "failedCommit",
-  "pause",
-  "suspend",
-  "partition",
-  "oneWay",
-  "clog",
-  "slowDisk",
-  "fullDisk",
-  "damage",
-  "wipe",
-  "clockJump",
-  "membership",
-  "transfer",
-  "unreachable",
-  "restore",
-] as const;
-
-export type Fault = typeof FAULTS[number];
-
-/** The default mean time between two faults of a kind. */
-const MEAN_MS: Record<Fault, number> = {
+/** All faults except lost, delayed and duplicated messages, with the usual time between two. */
+const MEAN_MS = {
   crash: 3000,
   crashSome: 8000,
   crashAll: 10_000,
-  crashInCommit: 3000,
-  failedCommit: 6000,
+  crashInWrite: 3000,
+  failedWrite: 6000,
+  /** A node stays down for so long that the balancer replaces it. */
+  outage: 15_000,
   pause: 3000,
+  /** A leader pauses, and its connections stay broken for a while afterwards. */
   suspend: 5000,
+  clockJump: 3000,
   partition: 4000,
   oneWay: 3000,
   clog: 2000,
+  unreachable: 1000,
   slowDisk: 5000,
   fullDisk: 6000,
-  damage: 5000,
+  damage: 3000,
+  diverge: 5000,
   wipe: 7000,
-  clockJump: 3000,
-  membership: 3000,
-  transfer: 2000,
-  unreachable: 1000,
   restore: 1000,
-};
+  membership: 2000,
+  transfer: 2000,
+  move: 1500,
+  drain: 8000,
+  deleteDatabase: 12_000,
+  /** Any number of disks is lost, except one that has data. */
+  disaster: 2000,
+  /** See `operator.ts` for these two. */
+  rollout: 100,
+  wrongDirectory: 2000,
+} as const;
+
+export type Fault = keyof typeof MEAN_MS;
+export const FAULTS = Object.keys(MEAN_MS) as readonly Fault[];
+
+/** These faults destroy data only if the simulator knows that a majority is left. */
+const CAREFUL: readonly Fault[] = [
+  "damage",
+  "diverge",
+  "wipe",
+  "restore",
+  "membership",
+];
+/**
+ * With these, only dkv protects the data. It can't know of a loss that has just happened, so a run has at
+ * most one of them, and then none of the above.
+ */
+const RECKLESS: readonly Fault[] = ["disaster", "rollout", "wrongDirectory"];
+/** Most runs are small, because they find more in the same time. */
+const GROUPS = [2, 2, 2, 3, 3, 3, 4, 4, 4, 5, 6, 8, 8, 16, 32] as const;
 
 /** The limits of `base/config.ts` that a run may change. */
 export type Limits = {
@@ -79,21 +86,23 @@ const LIMIT_NAMES = [
   "watchSliceBytes",
 ] as const;
 
-/** Periods in which all clients are idle, so that the group can sleep. */
+/** Periods in which all clients are idle, so that the groups can quiesce. */
 export interface IdlePlan {
   /** The time from the start of a busy period to the next one. */
   readonly periodMs: number;
   /** The part of it in which clients send requests. */
   readonly busyMs: number;
-  /** How long machines don't notice that another one is down or cut off. */
-  readonly noticeMs: number;
 }
 
-/** How many idle periods a run has. */
-const IDLE_PERIODS = 4;
-/** Most faults wake a group, so an idle one has fewer. */
-const IDLE_FAULTS_RARER = 8;
+export interface DatabasePlan {
+  readonly name: string;
+  /** Null for a database that isn't sharded. */
+  readonly shards: number | null;
+  readonly replicas: number;
+}
 
+/** Most faults wake a group, so a run with idle periods has fewer. */
+const IDLE_FAULTS_RARER = 3;
 const TIMEOUT_MS_MIN = 500;
 /** All copies of a write have arrived after this time if its client uses the shortest timeout. */
 const RETRIES_MS_MAX = 12_000;
@@ -101,9 +110,19 @@ const RETRIES_MS_MAX = 12_000;
 /** The parameters of a run. */
 export interface Plan {
   readonly seed: number;
-  readonly machines: number;
-  /** The number of machines in the initial configuration. */
-  readonly founders: number;
+  readonly nodes: number;
+  /** How many of the nodes bootstrap the cluster. The others join it. */
+  readonly initialMembers: number;
+  /** Fewer than `nodes` if the balancer should assume that some share a machine. */
+  readonly hostNames: number;
+  readonly databases: readonly DatabasePlan[];
+  readonly balancer: Partial<BalancerOptions>;
+  /** The nodes first start at random times up to this. */
+  readonly startMsMax: number;
+  /** How long a node doesn't notice that another one is down or cut off. */
+  readonly noticeMs: number;
+  /** Small, so that many segments of the journal are started, filled and reused. */
+  readonly segmentBytes: number;
   readonly safetyMs: number;
   readonly settings: Partial<Settings>;
   /** Smaller limits than the product's, so that the run reaches them. */
@@ -111,6 +130,7 @@ export interface Plan {
   /** The speed of each machine's clock; 1000 is exact. */
   readonly clockRates: readonly number[];
   readonly network: NetworkPlan;
+  /** Like the next two, for each group. */
   readonly clients: number;
   /** The number of additional clients that use Deno KV. */
   readonly denoKvClients: number;
@@ -118,104 +138,153 @@ export interface Plan {
   /** True if the permissions of some clients keep changing. */
   readonly hasAdministrator: boolean;
   readonly client: ClientPlan;
-  /** Null if the group never sleeps. */
   readonly idle: IdlePlan | null;
   /** The mean time between two faults of a kind. Absent kinds don't occur. */
   readonly faults: ReadonlyMap<Fault, number>;
 }
 
-/** Parts of a plan to leave out, to make a run shorter. */
-export interface PlanReduction {
-  readonly faults?: readonly Fault[];
-  readonly clients?: number;
-  readonly watches?: number;
-  readonly safetyMs?: number;
+/** Changes of a plan, to make a run shorter, or to aim it at one part of dkv. */
+export interface PlanChanges {
+  /** In place of the faults that the seed would choose. */
+  readonly only?: readonly Fault[] | undefined;
+  readonly without?: readonly Fault[] | undefined;
+  readonly groups?: number | undefined;
+  readonly clients?: number | undefined;
+  readonly watches?: number | undefined;
+  readonly safetyMs?: number | undefined;
   /** No lost, duplicated or reordered messages. */
-  readonly noise?: boolean;
+  readonly isQuiet?: boolean;
 }
 
-/** Draws the plan of a seed. A reduction doesn't change the other parts. */
-export function planOf(seed: number, reduction: PlanReduction = {}): Plan {
+/** Draws the plan of a seed. Changes other than `only` and `groups` don't affect the other parts. */
+export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const random = new Random(seed, "plan");
-  const founders = random.pick([1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7]);
-  const machines = Math.min(7, founders + random.pick([0, 0, 0, 1, 2]));
-  const safetyMs = random.pick([4000, 8000, 8000, 15_000, 30_000]);
-  const isSkewed = random.chance(300);
-  const clockRates = Array.from(
-    { length: machines },
-    () => isSkewed ? random.between(950, 1050) : 1000,
+  const kinds = changes.only ?? drawFaults(random);
+  const isPlaced = kinds.includes("rollout") ||
+    kinds.includes("wrongDirectory");
+  const groups = kinds.includes("disaster") ? 1 : changes.groups ??
+    (random.chance(isPlaced ? 900 : 350) ? random.pick(GROUPS) : 1);
+  const initialMembers = random.pick(
+    groups > 1 || isPlaced
+      ? [3, 3, 3, 5]
+      : [1, 2, 3, 3, 3, 3, 3, 4, 5, 5, 5, 7],
   );
-  const network = drawNetwork(random);
-  const calls = {
-    thinkMsMax: random.pick([10, 50, 50, 200]),
-    keys: random.between(1, 6),
-    lostResponses: random.pick([0, 0, 20, 100]),
-    doubledWrites: random.pick([0, 0, 50, 300]),
-    timeoutMs: random.pick([TIMEOUT_MS_MIN, 2000, 5000]),
-    moves: random.pick([0, 20, 300]),
-  };
-  const settings = {
-    catchUpEntries: random.pick([10, 20, 50, 500]),
-    historyRevisionsMax: random.pick([100, 500, 1_000_000]),
-    historyMs: random.pick([2000, 3_600_000]),
-  };
-  const drawn = random.chance(500) ? {} : drawLimits(random);
-  const clients = random.between(2, 6);
-  const watches = random.between(0, 4);
-  // A separate stream, so that these draws don't change the others.
-  const kv = new Random(seed, "atomic writes");
-  const denoKvClients = kv.pick([0, 0, 1, 3]);
-  const faults = drawFaults(random, { machines, founders });
-  const copies = new Random(seed, "copies of disks");
-  if (copies.chance(300)) faults.set("restore", copies.pick([100, 300, 1000]));
-  const more = new Random(seed, "sessions");
-  const client = { ...calls, renewals: more.pick([0, 10, 100]) };
-  // A paused machine could get a copy of a write after its session was replaced.
-  const isBrief = calls.timeoutMs === TIMEOUT_MS_MIN && !faults.has("pause") &&
-    !faults.has("suspend");
-  const sessions = isBrief && client.renewals > 0
+  const nodes = initialMembers +
+    random.pick(groups > 1 ? [0, 0, 1, 1, 2, 4] : [0, 0, 0, 1, 2]);
+  const idle = groups > 1 && random.chance(400)
     ? {
-      sessionsMax: clients + more.pick([0, 2, 5]),
-      sessionIdleMsMin: RETRIES_MS_MAX,
+      periodMs: random.between(8000, 15_000),
+      busyMs: random.between(100, 2000),
     }
-    : {};
-  const limits = { ...drawn, ...sessions };
-  const idle = drawIdle(new Random(seed, "idle periods"));
-  if (idle !== null) makeRarer(faults, IDLE_FAULTS_RARER);
-  for (const fault of reduction.faults ?? []) faults.delete(fault);
+    : null;
+  const safetyMs = random.pick([
+    groups > 1 ? 15_000 : 4000,
+    8000,
+    8000,
+    15_000,
+    30_000,
+  ]);
+  const rarity = random.pick([3, 10, 10, 20]) * (idle ? IDLE_FAULTS_RARER : 1);
+  const faults = new Map(
+    kinds.map((
+      fault,
+    ) => [
+      fault,
+      Math.floor(MEAN_MS[fault] * rarity * random.pick([3, 10, 30]) / 100),
+    ]),
+  );
+  for (const fault of changes.without ?? []) faults.delete(fault);
+  const skew = random.pick([0, 0, 50]);
+  const quiet = { losses: 0, duplicates: 0, isReordering: false };
+  const load = drawLoad(random, { groups, kinds });
   return {
+    ...load,
     seed,
-    machines,
-    founders,
-    safetyMs: reduction.safetyMs ??
-      (idle === null ? safetyMs : IDLE_PERIODS * idle.periodMs),
-    settings,
-    limits,
-    clockRates,
-    network: reduction.noise
-      ? { ...network, losses: 0, duplicates: 0, isReordering: false }
-      : network,
-    clients: reduction.clients ?? clients,
-    denoKvClients,
-    watches: reduction.watches ?? watches,
-    hasAdministrator: new Random(seed, "administrator").chance(300),
-    client,
+    nodes,
+    initialMembers,
+    hostNames: random.chance(300)
+      ? random.between(Math.ceil(nodes / 2), nodes)
+      : nodes,
+    databases: drawDatabases(random, { groups, kinds }),
+    balancer: {
+      replaceAfterMs: random.between(3000, 8000),
+      unevenMs: random.pick([0, 2000]),
+      restMs: random.pick([1000, 5000]),
+    },
+    startMsMax: random.pick([50, 50, 50, 3000]),
+    noticeMs: random.pick([0, 100, 1000, 5000, 5000]),
+    segmentBytes: random.pick([2048, 16_384]),
+    safetyMs: changes.safetyMs ?? (idle ? 3 * idle.periodMs : safetyMs),
+    settings: {
+      catchUpEntries: random.pick([10, 20, 50, 500]),
+      historyRevisionsMax: random.pick([100, 500, 1_000_000]),
+      historyMs: random.pick([2000, 3_600_000]),
+    },
+    clockRates: Array.from(
+      { length: nodes },
+      () => 1000 + random.between(-skew, skew),
+    ),
+    network: { ...drawNetwork(random), ...changes.isQuiet && quiet },
+    clients: changes.clients ?? load.clients,
+    watches: changes.watches ?? load.watches,
     idle,
     faults,
   };
 }
 
-function makeRarer(faults: Map<Fault, number>, factor: number): void {
-  for (const [fault, meanMs] of faults) faults.set(fault, meanMs * factor);
+interface Outline {
+  readonly groups: number;
+  readonly kinds: readonly Fault[];
 }
 
-function drawIdle(random: Random): IdlePlan | null {
-  if (random.chance(700)) return null;
-  return {
-    periodMs: random.between(8000, 15_000),
-    busyMs: random.between(100, 2000),
-    noticeMs: random.pick([0, 100, 1000, 5000]),
+/** With many groups, each has less to do. */
+function drawLoad(random: Random, { groups, kinds }: Outline) {
+  const isLight = groups > 2;
+  const clients = isLight ? random.between(1, 2) : random.between(2, 6);
+  const client = {
+    thinkMsMax: random.pick(isLight ? [100, 500, 1000] : [10, 50, 50, 200]),
+    keys: random.between(1, 6),
+    lostResponses: random.pick([0, 0, 20, 100]),
+    doubledWrites: random.pick([0, 0, 50, 300]),
+    timeoutMs: random.pick([TIMEOUT_MS_MIN, 2000, 5000]),
+    moves: random.pick([0, 20, 300]),
+    renewals: isLight ? 0 : random.pick([0, 10, 100]),
   };
+  // A paused machine could get a copy of a write after its session was replaced.
+  const isBrief = client.timeoutMs === TIMEOUT_MS_MIN &&
+    !kinds.includes("pause") && !kinds.includes("suspend");
+  const limits = {
+    ...random.chance(500) && drawLimits(random),
+    ...isBrief && client.renewals > 0 && {
+      sessionsMax: clients + random.pick([0, 2, 5]),
+      sessionIdleMsMin: RETRIES_MS_MAX,
+    },
+  };
+  return {
+    client,
+    clients,
+    limits,
+    denoKvClients: random.pick([0, 0, 1, isLight ? 0 : 3]),
+    watches: isLight ? 1 : random.between(0, 4),
+    hasAdministrator: random.chance(300),
+  };
+}
+
+function drawDatabases(random: Random, { groups, kinds }: Outline) {
+  const databases: DatabasePlan[] = [];
+  for (let left = groups - 1; left > 0;) {
+    const shards = random.chance(500) ? random.between(1, left) : null;
+    const replicas = random.pick([
+      3,
+      3,
+      3,
+      5,
+      kinds.includes("rollout") ? 3 : 1,
+    ]);
+    databases.push({ name: `d${databases.length + 1}`, shards, replicas });
+    left -= shards ?? 1;
+  }
+  return databases;
 }
 
 function drawLimits(random: Random): Limits {
@@ -240,24 +309,14 @@ function drawNetwork(random: Random): NetworkPlan {
   };
 }
 
-function drawFaults(
-  random: Random,
-  { machines, founders }: { machines: number; founders: number },
-): Map<Fault, number> {
-  const share = random.pick([100, 250, 400, 600]);
-  const haste = random.pick([3, 10, 10, 20]);
-  const faults = new Map<Fault, number>();
-  for (const fault of FAULTS) {
-    if (fault === "restore") continue;
-    const isOn = random.chance(share);
-    const meanMs = Math.floor(
-      MEAN_MS[fault] * haste * random.pick([3, 10, 30]) / 100,
-    );
-    if (!isOn) continue;
-    // With one or two founders, no majority of intact disks would be left.
-    if ((fault === "damage" || fault === "wipe") && founders < 3) continue;
-    if (fault === "membership" && machines < 2) continue;
-    faults.set(fault, meanMs);
-  }
-  return faults;
+function drawFaults(random: Random): Fault[] {
+  const share = random.pick([100, 200, 300, 500]);
+  const faults = FAULTS.filter((fault) =>
+    !RECKLESS.includes(fault) && random.chance(fault === "move" ? 500 : share)
+  );
+  if (random.chance(750)) return faults;
+  return [
+    ...faults.filter((one) => !CAREFUL.includes(one)),
+    random.pick(RECKLESS),
+  ];
 }

@@ -42,6 +42,11 @@ export class Random {
     return this.below(of) < count;
   }
 
+  /** Twice as many hexadecimal digits as `bytes`. */
+  hex(bytes: number): string {
+    return Uint8Array.from({ length: bytes }, () => this.next()).toHex();
+  }
+
   pick<T>(list: readonly T[]): T {
     return list[this.below(list.length)]!;
   }

@@ -1,31 +1,62 @@
 /**
- * A replica on a simulated machine, as clients and checkers see it.
+ * The replica of one group on one machine, as clients and checkers see it. It outlives restarts, and
+ * continues with another id if the group returns to the machine later.
  *
  * @module
  */
 
 import type { Group } from "../../group/group.ts";
-import type { MemberId } from "../../replicate/message.ts";
+import type { HostedReplica } from "../../node/hosted_replica.ts";
 import type { SimDisk } from "./disk.ts";
+import type { SimGroup } from "./group.ts";
+import type { Machine } from "./machine.ts";
 
-export interface SimReplica {
-  /** The name of the machine. */
-  readonly name: string;
-  readonly member: MemberId;
-  readonly disk: SimDisk;
-  /** Null while the machine is down. */
-  readonly group: Group | null;
-  /** The number of starts. */
-  readonly generation: number;
-  readonly isUp: boolean;
-  readonly pausedUntilMs: number;
-  /** How long the commits of the current turn took. */
-  readonly turnMs: number;
-  readonly diskExhausted: boolean;
-  /** Callbacks of pending client calls, which fail when the machine dies. */
-  readonly calls: Set<() => void>;
-  /** Runs a function in the process as soon as it can run, unless it dies before. */
-  whenAvailable(run: (group: Group) => void): void;
-  /** Runs a function outside of turns that may find the disk damaged. */
-  guard(run: () => void): void;
+export class SimReplica {
+  readonly machine: Machine;
+  /** Empty until the first start. */
+  member = "";
+  disk!: SimDisk;
+  /** Null while the replica doesn't run. */
+  group: Group | null = null;
+  /** Increases with each start and end. */
+  generation = 0;
+  /** Callbacks of pending client calls, which fail when the replica ends. */
+  readonly calls = new Set<() => void>();
+  readonly #checks: SimGroup;
+
+  constructor(machine: Machine, checks: SimGroup) {
+    this.machine = machine;
+    this.#checks = checks;
+  }
+
+  get isUp(): boolean {
+    return this.group !== null;
+  }
+
+  /** Puts the checks around each part of the replica's Ready cycles. */
+  open({ group, disk }: HostedReplica): void {
+    this.generation++;
+    this.group = group;
+    this.member = group.member;
+    this.disk = disk as SimDisk;
+    for (const name of ["beginCycle", "continueCycle"] as const) {
+      const part = group[name].bind(group);
+      group[name] = () => this.#checks.cycle(this, part);
+    }
+    this.#checks.opened(this);
+  }
+
+  end(): void {
+    this.group = null;
+    this.generation++;
+    for (const lost of this.calls) lost();
+    this.calls.clear();
+  }
+
+  /** Runs a function in the process as soon as it can run, unless the replica ends before. */
+  whenAvailable(run: (group: Group) => void): void {
+    const { group } = this;
+    if (group === null) return;
+    this.machine.process!.run(() => group === this.group && run(group));
+  }
 }

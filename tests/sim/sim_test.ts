@@ -1,96 +1,71 @@
-import { assert, assertEquals, assertMatch, assertThrows } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertNotEquals,
+  assertThrows,
+} from "@std/assert";
 import type { Result } from "../../store/result.ts";
 import { needs } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 import { Clock } from "./clock.ts";
 import { COUNTER, History, type Operation } from "./history.ts";
 import { checkCounts, countUp } from "./denokv_writes.ts";
-import { GROUP_MUTANTS } from "./groups/mutants.ts";
+import { CORE_MUTANTS } from "../explore/mutants.ts";
 import { MUTANTS } from "./mutants.ts";
 import { Oracle } from "./oracle.ts";
-import { FAULTS, planOf } from "./plan.ts";
+import { type Fault, FAULTS, type PlanChanges, planOf } from "./plan.ts";
 import { Random } from "./random.ts";
-import { commandFor, runGroupsSeed, runSeed } from "./run.ts";
+import { commandFor, runSeed } from "./run.ts";
 import { Violation } from "./violation.ts";
 
 /** The time for exploring new seeds. `deno task sim` explores for longer. */
 const EXPLORE_MS = 8000;
 const DAY_MS = 24 * 60 * 60 * 1000;
 
-/** Seeds that once found a bug, or that detect a mutant of `tests/sim/mutants.ts`. */
-const REGRESSION_SEEDS: readonly [seed: number, what: string][] = [
-  [10, "entries of earlier terms"],
-  [37, "entries durable before their term"],
-  [156, "log time that gained with each change of leaders"],
-  [3_000_242, "a new leader with the log time of a vanished one"],
-];
-
-function mustPass(seed: number): number {
-  const { error, simulatedMs } = runSeed(seed);
+function mustPass(seed: number, changes: PlanChanges = {}) {
+  const { error, counts } = runSeed(seed, changes);
   assert(
     error === null,
-    `${error?.message}\n${error?.stack}\nagain: ${commandFor(seed)}`,
+    `${error?.stack}\nagain: ${commandFor(seed, changes)}`,
   );
-  return simulatedMs;
+  return counts;
 }
 
-for (const [seed, what] of REGRESSION_SEEDS) {
-  Deno.test(`sim: seed ${seed}: ${what}`, () => {
-    mustPass(seed);
+const MIXES: readonly [groups: number, only: Fault[]][] = [
+  [1, ["crash", "partition", "transfer"]],
+  [1, ["membership", "restore"]],
+  [1, ["disaster", "crash"]],
+  [3, ["move", "crashInWrite"]],
+  [3, ["damage"]],
+  [3, ["diverge"]],
+  [3, ["rollout"]],
+  [3, ["wrongDirectory"]],
+];
+
+for (const [groups, only] of MIXES) {
+  Deno.test(`sim: ${groups} groups with ${only.join(", ")}`, () => {
+    for (let seed = 1; seed <= 20; seed++) {
+      const counts = mustPass(seed, { groups, only });
+      if (only.every((fault) => counts.has(fault))) return;
+    }
+    throw new Error("No run had all of these faults");
   });
 }
 
 Deno.test("sim: seeds of the day", () => {
   // Other seeds each day, to find new bugs over time.
-  const first = Math.floor(Date.now() / DAY_MS) * 10_000;
-  const startMs = performance.now();
-  let seed = first;
-  let simulatedMs = 0;
-  while (performance.now() - startMs < EXPLORE_MS) {
-    simulatedMs += mustPass(seed++);
-  }
-  console.log(
-    `sim: seeds ${first} to ${seed - 1}, ${
-      Math.round(simulatedMs / 1000)
-    } simulated seconds`,
-  );
-});
-
-/** Seeds with many groups that once found a bug. */
-const GROUPS_SEEDS: readonly [seed: number, what: string][] = [
-  [6, "a node that deleted a replica and crashed"],
-  [56, "a node that created a replica and crashed"],
-];
-
-function mustPassGroups(seed: number): void {
-  const { error } = runGroupsSeed(seed);
-  assert(
-    error === null,
-    `${error?.message}\n${error?.stack}\nagain: deno task sim --groups --seed ${seed}`,
-  );
-}
-
-for (const [seed, what] of GROUPS_SEEDS) {
-  Deno.test(`sim: many groups, seed ${seed}: ${what}`, () => {
-    mustPassGroups(seed);
-  });
-}
-
-Deno.test("sim: many groups, seeds of the day", () => {
-  const first = Math.floor(Date.now() / DAY_MS) * 10_000;
-  const startMs = performance.now();
-  for (let seed = first; performance.now() - startMs < EXPLORE_MS; seed++) {
-    mustPassGroups(seed);
-  }
+  let seed = Math.floor(Date.now() / DAY_MS) * 10_000;
+  const endMs = performance.now() + EXPLORE_MS;
+  while (performance.now() < endMs) mustPass(seed++);
 });
 
 Deno.test("sim: a seed always gives the same run", () => {
-  const seed = 5;
-  const [a, b] = [runSeed(seed), runSeed(seed)];
-  assertEquals(a.turns, b.turns);
-  assertEquals(a.operations, b.operations);
+  const run = (seed: number) => runSeed(seed, { groups: 3, safetyMs: 5000 });
+  const [a, b] = [run(5), run(5)];
+  assertEquals(a.counts, b.counts);
   assertEquals(a.trace(1000), b.trace(1000));
-  assert(runSeed(seed + 1).turns !== a.turns);
+  assertNotEquals(run(6).counts, a.counts);
 });
 
 needs(
@@ -117,7 +92,7 @@ needs(
 
 Deno.test("sim: a reduced plan is otherwise unchanged", () => {
   const whole = planOf(7);
-  const fewer = planOf(7, { faults: FAULTS, clients: 1 });
+  const fewer = planOf(7, { without: FAULTS, clients: 1 });
   assertEquals(fewer.faults.size, 0);
   assertEquals(
     { ...fewer, faults: whole.faults, clients: whole.clients },
@@ -142,7 +117,7 @@ Deno.test("sim: the clock runs events by time, then in the order they were sched
 });
 
 needs(["read"], "sim: every mutant applies to the source", () => {
-  for (const { name, file, find } of [...MUTANTS, ...GROUP_MUTANTS]) {
+  for (const { name, file, find } of [...MUTANTS, ...CORE_MUTANTS]) {
     const source = Deno.readTextFileSync(file);
     assertEquals(source.split(find).length, 2, name);
   }

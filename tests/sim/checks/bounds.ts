@@ -1,6 +1,6 @@
 /**
  * Memory stays bounded. The limits on appends in flight and on uncommitted entries are invariants
- * of the Raft core, which are checked after each turn too.
+ * of the Raft core, which are checked after each cycle too.
  *
  * @module
  */
@@ -12,13 +12,10 @@ import { must } from "../violation.ts";
 /** The most requests that one client can have pending, including retries. */
 const CALLS_PER_CLIENT = 60;
 
-/** Checks a machine after a turn. `timeoutMs` is the longest time that a request stays pending. */
-export function checkBounds(
-  machine: SimReplica,
-  options: { nowMs: number; clients: number; timeoutMs: number },
-): void {
-  const { nowMs, clients, timeoutMs } = options;
-  const { pending, store, watchers } = machine.group!;
+/** Checks a replica after a cycle. */
+export function checkBounds(replica: SimReplica, clients: number): void {
+  const { cluster: { clock, plan }, process } = replica.machine;
+  const { pending, store, watchers } = replica.group!;
   const { sessions, leases } = store.metrics;
   const bounds: readonly [name: string, count: number, max: number][] = [
     ["proposals", pending.proposals, LIMITS.pendingProposalsMax],
@@ -33,7 +30,7 @@ export function checkBounds(
     [
       "calls",
       pending.proposals + pending.reads,
-      nowMs < machine.pausedUntilMs + 2 * timeoutMs
+      clock.nowMs < process!.pausedUntilMs + 2 * plan.client.timeoutMs
         ? Infinity
         : CALLS_PER_CLIENT * clients,
     ],
@@ -45,7 +42,7 @@ export function checkBounds(
     must(
       count <= max,
       "memory is bounded",
-      () => `${machine.name} has ${count} ${name}, at most ${max}`,
+      () => `${replica.member} has ${count} ${name}, at most ${max}`,
     );
   }
 }

@@ -23,9 +23,9 @@ export class Durability {
   readonly #oracle: Oracle;
   /** By member. Includes lost disks, because their acknowledgements were correct when sent. */
   readonly #disks = new Map<MemberId, () => DiskContents>();
-  /** The votes that machines have sent, by member and term. */
+  /** The votes that replicas have sent, by member and term. */
   readonly #votes = new Map<string, MemberId>();
-  /** The machine's configuration before the current turn. */
+  /** The replica's configuration before the current cycle. */
   #configuration: Configuration | null = null;
   #led: { term: Term; commit: Index } | null = null;
   #before: Index = 0;
@@ -34,19 +34,14 @@ export class Durability {
     this.#oracle = oracle;
   }
 
-  /** A member starts on this machine. */
-  watch(machine: SimReplica): void {
-    this.#disks.set(machine.member, () => machine.disk.durable);
+  /** A member starts. */
+  watch({ member, disk }: SimReplica): void {
+    this.#disks.set(member, () => disk.durable);
   }
 
-  /** A member has lost its disk. */
-  retire({ member, disk: { durable } }: SimReplica): void {
-    this.#disks.set(member, () => durable);
-  }
-
-  /** Checks a message that a machine sends. */
-  sent(machine: SimReplica, message: Message): void {
-    checkPromise(message, machine.disk.durable);
+  /** Checks a message that a replica sends. */
+  sent(replica: SimReplica, message: Message): void {
+    checkPromise(message, replica.disk.durable);
     const candidate = votedFor(message);
     if (candidate === null) return;
     const { from, term } = message;
@@ -60,16 +55,16 @@ export class Durability {
     this.#votes.set(name, candidate);
   }
 
-  beforeTurn(machine: SimReplica): void {
-    const { configuration, role, term, commit } = machine.group!.core;
+  beforeCycle(replica: SimReplica): void {
+    const { configuration, role, term, commit } = replica.group!.core;
     this.#configuration = configuration;
     this.#led = role === "leader" ? { term, commit } : null;
     this.#before = this.#oracle.index;
   }
 
-  /** Checks a machine after a turn, once the oracle contains what it committed. */
-  afterTurn(machine: SimReplica): void {
-    this.#checkOwnTerm(machine);
+  /** Checks a replica after a cycle, once the oracle contains what it committed. */
+  afterCycle(replica: SimReplica): void {
+    this.#checkOwnTerm(replica);
     const { index } = this.#oracle;
     if (index === this.#before) return;
     const entry = this.#oracle.entry(index)!;
@@ -77,14 +72,14 @@ export class Durability {
       const held = this.#disks.get(member)?.();
       return held !== undefined && contains(held, entry);
     };
-    const { configuration } = machine.group!.core;
-    // The turn may have committed the entry under the configuration before or after it.
+    const { configuration } = replica.group!.core;
+    // The cycle may have committed the entry under the configuration before or after it.
     must(
       hasQuorum(configuration, isHeld) ||
         hasQuorum(this.#configuration!, isHeld),
       "durable on a majority before committed",
       () =>
-        `${machine.member} committed ${index} of term ${entry.term}, which is durable only on ` +
+        `${replica.member} committed ${index} of term ${entry.term}, which is durable only on ` +
         `${
           [...this.#disks.keys()].filter(isHeld).join(" ") || "no member"
         } of ` +
@@ -93,8 +88,8 @@ export class Durability {
   }
 
   /** A leader commits entries by counting copies only in its own term (Raft paper, 5.4.2). */
-  #checkOwnTerm(machine: SimReplica): void {
-    const { role, term, commit } = machine.group!.core;
+  #checkOwnTerm(replica: SimReplica): void {
+    const { role, term, commit } = replica.group!.core;
     const led = this.#led;
     if (role !== "leader" || led?.term !== term || led.commit >= commit) return;
     const entryTerm = this.#oracle.entry(commit)?.term;
@@ -102,7 +97,7 @@ export class Durability {
       entryTerm === term,
       "commits by counting only in the current term",
       () =>
-        `${machine.member} leads in term ${term} and commits ${commit} of term ${entryTerm}`,
+        `${replica.member} leads in term ${term} and commits ${commit} of term ${entryTerm}`,
     );
   }
 }

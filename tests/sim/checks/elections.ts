@@ -25,27 +25,27 @@ export class Elections {
     return this.#leaders.size;
   }
 
-  /** Checks a machine after a turn, before the oracle contains what it committed. */
-  afterTurn(machine: SimReplica): void {
-    const { role, term } = machine.group!.core;
+  /** Checks a replica after a cycle, before the oracle contains what it committed. */
+  afterCycle(replica: SimReplica): void {
+    const { role, term } = replica.group!.core;
     if (role !== "leader") return;
     const known = this.#leaders.get(term);
     must(
-      known === undefined || known === machine.member,
+      known === undefined || known === replica.member,
       "one leader per term",
-      () => `${known} and ${machine.member} lead in term ${term}`,
+      () => `${known} and ${replica.member} lead in term ${term}`,
     );
     if (known !== undefined) return;
-    this.#leaders.set(term, machine.member);
+    this.#leaders.set(term, replica.member);
     const last = this.#oracle.entry(this.#oracle.index);
     // Because of log matching, checking the last entry is enough. A leader elected by late votes
     // may lack entries of later terms; it will step down soon.
     must(
       last === undefined || last.term > term ||
-        contains(machine.disk.written, last),
+        contains(replica.disk.written, last),
       "leader completeness",
       () =>
-        `${machine.member} leads in term ${term} without the committed entry ` +
+        `${replica.member} leads in term ${term} without the committed entry ` +
         `${last?.index} of term ${last?.term}`,
     );
   }

@@ -22,7 +22,7 @@ interface Known {
 export class Logs {
   readonly #known = new Map<string, Known>();
   readonly #oracle: Oracle;
-  /** Up to which index each machine's log was compared with the oracle, in its current run. */
+  /** Up to which index each replica's log was compared with the oracle, in its current run. */
   readonly #compared = new Map<
     SimReplica,
     { generation: number; index: Index }
@@ -33,7 +33,7 @@ export class Logs {
   }
 
   /** Checks an entry that was written after the position `before`. */
-  appended(machine: SimReplica, entry: Entry, before: Position): void {
+  appended(replica: SimReplica, entry: Entry, before: Position): void {
     const name = `${entry.index}/${entry.term}`;
     const known = this.#known.get(name);
     if (known === undefined) {
@@ -44,26 +44,26 @@ export class Logs {
       known.before.term === before.term && isSame(known.entry, entry),
       "log matching",
       () =>
-        `${machine.member} has another entry ${name} (after term ${before.term}) than was ` +
+        `${replica.member} has another entry ${name} (after term ${before.term}) than was ` +
         `written before (after term ${known.before.term})`,
     );
   }
 
   /**
-   * Adds newly committed entries to the oracle, and compares the machine's committed entries with
+   * Adds newly committed entries to the oracle, and compares the replica's committed entries with
    * it.
    */
-  afterTurn(machine: SimReplica): void {
-    const { commit } = machine.group!.core;
-    const held = machine.disk.written;
+  afterCycle(replica: SimReplica): void {
+    const { commit } = replica.group!.core;
+    const held = replica.disk.written;
     while (this.#oracle.index < commit) {
       const next = this.#oracle.index + 1;
       const entry = held.entries[next - held.base.index - 1];
       assert(entry !== undefined, `Committed entry ${next} is missing`);
       this.#oracle.commit(entry);
     }
-    const compared = this.#compared.get(machine);
-    const start = compared?.generation === machine.generation
+    const compared = this.#compared.get(replica);
+    const start = compared?.generation === replica.generation
       ? compared.index
       : 0;
     for (
@@ -77,11 +77,11 @@ export class Logs {
         term === expected,
         "log matching",
         () =>
-          `${machine.member} committed ${index} of term ${term}, others of term ${expected}`,
+          `${replica.member} committed ${index} of term ${term}, others of term ${expected}`,
       );
     }
-    const { generation } = machine;
-    this.#compared.set(machine, { generation, index: commit });
+    const { generation } = replica;
+    this.#compared.set(replica, { generation, index: commit });
   }
 }
 

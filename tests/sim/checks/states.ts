@@ -13,6 +13,7 @@ import { must } from "../violation.ts";
 /** The states of all replicas. */
 export class States {
   readonly #oracle: Oracle;
+  readonly #diverged: ReadonlySet<string>;
   /** The hash at each index, from the first replica that reached it. */
   readonly #hashes = new Map<number, { hash: number; member: string }>();
   readonly #applied = new Map<
@@ -20,40 +21,50 @@ export class States {
     { generation: number; index: number }
   >();
 
-  constructor(oracle: Oracle) {
+  /** `diverged` has the members that a fault has given another hash. */
+  constructor(oracle: Oracle, diverged: ReadonlySet<string>) {
     this.#oracle = oracle;
+    this.#diverged = diverged;
   }
 
-  /** Checks a machine after a turn. */
-  afterTurn(machine: SimReplica): void {
-    const { store, stateCheck } = machine.group!;
+  /** True if a replica runs with a wrong hash. A snapshot may have replaced the one from the fault. */
+  differs({ group, member }: SimReplica): boolean {
+    if (group === null || !this.#diverged.has(member)) return false;
+    const { appliedIndex, hash } = group.store.state;
+    return (this.#hashes.get(appliedIndex)?.hash ?? hash) !== hash;
+  }
+
+  /** Checks a replica after a cycle. */
+  afterCycle(replica: SimReplica): void {
+    const { store, stateCheck } = replica.group!;
     must(
-      stateCheck.verdict === "same",
+      stateCheck.verdict === "same" || this.#diverged.has(replica.member) ||
+        stateCheck.verdict === "undecided" && this.#diverged.size > 0,
       "no false alarm about different data",
-      () => `${machine.member} reports: ${stateCheck.verdict}`,
+      () => `${replica.member} reports: ${stateCheck.verdict}`,
     );
     const index = store.appliedIndex;
-    const last = this.#applied.get(machine);
-    const isSameRun = last?.generation === machine.generation;
+    const last = this.#applied.get(replica);
+    const isSameRun = last?.generation === replica.generation;
     if (isSameRun && last.index === index) return;
     must(
       !isSameRun || last.index < index,
       "applied index rises",
-      () => `${machine.member} went from ${last?.index} back to ${index}`,
+      () => `${replica.member} went from ${last?.index} back to ${index}`,
     );
-    this.#applied.set(machine, { generation: machine.generation, index });
-    this.compare(machine, store);
+    this.#applied.set(replica, { generation: replica.generation, index });
+    this.compare(replica, store);
   }
 
   /** Compares revision, compaction, time and hash with the expected ones at the same index. */
-  compare(machine: SimReplica, { state, metrics }: Store): void {
+  compare(replica: SimReplica, { state, metrics }: Store): void {
     const index = state.appliedIndex;
     const expected = this.#oracle.expected[index];
     must(
       expected !== undefined,
       "only committed entries are applied",
       () =>
-        `${machine.member} applied ${index}, but only ${this.#oracle.index} is committed`,
+        `${replica.member} applied ${index}, but only ${this.#oracle.index} is committed`,
     );
     const { revision, compactRevision, timeMs, sessions } = expected;
     must(
@@ -62,28 +73,29 @@ export class States {
         metrics.sessions === sessions,
       "states match the model",
       () =>
-        `${machine.member} at index ${index} is at revision ${state.revision}, compacted to ` +
+        `${replica.member} at index ${index} is at revision ${state.revision}, compacted to ` +
         `${state.compactRevision}, time ${state.timeMs}, with ${metrics.sessions} sessions; ` +
         `expected ${JSON.stringify(expected)}`,
     );
+    if (this.#diverged.has(replica.member)) return;
     const known = this.#hashes.get(index);
     if (known === undefined) {
-      this.#hashes.set(index, { hash: state.hash, member: machine.member });
+      this.#hashes.set(index, { hash: state.hash, member: replica.member });
       return;
     }
     must(
       known.hash === state.hash,
       "equal hash at equal index",
       () =>
-        `${machine.member} has ${state.hash} at ${index}, ${known.member} had ${known.hash}`,
+        `${replica.member} has ${state.hash} at ${index}, ${known.member} had ${known.hash}`,
     );
   }
 
   /**
    * Compares all keys and values, which is slow. Throws `DATA_CORRUPT` if damaged bytes are read.
    */
-  compareContents(machine: SimReplica): void {
-    const { store } = machine.group!;
+  compareContents(replica: SimReplica): void {
+    const { store } = replica.group!;
     store.assertInvariants();
     const { entries } = store.list({ start: "", end: null }, {
       revision: 0,
@@ -97,7 +109,7 @@ export class States {
       entries.length === expected.size,
       "contents as the model has them",
       () =>
-        `${machine.member} has ${entries.length} keys at revision ${store.revision}, ` +
+        `${replica.member} has ${entries.length} keys at revision ${store.revision}, ` +
         `expected ${expected.size}`,
     );
     for (const entry of entries) {
@@ -105,7 +117,7 @@ export class States {
       must(
         wanted !== undefined && isSameEntry(entry, wanted),
         "contents as the model has them",
-        () => `${machine.member} has ${show(entry)}, expected ${show(wanted)}`,
+        () => `${replica.member} has ${show(entry)}, expected ${show(wanted)}`,
       );
     }
   }

@@ -12,26 +12,26 @@ import { must } from "../violation.ts";
 export class Terms {
   #campaigned: Term = 0;
 
-  /** Checks a message that a machine sends. */
+  /** Checks a message that a replica sends. */
   sent(message: Message): void {
     if (message.type === "vote" && !message.preVote) this.#rose(message.term);
-    // A single voter sends no vote requests, and may die before its first turn as leader ends.
+    // A single voter sends no vote requests, and may die before its first cycle as leader ends.
     const leads = message.type === "heartbeat" || message.type === "append";
     if (leads) this.#rose(message.term);
   }
 
-  /** Checks a machine after a turn. */
-  afterTurn(machine: SimReplica): void {
-    const { role, term } = machine.group!.core;
+  /** Checks a replica after a cycle. */
+  afterCycle(replica: SimReplica): void {
+    const { role, term } = replica.group!.core;
     // A candidate that died before it sent a request has at least voted for itself.
     if (role === "candidate" || role === "leader") this.#rose(term);
-    const { hardState } = machine.disk.durable;
-    if (hardState.vote === machine.member) this.#rose(hardState.term);
+    const { hardState } = replica.disk.durable;
+    if (hardState.vote === replica.member) this.#rose(hardState.term);
     must(
       term <= this.#campaigned,
       "only candidates raise terms",
       () =>
-        `${machine.member} is in term ${term}, but no node campaigned after term ${this.#campaigned}`,
+        `${replica.member} is in term ${term}, but no node campaigned after term ${this.#campaigned}`,
     );
   }
 

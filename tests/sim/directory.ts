@@ -1,0 +1,107 @@
+/**
+ * A data directory in memory, in place of `disk/data_directory.ts`. The machine may lose power before or
+ * after each change.
+ *
+ * @module
+ */
+
+import type { OpenOptions, ReplicaFiles } from "../../disk/data_directory.ts";
+import { Journal } from "../../disk/journal.ts";
+import { SegmentsInMemory } from "../../disk/journal_segments.ts";
+import type { Identity } from "../../peer/identity.ts";
+import type { MemberId } from "../../replicate/message.ts";
+import type { GroupId } from "../../store/catalogue.ts";
+import { damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
+import type { Process } from "./machine.ts";
+
+/** Everything that survives a crash. */
+export interface Directory {
+  identity: Identity;
+  /** The contents of `peers.json`. */
+  peers?: unknown;
+  list?: ReadonlyMap<GroupId, MemberId>;
+  readonly segments: SegmentsInMemory;
+  readonly files: Map<GroupId, ReplicaFile>;
+  /** The last frame of the journal when the process ended. */
+  position: number;
+  /** The journal or the file of `default` is damaged. */
+  isDamaged?: boolean;
+  /** It is a copy, and lacks something that other nodes or clients rely on. */
+  isOutdated?: boolean;
+}
+
+export function emptyDirectory(identity: Identity): Directory {
+  const segments = new SegmentsInMemory();
+  return { identity, segments, files: new Map(), position: 0 };
+}
+
+/** A directory while a process uses it. */
+export class SimFiles implements ReplicaFiles {
+  readonly journal: Journal;
+  readonly spareBytes = Infinity;
+  readonly process: Process;
+  readonly directory: Directory;
+  /** The open files. */
+  readonly disks = new Map<GroupId, SimDisk>();
+
+  constructor(process: Process) {
+    const { cluster: { plan: { segmentBytes } }, directory, name: path } =
+      process.machine;
+    this.process = process;
+    this.directory = directory;
+    this.journal = new Journal({ ...directory, path, segmentBytes });
+  }
+
+  loadList(): Map<GroupId, MemberId> | null {
+    return this.directory.list ? new Map(this.directory.list) : null;
+  }
+
+  saveList(created: ReadonlyMap<GroupId, MemberId>): boolean {
+    this.write(() => this.directory.list = new Map(created));
+    return true;
+  }
+
+  exists(id: GroupId): boolean {
+    return this.disks.has(id) || this.directory.files.has(id);
+  }
+
+  open(id: GroupId, options: OpenOptions): SimDisk {
+    const open = () =>
+      this.disks.set(id, new SimDisk(this, { ...options, id }));
+    if (this.exists(id)) open();
+    else this.write(open);
+    return this.disks.get(id)!;
+  }
+
+  verify(disk: SimDisk, done: (error: unknown) => void): void {
+    const damage = disk.file === undefined ? null : damageIn(disk.file.rows);
+    if (disk.verifyMs === 0) done(damage);
+    else this.process.after(disk.verifyMs, () => done(damage));
+  }
+
+  setAside(id: GroupId): void {
+    this.write(() => this.directory.files.delete(id));
+  }
+
+  remove(id: GroupId): void {
+    const member = this.directory.list?.get(id);
+    if (member) this.process.machine.cluster.groups.get(id)!.removed(member);
+    if (this.exists(id)) this.setAside(id);
+  }
+
+  close(): void {}
+
+  /** Makes a change that is atomic and durable at once. */
+  write(change: () => void): void {
+    this.process.onWrite("before");
+    change();
+    this.process.onWrite("after");
+  }
+
+  /** Reverts everything that isn't durable. */
+  crash(): void {
+    for (const disk of this.disks.values()) disk.abandon();
+    this.directory.segments.crash();
+    this.directory.position = this.journal.frame;
+  }
+}

@@ -1,0 +1,282 @@
+/**
+ * One Raft group of a simulated cluster: its replicas on all machines, its clients and its checks.
+ *
+ * @module
+ */
+
+import { isInvited } from "../../peer/identity.ts";
+import type { Replica } from "../../replicate.ts";
+import {
+  hasQuorum,
+  isJoint,
+  membersOf,
+  simpleConfiguration,
+} from "../../replicate/members.ts";
+import type {
+  Configuration,
+  MemberId,
+  Message,
+} from "../../replicate/message.ts";
+import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import { checkBounds } from "./checks/bounds.ts";
+import { Durability } from "./checks/durability.ts";
+import { Elections } from "./checks/elections.ts";
+import { LeaseTimes } from "./checks/leases.ts";
+import { Logs } from "./checks/logs.ts";
+import { States } from "./checks/states.ts";
+import { Terms } from "./checks/terms.ts";
+import { Client, WatchClient } from "./clients.ts";
+import type { Clock } from "./clock.ts";
+import type { Cluster } from "./cluster.ts";
+import { damageIn } from "./disk.ts";
+import { History } from "./history.ts";
+import type { Machine } from "./machine.ts";
+import { Oracle } from "./oracle.ts";
+import { SimReplica } from "./replica.ts";
+import { must, Violation } from "./violation.ts";
+
+/** How often the full contents are compared, in parts of Ready cycles. */
+const CONTENTS_EVERY = 1000;
+
+export class SimGroup {
+  readonly id: GroupId;
+  readonly cluster: Cluster;
+  readonly clock: Clock;
+  /** One for each machine, running or not. */
+  readonly replicas: readonly SimReplica[];
+  readonly clients: readonly Client[];
+  readonly watches: readonly WatchClient[];
+  /** The last committed configuration. */
+  configuration: Configuration;
+  /** Every member of a committed configuration so far. */
+  readonly everMembers: Set<MemberId>;
+  /** The member of `default` in whose directory each replica is. */
+  readonly hosts = new Map<MemberId, MemberId>();
+  /** Members whose files were damaged, and those whose state was made to differ. */
+  readonly damaged = new Set<MemberId>();
+  readonly diverged = new Set<MemberId>();
+  isDeleted = false;
+  readonly oracle = new Oracle();
+  readonly history = new History(this.oracle);
+  readonly elections = new Elections(this.oracle);
+  readonly leaseTimes: LeaseTimes;
+  readonly states = new States(this.oracle, this.diverged);
+  readonly #logs = new Logs(this.oracle);
+  readonly #durability = new Durability(this.oracle);
+  readonly #terms = new Terms();
+  /** Members that have sent messages, and so perhaps votes. */
+  readonly #active = new Set<MemberId>();
+  #parts = 0;
+
+  constructor(
+    { id, members }: { id: GroupId; members: readonly MemberId[] },
+    cluster: Cluster,
+  ) {
+    const { plan, config: { settings: { tickMs } } } = cluster;
+    this.id = id;
+    this.cluster = cluster;
+    this.clock = cluster.clock;
+    this.configuration = simpleConfiguration(members);
+    this.everMembers = new Set(members);
+    this.replicas = cluster.machines.map((one) => new SimReplica(one, this));
+    const fastestPerMille = Math.max(1000, ...plan.clockRates);
+    this.leaseTimes = new LeaseTimes(this, { fastestPerMille, tickMs });
+    this.oracle.onApplied = (applied) => this.leaseTimes.applied(applied);
+    this.oracle.onExpiry = (expiry) => this.leaseTimes.expired(expiry);
+    const names = (prefix: string, length: number) =>
+      Array.from({ length }, (_, i) => `${prefix}${i + 1}`);
+    this.clients = [
+      ...names("c", plan.clients),
+      ...names("d", plan.denoKvClients),
+    ]
+      .map((name) => new Client(name, this));
+    this.watches = names("w", plan.watches).map((name) =>
+      new WatchClient(name, this)
+    );
+    for (const one of [...this.clients, ...this.watches]) one.start();
+  }
+
+  on(machine: Machine): SimReplica {
+    return this.replicas.find((replica) => replica.machine === machine)!;
+  }
+
+  has(member: MemberId | null): boolean {
+    return membersOf(this.configuration).includes(member ?? "");
+  }
+
+  /** The running replicas that are members. */
+  get members(): SimReplica[] {
+    return this.replicas.filter(({ isUp, member }) => isUp && this.has(member));
+  }
+
+  get leader(): SimReplica | undefined {
+    return this.replicas.find(({ group }) => group?.core.role === "leader");
+  }
+
+  /** What clients may use: after healing, only members. */
+  clientTargets(): readonly SimReplica[] {
+    const targets = this.cluster.isHealed
+      ? this.members
+      : this.replicas.filter(({ isUp, member }) => isUp || this.has(member));
+    return targets.length === 0 ? this.replicas : targets;
+  }
+
+  stopClients(): void {
+    for (const client of this.clients) client.stop();
+    for (const watch of this.watches) watch.stabilize();
+  }
+
+  // ---------------------------------------------------------------- lost data
+
+  /** True if a machine, other than those in `without`, has the intact data of a member. */
+  isIntact(member: MemberId, without: readonly Machine[] = []): boolean {
+    // An invited member has no data yet, and can't vote before it joins.
+    if (isInvited(member)) return true;
+    const host = this.hosts.get(member) ?? member;
+    const machine = this.cluster.machines.find((one) => one.member === host);
+    return machine !== undefined && !without.includes(machine) &&
+      this.cluster.main.has(host) &&
+      !machine.directory.isDamaged && !machine.directory.isOutdated &&
+      !this.damaged.has(member) && !this.diverged.has(member);
+  }
+
+  /** The configurations that are in some log, but not committed. */
+  get #proposed(): Configuration[] {
+    return this.replicas.filter(({ member }) => this.has(member))
+      .flatMap(({ disk }) => disk.written.entries)
+      .filter(({ index }) => index > this.oracle.index)
+      .flatMap((one) =>
+        one.type === "configuration" ? [one.configuration] : []
+      );
+  }
+
+  /** True if a majority is intact, in every configuration that may be in effect. */
+  get hasMajority(): boolean {
+    return [this.configuration, ...this.#proposed].every((one) =>
+      hasQuorum(one, (member) => this.isIntact(member))
+    );
+  }
+
+  /** True if the group is certain to keep a majority without the data of these machines. */
+  mayLose(machines: readonly Machine[]): boolean {
+    const { configuration } = this;
+    const placed = this.cluster.catalogue?.group(this.id)?.replicas.map((
+      { id },
+    ) => id);
+    // A learner may be promoted before its loss is noticed.
+    const lost = [...new Set([...membersOf(configuration), ...placed ?? []])]
+      .filter((member) => !this.isIntact(member, machines));
+    const voters = Math.min(
+      configuration.voters.length,
+      placed?.length ?? Infinity,
+    );
+    return this.id !== DEFAULT && lost.length === 0 ||
+      !isJoint(configuration) && this.#proposed.length === 0 &&
+        2 * lost.length < voters;
+  }
+
+  // ---------------------------------------------------------------- checks
+
+  opened(replica: SimReplica): void {
+    const { disk, machine, member } = replica;
+    must(
+      disk.file !== undefined || !this.#active.has(member),
+      "a replica never returns without its data",
+      () => `${member} of ${this.id} has lost its votes`,
+    );
+    must(
+      !disk.file || disk.verifyMs > 0 || damageIn(disk.file.rows) === null,
+      "damage is found at the start",
+      () => `${member} of ${this.id} runs with a small, damaged file`,
+    );
+    if (!disk.file && machine.backup) machine.backup.isOutdated = true;
+    disk.onAppend = (entry, before) =>
+      this.#logs.appended(replica, entry, before);
+    this.#durability.watch(replica);
+  }
+
+  removed(member: MemberId): void {
+    this.cluster.count("deleted replicas");
+    must(
+      this.isDeleted || !this.has(member) || !this.#active.has(member),
+      "members keep their data",
+      () => `${member} of ${this.id} is deleted, but still a member`,
+    );
+  }
+
+  sent(from: Machine, message: Message): void {
+    this.cluster.note(from.name, this.id, message);
+    this.#active.add(message.from);
+    this.#durability.sent(this.on(from), message);
+    this.#terms.sent(message);
+    this.#relyOnJournal(from);
+  }
+
+  /** From now on, the machine must not lose what it has synced. */
+  #relyOnJournal({ backup, host }: Machine): void {
+    if (backup && host!.position > backup.position) backup.isOutdated = true;
+  }
+
+  /** Runs a part of a Ready cycle, with all checks. */
+  cycle(replica: SimReplica, part: () => boolean): boolean {
+    const { core } = replica.group!;
+    this.#durability.beforeCycle(replica);
+    let result: boolean;
+    try {
+      result = part();
+    } catch (error) {
+      // What the replica committed before it died, it may have told others.
+      if (!(error instanceof Violation)) this.#updateOracle(replica);
+      throw error;
+    }
+    if (!replica.isUp) return result; // It has found damage.
+    this.#terms.afterCycle(replica);
+    this.#updateOracle(replica);
+    this.states.afterCycle(replica);
+    (core as Replica).assertInvariants();
+    for (const watch of this.watches) watch.afterCycle(replica);
+    checkBounds(replica, this.clients.length);
+    if (++this.#parts % CONTENTS_EVERY === 0) {
+      this.states.compareContents(replica);
+    }
+    return result;
+  }
+
+  #updateOracle(replica: SimReplica): void {
+    const before = this.oracle.index;
+    // A leader responds to clients, even if it has no other member to send to.
+    if (replica.group!.core.role === "leader") {
+      this.#relyOnJournal(replica.machine);
+    }
+    this.elections.afterCycle(replica);
+    this.#logs.afterCycle(replica);
+    this.#durability.afterCycle(replica);
+    for (const entry of this.oracle.committed.slice(before)) {
+      if (entry.type !== "configuration") continue;
+      this.configuration = entry.configuration;
+      for (const one of membersOf(entry.configuration)) {
+        this.everMembers.add(one);
+      }
+    }
+  }
+
+  /** True if all members have applied everything. */
+  get isAlike(): boolean {
+    return this.members.every(({ group }) =>
+      group!.store.appliedIndex === this.oracle.index &&
+      group!.pending.proposals + group!.pending.reads === 0
+    );
+  }
+
+  toString(): string {
+    const replicas = this.replicas.flatMap(({ member, group }) => {
+      if (group === null) return [];
+      const { role, term, leader, commit, lastIndex } = group.core;
+      return `${member} ${role} t${term} leader ${leader} commit ${commit} of ${lastIndex}`;
+    });
+    const { voters, votersOutgoing, learners } = this.configuration;
+    return `${this.id} [${voters}] [${votersOutgoing}] [${learners}]: ${
+      replicas.join("; ")
+    }`;
+  }
+}

@@ -1,0 +1,150 @@
+/**
+ * The operator of a simulated cluster: creates the databases, replaces disks when the nodes say that it
+ * is safe, sometimes starts a node on the wrong directory, and follows the advice of the nodes.
+ *
+ * @module
+ */
+
+import { changeCatalogue } from "../../node/moves.ts";
+import { hasQuorum } from "../../replicate/members.ts";
+import {
+  type CatalogueChange,
+  UNLIMITED,
+} from "../../store/catalogue_change.ts";
+import type { Cluster } from "./cluster.ts";
+import type { Machine } from "./machine.ts";
+import type { DatabasePlan } from "./plan.ts";
+import { Random } from "./random.ts";
+import { must } from "./violation.ts";
+
+const LOOK_MS = 300;
+
+export class Operator {
+  readonly #cluster: Cluster;
+  readonly #random: Random;
+  /** The machine whose disk the rollout has replaced last. */
+  #replaced: Machine | null = null;
+  /** The machines that run on a wrong directory. */
+  readonly #mistaken = new Set<Machine>();
+
+  constructor(cluster: Cluster) {
+    this.#cluster = cluster;
+    this.#random = new Random(cluster.plan.seed, "operator");
+  }
+
+  /** Describes what the operator still waits for; undefined if nothing. */
+  get unfinished(): string | undefined {
+    const { catalogue, dead, machines, main } = this.#cluster;
+    const outside = machines.find((one) =>
+      this.#mistaken.has(one) ||
+      // A draining node doesn't join.
+      !main.has(one.member) && !dead.includes(one) &&
+        !catalogue?.isDraining(one.name)
+    );
+    const missing = outside ?? this.#missing[0];
+    return missing && `the cluster lacks ${missing.name}: ${main}`;
+  }
+
+  get #missing(): DatabasePlan[] {
+    const { plan, catalogue } = this.#cluster;
+    return plan.databases.filter(({ name }) => !catalogue?.database(name));
+  }
+
+  start(): void {
+    for (const { name, shards, replicas } of this.#missing) {
+      const hosts = Array.from(
+        { length: shards ?? 1 },
+        () => this.hosts(replicas),
+      );
+      if (hosts[0]!.length < Math.min(replicas, 3)) continue;
+      const database = { name, isSharded: shards !== null, replicas, hosts };
+      this.change({ type: "createDatabase", ...database, quota: UNLIMITED });
+    }
+    for (const machine of this.#cluster.machines) {
+      if (this.#random.chance(200)) this.#repair(machine);
+    }
+    this.#cluster.clock.after(LOOK_MS, () => this.start());
+  }
+
+  /** Random members of `default` that have their data. */
+  hosts(count: number): string[] {
+    const { machines, main, dead } = this.#cluster;
+    const members = machines.flatMap(({ member }) => member ?? []);
+    return this.#random.sample(
+      members.filter((one) => main.isIntact(one, dead)),
+      count,
+    );
+  }
+
+  /** Proposes a change of the catalogue once, and describes it. */
+  change(change: CatalogueChange): string {
+    this.#cluster.main.leader?.whenAvailable((main) =>
+      changeCatalogue(main, change)
+    );
+    return JSON.stringify(change);
+  }
+
+  #repair(machine: Machine): void {
+    const { liveGroups, main } = this.#cluster;
+    const { directory, host, member } = machine;
+    if (host === undefined) return;
+    // A node may never read the damaged bytes, or never hear of its removal.
+    if (
+      directory.isDamaged || main.everMembers.has(member!) && !main.has(member)
+    ) {
+      return machine.replaceDirectory("the operator gives up its directory");
+    }
+    if (host.health.readiness.reason === "") return;
+    for (const group of liveGroups) {
+      const replica = group.on(machine);
+      if (!group.states.differs(replica)) continue;
+      if (replica.group!.stateCheck.verdict === "same") continue;
+      if (group === main) return machine.replaceDirectory("its data differs");
+      machine.crash(`its data of ${group.id} differs`);
+      group.damaged.add(replica.member);
+      directory.files.delete(group.id);
+    }
+  }
+
+  /** Empties the directory of a node as soon as the previous one is ready. That must lose no data. */
+  continueRollout(next: Machine): string | null {
+    const { liveGroups, machines } = this.#cluster;
+    const awaited = this.#replaced ? [this.#replaced] : machines;
+    if (this.#missing.length > 0 || !awaited.every((one) => one.isReady)) {
+      return null;
+    }
+    this.#replaced = next;
+    next.replaceDirectory("its disk is replaced");
+    for (const group of liveGroups) {
+      must(
+        hasQuorum(group.configuration, (member) => group.isIntact(member)),
+        "after a ready node, the next disk may be replaced",
+        () => `without ${next.name}, no majority is left of ${group}`,
+      );
+    }
+    return next.name;
+  }
+
+  /**
+   * Starts a node on an empty directory, however unsafe that is. Returns to the right one after a while,
+   * unless the cluster has accepted the replacement.
+   */
+  useWrongDirectory(machine: Machine): string | null {
+    const { clock, machines, main } = this.#cluster;
+    const { directory, member } = machine;
+    // If all nodes are empty, they rightly start a new cluster.
+    const isLast = machines.every((one) =>
+      one === machine || !main.has(one.member)
+    );
+    if (isLast || !main.has(member) || this.#mistaken.has(machine)) return null;
+    this.#mistaken.add(machine);
+    machine.replaceDirectory("it gets a wrong directory");
+    clock.after(this.#random.between(500, 8000), () => {
+      this.#mistaken.delete(machine);
+      if (main.has(member)) {
+        machine.replaceDirectory("it gets the right one", directory);
+      }
+    });
+    return machine.name;
+  }
+}
