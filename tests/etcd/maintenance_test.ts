@@ -2,42 +2,43 @@
 
 import { assertEquals, assertGreaterOrEqual } from "@std/assert";
 import { clearImmediate, setImmediate } from "node:timers";
+import { NOBODY } from "../../tls/subject.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { startSingle } from "../service/single.ts";
 import type { EtcdContext } from "../../etcd/handler.ts";
 import { needs } from "../harness/needs.ts";
 
-const PAGES = 50;
-
-async function* pages() {
-  const numbers = { createRevision: 2, modRevision: 2, version: 1, lease: 0n };
-  for (let at = 0; at < PAGES; at++) {
-    const entry = { key: `k${at}`, value: new Uint8Array(8), ...numbers };
-    yield { entries: [entry], revision: 2, more: false };
-  }
-}
+const PAGES = 10;
 
 needs(
   ["env"],
   "etcd/maintenance: HashKV does not block the event loop",
   async () => {
     const { maintenanceHandlers } = await import("../../etcd/maintenance.ts");
-    const service = {
-      list: pages,
-      replica: { compactRevision: 0 },
-      administer: () => Promise.resolve(),
-      authentication: { callerOf: () => ({ type: "anonymous" }) },
-    };
+    const services = startSingle();
+    const value = new Uint8Array(LIMITS.listPageBytes);
+    for (let at = 0; at < PAGES; at++) {
+      await services.service.put({
+        type: "put",
+        key: `k${at}`,
+        value,
+        lease: 0n,
+        returnPrevious: false,
+      }, { caller: TRUSTED, writeId: null, timeoutMs: null });
+    }
     const handlers = maintenanceHandlers(
-      { service, header: () => ({}) } as unknown as EtcdContext,
+      { ...services, header: () => ({}) } as unknown as EtcdContext,
     );
-    let turns = 0;
+    let iterations = 0;
     let next = setImmediate(function count() {
-      turns++;
+      iterations++;
       next = setImmediate(count);
     });
     const call = {
       request: { revision: "0" },
       getDeadline: () => Infinity,
-      credentials: {},
+      credentials: NOBODY,
     };
     const { promise, resolve } = Promise.withResolvers<unknown>();
     const hashKv = handlers["HashKV"] as unknown as (
@@ -51,6 +52,6 @@ needs(
     };
     clearImmediate(next);
     assertEquals(response.compact_revision, -1);
-    assertGreaterOrEqual(turns, PAGES - 1);
+    assertGreaterOrEqual(iterations, PAGES - 1);
   },
 );
