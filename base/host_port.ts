@@ -28,8 +28,8 @@ export function parseHostPort(
     text.match(/^(.*):([^:\]]*)$/s) ?? [];
   if (digits === undefined) return `"${text}" has no port, expected host:port`;
   if (written === "") return `"${text}" has no host, expected host:port`;
-  const [name, host = name] =
-    written.match(/^(?:[^\s:/@[\]]+|\[([0-9a-f:.]+)\])$/i) ?? [];
+  const match = written.match(/^(?:[^\s:/@[\]]+|\[([0-9a-f:.]+)\])$/i);
+  const host = match?.[1] ?? match?.[0];
   if (host === undefined) return notAHost(written);
   const range = `expected 1 to ${PORT_MAX}`;
   if (!/^\d+$/.test(digits)) {
