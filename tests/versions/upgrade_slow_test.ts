@@ -13,6 +13,7 @@ import {
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 import { missingProgram } from "../harness/programs.ts";
+import { nodeArgs } from "../../cli/launch.ts";
 
 /** The commit of the previous release. */
 const RELEASE = "13a1797add6479a984f601be0061c3bbc7cc2f3e";
@@ -31,6 +32,8 @@ needs(
     await using cluster = await TestCluster.start({
       checkout: (id) => upgraded.has(id) ? undefined : dir.path,
     });
+    const args = nodeArgs(cluster.node("node1").spec);
+    assert(args.includes(`${dir.path}/cli/main.ts`), "runs the old release");
     await upgrade(cluster, upgraded).catch((cause) => {
       const message = `After ${upgraded.size} upgrades: ${cause}`;
       throw new Error(`${message}\n${cluster.output()}`, { cause });
