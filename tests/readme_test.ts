@@ -22,7 +22,7 @@ function read(path: string): string {
   return Deno.readTextFileSync(`${ROOT}${path}`);
 }
 
-/** Replaces what differs from run to run: which node leads, process numbers, ports, hashes. */
+/** Replaces what differs from run to run: which node leads, process numbers, ports, hashes, sizes. */
 function comparable(text: string): string[] {
   return text.trimEnd().split("\n").map((line) =>
     line.replace(/\bnode\d\b/g, "NODE").replace(
@@ -31,7 +31,7 @@ function comparable(text: string): string[] {
     )
       .replace(/127\.0\.0\.1:\d+/g, "ADDRESS").replace(/process \d+/, "PROCESS")
       .replace(/\b[0-9a-f]{10,14}\b/g, "HASH").replace(/in \S+\//, "in DATA/")
-      .replace(/ +/g, " ").trimEnd()
+      .replace(/[\d.]+ kiB/, "SIZE").replace(/ +/g, " ").trimEnd()
   );
 }
 
