@@ -26,8 +26,8 @@ import type {
   BalancerGroup,
   BalancerNode,
   ClusterState,
+  NodeLocation,
 } from "../placement/planned_cluster.ts";
-import type { NodeLocation } from "../placement/placement.ts";
 import { Redundancy } from "../placement/redundancy.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 

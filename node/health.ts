@@ -271,9 +271,10 @@ export class NodeHealth {
   }
 }
 
-/** True if two texts differ at most in a percentage. */
+/** True if two texts differ at most in the progress that they report. */
 function isSameText(one: string, other: string): boolean {
-  return one.replace(/\d+ %/, "") === other.replace(/\d+ %/, "");
+  const progress = /\d+ %|#\d+ and \d+ more/;
+  return one.replace(progress, "") === other.replace(progress, "");
 }
 
 /** What a node knows about itself. */

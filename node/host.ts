@@ -26,8 +26,10 @@ import type { Group } from "../group/group.ts";
 import { NodeHealth } from "./health.ts";
 import { KnownUsers } from "../service/known_users.ts";
 import type { NodeMetrics } from "./metrics.ts";
-import type { NodeLocation } from "../placement/placement.ts";
-import type { ClusterState } from "../placement/planned_cluster.ts";
+import type {
+  ClusterState,
+  NodeLocation,
+} from "../placement/planned_cluster.ts";
 import { PeerAddresses } from "./peer_addresses.ts";
 import { removed } from "./start_decision.ts";
 import type { Redundancy } from "../placement/redundancy.ts";

@@ -14,17 +14,10 @@
 import type { HostId } from "../store/catalogue.ts";
 import {
   type ClusterState,
+  type NodeLocation,
   PlannedCluster,
   type PlannedNode,
 } from "./planned_cluster.ts";
-
-/** Where a node runs. */
-export interface NodeLocation {
-  /** The node's member id in the group `default`. */
-  readonly host: HostId;
-  readonly machine: string;
-  readonly zone: string | null;
-}
 
 /** Groups have at most seven replicas, so 21 pairs: one shared machine outweighs all shared zones. */
 const MACHINE_CONFLICT = 100;

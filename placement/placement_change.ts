@@ -33,7 +33,8 @@ export function placementChange(
   const followers = leader.progress();
   const promote = wanted.filter((id) => configuration.learners.includes(id));
   const isReady = promote.every((id) =>
-    (followers.get(id)?.match ?? 0) >= lastIndex - PROMOTION_LAG_MAX
+    (followers.get(id)?.match ?? 0) >=
+      Math.max(1, lastIndex - PROMOTION_LAG_MAX)
   );
   const remove = members.filter((id) => !wanted.includes(id));
   if (!isReady || promote.length + remove.length === 0) return null;

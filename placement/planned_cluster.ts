@@ -9,12 +9,19 @@ import { assert } from "../base/errors.ts";
 import { MIB } from "../base/limits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { GroupId, HostId } from "../store/catalogue.ts";
-import type { NodeLocation } from "./placement.ts";
 
 /** What a copy counts at least: it also costs files, syncs and membership changes. */
 const SMALL_COPY_BYTES = MIB;
 /** What it counts at most, so that one huge replica doesn't hold up all other repairs. */
 export const LARGE_COPY_BYTES = 32 * MIB;
+
+/** Where a node runs. */
+export interface NodeLocation {
+  /** The node's member id in the group `default`. */
+  readonly host: HostId;
+  readonly machine: string;
+  readonly zone: string | null;
+}
 
 export interface ClusterState {
   /** Log time. */

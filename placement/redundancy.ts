@@ -13,8 +13,7 @@
  * @module
  */
 
-import type { Group } from "../group/group.ts";
-import type { ChangeRefusal } from "../group/membership_changes.ts";
+import type { Configuration } from "../replicate/message.ts";
 import { isRejoined, nodeOfMember } from "../peer/identity.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import {
@@ -50,8 +49,9 @@ export interface RedundancyOptions {
   /** This node's member id in `default`. */
   readonly host: HostId;
   /** The group `default`. */
-  readonly main: Pick<Group, "ticks"> & {
-    readonly core: Pick<Group["core"], "configuration">;
+  readonly main: {
+    readonly ticks: number;
+    readonly core: { readonly configuration: Configuration };
     readonly store: { readonly catalogue: CatalogueReader };
   };
   /** True if the node runs with the data directory of this host, and is connected. */
@@ -148,7 +148,9 @@ export class Redundancy {
   }
 
   /** Why the cluster can't do without the data of these hosts; null if it can. */
-  refusalToRemove(hosts: readonly HostId[]): ChangeRefusal | null {
+  refusalToRemove(
+    hosts: readonly HostId[],
+  ): { reason: string; isBusy: boolean } | null {
     const endangered = hosts.flatMap((host) => this.#catalogue.groupsOf(host))
       .filter((group) => this.#spare(group, { without: hosts }) < 0);
     const [first] = endangered;

@@ -53,7 +53,7 @@ async function hasValue(cluster: TestCluster, id: string): Promise<void> {
 }
 
 clusterTest(
-  "bootstrap: two nodes that lost their disks found no second cluster",
+  "bootstrap: two nodes that lost their disks bootstrap no second cluster",
   {},
   async (cluster) => {
     await cluster.call("node1", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });

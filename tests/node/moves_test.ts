@@ -21,10 +21,8 @@ function leadingNode() {
   const replicas = ["node2", HOST].map((host) => ({ id: `${host}/1`, host }));
   const wanted = { ...placement("g1"), replicas };
   const catalogue = { epoch: 1, group: () => wanted, groupsOf: () => [wanted] };
-  const disk = { isFull: true };
   const changes: unknown[] = [];
   const reads: ReadCallback[] = [];
-  const transfers: (string | null)[] = [];
   const voters = replicas.map(({ id }) => id);
   const group = {
     ...{ id: "g1", member: `${HOST}/1`, ticks: 0, quiescence: {} },
@@ -37,8 +35,7 @@ function leadingNode() {
       this.ticks++;
     },
     configure: (change: unknown) => changes.push(change),
-    fullDisks: { has: () => disk.isFull },
-    transferLeadership: (to: string | null) => transfers.push(to),
+    leadership: { prefer() {} },
   };
   const moves = new Moves(
     {
@@ -52,17 +49,8 @@ function leadingNode() {
       moves.tick(group as unknown as Group);
     }
   };
-  return { tick, disk, transfers, changes, reads, voters, core: group.core };
+  return { tick, changes, reads, voters, core: group.core };
 }
-
-Deno.test("moves: a leader doesn't hand over to a node with a full disk", () => {
-  const { tick, disk, transfers } = leadingNode();
-  tick();
-  assertEquals(transfers, []);
-  disk.isFull = false;
-  tick();
-  assertEquals(transfers[0], "node2/1");
-});
 
 Deno.test("moves: a leader changes no members until its catalogue is current", () => {
   const { tick, changes, reads, voters, core } = leadingNode();

@@ -84,7 +84,7 @@ Deno.test("start decision: a cluster is bootstrapped only by all initial members
   // Only the first initial member decides who belongs to the cluster.
   const second = { ...EMPTY, nodeId: "node2", incarnation: "bb" };
   const waits = decide(second, report("node1", "aa"), report("node3", "cc"));
-  assertStringIncludes(reasonOf(waits), "node1 to found");
+  assertStringIncludes(reasonOf(waits), "node1 to bootstrap");
   const missing = decide(EMPTY, others[0]!, "connection refused");
   assertStringIncludes(
     reasonOf(missing),
@@ -117,7 +117,7 @@ Deno.test("start decision: nodes after the initial members wait for them, and th
   const answersOf = (reports: readonly NodeReport[]) =>
     new Map(reports.map((one) => [one.nodeId, one]));
   const waits = decideStart(last, { asked, answers: answersOf(empty) });
-  assertStringIncludes(reasonOf(waits), "waiting for node1 to found");
+  assertStringIncludes(reasonOf(waits), "waiting for node1 to bootstrap");
   const bootstraps = (reports: readonly NodeReport[]) =>
     decideStart(EMPTY, {
       asked: new Map([["node2", "b:1"], ["node3", "c:1"], ["node4", "d:1"]]),
