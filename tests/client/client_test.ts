@@ -12,6 +12,7 @@ import { DkvError } from "../../base/errors.ts";
 import type { Change, Entry } from "../../client/client.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { open, rejectsWith } from "./helpers.ts";
+import { kindsTest } from "../harness/kinds.ts";
 
 async function collect(list: AsyncIterable<Entry>): Promise<string[]> {
   return (await Array.fromAsync(list)).map(({ key }) => key);
@@ -32,11 +33,12 @@ async function takeUntil(
 
 // ------------------------------------------------------------------ one node
 
-clusterTest(
+kindsTest(
   "client: puts, gets and deletes with text and bytes",
   { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
+  async (_cluster, database) => {
+    await using client = await database.connect();
+    const kv = client.prefix("ann/");
 
     const first = await kv.put("greeting", "hello");
     assertEquals([first.version, first.previous], [1, null]);
@@ -79,11 +81,11 @@ clusterTest(
   },
 );
 
-clusterTest(
+kindsTest(
   "client: a long list is at one revision, in both directions",
   { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
+  async (_cluster, database) => {
+    await using kv = await database.connect();
     const keys = Array.from(
       { length: 3500 },
       (_, at) => `list/${String(at).padStart(5, "0")}`,
@@ -276,11 +278,11 @@ clusterTest(
   },
 );
 
-clusterTest(
+kindsTest(
   "client: a watch that is consumed late delivers every change once",
   { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
+  async (_cluster, database) => {
+    await using kv = await database.connect();
     const watch = kv.watch({ prefix: "w/", withPrevious: true });
     const from = await watch.started();
     const value = new Uint8Array(100_000);

@@ -1,5 +1,5 @@
 /**
- * One client and three real nodes, with one fault after the other in their network and processes:
+ * A client for each kind of database and three real nodes, with one fault after the other:
  * writes are applied once, watches are complete, leases and locks are kept.
  */
 
@@ -10,8 +10,9 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
+import { createKinds } from "../harness/kinds.ts";
 
-/** How long 100 writes may take while a majority of the nodes works. */
+/** How long a few writes of each loop may take while a majority of the nodes works. */
 const GAP_MS_MAX = 8000;
 
 /**
@@ -22,33 +23,38 @@ class Counters {
   readonly #kv: Client;
   readonly #running: Promise<number>[];
   #stopping = false;
-  /** The number of acknowledged puts of all loops. */
-  acknowledged = 0;
+  /** The number of acknowledged puts of each loop. */
+  readonly #counts: number[];
 
   constructor(kv: Client, loops: number) {
     this.#kv = kv;
+    this.#counts = Array(loops).fill(0);
     this.#running = Array.from({ length: loops }, (_, at) => this.#loop(at));
+  }
+
+  get acknowledged(): number {
+    return this.#counts.reduce((sum, count) => sum + count);
   }
 
   async #loop(at: number): Promise<number> {
     let count = 0;
     while (!this.#stopping) {
-      const { version } = await this.#kv.put(`counter/${at}`, String(count));
+      const { version } = await this.#kv.put(`counter${at}`, String(count));
       count++;
-      assertEquals(version, count, `counter/${at}`);
-      this.acknowledged++;
+      assertEquals(version, count, `counter${at}`);
+      this.#counts[at] = count;
     }
     return count;
   }
 
-  /** Waits until `count` more puts were acknowledged. */
-  async progress(count: number): Promise<void> {
-    const goal = this.acknowledged + count;
+  /** Waits until every loop, and so every shard, has made more puts. */
+  async progress(): Promise<void> {
+    const goals = this.#counts.map((count) => count + 5);
     // Rejects if a loop fails.
     const failed = Promise.race(this.#running);
     const reached = eventually(
-      `${count} more writes`,
-      () => this.acknowledged >= goal,
+      "more writes",
+      () => this.#counts.every((count, at) => count >= goals[at]!),
     );
     await Promise.race([reached, failed]);
   }
@@ -58,7 +64,7 @@ class Counters {
     this.#stopping = true;
     const counts = await Promise.all(this.#running);
     for (const [at, count] of counts.entries()) {
-      const entry = await this.#kv.get(`counter/${at}`);
+      const entry = await this.#kv.get(`counter${at}`);
       assertEquals(entry?.version, count);
       assertEquals(entry?.text(), String(count - 1));
     }
@@ -162,48 +168,56 @@ function assertComplete(changes: readonly Change[]): void {
   }
 }
 
+/** Starts counters, a watch of them, a lease and a lock. `check` ends the counters and verifies all four. */
+async function startWork(kv: Client) {
+  const watch = kv.watch({ prefix: "counter" });
+  await watch.started();
+  const taken: Change[] = [];
+  const taking = Array.fromAsync(watch, (change) => taken.push(change));
+  taking.catch(() => {}); // Awaited below.
+  const lease = await kv.prefix("held/").lease({ ttlMs: 15_000 });
+  await kv.put("held/1", "x", { lease: lease.id });
+  const lock = await kv.lock("faults", { ttlMs: 15_000 });
+  const counters = new Counters(kv, 8);
+  const progress = async () => {
+    await counters.progress();
+    assert(await kv.get("counter0") !== null);
+  };
+  const check = async () => {
+    await counters.check();
+    await Promise.race([
+      taking,
+      eventually("all changes", () => taken.length === counters.acknowledged),
+    ]);
+    assertComplete(taken);
+    assertEquals((await kv.get("held/1"))?.text(), "x");
+    assertEquals(lease.signal.reason ?? lock.signal.reason, undefined);
+  };
+  return { progress, check };
+}
+
 clusterTest(
   "faults: no write is lost or repeated, no change is missed, no lock is lost",
   { proxied: true },
   async (cluster) => {
-    const { connect } = await import("../../client/client.ts");
-    await using kv = await connect(cluster.addresses, { timeoutMs: 20_000 });
-    const watch = kv.watch({ prefix: "counter/" });
-    await watch.started();
-    const taken: Change[] = [];
-    const taking = (async () => {
-      for await (const change of watch) {
-        if (change.key === "counter/end") return;
-        taken.push(change);
-      }
-    })();
-    taking.catch(() => {}); // Awaited below.
-    await using lease = await kv.lease({ ttlMs: 15_000 });
-    await kv.put("held", "x", { lease: lease.id });
-    await using lock = await kv.lock("faults", { ttlMs: 15_000 });
-
-    const counters = new Counters(kv, 16);
-    await counters.progress(100);
+    await using stack = new AsyncDisposableStack();
+    const databases = await createKinds(cluster);
+    const works = await Promise.all(
+      databases.map(async (one) => startWork(stack.use(await one.connect()))),
+    );
+    const progress = () => Promise.all(works.map((work) => work.progress()));
+    await progress();
     for (const { name, inflict } of FAULTS) {
       const undo = await inflict(cluster);
       const startMs = performance.now();
-      await counters.progress(100);
-      const shown = (await kv.get("counter/0"))?.version ?? 0;
-      assert(shown > 0, name);
+      await progress();
       assertLess(performance.now() - startMs, GAP_MS_MAX, name);
       await undo();
-      await counters.progress(100);
+      await progress();
     }
-    await counters.check();
-    await kv.put("counter/end", "");
-    await taking;
-    assertEquals(taken.length, counters.acknowledged);
-    assertComplete(taken);
-    assertEquals((await kv.get("held"))?.text(), "x");
-    assertEquals([lease.signal.reason, lock.signal.reason], [
-      undefined,
-      undefined,
-    ]);
-    await cluster.agreed();
+    await Promise.all(works.map((work) => work.check()));
+    for (const part of databases.flatMap(({ parts }) => parts)) {
+      await cluster.agreed(part);
+    }
   },
 );

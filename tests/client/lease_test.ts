@@ -7,8 +7,9 @@ import {
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
 import { Candidate, type CandidateStore } from "../../client/candidate.ts";
 import { Lease } from "../../client/lease.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
-import { aborted, open } from "./helpers.ts";
+import { eventually } from "../harness/cluster.ts";
+import { aborted } from "./helpers.ts";
+import { kindsTest } from "../harness/kinds.ts";
 
 const TTL_MS = 1000;
 
@@ -65,11 +66,12 @@ Deno.test("lease: a candidate that loses its lease while entering the queue gets
   assertEquals(lost.code, "LEASE_NOT_FOUND");
 });
 
-clusterTest(
+kindsTest(
   "lease: it is renewed until it is revoked, lost, or its client is closed",
   { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
+  async (_cluster, database) => {
+    await using client = await database.connect();
+    const kv = client.prefix("ann/");
     const lease = await kv.lease({ ttlMs: TTL_MS });
     await kv.put("worker", "here", { lease: lease.id });
     const endMs = performance.now() + 2.5 * TTL_MS;
@@ -90,9 +92,9 @@ clusterTest(
     await other.revoke();
 
     const startMs = performance.now();
-    const closed = await open(cluster);
-    const dropped = await closed.lease({ ttlMs: TTL_MS });
-    await closed.put("worker", "gone", { lease: dropped.id });
+    const closed = await database.connect();
+    const dropped = await closed.prefix("ann/").lease({ ttlMs: TTL_MS });
+    await closed.put("ann/worker", "gone", { lease: dropped.id });
     await closed.close();
     assert(dropped.signal.aborted);
     await eventually(

@@ -1,80 +1,12 @@
-/** A sharded database on three nodes, one of which dies: no write is lost, no change is missed. */
+/** What is particular to shards. `faults_slow_test.ts` has the guarantees that all databases share. */
 
-import { assertEquals, assertGreaterOrEqual } from "@std/assert";
-import { type Change, connect } from "../../client/client.ts";
+import { assertEquals } from "@std/assert";
+import { connect } from "../../client/client.ts";
 import { shardOf } from "../../base/shard_key.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Rpc } from "../harness/rpc.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { clusterTest } from "../harness/cluster.ts";
 import { open, rejectsWith } from "./helpers.ts";
-
-const SHARDS = 8;
-const LOOPS = 64;
-
-clusterTest(
-  "sharded: writes and watches of all shards continue when a node dies",
-  {},
-  async (cluster) => {
-    await using kv = await open(cluster);
-    await kv.databases.create("events", { shards: SHARDS, timeoutMs: 60_000 });
-    await using events = await connect(cluster.addresses, {
-      database: "events",
-      timeoutMs: 30_000,
-    });
-    const watch = events.watch();
-    await watch.started();
-    const versions = new Map<string, number>();
-    const take = (change: Change) => {
-      // Each key has changes of one shard, which arrive in order.
-      const version = (versions.get(change.key) ?? 0) + 1;
-      assertEquals(change.entry?.version, version, change.key);
-      versions.set(change.key, version);
-    };
-    const watching = (async () => {
-      for await (const change of watch) {
-        if (change.key === "end") return;
-        take(change);
-      }
-    })();
-    watching.catch(() => {}); // Awaited below.
-
-    let isStopping = false;
-    const counts = Array.from({ length: LOOPS }, () => 0);
-    const loops = counts.map(async (_, at) => {
-      while (!isStopping) {
-        const { version } = await events.put(`user${at}/count`, "");
-        counts[at]!++;
-        assertEquals(version, counts[at], `user${at}`);
-      }
-    });
-    const more = async (what: string) => {
-      const before = [...counts];
-      await Promise.race([
-        eventually(what, () => counts.every((one, at) => one > before[at]!)),
-        ...loops, // Rejects if a loop fails.
-      ]);
-    };
-    await more("all shards accept writes");
-    const { databases } = await kv.databases.list();
-    const info = databases.find(({ name }) => name === "events");
-    assertGreaterOrEqual(info?.shards.length ?? 0, SHARDS);
-    const leader = info?.shards[0]?.leader || "node1";
-    await cluster.kill(leader);
-    await more("all shards accept writes without a node");
-    await cluster.restart(leader);
-    await more("all shards accept writes when the node is back");
-    isStopping = true;
-    await Promise.all(loops);
-    const total = counts.reduce((sum, one) => sum + one, 0);
-    await eventually(
-      "the watch delivers all changes",
-      () => [...versions.values()].reduce((sum, one) => sum + one, 0) === total,
-    );
-    await events.put("end", "");
-    await watching;
-    assertEquals(await events.count(), LOOPS + 1);
-  },
-);
 
 clusterTest(
   "sharded: no key gets into the wrong shard, also if the database is created again",

@@ -1,12 +1,13 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import { clusterTest } from "../harness/cluster.ts";
-import { open, rejectsWith } from "./helpers.ts";
+import { rejectsWith } from "./helpers.ts";
+import { kindsTest } from "../harness/kinds.ts";
 
-clusterTest(
+kindsTest(
   "ttl: puts and increments with a TTL expire, and a TTL can be read, replaced and removed",
   { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
+  async (_cluster, database) => {
+    await using client = await database.connect();
+    const kv = client.prefix("ann/");
     await using deletes = kv.watch({ prefix: "", noPuts: true });
     await deletes.started();
     const left = async (key: string) => {

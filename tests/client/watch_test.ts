@@ -3,6 +3,7 @@
 import { assertEquals, assertGreater, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
+import { kindsTest } from "../harness/kinds.ts";
 
 clusterTest(
   "watch: a quiet watch survives a restart after its first revision was compacted",
@@ -26,12 +27,12 @@ clusterTest(
   },
 );
 
-clusterTest(
+kindsTest(
   "watch: withCurrent delivers the current entries, then every change",
   { nodes: 1 },
-  async (cluster) => {
-    const { connect } = await import("../../client/client.ts");
-    await using kv = await connect(cluster.addresses);
+  async (_cluster, database) => {
+    await using client = await database.connect();
+    const kv = client.prefix("ann/");
     await kv.batch(
       ["a", "b", "c"].map((key) => ({ type: "put", key, value: "old" })),
     );

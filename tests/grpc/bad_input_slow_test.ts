@@ -8,6 +8,7 @@ import type { ErrorCode } from "../../base/errors.ts";
 import { bytes } from "../harness/load.ts";
 import { assertRefused, type Duplex, refused, Rpc } from "../harness/rpc.ts";
 import { clusterSteps, type Steps } from "../harness/steps.ts";
+import { kindsTest } from "../harness/kinds.ts";
 
 /** A request, its expected error code, and what the message must contain: the limit and the value. */
 type Case = readonly [
@@ -243,32 +244,41 @@ async function pipelineResults(
   return results;
 }
 
-async function runCases(
-  rpcs: readonly Rpc[],
-  cases: readonly Case[],
-): Promise<void> {
-  for (const [at, [method, request, code, includes]] of cases.entries()) {
-    const call = rpcs[at % rpcs.length]!.call(`KeyValue.${method}`, request);
-    await assertRefused(call, { code, ...includes ? { includes } : {} });
-  }
+kindsTest(
+  "grpc: invalid keys, values, revisions, leases, transactions and write ids",
+  { nodes: 1 },
+  async (cluster, database) => {
+    using rpc = await Rpc.open(cluster.address("node1"));
+    const metadata = { "dkv-database": database.partOf("bad") };
+    await compactHistory(rpc, metadata);
+    const tables = [
+      KEYS_AND_VALUES,
+      REVISIONS,
+      LEASES,
+      TRANSACTIONS,
+      WRITE_IDS,
+    ];
+    for (const [method, request, code, includes = []] of tables.flat()) {
+      const call = rpc.call(`KeyValue.${method}`, request, { metadata });
+      await assertRefused(call, { code, includes });
+    }
+    await rpc.call("KeyValue.Put", { key, value }, { metadata });
+  },
+);
+
+async function compactHistory(rpc: Rpc, metadata = {}): Promise<void> {
+  const put = () =>
+    rpc.call<{ revision: string }>("KeyValue.Put", { key, value }, {
+      metadata,
+    });
+  await Promise.all([put(), put()]);
+  const { revision } = await put();
+  await rpc.call("KeyValue.Compact", { revision }, { metadata });
 }
 
 const TABLES: Steps = {
-  "compacted history, for the tests below": async ({ rpcs: [rpc] }) => {
-    for (let at = 0; at < 3; at++) {
-      await rpc.call("KeyValue.Put", { key, value });
-    }
-    const { header } = await rpc.call<{ header: { revision: string } }>(
-      "KeyValue.Get",
-      { key },
-    );
-    await rpc.call("KeyValue.Compact", { revision: header.revision });
-  },
-  "keys, values and ranges": ({ rpcs }) => runCases(rpcs, KEYS_AND_VALUES),
-  "revisions": ({ rpcs }) => runCases(rpcs, REVISIONS),
-  "leases": ({ rpcs }) => runCases(rpcs, LEASES),
-  "transactions": ({ rpcs }) => runCases(rpcs, TRANSACTIONS),
-  "write ids": ({ rpcs }) => runCases(rpcs, WRITE_IDS),
+  "compacted history, for the tests below": ({ rpcs }) =>
+    compactHistory(rpcs[0]),
 
   "keys, values and transactions at the limits are accepted": async (
     { rpcs: [rpc] },

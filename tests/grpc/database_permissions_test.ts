@@ -1,47 +1,42 @@
-/** What users and unauthenticated clients achieve in other databases than `default`. */
+/** What users and unauthenticated clients achieve in each kind of database. */
 
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { clusterTest } from "../harness/cluster.ts";
 import { rejectsWith } from "../client/helpers.ts";
+import { kindsTest } from "../harness/kinds.ts";
+import { Users } from "../../client/users.ts";
 
-clusterTest(
-  "permissions: a watch of another database ends when its user may no longer read",
+kindsTest(
+  "permissions: a user reads only what its role allows, and only while it has the role",
   { secure: true, nodes: 1 },
-  async (cluster) => {
-    const { connect, Users } = await import("../../mod.ts");
-    const { ca, ...root } = cluster.tls;
-    const database = "orders";
-    await using admin = await connect(cluster.addresses, {
-      tls: { ca, ...root },
-    });
-    await admin.databases.create(database);
-    const users = new Users(admin);
+  async (cluster, database) => {
+    const { name } = database;
     const password = "correct horse battery staple";
-    await users.addRole("reader");
-    await users.grantPermission("reader", "read", { prefix: "a/" }, {
-      database,
+    await using root = await database.connect();
+    const users = new Users(root);
+    await users.addRole(name);
+    await users.grantPermission(name, "read", { prefix: "a/" }, {
+      database: name,
     });
-    await users.add("ann", password);
-    await users.grantRole("ann", "reader");
-    await using orders = await connect(cluster.addresses, {
-      tls: { ca },
-      user: "ann",
+    await users.add(name, password);
+    await users.grantRole(name, name);
+    await using kv = await database.connect({
+      tls: { ca: cluster.tls.ca },
+      user: name,
       password,
-      database,
     });
-    await using writer = await connect(cluster.addresses, {
-      tls: { ca, ...root },
-      database,
-    });
-    const { revision: from } = await writer.put("a/1", "before");
-    const changes = orders.watch({ prefix: "a/", from })
-      [Symbol.asyncIterator]();
+    const { revision: from } = await root.put("a/1", "before");
+    await rejectsWith("PERMISSION_DENIED", kv.put("a/1", ""));
+    await rejectsWith("PERMISSION_DENIED", kv.get("b"));
+    await rejectsWith("PERMISSION_DENIED", kv.count());
+    const changes = kv.watch({ prefix: "a/", from });
     assertEquals((await changes.next()).value?.entry?.text(), "before");
     const ended = rejectsWith("PERMISSION_DENIED", changes.next());
-    await users.revokeRole("ann", "reader");
-    await writer.put("a/1", "after");
+    await users.revokeRole(name, name);
+    await root.put("a/1", "after");
     await ended;
+    await rejectsWith("PERMISSION_DENIED", kv.get("a/1"));
   },
 );
 

@@ -39,7 +39,7 @@ export interface TestDatabase {
   /** The one of {@linkcode parts} with this key. */
   partOf(key: string): string;
   /** Waits for the node that leads the part with this key. */
-  leaderOf(key: string): Promise<string>;
+  leaderOf(key: string, except?: string): Promise<string>;
   /** Default: to all nodes, and with the certificate of root if there is one. */
   connect(
     options?: ConnectOptions & { addresses?: readonly string[] },
@@ -58,9 +58,9 @@ export async function createDatabase(
     name,
     parts,
     partOf: (key) => parts[shardOf(key, parts.length)]!,
-    leaderOf: (key) =>
+    leaderOf: (key, except) =>
       eventually(`a leader of ${name}`, async () => {
-        for (const id of cluster.running()) {
+        for (const id of cluster.running().filter((id) => id !== except)) {
           const { role } = await cluster.status(id, {
             database: database.partOf(key),
           });

@@ -7,6 +7,7 @@
 
 import { assert } from "@std/assert";
 import { eventually, type TestCluster } from "./cluster.ts";
+import type { TestDatabase } from "./kinds.ts";
 
 /** Error codes that guarantee that the write had no effect. */
 const NO_EFFECT_CODES = new Set(["NO_LEADER", "NOT_LEADER", "OVERLOADED"]);
@@ -20,6 +21,7 @@ interface WireEntry {
 export class Writers implements AsyncDisposable {
   readonly #cluster: TestCluster;
   readonly #prefix: string;
+  readonly #partOf: (key: string) => string;
   readonly #through: readonly string[] | null;
   readonly #loops: Promise<void>[] = [];
   /** For each key, the last acknowledged number and the last number that may have been written. */
@@ -33,6 +35,8 @@ export class Writers implements AsyncDisposable {
     cluster: TestCluster,
     options: {
       prefix?: string;
+      /** Default: `default`. */
+      database?: TestDatabase;
       writers?: number;
       /** The nodes to send writes to. Default: all running nodes. */
       through?: readonly string[];
@@ -40,6 +44,7 @@ export class Writers implements AsyncDisposable {
   ) {
     this.#cluster = cluster;
     this.#through = options.through ?? null;
+    this.#partOf = options.database?.partOf ?? (() => "default");
     this.#prefix = options.prefix ?? "load";
     for (let at = 0; at < (options.writers ?? 8); at++) {
       this.#loops.push(this.#run(at));
@@ -128,6 +133,7 @@ export class Writers implements AsyncDisposable {
     try {
       await this.#cluster.call(id, "KeyValue.Put", request, {
         timeoutMs: CALL_MS,
+        database: this.#partOf(key),
       });
       return "done";
     } catch (error) {
@@ -145,6 +151,7 @@ export class Writers implements AsyncDisposable {
           id,
           "KeyValue.Get",
           { key: bytes(key) },
+          { database: this.#partOf(key) },
         ),
     );
     return entry === null ? 0 : Number(new TextDecoder().decode(entry.value));

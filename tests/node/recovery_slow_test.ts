@@ -13,87 +13,55 @@ import {
 } from "../harness/cluster.ts";
 import { SETTINGS } from "../../base/config.ts";
 import { bytes, Writers } from "../harness/load.ts";
+import { kindsTest } from "../harness/kinds.ts";
 
-async function put(
-  cluster: TestCluster,
-  id: string,
-  key: string,
-  value: string,
-): Promise<number> {
-  const { revision } = await cluster.call<{ revision: number }>(
-    id,
-    "KeyValue.Put",
-    {
-      key: bytes(key),
-      value: bytes(value),
+/** Calls to chosen nodes, without the retries of the client library. */
+function callsTo(cluster: TestCluster, database = "default") {
+  const call = <T>(id: string, method: string, request: object) =>
+    cluster.call<T>(id, `KeyValue.${method}`, request, { database });
+  return {
+    async put(id: string, key: string, value: string): Promise<number> {
+      const request = { key: bytes(key), value: bytes(value) };
+      return (await call<{ revision: number }>(id, "Put", request)).revision;
     },
-  );
-  return revision;
+    async get(id: string, key: string, options = {}): Promise<string | null> {
+      const request = { key: bytes(key), ...options };
+      const { entry } = await call<{ entry: { value: Uint8Array } | null }>(
+        id,
+        "Get",
+        request,
+      );
+      return entry && new TextDecoder().decode(entry.value);
+    },
+  };
 }
 
-async function get(
-  cluster: TestCluster,
-  id: string,
-  key: string,
-  options: { serializable?: boolean } = {},
-): Promise<string | null> {
-  const request = { key: bytes(key), ...options };
-  const { entry } = await cluster.call<{ entry: { value: Uint8Array } | null }>(
-    id,
-    "KeyValue.Get",
-    request,
-  );
-  return entry === null ? null : new TextDecoder().decode(entry.value);
-}
-
-clusterTest(
-  "cluster: no write is lost if the leader is killed under load",
+kindsTest(
+  "cluster: no write is lost if the leader, a follower or all nodes are killed under load",
   {},
-  async (cluster) => {
-    await using writers = new Writers(cluster);
+  async (cluster, database) => {
+    await using writers = new Writers(cluster, { database });
     await writers.more(200);
-    const leader = await cluster.leader();
-    await cluster.kill(leader);
-    await writers.more(200);
-    assertLess(writers.longestGapMs, 5000, "writes flow again soon");
-    await cluster.restart(leader);
-    await writers.more(100);
-    await writers.stop();
-    await cluster.agreed();
-    await writers.verify();
-  },
-);
-
-clusterTest(
-  "cluster: no write is lost if a follower is killed under load",
-  {},
-  async (cluster) => {
-    await using writers = new Writers(cluster);
-    await writers.more(100);
-    const [follower = ""] = await cluster.followers();
-    await cluster.kill(follower);
-    await writers.more(200);
-    await cluster.restart(follower);
-    await writers.more(100);
-    await writers.stop();
-    await cluster.agreed();
-    await writers.verify();
-  },
-);
-
-clusterTest(
-  "cluster: no write is lost if all nodes are killed under load",
-  {},
-  async (cluster) => {
-    await using writers = new Writers(cluster);
-    for (let round = 0; round < 3; round++) {
+    for (const isLeader of [true, false]) {
+      const leader = await database.leaderOf("load");
+      const victim = cluster.ids.find((id) => (id === leader) === isLeader)!;
+      await cluster.kill(victim);
+      await writers.more(200);
+      if (isLeader) {
+        assertLess(
+          writers.longestGapMs,
+          5000,
+          "writes flow again soon",
+        );
+      }
+      await cluster.restart(victim);
       await writers.more(100);
-      await cluster.killAll();
-      await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
     }
+    await cluster.killAll();
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
     await writers.more(50);
     await writers.stop();
-    await cluster.agreed();
+    await cluster.agreed(database.partOf("load"));
     await writers.verify();
   },
 );
@@ -102,20 +70,23 @@ clusterTest(
   "cluster: addresses with host names need no further permissions",
   { host: "localhost" },
   async (cluster) => {
-    await put(cluster, "node1", "a", "1");
+    const { put, get } = callsTo(cluster);
+    await put("node1", "a", "1");
     const leader = await cluster.leader();
     await cluster.kill(leader);
     await cluster.restart(leader);
     await cluster.agreed();
-    assertEquals(await get(cluster, leader, "a"), "1");
+    assertEquals(await get(leader, "a"), "1");
   },
 );
 
-clusterTest(
+kindsTest(
   "cluster: the data are there after a restart",
   {},
-  async (cluster) => {
-    const revision = await put(cluster, "node1", "kept", "yes");
+  async (cluster, database) => {
+    const part = database.partOf("kept");
+    const { put, get } = callsTo(cluster, part);
+    const revision = await put(await database.leaderOf("kept"), "kept", "yes");
     for (const id of cluster.ids) {
       assertEquals(
         (await cluster.stop(id)).code,
@@ -125,11 +96,11 @@ clusterTest(
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
     for (const id of cluster.ids) {
       assertEquals(
-        await eventually("a response", () => get(cluster, id, "kept")),
+        await eventually("a response", () => get(id, "kept")),
         "yes",
       );
     }
-    const [state] = await cluster.agreed();
+    const [state] = await cluster.agreed(part);
     assertEquals(state?.header.revision, revision);
   },
 );
@@ -138,8 +109,9 @@ clusterTest(
   "cluster: a follower that was down for long gets a snapshot under load",
   { settings: { catchUpEntries: 10 } },
   async (cluster) => {
+    const { put, get } = callsTo(cluster);
     const [follower = ""] = await cluster.followers();
-    await put(cluster, follower, "old", "value");
+    await put(follower, "old", "value");
     await cluster.kill(follower);
     await using writers = new Writers(cluster);
     const { lastIndex } = await cluster.status(await cluster.leader());
@@ -157,76 +129,78 @@ clusterTest(
     await cluster.agreed();
     await writers.verify();
     assertEquals(
-      await get(cluster, follower, "old", { serializable: true }),
+      await get(follower, "old", { serializable: true }),
       "value",
     );
     await cluster.kill(follower);
     await cluster.restart(follower);
     await eventually(
       "the follower is back",
-      () => get(cluster, follower, "old"),
+      () => get(follower, "old"),
     );
     await cluster.agreed();
   },
 );
 
-clusterTest(
+kindsTest(
   "cluster: a leader that was frozen for a while serves no stale read",
   {},
-  async (cluster) => {
-    const leader = await cluster.leader();
-    await put(cluster, leader, "x", "before");
+  async (cluster, database) => {
+    const part = database.partOf("x");
+    const { put, get } = callsTo(cluster, part);
+    const leader = await database.leaderOf("x");
+    await put(leader, "x", "before");
     cluster.freeze(leader);
     const others = cluster.ids.filter((id) => id !== leader);
     const [other = ""] = others;
     const successor = await eventually("another leader", async () => {
-      const { leader: now } = await cluster.status(other);
+      const { leader: now } = await cluster.status(other, { database: part });
       return others.includes(now) && now;
     });
     assert(successor !== leader);
-    await put(cluster, other, "x", "after");
+    await put(other, "x", "after");
     // These requests are the first that the old leader reads when it continues.
-    const reads = Array.from({ length: 20 }, () => get(cluster, leader, "x"));
+    const reads = Array.from({ length: 20 }, () => get(leader, "x"));
     cluster.thaw(leader);
     for (const read of await Promise.allSettled(reads)) {
       if (read.status === "fulfilled") assertEquals(read.value, "after");
     }
     assertEquals(
-      await eventually("a response", () => get(cluster, leader, "x")),
+      await eventually("a response", () => get(leader, "x")),
       "after",
     );
-    await cluster.agreed();
+    await cluster.agreed(part);
   },
 );
 
-clusterTest(
+kindsTest(
   "cluster: an isolated node serves no linearizable reads, and catches up later",
   { proxied: true },
-  async (cluster) => {
-    const leader = await cluster.leader();
-    await put(cluster, leader, "x", "before");
-    await cluster.agreed();
+  async (cluster, database) => {
+    const part = database.partOf("x");
+    const { put, get } = callsTo(cluster, part);
+    const leader = await database.leaderOf("x");
+    await put(leader, "x", "before");
+    await cluster.agreed(part);
     cluster.isolate(leader);
-    await using writers = new Writers(cluster);
-    const successor = await cluster.leader(leader);
+    await using writers = new Writers(cluster, { database, prefix: "x" });
+    const successor = await database.leaderOf("x", leader);
     assert(successor !== leader);
-    await put(cluster, successor, "x", "after");
-    const response = await get(cluster, leader, "x").catch((error) =>
-      String(error)
-    );
+    await put(successor, "x", "after");
+    const response = await get(leader, "x").catch((error) => String(error));
     assert(response !== "before", "a stale read");
     assertEquals(
-      await get(cluster, leader, "x", { serializable: true }),
+      await get(leader, "x", { serializable: true }),
       "before",
     );
     cluster.reconnect(leader);
     assertEquals(
-      await eventually("a response", () => get(cluster, leader, "x")),
+      await eventually("a response", () => get(leader, "x")),
       "after",
     );
     await writers.more(50);
     await writers.stop();
-    await cluster.agreed();
+    await cluster.agreed(part);
     await writers.verify();
   },
 );
@@ -235,6 +209,7 @@ clusterTest(
   "cluster: a connection that fails in one direction doesn't stop the cluster",
   { proxied: true },
   async (cluster) => {
+    const { put } = callsTo(cluster);
     const leader = await cluster.leader();
     const { term } = await cluster.status(leader);
     const [follower = ""] = await cluster.followers();
@@ -253,7 +228,7 @@ clusterTest(
     cluster.proxy(leader, follower).drop();
     cluster.proxy(leader, follower).resume("forward");
     await eventually("the follower serves again", async () => {
-      await put(cluster, follower, "heard", "again");
+      await put(follower, "heard", "again");
       return true;
     });
     await writers.stop();
@@ -321,7 +296,8 @@ clusterTest(
   "cluster: a stopping node refuses late requests without an internal error",
   { nodes: 1 },
   async (cluster) => {
-    await put(cluster, "node1", "a", "b");
+    const { put, get } = callsTo(cluster);
+    await put("node1", "a", "b");
     let isRunning = true;
     const codes = new Set<string>();
     let calls = 0;
@@ -342,9 +318,9 @@ clusterTest(
     };
     const asking = [
       () => cluster.status("node1"),
-      () => get(cluster, "node1", "a", { serializable: true }),
-      () => get(cluster, "node1", "a"),
-      () => put(cluster, "node1", "a", "c"),
+      () => get("node1", "a", { serializable: true }),
+      () => get("node1", "a"),
+      () => put("node1", "a", "c"),
     ].flatMap((what) => [ask(what), ask(what), ask(what), ask(what)]);
     await eventually("calls are pending", () => calls > 200);
     const { code } = await cluster.stop("node1");

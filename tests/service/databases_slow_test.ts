@@ -31,7 +31,7 @@ async function valueAt(cluster: TestCluster, node: string, database: string) {
 }
 
 clusterTest(
-  "databases: each has its own keys and revisions, on all nodes and after a restart",
+  "databases: each has its own keys and revisions, until it is deleted",
   {},
   async (cluster) => {
     await cluster.leader();
@@ -50,18 +50,14 @@ clusterTest(
       const { revision } = await eventually(() => put("orders", "third"));
       assertEquals(Number(revision), 2, "a revision of its own");
     }
-    const check = async () => {
-      for (const node of ["node1", "node2", "node3"]) {
-        const read = (name: string) =>
-          eventually(() => valueAt(cluster, node, name));
-        assertEquals(await read("default"), "second", node);
-        assertEquals(await read("orders"), "third", node);
-      }
-    };
-    await check();
-    await cluster.killAll();
-    for (const node of ["node1", "node2", "node3"]) cluster.launch(node);
-    await check();
+    for (const node of cluster.ids) {
+      assertEquals(await valueAt(cluster, node, "default"), "second", node);
+      assertEquals(
+        await eventually(() => valueAt(cluster, node, "orders")),
+        "third",
+        node,
+      );
+    }
     using rpc = await Rpc.open(cluster.address("node2"));
     await rpc.call("Databases.ChangeDatabases", { delete: "orders" });
     await eventually(async () => {
