@@ -126,7 +126,10 @@ export class NodeHost<N extends Network = Network> {
       directory,
       logger,
     });
-    this.users = new KnownUsers(this.group);
+    this.users = new KnownUsers(
+      this.group,
+      () => this.#environment.clock.nowMs(),
+    );
     this.#balancing = this.#makeBalancing();
     this.#addresses = new PeerAddresses({
       ...options,

@@ -293,8 +293,7 @@ export function damageRows(rows: Uint8Array, random: Random): Uint8Array {
 export function withOtherHash(rows: Uint8Array): Uint8Array {
   return edited(rows, (db) => {
     const row = db.prepare("SELECT data FROM state WHERE name = 'store'").get();
-    if (row === undefined) return;
-    const state = JSON.parse(String(row["data"]));
+    const state = JSON.parse(String(row?.["data"] ?? "{}"));
     const data = JSON.stringify({ ...state, hash: crc32(rows) });
     db.prepare("REPLACE INTO state VALUES ('store', ?, ?)").run(
       data,

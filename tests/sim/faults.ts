@@ -133,10 +133,10 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
       return null;
     }
     const file = closeFile(target);
-    const rows = file && withOtherHash(file.rows);
-    if (!rows) return null;
+    if (file === null) return null;
+    const rows = withOtherHash(file.rows);
     machine.directory.files.set(group.id, { ...file, rows });
-    group.diverged.add(group.on(machine).member);
+    group.states.diverge(group.on(machine).member);
   },
   wipe: ({ cluster, machine }) =>
     cluster.mayLose(machine) ? machine.replaceDirectory("wiped") : null,

@@ -52,15 +52,14 @@ export class SimGroup {
   readonly everMembers: Set<MemberId>;
   /** The member of `default` in whose directory each replica is. */
   readonly hosts = new Map<MemberId, MemberId>();
-  /** Members whose files were damaged, and those whose state was made to differ. */
+  /** Members whose files were damaged. */
   readonly damaged = new Set<MemberId>();
-  readonly diverged = new Set<MemberId>();
   isDeleted = false;
   readonly oracle = new Oracle();
   readonly history = new History(this.oracle);
   readonly elections = new Elections(this.oracle);
   readonly leaseTimes: LeaseTimes;
-  readonly states = new States(this.oracle, this.diverged);
+  readonly states = new States(this.oracle);
   readonly #logs = new Logs(this.oracle);
   readonly #durability = new Durability(this.oracle);
   readonly #terms = new Terms();
@@ -137,7 +136,8 @@ export class SimGroup {
     return machine !== undefined && !without.includes(machine) &&
       this.cluster.main.has(host) &&
       !machine.directory.isDamaged && !machine.directory.isOutdated &&
-      !this.damaged.has(member) && !this.diverged.has(member);
+      !this.damaged.has(member) && !this.states.differs(member) &&
+      !this.cluster.main.states.differs(host);
   }
 
   /** The configurations that are in some log, but not committed. */

@@ -97,7 +97,7 @@ export class Operator {
     if (host.health.readiness.reason === "") return;
     for (const group of liveGroups) {
       const replica = group.on(machine);
-      if (!group.states.differs(replica)) continue;
+      if (!replica.isUp || !group.states.differs(replica.member)) continue;
       if (replica.group!.stateCheck.verdict === "same") continue;
       if (group === main) return machine.replaceDirectory("its data differs");
       machine.crash(`its data of ${group.id} differs`);

@@ -190,7 +190,7 @@ export class SimPeers implements Network {
       configuration: group.configuration,
     };
     // Until a replica knows that it differs, nothing in dkv keeps it from spreading its data.
-    const isWrong = this.#cluster.groups.get(group.id)!.diverged.has(
+    const isWrong = this.#cluster.groups.get(group.id)!.states.differs(
       group.member,
     );
     this.#process.after(this.#process.machine.random.between(10, 400), () => {

@@ -62,7 +62,13 @@ Deno.test("sim: seeds of the day", () => {
 
 Deno.test("sim: a seed always gives the same run", () => {
   const run = (seed: number) => runSeed(seed, { groups: 3, safetyMs: 5000 });
-  const [a, b] = [run(5), run(5)];
+  const a = run(5);
+  // Code that reads the real clock would notice this.
+  const { now } = performance;
+  let nowMs = 0;
+  performance.now = () => nowMs += 1000;
+  const b = run(5);
+  performance.now = now;
   assertEquals(a.counts, b.counts);
   assertEquals(a.trace(1000), b.trace(1000));
   assertNotEquals(run(6).counts, a.counts);

@@ -140,7 +140,8 @@ export class Placements {
       if (process!.files!.exists(id) && !wanted.includes(id)) {
         return `${name} still has ${id}`;
       }
-      if (group.states.differs(group.on(machine))) {
+      const replica = group.on(machine);
+      if (replica.isUp && group.states.differs(replica.member)) {
         return `${name} doesn't report that its replica of ${id} differs`;
       }
     }

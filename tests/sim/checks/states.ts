@@ -13,7 +13,8 @@ import { must } from "../violation.ts";
 /** The states of all replicas. */
 export class States {
   readonly #oracle: Oracle;
-  readonly #diverged: ReadonlySet<string>;
+  /** Members that have had a wrong hash; false once a snapshot has replaced it. */
+  readonly #diverged = new Map<string, boolean>();
   /** The hash at each index, from the first replica that reached it. */
   readonly #hashes = new Map<number, { hash: number; member: string }>();
   readonly #applied = new Map<
@@ -21,17 +22,17 @@ export class States {
     { generation: number; index: number }
   >();
 
-  /** `diverged` has the members that a fault has given another hash. */
-  constructor(oracle: Oracle, diverged: ReadonlySet<string>) {
+  constructor(oracle: Oracle) {
     this.#oracle = oracle;
-    this.#diverged = diverged;
   }
 
-  /** True if a replica runs with a wrong hash. A snapshot may have replaced the one from the fault. */
-  differs({ group, member }: SimReplica): boolean {
-    if (group === null || !this.#diverged.has(member)) return false;
-    const { appliedIndex, hash } = group.store.state;
-    return (this.#hashes.get(appliedIndex)?.hash ?? hash) !== hash;
+  /** A fault has given a member another hash. */
+  diverge(member: string): void {
+    this.#diverged.set(member, true);
+  }
+
+  differs(member: string): boolean {
+    return this.#diverged.get(member) ?? false;
   }
 
   /** Checks a replica after a cycle. */
@@ -77,8 +78,11 @@ export class States {
         `${state.compactRevision}, time ${state.timeMs}, with ${metrics.sessions} sessions; ` +
         `expected ${JSON.stringify(expected)}`,
     );
-    if (this.#diverged.has(replica.member)) return;
     const known = this.#hashes.get(index);
+    if (this.differs(replica.member)) {
+      this.#diverged.set(replica.member, known?.hash !== state.hash);
+      return;
+    }
     if (known === undefined) {
       this.#hashes.set(index, { hash: state.hash, member: replica.member });
       return;
