@@ -56,15 +56,24 @@ function survived(reason: string) {
   return { isCaught: false, text: `SURVIVED ${reason}` };
 }
 
-function simulate({ options = "--groups 1" }: Mutant, seeds: number) {
+function simulate(
+  { options = "--groups 1", seed: first = 1 }: Mutant,
+  seeds: number,
+) {
   const rest = `--no-shorten --trace 0 ${options}`;
-  const { text, problem } = run(`--seed 1 --seeds ${seeds} ${rest}`, COPY);
+  const { text, problem } = run(
+    `--seed ${first} --seeds ${seeds} ${rest}`,
+    COPY,
+  );
   const [, seed, rule] = /seed (\d+) fails after \d+ ms: (.*)/.exec(text) ?? [];
   if (seed === undefined) return survived(problem);
   const control = `--seed ${seed} ${rest}`;
   if (!passed.has(control) && run(control, ".").success) passed.add(control);
   return passed.has(control)
-    ? { isCaught: true, text: `${seed} seeds: ${rule}` }
+    ? {
+      isCaught: true,
+      text: `seed ${seed}, attempt ${Number(seed) - first + 1}: ${rule}`,
+    }
     : survived(`seed ${seed} also fails without the mutant: ${rule}`);
 }
 

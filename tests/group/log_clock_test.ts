@@ -72,3 +72,13 @@ Deno.test("log clock: after a restart, continues from the newest entry", () => {
   assertEquals(newestTimeMs(logOf(entries), state), 791);
   assertEquals(newestTimeMs(logOf([batch(1, 500), empty(2)]), state), 500);
 });
+
+Deno.test("log clock: an entry that arrives between two ticks gains no time", () => {
+  const time = new LogClock({
+    tickMs: TICK_MS,
+    sinceTickMs: () => 30,
+    timeMs: 0,
+  });
+  time.received([batch(1, 1000)]);
+  assertEquals(time.nextEntryMs, 1000);
+});

@@ -15,6 +15,8 @@ export interface Mutant {
   readonly replace: string;
   /** Options of `deno task sim` with which fewer or shorter runs detect it. Default: `--groups 1`. */
   readonly options?: string;
+  /** The first seed to try: one whose plan suits it. Only the time depends on it. Default: 1. */
+  readonly seed?: number;
 }
 
 export const MUTANTS: readonly Mutant[] = [
