@@ -251,13 +251,6 @@ export function hasCode(error: unknown, code: ErrorCode): error is DkvError {
   return error instanceof DkvError && error.code === code;
 }
 
-/** Awaits a step after a change, whose error must not have `noEffect`. `known` says what was changed. */
-export function afterChange<T>(step: Promise<T>, known: string): Promise<T> {
-  return step.catch((cause) =>
-    Promise.reject(new OutcomeUnknownError(cause, known))
-  );
-}
-
 /** True if the text is an error code that this version of dkv knows. */
 export function isErrorCode(text: string): text is ErrorCode {
   return Object.hasOwn(ADVICE, text);

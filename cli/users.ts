@@ -22,7 +22,7 @@ import {
 } from "./invocation.ts";
 import { readPassword } from "./password.ts";
 import { note, printable, table } from "./terminal.ts";
-import { afterChange } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
 
 interface UserCommand {
   readonly users: Users;

@@ -14,7 +14,7 @@ import {
 import { encodeCount } from "./encode.ts";
 import { Endpoints, type RetryOptions } from "./endpoints.ts";
 import type { CallOptions } from "./operation.ts";
-import { afterChange } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
 
 /** What the clients of a database may use together. A limit that is absent or 0 doesn't apply. */
 export interface Quota {

@@ -71,7 +71,7 @@ import type {
   TransactResult,
 } from "./result.ts";
 import { type Watch, WATCH_OPTIONS, type WatchOptions } from "./watch.ts";
-import { afterChange } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
 
 /** The operations on keys. A {@linkcode Client} has them for the whole store. */
 export class Keyspace {

@@ -27,13 +27,16 @@ import {
 import { nodeOfMember } from "../peer/identity.ts";
 import { Peers, type PeersOptions } from "../peer/peers.ts";
 import type {
+  Configuration,
   Index,
   MemberId,
   SnapshotMeta,
   Term,
 } from "../replicate/message.ts";
 import type { KeyLoader } from "../store/key_loader.ts";
-import type { HostedReplica, HostedReplicaOptions } from "./hosted_replica.ts";
+import type { Logger } from "../base/log.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import type { Group } from "../group/group.ts";
 import { mayReach } from "./peer_addresses.ts";
 
 /** The pause after a snapshot that had no space. */
@@ -41,6 +44,14 @@ const SPACE_RETRY_MS = 5000;
 
 /** The connections to the other nodes. */
 export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
+
+/** What its snapshots need from a `HostedReplica`. */
+export interface SnapshotOwner {
+  readonly group: Group;
+  readonly disk: ReplicaStorage;
+  readonly isHalted: boolean;
+  fail(error: unknown): void;
+}
 
 /** The snapshots of one replica, for members that need entries which the leader has dropped. */
 export interface SnapshotTransfers {
@@ -64,8 +75,8 @@ export interface Environment<N extends Network = Network> {
   /** Called once. */
   connect(options: PeersOptions): N;
   snapshotsOf(
-    replica: HostedReplica,
-    options: HostedReplicaOptions,
+    replica: SnapshotOwner,
+    options: { readonly bootstrap: Configuration; readonly logger: Logger },
   ): SnapshotTransfers;
 }
 
@@ -103,7 +114,8 @@ export function processEnvironment(
   };
 }
 
-interface FileTransfersOptions extends Pick<HostedReplicaOptions, "logger"> {
+interface FileTransfersOptions {
+  readonly logger: Logger;
   readonly snapshots: Snapshots;
   readonly peers: () => Peers;
   /** By node, for all groups: another node accepts one snapshot at a time. */
@@ -111,12 +123,12 @@ interface FileTransfersOptions extends Pick<HostedReplicaOptions, "logger"> {
 }
 
 class FileTransfers implements SnapshotTransfers {
-  readonly #replica: HostedReplica;
+  readonly #replica: SnapshotOwner;
   readonly #options: FileTransfersOptions;
   /** Members whose snapshot waits for its slot, or is being sent. */
   readonly #sending = new Set<MemberId>();
 
-  constructor(replica: HostedReplica, options: FileTransfersOptions) {
+  constructor(replica: SnapshotOwner, options: FileTransfersOptions) {
     this.#replica = replica;
     this.#options = options;
   }

@@ -5,7 +5,8 @@
  * @module
  */
 
-import { afterChange, DkvError } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
+import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import {

@@ -8,7 +8,7 @@
 
 import { type DkvError, hasCode } from "../../base/errors.ts";
 import type { Network, SnapshotTransfers } from "../../node/environment.ts";
-import type { HostedReplica } from "../../node/hosted_replica.ts";
+import type { SnapshotOwner } from "../../node/environment.ts";
 import { decodeFrame, encodeFrame, type Hello } from "../../peer/frame.ts";
 import { helloOf, refusalOf, withDigest } from "../../peer/handshake.ts";
 import { nodeOfMember } from "../../peer/identity.ts";
@@ -157,7 +157,7 @@ export class SimPeers implements Network {
   // ---------------------------------------------------------------- snapshots
 
   static snapshotsOf(
-    replica: HostedReplica,
+    replica: SnapshotOwner,
     peers: () => SimPeers,
   ): SnapshotTransfers {
     const arrived = new Map<number, Uint8Array>();
@@ -177,7 +177,7 @@ export class SimPeers implements Network {
     };
   }
 
-  #ship(replica: HostedReplica, { to, term }: { to: MemberId; term: Term }) {
+  #ship(replica: SnapshotOwner, { to, term }: { to: MemberId; term: Term }) {
     const { group, disk } = replica;
     const name = `${group.id} ${group.member}>${to}`;
     if (this.#shipping.has(name)) return;
