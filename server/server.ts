@@ -195,10 +195,13 @@ export class GrpcServer {
 
   #tick(): void {
     this.proxy.tick();
-    const isCutOff = this.#isCutOff();
-    for (const connection of this.#connections) {
-      connection.tick();
-      if (isCutOff) connection.askToReconnect();
+    for (const connection of this.#connections) connection.tick();
+    // After a stall, the node only seems cut off, and connections idle, until it has read its sockets.
+    if (this.#isCutOff()) {
+      this.resources.scheduler.clock.afterPoll(() => {
+        if (!this.#isCutOff()) return;
+        for (const connection of this.#connections) connection.askToReconnect();
+      });
     }
     if (this.#hasDescriptors) return;
     this.#hasDescriptors = this.#countDescriptors();

@@ -6,8 +6,7 @@
  * @module
  */
 
-import { assert, assertEquals, assertGreater, assertLess } from "@std/assert";
-import { LIMITS } from "../../base/limits.ts";
+import { assert, assertEquals, assertLess } from "@std/assert";
 import { bytes } from "../harness/load.ts";
 import { memoryOf } from "../harness/memory.ts";
 import { Proxy } from "../harness/proxy.ts";
@@ -125,19 +124,15 @@ clusterSteps("pressure", {}, {
     }
     for (const { entries } of await list.all()) listed += entries.length;
     assertEquals(listed, COUNTS.warm);
-    let served = 0;
-    let refused = 0;
-    while (served + refused < GETS) {
+    for (let served = 0; served < GETS;) {
       for (const { get, error } of (await pipeline.expect()).results) {
-        if (get) served++;
-        else {
-          assertEquals(error?.code, "OVERLOADED");
-          refused++;
-        }
+        assert(
+          get,
+          `a get waits for its client, but failed with ${error?.code}`,
+        );
+        served++;
       }
     }
-    assert(served * VALUE_BYTES <= 1.5 * LIMITS.pipelineInFlightBytesMax);
-    assertGreater(served * VALUE_BYTES, LIMITS.pipelineInFlightBytesMax / 2);
     assertLess(performance.now() - start, 20_000, "slow clients catch up");
     for (const client of clients) client[Symbol.dispose]();
   },
