@@ -65,7 +65,6 @@ needs(["env"], "field limit: applies to a pipeline message as a whole", () => {
   const method = methodOf("Pipeline");
   const codec = new PipelineCodec({
     decode: method.requestDeserialize,
-    encode: method.responseSerialize,
   });
   const encode = (transact: object) =>
     method.requestSerialize({ operations: [{ transact }] });
