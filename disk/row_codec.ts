@@ -55,6 +55,11 @@ export function latin1Bytes(text: string): Uint8Array {
   return Buffer.from(text, "latin1");
 }
 
+/** Damage can change the type of a column, too. */
+export function isBlob(column: unknown): boolean {
+  return column instanceof Uint8Array;
+}
+
 export function leaseColumns(
   { lease, ttlMs, deadlineMs, isPrivate }: LeaseRow,
 ): LeaseColumns {
@@ -81,7 +86,7 @@ export function sessionColumns(row: SessionRow): SessionColumns {
 /** @throws {DkvError} DATA_CORRUPT, naming `path` */
 export function sessionOf(row: SessionColumns, path: string): SessionRow {
   const [client, crc, data] = row;
-  if (crc32(data, crc32(client)) !== crc) {
+  if (![client, data].every(isBlob) || crc32(data, crc32(client)) !== crc) {
     throw corruptError(path, "a session row fails its checksum");
   }
   return { client: latin1(client), data };
@@ -95,7 +100,8 @@ export function userColumns({ kind, name, data }: UserRow): UserColumns {
 /** @throws {DkvError} DATA_CORRUPT, naming `path` */
 export function userOf(row: UserColumns, path: string): UserRow {
   const [kind, name, crc, data] = row;
-  const isSealed = crc32(data, crc32(name, crc32(kind))) === crc;
+  const isSealed = [name, data].every(isBlob) &&
+    crc32(data, crc32(name, crc32(String(kind)))) === crc;
   if (!isSealed || (kind !== "user" && kind !== "role")) {
     throw corruptError(path, "the row of a user or role fails its checksum");
   }
@@ -113,7 +119,9 @@ export function catalogueOf(row: CatalogueColumns, path: string): CatalogueRow {
   const [kind, name, crc, data] = row;
   const isKnown = kind === "database" || kind === "group" ||
     kind === "drainingNode";
-  if (!isKnown || crc32(data, crc32(`${kind} ${name}`)) !== crc) {
+  if (
+    !isKnown || !isBlob(data) || crc32(data, crc32(`${kind} ${name}`)) !== crc
+  ) {
     throw corruptError(path, "a row of the catalogue fails its checksum");
   }
   return { kind, name, data };

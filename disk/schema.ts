@@ -175,7 +175,7 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
       run: () => db.prepare(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`).all(),
     }),
     walFrames: rows("PRAGMA wal_checkpoint(NOOP)"),
-    stateGet: rows("SELECT data, crc FROM state WHERE name = ?"),
+    stateAll: rows("SELECT name, data, crc FROM state"),
     statePut: write("INSERT OR REPLACE INTO state VALUES (?, ?, ?)"),
     eventInsert: write("INSERT INTO event VALUES (?, ?, ?, ?, ?)"),
     eventPut: write("INSERT OR REPLACE INTO event VALUES (?, ?, ?, ?, ?)"),

@@ -71,7 +71,8 @@ export interface SqliteRowsOptions {
 /**
  * Names of the values saved with the rows, as JSON. `hard` is Raft's term, vote and commit index.
  */
-export type SavedName = "hard" | "store" | "configuration" | "start";
+export type SavedName = typeof SAVED_NAMES[number];
+const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
 
 /** An open SQLite file. */
 export class SqliteRows implements Rows {
@@ -203,14 +204,16 @@ export class SqliteRows implements Rows {
 
   /** The last committed value; undefined if there is none. */
   saved<T>(name: SavedName): T | undefined {
-    const row = this.#run(() => this.#sql.stateGet.get(name)) as unknown as
-      | [string, number]
-      | undefined;
+    const rows = this.#all<[SavedName, unknown, number]>(this.#sql.stateAll);
+    // No checksum covers the names, and a vote under a damaged name must not look like no vote.
+    const row = rows.find(([one]) => one === name) ??
+      rows.find(([one]) => !SAVED_NAMES.includes(one));
     if (row === undefined) return undefined;
-    if (crc32(row[0]) !== row[1]) {
+    const [found, data, crc] = row;
+    if (found !== name || typeof data !== "string" || crc32(data) !== crc) {
       throw corruptError(this.#path, `state row "${name}" fails its checksum`);
     }
-    return JSON.parse(row[0]) as T;
+    return JSON.parse(data) as T;
   }
 
   // ---------------------------------------------------------------- durability

@@ -21,6 +21,7 @@ import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
 import type { VersionMeta, VersionRow } from "../store/rows.ts";
 import { corruptError } from "./errors.ts";
+import { isBlob } from "./row_codec.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 
 /** The columns of table `event`, without the values. */
@@ -122,7 +123,8 @@ export class BlockMeta {
   /** @throws {DkvError} DATA_CORRUPT, naming `path` */
   constructor(columns: BlockMetaColumns, path: string) {
     const [position, crc, valueCrc, meta] = columns;
-    if (seal(position, { valueCrc, meta }) !== crc) {
+    const hasTypes = isBlob(meta) && valueCrc === valueCrc >>> 0;
+    if (!hasTypes || seal(position, { valueCrc, meta }) !== crc) {
       throw corruptError(
         path,
         `row ${position} of table event fails its checksum`,
@@ -219,7 +221,7 @@ function checkValues(
   [position, valueCrc, value]: [number, number, Uint8Array],
   path: string,
 ): void {
-  if (crc32(value) === valueCrc) return;
+  if (isBlob(value) && crc32(value) === valueCrc) return;
   throw corruptError(
     path,
     `a value in row ${position} of table event fails its checksum`,

@@ -1,6 +1,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { crc32 } from "node:zlib";
-import { verifyCopy } from "../../disk/sqlite.ts";
+import { PAGE_BYTES } from "../../disk/schema.ts";
+import { SqliteRows, verifyCopy } from "../../disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";
@@ -567,4 +568,46 @@ Deno.test("ReplicaStorage: copies the committed rows, and installs a copy with i
       .storeState.appliedIndex,
     2,
   );
+});
+
+Deno.test("ReplicaStorage: a flipped bit in the name or type of a value is reported as damage", () => {
+  const rows = new SqliteRows({ path: ":memory:" });
+  rows.save("hard", { term: 3 });
+  rows.appendVersion(versionRow(1));
+  rows.putSession("client", () => Uint8Array.of(1));
+  rows.putUser({ kind: "user", name: "ada", data: Uint8Array.of(1) });
+  rows.putCatalogueRow({ kind: "group", name: "g1", data: Uint8Array.of(1) });
+  rows.commit();
+  const intact = rows.image();
+  rows.close();
+  const read = (image: Uint8Array) => {
+    const rows = new SqliteRows({ path: ":memory:", image });
+    try {
+      const found = [
+        rows.saved("hard"),
+        rows.readVersion(1),
+        rows.sessions(),
+        rows.users(),
+        rows.catalogueRows(),
+      ];
+      rows.verify(); // Last, as for a large file.
+      return found;
+    } finally {
+      rows.abandon();
+    }
+  };
+  const expected = read(intact);
+  for (let at = PAGE_BYTES; at < intact.length; at++) {
+    for (const bit of intact[at] === 0 ? [] : [1, 128]) {
+      try {
+        assertEquals(read(intact.with(at, intact[at]! ^ bit)), expected);
+      } catch (error) {
+        assertEquals(
+          (error as DkvError).code,
+          "DATA_CORRUPT",
+          `byte ${at}: ${error}`,
+        );
+      }
+    }
+  }
 });
