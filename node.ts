@@ -265,6 +265,7 @@ export class Node {
         peers: member.peers,
         health: member.health,
         redundancy: member.redundancy,
+        isDiskFull: member.writeRefusal !== null,
         isDiskSlow: member.slowDisk.isSlow,
         directory: this.#options.directory,
         version: VERSION,

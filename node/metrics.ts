@@ -31,6 +31,7 @@ export interface MeasuredNode {
   readonly health: NodeHealth;
   readonly redundancy: Redundancy;
   readonly isDiskSlow: boolean;
+  readonly isDiskFull: boolean;
   /** The data directory. */
   readonly directory: string;
   readonly version: string;
@@ -152,7 +153,7 @@ export class NodeMetrics {
 
   #writeDisk(
     text: MetricsText,
-    { disk, directory, group, isDiskSlow }: MeasuredNode,
+    { disk, directory, group, isDiskSlow, isDiskFull }: MeasuredNode,
   ): void {
     const { sync, commit } = this.diskTimes;
     text.histogram("etcd_disk_wal_fsync_duration_seconds", {
@@ -163,8 +164,8 @@ export class NodeMetrics {
       help: "The time to commit changes of the database.",
       samples: [{ labels: {}, histogram: commit }],
     });
-    const { bytes, freeBytes, full } = disk;
-    const spaceBytes = full ? 0 : availableBytes(directory);
+    const { bytes, freeBytes } = disk;
+    const spaceBytes = isDiskFull ? 0 : availableBytes(directory);
     text.gauges([
       ["etcd_mvcc_db_total_size_in_bytes", "The size of the database.", bytes],
       [
@@ -177,7 +178,11 @@ export class NodeMetrics {
         "The size that the database can reach before the disk is full.",
         bytes + spaceBytes,
       ],
-      ["dkv_disk_full", "Whether the node lives on its reserve.", Number(full)],
+      [
+        "dkv_disk_full",
+        "Whether the node refuses writes for lack of space.",
+        Number(isDiskFull),
+      ],
       [
         "dkv_disk_slow",
         "Whether syncs are too slow for a leader.",
