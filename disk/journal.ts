@@ -144,10 +144,15 @@ export class Journal {
 
   /** Discards the records of a group that this node no longer has. */
   remove(group: string): void {
+    this.giveUp(group);
+    this.#lastUses.delete(group);
+  }
+
+  /** Like {@linkcode remove}, but {@linkcode open} later refuses a file that needs the records. */
+  giveUp(group: string): void {
     this.discard(group);
     this.#logs.delete(group);
     this.#unopened.delete(group);
-    this.#lastUses.delete(group);
     for (const { uses } of this.#live) uses.delete(group);
   }
 

@@ -5,7 +5,7 @@
  *   every node            which of its replicas don't vote ──▶ every node (`placement/redundancy.ts`)
  *   every node            load of the groups that it leads ──▶ leader of `default`
  *   leader of `default`   all reports, catalogue ──▶ balancer ──▶ changes of the catalogue
- *   leader of a group     catalogue ──▶ changes of its members (`hosted_groups.ts`)
+ *   leader of a group     catalogue ──▶ changes of its members (`moves.ts`)
  * ```
  *
  * @module

@@ -34,7 +34,7 @@ export interface NodeHealthOptions {
     | "stateCheck"
     | "isVoting"
   >;
-  readonly replicas: Pick<Replicas, "all" | "unavailable">;
+  readonly replicas: Pick<Replicas, "all" | "get" | "unavailable">;
   readonly redundancy: Redundancy;
   readonly clock: Pick<Clock, "nowMs">;
   /** True if this node can send to the other one. */
@@ -189,7 +189,9 @@ export class NodeHealth {
     const opening = [...replicas.unavailable].filter(([, { state }]) =>
       state !== "damaged"
     ).map(([id]) => id);
-    const groups = [...new Set([...opening, ...redundancy.awaitedGroups()])];
+    // Only an operator repairs wrong data, and needs the warning to do so.
+    const groups = [...new Set([...opening, ...redundancy.awaitedGroups()])]
+      .filter((id) => !replicas.get(id)?.group.stateCheck.isDiverged);
     this.#awaited = groups.length === 0 ? null : redundancy.namesOf(groups);
     this.#isComplete = groups.length === 0 && !this.#awaitsVote;
   }

@@ -119,6 +119,7 @@ export class NodeHost<N extends Network = Network> {
         ? environment.randomHex(32)
         : "",
       directory,
+      mayLeave: (group) => this.redundancy.mayLeave(group),
       onFailure,
     }, this.#replicaContext());
     this.#maintenance = new DiskMaintenance(this.replicas, {

@@ -57,6 +57,8 @@ export interface ReplicasOptions {
   readonly tokenSecret: string;
   /** For messages. */
   readonly directory: string;
+  /** See {@linkcode Redundancy.mayLeave}. */
+  readonly mayLeave: (group: GroupPlacement) => boolean;
   /** Called when the node must stop. */
   readonly onFailure: (error: unknown) => void;
 }
@@ -250,10 +252,14 @@ export class Replicas {
       const replica = this.get(id);
       replica?.group.quiescence.disturb(); // It drops its old entries.
       replica?.disk.releaseJournal();
-      if (!this.#slots.get(id)?.damage) continue;
+      const slot = this.#slots.get(id);
+      if (!slot?.damage) continue;
       // Without its records, the file must never be opened again.
       this.#files.setAside(id);
-      this.#files.journal.remove(id);
+      this.#files.journal.giveUp(id);
+      slot.spec.logger.warn(
+        `the journal needs space, and drops the log of the damaged replica. Keep ${id}.db.damaged: it may be the last copy`,
+      );
     }
   }
 
@@ -395,18 +401,16 @@ export class Replicas {
 
   /**
    * Asks the group of a damaged replica to remove it. The group needs a majority without it, so a file
-   * that may have the only copy of a write stays where it is.
+   * that may have the only copy of a write stays where it is, and counts again if an operator restores it.
    */
   #leave(id: GroupId): void {
     const placement = this.#catalogue.group(id);
-    if (placement === null) return;
+    if (placement === null || !this.#options.mayLeave(placement)) return;
     const { replicas, epoch } = placement;
     const hosts = replicas.map(({ host }) => host).filter((host) =>
       host !== this.#options.host
     );
-    if (
-      hosts.length === replicas.length || 2 * hosts.length <= replicas.length
-    ) return;
+    if (hosts.length === replicas.length) return;
     changeCatalogue(this.main.group, {
       type: "placeGroup",
       group: id,

@@ -203,7 +203,7 @@ function bootstrapOrJoin(
   return { type: "wait", reason };
 }
 
-/** Founds a cluster if all nodes are there and empty. */
+/** Bootstraps a cluster if all nodes are there and empty. */
 function bootstrapTogether(
   self: StartingNode,
   reports: readonly NodeReport[],

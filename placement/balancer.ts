@@ -342,7 +342,7 @@ function needsOf(cluster: PlannedCluster): Need[] {
   for (const planned of cluster.groups) {
     const need = planned.isMoving
       ? failedMove(cluster, planned)
-      : needOf(planned, isTooClose);
+      : needOf(cluster, planned, isTooClose);
     if (need !== null && hasMajority(cluster, planned)) needs.push(need);
   }
   return needs;
@@ -365,6 +365,7 @@ function failedMove(
 }
 
 function needOf(
+  { available }: PlannedCluster,
   planned: PlannedGroup,
   isTooClose: (planned: PlannedGroup) => boolean,
 ): Need | null {
@@ -375,10 +376,14 @@ function needOf(
     from,
   });
   if (replicas.length < hosts.length) {
-    const lost = hosts.find((host) =>
+    const lost = hosts.filter((host) =>
       replicas.every((node) => node.host !== host)
     );
-    return need("lost", lost ?? null);
+    // A node that is back with a new disk comes first: the other replicas may have no node to go to.
+    const replaced = lost.find((host) =>
+      available.some(({ nodeId }) => nodeId === nodeOfMember(host))
+    );
+    return need("lost", replaced ?? lost[0]!);
   }
   const dead = replicas.find(({ isUp, mustLeave }) => !isUp && mustLeave);
   if (dead !== undefined) return need("lost", dead.host);

@@ -173,6 +173,11 @@ export class Redundancy {
     };
   }
 
+  /** True if a majority of a group votes without this node's replica. */
+  mayLeave(group: GroupPlacement): boolean {
+    return this.#spare(group, { without: [this.#options.host] }) >= 0;
+  }
+
   /** Why a node must not start over with an empty data directory; empty if it may. */
   refusalToReplace(nodeId: string): string {
     const hosts = futureMembersOf(this.#options.main.core.configuration).filter(
