@@ -2,7 +2,7 @@
  * A connection to one node and the gRPC calls on it, over a plain socket.
  *
  * ```text
- *   ClientCall ──▶ Http2Connection ──▶   one batch write  ──▶ socket
+ *   ClientCall ──▶ Http2Connection ──▶ one write per batch ─▶ socket
  *       ▲               │   ▲                                   │
  *       └── messages ◀──┘   └───────────────────────────────────┘
  * ```
@@ -277,6 +277,7 @@ export class Channel {
       }
       case "goaway":
         for (const call of [...this.#calls]) {
+          call.isGoingAway = true;
           if (call.streamId <= event.lastStreamId) continue;
           call.fail(cannotReach(address, "the node is shutting down"));
         }
@@ -318,6 +319,8 @@ export class ClientCall {
   readonly #handlers: CallHandlers;
   readonly #context: CallContext;
   #reader: MessageReader | null = null;
+  /** True once the node has asked for a new connection. The call may go on. */
+  isGoingAway = false;
   #isClosed = false;
 
   constructor(handlers: CallHandlers, context: CallContext) {

@@ -402,6 +402,11 @@ export class Pipeline {
       if (!(error instanceof DkvError)) throw error;
       return this.#lose(stream, error);
     }
+    // A node that is cut off still answers serializable reads, so no error would end the stream.
+    // While writes are in flight it stays open, so that later ones don't overtake them.
+    if (
+      stream.call.isGoingAway && this.#writes.size === 0 && this.#isOpen(stream)
+    ) this.#open.delete(stream.endpoint);
     if (!this.#isOpen(stream) && stream.inFlight.size === 0) {
       this.#drop(stream);
     }

@@ -1,6 +1,6 @@
 /**
  * Passes calls of clients on to another node if this one can't serve them itself: because its full
- * disk takes no more log entries, or because it has no replica of the database.
+ * disk takes no more log entries, or because it has no intact replica of the database.
  *
  * The messages are passed on without decoding them, so this works for all methods of gRPC, and for
  * Deno KV. All go to the other node's address for gRPC, the only one that every node may connect to.

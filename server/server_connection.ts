@@ -135,6 +135,8 @@ export class ServerConnection implements CallSender, HttpSender {
   #isFinishing = false;
   /** True if another node has opened the connection: it must reach this very node. */
   #isFromNode = false;
+  /** True until the next tick if the client must reconnect, and had no open call to learn it with. */
+  #owesGoAway = false;
   #isHungUp = false;
   #isClosed = false;
   /** True once a spare connection has a priority call. */
@@ -236,6 +238,7 @@ export class ServerConnection implements CallSender, HttpSender {
     if (this.#http.streams > 0) this.#http.goAway();
     // A client that has just sent something may have its next request on the way.
     else if (this.#isIdle && this.#silentTicks > 1) this.#hangUp();
+    else this.#owesGoAway = true;
     this.#schedule();
   }
 
@@ -254,6 +257,7 @@ export class ServerConnection implements CallSender, HttpSender {
   /** Checks the timeouts. */
   tick(): void {
     this.#http?.tick();
+    this.#owesGoAway = false;
     this.#ticks++;
     this.#silentTicks++;
     if (this.#isBlocked) this.#blockedTicks++;
@@ -406,6 +410,7 @@ export class ServerConnection implements CallSender, HttpSender {
       return;
     }
     this.#info = info;
+    if (this.#owesGoAway) this.askToReconnect();
     this.#checkLogin(info.credentials);
     const call = new ServerCall(this.#options.proxy(info), {
       stream,

@@ -53,6 +53,33 @@ async function etcdClient(database: TestDatabase, { address, stack }: Front) {
   return () => eventually(`etcd's API writes to ${database.name}`, put);
 }
 
+/** Serializable reads succeed on a node that is cut off, so no error makes these clients leave. */
+async function staleReaders(database: TestDatabase, { address, stack }: Front) {
+  const kv = stack.use(await database.connect({ addresses: [address] }));
+  const etcd = stack.use(await GrpcClient.open(address, ETCD_API));
+  const reads = {
+    dkv: async () => (await kv.get("dkv", { serializable: true }))?.text(),
+    etcd: async () => {
+      const request = { key: bytes("dkv"), serializable: true };
+      const { kvs } = await etcd.unary<{ kvs: { value: unknown }[] }>(
+        "KV.Range",
+        request,
+      );
+      return String(kvs[0]?.value);
+    },
+  };
+  return await Promise.all(
+    Object.entries(reads).map(async ([api, read]) => {
+      await read();
+      return () =>
+        eventually(
+          `a serializable read of ${api}'s API finds the new value`,
+          async () => await read() === "after",
+        );
+    }),
+  );
+}
+
 /** The lock of dkv's client, and the watch and the keep-alive of etcd's client for Go. */
 async function streams(database: TestDatabase, { address, stack }: Front) {
   const kv = stack.use(await database.connect({ addresses: [address] }));
@@ -120,6 +147,7 @@ clusterTest(
         one,
       ) => [dkvClient(one, front), etcdClient(one, front)]),
     ]);
+    checks.push(...await staleReaders(kinds[0]!, front));
     cluster.isolate(victim);
     grpc.target = cluster.address(healthy);
     http.target = httpOf(healthy);
