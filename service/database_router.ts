@@ -167,27 +167,22 @@ export class DatabaseRouter {
     const group = groupOf(name, this.#options.catalogue());
     if (typeof group !== "string") return null;
     const service = this.#services.get(group);
-    if (service?.isDiverged) {
-      const { leader, isLeader } = service;
-      const isNew = leader !== "" && !isLeader && !hop?.via.includes(leader);
-      return isNew ? this.#target(leader, { group, hop }) : null;
+    if (service?.isDiverged || service?.isDiskExhausted()) {
+      return this.proxyToLeader(group, hop);
     }
     if (hop !== null && service?.isVoter) return null;
-    if (hop === null && service?.isDiskExhausted()) {
-      return this.proxyToLeader(group);
-    }
     const replica = this.#betterReplica(group, hop?.via);
     return replica
       ? this.#target(nodeOfMember(replica.host), { group, hop })
       : null;
   }
 
-  /** The leader of a group; null if it is this node, or unknown. */
-  proxyToLeader(group: GroupId): ProxyTarget | null {
+  /** The leader of a group; null if it is this node, is unknown, or has passed the request on. */
+  proxyToLeader(group: GroupId, hop: Hop | null = null): ProxyTarget | null {
     const { leader = "", isLeader } = this.#services.get(group) ?? {};
-    return leader === "" || isLeader
+    return leader === "" || isLeader || hop?.via.includes(leader)
       ? null
-      : this.#target(leader, { group, hop: null });
+      : this.#target(leader, { group, hop });
   }
 
   #target(

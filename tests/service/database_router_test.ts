@@ -126,3 +126,21 @@ Deno.test("router: a request waits for a replica that is opening", async () => {
   setTimeout(() => router.add("g1", service));
   assertStrictEquals(await found, service);
 });
+
+Deno.test("router: a replica with a full disk or wrong data passes on requests of other nodes, too", () => {
+  for (const isDiverged of [false, true]) {
+    const router = duringMove("b");
+    router.add(
+      "g1",
+      {
+        isVoter: true,
+        leader: "c",
+        isDiverged,
+        isDiskExhausted: () => !isDiverged,
+      } as KeyValueService,
+    );
+    const after = (node: string) =>
+      router.proxyTo("orders", { epoch: 0, via: [node] })?.nodeId;
+    assertEquals(["e", "c"].map(after), ["c", undefined]);
+  }
+});
