@@ -5,6 +5,7 @@
  */
 
 import type { OutputBudgets } from "./resources.ts";
+
 /** The call of a client that a read is for. */
 export interface CallHandle {
   /** True if the client doesn't need the result any more. */

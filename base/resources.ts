@@ -63,6 +63,7 @@ export class NodeResources {
 
 /** A node admits as much as so many databases at their limits, so that one can't block the others. */
 const FULL_DATABASES_MAX = 2;
+const UNVERIFIED_MAX = 1000;
 
 /** What waits in Raft groups: in all those of a node, or in the shards of one database. */
 export class GroupBudgets {
@@ -74,6 +75,11 @@ export class GroupBudgets {
   /** Reads that wait for their read index. */
   readonly reads: Budget;
   readonly watches: Budget;
+  /**
+   * Refused callers that wait until this node knows the current users. Further ones are refused at once,
+   * so that they don't use up the reads of `default`.
+   */
+  readonly unverified: Budget;
 
   /** Without an argument, the budgets of a node; otherwise those of one of its databases. */
   constructor(node?: GroupBudgets) {
@@ -90,5 +96,6 @@ export class GroupBudgets {
     );
     this.reads = budget("reads", LIMITS.pendingReadsMax);
     this.watches = budget("watches", LIMITS.watchersMax);
+    this.unverified = budget("unverified", UNVERIFIED_MAX);
   }
 }

@@ -89,6 +89,8 @@ const DIVERGED = "The replica on this node has other data than the others";
 export class Group {
   readonly id: string;
   readonly member: MemberId;
+  /** Shared with the other shards of the database. */
+  readonly budgets: GroupBudgets;
   readonly rowRemoval = new RowRemoval();
   readonly stateCheck: StateCheck = new StateCheck(() => this.#onVerdict());
   readonly #options: GroupOptions;
@@ -154,6 +156,7 @@ export class Group {
     const { disk, settings, origin, budgets = new GroupBudgets() } = options;
     this.id = options.id;
     this.member = options.member;
+    this.budgets = budgets;
     this.#options = options;
     this.#out = options.outputs;
     this.#disk = disk;

@@ -339,8 +339,12 @@ export class Replicas {
     });
     const loader = new KeyLoader();
     do yield; while (loader.step(disk.rows));
+    // Full databases must leave room for the users and the catalogue, which all others need.
+    const parent = database === DEFAULT
+      ? new GroupBudgets()
+      : this.#nodeBudgets;
     const budgets = this.#budgets.get(database) ??
-      new GroupBudgets(this.#nodeBudgets);
+      new GroupBudgets(parent);
     this.#budgets.set(database, budgets);
     slot.replica = new HostedReplica({
       ...slot.spec,

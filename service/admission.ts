@@ -14,12 +14,6 @@ import type { Group } from "../group/group.ts";
 import type { KnownUsers } from "./known_users.ts";
 import type { CallLimits } from "../base/call.ts";
 
-/**
- * Refused callers that wait until the state is current. Further ones are refused at once, so that they
- * don't take the place of others.
- */
-const UNVERIFIED_MAX = 1000;
-
 export interface CallOptions extends CallLimits {
   /** Whose permissions count. */
   readonly caller: Caller;
@@ -41,8 +35,6 @@ export interface AdmissionOptions {
 export class Admission {
   readonly #group: Group;
   readonly #options: AdmissionOptions;
-  /** See {@linkcode UNVERIFIED_MAX}. */
-  #unverified = 0;
 
   constructor(group: Group, options: AdmissionOptions) {
     this.#group = group;
@@ -150,19 +142,14 @@ export class Admission {
     }
     const isUnauthenticated =
       this.refusalOfUnauthenticated(options.caller) !== null;
-    if (isUnauthenticated || this.#unverified >= UNVERIFIED_MAX) {
+    const { unverified } = this.#group.budgets;
+    if (isUnauthenticated || unverified.lacking(1) !== null) {
       this.check(access, options.caller);
     }
-    this.#unverified++;
-    const ready = async () => {
-      try {
-        await this.#options.users?.ready(this.timeoutOf(options));
-        await this.ready({ ...options, serializable: false });
-      } finally {
-        this.#unverified--;
-      }
-    };
-    return ready();
+    return unverified.hold("callers wait for their permissions", async () => {
+      await this.#options.users?.ready(this.timeoutOf(options));
+      await this.ready({ ...options, serializable: false });
+    });
   }
 
   /** @throws {DkvError} DEADLINE_EXCEEDED if no time is left */

@@ -1,4 +1,4 @@
-/** A member whose disk fails while it stops. */
+/** A node with a failing disk, or with overloaded databases. */
 
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
 import { SYSTEM_CLOCK } from "../../base/clock.ts";
@@ -6,60 +6,67 @@ import { Scheduler } from "../../base/scheduler.ts";
 import { parseConfig } from "../../base/config.ts";
 import { Logger } from "../../base/log.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
-import { freeAddresses } from "../harness/cluster.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import { eventually, freeAddresses } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs, NODE_NEEDS, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
+
+/** The only node of a new cluster; not started yet. */
+async function openHost(directory: string) {
+  const { NodeHost } = await import("../../node/host.ts");
+  const { PeerCredentials } = await import(
+    "../../tls/peer_credentials.ts"
+  );
+  const { NodeMetrics } = await import("../../node/metrics.ts");
+  const { becomeMember, KnownMembers, openIdentity } = await import(
+    "../../peer/identity.ts"
+  );
+  const [address = ""] = freeAddresses(1);
+  const nodes = [{ id: "node1", address }];
+  const config = parseConfig(JSON.stringify({ cluster: "c", nodes }), "test");
+  const identity = becomeMember(directory, {
+    identity: openIdentity({
+      directory,
+      cluster: "c",
+      founders: ["node1"],
+      nodeId: "node1",
+    }),
+    isInitialMember: true,
+  });
+  const logger = new Logger({ node: "node1", sink: () => {} });
+  const metrics = new NodeMetrics(config.settings);
+  const { processEnvironment } = await import("../../node/environment.ts");
+  const failed = Promise.withResolvers<unknown>();
+  const member = new NodeHost(
+    {
+      config,
+      directory,
+      identity,
+      known: new KnownMembers(directory),
+      logger,
+      metrics,
+      version: "0",
+      credentials: new PeerCredentials(null),
+      problem: () => null,
+      onReady: () => {},
+      onFailure: failed.resolve,
+    },
+    processEnvironment(directory, {
+      scheduler: new Scheduler(SYSTEM_CLOCK),
+      logger,
+      times: metrics.diskTimes,
+    }),
+  );
+  return { member, failed };
+}
 
 needs(
   NODE_NEEDS,
   "member: after a failed fsync, closing it writes nothing and reports the failure",
   async () => {
-    const { NodeHost } = await import("../../node/host.ts");
-    const { PeerCredentials } = await import(
-      "../../tls/peer_credentials.ts"
-    );
-    const { NodeMetrics } = await import("../../node/metrics.ts");
-    const { becomeMember, KnownMembers, openIdentity } = await import(
-      "../../peer/identity.ts"
-    );
     await using dir = await tempDir();
-    const directory = dir.path;
-    const [address = ""] = freeAddresses(1);
-    const nodes = [{ id: "node1", address }];
-    const config = parseConfig(JSON.stringify({ cluster: "c", nodes }), "test");
-    const identity = becomeMember(directory, {
-      identity: openIdentity({
-        directory,
-        cluster: "c",
-        founders: ["node1"],
-        nodeId: "node1",
-      }),
-      isInitialMember: true,
-    });
-    const logger = new Logger({ node: "node1", sink: () => {} });
-    const metrics = new NodeMetrics(config.settings);
-    const { processEnvironment } = await import("../../node/environment.ts");
-    const failed = Promise.withResolvers<unknown>();
-    const member = new NodeHost(
-      {
-        config,
-        directory,
-        identity,
-        known: new KnownMembers(directory),
-        logger,
-        metrics,
-        version: "0",
-        credentials: new PeerCredentials(null),
-        problem: () => null,
-        onReady: () => {},
-        onFailure: failed.resolve,
-      },
-      processEnvironment(directory, {
-        scheduler: new Scheduler(SYSTEM_CLOCK),
-        logger,
-        times: metrics.diskTimes,
-      }),
-    );
+    const { member, failed } = await openHost(dir.path);
     {
       using _ = breakDisks();
       member.start(); // Its first vote needs an fsync.
@@ -86,5 +93,47 @@ needs(
     const [ended = "", ...rest] = stdout.split("\n");
     assertStringIncludes(ended, "Input/output error", stderr);
     assertEquals(rest, ["a: 1", ""], stderr);
+  },
+);
+
+needs(
+  NODE_NEEDS,
+  "member: databases at their limits leave room for the users and the catalogue",
+  async () => {
+    await using dir = await tempDir();
+    const { member } = await openHost(dir.path);
+    member.start();
+    try {
+      for (const name of ["a", "b"]) {
+        const change = {
+          type: "createDatabase",
+          name,
+          isSharded: false,
+          replicas: 1,
+          hosts: [[member.group.member]],
+          quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
+        } as const;
+        member.group.propose({ type: "changeCatalogue", change }, {
+          caller: TRUSTED,
+          timeoutMs: null,
+          writeId: null,
+          settle: () => {},
+        });
+      }
+      await eventually("both are open", () => member.replicas.all.length === 3);
+      for (const { group } of member.replicas.all) {
+        if (group === member.group) continue;
+        while (group.pending.reads < LIMITS.pendingReadsMax - 1) {
+          group.read(
+            () => {},
+            1000,
+          );
+        }
+      }
+      await Promise.all([1, 2, 3].map(() => member.users.ready(10_000)));
+    } finally {
+      await member.disconnect();
+      member.close();
+    }
   },
 );

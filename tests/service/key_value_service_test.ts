@@ -3,6 +3,7 @@
 import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { AtomicOperation, RangeOperation } from "../../store/command.ts";
+import { GroupBudgets } from "../../base/resources.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../store/user_change.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
@@ -38,7 +39,7 @@ async function assertRefuses(
   assertEquals(error.code, code);
 }
 
-Deno.test("service: keyAfter resteps the next key", () => {
+Deno.test("service: keyAfter returns the next key", () => {
   assert(keyAfter("a") > "a");
   assert(keyAfter("a") < "a\x01");
   assert(keyAfter("\xff") > "\xff");
@@ -99,7 +100,7 @@ Deno.test("service: the only node cannot transfer its leadership", async () => {
   );
 });
 
-Deno.test("service: a list resteps every key up to its limit, in both directions", async () => {
+Deno.test("service: a list returns every key up to its limit, in both directions", async () => {
   const { service } = startSingle();
   const count = 2 * LIMITS.listPageEntries + 5;
   const keys = Array.from(
@@ -387,4 +388,23 @@ Deno.test("service: a watch ends when its user loses the permission in any way",
     codes.push((await canceled).code);
   }
   assertEquals(codes, losses.map(() => "PERMISSION_DENIED"));
+});
+
+Deno.test("service: more shards don't let more callers without a permission wait", async () => {
+  const budgets = new GroupBudgets(new GroupBudgets());
+  const shards = [1, 2].map(() => startSingle({ isExposed: true }, budgets));
+  const caller = { type: "user", name: "eve", credential: 0 } as const;
+  const waitingIn = async (used: typeof shards) => {
+    const gets = used.flatMap(({ service }) =>
+      Array.from({ length: 2000 }, () => service.get("a", { ...NOW, caller }))
+    );
+    const refused = Promise.allSettled(gets);
+    await Promise.resolve();
+    const waiting = budgets.reads.used;
+    await refused;
+    return waiting;
+  };
+  const inOne = await waitingIn(shards.slice(1));
+  assert(inOne > 0);
+  assertEquals(await waitingIn(shards), inOne);
 });

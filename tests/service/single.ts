@@ -6,7 +6,7 @@
 
 import { assert } from "@std/assert";
 import { ReadQueue } from "../../service/read_queue.ts";
-import { NodeResources } from "../../base/resources.ts";
+import { GroupBudgets, NodeResources } from "../../base/resources.ts";
 import { defaultSettings } from "../../base/config.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
 import { ReplicaStorage } from "../../disk/replica_storage.ts";
@@ -48,7 +48,10 @@ export function servicesOf(
 }
 
 /** Starts a group with one replica, which leads and runs its Ready cycles by itself. */
-export function startSingle(options: Partial<AdminServiceOptions> = {}) {
+export function startSingle(
+  options: Partial<AdminServiceOptions> = {},
+  budgets = new GroupBudgets(new GroupBudgets()),
+) {
   let isScheduled = false;
   const settings = defaultSettings();
   const group: Group = new Group({
@@ -59,6 +62,7 @@ export function startSingle(options: Partial<AdminServiceOptions> = {}) {
       bootstrap: simpleConfiguration(["n1"]),
     }),
     settings,
+    budgets,
     seed: 1,
     origin: 1,
     clusterId: "c",
