@@ -18,8 +18,7 @@ import {
 import { assert, DkvError } from "./errors.ts";
 import { type HostPort, splitHostPort } from "./host_port.ts";
 import { checkedString, checkJson, integer, show } from "./json_schema.ts";
-import { KIB, LIMITS } from "./limits.ts";
-import { NAME_REGEXP } from "./names.ts";
+import { KIB, LIMITS, NAME_REGEXP } from "./limits.ts";
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;

@@ -207,3 +207,13 @@ export const LIMITS = {
   /** Elements of `httpHosts` in the configuration file. */
   httpHostsMax: 100,
 } as const;
+
+// ------------------------------------------------------------------ names
+// The names of clusters, nodes and databases. They appear in file names and in URLs.
+
+export const NAME_REGEXP = /^[a-z0-9][a-z0-9._-]*$/;
+
+/** True if this is a valid name for a cluster, a node or a database. */
+export function isName(text: string): boolean {
+  return text.length <= LIMITS.nameCharactersMax && NAME_REGEXP.test(text);
+}

@@ -15,9 +15,12 @@ import { isIpAddress } from "../base/address.ts";
 import { type Address, type Config, nodeOf } from "../base/config.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/files.ts";
-import { certificatesBeside } from "./node_certificates.ts";
+import {
+  certificatesBeside,
+  programOf,
+  readableFolders,
+} from "./installation.ts";
 import { NODE_V8_FLAGS, NODE_VARIABLES } from "./node_flags.ts";
-import { programOf, readableFolders } from "./installation.ts";
 
 /**
  * The environment variables that a node may read: those that grpc-js reads when it is imported and

@@ -25,8 +25,7 @@ import {
   SYNONYMS,
 } from "./commands.ts";
 import { DkvError } from "../base/errors.ts";
-import { certificatesBeside } from "./node_certificates.ts";
-import { defaultConfig } from "./installation.ts";
+import { certificatesBeside, defaultConfig } from "./installation.ts";
 import {
   type CommandHandler,
   exitCodeOf,

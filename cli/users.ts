@@ -20,7 +20,7 @@ import {
   type Invocation,
   printResult,
 } from "./invocation.ts";
-import { readPassword } from "./password.ts";
+import { readPassword } from "./identity.ts";
 import { note, printable, table } from "./terminal.ts";
 import { afterChange } from "../base/outcome.ts";
 

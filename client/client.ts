@@ -81,7 +81,7 @@ export type {
   TransactResult,
 } from "./result.ts";
 export type { ListOptions } from "./list.ts";
-export type { CountOptions, Page, PageOptions } from "./page.ts";
+export type { CountOptions, Page, PageOptions } from "./list.ts";
 export {
   type CallOptions,
   type CompactOptions,

@@ -31,7 +31,17 @@ import {
   type LeaseOptions,
   type LeaseStatus,
 } from "./lease.ts";
-import { LIST_OPTIONS, listedKeys, type ListOptions } from "./list.ts";
+import {
+  COUNT_OPTIONS,
+  type CountOptions,
+  LIST_OPTIONS,
+  listedKeys,
+  type ListOptions,
+  type Page,
+  page,
+  PAGE_OPTIONS,
+  type PageOptions,
+} from "./list.ts";
 import {
   acquire,
   type Lock,
@@ -52,14 +62,6 @@ import type {
   Transaction,
   Value,
 } from "./operation.ts";
-import {
-  COUNT_OPTIONS,
-  type CountOptions,
-  type Page,
-  page,
-  PAGE_OPTIONS,
-  type PageOptions,
-} from "./page.ts";
 import { PrefixRequests } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import type {

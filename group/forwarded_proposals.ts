@@ -14,8 +14,9 @@ import { type Command, decodeCommand } from "../store/command.ts";
 import type { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import type { MemberId, Message } from "../replicate/message.ts";
-import { growsStore } from "./proposals.ts";
+import { growsStore, type Proposal, type Proposals } from "./proposals.ts";
 import { checkCommand } from "./validate.ts";
+import { LIMITS } from "../base/limits.ts";
 
 /** A forwarded proposal. */
 export interface ForwardedProposal {
@@ -155,4 +156,38 @@ export function refusalError(code: Refusal["code"]): DkvError {
           "Nothing was changed",
       );
   }
+}
+
+// ------------------------------------------------------------------ batches
+// Chooses the writes of a leader's next log entry from its own queue and that of forwarded ones.
+//
+// An entry must fit into one message to a follower. It has at most `batchBytesMax` of commands and a
+// larger one, because none is added once that size is reached.
+
+export class Batches {
+  readonly #own: Proposals;
+  readonly #forwarded: ForwardedProposals;
+  /** The queues take turns at being first, so that neither has to wait for the other to end. */
+  #isOwnFirst = false;
+
+  constructor(own: Proposals, forwarded: ForwardedProposals) {
+    this.#own = own;
+    this.#forwarded = forwarded;
+  }
+
+  /** The writes of the next entry. They stay queued. */
+  next(): { own: Proposal[]; forwarded: ForwardedProposal[] } {
+    const { batchBytesMax: bytesMax } = LIMITS;
+    this.#isOwnFirst = !this.#isOwnFirst;
+    if (this.#isOwnFirst) {
+      const own = this.#own.next(bytesMax);
+      return { own, forwarded: this.#forwarded.next(bytesMax - bytesOf(own)) };
+    }
+    const forwarded = this.#forwarded.next(bytesMax);
+    return { own: this.#own.next(bytesMax - bytesOf(forwarded)), forwarded };
+  }
+}
+
+function bytesOf(proposals: readonly { readonly data: Uint8Array }[]): number {
+  return proposals.reduce((sum, { data }) => sum + data.length, 0);
 }

@@ -28,9 +28,12 @@ import { LIMITS } from "../base/limits.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Effect, Input } from "../replicate/effect.ts";
 import { assert, DkvError, unreachable } from "../base/errors.ts";
-import { ForwardedProposals, refusalError } from "./forwarded_proposals.ts";
+import {
+  Batches,
+  ForwardedProposals,
+  refusalError,
+} from "./forwarded_proposals.ts";
 import { FullDisks } from "./full_disks.ts";
-import { Batches } from "./batches.ts";
 import { CompactionPolicy, RowRemoval } from "./compaction.ts";
 import { EndedSessions } from "./ended_sessions.ts";
 import {
@@ -41,14 +44,16 @@ import {
 } from "./group_options.ts";
 import {
   type ChangeRefusal,
+  joinChange,
+  type JoinRequest,
   MembershipChanges,
+  promotableLearners,
   refusalMessage,
   reportRefusal,
-} from "./membership_changes.ts";
+} from "./join.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
 import { Quiescence } from "./quiescence.ts";
-import { joinChange, type JoinRequest, promotableLearners } from "./join.ts";
 import { describeConfiguration } from "../replicate/members.ts";
 import type {
   Configuration,

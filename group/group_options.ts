@@ -9,7 +9,7 @@ import type { Priority, Step } from "../base/scheduler.ts";
 import type { Settings } from "../base/config.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { ChangeRefusal } from "./membership_changes.ts";
+import type { ChangeRefusal } from "./join.ts";
 import type { Input, ReplicaOptions } from "../replicate/effect.ts";
 import type {
   MemberId,

@@ -19,9 +19,11 @@ import type {
   Configuration,
   ConfigurationChange,
   MemberId,
+  Message,
   Place,
 } from "../replicate/message.ts";
 import type { Replica } from "../replicate.ts";
+import type { Effect } from "../replicate/effect.ts";
 
 /** A node that had no data when it started, and is connected to the leader. */
 export interface JoinRequest {
@@ -122,4 +124,59 @@ export function votersAmong(
   const count = voters.length + added.length + others.length;
   if (count > 2 && count % 2 === 0) others.pop();
   return [...added, ...others];
+}
+
+// ------------------------------------------------------------------ refused changes
+// How a replica learns that the leader has refused its membership change. Accepted changes have no
+// response: they appear in the configuration.
+
+/** Why the leader refused a membership change. */
+export interface ChangeRefusal {
+  readonly reason: string;
+  /** True if the same change may be accepted soon. */
+  readonly isBusy: boolean;
+}
+
+/** The changes that this replica has sent to the leader. Only the last one can get a refusal. */
+export class MembershipChanges {
+  #lastId = 0;
+  #refused: (refusal: ChangeRefusal) => void = () => {};
+
+  /** Returns the id to send the change with. */
+  add(refused: (refusal: ChangeRefusal) => void): number {
+    this.#refused = refused;
+    return ++this.#lastId;
+  }
+
+  refused({ id, reason, isBusy }: ChangeRefusal & { id: number }): void {
+    if (id === this.#lastId) this.#refused({ reason, isBusy });
+  }
+}
+
+/** The response to a change that another replica has sent. */
+export function refusalMessage(
+  { from, to, term, id }: Message & { type: "configure" },
+  { reason, isBusy }: ChangeRefusal,
+): Message {
+  return {
+    type: "configureRefused",
+    from: to,
+    to: from,
+    term,
+    id,
+    reason,
+    isBusy,
+  };
+}
+
+/** Calls `refused` if the core has refused the change of a step with these effects. */
+export function reportRefusal(
+  effects: readonly Effect[],
+  refused: (refusal: ChangeRefusal) => void,
+): void {
+  for (const effect of effects) {
+    if (effect.type !== "configureRefused") continue;
+    const { code, message: reason } = effect;
+    refused({ reason, isBusy: code !== "MEMBERSHIP_REFUSED" });
+  }
 }

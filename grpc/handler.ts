@@ -19,7 +19,7 @@ import type { Settings } from "../base/config.ts";
 import { LIMITS } from "../base/limits.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
 import { AssertionError, DkvError, hasCode } from "../base/errors.ts";
-import type { OperationStatistics } from "./operation_statistics.ts";
+import type { OperationStatistics } from "./pipeline.ts";
 import type { Credentials } from "../service/authentication.ts";
 import type { CallOptions } from "../service/admission.ts";
 import type { CallHandle } from "../base/call.ts";

@@ -51,7 +51,6 @@ import {
   ResponseWriter,
   toReadOptions,
 } from "./handler.ts";
-import type { OperationType } from "./operation_statistics.ts";
 import type { WriteWaiter } from "../group/proposals.ts";
 import { readOrNull } from "./codec.ts";
 import {
@@ -61,6 +60,12 @@ import {
   type WirePipelineResult,
 } from "./pipeline_codec.ts";
 import { rangeOf } from "../store/range.ts";
+import { BatchClock } from "../server/call_statistics.ts";
+import {
+  Histogram,
+  type MetricsText,
+  REQUEST_BOUNDS_S,
+} from "../base/metrics.ts";
 
 /** The common fields of all operations of a request. */
 interface Sender {
@@ -541,4 +546,34 @@ function toPipelineWriteId(
   const { client, session, doneBelow } = sender;
   checkWriteId({ client, sequence, doneBelow });
   return { client: session, sequence, doneBelow };
+}
+
+// ------------------------------------------------------------------ statistics
+// Measures the operations of dkv's own client. They share one call, so the metrics of calls don't show
+// them.
+
+export type OperationType = "get" | "put" | "delete" | "transact";
+
+export class OperationStatistics {
+  readonly clock = new BatchClock();
+  readonly #durations: Readonly<Record<OperationType, Histogram>> = {
+    get: new Histogram(REQUEST_BOUNDS_S),
+    put: new Histogram(REQUEST_BOUNDS_S),
+    delete: new Histogram(REQUEST_BOUNDS_S),
+    transact: new Histogram(REQUEST_BOUNDS_S),
+  };
+
+  /** Call when an operation has succeeded that arrived at `startedMs`. */
+  succeeded(type: OperationType, startedMs: number): void {
+    this.#durations[type].observe((this.clock.nowMs - startedMs) / 1000);
+  }
+
+  write(text: MetricsText): void {
+    text.histogram("dkv_pipeline_operation_seconds", {
+      help: "The duration of successful operations of dkv's own client.",
+      samples: Object.entries(this.#durations).map((
+        [operation, histogram],
+      ) => ({ labels: { operation }, histogram })),
+    });
+  }
 }

@@ -51,9 +51,8 @@ import {
   unaryHandler,
 } from "./handler.ts";
 import { Health } from "./health.ts";
-import { servePipeline } from "./pipeline.ts";
+import { OperationStatistics, servePipeline } from "./pipeline.ts";
 import type { MetricsText } from "../base/metrics.ts";
-import { OperationStatistics } from "./operation_statistics.ts";
 import { PipelineCodec } from "./pipeline_codec.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import type { CallOptions } from "../service/admission.ts";
@@ -69,12 +68,13 @@ import {
   type WireListResponse,
 } from "./codec.ts";
 import { definitionsOf } from "./proto.ts";
-import { addReflection } from "./reflection.ts";
 import { databaseHandlers } from "./databases.ts";
 import { userHandlers } from "./users.ts";
 import { serveWatch } from "./watch.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import KVSTORE_PROTO from "../proto/kvstore.proto" with { type: "text" };
+import { ReflectionService } from "@grpc/reflection";
+import { DkvError } from "../base/errors.ts";
 
 /** The gRPC services of one node, with health checks and reflection. */
 export class GrpcServices {
@@ -407,4 +407,39 @@ function withCodec(
     requestDeserialize: decode,
     responseSerialize: (response) => encode(response) as Buffer,
   };
+}
+
+// ------------------------------------------------------------------ reflection
+// Server reflection, with the limits that `@grpc/reflection` lacks. Anyone may call it.
+
+function addReflection(
+  server: Pick<grpc.Server, "addService">,
+  packages: PackageDefinition,
+): void {
+  const addService: grpc.Server["addService"] = (definition, handlers) => {
+    const serve = handlers.ServerReflectionInfo as (call: DuplexStream) => void;
+    server.addService(
+      checkedDefinition(definition, () => LIMITS.reflectionRequestBytesMax),
+      {
+        ServerReflectionInfo: (call: DuplexStream) => {
+          limitRequests(call);
+          serve(call);
+        },
+      },
+    );
+  };
+  new ReflectionService(packages).addToServer({ addService });
+}
+
+function limitRequests(call: DuplexStream): void {
+  const fail = (error: DkvError) => void call.emit("error", toStatus(error));
+  const max = LIMITS.reflectionUnreadMax;
+  let unread = 0;
+  call.on("data", (request: unknown) => {
+    if (request instanceof InvalidRequest) return fail(request.error);
+    unread = call.writableNeedDrain ? unread + 1 : 0;
+    if (unread <= max) return;
+    const text = `Too many unread responses on this stream: at most ${max}`;
+    fail(new DkvError("OVERLOADED", text));
+  });
 }

@@ -23,12 +23,12 @@ import {
   ConnectionError,
   type Frame,
   FrameReader,
+  FrameWriter,
   protocolError,
   sizeError,
   uint32,
   unpadded,
-} from "./frame_reader.ts";
-import { FrameWriter } from "./frame_writer.ts";
+} from "./frame.ts";
 import { checkHeaders, type HeaderCheck } from "./headers.ts";
 import {
   type HeaderList,

@@ -8,7 +8,7 @@ import { DkvError } from "../base/errors.ts";
 import type { Group } from "../group/group.ts";
 import { membersOf } from "../replicate/members.ts";
 import type { ConfigurationChange, Term } from "../replicate/message.ts";
-import { placementChange } from "../placement/placement_change.ts";
+import { placementChange } from "../placement/placement.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { CatalogueChange } from "../store/catalogue_change.ts";
 

@@ -29,9 +29,12 @@ import {
   onStop,
   taskArgs,
 } from "../cli/launch.ts";
-import { defaultConfig, typed } from "../cli/installation.ts";
+import {
+  certificatesBeside,
+  defaultConfig,
+  typed,
+} from "../cli/installation.ts";
 import { localConfig } from "../cli/local_cluster.ts";
-import { certificatesBeside } from "../cli/node_certificates.ts";
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
 
 const USAGE = `Usage: ${typed("cluster", "--nodes N --config FILE --data DIR")}

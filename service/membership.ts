@@ -21,7 +21,7 @@ import {
   isJoint,
   placeOf,
 } from "../replicate/members.ts";
-import type { ChangeRefusal } from "../group/membership_changes.ts";
+import type { ChangeRefusal } from "../group/join.ts";
 import type {
   Configuration,
   ConfigurationChange,

@@ -26,7 +26,7 @@ import {
   UNLIMITED,
 } from "./catalogue_change.ts";
 import type { Digest } from "./digest.ts";
-import { isName } from "../base/names.ts";
+import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 
 export type { HostId, Quota };

@@ -13,7 +13,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
 import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { Group } from "../../group/group.ts";
-import { OperationStatistics } from "../../grpc/operation_statistics.ts";
+import { OperationStatistics } from "../../grpc/pipeline.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type {
   WirePipelineOperation,

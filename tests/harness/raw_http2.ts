@@ -7,8 +7,12 @@
 
 import type { TlsOptions } from "../../client/operation.ts";
 import * as frame from "../../http2/frame.ts";
-import { type Frame, FrameReader, uint32 } from "../../http2/frame_reader.ts";
-import { FrameWriter } from "../../http2/frame_writer.ts";
+import {
+  type Frame,
+  FrameReader,
+  FrameWriter,
+  uint32,
+} from "../../http2/frame.ts";
 import { headerOf } from "../../http2/headers.ts";
 import { HpackDecoder } from "../../http2/hpack.ts";
 
