@@ -1,5 +1,5 @@
 /**
- * One node of a cluster. It starts and stops its parts in order: the member of the cluster
+ * One node of a cluster. It starts and stops its parts in order: the host of its replicas
  * (`node/host.ts`) and the services for clients.
  *
  * @module
@@ -107,7 +107,7 @@ export class Node {
   readonly #ended = Promise.withResolvers<unknown>();
   #identity: Identity;
   /** Null while the data directory is empty. */
-  #member: NodeHost<Peers> | null = null;
+  #host: NodeHost<Peers> | null = null;
   /** Null until the node takes part in the cluster. */
   #services: Services | null = null;
   #state: "starting" | "running" | "stopping" | "stopped" = "starting";
@@ -160,8 +160,8 @@ export class Node {
       readable: directory,
       tls: this.#certificate,
       proxyTo: (call) => this.#proxyTo(call),
-      isConnected: (nodeId) => this.#member?.peers.connected(nodeId) ?? false,
-      isCutOff: () => this.#member?.health.isCutOff ?? false,
+      isConnected: (nodeId) => this.#host?.peers.connected(nodeId) ?? false,
+      isCutOff: () => this.#host?.health.isCutOff ?? false,
       databaseOf: (credentials) =>
         this.#services?.admin.authentication.databaseOf(credentials),
       refusalOfLogin: (credentials) =>
@@ -172,7 +172,7 @@ export class Node {
     this.#server.notReady = `${id} is starting`;
     this.#metrics = new NodeMetrics(config.settings);
     this.#http = this.#makeRoutes();
-    if (isMember(this.#identity)) this.#member = this.#open(this.#identity);
+    if (isMember(this.#identity)) this.#host = this.#open(this.#identity);
     this.#bootstrap = new Bootstrap({
       config,
       identity: () => this.#identity,
@@ -181,7 +181,7 @@ export class Node {
       version: VERSION,
       clock: SYSTEM_CLOCK,
       ask: askWith(this.#credentials),
-      member: () => this.#member,
+      host: () => this.#host,
       onData: () => {
         this.#identity = noteData(directory, this.#identity);
       },
@@ -210,11 +210,11 @@ export class Node {
     this.#state = "stopping";
     clearInterval(this.#certificateTimer);
     this.#bootstrap.stop();
-    this.#member?.health.stop();
+    this.#host?.health.stop();
     this.#services?.denoKv.stop();
     await this.#http.drain(STOP_GRACE_MS);
-    if (wasRunning) await this.#member?.transferLeadership();
-    await this.#member?.disconnect();
+    if (wasRunning) await this.#host?.transferLeadership();
+    await this.#host?.disconnect();
     if (wasRunning) {
       // The last responses are sent in the next iterations of the event loop. Then close the rest.
       const { tickMs } = this.#options.config.settings;
@@ -222,10 +222,10 @@ export class Node {
     }
     await this.#server.close(STOP_GRACE_MS);
     try {
-      this.#member?.close();
+      this.#host?.close();
     } catch (error) {
       // The next start continues from what was durable before.
-      this.#member?.abandon();
+      this.#host?.abandon();
       this.#logFailure(error);
       this.#retireAfter(error);
       return this.#end(error);
@@ -236,37 +236,37 @@ export class Node {
 
   /** The response of `Cluster.Status`. */
   #status(
-    member: NodeHost<Peers>,
+    host: NodeHost<Peers>,
     identity: MemberIdentity,
   ): Record<string, unknown> {
     return statusOf({
       config: this.#options.config,
       identity,
-      group: member.group,
-      diskBytes: member.disk.bytes,
-      isConnected: (nodeId) => member.peers.connected(nodeId),
+      group: host.group,
+      diskBytes: host.storage.bytes,
+      isConnected: (nodeId) => host.peers.connected(nodeId),
       version: VERSION,
       uptimeMs: Math.round(performance.now() - this.#startedMs),
-      writeRefusal: member.writeRefusal,
-      readiness: member.health.readiness,
+      writeRefusal: host.writeRefusal,
+      readiness: host.health.readiness,
       certificateWarning: this.#certificate?.warning ?? "",
-      weakest: member.redundancy.weakest,
+      weakest: host.redundancy.weakest,
     });
   }
 
   #writeMetrics(text: MetricsText): void {
-    const member = this.#member;
-    if (member === null) this.#metrics.writeWaiting(text);
+    const host = this.#host;
+    if (host === null) this.#metrics.writeWaiting(text);
     else {
       this.#metrics.write(text, {
-        group: member.group,
-        groups: member.replicas,
-        disk: member.disk,
-        peers: member.peers,
-        health: member.health,
-        redundancy: member.redundancy,
-        isDiskFull: member.writeRefusal !== null,
-        isDiskSlow: member.slowDisk.isSlow,
+        group: host.group,
+        groups: host.replicas,
+        disk: host.disk,
+        peers: host.peers,
+        health: host.health,
+        redundancy: host.redundancy,
+        isDiskFull: host.writeRefusal !== null,
+        isDiskSlow: host.slowDisk.isSlow,
         directory: this.#options.directory,
         version: VERSION,
         connections: this.#server.connections,
@@ -331,7 +331,7 @@ export class Node {
   #makeRoutes(): NodeRoutes {
     const { config } = this.#options;
     const readiness = () =>
-      this.#member?.health.readiness ??
+      this.#host?.health.readiness ??
         { isReady: false, reason: this.#server.notReady ?? "" };
     return new NodeRoutes({
       config,
@@ -366,10 +366,10 @@ export class Node {
       identity = becomeMember(directory, { identity, isInitialMember });
       this.#identity = identity;
       this.#bootstrap.announce();
-      this.#member = this.#open(identity as MemberIdentity);
+      this.#host = this.#open(identity as MemberIdentity);
       this.#logEntry(decision);
     }
-    this.#serve(this.#member!, identity as MemberIdentity);
+    this.#serve(this.#host!, identity as MemberIdentity);
   }
 
   #logEntry(decision: FinalDecision): void {
@@ -408,12 +408,12 @@ export class Node {
     }, environment);
   }
 
-  #serve(member: NodeHost<Peers>, identity: MemberIdentity): void {
+  #serve(host: NodeHost<Peers>, identity: MemberIdentity): void {
     const { config, id, logger } = this.#options;
     const { address, http } = nodeOf(config, id);
-    member.start();
-    this.#services = this.#makeServices(member, identity);
-    member.peers.addTo(this.#server);
+    host.start();
+    this.#services = this.#makeServices(host, identity);
+    host.peers.addTo(this.#server);
     this.#server.notReady = null;
     this.#services.denoKv.start();
     this.#state = "running";
@@ -424,17 +424,17 @@ export class Node {
   }
 
   /** One administration service, and a key-value service for each replica while it is open. */
-  #openServices(member: NodeHost<Peers>): Pick<Services, "admin" | "router"> {
+  #openServices(host: NodeHost<Peers>): Pick<Services, "admin" | "router"> {
     const { config, id, logger } = this.#options;
-    const catalogue = () => member.group.store.catalogue;
+    const catalogue = () => host.group.store.catalogue;
     const shared = {
       settings: config.settings,
       isExposed: !config.isInsecure && !isLocal(nodeOf(config, id)),
       audit: new Audit((text, fields) => logger.info(text, fields)),
     };
-    const admin = new AdminService(member.group, {
+    const admin = new AdminService(host.group, {
       ...shared,
-      state: () => member.clusterState,
+      state: () => host.clusterState,
       denoKvDatabases: config.denoKv.databases.map(({ name }) => name),
     });
     const reads = new ReadQueue(this.#server.resources);
@@ -442,23 +442,23 @@ export class Node {
       nodeId: id,
       requestTimeoutMs: config.settings.requestTimeoutMs,
       catalogue,
-      isConnected: (host) => member.isUp(host),
-      addressOf: (nodeId) => member.addressOf(nodeId),
-      readiness: () => member.health.readiness,
+      isConnected: (hostId) => host.isUp(hostId),
+      addressOf: (nodeId) => host.addressOf(nodeId),
+      readiness: () => host.health.readiness,
     });
-    const opened = ({ group, disk, database }: HostedReplica) => {
+    const opened = ({ group, disk: storage, database }: HostedReplica) => {
       const service = new KeyValueService(group, {
         ...shared,
         catalogue,
         database,
-        users: group.id === DEFAULT ? null : member.users,
-        bytes: () => disk.rows.usedBytes,
-        isDiskExhausted: () => disk.exhausted,
+        users: group.id === DEFAULT ? null : host.users,
+        bytes: () => storage.rows.usedBytes,
+        isDiskExhausted: () => storage.exhausted,
         reads,
       });
       router.add(group.id, service);
     };
-    member.replicas.observe({
+    host.replicas.observe({
       opened,
       closed: ({ id }) => router.remove(id),
       readsOf: ({ id }) => router.readsOf(id),
@@ -466,11 +466,11 @@ export class Node {
     return { admin, router };
   }
 
-  #makeServices(member: NodeHost<Peers>, identity: MemberIdentity): Services {
+  #makeServices(host: NodeHost<Peers>, identity: MemberIdentity): Services {
     const { config, id, logger } = this.#options;
     const { settings } = config;
     const onFatalError = (error: unknown) => this.#fail(error);
-    const { admin, router } = this.#openServices(member);
+    const { admin, router } = this.#openServices(host);
     const context = {
       admin,
       router,
@@ -483,18 +483,18 @@ export class Node {
       ...context,
       settings,
       status: async (database = DEFAULT) => ({
-        ...this.#status(member, identity),
+        ...this.#status(host, identity),
         ...database !== DEFAULT &&
-          await databaseStatus(database, { router, member }),
+          await databaseStatus(database, { router, host }),
       }),
     });
     const etcd = new EtcdServices({
       ...context,
       config,
       disk: {
-        bytes: () => member.disk.bytes,
-        writeRefusal: () => member.writeRefusal,
-        snapshot: () => member.snapshot(),
+        bytes: () => host.storage.bytes,
+        writeRefusal: () => host.writeRefusal,
+        snapshot: () => host.snapshot(),
       },
       mayReach,
     });
@@ -513,12 +513,12 @@ export class Node {
   /** Ends the node after a failed assertion or disk: nothing more is written or sent. */
   #fail(error: unknown): void {
     if (this.#state === "stopping" || this.#state === "stopped") return;
-    if (this.#member?.replicas.isDamage(error)) return;
+    if (this.#host?.replicas.isDamage(error)) return;
     this.#logFailure(error);
     this.#retireAfter(error);
     clearInterval(this.#certificateTimer);
     this.#bootstrap.stop();
-    this.#member?.abandon();
+    this.#host?.abandon();
     this.#server.destroy();
     this.#services?.denoKv.stop();
     this.#end(error);
@@ -588,14 +588,14 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 /** What the status says about the database that a client uses, in place of `default`. */
 async function databaseStatus(
   name: string,
-  { router, member }: { router: DatabaseRouter; member: NodeHost<Peers> },
+  { router, host }: { router: DatabaseRouter; host: NodeHost<Peers> },
 ): Promise<Record<string, unknown>> {
   await router.learnOf(name);
   const shards = router.shardsOf(name);
   // The client then asks for the leader of each shard.
   if (shards > 0) return { shards, database: name };
   return {
-    ...replicaStatus(member.replicas.get(router.groupOf(name))?.group),
+    ...replicaStatus(host.replicas.get(router.groupOf(name))?.group),
     ...router.leadership(name),
   };
 }

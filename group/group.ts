@@ -421,7 +421,7 @@ export class Group {
   // ---------------------------------------------------------------- the cycle
 
   /** Runs a whole cycle. */
-  turn(): void {
+  runCycle(): void {
     this.beginCycle();
     while (this.continueCycle());
   }

@@ -193,7 +193,7 @@ export class Proposals {
     const proposal = this.#all.get(id);
     if (proposal === undefined) return;
     this.#forget(proposal);
-    if (proposal.term === null) this.#tidyQueue();
+    if (proposal.term === null) this.#pruneQueue();
     if (outcome instanceof DkvError) this.failed++;
     proposal.waiter.settle(outcome);
   }
@@ -268,7 +268,7 @@ export class Proposals {
   ): void {
     this.failed += proposals.length;
     for (const proposal of proposals) this.#forget(proposal);
-    if (proposals.some(({ term }) => term === null)) this.#tidyQueue();
+    if (proposals.some(({ term }) => term === null)) this.#pruneQueue();
     for (const proposal of proposals) {
       proposal.waiter.settle(outcome(proposal));
     }
@@ -282,7 +282,7 @@ export class Proposals {
   }
 
   /** Removes the settled ones from the queue. */
-  #tidyQueue(): void {
+  #pruneQueue(): void {
     this.#queue = this.#queue.filter(({ id }) =>
       this.#all.get(id) !== undefined
     );

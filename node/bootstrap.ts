@@ -53,7 +53,7 @@ export interface BootstrapOptions {
   /** The version of dkv. */
   readonly version: string;
   /** Null while the data directory is empty. */
-  readonly member: () => NodeHost | null;
+  readonly host: () => NodeHost | null;
   readonly clock: Clock;
   readonly ask: Ask;
   /** Called when a node without data learns that another one has data. */
@@ -160,8 +160,8 @@ export class Bootstrap {
 
   /** Describes a problem that only an operator can solve; null if there is none. */
   problem(): string | null {
-    const { disk, group } = this.#options.member() ?? {};
-    if (disk === undefined || group?.core.leader !== null) return null;
+    const { storage, group } = this.#options.host() ?? {};
+    if (storage === undefined || group?.core.leader !== null) return null;
     const { founders } = this.#options.known;
     // An initial member that hasn't heard yet that the cluster is bootstrapped has lost nothing.
     const empty = [...this.#seen.values()]
@@ -169,7 +169,7 @@ export class Bootstrap {
         memberId === "" && founders.get(nodeId) !== incarnation
       )
       .map(({ nodeId }) => nodeId);
-    return lostMajority(disk.configuration.configuration.voters, empty);
+    return lostMajority(storage.configuration.configuration.voters, empty);
   }
 
   /** Tells the other nodes that this one has bootstrapped the cluster, so that they needn't wait. */
@@ -192,9 +192,9 @@ export class Bootstrap {
     asked: ReadonlyMap<string, string>,
     answers: ReadonlyMap<string, Answer>,
   ): StartDecision {
-    const { absent, member } = this.#options;
+    const { absent, host } = this.#options;
     const identity = this.#options.identity();
-    const { disk } = member() ?? {};
+    const { storage } = host() ?? {};
     const self = {
       ...identity,
       incarnation: digestOf(identity.incarnation),
@@ -202,11 +202,11 @@ export class Bootstrap {
       seen: new Map(
         [...this.#seen].map(([nodeId, hello]) => [nodeId, hello.incarnation]),
       ),
-      member: disk === undefined || identity.memberId === null ? null : {
+      member: storage === undefined || identity.memberId === null ? null : {
         memberId: identity.memberId,
-        position: member()!.position,
-        members: membersOf(disk.configuration.configuration),
-        configurationIndex: disk.configuration.index,
+        position: host()!.position,
+        members: membersOf(storage.configuration.configuration),
+        configurationIndex: storage.configuration.index,
       },
     };
     return decideStart(self, { asked, answers });
@@ -214,9 +214,9 @@ export class Bootstrap {
 
   /** The other members, or without data, the other nodes in the configuration file. */
   #addresses(): ReadonlyMap<string, string> {
-    const { config, identity, member } = this.#options;
+    const { config, identity, host } = this.#options;
     const { nodeId } = identity();
-    return member()?.addresses ?? new Map(
+    return host()?.addresses ?? new Map(
       config.nodes.filter(({ id }) => id !== nodeId)
         .map(({ id, address }) => [id, address]),
     );
@@ -268,26 +268,26 @@ export class Bootstrap {
   }
 
   #hello(): Hello {
-    const { config, member, version } = this.#options;
+    const { config, host, version } = this.#options;
     const identity = this.#options.identity();
     const { address } = nodeOf(config, identity.nodeId);
     return {
       protocolVersion: PROTOCOL_VERSION,
       clusterName: config.cluster,
       fingerprint: identity.fingerprint,
-      clusterId: member()?.group.store.state.clusterId ?? "",
+      clusterId: host()?.group.store.state.clusterId ?? "",
       nodeId: identity.nodeId,
       memberId: identity.memberId ?? "",
       incarnation: identity.incarnation,
       softwareVersion: version,
       address,
-      position: member()?.position ?? 0,
+      position: host()?.position ?? 0,
     };
   }
 
   /** Answers the question of another node. */
   answer({ hello, timeoutMs: leftMs, respond }: Question): void {
-    const { config, identity, member } = this.#options;
+    const { config, identity, host } = this.#options;
     // The rest is for the response.
     const timeoutMs = Math.max(1, Math.min(leftMs, ANSWER_MS_MAX) / 2);
     const question = { hello: withDigest(hello), timeoutMs, respond };
@@ -302,7 +302,7 @@ export class Bootstrap {
     }
     const report = () => this.#report(question);
     if (!config.nodes.some(({ id }) => id === nodeId)) report();
-    else if (member() === null) {
+    else if (host() === null) {
       // The other node may rely on the answer that this one has no data. Then this one must know of it.
       this.#remember(question, (error) => error ? respond(error) : report());
     } else {
@@ -312,27 +312,27 @@ export class Bootstrap {
   }
 
   #report({ hello: asking, timeoutMs, respond }: Question): void {
-    const { known, member } = this.#options;
+    const { known, host } = this.#options;
     const { nodeId, incarnation } = asking;
-    const { disk, group } = member() ?? {};
+    const { storage, group } = host() ?? {};
     const isInitialMember = known.founders.get(nodeId) === incarnation;
-    const members = disk === undefined
+    const members = storage === undefined
       ? [...known.founders.keys()]
-      : membersOf(disk.configuration.configuration);
+      : membersOf(storage.configuration.configuration);
     // An initial member only needs the list of initial members. There is no leader without it, so it must not wait.
     const mayJoin = nodeId !== "" && asking.memberId === "" &&
       !(isInitialMember && members.includes(nodeId));
     const finish = (isLed: boolean) => {
       // The leader checks again when it changes the members. Here, the node learns the reason.
       const joinRefusal = isLed
-        ? member()!.redundancy.refusalToReplace(nodeId)
+        ? host()!.redundancy.refusalToReplace(nodeId)
         : "";
       respond({
         hello: { ...withDigest(this.#hello()), clusterId: "" },
         founders: isInitialMember ? known.founders : new Map(),
         members,
-        learners: disk?.configuration.configuration.learners ?? [],
-        configurationIndex: disk?.configuration.index ?? 0,
+        learners: storage?.configuration.configuration.learners ?? [],
+        configurationIndex: storage?.configuration.index ?? 0,
         hasLeader: isLed && joinRefusal === "",
         joinRefusal,
         position: known.positionOf(incarnation),

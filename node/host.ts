@@ -175,7 +175,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   /** The storage of `default`. */
-  get disk(): ReplicaStorage {
+  get storage(): ReplicaStorage {
     return this.replicas.main.disk;
   }
 
@@ -238,7 +238,7 @@ export class NodeHost<N extends Network = Network> {
   /** A copy of the store with every write that was acknowledged before this call. */
   snapshot(): Promise<Snapshot> {
     if (this.group.divergence !== null) throw this.group.divergence;
-    this.#try(() => this.disk.commit());
+    this.#try(() => this.storage.commit());
     return this.replicas.main.snapshots.make();
   }
 

@@ -32,7 +32,7 @@ import {
   epochOf,
   type GroupId,
   type GroupPlacement,
-  type Replica,
+  type PlacedReplica,
 } from "../store/catalogue.ts";
 import { KeyLoader } from "../store/key_loader.ts";
 import type { UserDirectory } from "../store/users.ts";
@@ -193,7 +193,7 @@ export class Replicas {
   /** Takes a message from a node, whose member id in `default` is `host`. */
   receive(id: GroupId, host: MemberId, message: Message): void {
     // A node speaks only for its own replicas.
-    const isSender = ({ id, host: own }: Replica) =>
+    const isSender = ({ id, host: own }: PlacedReplica) =>
       id === message.from && own === host;
     const placement = this.#catalogue.group(id);
     const isOwn = placement === null
@@ -469,7 +469,7 @@ export class Replicas {
     }
   }
 
-  #ownReplica(id: GroupId): Replica | undefined {
+  #ownReplica(id: GroupId): PlacedReplica | undefined {
     const { replicas = [], former = [] } = this.#catalogue.group(id) ?? {};
     return [...replicas, ...former].find(({ host }) =>
       host === this.#options.host

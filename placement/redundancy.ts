@@ -23,7 +23,7 @@ import {
   type GroupId,
   type GroupPlacement,
   type HostId,
-  type Replica,
+  type PlacedReplica,
 } from "../store/catalogue.ts";
 
 /** A connected node that sends no report for this long has a version that doesn't send any. */
@@ -157,7 +157,7 @@ export class Redundancy {
     if (first === undefined) return null;
     const nodes = hosts.map(nodeOfMember).join(", ");
     const names = this.namesOf(endangered.map(({ id }) => id));
-    const stays = ({ host }: Replica) =>
+    const stays = ({ host }: PlacedReplica) =>
       this.#options.isUp(host) && !hosts.includes(host);
     return {
       reason:
@@ -193,23 +193,26 @@ export class Redundancy {
    */
   awaitedGroups(): GroupId[] {
     const members = futureMembersOf(this.#options.main.core.configuration);
-    const hasDisk = ({ host }: Replica) => members.includes(host);
+    const hasDisk = ({ host }: PlacedReplica) => members.includes(host);
     return this.#catalogue.groups()
       .filter((group) => this.#awaits(group, hasDisk)).map(({ id }) => id);
   }
 
-  #awaits(group: GroupPlacement, hasDisk: (one: Replica) => boolean): boolean {
+  #awaits(
+    group: GroupPlacement,
+    hasDisk: (one: PlacedReplica) => boolean,
+  ): boolean {
     const { host, isUp, votesIn } = this.#options;
     const { id, replicas, former, database } = group;
     const node = nodeOfMember(host);
-    const isPredecessor = (one: Replica) =>
+    const isPredecessor = (one: PlacedReplica) =>
       one.host !== host && nodeOfMember(one.host) === node;
     // A replacement also waits while nodes are down: the next disk may have the last copy.
     if (replicas.some(isPredecessor) || former.some(isPredecessor)) {
       return spareOf(voterSetsOf(group), hasDisk) >= 0;
     }
     if (votesIn(id) || this.#spare(group, { unknown: true }) < 0) return false;
-    const isOwn = (one: Replica) => one.host === host;
+    const isOwn = (one: PlacedReplica) => one.host === host;
     if (replicas.some(isOwn) || former.some(isOwn)) this.#awaited.add(id);
     if (replicas.some(isOwn)) {
       // In an ordinary move, the old replica votes until the new one does.
@@ -274,7 +277,7 @@ export class Redundancy {
 }
 
 /** True for a replica that takes the place of another one in a move that isn't complete. */
-function isIncoming(replica: Replica, group: GroupPlacement): boolean {
+function isIncoming(replica: PlacedReplica, group: GroupPlacement): boolean {
   return group.former.length > 0 && epochOf(replica) === group.epoch;
 }
 
@@ -282,7 +285,7 @@ function isIncoming(replica: Replica, group: GroupPlacement): boolean {
  * The sets of voters that a group may have. Only its leader knows how far a move has come, so each of
  * them needs a majority. If a move was redirected, any of the former replicas may hold the seat.
  */
-function voterSetsOf(group: GroupPlacement): (readonly Replica[])[] {
+function voterSetsOf(group: GroupPlacement): (readonly PlacedReplica[])[] {
   const { replicas, former } = group;
   const staying = replicas.filter((one) => !isIncoming(one, group));
   return [replicas, ...former.map((one) => [...staying, one])];

@@ -17,7 +17,7 @@ import {
   epochOf,
   type GroupId,
   type HostId,
-  type Replica,
+  type PlacedReplica,
 } from "../store/catalogue.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
@@ -259,12 +259,12 @@ export class DatabaseRouter {
   #betterReplica(
     group: GroupId,
     via: readonly string[] = [],
-  ): Replica | undefined {
+  ): PlacedReplica | undefined {
     const { catalogue, isConnected, nodeId } = this.#options;
     const placement = catalogue().group(group);
     if (placement === null) return undefined;
     const { replicas, former, epoch } = placement;
-    const isOwn = ({ host }: Replica) => nodeOfMember(host) === nodeId;
+    const isOwn = ({ host }: PlacedReplica) => nodeOfMember(host) === nodeId;
     const hasData = this.#services.get(group)?.isVoter ?? false;
     if (hasData && replicas.some(isOwn)) return undefined;
     const staying = replicas.filter((one) => epochOf(one) < epoch);

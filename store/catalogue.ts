@@ -34,7 +34,7 @@ export type { HostId, Quota };
 /** `default`, or `g` and a number. Never used again, not even after the group is deleted. */
 export type GroupId = string;
 
-export interface Replica {
+export interface PlacedReplica {
   /** The member's id in its group. */
   readonly id: string;
   readonly host: HostId;
@@ -44,14 +44,14 @@ export interface GroupPlacement {
   readonly id: GroupId;
   readonly database: string;
   /** The first replicas. Constant, because the group starts with them as its members. */
-  readonly founders: readonly Replica[];
+  readonly founders: readonly PlacedReplica[];
   /** Where the group should be. The first one should lead. */
-  readonly replicas: readonly Replica[];
+  readonly replicas: readonly PlacedReplica[];
   /**
    * No longer wanted, but perhaps still members. They keep their data until the group's leader
    * reports that they aren't members.
    */
-  readonly former: readonly Replica[];
+  readonly former: readonly PlacedReplica[];
   /** The epoch of the last change of this placement. */
   readonly epoch: number;
 }
@@ -473,13 +473,13 @@ export class Catalogue implements CatalogueReader {
   }
 }
 
-function newReplica(host: HostId, epoch: number): Replica {
+function newReplica(host: HostId, epoch: number): PlacedReplica {
   const [node] = host.split("/", 1);
   return { id: `${node}/${epoch}`, host };
 }
 
 /** The epoch in which a replica was placed on its host. */
-export function epochOf({ id }: Replica): number {
+export function epochOf({ id }: PlacedReplica): number {
   return Number(id.slice(id.indexOf("/") + 1));
 }
 

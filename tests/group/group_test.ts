@@ -122,7 +122,7 @@ class World {
       const woken = [...this.#woken];
       this.#woken.clear();
       for (const member of woken) {
-        if (!this.dead.has(member)) this.group(member).turn();
+        if (!this.dead.has(member)) this.group(member).runCycle();
       }
       // The delay ends when nothing else is left to do.
       if (announce && this.#inFlight.length === 0) {
@@ -638,7 +638,7 @@ Deno.test("group: a leader sends entries before it has synced them", () => {
   // Both followers respond in between, which is for the next turn.
   for (const message of sent) {
     world.group(message.to).receive(message);
-    world.group(message.to).turn();
+    world.group(message.to).runCycle();
   }
   assertEquals(write.outcome, null);
   while (leader.continueCycle());
@@ -658,9 +658,9 @@ Deno.test("group: a leader first responds to clients, a follower first acknowled
   };
   world.sent.length = 0;
   const first = world.put(leader, "first");
-  leader.turn();
+  leader.runCycle();
   deliver(leader, follower);
-  follower.turn();
+  follower.runCycle();
   deliver(follower, leader);
   // The first write is committed when the leader begins a turn with the second.
   const second = world.put(leader, "second");

@@ -13,7 +13,7 @@ import { LIMITS } from "../../base/limits.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
 import { ReplicaStorage } from "../../disk/replica_storage.ts";
 import { Group } from "../../group/group.ts";
-import { OperationStatistics } from "../../grpc/pipeline.ts";
+
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type {
   WirePipelineOperation,
@@ -25,7 +25,7 @@ import { imported, needs } from "../harness/needs.ts";
 import { servicesOf } from "../service/single.ts";
 
 const { toError } = await imported(() => import("../../grpc/handler.ts"));
-const { servePipeline } = await imported(() =>
+const { OperationStatistics, servePipeline } = await imported(() =>
   import("../../grpc/pipeline.ts")
 );
 
@@ -67,7 +67,7 @@ class Fixture {
     for (let at = 0; this.group.core.role !== "leader"; at++) {
       assert(at < 100, "the replica does not become leader");
       this.group.tick();
-      this.group.turn();
+      this.group.runCycle();
     }
     this.#call = Object.assign(new EventEmitter(), {
       cancelled: false,
@@ -121,7 +121,7 @@ class Fixture {
       this.responses.slice(before).flatMap(({ results }) => results);
     for (let at = 0; results().length < count; at++) {
       assert(at < 100, `expected ${count} results, got ${results().length}`);
-      this.group.turn();
+      this.group.runCycle();
       await new Promise<void>((resolve) => setImmediate(resolve));
     }
     return results();
@@ -238,7 +238,7 @@ needs(
     const fixture = new Fixture();
     fixture.send([put("a")]);
     const { revision } = fixture.group.store;
-    while (fixture.group.store.revision === revision) fixture.group.turn();
+    while (fixture.group.store.revision === revision) fixture.group.runCycle();
     // Like the rest of a turn in `node.ts`, which may wait for the disk.
     const isAnswered = await new Promise((resolve) =>
       setImmediate(() => resolve(fixture.responses.length === 1))
@@ -259,7 +259,7 @@ needs(
       options,
     );
     while (fixture.group.store.users.tokenSecret === "") {
-      fixture.group.turn();
+      fixture.group.runCycle();
       await new Promise<void>((resolve) => setImmediate(resolve));
     }
     await changed;

@@ -41,7 +41,7 @@ async function startNode(
     version: "0",
     clock: SYSTEM_CLOCK,
     ask: askWith(new PeerCredentials(null)),
-    member: () => null,
+    host: () => null,
     onData: () => {},
     onWaiting: (reason) => reasons.push(reason),
     log: () => {},

@@ -74,7 +74,7 @@ export function startSingle(
         isScheduled = true;
         queueMicrotask(() => {
           isScheduled = false;
-          group.turn();
+          group.runCycle();
         });
       },
       announceCommitAfter: () => {},
@@ -89,7 +89,7 @@ export function startSingle(
   for (let at = 0; group.core.role !== "leader"; at++) {
     assert(at < 100, "it is not elected");
     group.tick();
-    group.turn();
+    group.runCycle();
   }
   return servicesOf(group, options);
 }

@@ -134,7 +134,7 @@ export class Process implements Clock {
       absent: [],
       known: this.#known,
       version: "",
-      member: () => this.host,
+      host: () => this.host,
       clock: this,
       ask: ({ nodeId }, question) => this.#ask(nodeId, question),
       onData: () => {
