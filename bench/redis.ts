@@ -14,6 +14,7 @@ import { freeAddresses, Subprocess } from "../cli/launch.ts";
 import { eventually } from "../tests/harness/cluster.ts";
 import { tempDir } from "../tests/harness/needs.ts";
 import { deploy, type Deployment, type System, versionOf } from "./system.ts";
+import { toBuffer } from "../base/bytes.ts";
 
 /** The timeout of WAIT. */
 const WAIT_MS_MAX = 10_000;
@@ -53,12 +54,12 @@ function plainSystem(all: readonly Redis[], subscribe: () => Redis): System {
   let next = 0;
   return {
     name: "redis",
-    put: (key, value) => primary.set(key, bufferOf(value)),
+    put: (key, value) => primary.set(key, toBuffer(value)),
     get: (key) => primary.getBuffer(key),
     getSerializable: (key) => all[next++ % all.length]!.getBuffer(key),
     async update(key, value) {
       let old: Buffer | null = await primary.getBuffer(key) ?? Buffer.alloc(0);
-      while (old) old = await primary.replaceBuffer(key, old, bufferOf(value));
+      while (old) old = await primary.replaceBuffer(key, old, toBuffer(value));
     },
     async watch(prefix, { count, onChange }) {
       const stack = new DisposableStack();
@@ -90,7 +91,7 @@ function waitSystem(primary: Redis): System {
   return {
     name: "redis-wait",
     put: (key, value) =>
-      Promise.all([primary.set(key, bufferOf(value)), received ??= wait()]),
+      Promise.all([primary.set(key, toBuffer(value)), received ??= wait()]),
   };
 }
 
@@ -139,8 +140,4 @@ function argsOf({ port, dir }: { port: number; dir: string }): string[] {
     // Publish a message for every command that changes a key; watches need them.
     ...["--notify-keyspace-events", "KA"],
   ];
-}
-
-function bufferOf(bytes: Uint8Array): Buffer {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength);
 }

@@ -13,7 +13,7 @@ import {
 import type { Client } from "../client/client.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import { isCommand, specOf } from "./commands.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import { identityOf } from "./identity.ts";
 import { typed } from "./installation.ts";
 import {
@@ -77,9 +77,7 @@ export async function connectClient(
       ...(stop === undefined ? {} : { signal: stop.abortSignal }),
     });
   } catch (error) {
-    const isUnreachable = error instanceof DkvError &&
-      error.code === "UNREACHABLE";
-    if (!isUnreachable) throw error;
+    if (!hasCode(error, "UNREACHABLE")) throw error;
     throw new DkvError("UNREACHABLE", noResponseText(endpoints, error.message));
   }
 }

@@ -14,7 +14,7 @@ import {
 } from "./arguments.ts";
 import type { Change, Client, Entry, Keys } from "../client/client.ts";
 import { LIMITS } from "../base/limits.ts";
-import { assert, DkvError } from "../base/errors.ts";
+import { assert, DkvError, hasCode } from "../base/errors.ts";
 import {
   connectClient,
   type Invocation,
@@ -31,6 +31,7 @@ import {
   StopSignals,
   terminalColumns,
 } from "./terminal.ts";
+import { joinBytes } from "../base/bytes.ts";
 
 const TAB = new Uint8Array([0x09]);
 const NEWLINE = new Uint8Array([0x0a]);
@@ -106,13 +107,7 @@ async function readAll(
       throw new DkvError("VALUE_TOO_LARGE", `Value is too large: ${text}`);
     }
   }
-  const value = new Uint8Array(length);
-  let at = 0;
-  for (const chunk of chunks) {
-    value.set(chunk, at);
-    at += chunk.length;
-  }
-  return value;
+  return joinBytes(chunks);
 }
 
 /** `dkv get KEY`: prints the value, escaped for a terminal and unchanged for anything else. */
@@ -197,9 +192,7 @@ async function compactAll(client: Client): Promise<number> {
     await client.compact(revision);
   } catch (error) {
     // Nothing has changed since the last time.
-    const isDone = error instanceof DkvError &&
-      error.code === "REVISION_COMPACTED";
-    if (!isDone) throw error;
+    if (!hasCode(error, "REVISION_COMPACTED")) throw error;
   }
   return revision;
 }

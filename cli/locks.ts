@@ -15,7 +15,7 @@ import {
 } from "./arguments.ts";
 import type { Client, Entry, Keyspace, Lock } from "../client/client.ts";
 import { bytesField } from "../client/result.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import {
   type CommandHandler,
   connectClient,
@@ -168,8 +168,8 @@ export async function lock(invocation: Invocation): Promise<number> {
     });
     held = await noteWait(waiting, { client, name, held: "held by" });
   } catch (error) {
-    const isTaken = error instanceof DkvError &&
-      error.code === "DEADLINE_EXCEEDED" && times.waitMs !== undefined;
+    const isTaken = hasCode(error, "DEADLINE_EXCEEDED") &&
+      times.waitMs !== undefined;
     if (isTaken) return notFound(oneLine(error.message));
     throw error;
   }

@@ -5,22 +5,9 @@
  */
 
 import { unreachable } from "../base/errors.ts";
-import type {
-  CallOptions,
-  GetOptions,
-  Key,
-  Keys,
-  Operation,
-  Transaction,
-  Value,
-} from "./operation.ts";
-import type {
-  DeleteResult,
-  Entry,
-  OperationResult,
-  PutResult,
-  TransactResult,
-} from "./result.ts";
+import type { CallOptions, GetOptions, Key, Operation } from "./operation.ts";
+import type { Entry, OperationResult } from "./result.ts";
+import type { Keyspace } from "./keyspace.ts";
 
 /** One operation of {@linkcode Client.batch}. */
 export type BatchOperation = Extract<
@@ -63,24 +50,13 @@ export class BatchError extends AggregateError {
   }
 }
 
-/** The methods of `Client` that this module uses. */
-interface Operations {
-  put(key: Key, value: Value, options?: CallOptions): Promise<PutResult>;
-  get(key: Key, options?: GetOptions): Promise<Entry | null>;
-  delete(target: Key | Keys, options?: CallOptions): Promise<DeleteResult>;
-  transact(
-    transaction: Transaction,
-    options?: CallOptions,
-  ): Promise<TransactResult>;
-}
-
 /**
  * Runs all operations and waits until all are settled.
  *
  * @internal
  */
 export async function batch(
-  client: Operations,
+  client: Keyspace,
   operations: readonly BatchOperation[],
   options: CallOptions,
 ): Promise<OperationResult[]> {
@@ -101,7 +77,7 @@ export async function batch(
  * @internal
  */
 export async function getMany(
-  client: Operations,
+  client: Keyspace,
   keys: readonly Key[],
   options: GetOptions,
 ): Promise<(Entry | null)[]> {
@@ -123,7 +99,7 @@ export async function getMany(
 }
 
 async function single(
-  client: Operations,
+  client: Keyspace,
   operation: BatchOperation,
   options: CallOptions,
 ): Promise<OperationResult> {

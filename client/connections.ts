@@ -6,7 +6,7 @@
  */
 
 import { decodeResponse, MESSAGES } from "./messages.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import { setImmediate } from "node:timers";
 import { Channel, type Connecting } from "./channel.ts";
 import type { TlsOptions } from "./operation.ts";
@@ -149,9 +149,7 @@ export class Connections {
       this.#loggedInMs = performance.now();
     } catch (error) {
       // Without authentication, everyone may do everything.
-      const isDisabled = error instanceof DkvError &&
-        error.code === "AUTH_DISABLED";
-      if (!isDisabled) throw error;
+      if (!hasCode(error, "AUTH_DISABLED")) throw error;
     }
     this.#connecting.mustLogIn = false;
   }

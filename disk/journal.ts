@@ -24,7 +24,7 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import {
   decodeFrame,
   encodeFrame,
@@ -276,7 +276,7 @@ export class Journal {
       segment.sync();
       this.#isFull = false;
     } catch (error) {
-      if (!(error instanceof DkvError && error.code === "DISK_FULL")) {
+      if (!hasCode(error, "DISK_FULL")) {
         throw error;
       }
       this.#isFull = true;

@@ -5,16 +5,14 @@
  */
 
 import type { Buffer } from "node:buffer";
-import type * as grpc from "@grpc/grpc-js";
 import type { Permission } from "../store/command.ts";
 import { fromKey, fromName, toKey, toName } from "../grpc/convert.ts";
 import { DkvError } from "../base/errors.ts";
 import type { EtcdContext, EtcdHandler } from "./handler.ts";
-import { unaryHandlers } from "../grpc/handler.ts";
+import type { Handlers } from "../grpc/handler.ts";
 import { fromBytes } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
 import { addressOf } from "../service/authentication.ts";
-import type { CallOptions } from "../service/admission.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import { randomHex } from "../base/random.ts";
 
@@ -46,32 +44,12 @@ interface WireRole {
   range_end: Buffer;
 }
 
-/** The handlers of `etcdserverpb.Auth`. */
-export function authHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
-  return unaryHandlers(context, {
-    Authenticate: authenticate,
-    ...changes,
-    ...reads,
-  });
-}
-
 /** Creates a handler for a change; the response has only a header. */
 function changing<W>(toChange: (wire: W) => PlainUserChange): EtcdHandler {
   return async (wire, { admin }, options) => {
     await admin.changeUsers(toChange(wire as W), options);
     return {};
   };
-}
-
-async function authenticate(
-  { name, password }: WireUser,
-  { admin }: EtcdContext,
-  { reader }: CallOptions,
-) {
-  const login = { name: toName(name), password, address: addressOf(reader) };
-  return { token: await admin.authentication.logIn(login) };
 }
 
 /** @throws {DkvError} MALFORMED if the request has only a hash, which dkv could not verify. */
@@ -83,7 +61,12 @@ function plainPassword({ password, hashedPassword }: WireUser): string {
   );
 }
 
-const changes: Readonly<Record<string, EtcdHandler>> = {
+/** The handlers of `etcdserverpb.Auth`. */
+export const AUTH: Handlers<EtcdContext> = {
+  async Authenticate({ name, password }: WireUser, { admin }, { reader }) {
+    const login = { name: toName(name), password, address: addressOf(reader) };
+    return { token: await admin.authentication.logIn(login) };
+  },
   AuthEnable: changing(() => ({ type: "enableAuth", addRoot: false })),
   AuthDisable: changing(() => ({ type: "disableAuth" })),
   UserAdd: changing((wire: WireUser) => ({
@@ -130,9 +113,7 @@ const changes: Readonly<Record<string, EtcdHandler>> = {
     key: toKey(key),
     rangeEnd: toKey(range_end),
   })),
-};
 
-const reads: Readonly<Record<string, EtcdHandler>> = {
   AuthStatus: async (_wire, { admin }, options) => {
     const users = await admin.users(administer("read the status"), options);
     const { revision, tokenSecret } = users;

@@ -9,11 +9,10 @@
  */
 
 import type * as grpc from "@grpc/grpc-js";
-import type { Wire } from "../server/call.ts";
 import { isAddress, isSameAddress } from "../base/address.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
-import { unaryHandlers } from "../grpc/handler.ts";
+import { type Handlers, unaryHandlers } from "../grpc/handler.ts";
 import { EtcdError } from "./errors.ts";
 import type { MemberInfo } from "../service/membership.ts";
 import type { CallOptions } from "../service/admission.ts";
@@ -23,104 +22,87 @@ export function clusterHandlers(
   context: EtcdContext,
 ): grpc.UntypedServiceImplementation {
   // As in etcd, the headers of this service have no revision.
-  return unaryHandlers({ ...context, header: () => context.header(0) }, {
-    MemberList: memberList,
-    MemberAdd: memberAdd,
-    MemberRemove: memberRemove,
-    MemberUpdate: memberUpdate,
-    MemberPromote: memberPromote,
-  });
-}
-
-async function memberList(
-  wire: Wire,
-  context: EtcdContext,
-  options: CallOptions,
-) {
-  return {
-    members: await membersOf(context, {
-      ...options,
-      serializable: !wire.linearizable,
-    }),
-  };
-}
-
-async function memberAdd(
-  wire: Wire,
-  context: EtcdContext,
-  options: CallOptions,
-) {
-  const { admin, config } = context;
-  const address = addressIn(wire.peerURLs);
-  const before = await context.admin.membersToChange(options);
-  // A node that was added by this address and has since moved still has the id derived from it.
-  const isTaken = before.some((member) =>
-    member.invitedAs === address || isAt(member, address, context)
+  return unaryHandlers(
+    { ...context, header: () => context.header(0) },
+    CLUSTER,
   );
-  if (isTaken) throw new EtcdError("peerUrlExists");
-  const known = config.nodes.find((node) =>
-    isSameAddress(node.address, address) &&
-    before.every(({ nodeId }) => nodeId !== node.id)
-  );
-  const nodeId = known?.id ?? address;
-  refuseUnreachable(address, context);
-  const hold = wire.isLearner as boolean;
-  await admin.changeMember(nodeId, { type: "add", address, hold }, options);
-  const member = wireMember({
-    nodeId,
-    isLearner: hold,
-    isStarted: false,
-    address,
-    invitedAs: nodeId,
-  }, context);
-  return { member, members: await membersOf(context, options) };
 }
 
-async function memberRemove(
-  wire: Wire,
-  context: EtcdContext,
-  options: CallOptions,
-) {
-  const { nodeId } = await memberOf(wire.ID, context, options);
-  await context.admin.changeMember(nodeId, { type: "remove" }, options);
-  return { members: await membersOf(context, options) };
-}
+const CLUSTER: Handlers<EtcdContext> = {
+  async MemberList(wire, context, options) {
+    return {
+      members: await membersOf(context, {
+        ...options,
+        serializable: !wire.linearizable,
+      }),
+    };
+  },
 
-async function memberUpdate(
-  wire: Wire,
-  context: EtcdContext,
-  options: CallOptions,
-) {
-  const { nodeId } = await memberOf(wire.ID, context, options);
-  const address = addressIn(wire.peerURLs);
-  const others = (await context.admin.membersToChange(options))
-    .filter((member) => member.nodeId !== nodeId);
-  if (others.some((member) => isAt(member, address, context))) {
-    throw new EtcdError("peerUrlExists");
-  }
-  refuseUnreachable(address, context);
-  await context.admin.changeMember(nodeId, { type: "move", address }, options);
-  return { members: await membersOf(context, options) };
-}
+  async MemberAdd(wire, context, options) {
+    const { admin, config } = context;
+    const address = addressIn(wire.peerURLs);
+    const before = await context.admin.membersToChange(options);
+    // A node that was added by this address and has since moved still has the id derived from it.
+    const isTaken = before.some((member) =>
+      member.invitedAs === address || isAt(member, address, context)
+    );
+    if (isTaken) throw new EtcdError("peerUrlExists");
+    const known = config.nodes.find((node) =>
+      isSameAddress(node.address, address) &&
+      before.every(({ nodeId }) => nodeId !== node.id)
+    );
+    const nodeId = known?.id ?? address;
+    refuseUnreachable(address, context);
+    const hold = wire.isLearner as boolean;
+    await admin.changeMember(nodeId, { type: "add", address, hold }, options);
+    const member = wireMember({
+      nodeId,
+      isLearner: hold,
+      isStarted: false,
+      address,
+      invitedAs: nodeId,
+    }, context);
+    return { member, members: await membersOf(context, options) };
+  },
 
-async function memberPromote(
-  wire: Wire,
-  context: EtcdContext,
-  options: CallOptions,
-) {
-  const member = await memberOf(wire.ID, context, options);
-  if (!member.isLearner) throw new EtcdError("memberNotLearner");
-  if (!member.isStarted) throw new EtcdError("learnerNotReady");
-  const { nodeId } = member;
-  try {
-    await context.admin.changeMember(nodeId, { type: "promote" }, options);
-  } catch (error) {
-    const isRefused = error instanceof DkvError &&
-      error.code === "MEMBERSHIP_REFUSED";
-    throw isRefused ? new EtcdError("learnerNotReady") : error;
-  }
-  return { members: await membersOf(context, options) };
-}
+  async MemberRemove(wire, context, options) {
+    const { nodeId } = await memberOf(wire.ID, context, options);
+    await context.admin.changeMember(nodeId, { type: "remove" }, options);
+    return { members: await membersOf(context, options) };
+  },
+
+  async MemberUpdate(wire, context, options) {
+    const { nodeId } = await memberOf(wire.ID, context, options);
+    const address = addressIn(wire.peerURLs);
+    const others = (await context.admin.membersToChange(options))
+      .filter((member) => member.nodeId !== nodeId);
+    if (others.some((member) => isAt(member, address, context))) {
+      throw new EtcdError("peerUrlExists");
+    }
+    refuseUnreachable(address, context);
+    await context.admin.changeMember(
+      nodeId,
+      { type: "move", address },
+      options,
+    );
+    return { members: await membersOf(context, options) };
+  },
+
+  async MemberPromote(wire, context, options) {
+    const member = await memberOf(wire.ID, context, options);
+    if (!member.isLearner) throw new EtcdError("memberNotLearner");
+    if (!member.isStarted) throw new EtcdError("learnerNotReady");
+    const { nodeId } = member;
+    try {
+      await context.admin.changeMember(nodeId, { type: "promote" }, options);
+    } catch (error) {
+      throw hasCode(error, "MEMBERSHIP_REFUSED")
+        ? new EtcdError("learnerNotReady")
+        : error;
+    }
+    return { members: await membersOf(context, options) };
+  },
+};
 
 /** By default from this node's own state, which has the change that it has just made. */
 async function membersOf(

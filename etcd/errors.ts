@@ -29,10 +29,8 @@ const TABLE = {
   keyNotFound: [INVALID_ARGUMENT, "key not found"],
   valueProvided: [INVALID_ARGUMENT, "value is provided"],
   leaseProvided: [INVALID_ARGUMENT, "lease is provided"],
-  ttlZero: [INVALID_ARGUMENT, "ttl is 0"],
   tooManyOps: [INVALID_ARGUMENT, "too many operations in txn request"],
   duplicateKey: [INVALID_ARGUMENT, "duplicate key given in txn request"],
-  invalidClientApiVersion: [INVALID_ARGUMENT, "invalid client api version"],
   invalidSortOption: [INVALID_ARGUMENT, "invalid sort option"],
   compacted: [OUT_OF_RANGE, "mvcc: required revision has been compacted"],
   futureRevision: [
@@ -46,12 +44,7 @@ const TABLE = {
   leaseTtlTooLarge: [OUT_OF_RANGE, "too large lease TTL"],
   watchCanceled: [CANCELLED, "watch canceled"],
 
-  memberExists: [FAILED_PRECONDITION, "member ID already exist"],
   peerUrlExists: [FAILED_PRECONDITION, "Peer URLs already exists"],
-  memberNotEnoughStarted: [
-    FAILED_PRECONDITION,
-    "re-configuration failed due to not enough started members",
-  ],
   memberBadUrls: [INVALID_ARGUMENT, "given member URLs are invalid"],
   memberNotFound: [NOT_FOUND, "member not found"],
   memberNotLearner: [
@@ -62,11 +55,6 @@ const TABLE = {
     FAILED_PRECONDITION,
     "can only promote a learner member which is in sync with leader",
   ],
-  tooManyLearners: [
-    FAILED_PRECONDITION,
-    "too many learner members in cluster",
-  ],
-  clusterIdMismatch: [FAILED_PRECONDITION, "cluster ID mismatch"],
 
   requestTooLarge: [INVALID_ARGUMENT, "request is too large"],
   tooManyRequests: [RESOURCE_EXHAUSTED, "too many requests"],
@@ -99,12 +87,10 @@ const TABLE = {
   authNotEnabled: [FAILED_PRECONDITION, "authentication is not enabled"],
   invalidAuthToken: [UNAUTHENTICATED, "invalid auth token"],
   invalidAuthManagement: [INVALID_ARGUMENT, "invalid auth management"],
-  authOldRevision: [INVALID_ARGUMENT, "revision of auth store is old"],
 
   noLeader: [UNAVAILABLE, "no leader"],
   notLeader: [FAILED_PRECONDITION, "not leader"],
   leaderChanged: [UNAVAILABLE, "leader changed"],
-  notCapable: [UNAVAILABLE, "not capable"],
   stopped: [UNAVAILABLE, "server stopped"],
   timeout: [UNAVAILABLE, "request timed out"],
   timeoutDueToLeaderFail: [
@@ -115,19 +101,9 @@ const TABLE = {
     UNAVAILABLE,
     "request timed out, possibly due to connection lost",
   ],
-  timeoutWaitAppliedIndex: [
-    UNAVAILABLE,
-    "request timed out, waiting for the applied index took too long",
-  ],
-  unhealthy: [UNAVAILABLE, "unhealthy cluster"],
   corrupt: [DATA_LOSS, "corrupt cluster"],
-  notSupportedForLearner: [UNAVAILABLE, "rpc not supported for learner"],
   badLeaderTransferee: [FAILED_PRECONDITION, "bad leader transferee"],
 
-  clusterVersionUnavailable: [
-    UNAVAILABLE,
-    "cluster version not found during downgrade",
-  ],
   wrongDowngradeVersionFormat: [
     INVALID_ARGUMENT,
     "wrong downgrade target version format",
@@ -135,10 +111,6 @@ const TABLE = {
   invalidDowngradeTargetVersion: [
     INVALID_ARGUMENT,
     "invalid downgrade target version",
-  ],
-  downgradeInProcess: [
-    FAILED_PRECONDITION,
-    "cluster has a downgrade job in progress",
   ],
   noInflightDowngrade: [FAILED_PRECONDITION, "no inflight downgrade job"],
 

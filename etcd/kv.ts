@@ -5,8 +5,6 @@
  * @module
  */
 
-import type * as grpc from "@grpc/grpc-js";
-import type { CallOptions } from "../service/admission.ts";
 import {
   fromOptionalEntry,
   type Int64,
@@ -26,122 +24,96 @@ import {
 import { EtcdError } from "./errors.ts";
 import { encodeEntries, type RangeResponse } from "./codec.ts";
 import type { EtcdContext } from "./handler.ts";
-import { unaryHandlers } from "../grpc/handler.ts";
+import type { Handlers } from "../grpc/handler.ts";
 
 /** The handlers of `etcdserverpb.KV`. */
-export function kvHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
-  return unaryHandlers(context, {
-    Range: range,
-    Put: put,
-    DeleteRange: deleteRange,
-    Txn: txn,
-    Compact: compact,
-  });
-}
+export const KV: Handlers<EtcdContext> = {
+  async Range(wire: WireRange, { service, header }, options) {
+    checkRange(wire);
+    const { serializable } = wire;
+    // As in etcd, a negative revision means the current one, except inside a transaction.
+    const operation = toRangeOperation(wire);
+    const revision = Math.max(0, operation.revision);
+    const read = await service.range({ ...operation, revision }, {
+      ...options,
+      serializable,
+      encode: encodeEntries,
+    });
+    const { encoded: kvs, more, count } = read;
+    return {
+      header: header(read.revision),
+      kvs,
+      more,
+      count,
+    } satisfies RangeResponse;
+  },
 
-async function range(
-  wire: WireRange,
-  { service, header }: EtcdContext,
-  options: CallOptions,
-) {
-  checkRange(wire);
-  const { serializable } = wire;
-  // As in etcd, a negative revision means the current one, except inside a transaction.
-  const operation = toRangeOperation(wire);
-  const revision = Math.max(0, operation.revision);
-  const read = await service.range({ ...operation, revision }, {
-    ...options,
-    serializable,
-    encode: encodeEntries,
-  });
-  const { encoded: kvs, more, count } = read;
-  return {
-    header: header(read.revision),
-    kvs,
-    more,
-    count,
-  } satisfies RangeResponse;
-}
-
-async function put(
-  wire: WirePut,
-  { service, header }: EtcdContext,
-  options: CallOptions,
-) {
-  checkPut(wire);
-  const operation = toPutOperation(wire);
-  const write = { ...options, writeId: null };
-  if (operation.type === "put") {
-    const { revision, previous } = await service.put(operation, write);
-    return { header: header(revision), prev_kv: fromOptionalEntry(previous) };
-  }
-  // Only transactions have an operation for puts that keep the current value or lease.
-  const { revision, results: [result] } = await service.transact({
-    type: "transact",
-    compares: [],
-    then: [operation],
-    else: [],
-  }, write).catch(async (error) => {
-    // As in etcd, an unknown lease is reported before an unknown key, except inside a transaction.
-    if (error.code === "KEY_NOT_FOUND" && operation.lease) {
-      await service.timeToLive(operation.lease, options);
+  async Put(wire: WirePut, { service, header }, options) {
+    checkPut(wire);
+    const operation = toPutOperation(wire);
+    const write = { ...options, writeId: null };
+    if (operation.type === "put") {
+      const { revision, previous } = await service.put(operation, write);
+      return { header: header(revision), prev_kv: fromOptionalEntry(previous) };
     }
-    throw error;
-  });
-  const previous = result?.type === "atomic" ? result.previous : null;
-  return { header: header(revision), prev_kv: fromOptionalEntry(previous) };
-}
+    // Only transactions have an operation for puts that keep the current value or lease.
+    const { revision, results: [result] } = await service.transact({
+      type: "transact",
+      compares: [],
+      then: [operation],
+      else: [],
+    }, write).catch(async (error) => {
+      // As in etcd, an unknown lease is reported before an unknown key, except inside a transaction.
+      if (error.code === "KEY_NOT_FOUND" && operation.lease) {
+        await service.timeToLive(operation.lease, options);
+      }
+      throw error;
+    });
+    const previous = result?.type === "atomic" ? result.previous : null;
+    return { header: header(revision), prev_kv: fromOptionalEntry(previous) };
+  },
 
-async function deleteRange(
-  wire: WireDelete,
-  { service, header }: EtcdContext,
-  options: CallOptions,
-) {
-  checkDelete(wire);
-  const result = await service.delete({
-    type: "delete",
-    range: toRange(wire),
-    returnPrevious: wire.prev_kv,
-  }, { ...options, writeId: null });
-  return { header: header(result.revision), result };
-}
+  async DeleteRange(wire: WireDelete, { service, header }, options) {
+    checkDelete(wire);
+    const result = await service.delete({
+      type: "delete",
+      range: toRange(wire),
+      returnPrevious: wire.prev_kv,
+    }, { ...options, writeId: null });
+    return { header: header(result.revision), result };
+  },
 
-async function txn(
-  wire: WireTxn,
-  { service, header, config }: EtcdContext,
-  options: CallOptions,
-) {
-  checkTxn(wire, config.settings.transactionOperationsMax);
-  const isSerializable = [...wire.success, ...wire.failure].every((one) =>
-    one.request_range?.serializable === true
-  );
-  const result = await service.transact(toTransact(wire), {
-    ...options,
-    writeId: null,
-    serializable: isSerializable,
-  });
-  return { header: header(result.revision), result };
-}
+  async Txn(wire: WireTxn, { service, header, config }, options) {
+    checkTxn(wire, config.settings.transactionOperationsMax);
+    const isSerializable = [...wire.success, ...wire.failure].every((one) =>
+      one.request_range?.serializable === true
+    );
+    const result = await service.transact(toTransact(wire), {
+      ...options,
+      writeId: null,
+      serializable: isSerializable,
+    });
+    return { header: header(result.revision), result };
+  },
 
-async function compact(
-  wire: { revision: Int64; physical: boolean },
-  { service, admin }: EtcdContext,
-  options: CallOptions,
-) {
-  const revision = toClamped(wire.revision);
-  // etcd accepts revision 0 as long as nothing has been compacted.
-  if (revision < 0 || revision === 0 && service.replica.compactRevision > 0) {
-    throw new EtcdError("compacted");
-  }
-  if (revision === 0) {
-    await admin.administer("compact the history", options);
-    await service.ready({ ...options, serializable: false });
-  } else await service.compact({ revision }, options);
-  if (wire.physical) await service.waitForCompaction(options);
-  return {};
-}
+  async Compact(
+    wire: { revision: Int64; physical: boolean },
+    { service, admin },
+    options,
+  ) {
+    const revision = toClamped(wire.revision);
+    // etcd accepts revision 0 as long as nothing has been compacted.
+    if (revision < 0 || revision === 0 && service.replica.compactRevision > 0) {
+      throw new EtcdError("compacted");
+    }
+    if (revision === 0) {
+      await admin.administer("compact the history", options);
+      await service.ready({ ...options, serializable: false });
+    } else await service.compact({ revision }, options);
+    if (wire.physical) await service.waitForCompaction(options);
+    return {};
+  },
+};
 
 // ------------------------------------------------------------------ validation, in etcd's order
 

@@ -9,16 +9,16 @@ import type { Caller } from "../store/caller.ts";
 import type * as grpc from "@grpc/grpc-js";
 import {
   duplexHandler,
+  type Handlers,
   serveRenewals,
   unaryHandlers,
 } from "../grpc/handler.ts";
 import { LIMITS } from "../base/limits.ts";
 import { fromKey, toLease } from "../grpc/convert.ts";
-import { DkvError } from "../base/errors.ts";
+import { hasCode } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
 import { toClamped } from "./convert.ts";
-import type { CallOptions } from "../service/admission.ts";
 
 const SECOND_MS = 1000;
 
@@ -40,85 +40,71 @@ export function leaseHandlers(
   context: EtcdContext,
 ): grpc.UntypedServiceImplementation {
   return {
-    ...unaryHandlers(context, {
-      LeaseGrant: grant,
-      LeaseRevoke: revoke,
-      LeaseTimeToLive: timeToLive,
-      LeaseLeases: leases,
-    }),
-    LeaseKeepAlive: duplexHandler(
-      context,
-      serveKeepAlive,
-    ),
+    ...unaryHandlers(context, LEASE),
+    LeaseKeepAlive: duplexHandler(context, serveKeepAlive),
   };
 }
 
-async function grant(
-  wire: WireLease & { TTL: string },
-  { service, config }: EtcdContext,
-  options: CallOptions,
-) {
-  const seconds = toClamped(wire.TTL);
-  if (seconds * SECOND_MS > LIMITS.leaseTtlMsMax) {
-    throw new EtcdError("leaseTtlTooLarge");
-  }
-  const { electionTicksMin, tickMs } = config.settings;
-  const secondsMin = Math.ceil(
-    TTL_ELECTIONS_MIN * electionTicksMin * tickMs / SECOND_MS,
-  );
-  const granted = await service.grant({
-    lease: toLease(wire.ID),
-    ttlMs: Math.max(seconds, secondsMin) * SECOND_MS,
-  }, options);
-  return { ID: granted.lease.toString(), TTL: granted.ttlMs / SECOND_MS };
-}
+const LEASE: Handlers<EtcdContext> = {
+  async LeaseGrant(
+    wire: WireLease & { TTL: string },
+    { service, config },
+    options,
+  ) {
+    const seconds = toClamped(wire.TTL);
+    if (seconds * SECOND_MS > LIMITS.leaseTtlMsMax) {
+      throw new EtcdError("leaseTtlTooLarge");
+    }
+    const { electionTicksMin, tickMs } = config.settings;
+    const secondsMin = Math.ceil(
+      TTL_ELECTIONS_MIN * electionTicksMin * tickMs / SECOND_MS,
+    );
+    const granted = await service.grant({
+      lease: toLease(wire.ID),
+      ttlMs: Math.max(seconds, secondsMin) * SECOND_MS,
+    }, options);
+    return { ID: granted.lease.toString(), TTL: granted.ttlMs / SECOND_MS };
+  },
 
-async function revoke(
-  wire: WireLease,
-  { service, header }: EtcdContext,
-  options: CallOptions,
-) {
-  const { revision } = await service.revoke(toExistingLease(wire), options);
-  return { header: header(revision) };
-}
+  async LeaseRevoke(wire: WireLease, { service, header }, options) {
+    const { revision } = await service.revoke(toExistingLease(wire), options);
+    return { header: header(revision) };
+  },
+
+  /** As in etcd, a lease that does not exist has a TTL of -1. */
+  async LeaseTimeToLive(
+    wire: WireLease & { keys: boolean },
+    { service },
+    options,
+  ) {
+    try {
+      const lease = await service.timeToLive(
+        toExistingLease(wire),
+        options,
+      );
+      return {
+        ID: wire.ID,
+        TTL: Math.trunc(lease.remainingMs / SECOND_MS),
+        grantedTTL: Math.trunc(lease.ttlMs / SECOND_MS),
+        keys: wire.keys ? lease.keys().map(fromKey) : [],
+      };
+    } catch (error) {
+      if (!isNotFound(error)) throw error;
+      return { ID: wire.ID, TTL: -1 };
+    }
+  },
+
+  async LeaseLeases(_wire, { service }, options) {
+    const ids = await service.leases(options);
+    return { leases: ids.map((id) => ({ ID: id.toString() })) };
+  },
+};
 
 /** No lease has the id 0. */
 function toExistingLease(wire: WireLease): bigint {
   const lease = toLease(wire.ID);
   if (lease === 0n) throw new EtcdError("leaseNotFound");
   return lease;
-}
-
-/** As in etcd, a lease that does not exist has a TTL of -1. */
-async function timeToLive(
-  wire: WireLease & { keys: boolean },
-  { service }: EtcdContext,
-  options: CallOptions,
-) {
-  try {
-    const lease = await service.timeToLive(
-      toExistingLease(wire),
-      options,
-    );
-    return {
-      ID: wire.ID,
-      TTL: Math.trunc(lease.remainingMs / SECOND_MS),
-      grantedTTL: Math.trunc(lease.ttlMs / SECOND_MS),
-      keys: wire.keys ? lease.keys().map(fromKey) : [],
-    };
-  } catch (error) {
-    if (!isNotFound(error)) throw error;
-    return { ID: wire.ID, TTL: -1 };
-  }
-}
-
-async function leases(
-  _wire: unknown,
-  { service }: EtcdContext,
-  options: CallOptions,
-) {
-  const ids = await service.leases(options);
-  return { leases: ids.map((id) => ({ ID: id.toString() })) };
 }
 
 /** As in etcd, the response for a lease that does not exist has a TTL of 0. */
@@ -145,5 +131,5 @@ function serveKeepAlive(
 
 function isNotFound(error: unknown): boolean {
   return error instanceof EtcdError ||
-    error instanceof DkvError && error.code === "LEASE_NOT_FOUND";
+    hasCode(error, "LEASE_NOT_FOUND");
 }

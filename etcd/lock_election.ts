@@ -18,11 +18,18 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import type { Wire } from "../server/call.ts";
-import type { Key, KeyRange, StoredEntry } from "../store/command.ts";
+import type {
+  Compare,
+  Key,
+  KeyRange,
+  Operation,
+  StoredEntry,
+} from "../store/command.ts";
 import { fromKey, toKey } from "../grpc/convert.ts";
 import { assert } from "../base/errors.ts";
 import { cancellableHandler, type EtcdContext } from "./handler.ts";
 import {
+  type Handlers,
   type Responses,
   type StreamCall,
   streamHandler,
@@ -92,15 +99,8 @@ export function electionHandlers(
         },
       };
     }),
-    ...unaryHandlers(context, {
-      Proclaim: proclaim,
-      Leader: leader,
-      Resign: resign,
-    }),
-    Observe: streamHandler(
-      context,
-      (wire, own, call) => observe(wire, { context: own, call }),
-    ),
+    ...unaryHandlers(context, ELECTION),
+    Observe: streamHandler(context, observe),
   };
 }
 
@@ -119,54 +119,43 @@ async function unlock(
   return {};
 }
 
-async function proclaim(
-  wire: Wire,
-  context: EtcdContext,
-  options: CallOptions,
-) {
-  const { service, write } = clientOf(context, options);
-  const { key, rev, lease } = leaderKey(wire);
-  const result = await service.transact({
-    type: "transact",
-    compares: [createdAt(key, rev)],
-    then: [putOf(key, { value: wire.value, lease })],
-    else: [],
-  }, write);
-  if (!result.succeeded) throw new EtcdError("electionNotLeader");
-  return {};
-}
+const ELECTION: Handlers<EtcdContext> = {
+  async Proclaim(wire, context, options) {
+    const client = clientOf(context, options);
+    const { key, rev, lease } = leaderKey(wire);
+    const result = await writeIf(
+      client,
+      createdAt(key, rev),
+      putOf(key, { value: wire.value, lease }),
+    );
+    if (!result.succeeded) throw new EtcdError("electionNotLeader");
+    return {};
+  },
 
-async function resign(
-  wire: Wire,
-  context: EtcdContext,
-  options: CallOptions,
-) {
-  const { service, write } = clientOf(context, options);
-  const { key, rev } = leaderKey(wire);
-  await service.transact({
-    type: "transact",
-    compares: [createdAt(key, rev)],
-    then: [{ type: "delete", range: rangeOf(key), returnPrevious: false }],
-    else: [],
-  }, write);
-  return {};
-}
+  async Resign(wire, context, options) {
+    const client = clientOf(context, options);
+    const { key, rev } = leaderKey(wire);
+    await writeIf(client, createdAt(key, rev), {
+      type: "delete",
+      range: rangeOf(key),
+      returnPrevious: false,
+    });
+    return {};
+  },
 
-async function leader(
-  wire: Wire,
-  context: EtcdContext,
-  options: CallOptions,
-) {
-  const client = clientOf(context, options);
-  const { first } = await firstOf(client, { name: toKey(wire.name) });
-  if (first === null) throw new EtcdError("electionNoLeader");
-  return { kv: fromEntry(first) };
-}
+  async Leader(wire, context, options) {
+    const client = clientOf(context, options);
+    const { first } = await firstOf(client, { name: toKey(wire.name) });
+    if (first === null) throw new EtcdError("electionNoLeader");
+    return { kv: fromEntry(first) };
+  },
+};
 
 /** Streams the key of each new leader, and each new value of that key. */
 async function* observe(
   wire: Wire,
-  { context, call }: { context: EtcdContext; call: StreamCall },
+  context: EtcdContext,
+  call: StreamCall,
 ): Responses {
   const client = clientOf(context, call);
   const name = toKey(wire.name);
@@ -209,10 +198,11 @@ interface Place {
 
 /** Adds a key to the queue, or updates the value if the lease already has a key there. */
 async function enqueue(
-  { service, write }: Client,
+  client: Client,
   wire: Wire,
   value: Uint8Array,
 ): Promise<Place> {
+  const { service, write } = client;
   const name = toKey(wire.name);
   const isOwnLease = BigInt(wire.lease) === 0n;
   // Before a lease is granted for it.
@@ -235,12 +225,11 @@ async function enqueue(
   }
   const { createRevision } = found.entry;
   if (compareBytes(found.entry.value, value) !== 0) {
-    const proclaimed = await service.transact({
-      type: "transact",
-      compares: [createdAt(key, createRevision)],
-      then: [put],
-      else: [],
-    }, write);
+    const proclaimed = await writeIf(
+      client,
+      createdAt(key, createRevision),
+      put,
+    );
     if (!proclaimed.succeeded) throw new EtcdError("electionNotLeader");
   }
   return { name, key, createRevision, lease, isOwnLease };
@@ -402,6 +391,14 @@ async function* changesOf(
 /** The keys in the queue of a name: all keys that begin with the name and a slash. */
 function queueRange(name: Key): KeyRange {
   return { start: `${name}/`, end: `${name}0` };
+}
+
+function writeIf(client: Client, compare: Compare, then: Operation) {
+  const branches = { compares: [compare], then: [then], else: [] };
+  return client.service.transact(
+    { type: "transact", ...branches },
+    client.write,
+  );
 }
 
 function createdAt(key: Key, revision: number) {

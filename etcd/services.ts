@@ -8,17 +8,21 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
 import { withFastCodecs } from "./codec.ts";
-import { checkedDefinition, clusterContext } from "../grpc/handler.ts";
+import {
+  checkedDefinition,
+  clusterContext,
+  unaryHandlers,
+} from "../grpc/handler.ts";
 import { definitionsOf } from "../grpc/proto.ts";
 import {
   type EtcdContext,
   type EtcdOptions,
   makeEtcdContext,
 } from "./handler.ts";
-import { kvHandlers } from "./kv.ts";
+import { KV } from "./kv.ts";
 import { leaseHandlers } from "./lease.ts";
 import { watchHandlers } from "./watch.ts";
-import { authHandlers } from "./auth.ts";
+import { AUTH } from "./auth.ts";
 import { maintenanceHandlers } from "./maintenance.ts";
 import { electionHandlers, lockHandlers } from "./lock_election.ts";
 import { clusterHandlers } from "./cluster.ts";
@@ -40,13 +44,14 @@ const PROTOS: readonly string[] = [
 const SERVICES: Readonly<
   Record<string, (context: EtcdContext) => grpc.UntypedServiceImplementation>
 > = {
-  "etcdserverpb.KV": kvHandlers,
+  "etcdserverpb.KV": (context) => unaryHandlers(context, KV),
   "etcdserverpb.Watch": watchHandlers,
   "etcdserverpb.Lease": leaseHandlers,
   "etcdserverpb.Cluster": (context) => clusterHandlers(clusterContext(context)),
   "etcdserverpb.Maintenance": (context) =>
     maintenanceHandlers(clusterContext(context)),
-  "etcdserverpb.Auth": (context) => authHandlers(clusterContext(context)),
+  "etcdserverpb.Auth": (context) =>
+    unaryHandlers(clusterContext(context), AUTH),
   "v3lockpb.Lock": lockHandlers,
   "v3electionpb.Election": electionHandlers,
 };

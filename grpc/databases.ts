@@ -4,12 +4,10 @@
  * @module
  */
 
-import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../base/errors.ts";
-import type { CallOptions } from "../service/admission.ts";
 import type { Quota } from "../store/catalogue_change.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
-import { type Context, unaryHandler } from "./handler.ts";
+import type { Context, Handlers } from "./handler.ts";
 
 interface WireQuota {
   readonly bytes: WireInteger;
@@ -34,47 +32,32 @@ interface WireChange {
 }
 
 /** The handlers of `kvstore.v1.Databases`. */
-export function databaseHandlers(
-  context: Context,
-): grpc.UntypedServiceImplementation {
-  return {
-    ListDatabases: unaryHandler(context, listDatabases),
-    ChangeDatabases: unaryHandler(context, changeDatabases),
-  };
-}
+export const DATABASES: Handlers<Context> = {
+  async ListDatabases(_wire, { admin }, options) {
+    return { ...await admin.listDatabases(options) };
+  },
 
-async function listDatabases(
-  _wire: unknown,
-  { admin }: Context,
-  options: CallOptions,
-) {
-  return { ...await admin.listDatabases(options) };
-}
-
-async function changeDatabases(
-  wire: WireChange,
-  { admin }: Context,
-  options: CallOptions,
-) {
-  if (wire.create) {
-    const { name, shards, replicas, quota } = wire.create;
-    const layout = { shards: shards === 0 ? null : shards, replicas };
-    await admin.createDatabase(
-      name,
-      { ...layout, quota: toQuota(quota) },
-      options,
-    );
-  } else if (wire.setQuota) {
-    const { name, quota } = wire.setQuota;
-    await admin.setQuota(name, toQuota(quota), options);
-  } else if (wire.drain) {
-    const { node, isDraining } = wire.drain;
-    await admin.drain(node, isDraining, options);
-  } else if (wire.delete !== undefined) {
-    await admin.deleteDatabase(wire.delete, options);
-  } else throw new DkvError("MALFORMED", "The request changes nothing");
-  return {};
-}
+  async ChangeDatabases(wire: WireChange, { admin }, options) {
+    if (wire.create) {
+      const { name, shards, replicas, quota } = wire.create;
+      const layout = { shards: shards === 0 ? null : shards, replicas };
+      await admin.createDatabase(
+        name,
+        { ...layout, quota: toQuota(quota) },
+        options,
+      );
+    } else if (wire.setQuota) {
+      const { name, quota } = wire.setQuota;
+      await admin.setQuota(name, toQuota(quota), options);
+    } else if (wire.drain) {
+      const { node, isDraining } = wire.drain;
+      await admin.drain(node, isDraining, options);
+    } else if (wire.delete !== undefined) {
+      await admin.deleteDatabase(wire.delete, options);
+    } else throw new DkvError("MALFORMED", "The request changes nothing");
+    return {};
+  },
+};
 
 function toQuota(wire: WireQuota | null): Quota {
   return {

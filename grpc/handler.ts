@@ -166,10 +166,13 @@ export function unaryHandler<Request, C extends UnaryContext>(
   };
 }
 
+/** The unary handlers of a service, by the names of its methods. */
+export type Handlers<C extends UnaryContext> = Record<string, Handler<Wire, C>>;
+
 /** Adapts the unary handlers of one service to the signature that grpc-js calls. */
 export function unaryHandlers<C extends UnaryContext>(
   context: C,
-  handlers: Readonly<Record<string, Handler<Wire, C>>>,
+  handlers: Handlers<C>,
 ): grpc.UntypedServiceImplementation {
   return Object.fromEntries(
     Object.entries(handlers).map((
@@ -371,7 +374,7 @@ export function checkedDefinition(
       try {
         return method.requestDeserialize(bytes);
       } catch (cause) {
-        if (cause instanceof DkvError && cause.code === "TOO_MANY_OPERATIONS") {
+        if (hasCode(cause, "TOO_MANY_OPERATIONS")) {
           return new InvalidRequest(cause);
         }
         const text = `The request is not a ${name} message: ${

@@ -44,11 +44,13 @@ import {
   duplexHandler,
   fromError,
   type GrpcOptions,
+  type Handlers,
   serveRenewals,
   streamHandler,
   toError,
   toReadOptions,
   unaryHandler,
+  unaryHandlers,
 } from "./handler.ts";
 import { Health } from "./health.ts";
 import { OperationStatistics, servePipeline } from "./pipeline.ts";
@@ -68,8 +70,8 @@ import {
   type WireListResponse,
 } from "./codec.ts";
 import { definitionsOf } from "./proto.ts";
-import { databaseHandlers } from "./databases.ts";
-import { userHandlers } from "./users.ts";
+import { DATABASES } from "./databases.ts";
+import { USERS } from "./users.ts";
 import { serveWatch } from "./watch.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import KVSTORE_PROTO from "../proto/kvstore.proto" with { type: "text" };
@@ -142,15 +144,7 @@ export class GrpcServices {
     const whole = clusterContext(context);
     return {
       KeyValue: {
-        Put: unaryHandler(context, put),
-        Get: unaryHandler(context, get),
-        Delete: unaryHandler(context, remove),
-        Transact: unaryHandler(context, transact),
-        Count: unaryHandler(context, count),
-        Grant: unaryHandler(context, grant),
-        Revoke: unaryHandler(context, revoke),
-        TimeToLive: unaryHandler(context, timeToLive),
-        Compact: unaryHandler(context, compact),
+        ...unaryHandlers(context, KEY_VALUE),
         List: streamHandler(context, list),
         KeepAlive: duplexHandler(context, serveKeepAlive),
         Watch: duplexHandler(context, serveWatch),
@@ -160,127 +154,117 @@ export class GrpcServices {
         Status: statusHandler(whole),
         TransferLeadership: unaryHandler(context, transferLeadership),
       },
-      Users: userHandlers(whole),
-      Databases: databaseHandlers(whole),
+      Users: unaryHandlers(whole, USERS),
+      Databases: unaryHandlers(whole, DATABASES),
     };
   }
 }
 
 // ------------------------------------------------------------------ unary handlers
 
-async function put(wire: WirePut, { service }: Context, options: CallOptions) {
-  const writeId = toWriteId(wire.writeId, options.caller);
-  return fromPut(await service.put(toPut(wire), { ...options, writeId }));
-}
+const KEY_VALUE: Handlers<Context> = {
+  async Put(wire: WirePut, { service }, options) {
+    const writeId = toWriteId(wire.writeId, options.caller);
+    return fromPut(await service.put(toPut(wire), { ...options, writeId }));
+  },
 
-async function get(wire: WireGet, { service }: Context, options: CallOptions) {
-  const entry = await service.get(toKey(wire.key), {
-    ...options,
-    ...toReadOptions(wire),
-  });
-  return { entry: fromOptionalEntry(entry) };
-}
+  async Get(wire: WireGet, { service }, options) {
+    const entry = await service.get(toKey(wire.key), {
+      ...options,
+      ...toReadOptions(wire),
+    });
+    return { entry: fromOptionalEntry(entry) };
+  },
 
-async function remove(
-  wire: WireDelete,
-  { service }: Context,
-  options: CallOptions,
-) {
-  const writeId = toWriteId(wire.writeId, options.caller);
-  return {
-    result: await service.delete(toDelete(wire), { ...options, writeId }),
-  };
-}
+  async Delete(wire: WireDelete, { service }, options) {
+    const writeId = toWriteId(wire.writeId, options.caller);
+    return {
+      result: await service.delete(toDelete(wire), { ...options, writeId }),
+    };
+  },
 
-async function transact(
-  wire: WireTransact,
-  { service }: Context,
-  options: CallOptions,
-) {
-  const writeId = toWriteId(wire.writeId, options.caller);
-  return {
-    result: await service.transact(toTransact(wire), { ...options, writeId }),
-  };
-}
+  async Transact(wire: WireTransact, { service }, options) {
+    const writeId = toWriteId(wire.writeId, options.caller);
+    return {
+      result: await service.transact(toTransact(wire), { ...options, writeId }),
+    };
+  },
 
-async function count(
-  wire: Pick<WireList, "range" | "revision" | "serializable">,
-  { service }: Context,
-  options: CallOptions,
-) {
-  const { revision, serializable } = toReadOptions(wire);
-  // A range operation also accepts the negative revisions of etcd's API.
-  checkRevision(revision);
-  const { count } = await service.range({
-    type: "range",
-    range: toRange(wire.range),
-    revision,
-    limit: 0,
-    sortOrder: "none",
-    sortTarget: "key",
-    keysOnly: true,
-    countOnly: true,
-    modRevisionMin: 0,
-    modRevisionMax: 0,
-    createRevisionMin: 0,
-    createRevisionMax: 0,
-  }, { ...options, serializable });
-  return { count };
-}
-
-async function grant(
-  wire: { lease: WireInteger; ttlMs: WireInteger },
-  { service }: Context,
-  options: CallOptions,
-) {
-  const ttlMs = toInteger(wire.ttlMs, "ttl_ms");
-  const granted = await service.grant(
-    { lease: toLease(wire.lease), ttlMs },
+  async Count(
+    wire: Pick<WireList, "range" | "revision" | "serializable">,
+    { service },
     options,
-  );
-  return { lease: granted.lease.toString(), ttlMs: granted.ttlMs };
-}
+  ) {
+    const { revision, serializable } = toReadOptions(wire);
+    // A range operation also accepts the negative revisions of etcd's API.
+    checkRevision(revision);
+    const { count } = await service.range({
+      type: "range",
+      range: toRange(wire.range),
+      revision,
+      limit: 0,
+      sortOrder: "none",
+      sortTarget: "key",
+      keysOnly: true,
+      countOnly: true,
+      modRevisionMin: 0,
+      modRevisionMax: 0,
+      createRevisionMin: 0,
+      createRevisionMax: 0,
+    }, { ...options, serializable });
+    return { count };
+  },
 
-async function revoke(
-  wire: { lease: WireInteger },
-  { service }: Context,
-  options: CallOptions,
-) {
-  const { deleted } = await service.revoke(toLease(wire.lease), options);
-  return { deleted };
-}
-
-async function timeToLive(
-  wire: { lease: WireInteger; key: Buffer; withKeys: boolean },
-  { service }: Context,
-  options: CallOptions,
-) {
-  if (wire.key.length > 0) {
-    const { lease, ttlMs, remainingMs } = await service.keyTimeToLive(
-      toKey(wire.key),
+  async Grant(
+    wire: { lease: WireInteger; ttlMs: WireInteger },
+    { service },
+    options,
+  ) {
+    const ttlMs = toInteger(wire.ttlMs, "ttl_ms");
+    const granted = await service.grant(
+      { lease: toLease(wire.lease), ttlMs },
       options,
     );
-    return { lease: fromLease(lease), grantedTtlMs: ttlMs, remainingMs };
-  }
-  const info = await service.timeToLive(toLease(wire.lease), options);
-  return {
-    lease: info.lease.toString(),
-    grantedTtlMs: info.ttlMs,
-    remainingMs: info.remainingMs,
-    keys: wire.withKeys ? info.keys().map(fromKey) : [],
-  };
-}
+    return { lease: granted.lease.toString(), ttlMs: granted.ttlMs };
+  },
 
-async function compact(
-  wire: { revision: WireInteger; raise: boolean },
-  { service }: Context,
-  options: CallOptions,
-) {
-  const { raise } = wire;
-  const revision = toInteger(wire.revision, "revision");
-  await service.compact({ revision, raise }, options);
-  return {};
-}
+  async Revoke(wire: { lease: WireInteger }, { service }, options) {
+    const { deleted } = await service.revoke(toLease(wire.lease), options);
+    return { deleted };
+  },
+
+  async TimeToLive(
+    wire: { lease: WireInteger; key: Buffer; withKeys: boolean },
+    { service },
+    options,
+  ) {
+    if (wire.key.length > 0) {
+      const { lease, ttlMs, remainingMs } = await service.keyTimeToLive(
+        toKey(wire.key),
+        options,
+      );
+      return { lease: fromLease(lease), grantedTtlMs: ttlMs, remainingMs };
+    }
+    const info = await service.timeToLive(toLease(wire.lease), options);
+    return {
+      lease: info.lease.toString(),
+      grantedTtlMs: info.ttlMs,
+      remainingMs: info.remainingMs,
+      keys: wire.withKeys ? info.keys().map(fromKey) : [],
+    };
+  },
+
+  async Compact(
+    wire: { revision: WireInteger; raise: boolean },
+    { service },
+    options,
+  ) {
+    const { raise } = wire;
+    const revision = toInteger(wire.revision, "revision");
+    await service.compact({ revision, raise }, options);
+    return {};
+  },
+};
 
 /**
  * Serves the status of the node, with its replica of the database that the client uses. Clients look for

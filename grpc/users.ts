@@ -4,7 +4,6 @@
  * @module
  */
 
-import type * as grpc from "@grpc/grpc-js";
 import { DkvError } from "../base/errors.ts";
 import { addressOf, createAccessToken } from "../service/authentication.ts";
 import { keyAfter } from "../store/range.ts";
@@ -20,7 +19,7 @@ import {
   toRange,
   type WireRange,
 } from "./convert.ts";
-import { type Context, unaryHandler } from "./handler.ts";
+import type { Context, Handlers } from "./handler.ts";
 import type { AdminService } from "../service/admin_service.ts";
 
 interface WirePermission {
@@ -81,54 +80,78 @@ const ACCESSES = {
 } as const;
 
 /** The handlers of `kvstore.v1.Users`. */
-export function userHandlers(
-  context: Context,
-): grpc.UntypedServiceImplementation {
-  return {
-    LogIn: unaryHandler(context, logIn),
-    ChangeUsers: unaryHandler(context, changeUsers),
-    ListUsers: unaryHandler(context, listUsers),
-  };
-}
+export const USERS: Handlers<Context> = {
+  async LogIn(
+    { user, password }: { user: string; password: string },
+    { admin },
+    { reader },
+  ) {
+    const login = { name: toName(user), password, address: addressOf(reader) };
+    return { token: await admin.authentication.logIn(login) };
+  },
 
-async function logIn(
-  { user, password }: { user: string; password: string },
-  { admin }: Context,
-  { reader }: CallOptions,
-) {
-  const login = { name: toName(user), password, address: addressOf(reader) };
-  return { token: await admin.authentication.logIn(login) };
-}
-
-async function changeUsers(
-  wire: WireChange,
-  { admin, isSecure }: Context,
-  options: CallOptions,
-) {
-  if (wire.addTokenUser) {
-    return await addTokenUser(wire.addTokenUser, admin, options);
-  }
-  const change = toChange(wire);
-  if (change.type === "setPassword") {
-    const users = await admin.users(CHANGE_USERS, options);
-    const { user } = change;
-    if (!users.mayGetPassword(user)) {
-      // etcd reports success, and changes nothing.
-      throw new DkvError(
-        "MALFORMED",
-        `User ${
-          fromName(user)
-        } was added without a password, and can't get one. Such a user has a ` +
-          "certificate, or an access token",
-      );
+  async ChangeUsers(wire: WireChange, { admin, isSecure }, options) {
+    if (wire.addTokenUser) {
+      return await addTokenUser(wire.addTokenUser, admin, options);
     }
-  }
-  if (change.type === "enableAuth" && !isSecure) {
-    checkRootPassword(await admin.users(CHANGE_USERS, options));
-  }
-  await admin.changeUsers(change, options);
-  return {};
-}
+    const change = toChange(wire);
+    if (change.type === "setPassword") {
+      const users = await admin.users(CHANGE_USERS, options);
+      const { user } = change;
+      if (!users.mayGetPassword(user)) {
+        // etcd reports success, and changes nothing.
+        throw new DkvError(
+          "MALFORMED",
+          `User ${
+            fromName(user)
+          } was added without a password, and can't get one. Such a user has a ` +
+            "certificate, or an access token",
+        );
+      }
+    }
+    if (change.type === "enableAuth" && !isSecure) {
+      checkRootPassword(await admin.users(CHANGE_USERS, options));
+    }
+    await admin.changeUsers(change, options);
+    return {};
+  },
+
+  async ListUsers({ user }: { user: string }, { admin }, options) {
+    const name = toName(user);
+    const access = user === ""
+      ? { type: "administer", action: "list users" } as const
+      : { type: "readUser", user: name } as const;
+    const directory = await admin.users(access, options);
+    const names = user === "" ? directory.userNames() : [name];
+    const users = names.map((name) => {
+      const roles = directory.rolesOf(name);
+      if (roles === null) {
+        throw new DkvError("USER_NOT_FOUND", `User not found: ${user}`);
+      }
+      const hasPassword = directory.passwordOf(name) !== null;
+      const token = directory.tokenOf(name);
+      return { name, roles, hasPassword, token };
+    });
+    const roles = user === "" ? directory.roleNames() : users[0]!.roles;
+    return {
+      isAuthEnabled: directory.tokenSecret !== "",
+      users: users.map(({ name, roles, hasPassword, token }) => ({
+        name: fromName(name),
+        hasPassword,
+        roles: roles.map(fromName),
+        database: directory.databaseOf(name) ?? DEFAULT,
+        ...(token !== null && {
+          denoKvDatabase: fromName(token.database),
+          isReadOnly: token.isReadOnly,
+        }),
+      })),
+      roles: roles.map((role) => ({
+        name: fromName(role),
+        permissions: (directory.permissionsOf(role) ?? []).map(fromPermission),
+      })),
+    };
+  },
+};
 
 /** Without certificates, nobody could log in any more if root had no password. etcd allows that. */
 function checkRootPassword(users: UserDirectory): void {
@@ -155,46 +178,6 @@ async function addTokenUser(
   const access = { database, isReadOnly, isInCatalogue, tokenDigest };
   await admin.changeUsers({ type: "addTokenUser", user, ...access }, options);
   return { token };
-}
-
-async function listUsers(
-  { user }: { user: string },
-  { admin }: Context,
-  options: CallOptions,
-) {
-  const name = toName(user);
-  const access = user === ""
-    ? { type: "administer", action: "list users" } as const
-    : { type: "readUser", user: name } as const;
-  const directory = await admin.users(access, options);
-  const names = user === "" ? directory.userNames() : [name];
-  const users = names.map((name) => {
-    const roles = directory.rolesOf(name);
-    if (roles === null) {
-      throw new DkvError("USER_NOT_FOUND", `User not found: ${user}`);
-    }
-    const hasPassword = directory.passwordOf(name) !== null;
-    const token = directory.tokenOf(name);
-    return { name, roles, hasPassword, token };
-  });
-  const roles = user === "" ? directory.roleNames() : users[0]!.roles;
-  return {
-    isAuthEnabled: directory.tokenSecret !== "",
-    users: users.map(({ name, roles, hasPassword, token }) => ({
-      name: fromName(name),
-      hasPassword,
-      roles: roles.map(fromName),
-      database: directory.databaseOf(name) ?? DEFAULT,
-      ...(token !== null && {
-        denoKvDatabase: fromName(token.database),
-        isReadOnly: token.isReadOnly,
-      }),
-    })),
-    roles: roles.map((role) => ({
-      name: fromName(role),
-      permissions: (directory.permissionsOf(role) ?? []).map(fromPermission),
-    })),
-  };
 }
 
 function toChange(wire: WireChange): PlainUserChange {

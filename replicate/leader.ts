@@ -9,7 +9,7 @@
  * @module
  */
 
-import { assert, DkvError } from "../base/errors.ts";
+import { assert } from "../base/errors.ts";
 import type { Effect, MessageBody, RefusedReason } from "./effect.ts";
 import { entryBytes, type Log } from "./log.ts";
 import type {
@@ -28,6 +28,7 @@ import {
   isVoter,
   leaveJoint,
   membersOf,
+  refuse,
 } from "./members.ts";
 import {
   type InflightLimits,
@@ -524,11 +525,4 @@ export class Leader {
       );
     }
   }
-}
-
-function refuse(reason: string): never {
-  throw new DkvError(
-    "MEMBERSHIP_REFUSED",
-    `Membership change refused: ${reason}`,
-  );
 }

@@ -426,7 +426,7 @@ function checkPlaces(
   }
 }
 
-function refuse(reason: string): never {
+export function refuse(reason: string): never {
   throw new DkvError(
     "MEMBERSHIP_REFUSED",
     `Membership change refused: ${reason}`,

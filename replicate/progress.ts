@@ -129,9 +129,6 @@ export class Progress {
   get silentTicks(): number {
     return this.#silentTicks;
   }
-  get inflights(): Inflights {
-    return this.#inflights;
-  }
 
   /** True if no further append with entries may be sent. */
   get isFull(): boolean {

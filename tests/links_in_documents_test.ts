@@ -3,6 +3,7 @@
 import { assertEquals } from "@std/assert";
 import { resolved } from "./harness/imports.ts";
 import { needs, ROOT } from "./harness/needs.ts";
+import { existsSync } from "node:fs";
 
 /** Files that a node or a build creates, and names in examples. */
 const NOT_IN_CHECKOUT: readonly string[] = [
@@ -27,16 +28,6 @@ function read(path: string): string {
   return Deno.readTextFileSync(`${ROOT}${path}`);
 }
 
-function exists(path: string): boolean {
-  try {
-    Deno.statSync(`${ROOT}${path}`);
-    return true;
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return false;
-    throw error;
-  }
-}
-
 /** The anchors of a page, as GitHub makes them of its headings. */
 function anchorsOf(text: string): string[] {
   return Array.from(
@@ -54,7 +45,7 @@ needs(["read"], "documents: links lead to existing pages and headings", () => {
       if (/^https?:/.test(link)) continue;
       const [path = "", anchor] = link.split("#");
       const target = path === "" ? page : resolved(page, path);
-      const isDead = !exists(target) ||
+      const isDead = !existsSync(ROOT + target) ||
         anchor !== undefined && !anchorsOf(read(target)).includes(anchor);
       if (isDead) dead.push(`${page}: ${link}`);
     }
@@ -71,7 +62,8 @@ needs(["read"], "documents: the files and tasks that they name exist", () => {
     for (const [, path = ""] of files) {
       // Capitals are placeholders: `tests/FOLDER/NAME_test.ts`.
       if (/[A-Z]{2}/.test(path) && !path.endsWith(".md")) continue;
-      const isKnown = NOT_IN_CHECKOUT.includes(path) || exists(path) ||
+      const isKnown = NOT_IN_CHECKOUT.includes(path) ||
+        existsSync(ROOT + path) ||
         exists(resolved(page, path));
       if (!isKnown) missing.push(`${page}: ${path}`);
     }

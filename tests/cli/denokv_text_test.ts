@@ -3,14 +3,13 @@
 import { assertEquals } from "@std/assert";
 import { entryKey } from "../../store/denokv_keys.ts";
 import { encodeStoredValue } from "../../store/denokv_value.ts";
-import { decodeKey, keyText } from "../../cli/denokv_text.ts";
-import { denoKvText, parseDenoKvText } from "../../cli/denokv_text.ts";
-
-/** Bytes from hexadecimal digits. */
-function hex(text: string): Uint8Array {
-  const pairs = text.replaceAll(" ", "").match(/../g) ?? [];
-  return Uint8Array.from(pairs, (pair) => Number.parseInt(pair, 16));
-}
+import {
+  decodeKey,
+  denoKvText,
+  keyText,
+  parseDenoKvText,
+} from "../../cli/denokv_text.ts";
+import { hex } from "../harness/bytes.ts";
 
 Deno.test("denokv_text: every type of key part", () => {
   const cases: [string, string][] = [

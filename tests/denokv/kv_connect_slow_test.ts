@@ -24,6 +24,7 @@ import {
 } from "./process.ts";
 import { Wire } from "./wire.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
+import { hex } from "../harness/bytes.ts";
 
 const TOKENS = {
   builtin: "token-of-the-builtin-client",
@@ -142,12 +143,6 @@ async function testMetadata(cluster: TestCluster): Promise<void> {
   for (const bearer of ["", "development", `${token}x`, three.token]) {
     assertEquals((await post(url, { bearer })).status, 401, bearer);
   }
-}
-
-/** Bytes from hexadecimal digits. */
-function hex(text: string): Uint8Array<ArrayBuffer> {
-  const pairs = text.replaceAll(" ", "").match(/../g) ?? [];
-  return Uint8Array.from(pairs, (pair) => Number.parseInt(pair, 16));
 }
 
 /** Invalid requests get 4xx, which clients do not retry. */

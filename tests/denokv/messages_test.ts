@@ -16,6 +16,7 @@ import {
 import { encodingNumber } from "../../store/denokv_value.ts";
 import { latin1, runs } from "../store/arbitrary.ts";
 import { needs } from "../harness/needs.ts";
+import { plain } from "../harness/bytes.ts";
 
 async function types() {
   const { default: protobuf } = await import("protobufjs");
@@ -105,16 +106,6 @@ needs(["read"], "denokv messages: reads what protobufjs writes", async () => {
     runs(100),
   );
 });
-
-/** Converts bytes to arrays, so that views of a larger buffer compare equal. */
-function plain(value: unknown): unknown {
-  if (value instanceof Uint8Array) return [...value];
-  if (Array.isArray(value)) return value.map(plain);
-  if (typeof value !== "object" || value === null) return value;
-  return Object.fromEntries(
-    Object.entries(value).map(([name, one]) => [name, plain(one)]),
-  );
-}
 
 const entry = fc.record({
   key,

@@ -8,21 +8,21 @@ import { commitRow, countOf } from "./sqlite_rows.ts";
 const LIMIT_BYTES = 2 * 1024 * 1024;
 const COMMITS_MAX = 5000;
 
-/** A checkpointer that does what the test says when it is started. */
+/** A checkpointer that enters the state `next` when it is started. */
 class FakeCheckpointer implements Checkpointer {
   state: Checkpointer["state"] = "idle";
   begun = 0;
   settled = 0;
-  readonly #onBegin: (checkpointer: FakeCheckpointer, path: string) => void;
+  readonly #next: Checkpointer["state"];
 
-  constructor(onBegin: (checkpointer: FakeCheckpointer, path: string) => void) {
-    this.#onBegin = onBegin;
+  constructor(next: Checkpointer["state"]) {
+    this.#next = next;
   }
 
-  begin(path: string): void {
+  begin(): void {
     assertEquals(this.state, "idle");
     this.begun++;
-    this.#onBegin(this, path);
+    this.state = this.#next;
   }
 
   settle(): void {
@@ -94,9 +94,7 @@ needs(
   "WriteAheadLog: leaves copying to the checkpointer, and restarts when everything is copied",
   async () => {
     const { DatabaseSync } = await import("node:sqlite");
-    const checkpointer = new FakeCheckpointer((checkpointer) =>
-      checkpointer.state = "working"
-    );
+    const checkpointer = new FakeCheckpointer("working");
     /** Copies as the worker does, while the next transaction is open. */
     const copy = (path: string) => {
       if (checkpointer.state !== "working") return;
@@ -136,9 +134,7 @@ needs(
   ["read", "write"],
   "WriteAheadLog: a commit waits for a checkpointer that is late, and copies the rest",
   async () => {
-    const checkpointer = new FakeCheckpointer((checkpointer) =>
-      checkpointer.state = "working"
-    );
+    const checkpointer = new FakeCheckpointer("working");
     await using file = await TestFile.open(checkpointer);
     const { fileBytes } = file;
     file.commitUntil("a commit waits for the checkpointer", () => {
@@ -162,9 +158,7 @@ needs(
   ["read", "write"],
   "WriteAheadLog: a commit makes the checkpoint that the checkpointer could not make",
   async () => {
-    const checkpointer = new FakeCheckpointer((checkpointer) =>
-      checkpointer.state = "failed"
-    );
+    const checkpointer = new FakeCheckpointer("failed");
     await using file = await TestFile.open(checkpointer);
     const { fileBytes } = file;
     file.commitUntil("the checkpointer starts", () => checkpointer.begun === 1);
@@ -179,9 +173,7 @@ needs(
   ["read", "write"],
   "WriteAheadLog: commits make the checkpoints if the checkpointer is absent",
   async () => {
-    const checkpointer = new FakeCheckpointer((checkpointer) =>
-      checkpointer.state = "absent"
-    );
+    const checkpointer = new FakeCheckpointer("absent");
     await using file = await TestFile.open(checkpointer);
     const { fileBytes } = file;
     file.commitUntil(
@@ -198,9 +190,7 @@ needs(
   ["read", "write"],
   "SqliteRows: waits for the checkpointer before a checkpoint, a replacement and closing",
   async () => {
-    const checkpointer = new FakeCheckpointer((checkpointer) =>
-      checkpointer.state = "working"
-    );
+    const checkpointer = new FakeCheckpointer("working");
     await using file = await TestFile.open(checkpointer);
     const { rows } = file;
     const begin = () => {
@@ -215,7 +205,7 @@ needs(
     rows.checkpoint();
     assertEquals(checkpointer.settled, settled + 1);
 
-    await using other = await TestFile.open(new FakeCheckpointer(() => {}));
+    await using other = await TestFile.open(new FakeCheckpointer("idle"));
     other.commit();
     other.rows.toSingleFile();
     other.rows.abandon();

@@ -7,14 +7,9 @@ import { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";
 import type { Context } from "../../grpc/handler.ts";
-import { defaultSettings } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { KeyLoader } from "../../store/key_loader.ts";
-import { ReplicaStorage } from "../../disk/replica_storage.ts";
-import { Group } from "../../group/group.ts";
 
-import { simpleConfiguration } from "../../replicate/members.ts";
 import type {
   WirePipelineOperation,
   WirePipelineResponse,
@@ -22,53 +17,23 @@ import type {
 } from "../../grpc/pipeline_codec.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { imported, needs } from "../harness/needs.ts";
-import { servicesOf } from "../service/single.ts";
+import { servicesOf, singleGroup } from "../service/single.ts";
 
 const { toError } = await imported(() => import("../../grpc/handler.ts"));
 const { OperationStatistics, servePipeline } = await imported(() =>
   import("../../grpc/pipeline.ts")
 );
 
-/** The client's end of a stream, and the replica, whose turns run only in {@linkcode results}. */
+/** The client's end of a stream, and the replica, whose Ready cycles run only in {@linkcode results}. */
 class Fixture {
   readonly responses: WirePipelineResponse[] = [];
-  readonly group: Group;
+  readonly group = singleGroup();
   readonly service: KeyValueService;
   readonly #call: EventEmitter;
   #sequence = 0;
   #lastId = 0;
 
   constructor() {
-    const settings = defaultSettings();
-    this.group = new Group({
-      id: "default",
-      member: "n1",
-      disk: new ReplicaStorage({
-        path: ":memory:",
-        bootstrap: simpleConfiguration(["n1"]),
-      }),
-      settings,
-      seed: 1,
-      origin: 1,
-      clusterId: "c",
-      tokenSecret: "",
-      outputs: {
-        send: () => {},
-        wake: () => {},
-        announceCommitAfter: () => {},
-        sendSnapshot: () => {},
-        installSnapshot: () => new KeyLoader(),
-        refused: () => {},
-        writeRefusal: () => null,
-        diskExhausted: () => false,
-        log: () => {},
-      },
-    });
-    for (let at = 0; this.group.core.role !== "leader"; at++) {
-      assert(at < 100, "the replica does not become leader");
-      this.group.tick();
-      this.group.runCycle();
-    }
     this.#call = Object.assign(new EventEmitter(), {
       cancelled: false,
       write: (response: WirePipelineResponse) => this.responses.push(response),
@@ -114,7 +79,7 @@ class Fixture {
     });
   }
 
-  /** Runs turns until there are this many more results. */
+  /** Runs Ready cycles until there are this many more results. */
   async results(count: number): Promise<WirePipelineResult[]> {
     const before = this.responses.length;
     const results = () =>
@@ -239,7 +204,7 @@ needs(
     fixture.send([put("a")]);
     const { revision } = fixture.group.store;
     while (fixture.group.store.revision === revision) fixture.group.runCycle();
-    // Like the rest of a turn in `node.ts`, which may wait for the disk.
+    // Like the rest of a Ready cycle in `node.ts`, which may wait for the disk.
     const isAnswered = await new Promise((resolve) =>
       setImmediate(() => resolve(fixture.responses.length === 1))
     );

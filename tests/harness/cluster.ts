@@ -33,6 +33,7 @@ import { CLUSTER_NEEDS, needs, type TempDir, tempDir } from "./needs.ts";
 import { type Direction, Proxy } from "./proxy.ts";
 import { GrpcClient } from "./grpc_client.ts";
 import { setTimeout as delay } from "node:timers/promises";
+import type { NodeStatus } from "../../client/result.ts";
 
 export { freeAddresses };
 
@@ -73,34 +74,9 @@ export interface RpcOptions {
   readonly token?: string;
 }
 
-/**
- * The response of `Cluster.Status`, with the fields that tests need. 64-bit integers are numbers.
- */
-export interface Status {
-  readonly role: string;
-  readonly leader: string;
-  readonly term: number;
-  readonly commitIndex: number;
-  readonly appliedIndex: number;
-  readonly firstIndex: number;
-  readonly lastIndex: number;
-  readonly compactRevision: number;
-  readonly stateHash: string;
-  readonly keys: number;
-  readonly diskBytes: number;
-  readonly version: string;
-  readonly writeRefusal: string;
-  readonly notReady: string;
-  readonly certificateWarning: string;
-  readonly header: { readonly revision: number; readonly nodeId: string };
-  readonly members: readonly {
-    readonly nodeId: string;
-    readonly address: string;
-    readonly suffrage: string;
-    readonly matchIndex: number;
-    readonly progress: string;
-    readonly connected: boolean;
-  }[];
+/** The response of `Cluster.Status`. 64-bit integers are numbers. */
+export interface Status extends Omit<NodeStatus, "nodeId" | "revision"> {
+  readonly header: Pick<NodeStatus, "nodeId" | "revision">;
 }
 
 const START_MS_MAX = 60_000;

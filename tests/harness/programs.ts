@@ -57,13 +57,6 @@ export function programTest(
   });
 }
 
-/** The result of a process. */
-export interface Outcome {
-  readonly code: number;
-  readonly stdout: Uint8Array;
-  readonly stderr: Uint8Array;
-}
-
 export interface RunOptions {
   /** Its standard input. */
   readonly input?: string;
@@ -76,7 +69,7 @@ export async function run(
   program: Program,
   args: readonly string[],
   { input, cwd, env = {} }: RunOptions = {},
-): Promise<Outcome> {
+): Promise<Deno.CommandOutput> {
   const child = new Deno.Command(program, {
     args: [...args],
     ...(cwd === undefined ? {} : { cwd }),

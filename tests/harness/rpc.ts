@@ -27,14 +27,10 @@ export class Refusal extends Error {
   /** The gRPC status. */
   readonly status: number;
 
-  constructor({ code, status, details }: {
-    code: string;
-    status: number;
-    details: string;
-  }) {
+  constructor({ code, details, metadata }: Grpc.StatusObject) {
     super(details);
-    this.code = code;
-    this.status = status;
+    this.code = String(metadata?.get("dkv-code")[0] ?? "");
+    this.status = code;
   }
 }
 
@@ -79,7 +75,7 @@ export class ResponseStream<Response> {
     });
     call.on("error", () => {}); // The event "status" follows and has the details.
     call.on("status", (status) => {
-      this.#end = status.code === 0 ? null : toRefusal(status);
+      this.#end = status.code === 0 ? null : new Refusal(status);
       if (this.#taker === null) return;
       if (this.#end === null) this.#give(null);
       else this.#taker.reject(this.#end);
@@ -182,7 +178,7 @@ export class Rpc implements Disposable {
   ): Promise<Response> {
     return this.#client
       .unary<Response>(method, request, { timeoutMs: RESPONSE_MS, ...options })
-      .catch((error) => Promise.reject(toRefusal(error)));
+      .catch((error) => Promise.reject(new Refusal(error)));
   }
 
   /** Makes a server-streaming call. */
@@ -206,13 +202,4 @@ export class Rpc implements Disposable {
   [Symbol.dispose](): void {
     this.#client[Symbol.dispose]();
   }
-}
-
-function toRefusal(status: Grpc.StatusObject | Grpc.ServiceError): Refusal {
-  const [code = ""] = status.metadata?.get("dkv-code") ?? [];
-  return new Refusal({
-    code: String(code),
-    status: status.code,
-    details: status.details,
-  });
 }

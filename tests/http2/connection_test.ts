@@ -10,7 +10,6 @@ import {
   frameOf,
   headers,
   parse,
-  type ParsedFrame,
   Peer,
   preface,
   REQUEST,
@@ -78,12 +77,12 @@ function malformed(rule: string, list: Headers): void {
   });
 }
 
-function codeOf({ type, payload }: ParsedFrame): number | undefined {
+function codeOf({ type, payload }: frame.Frame): number | undefined {
   if (type !== frame.RST_STREAM) return undefined;
   return new DataView(payload.buffer).getUint32(0);
 }
 
-function bytesOf(frames: readonly ParsedFrame[], streamId: number): number {
+function bytesOf(frames: readonly frame.Frame[], streamId: number): number {
   return frames.filter((one) =>
     one.type === frame.DATA && one.streamId === streamId
   ).reduce((sum, { payload }) => sum + payload.length, 0);

@@ -12,13 +12,7 @@ import { Http2Connection } from "../../http2/connection.ts";
 import * as frame from "../../http2/frame.ts";
 import { type Headers, HpackEncoder } from "../../http2/hpack.ts";
 import type { Http2Event, Http2Limits } from "../../http2/stream.ts";
-
-export interface ParsedFrame {
-  readonly type: number;
-  readonly flags: number;
-  readonly streamId: number;
-  readonly payload: Uint8Array;
-}
+import { joinBytes } from "../../base/bytes.ts";
 
 export const REQUEST: Headers = [
   ...[":method", "POST", ":scheme", "http", ":path", "/test.Echo/Echo"],
@@ -27,14 +21,7 @@ export const REQUEST: Headers = [
 export const RESPONSE: Headers = [":status", "200"];
 
 export function concat(...pieces: readonly Uint8Array[]): Uint8Array {
-  const length = pieces.reduce((sum, piece) => sum + piece.length, 0);
-  const whole = new Uint8Array(length);
-  let at = 0;
-  for (const piece of pieces) {
-    whole.set(piece, at);
-    at += piece.length;
-  }
-  return whole;
+  return joinBytes(pieces);
 }
 
 export function uint32(value: number): Uint8Array {
@@ -100,9 +87,9 @@ export function preface(): Uint8Array {
 }
 
 /** Splits the output of a connection, without a preface. */
-export function parse(bytes: Uint8Array): ParsedFrame[] {
+export function parse(bytes: Uint8Array): frame.Frame[] {
   const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
-  const frames: ParsedFrame[] = [];
+  const frames: frame.Frame[] = [];
   for (let at = 0; at < bytes.length;) {
     const start = at + frame.FRAME_HEADER_BYTES;
     const end = start + (view.getUint32(at) >>> 8);
@@ -136,7 +123,7 @@ export class Peer {
   /** Returns the events of the connection, and the frames that it has sent. */
   send(
     ...frames: readonly Uint8Array[]
-  ): { events: Http2Event<null>[]; frames: ParsedFrame[] } {
+  ): { events: Http2Event<null>[]; frames: frame.Frame[] } {
     const events = this.connection.receive(concat(...frames));
     return { events, frames: parse(this.connection.takeOutput()) };
   }

@@ -47,12 +47,11 @@ export function servicesOf(
   return { group, service, admin: new AdminService(group, shared) };
 }
 
-/** Starts a group with one replica, which leads and runs its Ready cycles by itself. */
-export function startSingle(
-  options: Partial<AdminServiceOptions> = {},
-  budgets = new GroupBudgets(new GroupBudgets()),
-) {
-  let isScheduled = false;
+/** Creates a group with one replica, which leads. By default, the test runs its Ready cycles. */
+export function singleGroup(
+  wake: () => void = () => {},
+  budgets?: GroupBudgets,
+): Group {
   const settings = defaultSettings();
   const group: Group = new Group({
     id: "default",
@@ -69,14 +68,7 @@ export function startSingle(
     tokenSecret: "",
     outputs: {
       send: () => {},
-      wake: () => {
-        if (isScheduled) return;
-        isScheduled = true;
-        queueMicrotask(() => {
-          isScheduled = false;
-          group.runCycle();
-        });
-      },
+      wake,
       announceCommitAfter: () => {},
       sendSnapshot: () => {},
       installSnapshot: () => new KeyLoader(),
@@ -91,5 +83,22 @@ export function startSingle(
     group.tick();
     group.runCycle();
   }
+  return group;
+}
+
+/** Starts a group with one replica, which leads and runs its Ready cycles by itself. */
+export function startSingle(
+  options: Partial<AdminServiceOptions> = {},
+  budgets = new GroupBudgets(new GroupBudgets()),
+) {
+  let isScheduled = false;
+  const group = singleGroup(() => {
+    if (isScheduled) return;
+    isScheduled = true;
+    queueMicrotask(() => {
+      isScheduled = false;
+      group.runCycle();
+    });
+  }, budgets);
   return servicesOf(group, options);
 }

@@ -18,6 +18,7 @@ import { AssertionError, DkvError, unreachable } from "../../base/errors.ts";
 import { encodingNumber } from "../../store/denokv_value.ts";
 import { anyCommand, runs } from "./arbitrary.ts";
 import { needs } from "../harness/needs.ts";
+import { plain } from "../harness/bytes.ts";
 
 const PUT: Command = {
   origin: 2 ** 48 - 1,
@@ -32,16 +33,6 @@ const PUT: Command = {
     returnPrevious: true,
   },
 };
-
-/** Converts byte arrays to arrays of numbers, so that views equal copies. */
-function plain<T>(value: T): unknown {
-  if (value instanceof Uint8Array) return [...value];
-  if (Array.isArray(value)) return value.map(plain);
-  if (typeof value !== "object" || value === null) return value;
-  return Object.fromEntries(
-    Object.entries(value).map(([name, one]) => [name, plain(one)]),
-  );
-}
 
 Deno.test("command: encoding and decoding a command returns the same command", () => {
   fc.assert(

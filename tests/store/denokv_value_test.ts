@@ -10,12 +10,7 @@ import {
   toVersionstamp,
 } from "../../store/denokv_value.ts";
 import { runs } from "./arbitrary.ts";
-
-/** Bytes from hexadecimal digits. */
-function hex(text: string): Uint8Array {
-  const pairs = text.match(/../g) ?? [];
-  return Uint8Array.from(pairs, (pair) => Number.parseInt(pair, 16));
-}
+import { hex } from "../harness/bytes.ts";
 
 Deno.test("denokv value: encoding and decoding a stored value returns the same value", () => {
   const value = fc.record({

@@ -1,13 +1,8 @@
-import { ANONYMOUS } from "../../store/caller.ts";
 import { assertEquals } from "@std/assert";
-import type {
-  AtomicOperation,
-  Operation,
-  PutOperation,
-  Request,
-} from "../../store/command.ts";
+import type { PutOperation, Request } from "../../store/command.ts";
 import { EMPTY_STATE, type Result, Store } from "../../store.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import { applyEntry, atomic, transact } from "./requests.ts";
 
 /** A store that is loaded again from its rows before each command. */
 class TestStore {
@@ -21,16 +16,7 @@ class TestStore {
   /** Applies one command at a log time, and returns its result. */
   do(timeMs: number, request: Request): Result {
     const store = this.#store = this.#load(this.#store.state);
-    const command = {
-      origin: 1,
-      id: 1,
-      caller: ANONYMOUS,
-      writeId: null,
-      request,
-    };
-    const batch = { timeMs, commands: [command] };
-    const index = store.appliedIndex + 1;
-    return store.apply({ index, term: 1, batch }).results[0]!.result;
+    return applyEntry(store, [request], timeMs).results[0]!.result;
   }
 
   /** The keys that exist after expiry at a log time, with their remaining time. */
@@ -63,26 +49,6 @@ function put(key: string, options: Partial<PutOperation> = {}): PutOperation {
   return { ...put, returnPrevious: false, ...options };
 }
 
-function add(
-  key: string,
-  options: Partial<AtomicOperation> = {},
-): AtomicOperation {
-  return {
-    type: "atomic",
-    key,
-    function: "add",
-    encoding: "decimal",
-    operand: new TextEncoder().encode("1"),
-    lease: null,
-    returnPrevious: false,
-    ...options,
-  };
-}
-
-function transact(...then: Operation[]): Request {
-  return { type: "transact", compares: [], then, else: [] };
-}
-
 Deno.test("leases: a key with a TTL expires unless it is written again", () => {
   const test = new TestStore();
   for (const key of ["a", "b", "c", "d"]) {
@@ -103,17 +69,17 @@ Deno.test("leases: a key with a TTL expires unless it is written again", () => {
 
 Deno.test("leases: a counter with a TTL expires that long after the first addition", () => {
   const test = new TestStore();
-  test.do(0, transact(add("n", { ttlMs: 50 })));
-  test.do(40, transact(add("n", { ttlMs: 50 })));
-  test.do(40, transact(add("n")));
+  test.do(0, transact(atomic("n", "1", { ttlMs: 50 })));
+  test.do(40, transact(atomic("n", "1", { ttlMs: 50 })));
+  test.do(40, transact(atomic("n", "1")));
   assertEquals(test.left(40), { n: 10 });
   assertEquals(test.left(50), {});
-  test.do(60, transact(add("n")));
-  test.do(70, transact(add("n", { ttlMs: 50 })));
+  test.do(60, transact(atomic("n", "1")));
+  test.do(70, transact(atomic("n", "1", { ttlMs: 50 })));
   assertEquals(test.left(70), { n: 50 }, "it had no TTL");
-  test.do(80, transact(add("n", { ttlMs: 50, lease: 0n })));
+  test.do(80, transact(atomic("n", "1", { ttlMs: 50, lease: 0n })));
   assertEquals(test.left(80), { n: 50 }, "the TTL is replaced");
-  test.do(90, transact(add("n", { lease: 0n })));
+  test.do(90, transact(atomic("n", "1", { lease: 0n })));
   assertEquals(test.left(200), { n: null });
   assertEquals(test.leases, []);
 });
@@ -121,7 +87,10 @@ Deno.test("leases: a counter with a TTL expires that long after the first additi
 Deno.test("leases: a failed transaction creates no lease", () => {
   const test = new TestStore();
   test.do(0, put("text"));
-  const result = test.do(0, transact(put("a", { ttlMs: 50 }), add("text")));
+  const result = test.do(
+    0,
+    transact(put("a", { ttlMs: 50 }), atomic("text", "1")),
+  );
   assertEquals(result.type === "error" && result.code, "VALUE_INVALID");
   for (const ttlMs of [0, -1, 0.5, Number.MAX_SAFE_INTEGER]) {
     const result = test.do(1, put("a", { ttlMs }));

@@ -1,4 +1,3 @@
-import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import type { RangeOperation, Request } from "../../store/command.ts";
@@ -7,6 +6,7 @@ import { RangeRead } from "../../store/range_read.ts";
 import type { Store } from "../../store.ts";
 import { READ_ALL, runs, SORTING } from "./arbitrary.ts";
 import { emptyStore } from "./fake_rows.ts";
+import { applyEntry } from "./requests.ts";
 
 function put(key: string, byte = 0): Request {
   const value = Uint8Array.of(byte);
@@ -14,15 +14,7 @@ function put(key: string, byte = 0): Request {
 }
 
 function apply(store: Store, ...requests: Request[]): void {
-  const commands = requests.map((request, id) => ({
-    origin: 1,
-    id,
-    caller: ANONYMOUS,
-    writeId: null,
-    request,
-  }));
-  const index = store.appliedIndex + 1;
-  store.apply({ index, term: 1, batch: { timeMs: 0, commands } });
+  applyEntry(store, requests);
 }
 
 function rangeRead(

@@ -21,6 +21,7 @@ import {
   type StoreLimits,
 } from "../../store.ts";
 import { emptyStore, FakeRows, TEST_LIMITS } from "./fake_rows.ts";
+import { applyEntry, atomic, bytes, del, put, transact } from "./requests.ts";
 
 const ALL: KeyRange = { start: "", end: null };
 const LIST = {
@@ -31,51 +32,8 @@ const LIST = {
   bytesMax: Infinity,
 };
 
-function bytes(text: string): Uint8Array {
-  return Uint8Array.from(text, (character) => character.charCodeAt(0));
-}
-
-function put(key: string, value = "v", lease = 0n): Request & Operation {
-  return {
-    type: "put",
-    key,
-    value: bytes(value),
-    lease,
-    returnPrevious: false,
-  };
-}
-
-function del(key: string): Request & Operation {
-  return {
-    type: "delete",
-    range: { start: key, end: key + "\0" },
-    returnPrevious: false,
-  };
-}
-
-function atomic(
-  key: string,
-  operand: string,
-  options: Partial<AtomicOperation> = {},
-): AtomicOperation {
-  return {
-    type: "atomic",
-    key,
-    function: "add",
-    encoding: "decimal",
-    operand: bytes(operand),
-    lease: null,
-    returnPrevious: false,
-    ...options,
-  };
-}
-
 function addUser(user: string, password: string): Request {
   return { type: "changeUsers", change: { type: "addUser", user, password } };
-}
-
-function transact(...then: Operation[]): Request {
-  return { type: "transact", compares: [], then, else: [] };
 }
 
 /** The first change gets revision 1 instead of 2, which is easier to follow. */
@@ -94,24 +52,7 @@ class TestStore {
   }
 
   apply(...commands: (Request | [WriteId, Request])[]): Applied {
-    return this.store.apply({
-      index: this.store.appliedIndex + 1,
-      term: 1,
-      batch: {
-        timeMs: this.timeMs,
-        commands: commands.map((one, id) =>
-          Array.isArray(one)
-            ? {
-              origin: 1,
-              id,
-              caller: ANONYMOUS,
-              writeId: one[0],
-              request: one[1],
-            }
-            : { origin: 1, id, caller: ANONYMOUS, writeId: null, request: one }
-        ),
-      },
-    });
+    return applyEntry(this.store, commands, this.timeMs);
   }
 
   /** Applies one command and returns its result. */

@@ -2,12 +2,10 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { query } from "../../store/query.ts";
-import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import type {
   Compare,
   Operation,
-  PutOperation,
   Request,
   TransactRequest,
 } from "../../store/command.ts";
@@ -15,23 +13,11 @@ import type { RangeOperation } from "../../store/range.ts";
 import type { Result, Store } from "../../store.ts";
 import { READ_ALL } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
-
-function put(key: string): PutOperation {
-  const value = new Uint8Array(1);
-  return { type: "put", key, value, lease: 0n, returnPrevious: false };
-}
+import { applyEntry, transact } from "./requests.ts";
+import { put } from "../harness/put_entry.ts";
 
 function apply(store: Store, request: Request): Result {
-  const commands = [{
-    origin: 1,
-    id: 1,
-    caller: ANONYMOUS,
-    writeId: null,
-    request,
-  }];
-  const index = store.appliedIndex + 1;
-  return store.apply({ index, term: 1, batch: { timeMs: 0, commands } })
-    .results[0]!.result;
+  return applyEntry(store, [request]).results[0]!.result;
 }
 
 /** Checks that a query in steps has the result that the transaction has in the log. */
@@ -55,14 +41,7 @@ function readBothWays(
 
 function storeWith(keys: readonly string[]): Store {
   const { store } = emptyStore();
-  const commands = keys.map((key, id) => ({
-    origin: 1,
-    id,
-    caller: ANONYMOUS,
-    writeId: null,
-    request: put(key),
-  }));
-  store.apply({ index: 1, term: 1, batch: { timeMs: 0, commands } });
+  applyEntry(store, keys.map(put));
   return store;
 }
 
@@ -71,12 +50,7 @@ Deno.test("transaction reads: a transaction with many counts takes no longer tha
   const store = storeWith(keys);
   const msOf = (operations: readonly Operation[]) => {
     const startMs = performance.now();
-    const result = apply(store, {
-      type: "transact",
-      compares: [],
-      then: operations,
-      else: [],
-    });
+    const result = apply(store, transact(...operations));
     assert(result.type === "transact");
     for (const one of result.results) {
       assert(one.type === "range");

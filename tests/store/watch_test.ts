@@ -9,20 +9,12 @@ import { type Watch, Watchers, type WatchOptions } from "../../store/watch.ts";
 import { runs } from "./arbitrary.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { Model, type ModelEvent } from "./model.ts";
+import { applyEntry, del, put } from "./requests.ts";
 
 const ALL: KeyRange = { start: "", end: null };
 
 function only(key: string): KeyRange {
   return { start: key, end: key + "\0" };
-}
-
-function put(key: string, value = "v"): Request {
-  const bytes = Uint8Array.from(value, (character) => character.charCodeAt(0));
-  return { type: "put", key, value: bytes, lease: 0n, returnPrevious: false };
-}
-
-function del(key: string): Request {
-  return { type: "delete", range: only(key), returnPrevious: false };
 }
 
 /** A consumer with limited room. Checks the order of deliveries. */
@@ -109,16 +101,7 @@ class TestStore {
   /** Applies an entry without publishing it, like a snapshot that skips it. */
   applyOnly(...requests: Request[]): readonly WatchEvent[] {
     for (const request of requests) this.model.apply(request);
-    const commands = requests.map((request, id) => ({
-      origin: 1,
-      id,
-      caller: ANONYMOUS,
-      writeId: null,
-      request,
-    }));
-    const index = this.store.appliedIndex + 1;
-    return this.store.apply({ index, term: 1, batch: { timeMs: 0, commands } })
-      .events;
+    return applyEntry(this.store, requests).events;
   }
 
   deliverAllHistory(): void {
