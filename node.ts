@@ -261,7 +261,7 @@ export class Node {
       this.#metrics.write(text, {
         group: host.group,
         groups: host.replicas,
-        disk: host.disk,
+        disk: host.storage,
         peers: host.peers,
         health: host.health,
         redundancy: host.redundancy,

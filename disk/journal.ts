@@ -24,7 +24,7 @@
  * @module
  */
 
-import { DkvError, hasCode } from "../base/errors.ts";
+import { type DkvError, hasCode } from "../base/errors.ts";
 import {
   decodeFrame,
   encodeFrame,

@@ -1,7 +1,7 @@
 /**
  * How a node joins the cluster: the leader adds it as a learner when it connects, and promotes it
  * to a voter when it has caught up, if the cluster needs one more. These functions compute the
- * changes that the leader then proposes.
+ * changes that the leader then proposes, and report the changes that it refuses.
  *
  * @module
  */

@@ -6,6 +6,7 @@ import { ClusterTask as Program } from "./harness/cluster_task.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 import { packInto } from "./harness/packed.ts";
+import { connect } from "../client/client.ts";
 
 const EXAMPLES = `${ROOT}examples`;
 const LINES_MAX = 150;
@@ -143,7 +144,6 @@ async function testConfiguration(
   example: Example,
   cluster: TestCluster,
 ): Promise<void> {
-  const { connect } = await import("../client/client.ts");
   await using kv = await connect(cluster.addresses);
   await using _server = example.start("start");
   const text = async () => await (await example.fetch("/")).text();

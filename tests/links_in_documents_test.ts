@@ -64,7 +64,7 @@ needs(["read"], "documents: the files and tasks that they name exist", () => {
       if (/[A-Z]{2}/.test(path) && !path.endsWith(".md")) continue;
       const isKnown = NOT_IN_CHECKOUT.includes(path) ||
         existsSync(ROOT + path) ||
-        exists(resolved(page, path));
+        existsSync(ROOT + resolved(page, path));
       if (!isKnown) missing.push(`${page}: ${path}`);
     }
     for (const [, task = ""] of text.matchAll(/deno task (?:-q )?([a-z:]+)/g)) {

@@ -12,12 +12,12 @@ import {
   type TestCluster,
 } from "./harness/cluster.ts";
 import { run, type RunOptions } from "./harness/dkv.ts";
+import { connect, Users } from "../mod.ts";
 
 clusterTest(
   "tls: users log in, and may do what their roles allow",
   { secure: true },
   async (cluster) => {
-    const { connect, Users } = await import("../mod.ts");
     const { tls } = cluster;
     const { ca } = tls;
     await using root = await connect(cluster.addresses, { tls });
@@ -101,7 +101,6 @@ clusterTest(
   "tls: replacing the certificates and the CA makes no request fail",
   { secure: true },
   async (cluster) => {
-    const { connect } = await import("../mod.ts");
     const failures: unknown[] = [];
     let writes = 0;
     let isDone = false;
@@ -152,7 +151,6 @@ clusterTest(
   "tls: nodes report certificates that expire soon, and files that they can't use",
   { secure: true, nodes: 1 },
   async (cluster) => {
-    const { connect } = await import("../mod.ts");
     const { createCertificate } = await import("../tls/issuer.ts");
     const folder = cluster.path("data/certs/node1");
     const admin = [

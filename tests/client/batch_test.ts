@@ -2,6 +2,7 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { open } from "./helpers.ts";
+import { BatchError } from "../../client/client.ts";
 
 clusterTest(
   "batch: each operation has its own result or error",
@@ -18,7 +19,6 @@ clusterTest(
     assertEquals(results.map(({ type }) => type), ["put", "get", "delete"]);
     assert(results[1]?.type === "get" && results[2]?.type === "delete");
     assertEquals([results[1].entry?.text(), results[2].deleted], ["ann", 1]);
-    const { BatchError } = await import("../../client/client.ts");
     const failed = await assertRejects(
       () =>
         kv.batch([

@@ -12,7 +12,7 @@ import {
 import { setImmediate } from "node:timers";
 import { DkvError } from "../../base/errors.ts";
 import type { CandidateStore } from "../../client/candidate.ts";
-import type { Client, Lock } from "../../client/client.ts";
+import { type Client, connect, type Lock } from "../../client/client.ts";
 import { Election } from "../../client/election.ts";
 import { Lease } from "../../client/lease.ts";
 import { acquire } from "../../client/lock.ts";
@@ -245,7 +245,6 @@ clusterTest(
   "candidate: fifty waiting programs get the lock once each, in order",
   { nodes: 1 },
   async (cluster) => {
-    const { connect } = await import("../../client/client.ts");
     await using stack = new AsyncDisposableStack();
     const clients: Client[] = [];
     for (let at = 0; at < 5; at++) {
@@ -315,7 +314,6 @@ class Holder implements AsyncDisposable {
 
   /** Acquires the lock, writes and releases it, again and again. */
   async run(stop: AbortSignal): Promise<void> {
-    const { connect } = await import("../../client/client.ts");
     const addresses = this.#proxies.map(({ address }) => address);
     await using kv = await connect(addresses, { timeoutMs: 20_000 });
     while (!stop.aborted) {
@@ -415,7 +413,6 @@ clusterTest(
     }
     await running;
 
-    const { connect } = await import("../../client/client.ts");
     const kv = stack.use(await connect(cluster.addresses));
     const last = await kv.get("report");
     assert(last !== null);

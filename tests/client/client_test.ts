@@ -9,7 +9,12 @@ import {
 } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
-import type { Change, Entry } from "../../client/client.ts";
+import {
+  type Change,
+  connect,
+  type Entry,
+  OutcomeUnknownError,
+} from "../../client/client.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { open, rejectsWith } from "./helpers.ts";
 import { kindsTest } from "../harness/kinds.ts";
@@ -229,7 +234,6 @@ clusterTest(
     // The stream that all these operations shared still works.
     assertEquals((await kv.put("k", "x")).version, 1);
 
-    const { connect } = await import("../../client/client.ts");
     await rejectsWith("CONFIG_INVALID", connect(""));
     await rejectsWith("CONFIG_INVALID", connect("127.0.0.1:99999"));
     const nobody = connect("127.0.0.1:1", { timeoutMs: 300 });
@@ -243,7 +247,6 @@ clusterTest(
   "client: the port for HTTP is named as the mistake, if there is no other node",
   { nodes: 1, kvConnect: { databases: [{ name: "default" }] } },
   async (cluster) => {
-    const { connect } = await import("../../client/client.ts");
     const address = cluster.address("node1");
     const httpAddress = new URL(cluster.httpUrl("node1")).host;
     const error = await rejectsWith("CONFIG_INVALID", connect(httpAddress));
@@ -323,7 +326,6 @@ clusterTest(
     for (const id of cluster.ids) {
       if (id !== survivor) await cluster.kill(id);
     }
-    const { OutcomeUnknownError } = await import("../../client/client.ts");
     const start = performance.now();
     // The survivor may have forwarded it to the old leader.
     const first = await assertRejects(

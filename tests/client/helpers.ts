@@ -6,7 +6,7 @@
 
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import type { Client, Keyspace } from "../../client/client.ts";
+import { type Client, connect, type Keyspace } from "../../client/client.ts";
 import type { TestCluster } from "../harness/cluster.ts";
 
 /** Connects to a cluster, or to some of its addresses. */
@@ -14,8 +14,6 @@ export async function open(
   cluster: TestCluster,
   addresses: readonly string[] = cluster.addresses,
 ): Promise<Client> {
-  // Imported dynamically, because grpc-js reads the environment when it is imported.
-  const { connect } = await import("../../client/client.ts");
   return await connect(addresses, { timeoutMs: 10_000 });
 }
 

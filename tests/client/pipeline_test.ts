@@ -8,7 +8,11 @@ import {
   assertLess,
   assertRejects,
 } from "@std/assert";
-import type { Client } from "../../client/client.ts";
+import {
+  type Client,
+  connect,
+  OutcomeUnknownError,
+} from "../../client/client.ts";
 import { DkvError } from "../../base/errors.ts";
 import { eventually } from "../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
@@ -127,7 +131,6 @@ class FakeNode implements AsyncDisposable {
 }
 
 async function open(...nodes: FakeNode[]): Promise<Client> {
-  const { connect } = await import("../../client/client.ts");
   return await connect(nodes.map(({ address }) => address));
 }
 
@@ -259,7 +262,6 @@ test("operations that timed out while no node was reachable free their memory", 
 });
 
 test("timeouts longer than setTimeout supports don't expire at once", async () => {
-  const { connect } = await import("../../client/client.ts");
   const node = await FakeNode.start({ role: "leader", behave: done });
   await node[Symbol.asyncDispose]();
   const stop = new AbortController();
@@ -363,7 +365,6 @@ test("an error after an attempt without a response leaves the outcome unknown", 
     behave: failing("DISK_FULL"),
   });
   await using kv = await open(silent, other);
-  const { OutcomeUnknownError } = await import("../../client/client.ts");
   const error = await assertRejects(
     () => kv.put("a", "b"),
     OutcomeUnknownError,

@@ -4,12 +4,12 @@ import { assertEquals, assertGreater, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { kindsTest } from "../harness/kinds.ts";
+import { connect } from "../../client/client.ts";
 
 clusterTest(
   "watch: a quiet watch survives a restart after its first revision was compacted",
   { nodes: 1, settings: { historyMs: 1000, historyRevisionsMax: 100 } },
   async (cluster) => {
-    const { connect } = await import("../../client/client.ts");
     await using kv = await connect(cluster.addresses);
     const watch = kv.watch({ key: "quiet" });
     const first = await watch.started();
@@ -67,7 +67,6 @@ clusterTest(
   "watch: it fails if the cluster is replaced by an empty one",
   { nodes: 1 },
   async (cluster) => {
-    const { connect } = await import("../../client/client.ts");
     await using kv = await connect(cluster.addresses);
     for (let i = 0; i < 5; i++) await kv.put("old", `${i}`);
     const watch = kv.watch({ signal: AbortSignal.timeout(20_000) });

@@ -13,6 +13,7 @@ import { bytes } from "../harness/load.ts";
 import { CLUSTER_NEEDS, has, needs, tempDir } from "../harness/needs.ts";
 import { Refusal, Rpc } from "../harness/rpc.ts";
 import { mayMount, SmallDisks } from "../harness/small_disks.ts";
+import { connect, Users } from "../../mod.ts";
 
 const MIB = 1024 * 1024;
 /** Enough for the reserve of the write-ahead log and a little more. */
@@ -231,7 +232,6 @@ async function allFullAfterStart(small: SmallCluster): Promise<void> {
 
 /** With TLS and users: whoever may free space can log in and do so. */
 async function fullWithUsers(directory: string): Promise<void> {
-  const { connect, Users } = await import("../../mod.ts");
   const ids = ["node1"];
   using disks = new SmallDisks(directory, { ids, bytes: DISK_BYTES });
   await using cluster = await TestCluster.start({
@@ -312,7 +312,6 @@ needs(
   [...CLUSTER_NEEDS, "mount"],
   "full disk: a node without space for its shards keeps running, also after a restart",
   async () => {
-    const { connect } = await import("../../client/client.ts");
     await using dir = await tempDir();
     await using small = await SmallCluster.start(dir.path);
     const { cluster, disks } = small;
@@ -351,7 +350,6 @@ needs(
   [...CLUSTER_NEEDS, "mount"],
   "full disk: 64 shards share one reserve, and deleting their data makes space for others",
   async () => {
-    const { connect } = await import("../../client/client.ts");
     await using dir = await tempDir();
     using disks = new SmallDisks(dir.path, {
       ids: ["node1"],

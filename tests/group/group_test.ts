@@ -395,13 +395,7 @@ Deno.test("group: the largest writes of two nodes fit into messages", () => {
   const leader = world.elect();
   const [follower] = world.followers;
   const value = new Uint8Array(LIMITS.valueBytesMax);
-  const then = ["a", "b", "c", "d", "e"].map((key) => ({
-    type: "put",
-    key,
-    value,
-    lease: 0n,
-    returnPrevious: false,
-  } as const));
+  const then = ["a", "b", "c", "d", "e"].map((key) => ({ ...put(key), value }));
   const request = { type: "transact", compares: [], then, else: [] } as const;
   // The writes of the follower arrive in the same turn as those of the leader.
   world.lost = ({ type }) => type === "forward";
@@ -991,13 +985,12 @@ Deno.test("group: a backlog is applied in steps, between which Raft goes on and 
   world.jobs = [];
   const value = new Uint8Array(100_000);
   for (const key of "abcde") {
-    leader.propose({
-      type: "put",
-      key,
-      value,
-      lease: 0n,
-      returnPrevious: false,
-    }, { caller: TRUSTED, writeId: null, timeoutMs: 60_000, settle() {} });
+    leader.propose({ ...put(key), value }, {
+      caller: TRUSTED,
+      writeId: null,
+      timeoutMs: 60_000,
+      settle() {},
+    });
     world.run();
   }
   const seen: unknown[] = [];

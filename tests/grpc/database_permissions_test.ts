@@ -6,6 +6,7 @@ import { clusterTest } from "../harness/cluster.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { kindsTest } from "../harness/kinds.ts";
 import { Users } from "../../client/users.ts";
+import { connect } from "../../mod.ts";
 
 kindsTest(
   "permissions: a user reads only what its role allows, and only while it has the role",
@@ -45,7 +46,6 @@ clusterTest(
   { secure: true, nodes: 1 },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
-    const { connect } = await import("../../mod.ts");
     const { tls } = cluster;
     await using admin = await connect(cluster.addresses, { tls });
     await admin.databases.create("events", { shards: 2 });

@@ -11,6 +11,7 @@ import { LIMITS } from "../../base/limits.ts";
 import type { Owner } from "../../tls/issuer.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
+import { connect, Users } from "../../mod.ts";
 
 /**
  * Methods that everyone may call: clients need them before they log in. So is reflection, which only
@@ -112,7 +113,6 @@ clusterTest(
   },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
-    const { connect, Users } = await import("../../mod.ts");
     const { createAuthority, createCertificate } = await import(
       "../../tls/issuer.ts"
     );
@@ -361,7 +361,6 @@ clusterTest(
   { secure: true, nodes: 1 },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
-    const { connect, Users } = await import("../../mod.ts");
     const { createCertificate } = await import("../../tls/issuer.ts");
     const methods = await clientMethods();
     {
@@ -426,7 +425,6 @@ clusterTest(
   { secure: true, nodes: 1 },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
-    const { connect, Users } = await import("../../mod.ts");
     const { createCertificate } = await import("../../tls/issuer.ts");
     const methods = await clientMethods();
     await using root = await connect(cluster.addresses, { tls: cluster.tls });

@@ -2,7 +2,7 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import type * as Net from "node:net";
-import type { ConnectOptions } from "../../client/client.ts";
+import { connect, type ConnectOptions } from "../../client/client.ts";
 import { ENHANCE_YOUR_CALM } from "../../http2/frame.ts";
 import { eventually } from "../harness/cluster.ts";
 import { needs, type TempDir, tempDir } from "../harness/needs.ts";
@@ -37,7 +37,6 @@ async function startServer(dir: TempDir) {
 
 /** The error of a client, which is that of the missing service if it could connect. */
 async function errorOf(port: number, options: ConnectOptions): Promise<string> {
-  const { connect } = await import("../../client/client.ts");
   try {
     await using _ = await connect(`127.0.0.1:${port}`, {
       timeoutMs: 2000,

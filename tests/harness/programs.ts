@@ -57,6 +57,13 @@ export function programTest(
   });
 }
 
+/** The result of a process. */
+export interface Outcome {
+  readonly code: number;
+  readonly stdout: Uint8Array;
+  readonly stderr: Uint8Array;
+}
+
 export interface RunOptions {
   /** Its standard input. */
   readonly input?: string;
@@ -69,7 +76,7 @@ export async function run(
   program: Program,
   args: readonly string[],
   { input, cwd, env = {} }: RunOptions = {},
-): Promise<Deno.CommandOutput> {
+): Promise<Outcome> {
   const child = new Deno.Command(program, {
     args: [...args],
     ...(cwd === undefined ? {} : { cwd }),

@@ -9,10 +9,10 @@ import type { Entry } from "../../replicate/message.ts";
 import {
   encodeCommand,
   encodeCommandBatch,
-  type Request,
+  type PutOperation,
 } from "../../store/command.ts";
 
-export function put(key: string): Request {
+export function put(key: string): PutOperation {
   const value = new Uint8Array(1);
   return { type: "put", key, value, lease: 0n, returnPrevious: false };
 }

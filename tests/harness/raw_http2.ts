@@ -15,6 +15,7 @@ import {
 } from "../../http2/frame.ts";
 import { headerOf } from "../../http2/headers.ts";
 import { HpackDecoder } from "../../http2/hpack.ts";
+import { toBuffer } from "../../base/bytes.ts";
 
 /** What the server has sent on a stream. */
 export interface RawResponse {
@@ -183,4 +184,17 @@ export function prefixed(message: Uint8Array): Uint8Array {
   new DataView(bytes.buffer).setUint32(1, message.length);
   bytes.set(message, 5);
   return bytes;
+}
+
+/** A unary method whose messages are plain bytes. */
+export function rawMethod(path: string) {
+  return {
+    path,
+    requestStream: false,
+    responseStream: false,
+    requestSerialize: toBuffer,
+    requestDeserialize: toBuffer,
+    responseSerialize: toBuffer,
+    responseDeserialize: toBuffer,
+  };
 }

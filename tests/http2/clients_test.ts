@@ -1,9 +1,9 @@
 /** Other HTTP/2 clients, on a server that returns every message. */
 
-import type { ServiceDefinition } from "@grpc/grpc-js";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { tempDir } from "../harness/needs.ts";
 import { type Program, programTest, run } from "../harness/programs.ts";
+import { rawMethod } from "../harness/raw_http2.ts";
 
 const PATH = "/test.Echo/Echo";
 const MESSAGE_BYTES = 100_000;
@@ -31,20 +31,9 @@ async function runOnServer(
   argsOf: (address: { port: number; url: string }) => readonly string[],
 ): Promise<string> {
   const { GrpcServer } = await import("../../server/server.ts");
-  const asIs = (bytes: Uint8Array) => bytes;
-  const service = {
-    Echo: {
-      path: PATH,
-      requestStream: false,
-      responseStream: false,
-      requestSerialize: asIs,
-      requestDeserialize: asIs,
-      responseSerialize: asIs,
-      responseDeserialize: asIs,
-    },
-  };
+
   const server = new GrpcServer();
-  server.addService(service as unknown as ServiceDefinition, {
+  server.addService({ Echo: rawMethod(PATH) }, {
     Echo: (
       call: { request: unknown },
       callback: (error: null, response: unknown) => void,

@@ -7,7 +7,7 @@ import {
   HpackError,
 } from "../../http2/hpack.ts";
 import { Random } from "../sim/random.ts";
-import { hex } from "../harness/bytes.ts";
+import { hex as fromHex } from "../harness/bytes.ts";
 
 /** Decodes blocks in order with one decoder. */
 function assertDecodes(
@@ -15,7 +15,7 @@ function assertDecodes(
 ): void {
   const decoder = new HpackDecoder(10_000);
   for (const [hex, headers] of blocks) {
-    assertEquals(decoder.decode(hex(hex)), headers, hex);
+    assertEquals(decoder.decode(fromHex(hex)), headers, hex);
   }
 }
 
@@ -126,7 +126,7 @@ Deno.test("hpack: the decoder rejects invalid blocks", () => {
   };
   for (const [name, hex] of Object.entries(invalid)) {
     const decoder = new HpackDecoder(10_000);
-    assertThrows(() => decoder.decode(hex(hex)), HpackError, "", name);
+    assertThrows(() => decoder.decode(fromHex(hex)), HpackError, "", name);
   }
 });
 

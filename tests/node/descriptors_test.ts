@@ -4,6 +4,7 @@ import { assert, assertEquals } from "@std/assert";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { openSocket } from "../harness/raw_http2.ts";
+import { connect } from "../../client/client.ts";
 
 const PUT = { key: bytes("a"), value: bytes("1") };
 const WAIT_MS = 20_000;
@@ -44,7 +45,6 @@ clusterTest(
     const sockets = await Promise.all(
       Array.from({ length: 600 }, () => openSocket(cluster.address("node1"))),
     );
-    const { connect } = await import("../../client/client.ts");
     const putOnNewConnection = async () => {
       const options = { tls: cluster.tls, timeoutMs: 1000 };
       await using kv = await connect(cluster.address("node1"), options);

@@ -3,6 +3,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { clusterTest } from "../harness/cluster.ts";
+import { connect, Users } from "../../mod.ts";
 
 const PASSWORDS = ["password-one", "password-two", "password-wrong"] as const;
 const ACCESS_TOKEN = "access-token-of-the-database";
@@ -16,7 +17,6 @@ clusterTest(
     kvConnect: { databases: [{ name: "shop", tokens: [ACCESS_TOKEN] }] },
   },
   async (cluster) => {
-    const { connect, Users } = await import("../../mod.ts");
     const { ca } = cluster.tls;
     const [first, second, wrong] = PASSWORDS;
     let userToken: string;

@@ -10,6 +10,7 @@ import {
   type Frame,
 } from "../../peer/frame.ts";
 import { helloOf, ping, rawCall, snapshotMessage } from "../peer/test_peer.ts";
+import { connect } from "../../mod.ts";
 
 clusterTest(
   "unauthenticated clients: whoever takes the place of a stopped node can't pose as a member",
@@ -116,7 +117,6 @@ clusterTest(
     assertEquals(await statusOf(max), "3"); // INVALID_ARGUMENT
     assertEquals(await statusOf(max + 1), "16"); // UNAUTHENTICATED
 
-    const { connect } = await import("../../mod.ts");
     await using client = await connect(cluster.addresses, { tls });
     for (const bytes of [1, 2 * max, 1]) {
       assertEquals(

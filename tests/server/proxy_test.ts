@@ -7,25 +7,13 @@ import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { ProxyTarget } from "../../service/database_router.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
-import { RawClient } from "../harness/raw_http2.ts";
+import { RawClient, rawMethod } from "../harness/raw_http2.ts";
 
 const itself = (bytes: Buffer) => bytes;
 
-function method(path: string): Grpc.MethodDefinition<Buffer, Buffer> {
-  return {
-    path,
-    requestStream: false,
-    responseStream: false,
-    requestSerialize: itself,
-    requestDeserialize: itself,
-    responseSerialize: itself,
-    responseDeserialize: itself,
-  };
-}
-
 const SERVICE = {
-  Get: method("/kvstore.v1.KeyValue/Get"),
-  Status: method("/kvstore.v1.Cluster/Status"),
+  Get: rawMethod("/kvstore.v1.KeyValue/Get"),
+  Status: rawMethod("/kvstore.v1.Cluster/Status"),
 };
 
 needs(
@@ -149,7 +137,7 @@ needs(
     const grpc = await import("@grpc/grpc-js");
     const { GrpcServer } = await import("../../server/server.ts");
     const path = "/kvstore.v1.KeyValue/List";
-    const service = { List: { ...method(path), responseStream: true } };
+    const service = { List: { ...rawMethod(path), responseStream: true } };
     const [host, pages] = ["127.0.0.1", 12];
     const List = (call: Grpc.ServerWritableStream<Buffer, Buffer>) => {
       for (let at = 0; at < pages; at++) call.write(Buffer.alloc(500_000));

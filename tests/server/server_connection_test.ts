@@ -7,7 +7,6 @@ import type { Socket } from "node:net";
 import type * as grpc from "@grpc/grpc-js";
 import { Scheduler } from "../../base/scheduler.ts";
 import { NodeResources } from "../../base/resources.ts";
-import { toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { BatchClock, CallStatistics } from "../../server/call_statistics.ts";
@@ -21,7 +20,7 @@ import { headerOf } from "../../http2/headers.ts";
 import { HpackDecoder } from "../../http2/hpack.ts";
 import { ManualClock } from "../harness/manual_clock.ts";
 import { imported, needs } from "../harness/needs.ts";
-import { prefixed } from "../harness/raw_http2.ts";
+import { prefixed, rawMethod } from "../harness/raw_http2.ts";
 
 /** grpc-js reads the environment when it is imported. */
 const grpcModule = await imported(() =>
@@ -30,16 +29,10 @@ const grpcModule = await imported(() =>
 const MIB = 1024 * 1024;
 const ECHO = "/test/Echo";
 const NO_WINDOW: [number, number][] = [[frame.INITIAL_WINDOW_SIZE, 0]];
-const itself = (bytes: Uint8Array) => toBuffer(bytes);
-const DEFINITION = {
-  path: ECHO,
-  requestStream: false,
-  responseStream: false,
-  requestSerialize: itself,
-  requestDeserialize: itself,
-  responseSerialize: itself,
-  responseDeserialize: itself,
-} as unknown as grpc.MethodDefinition<unknown, unknown>;
+const DEFINITION = rawMethod(ECHO) as unknown as grpc.MethodDefinition<
+  unknown,
+  unknown
+>;
 const METHOD: ServerMethod = {
   definition: DEFINITION,
   statistics: new CallStatistics(DEFINITION),

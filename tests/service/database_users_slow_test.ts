@@ -9,12 +9,12 @@ import {
 } from "../harness/cluster.ts";
 import { endpoints, run as runDkv } from "../harness/dkv.ts";
 import { missingProgram, run } from "../harness/programs.ts";
+import { connect, Users } from "../../mod.ts";
 
 const PASSWORD = "secret";
 
 /** Creates the database orders, and ann, who may use the keys in it that begin with `a`. */
 async function setUp(cluster: TestCluster) {
-  const { connect, Users } = await import("../../mod.ts");
   const { tls } = cluster;
   const root = await connect(cluster.addresses, { tls });
   await root.databases.create("orders");

@@ -3,12 +3,12 @@
 import { assertEquals, assertLess } from "@std/assert";
 import { rejectsWith } from "../client/helpers.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
+import { connect } from "../../mod.ts";
 
 clusterTest(
   "quota: a database that has reached it refuses clients, while another one works",
   { nodes: 1 },
   async (cluster) => {
-    const { connect } = await import("../../mod.ts");
     await using main = await connect(cluster.addresses);
     const { databases } = main;
     await databases.create("small", { quota: { keys: 2 } });

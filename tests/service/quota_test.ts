@@ -4,14 +4,9 @@ import { QuotaCheck } from "../../service/quota.ts";
 import type { CatalogueReader } from "../../store/catalogue.ts";
 import type { Request } from "../../store/command.ts";
 import type { Mutation } from "../../store/denokv_atomic_write.ts";
+import { put } from "../harness/put_entry.ts";
 
-const PUT: Request = {
-  type: "put",
-  key: "new",
-  value: new Uint8Array(1),
-  lease: 0n,
-  returnPrevious: false,
-};
+const PUT = put("new");
 const DELETE: Request = {
   type: "delete",
   range: { start: "a", end: "b" },

@@ -1,4 +1,3 @@
-import { ANONYMOUS } from "../../store/caller.ts";
 import {
   assert,
   assertEquals,
@@ -123,26 +122,12 @@ Deno.test("store: each change gets the next revision, but not a delete without e
 Deno.test("store: an empty store is at revision 1, as in etcd", () => {
   const { store } = emptyStore();
   assertEquals(store.revision, 1);
-  const events = [put("a"), put("b")].flatMap((request, at) => {
-    const command = {
-      origin: 1,
-      id: at,
-      caller: ANONYMOUS,
-      writeId: null,
-      request,
-    };
-    const batch = { timeMs: 0, commands: [command] };
-    return store.apply({ index: at + 1, term: 1, batch }).events;
-  });
+  const events = [put("a"), put("b")].flatMap((request) =>
+    applyEntry(store, [request]).events
+  );
   assertEquals(events.map(({ modRevision }) => modRevision), [2, 3]);
   assertEquals(
-    store.list({ start: "", end: null }, {
-      revision: 1,
-      limit: 0,
-      keysOnly: false,
-      reverse: false,
-      bytesMax: Infinity,
-    }).entries,
+    store.list(ALL, { ...LIST, revision: 1 }).entries,
     [],
   );
   for (const [fromRevision, found] of [[1, 2], [2, 2], [3, 1]] as const) {

@@ -256,16 +256,7 @@ Deno.test("watch: a revision with many changes is read in parts and delivered at
   const keys = Array.from({ length: 30_000 }, (_, at) => `k${at + 10_000}`);
   // Not through the model, which would copy all keys for each change.
   const apply = (requests: Request[]) => {
-    const commands = requests.map((request, id) => ({
-      origin: 1,
-      id,
-      caller: ANONYMOUS,
-      writeId: null,
-      request,
-    }));
-    const index = test.store.appliedIndex + 1;
-    const batch = { timeMs: 0, commands };
-    test.watchers.publish(test.store.apply({ index, term: 1, batch }).events);
+    test.watchers.publish(applyEntry(test.store, requests).events);
   };
   apply(keys.map((key) => put(key)));
   apply([{ type: "delete", range: ALL, returnPrevious: false }]);

@@ -10,7 +10,7 @@
  * @module
  */
 
-import type { Client, Keyspace } from "../../client/client.ts";
+import { type Client, connect, type Keyspace } from "../../client/client.ts";
 import type { Settings } from "../../base/config.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { tempDir } from "../harness/needs.ts";
@@ -327,8 +327,6 @@ class RunningRound implements AsyncDisposable {
     endpoints: readonly string[],
     name: string,
   ): Promise<Keyspace> {
-    // Imported dynamically, because grpc-js needs permissions; see tests/harness/needs.ts.
-    const { connect } = await import("../../client/client.ts");
     const client = await connect(endpoints, { database: databaseOf(name) });
     this.#clients.push(client);
     return keyspaceOf(client, name);
