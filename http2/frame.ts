@@ -1,5 +1,5 @@
 /**
- * The numbers of HTTP/2 (RFC 9113): frame types, flags, settings and error codes.
+ * The frames of HTTP/2 (RFC 9113): their types, flags, settings and error codes, a reader and a writer.
  *
  * ```text
  *   frame   length │ type │ flags │ stream id │ payload
@@ -10,7 +10,6 @@
  */
 
 import { ByteBuffer } from "./byte_buffer.ts";
-import * as frame from "./frame.ts";
 import { type HeaderList, HpackEncoder } from "./hpack.ts";
 
 export const PREFACE = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
@@ -77,18 +76,18 @@ export class ConnectionError extends Error {
 }
 
 export function protocolError(reason: string): never {
-  throw new ConnectionError(frame.PROTOCOL_ERROR, reason);
+  throw new ConnectionError(PROTOCOL_ERROR, reason);
 }
 
 export function sizeError(name: string): never {
   const reason = `${name} has the wrong size`;
-  throw new ConnectionError(frame.FRAME_SIZE_ERROR, reason);
+  throw new ConnectionError(FRAME_SIZE_ERROR, reason);
 }
 
 /** Checks a window that the peer has set or enlarged. */
 export function checkWindow(bytes: number): void {
-  if (bytes <= frame.WINDOW_BYTES_MAX) return;
-  throw new ConnectionError(frame.FLOW_CONTROL_ERROR, "a window above 2^31-1");
+  if (bytes <= WINDOW_BYTES_MAX) return;
+  throw new ConnectionError(FLOW_CONTROL_ERROR, "a window above 2^31-1");
 }
 
 export function uint32(bytes: Uint8Array, at: number): number {
@@ -151,10 +150,10 @@ export class FrameReader {
       data.set(bytes, this.#rest.length);
     }
     let at = this.#hasPreface ? 0 : this.#readPreface(data);
-    while (this.#hasPreface && at + frame.FRAME_HEADER_BYTES <= data.length) {
+    while (this.#hasPreface && at + FRAME_HEADER_BYTES <= data.length) {
       const length = uint32(data, at) >>> 8;
-      if (length > frame.FRAME_BYTES_MAX) sizeError("a frame");
-      const start = at + frame.FRAME_HEADER_BYTES;
+      if (length > FRAME_BYTES_MAX) sizeError("a frame");
+      const start = at + FRAME_HEADER_BYTES;
       if (start + length > data.length) break;
       const received = {
         type: data[at + 3]!,
@@ -170,9 +169,9 @@ export class FrameReader {
   }
 
   #readPreface(data: Uint8Array): number {
-    const { length } = frame.PREFACE;
+    const { length } = PREFACE;
     for (let i = 0; i < Math.min(length, data.length); i++) {
-      if (data[i] !== frame.PREFACE.charCodeAt(i)) {
+      if (data[i] !== PREFACE.charCodeAt(i)) {
         protocolError("no HTTP/2 preface");
       }
     }
@@ -184,17 +183,17 @@ export class FrameReader {
   #joinBlock(received: Frame): Frame | null {
     const { type, flags, streamId } = received;
     const block = this.#block;
-    const isContinuation = type === frame.CONTINUATION;
+    const isContinuation = type === CONTINUATION;
     if (
       isContinuation !== (block !== null) ||
       block !== null && block.streamId !== streamId
     ) protocolError("a header block is interrupted");
-    if (type !== frame.HEADERS && !isContinuation) return received;
+    if (type !== HEADERS && !isContinuation) return received;
     const payload = isContinuation ? received.payload : fragmentOf(received);
-    const isWhole = (flags & frame.END_HEADERS) !== 0;
+    const isWhole = (flags & END_HEADERS) !== 0;
     if (payload.length + (block?.fragments.length ?? 0) > this.#blockBytesMax) {
       const reason = `headers of more than ${this.#blockBytesMax} bytes`;
-      throw new ConnectionError(frame.ENHANCE_YOUR_CALM, reason);
+      throw new ConnectionError(ENHANCE_YOUR_CALM, reason);
     }
     if (block === null) {
       if (isWhole) return { type, flags, streamId, payload };
@@ -208,7 +207,7 @@ export class FrameReader {
     if (!isWhole) return null;
     this.#block = null;
     return {
-      type: frame.HEADERS,
+      type: HEADERS,
       flags: block.flags,
       streamId,
       payload: block.fragments.take(),
@@ -219,8 +218,8 @@ export class FrameReader {
 /** The fragment of a header block in a HEADERS frame. */
 function fragmentOf({ flags, streamId, payload }: Frame): Uint8Array {
   if (streamId === 0) protocolError("HEADERS without a stream");
-  const content = (flags & frame.PADDED) === 0 ? payload : unpadded(payload);
-  if ((flags & frame.HAS_PRIORITY) === 0) return content;
+  const content = (flags & PADDED) === 0 ? payload : unpadded(payload);
+  if ((flags & HAS_PRIORITY) === 0) return content;
   if (content.length < 5) sizeError("HEADERS");
   checkDependency(streamId, content);
   return content.subarray(5);
@@ -255,11 +254,11 @@ export class FrameWriter {
   }
 
   preface(): void {
-    this.#output.latin1(frame.PREFACE);
+    this.#output.latin1(PREFACE);
   }
 
   settings(settings: readonly (readonly [id: number, value: number])[]): void {
-    this.#head(frame.SETTINGS, { length: 6 * settings.length });
+    this.#head(SETTINGS, { length: 6 * settings.length });
     for (const [id, value] of settings) {
       this.#output.byte(id >> 8);
       this.#output.byte(id);
@@ -268,7 +267,7 @@ export class FrameWriter {
   }
 
   settingsAck(): void {
-    this.#head(frame.SETTINGS, { length: 0, flags: frame.ACK });
+    this.#head(SETTINGS, { length: 0, flags: ACK });
   }
 
   headers(
@@ -277,25 +276,25 @@ export class FrameWriter {
   ): void {
     this.#encoder.encode(this.#block, headers);
     const block = this.#block.view();
-    let type = frame.HEADERS;
+    let type = HEADERS;
     let at = 0;
     do {
-      const piece = block.subarray(at, at + frame.FRAME_BYTES_MAX);
+      const piece = block.subarray(at, at + FRAME_BYTES_MAX);
       at += piece.length;
       const isLast = at === block.length;
-      const endStream = isEnd && type === frame.HEADERS ? frame.END_STREAM : 0;
-      const flags = (isLast ? frame.END_HEADERS : 0) | endStream;
+      const endStream = isEnd && type === HEADERS ? END_STREAM : 0;
+      const flags = (isLast ? END_HEADERS : 0) | endStream;
       this.#head(type, { length: piece.length, streamId, flags });
       this.#output.append(piece);
-      type = frame.CONTINUATION;
+      type = CONTINUATION;
     } while (at < block.length);
     this.#block.clear();
   }
 
   /** The head of a DATA frame; the caller appends as many bytes as it announces. */
   dataHead(streamId: number, length: number, isEnd: boolean): void {
-    const flags = isEnd ? frame.END_STREAM : 0;
-    this.#head(frame.DATA, { length, streamId, flags });
+    const flags = isEnd ? END_STREAM : 0;
+    this.#head(DATA, { length, streamId, flags });
   }
 
   append(bytes: Uint8Array): void {
@@ -303,23 +302,23 @@ export class FrameWriter {
   }
 
   reset(streamId: number, code: number): void {
-    this.#head(frame.RST_STREAM, { length: 4, streamId });
+    this.#head(RST_STREAM, { length: 4, streamId });
     this.#output.uint32(code);
   }
 
   windowUpdate(streamId: number, bytes: number): void {
-    this.#head(frame.WINDOW_UPDATE, { length: 4, streamId });
+    this.#head(WINDOW_UPDATE, { length: 4, streamId });
     this.#output.uint32(bytes);
   }
 
   /** The payload is that of the ping to acknowledge, or 8 bytes of a new one. */
   ping(payload: Uint8Array, isAck: boolean): void {
-    this.#head(frame.PING, { length: 8, flags: isAck ? frame.ACK : 0 });
+    this.#head(PING, { length: 8, flags: isAck ? ACK : 0 });
     this.#output.append(payload);
   }
 
   goAway(lastStreamId: number, code: number): void {
-    this.#head(frame.GOAWAY, { length: 8 });
+    this.#head(GOAWAY, { length: 8 });
     this.#output.uint32(lastStreamId);
     this.#output.uint32(code);
   }
