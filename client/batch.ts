@@ -5,9 +5,22 @@
  */
 
 import { unreachable } from "../base/errors.ts";
-import type { CallOptions, GetOptions, Key, Operation } from "./operation.ts";
-import type { Entry, OperationResult } from "./result.ts";
-import type { Keyspace } from "./keyspace.ts";
+import type {
+  CallOptions,
+  GetOptions,
+  Key,
+  Keys,
+  Operation,
+  Transaction,
+  Value,
+} from "./operation.ts";
+import type {
+  DeleteResult,
+  Entry,
+  OperationResult,
+  PutResult,
+  TransactResult,
+} from "./result.ts";
 
 /** One operation of {@linkcode Client.batch}. */
 export type BatchOperation = Extract<
@@ -50,13 +63,24 @@ export class BatchError extends AggregateError {
   }
 }
 
+/** The methods of `Client` that this module uses. */
+interface Operations {
+  put(key: Key, value: Value, options?: CallOptions): Promise<PutResult>;
+  get(key: Key, options?: GetOptions): Promise<Entry | null>;
+  delete(target: Key | Keys, options?: CallOptions): Promise<DeleteResult>;
+  transact(
+    transaction: Transaction,
+    options?: CallOptions,
+  ): Promise<TransactResult>;
+}
+
 /**
  * Runs all operations and waits until all are settled.
  *
  * @internal
  */
 export async function batch(
-  client: Keyspace,
+  client: Operations,
   operations: readonly BatchOperation[],
   options: CallOptions,
 ): Promise<OperationResult[]> {
@@ -77,7 +101,7 @@ export async function batch(
  * @internal
  */
 export async function getMany(
-  client: Keyspace,
+  client: Operations,
   keys: readonly Key[],
   options: GetOptions,
 ): Promise<(Entry | null)[]> {
@@ -99,7 +123,7 @@ export async function getMany(
 }
 
 async function single(
-  client: Keyspace,
+  client: Operations,
   operation: BatchOperation,
   options: CallOptions,
 ): Promise<OperationResult> {

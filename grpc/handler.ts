@@ -19,7 +19,6 @@ import type { Settings } from "../base/config.ts";
 import { LIMITS } from "../base/limits.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
 import { AssertionError, DkvError, hasCode } from "../base/errors.ts";
-import type { OperationStatistics } from "./pipeline.ts";
 import type { Credentials } from "../service/authentication.ts";
 import type { CallOptions } from "../service/admission.ts";
 import type { CallHandle } from "../base/call.ts";
@@ -29,6 +28,7 @@ import { DEFAULT } from "../store/catalogue.ts";
 import type { AdminService } from "../service/admin_service.ts";
 import type { DatabaseRouter } from "../service/database_router.ts";
 import type { EventEmitter } from "node:events";
+import type { OperationStatistics } from "../server/call_statistics.ts";
 
 export type ServerStream = grpc.ServerWritableStream<Wire, Wire>;
 

@@ -53,7 +53,7 @@ import {
   unaryHandlers,
 } from "./handler.ts";
 import { Health } from "./health.ts";
-import { OperationStatistics, servePipeline } from "./pipeline.ts";
+import { servePipeline } from "./pipeline.ts";
 import type { MetricsText } from "../base/metrics.ts";
 import { PipelineCodec } from "./pipeline_codec.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
@@ -77,6 +77,7 @@ import { DEFAULT } from "../store/catalogue.ts";
 import KVSTORE_PROTO from "../proto/kvstore.proto" with { type: "text" };
 import { ReflectionService } from "@grpc/reflection";
 import { DkvError } from "../base/errors.ts";
+import { OperationStatistics } from "../server/call_statistics.ts";
 
 /** The gRPC services of one node, with health checks and reflection. */
 export class GrpcServices {

@@ -18,9 +18,10 @@ import type {
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { servicesOf, singleGroup } from "../service/single.ts";
+import { OperationStatistics } from "../../server/call_statistics.ts";
 
 const { toError } = await imported(() => import("../../grpc/handler.ts"));
-const { OperationStatistics, servePipeline } = await imported(() =>
+const { servePipeline } = await imported(() =>
   import("../../grpc/pipeline.ts")
 );
 
