@@ -543,15 +543,7 @@ export class Client {
       }
     };
     if (!query!.isLinearizable) return read();
-    group.read((error) => {
-      if (error !== null) return fail(error);
-      must(
-        group.stateCheck.verdict !== "minority",
-        "a replica that is known to differ serves no reads",
-        () => `${group.member} of ${group.id} serves ${this.name}`,
-      );
-      read();
-    }, timeoutMs);
+    group.read((error) => error === null ? read() : fail(error), timeoutMs);
   }
 }
 

@@ -206,8 +206,10 @@ function pause({ cluster, process }: Machine, ms: number): number {
 
 /** Stops the node and returns the file of its replica, if the cluster can do without it. */
 function closeFile({ cluster, machine, group }: Target) {
+  // The node runs for a while before it loses its directory, and might receive an only replica.
   const isSafe = group === cluster.main
-    ? cluster.mayLose(machine)
+    ? cluster.mayLose(machine) &&
+      cluster.plan.databases.every(({ replicas }) => replicas > 1)
     : group.mayLose([machine]);
   const { isUp, member } = group.on(machine);
   if (!isSafe || !isUp || !group.isIntact(member)) return null;

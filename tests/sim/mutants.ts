@@ -38,6 +38,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "commit-old-term",
     options: "--groups 1 --only partition,crash,transfer",
+    seed: 8,
     what: "an entry of an earlier term is committed by counting copies",
     file: "replicate/leader.ts",
     find: "if (index < this.#termStartIndex) return;",
@@ -46,6 +47,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "entries-before-term",
     options: "--groups 1 --only partition,crash,transfer",
+    seed: 23,
     what: "entries become durable before their term",
     file: "group/group.ts",
     find: "this.#disk.appendEntries(effect.entries, effect.truncateFrom);",
@@ -55,6 +57,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "read-round-reused",
     options: "--groups 1 --only suspend,partition",
+    seed: 17,
     what: "all read rounds have the same number",
     file: "replicate/read_index.ts",
     find: "this.#round += 1;",
@@ -70,6 +73,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "read-without-majority",
     options: "--groups 1 --only suspend,partition",
+    seed: 17,
     what: "reads need no confirmation by a majority",
     file: "replicate/read_index.ts",
     find: "if (this.#waiting.length === 0) return [];",
@@ -79,6 +83,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "two-changes",
     options: "--groups 1 --only membership,partition",
+    seed: 6,
     what: "a membership change can start during another one",
     file: "replicate/leader.ts",
     find: "if (latest.index > log.commit || isJoint(latest.configuration)) {",
@@ -93,6 +98,8 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "tombstone-dropped",
+    options: "--groups 1 --only partition --watches 16 --clients 6",
+    seed: 12,
     what: "compaction drops a delete that a watch can start at",
     file: "store/mvcc.ts",
     find: 'row.type === "delete" && current < target',
@@ -101,6 +108,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "failed-write-ignored",
     options: "--groups 1 --only crashInWrite",
+    seed: 4,
     what: "a failed sync is ignored",
     file: "group/group.ts",
     find: "this.#mustSync = false;\n        this.#disk.sync();",
@@ -110,6 +118,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "applied-index-apart",
     options: "--groups 1 --only crashInWrite",
+    seed: 4,
     what: "the state and its applied index are committed separately",
     file: "group/group.ts",
     find:
@@ -119,6 +128,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "leader-counts-itself-early",
+    seed: 3,
     what: "a leader counts its own copy before it is durable",
     file: "group/group.ts",
     find: "this.#submit();\n    this.#startReadRound();",
@@ -128,6 +138,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "vote-for-shorter-log",
     options: "--groups 1 --only partition,crash,transfer",
+    seed: 8,
     what: "a vote is granted to a candidate with a shorter log",
     file: "replicate.ts",
     find:
@@ -136,6 +147,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "two-votes",
+    seed: 6,
     what: "a replica votes for two candidates in one term",
     file: "replicate.ts",
     find: "const isFree = this.#vote === from ||",
@@ -144,6 +156,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "heartbeat-commits-unverified",
     options: "--groups 1 --only partition,crash,transfer",
+    seed: 5,
     what: "a heartbeat commits everything on disk",
     file: "replicate.ts",
     find: "if (this.#installing === null) this.#commitTo(message.commit);",
@@ -153,6 +166,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "snapshot-brings-vote",
     options: "--groups 1 --only crash,transfer",
+    seed: 3,
     what: "a snapshot replaces the term and vote by the leader's",
     file: "disk/replica_storage.ts",
     find: '"hard", { ...own.#hardState, commit: index }',
@@ -160,6 +174,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "forward-twice",
+    seed: 2,
     what: "a forwarded proposal is appended again when it is retried",
     file: "group/forwarded_proposals.ts",
     find: "if (id < seen.floor || seen.ids.has(id)) continue;",
@@ -168,6 +183,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "requeue-too-early",
     options: "--groups 1 --only partition,crash,transfer",
+    seed: 8,
     what:
       "a proposal is submitted again while the first copy can still be committed",
     file: "group/proposals.ts",
@@ -176,6 +192,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "no-op-forgotten",
+    seed: 2,
     what: "a write that changed nothing can take effect when retried",
     file: "store.ts",
     find: "this.#sessions.remember(writeId, { result, at });",
@@ -184,6 +201,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "active-session-replaced",
+    seed: 27,
     what: "a new client replaces the session of one that may still retry",
     file: "store/sessions.ts",
     find: "timeMs - oldest.active.timeMs >= this.#limits.sessionIdleMsMin;",
@@ -198,7 +216,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "watch-skips-snapshot",
-    options: "--groups 1 --only crash,transfer",
+    options: "--groups 1 --only pause,oneWay --watches 8 --clients 6",
     what: "a watch misses the events covered by a snapshot",
     file: "store/watch.ts",
     find: "          this.#published + 1,\n        );",
@@ -207,6 +225,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "log-time-ignored",
     options: "--groups 1 --only partition,crash,transfer",
+    seed: 7,
     what: "a follower ignores the log time in the entries",
     file: "group/log_clock.ts",
     find: 'if (newest?.type === "batch") this.set(batchTimeMs(newest.data));',
@@ -214,6 +233,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "lease-not-renewed",
+    seed: 2,
     what: "a lease is not extended by keep-alives",
     file: "store/leases.ts",
     find: "this.#renew(old, timeMs + ttlMs);",
@@ -222,6 +242,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "unchecked-frames",
     options: "--groups 1 --only damage",
+    seed: 14,
     what: "checksums of the journal are not verified",
     file: "disk/journal_frame.ts",
     find: "if (crc !== buffer.readUInt32LE(at)) return null;",
@@ -230,6 +251,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "damage-treated-as-crash",
     options: "--groups 1 --only damage",
+    seed: 14,
     what: "a damaged journal is cut off before the damage",
     file: "disk/journal.ts",
     find: "if (!hasLaterFrame(bytes, { from, number })) return;",
@@ -239,6 +261,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "vote-left-in-old-frames",
     options: "--groups 1 --only crashInWrite",
+    seed: 4,
     what: "a commit omits the term and vote of the frames it covers",
     file: "disk/replica_storage.ts",
     find: 'this.rows.save("hard", this.#hardState);',
@@ -247,6 +270,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "old-log-after-snapshot",
     options: "--groups 1 --only crash,transfer",
+    seed: 7,
     what: "entries replaced by a snapshot reappear after a restart",
     file: "disk/replica_storage.ts",
     find: "voidFrame: frame });",
@@ -254,6 +278,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "local-read",
+    seed: 8,
     what: "a linearizable read doesn't wait for its read index to be applied",
     file: "group/pending_reads.ts",
     find: "this.#confirmed.push({ index, reads: round.reads });",
@@ -272,6 +297,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "sleep-through-requests",
     options: "--groups 3 --only drain",
+    seed: 38,
     what: "a request doesn't wake a sleeping replica",
     file: "group/group.ts",
     find: "#admit(): void {\n    this.quiescence.disturb();",
@@ -368,6 +394,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "any-replacement-accepted",
     options: "--groups 3 --only wrongDirectory",
+    seed: 2,
     what: "the cluster accepts a replacement that costs a group its majority",
     file: "placement/redundancy.ts",
     find: "if (first === undefined) return null;",
@@ -376,6 +403,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "divergence-unreported",
     options: "--groups 3 --only diverge",
+    seed: 3,
     what: "a node reports different data only for default",
     file: "node/health.ts",
     find: "this.#warning = this.#findWarning();",
@@ -401,6 +429,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "damage-stops-node",
     options: "--groups 4 --only damage",
+    seed: 2,
     what: "one damaged replica stops the whole node",
     file: "node/replicas.ts",
     find: "if (!isLocal)",
@@ -409,6 +438,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "damaged-replica-stays",
     options: "--groups 4 --only damage",
+    seed: 2,
     what: "a damaged replica is never copied again",
     file: "node/replicas.ts",
     find: "this.#leave(spec.id);",
@@ -417,6 +447,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "lost-file-starts-empty",
     options: "--groups 4 --only damage",
+    seed: 2,
     what: "a replica that has lost its file begins again under the same id",
     file: "node/replicas.ts",
     find: 'isNew ? "new" : "damaged"',

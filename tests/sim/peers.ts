@@ -189,16 +189,16 @@ export class SimPeers implements Network {
       term: appliedTerm,
       configuration: group.configuration,
     };
+    const { elections, states } = this.#cluster.groups.get(group.id)!;
     // Until a replica knows that it differs, nothing in dkv keeps it from spreading its data.
-    const isWrong = this.#cluster.groups.get(group.id)!.states.differs(
-      group.member,
-    );
+    const isWrong = states.differs(group.member);
     this.#process.after(this.#process.machine.random.between(10, 400), () => {
       this.#shipping.delete(name);
       const damage = damageIn(image);
       if (damage !== null) replica.fail(damage);
       if (replica.isHalted) return;
       const message = group.snapshotMessage(to, { term, meta });
+      if (message !== null) elections.leads(message.from, message.term);
       const ok = message !== null && !isWrong &&
         this.#deliver({ group: group.id, message }, image);
       this.#cluster.note(this.#name, "snapshot", `${name} at ${index}: ${ok}`);

@@ -15,7 +15,7 @@ const CALLS_PER_CLIENT = 60;
 /** Checks a replica after a cycle. */
 export function checkBounds(replica: SimReplica, clients: number): void {
   const { cluster: { clock, plan }, process } = replica.machine;
-  const { pending, store, watchers } = replica.group!;
+  const { pending, quiescence, store, watchers } = replica.group!;
   const { sessions, leases } = store.metrics;
   const bounds: readonly [name: string, count: number, max: number][] = [
     ["proposals", pending.proposals, LIMITS.pendingProposalsMax],
@@ -33,6 +33,12 @@ export function checkBounds(replica: SimReplica, clients: number): void {
       clock.nowMs < process!.pausedUntilMs + 2 * plan.client.timeoutMs
         ? Infinity
         : CALLS_PER_CLIENT * clients,
+    ],
+    // Without ticks, they would never time out.
+    [
+      "calls while quiescent",
+      pending.proposals + pending.reads,
+      quiescence.isQuiescent ? 0 : Infinity,
     ],
     ["sessions", sessions, LIMITS.sessionsMax],
     ["leases", leases, LIMITS.leasesMax],

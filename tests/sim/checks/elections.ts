@@ -25,18 +25,24 @@ export class Elections {
     return this.#leaders.size;
   }
 
+  /** A member acts as the leader of a term. */
+  leads(member: MemberId, term: Term): void {
+    const known = this.#leaders.get(term) ?? member;
+    must(
+      known === member,
+      "one leader per term",
+      () => `${known} and ${member} lead in term ${term}`,
+    );
+    this.#leaders.set(term, member);
+  }
+
   /** Checks a replica after a cycle, before the oracle contains what it committed. */
   afterCycle(replica: SimReplica): void {
     const { role, term } = replica.group!.core;
     if (role !== "leader") return;
-    const known = this.#leaders.get(term);
-    must(
-      known === undefined || known === replica.member,
-      "one leader per term",
-      () => `${known} and ${replica.member} lead in term ${term}`,
-    );
-    if (known !== undefined) return;
-    this.#leaders.set(term, replica.member);
+    const isKnown = this.#leaders.has(term);
+    this.leads(replica.member, term);
+    if (isKnown) return;
     const last = this.#oracle.entry(this.#oracle.index);
     // Because of log matching, checking the last entry is enough. A leader elected by late votes
     // may lack entries of later terms; it will step down soon.

@@ -5,6 +5,8 @@
  * @module
  */
 
+import { DkvError } from "../../../base/errors.ts";
+import type { Group } from "../../../group/group.ts";
 import type { Store } from "../../../store.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
@@ -44,6 +46,7 @@ export class States {
       "no false alarm about different data",
       () => `${replica.member} reports: ${stateCheck.verdict}`,
     );
+    if (stateCheck.verdict === "minority") checkRefusal(replica.group!);
     const index = store.appliedIndex;
     const last = this.#applied.get(replica);
     const isSameRun = last?.generation === replica.generation;
@@ -124,6 +127,20 @@ export class States {
         () => `${replica.member} has ${show(entry)}, expected ${show(wanted)}`,
       );
     }
+  }
+}
+
+/** Clients avoid a replica after its first error, so this check reads for itself. */
+function checkRefusal(group: Group): void {
+  const check = "a replica that is known to differ serves no reads";
+  if (group.pending.reads > 0) return;
+  try {
+    group.read(
+      (error) => must(error !== null, check, () => group.member),
+      1000,
+    );
+  } catch (error) {
+    if (!(error instanceof DkvError)) throw error;
   }
 }
 
