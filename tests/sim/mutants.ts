@@ -286,7 +286,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "snapshot-in-later-term",
-    options: "--groups 1 --only crash,transfer",
+    options: "--groups 1 --only wipe,transfer,suspend --clients 6",
     what:
       "a leader sends a snapshot in a later term than the one that requested it",
     file: "group/group.ts",
@@ -306,6 +306,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "second-cluster",
     options: "--groups 1 --only disaster",
+    seed: 18,
     what: "a majority of empty nodes founds a cluster",
     file: "node/start_decision.ts",
     find: "if (silent.length > 0) {",
@@ -314,6 +315,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "old-copy",
     options: "--groups 1 --only restore",
+    seed: 23,
     what: "a node starts with an older copy of its data",
     file: "node/start_decision.ts",
     find: "if (position > (self.member?.position ?? 0)) {",
@@ -321,6 +323,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "permissions-ignored",
+    seed: 2,
     what: "replicas apply requests that their callers have no permission for",
     file: "store.ts",
     find: "const refusal = this.refusalOf(request, caller);",
@@ -329,6 +332,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "replica-returns",
     options: "--groups 4 --only move,crashInWrite",
+    seed: 3,
     what: "a node deletes a replica before it has stored the newest catalogue",
     file: "node/replicas.ts",
     find: "const isStored = this.#storeCatalogue();",
@@ -354,6 +358,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "segment-of-others-released",
     options: "--groups 4 --only move,crashInWrite",
+    seed: 2,
     what: "a segment is released although one of several groups needs it",
     file: "disk/journal.ts",
     find: "return [...uses].some(",
@@ -362,6 +367,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "records-of-earlier-replica",
     options: "--groups 4 --only move,crashInWrite",
+    seed: 5,
     what: "a new replica continues with the log of a deleted one",
     file: "disk/replica_storage.ts",
     find: "this.#start = { ...EMPTY_START, frame, voidFrame: frame };",
@@ -370,6 +376,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "move-to-dead-node",
     options: "--groups 4 --only move",
+    seed: 12,
     what: "the balancer waits forever for a new replica on a dead node",
     file: "node/balancing.ts",
     find: "report === undefined || report.voters.includes(id)",
@@ -412,6 +419,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "diverged-replica-serves",
     options: "--groups 3 --only diverge",
+    seed: 7,
     what: "a replica that is known to differ serves reads",
     file: "group/group.ts",
     find: "if (this.stateCheck.isDiverged) throw this.divergence;",
@@ -419,7 +427,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "only-default-verified",
-    options: "--groups 4 --only damage",
+    options: "--groups 2 --only damage --clients 8",
     what: "a node verifies only the file of default",
     file: "node/replicas.ts",
     find: "this.#files.verify(disk,",

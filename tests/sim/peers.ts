@@ -192,18 +192,26 @@ export class SimPeers implements Network {
     const { elections, states } = this.#cluster.groups.get(group.id)!;
     // Until a replica knows that it differs, nothing in dkv keeps it from spreading its data.
     const isWrong = states.differs(group.member);
-    this.#process.after(this.#process.machine.random.between(10, 400), () => {
-      this.#shipping.delete(name);
-      const damage = damageIn(image);
-      if (damage !== null) replica.fail(damage);
-      if (replica.isHalted) return;
-      const message = group.snapshotMessage(to, { term, meta });
-      if (message !== null) elections.leads(message.from, message.term);
-      const ok = message !== null && !isWrong &&
-        this.#deliver({ group: group.id, message }, image);
-      this.#cluster.note(this.#name, "snapshot", `${name} at ${index}: ${ok}`);
-      group.snapshotSent(to, { ok, index });
-    });
+    const { random } = this.#process.machine;
+    this.#process.after(
+      random.between(10, random.pick([400, 400, 2000])),
+      () => {
+        this.#shipping.delete(name);
+        const damage = damageIn(image);
+        if (damage !== null) replica.fail(damage);
+        if (replica.isHalted) return;
+        const message = group.snapshotMessage(to, { term, meta });
+        if (message !== null) elections.leads(message.from, message.term);
+        const ok = message !== null && !isWrong &&
+          this.#deliver({ group: group.id, message }, image);
+        this.#cluster.note(
+          this.#name,
+          "snapshot",
+          `${name} at ${index}: ${ok}`,
+        );
+        group.snapshotSent(to, { ok, index });
+      },
+    );
   }
 
   #deliver(

@@ -171,12 +171,7 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   );
   const nodes = initialMembers +
     random.pick(groups > 1 ? [0, 0, 1, 1, 2, 4] : [0, 0, 0, 1, 2]);
-  const idle = groups > 1 && random.chance(400)
-    ? {
-      periodMs: random.between(8000, 15_000),
-      busyMs: random.between(100, 2000),
-    }
-    : null;
+  const idle = groups > 1 && random.chance(400) ? drawIdle(random) : null;
   const safetyMs = random.pick([
     groups > 1 ? 15_000 : 4000,
     8000,
@@ -268,6 +263,11 @@ function drawLoad(random: Random, { groups, kinds }: Outline) {
     watches: isLight ? 1 : random.between(0, 4),
     hasAdministrator: random.chance(300),
   };
+}
+
+function drawIdle(random: Random): IdlePlan {
+  const periodMs = random.between(8000, 15_000);
+  return { periodMs, busyMs: random.between(100, 2000) };
 }
 
 function drawDatabases(random: Random, { groups, kinds }: Outline) {

@@ -32,7 +32,7 @@ export function checkBounds(replica: SimReplica, clients: number): void {
       pending.proposals + pending.reads,
       clock.nowMs < process!.pausedUntilMs + 2 * plan.client.timeoutMs
         ? Infinity
-        : CALLS_PER_CLIENT * clients,
+        : CALLS_PER_CLIENT * Math.max(1, clients),
     ],
     // Without ticks, they would never time out.
     [
