@@ -109,7 +109,11 @@ async function keepAlive(invocation: Invocation): Promise<number> {
   await using client = await connectClient(args, { stop });
   const signal = stop.abortSignal;
   while (true) {
-    const { ttlMs } = await leasesOf(client, args).keepAlive(lease, { signal });
+    const { ttlMs } = await leasesOf(client, args).keepAlive(lease, { signal })
+      .catch((error) => {
+        // After Ctrl-C, it makes no difference whether the last renewal was applied.
+        throw signal.aborted ? signal.reason : error;
+      });
     await printResult(invocation, {
       json: { lease: lease.toString(), ttlMs },
       text: `lease ${lease} expires in ${ttlMs} ms`,

@@ -138,9 +138,10 @@ export class Channel {
     socket.on("drain", () => this.#unblock());
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("error", (error) => this.#fail(connectionError(address, error)));
-    socket.on("close", () => {
+    // A write between "end" and "close" would fail with a less helpful error.
+    const onClosed = () =>
       this.#fail(cannotReach(address, "the node closed the connection"));
-    });
+    socket.on("end", onClosed).on("close", onClosed);
   }
 
   /** True if the connection can take another call. */
