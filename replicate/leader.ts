@@ -182,7 +182,9 @@ export class Leader {
    * What a membership change must wait for; null if nothing. A learner that is to be promoted must
    * have responded to the last heartbeat: if it is dead, its vote may be missing for a majority.
    */
-  busyWith({ promote = [] }: ConfigurationChange): string | null {
+  busyWith(
+    { promote = [], demote = [], remove = [] }: ConfigurationChange,
+  ): string | null {
     const { latest } = this.#host.history;
     const { log } = this.#host;
     if (this.#transfer !== null) return "a leadership transfer is in progress";
@@ -198,6 +200,18 @@ export class Leader {
     );
     if (silent !== undefined) {
       return `${silent} has not responded to the last heartbeat`;
+    }
+    // A new leader counts all followers as active at first, also the dead one that it succeeds.
+    const next = [...latest.configuration.voters, ...promote]
+      .filter((id) => !remove.includes(id) && !demote.includes(id));
+    const active = next.filter((id) => this.#isActive(id));
+    const unheard = active.filter((id) =>
+      this.#followers.get(id)?.match === 0 && !promote.includes(id)
+    );
+    if (
+      unheard.length > 0 && 2 * (active.length - unheard.length) <= next.length
+    ) {
+      return `${unheard[0]} has not responded to this leader yet`;
     }
     return null;
   }
