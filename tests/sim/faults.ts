@@ -212,7 +212,9 @@ function closeFile({ cluster, machine, group }: Target) {
       cluster.plan.databases.every(({ replicas }) => replicas > 1)
     : group.mayLose([machine]);
   const { isUp, member } = group.on(machine);
-  if (!isSafe || !isUp || !group.isIntact(member)) return null;
+  if (!isSafe || !isUp || !group.has(member) || !group.isIntact(member)) {
+    return null;
+  }
   machine.crash(`the file of ${group.id} changes`);
   machine.backup = null;
   return machine.directory.files.get(group.id)!;

@@ -270,7 +270,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "old-log-after-snapshot",
     options: "--groups 1 --only crash,transfer",
-    seed: 7,
+    seed: 23,
     what: "entries replaced by a snapshot reappear after a restart",
     file: "disk/replica_storage.ts",
     find: "voidFrame: frame });",
@@ -287,6 +287,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "snapshot-in-later-term",
     options: "--groups 1 --only wipe,transfer,suspend --clients 6",
+    seed: 11,
     what:
       "a leader sends a snapshot in a later term than the one that requested it",
     file: "group/group.ts",
@@ -376,7 +377,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "move-to-dead-node",
     options: "--groups 4 --only move",
-    seed: 12,
+    seed: 23,
     what: "the balancer waits forever for a new replica on a dead node",
     file: "node/balancing.ts",
     find: "report === undefined || report.voters.includes(id)",

@@ -85,10 +85,7 @@ needs(
           "-q",
           "scripts/sim.ts",
           ...dashes,
-          "--seed",
-          "6",
-          "--seeds",
-          "1",
+          ..."--seed 6 --seeds 1 --groups 1 --safety-ms 100".split(" "),
         ],
       );
       assertMatch(stdout, /^first seed: 6\n\n1 seeds, 0 failures/);
