@@ -52,8 +52,7 @@ export class NodeResources {
   }
 
   /** The budgets for a new connection. */
-  newOutput(): OutputBudgets {
-    const bytesMax = LIMITS.connectionUnsentBytesMax;
+  newOutput(bytesMax: number = LIMITS.connectionUnsentBytesMax): OutputBudgets {
     return {
       unsentBytes: this.unsentRangeBytes.child(bytesMax),
       largeBytes: this.largeBytes.child(LIMITS.rangeBytesMax + bytesMax),

@@ -215,6 +215,17 @@ export class Http2Connection<Owner> {
     return this.#events;
   }
 
+  /** Lets the peer send more on a stream. */
+  resume(stream: Http2Stream<Owner>): void {
+    const { windowBytes } = this.#limits;
+    stream.isPaused = false;
+    if (stream.isRemoteClosed || stream.receiveWindow >= windowBytes / 2) {
+      return;
+    }
+    this.#output.windowUpdate(stream.id, windowBytes - stream.receiveWindow);
+    stream.receiveWindow = windowBytes;
+  }
+
   #fail(code: number, reason: string): void {
     this.#hasFailed = true;
     this.#output.goAway(this.#isServer ? this.#lastStreamId : 0, code);
@@ -267,7 +278,7 @@ export class Http2Connection<Owner> {
     const isEnd = (flags & frame.END_STREAM) !== 0;
     if (payload.length === 0 && !isEnd) this.#countNuisance();
     this.#receiveWindow -= payload.length;
-    // Windows are enlarged as soon as data arrives, so no frame exceeds them.
+    // This window is enlarged as soon as data arrives, so no frame exceeds it.
     if (this.#receiveWindow < this.#limits.windowBytes / 2) {
       this.#output.windowUpdate(
         0,
@@ -288,11 +299,7 @@ export class Http2Connection<Owner> {
       }
     }
     if (isEnd) this.#closeRemote(stream);
-    else if (stream.receiveWindow < this.#limits.windowBytes / 2) {
-      const more = this.#limits.windowBytes - stream.receiveWindow;
-      this.#output.windowUpdate(streamId, more);
-      stream.receiveWindow = this.#limits.windowBytes;
-    }
+    else if (!stream.isPaused) this.resume(stream);
     this.#events.push({ type: "data", stream, data, isEnd });
   }
 

@@ -11,6 +11,11 @@ import { ByteBuffer } from "./byte_buffer.ts";
 
 export const PREFIX_BYTES = 5;
 
+/** What precedes an uncompressed message of so many bytes. */
+export function prefixOf(length: number): Uint8Array {
+  return Uint8Array.of(0, length >> 24, length >> 16, length >> 8, length);
+}
+
 /** Decompresses one message after the other. */
 export interface Decompressor {
   /** @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED */

@@ -49,6 +49,8 @@ export class Http2Stream<Owner> {
   turn = 0;
   sendWindow: number;
   receiveWindow: number;
+  /** While the application sets it, the peer gets no more window. `Http2Connection.resume` clears it. */
+  isPaused = false;
   /** True after the first headers from the peer. */
   hasHeaders = false;
   /** Bytes of the body that the headers announced and that have not arrived; -1: not announced. */

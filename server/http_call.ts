@@ -38,6 +38,7 @@ export interface HttpSender {
   /** See `Scheduler.run`. */
   runJob(step: Step): Cancel | null;
   end(stream: CallStream): void;
+  reset(stream: CallStream): void;
   askToReconnect(): void;
   onDone(call: StreamOwner): void;
 }
@@ -93,7 +94,7 @@ export class HttpCall implements StreamOwner, CallHandle {
 
   /** True while the response is a stream, which may go on for as long as the client wants. */
   get isStream(): boolean {
-    return this.#source !== null;
+    return this.#source !== null && this.#source.bytes === undefined;
   }
 
   /** True if the route has found a valid token in the head of the request. */
@@ -210,9 +211,8 @@ export class HttpCall implements StreamOwner, CallHandle {
     const { sender, stream } = this.#options;
     // Health checks are about this very node.
     if (status === 503 && !this.#accepted?.hasPriority) sender.askToReconnect();
-    const length = isBytes
-      ? ["content-length", String(lengthOf([body].flat()))]
-      : [];
+    const bytes = isBytes ? lengthOf([body].flat()) : body.bytes;
+    const length = bytes === undefined ? [] : ["content-length", String(bytes)];
     sender.sendHeaders(stream, {
       constant: [":status", String(status), "content-type", type],
       variable: ["date", new Date().toUTCString(), ...length],
@@ -226,13 +226,18 @@ export class HttpCall implements StreamOwner, CallHandle {
 
   async #sendStream(source: BodySource): Promise<void> {
     this.#source = source;
+    let missingBytes = source.bytes ?? 0;
     while (!this.#isDone) {
       const data = await source.next();
       if (this.#isDone || data === null) break;
       this.#options.sender.sendBody(this.#options.stream, data);
+      missingBytes -= data.length;
       if (!this.#hasRoom) await this.#drained();
     }
-    if (!this.#isDone) this.#end();
+    if (this.#isDone) return;
+    if (missingBytes <= 0) return this.#end();
+    this.#options.sender.reset(this.#options.stream);
+    this.#close();
   }
 
   #drained(): Promise<void> {

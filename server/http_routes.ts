@@ -29,6 +29,8 @@ export interface HttpRequest {
 
 /** A body that is created at the pace of the client. */
 export interface BodySource {
+  /** The size, if it is known. The client gets an error if the body ends before. */
+  readonly bytes?: number | undefined;
   /** Resolves with the next part; null at the end. */
   next(): Promise<Uint8Array | null>;
   /** Called if the client is gone. */

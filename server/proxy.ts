@@ -10,25 +10,21 @@
 
 import * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
+import { unescape } from "node:querystring";
 import { Budget } from "../base/budget.ts";
-import {
-  DATABASE_HEADER,
-  type DuplexStream,
-  TOKEN_HEADER,
-  toStatus,
-} from "./call.ts";
+import { DATABASE_HEADER, TOKEN_HEADER, toStatus } from "./call.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
-import { targetOf } from "../base/name_resolver.ts";
 import type { Credentials } from "../service/authentication.ts";
 import type { Hop, ProxyTarget } from "../service/database_router.ts";
-import { type PeerCredentials, SERVER_NAME } from "../tls/peer_credentials.ts";
+import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import { headerOf } from "../http2/headers.ts";
-import type { CallInfo, ServerMethod } from "./server_call.ts";
-import { type IncomingMessage, request as httpRequest } from "node:http";
-import { request as httpsRequest } from "node:https";
-import { joinBytes } from "../base/bytes.ts";
-import type { BodySource, HttpRequest, HttpResponse } from "./http_routes.ts";
+import type { Headers } from "../http2/hpack.ts";
+import { prefixOf } from "../http2/message_reader.ts";
+import type { CallInfo, ServerCall, ServerMethod } from "./server_call.ts";
+import { Upstream } from "./upstream.ts";
+import { joinBytes, lengthOf } from "../base/bytes.ts";
+import type { HttpRequest, HttpResponse } from "./http_routes.ts";
 
 /**
  * Methods that need the current state of the store, and not that of this node. Logins stay here, where
@@ -71,14 +67,10 @@ const CONNECTIONS_MAX = 16;
 const UNVERIFIED_MAX = 100;
 /** What all calls together may have waiting for other nodes. */
 const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
-/** A message without its content, approximately. */
-const MESSAGE_BYTES = 256;
-
-/** To another node. */
-interface Connection {
-  readonly client: grpc.Client;
-  calls: number;
-}
+/** A response of Deno KV begins when it is complete or has this size, so that of a write is never cut off. */
+const BUFFERED_BYTES_MAX = 256 * 1024;
+/** Far below the size at which the other node closes the connection, which all clients share. */
+const HEADER_CHARACTERS_MAX = LIMITS.headerBytesMax / 4;
 
 interface CallProxyOptions {
   readonly route: ProxyRoute;
@@ -88,10 +80,9 @@ interface CallProxyOptions {
 
 export class CallProxy {
   readonly #options: CallProxyOptions;
-  /** For each request in flight: the function that ends it, and the node that has it. */
-  readonly #inFlight = new Map<(error: DkvError) => void, string>();
-  /** By address. */
-  readonly #connections = new Map<string, Connection[]>();
+  /** All connections, and those of them that gRPC calls share. */
+  readonly #upstreams = new Set<Upstream>();
+  readonly #shared = new Set<Upstream>();
   readonly #queuedBytes = new Budget(QUEUED_BYTES_MAX);
   readonly #unverified = new Budget(UNVERIFIED_MAX);
 
@@ -107,10 +98,8 @@ export class CallProxy {
     try {
       const target = this.#options.route({ path, credentials, database, hop });
       if (target === null || !PATH_REGEXP.test(path)) return info;
-      return withHandler(
-        info,
-        (call) => this.#passOn(call, { ...target, info }),
-      );
+      const sent = grpcHeadersOf(info, target);
+      return withHandler(info, (call) => this.#passOn(call, target, sent));
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       return withHandler(info, (call) => call.emit("error", toStatus(error)));
@@ -122,149 +111,158 @@ export class CallProxy {
    *
    * @throws {DkvError} UNREACHABLE if the node didn't get the request, OUTCOME_UNKNOWN if it may have.
    */
-  async forward(
+  forward(
     request: HttpRequest,
-    { body, nodeId, address, ...hop }: ProxyTarget & { body: Uint8Array },
+    { body, ...target }: ProxyTarget & { body: Uint8Array },
   ): Promise<HttpResponse> {
-    const headers = Object.fromEntries([
-      ...hopHeaders(hop),
-      ...HTTP_HEADERS.map((name) => [name, request.header(name)]),
-      ["content-length", body.length],
-    ].filter(([, value]) => value !== null));
-    // Without an agent: on a reused connection that breaks, the outcome of a write would be unknown.
-    const options = { method: request.method, headers, agent: false };
-    const tls = this.#options.credentials.tlsOptions(null);
-    try {
-      const call = tls === null
-        ? httpRequest(`http://${address}${request.path}`, options)
-        : httpsRequest(`https://${address}${request.path}`, {
-          ...options,
-          ...tls,
-        });
-      const abort = (error: DkvError) => void call.destroy(error);
-      this.#inFlight.set(abort, nodeId);
-      call.on("close", () => this.#inFlight.delete(abort));
-      const response = await new Promise<IncomingMessage>((resolve, reject) =>
-        call.on("response", resolve).on("error", reject).end(body)
-      );
-      const isStream = response.headers["content-length"] === undefined;
-      return {
-        status: response.statusCode ?? 502,
-        type: response.headers["content-type"] ?? "application/octet-stream",
-        body: isStream
-          ? bodyOf(response)
-          : joinBytes(await Array.fromAsync(response)),
-      };
-    } catch (cause) {
-      const { code, message } = cause as Error & { code?: string };
-      throw new DkvError(
-        code === "ECONNREFUSED" ? "UNREACHABLE" : "OUTCOME_UNKNOWN",
-        `The node at ${address} did not respond: ${message}`,
-        { cause },
-      );
-    }
+    const { promise, resolve, reject } = Promise.withResolvers<HttpResponse>();
+    const headers = headersOf(target, [
+      ...HTTP_HEADERS.map((name) => [name, request.header(name)] as const),
+      ["content-length", String(body.length)],
+    ]);
+    let head: Headers = [];
+    const pieces: Uint8Array[] = [];
+    let isOver = false;
+    let wake = () => {};
+    const stop = () => {
+      isOver = true;
+      other.cancel();
+      wake();
+    };
+    const next = async () => {
+      if (pieces.length === 0 && !isOver) {
+        other.resume();
+        await new Promise<void>((resolve) => wake = resolve);
+      }
+      return pieces.length === 0 ? null : joinBytes(pieces.splice(0));
+    };
+    const respond = () => {
+      const length = headerOf(head, "content-length");
+      resolve({
+        status: Number(headerOf(head, ":status")),
+        type: headerOf(head, "content-type") ?? "application/octet-stream",
+        body: { next, stop, bytes: length ? Number(length) : undefined },
+      });
+    };
+    // A new connection: on a reused one that breaks, the outcome of a write would be unknown.
+    const upstream = this.#connect(target);
+    const other = upstream.call(request.path, headers, {
+      onHeaders(headers) {
+        head = headers;
+        // A watch. It ends if the connection breaks, and the client opens another one.
+        if (headerOf(head, "content-length") === undefined) respond();
+      },
+      onData(data) {
+        pieces.push(data);
+        wake();
+        if (lengthOf(pieces) < BUFFERED_BYTES_MAX) return true;
+        respond();
+        return false;
+      },
+      onEnd() {
+        respond();
+        stop();
+      },
+      onError(reason) {
+        const code = upstream.hasConnected ? "OUTCOME_UNKNOWN" : "UNREACHABLE";
+        reject(new DkvError(code, noResponse(target, reason)));
+        stop();
+      },
+    });
+    other.send(body);
+    other.end();
+    upstream.retire();
+    return promise;
   }
 
   /** Call every second. Without it, a request to a node that has become silent would wait forever. */
   tick(): void {
-    for (const [abort, nodeId] of this.#inFlight) {
-      if (this.#options.isConnected(nodeId)) continue;
-      abort(
-        new DkvError(
-          "UNREACHABLE",
-          `This node has lost its connection to ${nodeId}`,
-        ),
-      );
+    for (const upstream of this.#upstreams) {
+      const { nodeId } = upstream.options;
+      if (this.#options.isConnected(nodeId)) upstream.tick();
+      else upstream.destroy(`this node has lost its connection to ${nodeId}`);
     }
   }
 
+  /** Calls in flight end normally. */
   close(): void {
-    for (const { client } of [...this.#connections.values()].flat()) {
-      client.close(); // Calls in flight end normally.
-    }
-    this.#connections.clear();
+    for (const upstream of this.#upstreams) upstream.retire();
+  }
+
+  #connect({ nodeId, address }: ProxyTarget): Upstream {
+    const upstream = new Upstream({
+      nodeId,
+      address,
+      tls: this.#options.credentials.tlsOptions(null),
+      queuedBytes: this.#queuedBytes.child(Infinity),
+      onClose: () => {
+        this.#upstreams.delete(upstream);
+        this.#shared.delete(upstream);
+      },
+    });
+    this.#upstreams.add(upstream);
+    return upstream;
   }
 
   /** A connection with room for another call: on a full one, the call would have to wait. */
-  #connectionTo(address: string): Connection | null {
-    let open = this.#connections.get(address);
-    if (open === undefined) {
-      if (this.#connections.size >= LIMITS.nodesMax) this.close();
-      open = [];
-      this.#connections.set(address, open);
+  #sharedTo(target: ProxyTarget): Upstream | null {
+    let full = 0;
+    for (const upstream of this.#shared) {
+      if (upstream.options.address !== target.address) continue;
+      if (upstream.isUsable) return upstream;
+      if (++full === CONNECTIONS_MAX) return null;
     }
-    const free = open.find(({ calls }) => calls < LIMITS.concurrentStreamsMax);
-    if (free !== undefined) return free;
-    if (open.length >= CONNECTIONS_MAX) return null;
-    const credentials = this.#options.credentials.to(null);
-    const client = new grpc.Client(targetOf(address), credentials, {
-      ...SERVER_NAME,
-      "grpc.use_local_subchannel_pool": 1, // Otherwise, all clients share one connection.
-      "grpc.max_receive_message_length": 2 * LIMITS.rangeBytesMax,
-      "grpc.max_send_message_length": LIMITS.pipelineInFlightBytesMax,
-    });
-    const connection = { client, calls: 0 };
-    open.push(connection);
-    return connection;
+    const upstream = this.#connect(target);
+    this.#shared.add(upstream);
+    return upstream;
   }
 
-  #passOn(
-    call: DuplexStream,
-    { nodeId, address, isUnverified, info, ...hop }: ProxyTarget & {
-      info: CallInfo;
-    },
-  ): void {
+  #passOn(call: ServerCall, target: ProxyTarget, headers: Headers): void {
+    const { address, isUnverified } = target;
     const refuse = (reason: string) => {
       const text = `The node at ${address} is overloaded: ${reason}`;
       call.emit("error", toStatus(new DkvError("OVERLOADED", text)));
     };
     const isFull = isUnverified && this.#unverified.lacking(1) !== null;
-    const connection = isFull ? null : this.#connectionTo(address);
-    if (connection === null) {
-      return refuse("too many calls are passed on to it");
-    }
-    const other = connection.client.makeBidiStreamRequest(
-      call.getPath(),
-      itself,
-      itself,
-      metadataOf(info, hop),
-      { deadline: call.getDeadline() },
-    );
-    const abort = (error: DkvError) => {
-      call.emit("error", toStatus(error));
-      other.cancel();
-    };
-    this.#inFlight.set(abort, nodeId);
-    connection.calls++;
+    const upstream = isFull ? null : this.#sharedTo(target);
+    if (upstream === null) return refuse("too many calls are passed on to it");
+    let trailers: Headers = [];
+    const other = upstream.call(call.getPath(), headers, {
+      onHeaders: (headers) => trailers = headers,
+      onData: (data) => call.writeEncoded(data),
+      onEnd() {
+        if (headerOf(trailers, "grpc-status") === "0") call.end();
+        else call.emit("error", statusOf(trailers));
+      },
+      onError: (reason) =>
+        call.fail(new DkvError("UNREACHABLE", noResponse(target, reason))),
+    });
     if (isUnverified) this.#unverified.charge(1);
-    const queued = this.#queuedBytes.child(Infinity);
     call.on("data", (message: Buffer) => {
-      if (this.#queuedBytes.isExceeded) {
-        other.cancel();
-        return refuse(`${this.#queuedBytes.used} bytes wait for it`);
-      }
-      const bytes = MESSAGE_BYTES + message.length;
-      queued.charge(bytes);
-      other.write(message, () => queued.release(Math.min(bytes, queued.used)));
+      const { isExceeded, used } = this.#queuedBytes;
+      if (isExceeded) return refuse(`${used} bytes wait for it`);
+      other.send(joinBytes([prefixOf(message.length), message]));
     });
-    call.on("end", () => other.end());
-    call.on("cancelled", () => other.cancel());
-    call.on("drain", () => other.resume());
-    other.on("data", (message: Buffer) => {
-      if (!call.write(message)) other.pause();
-    });
-    other.on("error", () => {}); // "status" follows.
-    other.on("status", (status: grpc.StatusObject) => {
-      this.#inFlight.delete(abort);
-      connection.calls--;
+    call.on("end", other.end).on("drain", other.resume).on("close", () => {
+      other.cancel();
       if (isUnverified) this.#unverified.release(1);
-      queued.release(queued.used);
-      if (status.code !== grpc.status.OK) call.emit("error", status);
-      // The status overtakes responses that wait for a slow client.
-      else if (other.readableEnded) call.end();
-      else other.once("end", () => call.end());
     });
   }
+}
+
+function noResponse({ address }: ProxyTarget, reason: string): string {
+  return `The node at ${address} did not respond: ${reason}`;
+}
+
+function statusOf(trailers: Headers): grpc.StatusObject {
+  const metadata = new grpc.Metadata();
+  const code = headerOf(trailers, "dkv-code");
+  if (code !== undefined) metadata.set("dkv-code", code);
+  return {
+    code: Number(headerOf(trailers, "grpc-status")),
+    details: unescape(headerOf(trailers, "grpc-message") ?? ""),
+    metadata,
+  };
 }
 
 /** Null for a request that comes from its client. */
@@ -275,14 +273,26 @@ export function hopOf(
   return via ? { via, epoch: Number(header(EPOCH) ?? 0) } : null;
 }
 
-function hopHeaders({ via, epoch }: Hop): [string, string][] {
-  return [[PROXIED, via.join()], [EPOCH, String(epoch)]];
+/** Leaves out the headers without a value. @throws {DkvError} REQUEST_TOO_LARGE */
+function headersOf(
+  { via, epoch }: Hop,
+  others: readonly (readonly [string, string | null | undefined])[],
+): Headers {
+  const headers = [PROXIED, via.join(), EPOCH, String(epoch)];
+  for (const [name, value] of others) {
+    if (typeof value === "string") headers.push(name, value);
+  }
+  const { length } = headers.join("");
+  if (length <= HEADER_CHARACTERS_MAX) return headers;
+  const text =
+    `The headers have ${length} characters, at most ${HEADER_CHARACTERS_MAX}`;
+  throw new DkvError("REQUEST_TOO_LARGE", text);
 }
 
 /** The same call, with a handler that gets its messages as bytes. */
 function withHandler(
   info: CallInfo,
-  handler: (call: DuplexStream) => void,
+  handler: (call: ServerCall) => void,
 ): CallInfo {
   const definition: ServerMethod["definition"] = {
     path: info.method.definition.path,
@@ -296,7 +306,7 @@ function withHandler(
   return {
     ...info,
     isProxied: true,
-    method: { ...info.method, definition, handler },
+    method: { ...info.method, definition, handler: handler as () => void },
   };
 }
 
@@ -304,18 +314,16 @@ function withHandler(
  * What the other node needs to know. Other headers of the client could break the connection, which all
  * clients of this node share.
  */
-function metadataOf(
-  { database, credentials }: CallInfo,
-  hop: Hop,
-): grpc.Metadata {
-  const { token, user } = credentials;
-  const metadata = new grpc.Metadata();
-  for (const [name, value] of hopHeaders(hop)) metadata.set(name, value);
-  if (database !== undefined) metadata.set(DATABASE_HEADER, database);
-  if (token !== undefined) metadata.set(TOKEN_HEADER, token);
-  // The other node trusts it, because it comes from a node.
-  if (user !== null) metadata.set(PROXIED_USER, encodeURIComponent(user));
-  return metadata;
+function grpcHeadersOf(info: CallInfo, hop: Hop): Headers {
+  const { token, user } = info.credentials;
+  return headersOf(hop, [
+    ["content-type", "application/grpc"],
+    ["grpc-timeout", info.timeout],
+    [DATABASE_HEADER, info.database],
+    [TOKEN_HEADER, token],
+    // The other node trusts it, because it comes from a node.
+    [PROXIED_USER, user && encodeURIComponent(user)],
+  ]);
 }
 
 function itself(bytes: Buffer): Buffer {
@@ -325,13 +333,4 @@ function itself(bytes: Buffer): Buffer {
 /** True for a request that another node has passed on. Browsers always send an origin with POST. */
 export function isProxied(request: HttpRequest): boolean {
   return hopOf(request.header) !== null && request.header("origin") === null;
-}
-
-/** The response to a watch. It ends if the connection breaks, and the client opens another watch. */
-function bodyOf(response: IncomingMessage): BodySource {
-  const parts = response[Symbol.asyncIterator]();
-  return {
-    next: () => parts.next().then(({ value }) => value ?? null, () => null),
-    stop: () => void response.destroy(),
-  };
 }

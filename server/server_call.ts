@@ -58,6 +58,7 @@ export interface CallSender {
   hasRoom(stream: CallStream, bytesMax: number): boolean;
   sendHeaders(stream: CallStream, headers: HeaderList): void;
   sendMessage(stream: CallStream, message: Uint8Array | Pieces): void;
+  sendBody(stream: CallStream, data: Uint8Array): void;
   end(stream: CallStream, trailers: HeaderList): void;
   /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
   mayInflate(bytes: number): boolean;
@@ -466,6 +467,14 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     const bytes: Uint8Array | Pieces = definition.responseSerialize(message);
     this.#sender.sendMessage(this.#stream, bytes);
     statistics.sent++;
+    return !this.writableNeedDrain;
+  }
+
+  /** Like {@linkcode write}, for any part of the messages that another node has encoded. */
+  writeEncoded(data: Uint8Array): boolean {
+    if (this.#isDone) return false;
+    this.sendMetadata();
+    this.#sender.sendBody(this.#stream, data);
     return !this.writableNeedDrain;
   }
 

@@ -23,6 +23,7 @@ import { Http1Connection } from "./http1_connection.ts";
 import { CANCEL, ENHANCE_YOUR_CALM, PREFACE } from "../http2/frame.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
+import { prefixOf } from "../http2/message_reader.ts";
 import { HttpCall, type HttpSender } from "./http_call.ts";
 import type { HttpRoutes } from "./http_routes.ts";
 import type { Credentials } from "../service/authentication.ts";
@@ -148,7 +149,7 @@ export class ServerConnection implements CallSender, HttpSender {
   /** What the requests take, and of that, what is in incomplete frames. */
   readonly #requestBytes: Budget;
   #partialBytes = 0;
-  readonly output: OutputBudgets;
+  output: OutputBudgets;
   /** The streams with unsent responses to large reads. */
   readonly #largeStreams = new Set<CallStream>();
   /** What the unread responses count for in each budget. */
@@ -461,8 +462,13 @@ export class ServerConnection implements CallSender, HttpSender {
       return refusal(14, "The node has too many connections");
     }
     this.hasPriority = isSpare;
-    this.#isFromNode ||= hasPriority(path) ||
-      headerOf(headers, PROXIED) !== undefined;
+    const isProxy = headerOf(headers, PROXIED) !== undefined;
+    const isTrusted = !isSecure || this.#subject.nodeId !== null;
+    if (isProxy && isTrusted && !this.#isFromNode) {
+      // All clients of the other node share this connection: a slow one must not use up its budgets.
+      this.output = this.#options.resources.newOutput(Infinity);
+    }
+    this.#isFromNode ||= hasPriority(path) || isProxy;
     this.#isUnauthenticated &&= !hasPriority(path);
     const method = methods.get(path);
     if (method !== undefined) {
@@ -513,20 +519,18 @@ export class ServerConnection implements CallSender, HttpSender {
     const length = message instanceof Uint8Array
       ? message.length
       : lengthOf(message);
-    const prefix = Uint8Array.of(
-      0,
-      length >> 24,
-      length >> 16,
-      length >> 8,
-      length,
-    );
-    this.#http?.sendData(stream, prefix);
+    this.#http?.sendData(stream, prefixOf(length));
     this.sendBody(stream, message);
   }
 
   end(stream: CallStream, trailers: HeaderList | null = null): void {
     stream.owner = ENDED_CALL;
     this.#http?.end(stream, trailers);
+    this.#schedule();
+  }
+
+  reset(stream: CallStream): void {
+    this.#http?.reset(stream, CANCEL);
     this.#schedule();
   }
 

@@ -10,7 +10,7 @@ import * as grpc from "@grpc/grpc-js";
 import type { NodeCertificate } from "./node_certificate.ts";
 import { type CertificateNames, subjectOf } from "./subject.ts";
 
-/** Options for `node:https`, and a part of those of `node:tls`. */
+/** A part of the options of `node:tls`. */
 export interface PeerTlsOptions {
   readonly ca: string;
   readonly cert: string;

@@ -67,6 +67,9 @@ clusterTest(
       async () => !(await entries("shop")).includes("brief"),
     );
 
+    // The node passes this response on in several pieces.
+    assertEquals(await on(outsider, token, ["fill", ["big"], 20]), "1200000\n");
+
     const reader = await addUser("reader", "--deno-kv", "shop", "--read-only");
     await assertRejects(
       () => on(outsider, reader, ["set", ["k"], 1]),

@@ -16,6 +16,16 @@ for (const [what, key, value, ms] of JSON.parse(json)) {
     case "set":
       last = await kv.set(key, value);
       break;
+    case "fill":
+      // Writes so many values of 60,000 bytes, and returns the bytes that one listing finds.
+      for (let at = 0; at < value; at++) {
+        await kv.set([...key, at], new Uint8Array(60_000));
+      }
+      last = 0;
+      for await (const entry of kv.list({ prefix: key })) {
+        last += entry.value.length;
+      }
+      break;
     case "expire":
       last = await kv.set(key, value, { expireIn: ms });
       break;

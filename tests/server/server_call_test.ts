@@ -52,6 +52,7 @@ class Fixture {
       refusalOfUnauthenticated: () => null,
       sendHeaders: ignore,
       sendMessage: ignore,
+      sendBody: ignore,
       end: ignore,
       onResumed: ignore,
       askToReconnect: ignore,

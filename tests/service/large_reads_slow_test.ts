@@ -77,3 +77,45 @@ clusterTest("large reads: small ones overtake them, and the leader stays", {
   }
   assertEquals((await cluster.status(leader)).term, term);
 });
+
+clusterTest("large reads: a node without a replica doesn't collect them", {
+  nodes: 3,
+}, async (cluster) => {
+  const database = await createDatabase(cluster, { name: "far", replicas: 1 });
+  await fill(database, 40e6);
+  const leader = await database.leaderOf(KEY);
+  const proxy = cluster.address(cluster.ids.find((id) => id !== leader)!);
+  using client = await RawClient.connect(proxy);
+  const large = [read(client, database)];
+  await client.flush();
+  while (client.responses.get(large[0]!)!.bytes === 0) {
+    assert(await client.read());
+  }
+  // One small read for the other node, and one that this node serves itself.
+  for (const partOf of [database.partOf, () => "default"]) {
+    const small = read(client, { ...database, partOf }, { end: "big/1" });
+    await client.flush();
+    assertEquals((await client.response(small)).status, "0");
+  }
+  large.push(read(client, database), read(client, database));
+  for (const id of large) client.frames.windowUpdate(id, 64e6);
+  await client.flush();
+  for (const id of large) {
+    const { status, bytes } = await client.response(id);
+    assertEquals([status, bytes > 40e6], ["0", true]);
+  }
+  // These responses, of 2 MB each, wait on a connection between the nodes that all clients share.
+  const unread = Array.from(
+    { length: 8 },
+    () => read(client, database, { end: "big/118", timeout: "10S" }),
+  );
+  await client.flush();
+  for (const response of unread.map((id) => client.responses.get(id)!)) {
+    while (response.bytes === 0 && !response.status) {
+      assert(await client.read());
+    }
+    assertEquals(response.status, "");
+  }
+  await using other = await database.connect({ addresses: [proxy] });
+  assert(await other.get(`${KEY}0`));
+});
