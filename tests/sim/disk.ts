@@ -282,7 +282,10 @@ function edited(
 
 /** Changes some bytes in a copy of a SQLite file, if it has the chosen kind of rows. */
 export function damageRows(rows: Uint8Array, random: Random): Uint8Array {
-  const sql = random.pick(DAMAGES).replace("?", String(random.below(4)));
+  // The first kind is the hardest to find, because loading the keys reads no values.
+  const kind = DAMAGES[random.below(2 * DAMAGES.length)] ?? DAMAGES[0];
+  const offset = `${random.below(8)} % (SELECT max(1, count(*)) FROM event)`;
+  const sql = kind.replace("?", offset);
   return edited(rows, (db) => db.exec(sql));
 }
 

@@ -428,7 +428,7 @@ export const MUTANTS: readonly Mutant[] = [
   },
   {
     name: "only-default-verified",
-    options: "--groups 2 --only damage --clients 8",
+    options: "--groups 6 --only damage --clients 6 --no-noise",
     what: "a node verifies only the file of default",
     file: "node/replicas.ts",
     find: "this.#files.verify(disk,",
