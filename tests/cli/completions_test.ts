@@ -1,4 +1,4 @@
-/** Completion scripts. `help_test.ts` checks that the shells accept them. */
+/** Completion scripts. `help_slow_test.ts` checks that the shells accept them. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { OPTIONS } from "../../cli/arguments.ts";

@@ -244,7 +244,7 @@ const MAINTENANCE: readonly Group[] = [
 
 /**
  * Lists of members, errors, and a learner that is added, updated and removed but never started.
- * Nodes that do join are tested in `cluster_test.ts`.
+ * Nodes that do join are tested in `cluster_slow_test.ts`.
  */
 const MEMBERS: readonly Group[] = [
   [
@@ -282,8 +282,8 @@ const MEMBERS: readonly Group[] = [
 ];
 
 /**
- * Users and roles. There is no user `root`, so `auth enable` fails on both servers; `auth_test.ts`
- * has the case in which only dkv refuses.
+ * Users and roles. There is no user `root`, so `auth enable` fails on both servers;
+ * `auth_slow_test.ts` has the case in which only dkv refuses.
  */
 const AUTHENTICATION: readonly Group[] = [
   [
