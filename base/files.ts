@@ -55,7 +55,7 @@ export function damaged(
 ): DkvError {
   return new DkvError(
     "DATA_CORRUPT",
-    `${path} is damaged: ${how}. Move the data directory away and start the node again`,
+    `${path} is damaged: ${how}. Move the data directory away, but keep it, and start the node again`,
     options,
   );
 }

@@ -272,8 +272,9 @@ export function lostMajority(
     listed(lost.map(nodeOfMember).sort())
   } lost the data of this cluster, ` +
     "and the other nodes are no majority. Restore the data directories. Or save what the other " +
-    "nodes have with `dkv export --serializable`, for each database. Then move all data " +
-    "directories aside, start the nodes, and import it";
+    "nodes have with `dkv export --serializable --endpoints ADDRESS`, for each database and " +
+    "from each node, because a node may be behind or empty. Then move all data " +
+    "directories aside, start the nodes, and import the newest export of each database";
 }
 
 function outdated({ nodeId }: StartingNode): DkvError {
