@@ -15,8 +15,13 @@ export interface MonitoringOptions {
   writeMetrics(text: MetricsText): void;
 }
 
-/** The version of etcd whose API dkv serves. Clients look at the major and minor version. */
-export const ETCD_VERSION = "3.5.0";
+/**
+ * The release of etcd that the tests compare dkv with. The patch number counts: kube-apiserver 1.34 sends
+ * progress requests only from 3.5.13 on, and kubeadm 1.34 requires 3.5.24.
+ */
+export const ETCD_VERSION = "3.5.30";
+/** As in etcd, the version of a cluster has no patch number. */
+export const ETCD_CLUSTER_VERSION = "3.5.0";
 
 export interface NodeRoutesOptions extends MonitoringOptions {
   readonly config: Config;
@@ -82,7 +87,10 @@ function monitoringRoute(options: MonitoringOptions): Route {
       return page(200, { type: MetricsText.type, text: text.toString() });
     },
     "/version": () =>
-      json(200, { etcdserver: ETCD_VERSION, etcdcluster: ETCD_VERSION }),
+      json(200, {
+        etcdserver: ETCD_VERSION,
+        etcdcluster: ETCD_CLUSTER_VERSION,
+      }),
   };
   return ({ method, path }) => {
     const respond = Object.hasOwn(pages, path) ? pages[path] : undefined;
