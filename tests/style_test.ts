@@ -22,6 +22,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   replicate: [],
   store: [],
   disk: ["replicate", "store"],
+  backup: ["replicate", "store", "disk"],
   tls: [],
   peer: ["replicate", "http2", "tls"],
   group: ["replicate", "store", "disk", "peer"],
@@ -54,7 +55,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
     "denokv",
   ],
   client: ["http2"],
-  cli: ["client", "node.ts", "store", "tls"],
+  cli: ["backup", "client", "node.ts", "store", "tls"],
   "mod.ts": ["client", "node.ts"],
 };
 
