@@ -10,14 +10,31 @@ export function blocksOf(page: string, language: string): string[] {
   return Array.from(page.matchAll(regexp), ([, block = ""]) => block);
 }
 
-/** The commands of all `console` blocks, each with the output below it; empty if none is shown. */
-export function commandsOf(page: string) {
+/** A command in a `console` block. */
+export interface ShownCommand {
+  /** The name in its prompt: `node1` for `node1$`, and empty for `$`. */
+  readonly machine: string;
+  /** Lines that end with a backslash are joined. */
+  readonly line: string;
+  readonly words: string[];
+  /** The lines below it; empty if none are shown. */
+  readonly output: string;
+}
+
+/** The commands of all `console` blocks. */
+export function commandsOf(page: string): ShownCommand[] {
   return blocksOf(page, "console")
-    .flatMap((block) => block.split(/^\$ /m).slice(1))
-    .map((command) => {
-      const [line = "", ...output] = command.split("\n");
-      return { line, words: wordsOf(line), output: output.join("\n") };
+    .flatMap((block) => block.replace(/\\\n */g, "").split(/^(?=\w*\$ )/m))
+    .flatMap((text) => {
+      const [, machine = "", line, output = ""] =
+        text.match(/^(\w*)\$ ([^\n]*)\n(.*)$/s) ?? [];
+      return line ? [{ machine, line, words: wordsOf(line), output }] : [];
     });
+}
+
+/** The text below each heading, up to the next heading of any level but the first. */
+export function sectionsOf(page: string): [heading: string, text: string][] {
+  return page.split(/^##+ /m).map((text) => [text.split("\n")[0]!, text]);
 }
 
 /** The words of a command, without the quotes around them. */

@@ -11,6 +11,7 @@ import { CLUSTER_NEEDS, needs } from "./needs.ts";
  * git, nghttp2-client, prometheus and redis-server.
  */
 export type Program =
+  | "bash"
   | "etcd"
   | "etcdctl"
   | "git"
