@@ -134,6 +134,8 @@ class RunQueue {
   #sliceMs: number;
   /** Since the last pause. */
   #spentMs = 0;
+  /** When the last step ended. Infinite during a step. */
+  #idleSinceMs = Infinity;
   /** Not null from when a slice is scheduled until it has ended. */
   #cancelSlice: Cancel | null = null;
   #isStopped = false;
@@ -154,6 +156,11 @@ class RunQueue {
 
   /** Returns true if the job is done. It never overtakes a waiting job. */
   runNow(step: Step): boolean {
+    if (this.#cancelSlice === null && this.#policy.pauseMs(1) === 0) {
+      // Short jobs with time in between are not one slice. Pausing them would stall a busy node.
+      const idleMs = Math.max(0, this.#clock.nowMs() - this.#idleSinceMs);
+      this.#spentMs = Math.max(0, this.#spentMs - idleMs);
+    }
     let hasMore = true;
     while (hasMore && this.#hasTime && this.#jobs.size === 0) {
       hasMore = this.#timed(step);
@@ -175,9 +182,10 @@ class RunQueue {
     // A step may run other jobs, whose time must not count twice.
     const spentMs = this.#spentMs;
     const startMs = this.#clock.nowMs();
+    this.#idleSinceMs = Infinity;
     const hasMore = step();
-    this.#spentMs = spentMs +
-      (this.#clock.nowMs() - startMs || UNTIMED_STEP_MS);
+    this.#idleSinceMs = this.#clock.nowMs();
+    this.#spentMs = spentMs + (this.#idleSinceMs - startMs || UNTIMED_STEP_MS);
     return hasMore;
   }
 

@@ -60,6 +60,23 @@ Deno.test("scheduler: an endless job starves no other, even if the clock stands 
   await clock.finish();
 });
 
+Deno.test("scheduler: short jobs wait only if they follow each other without a gap", () => {
+  for (const gapMs of [0, 1]) {
+    const clock = new ManualClock();
+    const scheduler = new Scheduler(clock);
+    let done = 0;
+    for (let at = 0; at < 100; at++) {
+      clock.timeMs += gapMs;
+      scheduler.run(() => {
+        clock.timeMs++;
+        done++;
+        return false;
+      }, { priority: "apply" });
+    }
+    assertEquals(done === 100, gapMs > 0);
+  }
+});
+
 Deno.test("scheduler: an error ends only its own job", async () => {
   const clock = new ManualClock();
   const scheduler = new Scheduler(clock);
