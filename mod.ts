@@ -54,6 +54,8 @@ export type StartNodeOptions =
       readonly nodes: readonly {
         readonly id: string;
         readonly address: string;
+        /** Where the node listens, if a proxy forwards `address` there. Default: `address`. */
+        readonly listen?: string;
       }[];
       /** The name of the cluster. Default: `dkv`. */
       readonly cluster?: string;

@@ -15,7 +15,7 @@ import {
   isLocal,
   nodeOf,
 } from "./base/config.ts";
-import { AssertionError, DkvError } from "./base/errors.ts";
+import { AssertionError, DkvError, hasCode } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { KvConnect } from "./denokv/kv_connect.ts";
@@ -62,6 +62,7 @@ export const VERSION = "0.1.0";
 const LIST_DATABASES = "/kvstore.v1.Databases/ListDatabases";
 /** How long a stopping node waits for open requests. */
 const STOP_GRACE_MS = 1000;
+const LISTEN_RETRY_MS = 500;
 const CERTIFICATE_CHECK_MS = 5000;
 /** With these errors, a data directory can't be used again. */
 const FINAL_CODES: readonly string[] = ["DATA_CORRUPT", "MEMBERSHIP_REFUSED"];
@@ -125,8 +126,7 @@ export class Node {
     const waiting = Promise.withResolvers<void>();
     const node = new Node(options, waiting.resolve);
     try {
-      await node.#listen();
-      const entering = node.#enter();
+      const entering = node.#listen(waiting.resolve).then(() => node.#enter());
       await Promise.race([entering, waiting.promise]);
       entering.catch((error) => node.#fail(error));
     } catch (error) {
@@ -295,16 +295,34 @@ export class Node {
 
   // ---------------------------------------------------------------- start
 
-  async #listen(): Promise<void> {
-    const { config, id } = this.#options;
-    const self = nodeOf(config, id);
+  /** Waits while a name doesn't resolve to this machine: DNS often lags behind the start of a container. */
+  async #listen(onWaiting: () => void): Promise<void> {
+    const { config, id, logger } = this.#options;
+    const { address: grpcAddress, listen, listenHttp } = nodeOf(config, id);
     this.#watchCertificate();
-    await this.#server.listen(self, { routes: this.#http.clientPort });
-    if (self.http === null) return;
-    await this.#server.listen(self.http, {
-      routes: this.#http.httpPort,
-      grpcAddress: self.address,
-    });
+    const ports = [
+      [listen, { routes: this.#http.clientPort }],
+      [listenHttp, { routes: this.#http.httpPort, grpcAddress }],
+    ] as const;
+    let logged = "";
+    for (const [address, options] of ports) {
+      while (address !== null && this.#state === "starting") {
+        try {
+          await this.#server.listen(address, options);
+          break;
+        } catch (error) {
+          if (!hasCode(error, "UNREACHABLE")) throw error;
+          if (error.message !== logged) {
+            logger.warn(`waiting: ${error.message}`);
+          }
+          logged = error.message;
+          onWaiting();
+          await new Promise((resolve) => setTimeout(resolve, LISTEN_RETRY_MS));
+        }
+      }
+    }
+    // The node was stopped while it opened a port.
+    if (this.#state !== "starting") this.#server.destroy();
   }
 
   /** Replaces the certificate when its files have changed, and warns before it expires. */
@@ -352,6 +370,7 @@ export class Node {
 
   /** Takes part in the cluster as soon as that is possible. */
   async #enter(): Promise<void> {
+    if (this.#state !== "starting") return;
     const decision = await new Promise<FinalDecision | null>((
       resolve,
       reject,
@@ -410,7 +429,7 @@ export class Node {
 
   #serve(host: NodeHost<Peers>, identity: MemberIdentity): void {
     const { config, id, logger } = this.#options;
-    const { address, http } = nodeOf(config, id);
+    const { address, listen, listenHttp: http } = nodeOf(config, id);
     host.start();
     this.#services = this.#makeServices(host, identity);
     host.peers.addTo(this.#server);
@@ -419,7 +438,11 @@ export class Node {
     this.#state = "running";
     for (const notice of config.notices) logger.info(notice);
     const { memberId, cluster } = identity;
-    logger.info(`listening on ${address}`, { cluster, member: memberId });
+    logger.info(`listening on ${listen.address}`, {
+      cluster,
+      member: memberId,
+      ...listen.address !== address && { advertised: address },
+    });
     if (http !== null) logger.info(`serving HTTP on ${http.address}`);
   }
 
@@ -563,7 +586,11 @@ function checkSecurity(config: Config, id: string): void {
   throw new DkvError(
     "CONFIG_INVALID",
     `${id} has no certificate, so anyone on its network could read and change the data. Create one ` +
-      `with: dkv certs init. If the network is trusted, add "insecure": true to ${config.path}`,
+      `with: dkv certs init. If the network is trusted, ${
+        config.path === ""
+          ? "add --insecure"
+          : `add "insecure": true to ${config.path}`
+      }`,
   );
 }
 

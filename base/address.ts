@@ -6,7 +6,12 @@
  */
 
 import ipaddr from "ipaddr.js";
-import { joinHostPort, notAHost, parseHostPort } from "./host_port.ts";
+import {
+  joinHostPort,
+  notAHost,
+  parseHostPort,
+  splitHostPort,
+} from "./host_port.ts";
 
 const HOST_NAME_REGEXP = /^[a-z0-9][a-z0-9.-]{0,252}$/i;
 
@@ -29,8 +34,8 @@ export function normalHost(host: string): string {
     : host.toLowerCase().replace(/\.$/, "");
 }
 
-/** Why a node can't have this `host:port`; null if it can. */
-export function addressProblem(text: string): string | null {
+/** Why a node can't listen on this `host:port`; null if it can. */
+export function listenProblem(text: string): string | null {
   const parsed = parseHostPort(text);
   if (typeof parsed === "string") return parsed;
   const { host } = parsed;
@@ -38,9 +43,18 @@ export function addressProblem(text: string): string | null {
   if (!isIpAddress(host) && !HOST_NAME_REGEXP.test(written)) {
     return notAHost(written);
   }
+  return null;
+}
+
+/** Why a node can't advertise this `host:port` to others; null if it can. */
+export function addressProblem(text: string): string | null {
+  const problem = listenProblem(text);
+  if (problem !== null) return problem;
+  const { host } = splitHostPort(text);
+  const written = text.slice(0, text.lastIndexOf(":"));
   // Operating systems also accept short forms, such as `0` for `0.0.0.0`.
   if (ipaddr.isValid(host) && ipaddr.process(host).range() === "unspecified") {
-    return `"${written}" is not an address that other nodes can reach`;
+    return `"${written}" is not an address that other nodes can reach. Use it as the listen address`;
   }
   return null;
 }

@@ -13,6 +13,7 @@ import {
   isAddress,
   isLoopback,
   isNetwork,
+  listenProblem,
   normalHost,
 } from "./address.ts";
 import { assert, DkvError } from "./errors.ts";
@@ -73,12 +74,16 @@ export const SETTINGS: {
   catchUpEntries: { default: 5000, min: 10, max: 1_000_000 },
 };
 
-/** A node in the configuration file. */
+/** A node in the configuration file. Its `address` is the advertised one, which others connect to. */
 export interface NodeConfig extends Address {
   /** 1 to 64 characters of `a-z 0-9 . _ -`, starting with a letter or a digit. */
   readonly id: string;
-  /** The address for HTTP requests. Null if the node doesn't serve HTTP. */
+  /** Where it accepts the connections to `address`, which differs behind NAT. Default: `address`. */
+  readonly listen: Address;
+  /** The advertised address for HTTP requests; null if there is none. */
   readonly http: Address | null;
+  /** Where it accepts HTTP requests. Default: `http`. Null if the node doesn't serve HTTP. */
+  readonly listenHttp: Address | null;
   /**
    * The part of the cluster that can fail as a whole, such as a rack. Null if the node has no zone.
    */
@@ -140,14 +145,15 @@ export interface DenoKvConfig {
 
 /** A checked configuration file, with defaults filled in. */
 export interface Config {
-  /** The path of the file, for messages. */
+  /** The path of the file; empty if options have replaced it. */
   readonly path: string;
   readonly cluster: string;
   /** 1 to 64 nodes in the order of the file. Their ids and addresses are unique. */
   readonly nodes: readonly NodeConfig[];
   /**
    * Other addresses that nodes may connect to, so that members can be added there without
-   * restarting the cluster: `host:port`, or `10.0.0.0/24:port` for an IPv4 network.
+   * restarting the cluster: `host:port`, `*.domain:port`, or `10.0.0.0/24:port` for an IPv4 network.
+   * If there are none, `cli/net_permission.ts` derives some from `nodes`.
    */
   readonly allowedPeers: readonly string[];
   /** Other names, such as that of a load balancer, under which clients reach the `http` addresses. */
@@ -171,13 +177,16 @@ const NAME = z.string().max(LIMITS.nameCharactersMax).regex(NAME_REGEXP, {
     } is not a valid name: use only a-z 0-9 . _ - and start with a letter or a digit`,
 });
 const ADDRESS = checkedString(addressProblem);
+const LISTEN = checkedString(listenProblem);
 const HOST = checkedString((text) =>
   isAddress(`${text}:80`)
     ? null
     : `${show(text)} is not a host name without a port`
 );
 const PEER = checkedString((text) => {
-  if (!/^[\d.]+\//.test(text)) return addressProblem(text);
+  if (!/^[\d.]+\//.test(text)) {
+    return addressProblem(text.replace(/^\*\./, "any."));
+  }
   if (isNetwork(text)) return null;
   return `${show(text)} is not a network, expected one like 10.0.0.0/24:50051`;
 });
@@ -193,6 +202,9 @@ const NODE = z.strictObject({
   address: ADDRESS.describe("host:port for clients and other nodes"),
   http: ADDRESS.optional().describe("host:port for Deno KV and monitoring"),
   zone: NAME.optional().describe("What can fail together, such as a rack"),
+  listen: LISTEN.optional()
+    .describe("Where to listen instead of address, such as 0.0.0.0:50051"),
+  listenHttp: LISTEN.optional().describe("Where to listen instead of http"),
 });
 const DENO_KV_DATABASE = z.strictObject({
   name: NAME,
@@ -206,7 +218,7 @@ const CONFIG_FILE = z.strictObject({
   cluster: NAME.describe("Nodes of clusters with another name are refused"),
   nodes: z.array(NODE).min(1).max(LIMITS.nodesMax),
   allowedPeers: optionalList(PEER, LIMITS.allowedPeersMax)
-    .describe("Other host:port or 10.0.0.0/24:port that nodes may connect to"),
+    .describe("For new nodes: host:port, *.domain:port or 10.0.0.0/24:port"),
   httpHosts: optionalList(HOST, LIMITS.httpHostsMax)
     .describe("Other host names under which clients reach the http addresses"),
   settings: integers(SETTINGS),
@@ -253,6 +265,15 @@ function integers<Name extends string>(
  * @throws {DkvError} `CONFIG_INVALID`
  */
 export function readConfig(path: string): Config {
+  return checkConfig(readConfigJson(path), path);
+}
+
+/**
+ * Reads a configuration file without checking its fields.
+ *
+ * @throws {DkvError} `CONFIG_INVALID`
+ */
+export function readConfigJson(path: string): unknown {
   let text: string;
   try {
     const bytes = Deno.statSync(path).size;
@@ -264,7 +285,7 @@ export function readConfig(path: string): Config {
     if (error instanceof DkvError) throw error;
     refuse(path, readFailure(error));
   }
-  return parseConfig(text, path);
+  return parseJson(text, path);
 }
 
 /**
@@ -273,22 +294,28 @@ export function readConfig(path: string): Config {
  * @throws {DkvError} `CONFIG_INVALID`
  */
 export function parseConfig(text: string, path: string): Config {
-  let json: unknown;
+  return checkConfig(parseJson(text, path), path);
+}
+
+function parseJson(text: string, path: string): unknown {
   try {
-    json = JSON.parse(text.replace(/^\uFEFF/, ""));
+    return JSON.parse(text.replace(/^\uFEFF/, ""));
   } catch (error) {
     refuse(path, `not JSON: ${error instanceof Error ? error.message : error}`);
   }
+}
+
+/**
+ * Checks the parsed contents of a configuration file. Messages show `path`, unless it is empty.
+ *
+ * @throws {DkvError} `CONFIG_INVALID`
+ */
+export function checkConfig(json: unknown, path: string): Config {
   const { $schema: _, kvConnect, insecure, ...file } = checkJson(json, {
     schema: CONFIG_FILE,
     refuse: (problem) => refuse(path, problem),
   });
-  const nodes = file.nodes.map(({ id, address, http, zone = null }) => ({
-    id,
-    ...toAddress(address),
-    http: http === undefined ? null : toAddress(http),
-    zone,
-  }));
+  const nodes = file.nodes.map(toNode);
   const databases = kvConnect.databases.map((database) => ({
     ...database,
     tokenFile: database.tokenFile ?? null,
@@ -333,9 +360,13 @@ export function fingerprint(cluster: string, ids: readonly string[]): string {
     .digest("hex");
 }
 
-/** True if only programs on the same machine can reach the node. */
-export function isLocal({ host, http }: NodeConfig): boolean {
-  return isLoopback(host) && (http === null || isLoopback(http.host));
+/**
+ * True if only programs on the same machine can reach the node. Advertised addresses count as well: a proxy
+ * may forward connections from there to a loopback address.
+ */
+export function isLocal(node: NodeConfig): boolean {
+  return [node, node.listen, node.http, node.listenHttp]
+    .every((address) => address === null || isLoopback(address.host));
 }
 
 /** The names of hosts in the configuration: other names in a request's `Host` header are refused. */
@@ -351,6 +382,19 @@ export function hostNamesOf(config: Config): ReadonlySet<string> {
 /** The settings of a file that contains none. */
 export function defaultSettings(): Settings {
   return CONFIG_FILE.shape.settings.parse({});
+}
+
+function toNode(node: z.infer<typeof NODE>): NodeConfig {
+  const { id, address, http, zone = null } = node;
+  const { listen = address, listenHttp = http } = node;
+  return {
+    id,
+    ...toAddress(address),
+    listen: toAddress(listen),
+    http: http === undefined ? null : toAddress(http),
+    listenHttp: listenHttp === undefined ? null : toAddress(listenHttp),
+    zone,
+  };
 }
 
 function toAddress(address: string): Address {
@@ -406,7 +450,8 @@ function checkTimeouts({ path, settings }: Config): void {
 
 /** Throws `CONFIG_INVALID` with a message of one line. */
 function refuse(path: string, problem: string): never {
-  const line = `${path}: ${problem}`.replace(/[\s\p{Cc}]+/gu, " ").trim();
+  const text = path === "" ? problem : `${path}: ${problem}`;
+  const line = text.replace(/[\s\p{Cc}]+/gu, " ").trim();
   throw new DkvError("CONFIG_INVALID", line);
 }
 

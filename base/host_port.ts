@@ -13,7 +13,8 @@ export interface HostPort {
   readonly port: number;
 }
 
-const PORT_MAX = 65_535;
+/** The highest TCP port. */
+export const PORT_MAX = 65_535;
 
 /**
  * Parses `name:port`, `10.0.0.1:port` or `[::1]:port`. With `defaultPort`, the port is optional.

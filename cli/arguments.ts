@@ -196,8 +196,58 @@ export const OPTIONS = {
   id: {
     kind: "text",
     value: "ID",
-    about: "id of the node in the configuration file",
+    about: "id of the node in --nodes or the configuration file",
   },
+  cluster: {
+    kind: "text",
+    value: "NAME",
+    about: "name of the cluster; default dkv",
+  },
+  nodes: {
+    kind: "text",
+    value: "NODES",
+    about: "all nodes with advertised addresses: ID=HOST:PORT,…",
+  },
+  listen: {
+    kind: "text",
+    value: "HOST:PORT",
+    about: "where to listen; default: the advertised address",
+  },
+  http: {
+    kind: "text",
+    value: "HOST:PORT",
+    about: "advertised address for Deno KV and monitoring",
+  },
+  "listen-http": {
+    kind: "text",
+    value: "HOST:PORT",
+    about: "where to listen for HTTP; default: --http",
+  },
+  "http-hosts": {
+    kind: "text",
+    value: "HOST,…",
+    about: "other names that HTTP clients use for the nodes",
+  },
+  zone: {
+    kind: "text",
+    value: "NAME",
+    about: "rack or data center of the node",
+  },
+  "allowed-peers": {
+    kind: "text",
+    value: "LIST",
+    about: "where nodes may be added, such as 10.0.0.0/24:50051",
+  },
+  settings: {
+    kind: "text",
+    value: "NAME=N,…",
+    about: "settings that differ from the defaults",
+  },
+  insecure: {
+    kind: "flag",
+    about: "serve other machines without a certificate",
+  },
+  private: { kind: "flag", about: "always start a private cluster" },
   config: {
     kind: "text",
     value: "FILE",
@@ -223,6 +273,11 @@ export const OPTIONS = {
 
 /** An option's name without the leading dashes. */
 export type OptionName = keyof typeof OPTIONS;
+
+/** The environment variable that can replace an option: DKV_LOG_LEVEL for `--log-level`. */
+export function variableOf(name: OptionName): string {
+  return `DKV_${name.toUpperCase().replaceAll("-", "_")}`;
+}
 
 type NamesOf<Kind extends OptionSpec["kind"]> = {
   [Name in OptionName]: (typeof OPTIONS)[Name]["kind"] extends Kind ? Name
@@ -273,6 +328,43 @@ export class Arguments {
         : value !== undefined && value !== false;
     };
     return (Object.keys(OPTIONS) as OptionName[]).filter(isGiven);
+  }
+
+  /** The given options as arguments for another process. */
+  optionWords(
+    { except = [] }: { except?: readonly OptionName[] } = {},
+  ): string[] {
+    return this.givenOptions.filter((name) => !except.includes(name)).flatMap((
+      name,
+    ) =>
+      [this.#options[name]].flat().map((value) =>
+        value === true ? `--${name}` : `--${name}=${value}`
+      )
+    );
+  }
+
+  /**
+   * Takes the options that weren't given from their environment variables. An empty one counts as unset.
+   *
+   * @throws {UsageError} if the variable of a flag is neither true nor false.
+   */
+  withVariables(
+    names: readonly OptionName[],
+    read: (variable: string) => string | undefined,
+  ): Arguments {
+    const options = { ...this.#options };
+    for (const name of names) {
+      const value = read(variableOf(name));
+      if (!value || this.givenOptions.includes(name)) continue;
+      if (OPTIONS[name].kind !== "flag") options[name] = value;
+      else if (/^(true|1)$/i.test(value)) options[name] = true;
+      else if (!/^(false|0)$/i.test(value)) {
+        throw new UsageError(
+          `${variableOf(name)} takes true or false, not ${value}`,
+        );
+      }
+    }
+    return new Arguments({ ...this, options });
   }
 
   /** True if the flag was given. */

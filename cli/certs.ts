@@ -11,7 +11,6 @@
  */
 
 import { X509Certificate } from "node:crypto";
-import { readConfig } from "../base/config.ts";
 import {
   createAuthority,
   createCertificate,
@@ -21,7 +20,7 @@ import {
 import { subjectOf } from "../tls/subject.ts";
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
 import { DEFAULT_CERTIFICATES } from "./identity.ts";
-import { defaultConfig } from "./installation.ts";
+import { configOf } from "./node_config.ts";
 import { type Invocation, printResult } from "./invocation.ts";
 import { note, table } from "./terminal.ts";
 
@@ -84,7 +83,7 @@ function expectNames(given: readonly string[], names: readonly string[]): void {
 
 /** A CA, a certificate for each node in the configuration file, and one for the administrator. */
 async function init(folder: CertificateFolder, args: Arguments): Promise<void> {
-  const config = readConfig(args.text("config") ?? defaultConfig());
+  const config = configOf(args);
   folder.createAuthority(await createAuthority(config.cluster));
   for (const { id, host, http } of config.nodes) {
     const hosts = [host, ...http === null ? [] : [http.host]];

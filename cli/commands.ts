@@ -6,7 +6,6 @@
 
 import { bold, dim } from "@std/fmt/colors";
 import { type OptionName, OPTIONS, type OptionSpec } from "./arguments.ts";
-import { PROGRAMS } from "./installation.ts";
 
 /** Describes one command. */
 export interface CommandSpec {
@@ -17,6 +16,8 @@ export interface CommandSpec {
   /** Paragraphs for its own help. One that starts with spaces keeps its line breaks. */
   readonly details?: readonly string[];
   readonly options: readonly OptionName[];
+  /** The options that environment variables can replace. */
+  readonly variables?: readonly OptionName[];
   /** What options do in this command, where {@linkcode OPTIONS} doesn't describe it. */
   readonly meanings?: Readonly<Partial<Record<OptionName, string>>>;
   /** Shell commands. The tests run them in this order. */
@@ -38,6 +39,22 @@ const CLIENT = [
 const KEYS_CLIENT = ["database", ...CLIENT] as const;
 const READ = ["revision", "serializable", ...KEYS_CLIENT] as const;
 const KEYS = ["prefix", "from", "to"] as const;
+const CLUSTER = ["config", "cluster", "nodes", "http-hosts"] as const;
+const NODE = [
+  "id",
+  ...CLUSTER,
+  "listen",
+  "http",
+  "listen-http",
+  "zone",
+  "allowed-peers",
+  "settings",
+  "insecure",
+  "data",
+  "certs",
+
+  "log-level",
+] as const;
 const REPLACED = "time until a crashed holder is replaced; default 10s";
 const PATIENT = "time limit per request: 800ms, 5s, 2m; default 30s";
 
@@ -329,7 +346,8 @@ export const COMMANDS = {
       "renew replaces the certificates, which are valid for a year. With --ca, it creates a new CA first; the old one stays valid until drop-old-ca.",
     ],
     actions: ["init", "node", "client", "renew", "drop-old-ca", "show"],
-    options: ["config", "certs", "hosts", "ca", "json", "help"],
+    options: [...CLUSTER, "certs", "hosts", "ca", "json", "help"],
+    variables: CLUSTER,
     meanings: { certs: "folder with all certificates; default data/certs" },
     permissions: ["write"],
     examples: [
@@ -410,26 +428,48 @@ export const COMMANDS = {
     examples: ["dkv bench --clients 8 --seconds 0.5"],
   },
   node: {
-    usage: ["--id ID [--config FILE] [--data DIR]"],
+    usage: [
+      "--id ID [--config FILE] [--data DIR]",
+      "--id ID --nodes ID=HOST:PORT,… [--listen HOST:PORT] [--data DIR]",
+    ],
     about: "run a node",
     details: [
       "Runs until Ctrl-C or SIGTERM. The exit code is 1 if the node failed.",
       "The same command is right for a new node, a restart, and a node that has lost its data: it copies the data from the other nodes. A new cluster starts when all of its nodes are running.",
+      "Environment variables can replace all options except --without: DKV_ID, DKV_NODES, DKV_LISTEN_HTTP and so on. An option takes precedence over its variable, and both over the file. With --nodes, a file is read only if --config names one.",
     ],
-    options: [
-      "id",
-      "config",
-      "data",
-      "certs",
-      "without",
-      "log-level",
-      "help",
-    ],
+    options: [...NODE, "without", "help"],
+    variables: NODE,
     meanings: {
       certs:
         "folder with the node's certificate; default certs/ID beside the data",
     },
-    permissions: ["write"],
+    permissions: ["run", "write"],
+    examples: [],
+  },
+  cluster: {
+    usage: ["[--nodes N] [--config FILE] [--data DIR]"],
+    about: "run three nodes on this machine",
+    details: [
+      "Runs the nodes of the configuration file until Ctrl-C, each as a process. With --nodes, new nodes join on free ports.",
+    ],
+    options: ["nodes", "config", "data", "help"],
+    meanings: {
+      nodes: "number of nodes; default: as many as last time",
+      data: "directory for the data of all nodes; default data",
+    },
+    permissions: ["run", "write"],
+    examples: [],
+  },
+  demo: {
+    usage: ["[--private]", "--endpoints HOST:PORT,…"],
+    about: "show what dkv does, on three nodes of its own",
+    details: [
+      "Uses the cluster of config/nodes.json if it is running, and otherwise starts a private one with three nodes and deletes it at the end. Only in a private cluster does it kill a node.",
+    ],
+    options: ["endpoints", "private", "help"],
+    meanings: { endpoints: "use the cluster with these nodes" },
+    permissions: ["run", "write"],
     examples: [],
   },
   completions: {
@@ -498,10 +538,9 @@ export function meaningOf(name: CommandName, option: OptionName): string {
 
 /** The text of `dkv help`. */
 export function generalHelp(): string {
-  const commands = [
-    ...Object.entries(PROGRAMS),
-    ...Object.entries(COMMANDS).map(([name, { about }]) => [name, about]),
-  ].map(([name = "", about]) => `  ${name.padEnd(16)} ${about}`);
+  const commands = Object.entries(COMMANDS).map(([name, { about }]) =>
+    `  ${name.padEnd(16)} ${about}`
+  );
   return `${bold("dkv")}: a distributed key-value store
 
 Usage: dkv COMMAND [OPTIONS]

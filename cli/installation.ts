@@ -11,11 +11,13 @@
  * @module
  */
 
-import { assert } from "../base/errors.ts";
+import { assert, DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/files.ts";
+import { readVariable } from "./terminal.ts";
 
 /** Deno refuses TypeScript in packages, so `deno task pack` bundles it to JavaScript. */
 const IS_PACKAGE = import.meta.url.endsWith(".js");
+const IS_CHECKOUT = !IS_PACKAGE && !Deno.build.standalone;
 
 /** The configuration file of three local nodes. */
 const CONFIG = "config/nodes.json";
@@ -38,6 +40,52 @@ export function programOf(root = pathOf("").slice(0, -1)): Program {
   // `cli/main.ts` imports the node dynamically. `deno cache` ignores failures in such imports, so
   // `node.ts` is listed as well.
   return { main, flags, modules: [main, `${root}/node.ts`] };
+}
+
+/** True if this process can start dkv again with other permissions. */
+export function mayRunDeno(): boolean {
+  const { state } = Deno.permissions.querySync({
+    name: "run",
+    command: "deno",
+  });
+  return state === "granted" && !Deno.build.standalone;
+}
+
+/** The program that runs dkv: the running one, unless only the `deno` in PATH is permitted. */
+export function executable(): string {
+  const { state } = Deno.permissions.querySync({ name: "run" });
+  return state === "granted" ? Deno.execPath() : "deno";
+}
+
+/** Downloads the packages that nodes need, before several of them start at the same time. */
+export async function fetchPackages(checkout?: string): Promise<void> {
+  const { flags, modules } = programOf(checkout);
+  if (modules.length === 0) return;
+  const { success, stderr } = await new Deno.Command(executable(), {
+    args: ["cache", "--quiet", ...flags, ...modules],
+    stdin: "null",
+    stdout: "null",
+    stderr: "piped",
+  }).output();
+  if (success) return;
+  const reason = reasonOf(new TextDecoder().decode(stderr));
+  const advice = reason.includes("error sending request")
+    ? ". Behind a company proxy, set DENO_TLS_CA_STORE=system"
+    : "";
+  throw new DkvError(
+    "UNREACHABLE",
+    `Cannot fetch packages: ${reason}${advice}`,
+  );
+}
+
+/**
+ * Deno's error in one line. The first cause, which Deno prints below it as `0: …`, contains all
+ * others.
+ */
+function reasonOf(output: string): string {
+  const [, error = output] = output.match(/^error: (.*)$/m) ?? [];
+  const [, cause] = output.match(/^ +0: (error .*)$/m) ?? [];
+  return (cause === undefined ? error : `${error}: ${cause}`).trim();
 }
 
 /** The modules of the workers: Deno loads them with the node's permissions, unlike the program itself. */
@@ -65,7 +113,7 @@ function installedPackages(): string {
 
 /** Deno's cache of npm packages. */
 function packageCache(): string {
-  const { stdout } = new Deno.Command("deno", {
+  const { stdout } = new Deno.Command(executable(), {
     args: ["info", "--json"],
     stderr: "null",
   }).outputSync();
@@ -76,10 +124,10 @@ function packageCache(): string {
 
 /**
  * The configuration file that programs use by default: `config/nodes.json` in the current directory.
- * The package has one of its own for projects without that file.
+ * The package and the binary have one of their own for projects without that file.
  */
 export function defaultConfig(): string {
-  if (!IS_PACKAGE) return CONFIG;
+  if (IS_CHECKOUT) return CONFIG;
   try {
     Deno.statSync(CONFIG);
     return CONFIG;
@@ -89,21 +137,25 @@ export function defaultConfig(): string {
   }
 }
 
-/** Commands of the package that are programs of their own, and tasks in the checkout. */
-export const PROGRAMS: Readonly<Record<string, string>> = IS_PACKAGE
-  ? {
-    cluster: "run three nodes on this machine",
-    demo: "show what dkv does, on three nodes of its own",
-  }
-  : {};
+/** A directory for temporary files. The folder of the package may be read-only. */
+export function tempDirectory(): string {
+  if (IS_CHECKOUT) return pathOf(".tmp");
+  return Deno.realPathSync(readVariable("TMPDIR") || "/tmp");
+}
+
+/** True for the commands that start nodes. In a checkout, each is also a task. */
+export function isLauncher(command: string): boolean {
+  return ["cluster", "demo", "node"].includes(command);
+}
 
 /** What a user types to run a command of dkv: `deno task dkv -- get greeting`. */
 export function typed(command: string, args = ""): string {
   if (Deno.build.standalone) return `dkv ${command} ${args}`.trimEnd();
   // Without this option, npx offers to download any package with this name.
   if (IS_PACKAGE) return `npx --no-install dkv ${command} ${args}`.trimEnd();
-  const isTask = ["cluster", "demo", "node"].includes(command);
-  if (isTask) return `deno task ${command}${args === "" ? "" : ` -- ${args}`}`;
+  if (isLauncher(command)) {
+    return `deno task ${command}${args === "" ? "" : ` -- ${args}`}`;
+  }
   return `deno task dkv -- ${command} ${args}`.trimEnd();
 }
 

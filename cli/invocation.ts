@@ -142,9 +142,8 @@ export function noResponseText(
   }
   const [lookup] = cause.match(/getaddrinfo \S+( \S+)?/) ?? [];
   const reason = lookup === undefined ? "" : ` (${lookup})`;
-  const start = Deno.build.standalone ? "dkv node --id ID" : typed("cluster");
   const advice = endpoints.join() === DEFAULT_ENDPOINTS
-    ? `Start a cluster with: ${start}`
+    ? `Start a cluster with: ${typed("cluster")}`
     : "Check the addresses, and that the nodes are running";
   return `No node responds at ${endpoints.join(", ")}${reason}. ${advice}`;
 }

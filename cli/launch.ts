@@ -11,16 +11,21 @@
  * @module
  */
 
-import { isIpAddress } from "../base/address.ts";
-import { type Address, type Config, nodeOf } from "../base/config.ts";
+import type { Config } from "../base/config.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/files.ts";
 import {
   certificatesBeside,
+  executable,
   programOf,
   readableFolders,
 } from "./installation.ts";
-import { NODE_V8_FLAGS, NODE_VARIABLES } from "./node_flags.ts";
+import { permittedAddresses } from "./net_permission.ts";
+import {
+  NODE_V8_FLAGS,
+  NODE_VARIABLES,
+  PARENT_VARIABLE,
+} from "./node_flags.ts";
 
 /**
  * The environment variables that a node may read: those that grpc-js reads when it is imported and
@@ -58,13 +63,18 @@ const STOP_MS_MAX = 10_000;
 /** How long a node may take until it listens. */
 const START_MS_MAX = 60_000;
 
+/** With this variable, dkv stops when this process has exited. */
+const AS_PARENT = { [PARENT_VARIABLE]: String(Deno.pid) };
+
 /** The node to run. */
 export interface NodeSpec {
-  /** The configuration. The node reads it again from `config.path`. */
+  /** The configuration. The node reads it again from `config.path` and `extraArgs`. */
   readonly config: Config;
   readonly id: string;
   /** The node creates it if it does not exist. */
   readonly dataDir: string;
+  /** The folder that `extraArgs` names as `--certs`. */
+  readonly certificates?: string | undefined;
   /** Additional arguments for `dkv node`. */
   readonly extraArgs?: readonly string[];
   /** Replaces `cli/main.ts` in tests of the launcher. */
@@ -77,47 +87,34 @@ export interface NodeSpec {
 export function nodeFlags(spec: NodeSpec): string[] {
   const { config } = spec;
   const dataDir = realPath(spec.dataDir);
-  const certificates = certificatesBeside(spec.dataDir, spec.id);
+  const certificates = spec.certificates ??
+    certificatesBeside(spec.dataDir, spec.id);
   const readable = [
     dataDir,
-    ...certificates === null ? [] : [realPath(certificates)],
-    config.path,
+    ...certificates === null ? [] : [certificates, realPath(certificates)],
+    ...config.path === "" ? [] : [config.path],
     ...readableFolders(),
     ...spec.checkout === undefined ? [] : [spec.checkout],
     ...config.denoKv.databases.flatMap((one) => one.tokenFile ?? []),
   ];
   return [
-    `--allow-net=${addressesOf(spec).join(",")}`,
+    `--allow-net=${permittedAddresses(config, spec.id).join(",")}`,
     `--allow-read=${listed(readable)}`,
     `--allow-write=${listed([dataDir])}`,
-    `--allow-env=${READABLE_VARIABLES.join(",")}`,
+    `--allow-env=${[...READABLE_VARIABLES, PARENT_VARIABLE].join(",")}`,
     "--allow-sys=statfs", // To measure free disk space.
   ];
 }
 
-/** The addresses that a node listens on and connects to, each with a port, for `--allow-net`. */
-function addressesOf({ config, id }: NodeSpec): string[] {
-  const { host, port, address, http } = nodeOf(config, id);
-  const own = [{ host, port, address }, ...http === null ? [] : [http]];
-  return [
-    ...new Set([
-      ...own.flatMap(listenAddresses),
-      ...config.nodes.map((node) => node.address),
-      ...config.allowedPeers,
-    ]),
-  ];
-}
-
-/**
- * To listen on a host name, Deno also requires permission for its IP address. The address isn't
- * known here, so the node may use any IPv4 address, but only with this port.
- */
-function listenAddresses({ host, port, address }: Address): string[] {
-  return isIpAddress(host) ? [address] : [address, `0.0.0.0/0:${port}`];
-}
-
-/** The arguments of `deno` that run a node. */
+/** The arguments with which `deno`, or the compiled binary, runs a node. */
 export function nodeArgs(spec: NodeSpec): string[] {
+  const { id, config: { path }, dataDir, extraArgs = [] } = spec;
+  const command = [
+    ...["node", "--id", id],
+    ...path === "" ? [] : ["--config", path],
+    ...["--data", realPath(dataDir), ...extraArgs],
+  ];
+  if (Deno.build.standalone) return command;
   const { flags, main } = programOf(spec.checkout);
   return [
     "run",
@@ -128,46 +125,8 @@ export function nodeArgs(spec: NodeSpec): string[] {
     `--v8-flags=${NODE_V8_FLAGS}`,
     ...nodeFlags(spec),
     spec.program ?? main,
-    "node",
-    "--id",
-    spec.id,
-    "--config",
-    spec.config.path,
-    "--data",
-    realPath(spec.dataDir),
-    ...spec.extraArgs ?? [],
+    ...command,
   ];
-}
-
-/** Downloads the packages that nodes need, before several of them start at the same time. */
-export async function fetchPackages(checkout?: string): Promise<void> {
-  const { flags, modules } = programOf(checkout);
-  if (modules.length === 0) return;
-  const { success, stderr } = await new Deno.Command("deno", {
-    args: ["cache", "--quiet", ...flags, ...modules],
-    stdin: "null",
-    stdout: "null",
-    stderr: "piped",
-  }).output();
-  if (success) return;
-  const reason = reasonOf(new TextDecoder().decode(stderr));
-  const advice = reason.includes("error sending request")
-    ? ". Behind a company proxy, set DENO_TLS_CA_STORE=system"
-    : "";
-  throw new DkvError(
-    "UNREACHABLE",
-    `Cannot fetch packages: ${reason}${advice}`,
-  );
-}
-
-/**
- * Deno's error in one line. The first cause, which Deno prints below it as `0: …`, contains all
- * others.
- */
-function reasonOf(output: string): string {
-  const [, error = output] = output.match(/^error: (.*)$/m) ?? [];
-  const [, cause] = output.match(/^ +0: (error .*)$/m) ?? [];
-  return (cause === undefined ? error : `${error}: ${cause}`).trim();
 }
 
 /** How a process ended. */
@@ -323,7 +282,8 @@ export class NodeProcess extends Subprocess {
   readonly spec: NodeSpec;
 
   constructor(spec: NodeSpec) {
-    super("deno", { id: spec.id, args: nodeArgs(spec), env: NODE_VARIABLES });
+    const env = { ...NODE_VARIABLES, ...AS_PARENT };
+    super(executable(), { id: spec.id, args: nodeArgs(spec), env });
     this.spec = spec;
   }
 }
@@ -403,11 +363,15 @@ export async function runInForeground(
   args: string[],
   env: Record<string, string> = {},
 ): Promise<number> {
-  const child = new Deno.Command("deno", { args, env, stdin: "null" }).spawn();
+  const child = new Deno.Command(executable(), {
+    args,
+    env: { ...env, ...AS_PARENT },
+    stdin: "null",
+  }).spawn();
   let isRunning = true;
   onStop((signal) => {
-    // After Ctrl-C the terminal sends SIGINT to the child itself.
-    if (isRunning && signal !== "SIGINT") child.kill(signal);
+    // After Ctrl-C, the child also gets SIGINT from the terminal.
+    if (isRunning) child.kill(signal);
   });
   const { code } = await child.status;
   isRunning = false;

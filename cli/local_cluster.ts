@@ -12,7 +12,12 @@
  */
 
 import { joinHostPort } from "../base/host_port.ts";
-import { type Config, type NodeConfig, readConfig } from "../base/config.ts";
+import {
+  type Config,
+  type NodeConfig,
+  readConfig,
+  readConfigJson,
+} from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { writeJson } from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -46,9 +51,7 @@ export function localConfig(
   const nodes = known.slice(0, wanted).map(entryOf);
   const next = new NextNode(known, isFree);
   while (nodes.length < wanted) nodes.push(next.take());
-  const file = JSON.parse(
-    Deno.readTextFileSync(config.path).replace(/^\uFEFF/, ""),
-  ) as object;
+  const file = readConfigJson(config.path) as object;
   writeJson(path, { ...file, nodes });
   return readConfig(path);
 }
@@ -96,12 +99,10 @@ class NextNode {
     const id = `node${number}`;
     this.#ids.add(id);
     const { http } = this.#last;
-    this.#last = {
-      ...this.#last,
-      id,
-      ...this.#after(this.#last),
-      http: http === null ? null : this.#after(http),
-    };
+    const listen = this.#after(this.#last);
+    const listenHttp = http === null ? null : this.#after(http);
+    const addresses = { ...listen, listen, http: listenHttp, listenHttp };
+    this.#last = { ...this.#last, id, ...addresses };
     return entryOf(this.#last);
   }
 
@@ -117,12 +118,16 @@ class NextNode {
   }
 }
 
-function entryOf({ id, address, http, zone }: NodeConfig): NodeEntry {
+function entryOf(node: NodeConfig): NodeEntry {
+  const { id, address, listen, http, listenHttp, zone } = node;
   return {
     id,
     address,
     ...http === null ? {} : { http: http.address },
     ...zone === null ? {} : { zone },
+    ...listen.address !== address && { listen: listen.address },
+    ...listenHttp?.address !== http?.address &&
+      { listenHttp: listenHttp?.address },
   };
 }
 

@@ -25,26 +25,30 @@ import {
   SYNONYMS,
 } from "./commands.ts";
 import { DkvError } from "../base/errors.ts";
-import { certificatesBeside, defaultConfig } from "./installation.ts";
+import { fetchPackages, isLauncher, mayRunDeno } from "./installation.ts";
 import {
   type CommandHandler,
   exitCodeOf,
   type Invocation,
 } from "./invocation.ts";
+import { stopWithParent } from "./parent.ts";
 import {
   configureColors,
   note,
   oneLine,
   Output,
+  readVariable,
   StoppedError,
-  StopSignals,
 } from "./terminal.ts";
 
-const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
+/** The exit code of the commands that run nodes, after any error. */
+const LAUNCH_FAILED = 1;
 
 /** Handlers are imported on demand, because loading the client takes time. */
 const HANDLERS: Readonly<Record<CommandName, CommandHandler>> = {
-  node,
+  node: async (run) => (await import("./node.ts")).node(run),
+  cluster: async (run) => (await import("./cluster.ts")).cluster(run),
+  demo: async (run) => (await import("./demo_launcher.ts")).demo(run),
   put: async (run) => (await import("./keys.ts")).put(run),
   get: async (run) => (await import("./keys.ts")).get(run),
   ttl: async (run) => (await import("./keys.ts")).ttl(run),
@@ -82,23 +86,30 @@ const HANDLERS: Readonly<Record<CommandName, CommandHandler>> = {
 /** Runs a command line and returns the exit code. */
 export async function main(args: readonly string[]): Promise<number> {
   configureColors();
+  stopWithParent();
   const out = new Output(Deno.stdout);
   let name = "";
   let parsed: Arguments | undefined;
   try {
-    // `deno task dkv -- --version` passes on the two dashes.
-    const isVersion = args.filter((arg) => arg !== "--").join() === "--version";
-    parsed = parseArguments(
-      isVersion ? ["version"] : args,
-      { commands: COMMANDS, synonyms: SYNONYMS },
-    );
+    parsed = parseArguments(withoutTaskDashes(args), {
+      commands: COMMANDS,
+      synonyms: SYNONYMS,
+    });
     name = parsed.command;
     const code = await run({ args: parsed, out });
     await out.flush();
     return code;
   } catch (error) {
-    return await fail(await explained(error, parsed), { name, out });
+    const code = await fail(await explained(error, parsed), { name, out });
+    return isLauncher(name) && code !== EXIT.usage ? LAUNCH_FAILED : code;
   }
+}
+
+/** `deno task dkv -- --version` and `deno task node -- --id node1` pass on the two dashes. */
+function withoutTaskDashes(args: readonly string[]): readonly string[] {
+  const words = args.filter((arg) => arg !== "--");
+  if (words.join() === "--version") return ["version"];
+  return isLauncher(words[0] ?? "") ? words : args;
 }
 
 async function run(invocation: Invocation): Promise<number> {
@@ -114,7 +125,13 @@ async function run(invocation: Invocation): Promise<number> {
     return EXIT.done;
   }
   dropPermissions(command);
-  return await HANDLERS[command](invocation);
+  // Before the handler is imported: Deno's own message about a failed download gives no advice.
+  if (isLauncher(command) && mayRunDeno()) await fetchPackages();
+  const { variables = [] } = specOf(command);
+  return await HANDLERS[command]({
+    ...invocation,
+    args: args.withVariables(variables, readVariable),
+  });
 }
 
 /**
@@ -202,51 +219,6 @@ function isSystemError(error: unknown): boolean {
   return error instanceof Error &&
     (error.message.includes("(os error ") ||
       Object.values(Deno.errors).some((kind) => error instanceof kind));
-}
-
-// ------------------------------------------------------------------ dkv node
-
-async function node({ args }: Invocation): Promise<number> {
-  const id = args.text("id");
-  if (id === undefined) throw new UsageError("node needs --id ID");
-  const directory = args.text("data") ?? `data/${id}`;
-  args.expect();
-  const levelName = args.text("log-level") ?? "info";
-  const level = LOG_LEVELS.find((level) => level === levelName);
-  if (level === undefined) {
-    throw new UsageError(
-      `--log-level takes ${LOG_LEVELS.join(", ")}, not ${levelName}`,
-    );
-  }
-  const certificates = args.text("certs") ??
-    certificatesBeside(directory, id);
-  const path = args.text("config") ?? defaultConfig();
-  const without = args.text("without")?.split(",") ?? [];
-  // Created before the node starts: a signal may arrive as soon as the node listens.
-  using stop = new StopSignals();
-  let running;
-  try {
-    // Imported dynamically: the other commands don't need the server.
-    const { readConfig } = await import("../base/config.ts");
-    const { Logger } = await import("../base/log.ts");
-    const { Node } = await import("../node.ts");
-    const logger = new Logger({ node: id, level });
-    const config = readConfig(path);
-    running = await Node.start({
-      config,
-      id,
-      directory,
-      certificates,
-      without,
-      logger,
-    });
-  } catch (error) {
-    report(error, "node");
-    return 1;
-  }
-  stop.onSignal(() => void running.stop());
-  const failure = await running.ended;
-  return failure === undefined ? 0 : 1;
 }
 
 // ------------------------------------------------------------------ dkv version, dkv help

@@ -1,5 +1,6 @@
 /**
- * How the memory of a node is managed, by V8 and by the C library.
+ * The flags and environment variables with which wrappers start a node. The wrapper of the npm package
+ * runs on Node, so this module imports nothing.
  *
  * @module
  */
@@ -23,3 +24,8 @@ export const NODE_V8_FLAGS = [
   "--max-semi-space-size=8",
   "--no-allocation-site-pretenuring",
 ].join();
+
+/** A wrapper sets this variable to its process id, or to 0 if it doesn't know it. See `parent.ts`. */
+export const PARENT_VARIABLE = "DKV_PARENT_PID";
+/** How often a process checks that its wrapper still runs. */
+export const PARENT_POLL_MS = 200;

@@ -44,6 +44,7 @@ const PERMISSION_SETS: readonly string[] = [
   "demo",
   "demo-launcher",
   "dkv",
+  "launch",
 ];
 
 /** Ends the task with its message alone, without a stack trace. */

@@ -13,6 +13,7 @@ import {
   type Server as TlsServer,
   type TLSSocket,
 } from "node:tls";
+import { isIpAddress } from "../base/address.ts";
 import { DkvError } from "../base/errors.ts";
 import type { NodeCertificate } from "../tls/node_certificate.ts";
 
@@ -53,9 +54,12 @@ export class Listener {
     return this.#port;
   }
 
-  /** @throws {DkvError} CONFIG_INVALID if it can't listen on the address. */
+  /**
+   * @throws {DkvError} UNREACHABLE if the host is a name that doesn't resolve to this machine, which may
+   * change; CONFIG_INVALID if it can't listen for another reason.
+   */
   async open(): Promise<void> {
-    const { address, host, port, onAccept, onConnection } = this.#options;
+    const { host, port, onAccept, onConnection } = this.#options;
     const server = createServer({ noDelay: true }, (socket) => {
       onAccept();
       if (this.#tlsServer === null) onConnection(socket);
@@ -65,11 +69,7 @@ export class Listener {
     server.once("error", reject);
     server.listen({ host, port: this.#port || port }, resolve);
     await promise.catch((cause) => {
-      const reason = cause.code === "EADDRINUSE"
-        ? "another process uses this address. Stop it, or change the address in the configuration file"
-        : cause.message;
-      const text = `Cannot listen on ${address}: ${reason}`;
-      throw new DkvError("CONFIG_INVALID", text, { cause });
+      throw listenError(cause, this.#options);
     });
     server.on("error", () => {});
     const bound = server.address();
@@ -137,6 +137,35 @@ export class Listener {
     for (const socket of this.#handshakes.values()) socket.destroy();
     this.#server?.close();
   }
+}
+
+function listenError(
+  cause: NodeJS.ErrnoException,
+  { address, host, port }: ListenerOptions,
+): DkvError {
+  const fail = (code: "UNREACHABLE" | "CONFIG_INVALID", reason: string) =>
+    new DkvError(code, `Cannot listen on ${address}: ${reason}`, { cause });
+  const isName = !isIpAddress(host);
+  if (cause.syscall === "getaddrinfo" && cause.code !== "EPERM") {
+    return fail("UNREACHABLE", `the name ${host} doesn't resolve`);
+  }
+  if (cause.code === "EADDRNOTAVAIL") {
+    return fail(
+      isName ? "UNREACHABLE" : "CONFIG_INVALID",
+      `${host} is not an address of this machine. Behind NAT or a published port, set a listen ` +
+        `address, such as 0.0.0.0:${port}`,
+    );
+  }
+  if (cause.code === "EADDRINUSE") {
+    return fail(
+      "CONFIG_INVALID",
+      "another process uses this address. Stop it, or change the address in the configuration",
+    );
+  }
+  // Deno can't permit all IPv6 addresses that a name may have.
+  const advice =
+    `. For a name with an IPv6 address, set the listen address [::]:${port}`;
+  return fail("CONFIG_INVALID", cause.message + (isName ? advice : ""));
 }
 
 function addressOf({ remoteAddress, remotePort }: Socket): string {

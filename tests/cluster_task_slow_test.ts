@@ -36,7 +36,7 @@ needs(
     assertEquals(await second.code(), 1);
     assertEquals(
       second.output,
-      `${data}/ is in use by another cluster. Stop that one with Ctrl-C, or use another --config and --data for this one\n`,
+      `dkv: ${data}/ is in use by another cluster. Stop that one with Ctrl-C, or use another --config and --data for this one (CONFIG_INVALID)\n`,
     );
     task.terminate();
     assertEquals(await task.code(), 0, task.output);
@@ -103,7 +103,7 @@ needs(
       line.startsWith("node1 │")
     );
     assertEquals(lines, [
-      `node1 │ dkv: Cannot listen on 127.0.0.1:${port}: another process uses this address. Stop it, or change the address in the configuration file (CONFIG_INVALID)`,
+      `node1 │ dkv: Cannot listen on 127.0.0.1:${port}: another process uses this address. Stop it, or change the address in the configuration (CONFIG_INVALID)`,
     ]);
     task.terminate();
     assertEquals(await task.code(), 0, task.output);
@@ -131,10 +131,10 @@ needs(
     assertEquals([offline.code, offline.stdout], [1, ""]);
     assertMatch(
       offline.stderr,
-      /^Cannot fetch packages: .*error sending request.*\. Behind a company proxy, set DENO_TLS_CA_STORE=system\n$/,
+      /^dkv: Cannot fetch packages: .*error sending request.*\. Behind a company proxy, set DENO_TLS_CA_STORE=system \(UNREACHABLE\)\n$/,
     );
     const typo = await task({}, "--dta", `${dir.path}/data`);
     assertEquals([typo.code, typo.stdout], [2, ""]);
-    assertMatch(typo.stderr, /^Unknown argument --dta\n\nUsage: /);
+    assertMatch(typo.stderr, /no option --dta; did you mean --data/);
   },
 );

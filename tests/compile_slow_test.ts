@@ -103,8 +103,7 @@ needs(
       net: true,
       env: [
         ...READABLE_VARIABLES,
-        ...["DKV_ENDPOINTS", "DKV_DATABASE", "DKV_USER", "DKV_PASSWORD"],
-        ...["DKV_CA", "DKV_CERT", "DKV_KEY", "TERM"],
+        ...["DKV_*", "TERM", "TMPDIR"],
       ],
       sys: ["hostname", "statfs"],
     });

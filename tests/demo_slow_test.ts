@@ -82,12 +82,12 @@ clusterTest(
 
 needs(
   CLUSTER_NEEDS,
-  "demo: invalid arguments print the usage",
+  "demo: invalid arguments point to the help",
   async () => {
     for (const args of [["--nodes=3"], ["--endpoints="], ["extra"]]) {
       const { code, stdout, stderr } = await demo(...args);
-      assertEquals({ code, stderr }, { code: 2, stderr: "" });
-      assertMatch(stdout, /^Usage: /);
+      assertEquals({ code, stdout }, { code: 2, stdout: "" });
+      assertMatch(stderr, /See: dkv demo --help/);
     }
   },
 );

@@ -164,7 +164,7 @@ async function checkCommandLine(project: PackedProject): Promise<void> {
   assertMatch(await dkv("help"), /^ +cluster +run three nodes/m);
   assertMatch(
     await dkv("help", "cluster"),
-    /^Usage: npx --no-install dkv cluster /,
+    /^Usage: dkv cluster /m,
   );
   assertMatch(
     await dkv("demo", "--private"),

@@ -341,7 +341,7 @@ needs(
 
 needs(["read"], "style: modules do not print, but for the command line", () => {
   const code = modules().filter(({ path }) =>
-    !["cli/main.ts", "base/log.ts"].includes(path)
+    !/^(cli\/(cluster|demo_\w+)|base\/log)\.ts$/.test(path)
   ).map(({ path, text }) => ({ path, text: withoutComments(text) }));
   assertEquals(hits(code, /\bconsole\.\w+\(/), []);
 });
@@ -420,22 +420,11 @@ needs(
     };
     for (const [name, { env }] of Object.entries(permissions)) {
       if (env === undefined) continue;
-      assertEquals(
-        env.slice(0, READABLE_VARIABLES.length),
-        READABLE_VARIABLES,
-        name,
-      );
-      const more = env.slice(READABLE_VARIABLES.length);
-      const programVariables = [
-        ...["DKV_ENDPOINTS", "DKV_DATABASE", "DKV_USER", "DKV_PASSWORD"],
-        ...["DKV_CA", "DKV_CERT", "DKV_KEY", "TERM"],
-      ];
-      const wanted: Record<string, string[]> = {
-        test: ["REWRITE", "SEED"],
-        dkv: programVariables,
-        compile: programVariables,
-      };
-      assertEquals(more, wanted[name] ?? [], name);
+      const own = name === "test"
+        ? ["REWRITE", "SEED"]
+        : ["DKV_*", "TERM", "TMPDIR"];
+      const runsNodes = ["test", "dkv", "compile"].includes(name);
+      assertEquals(env, [...runsNodes ? READABLE_VARIABLES : [], ...own], name);
     }
   },
 );

@@ -12,49 +12,47 @@
  */
 
 import { spawn } from "node:child_process";
-import { realpathSync } from "node:fs";
+import { readFileSync } from "node:fs";
 import { createRequire } from "node:module";
-import { constants, tmpdir } from "node:os";
+import { constants } from "node:os";
 import { delimiter, dirname } from "node:path";
 import process from "node:process";
 import { fileURLToPath } from "node:url";
-import { NODE_V8_FLAGS, NODE_VARIABLES } from "../../cli/node_flags.ts";
+import { NODE_V8_FLAGS, NODE_VARIABLES, PARENT_POLL_MS, PARENT_VARIABLE } from "../../cli/node_flags.ts";
 
 const ROOT = fileURLToPath(new URL("..", import.meta.url));
 
-/** A program in `lib/`. */
-interface Program {
-  readonly name: string;
-  /** One of the permission sets in `deno.json`. */
-  readonly permissions: string;
-  readonly args: readonly string[];
-  /** True if it starts `deno` itself. */
-  readonly isLauncher: boolean;
+/** The permission sets of the commands that start `deno` themselves, as in the tasks of a checkout. */
+const LAUNCHERS: ReadonlyMap<string, string> = new Map([
+  ["cluster", "cluster"],
+  ["demo", "demo-launcher"],
+  ["node", "launch"],
+]);
+
+/** The parent of a process if that process is a shell; null if it isn't, or without Linux's `/proc`. */
+function parentOfShell(pid: number): string | null {
+  try {
+    const status = readFileSync(`/proc/${pid}/status`, "utf8");
+    return status.match(/^Name:\s*\w*sh\n.*?\nPPid:\s*(\d+)/s)?.[1] ?? null;
+  } catch {
+    return null;
+  }
 }
 
-function programOf(words: readonly string[]): Program {
-  const [first, second, ...others] = words;
-  const isHelp = first === "help" && others.length === 0;
-  const command = isHelp ? second : first;
-  const args = isHelp ? ["--help"] : words.slice(1);
-  switch (command) {
-    case "cluster":
-      return { name: command, permissions: command, args, isLauncher: true };
-    case "demo":
-      return {
-        name: "demo_launcher",
-        permissions: "demo-launcher",
-        args: [`--temp-dir=${realpathSync(tmpdir())}`, ...args],
-        isLauncher: true,
-      };
-    default:
-      return {
-        name: "main",
-        permissions: "dkv",
-        args: words,
-        isLauncher: false,
-      };
-  }
+/**
+ * Calls `stop` when the npx that has started this process has exited. npm 10 runs commands in a shell. That
+ * shell may end without forwarding a signal, or outlive npx.
+ */
+function stopWithNpx(stop: () => void): void {
+  const { npm_lifecycle_event: event, npm_lifecycle_script: script = "" } = process.env;
+  if (event !== "npx" || !/^"?dkv"?$/.test(script)) return;
+  const { ppid } = process;
+  const npx = parentOfShell(ppid);
+  const timer = setInterval(() => {
+    if (process.ppid === ppid && parentOfShell(ppid) === npx) return;
+    clearInterval(timer);
+    stop();
+  }, PARENT_POLL_MS).unref();
 }
 
 /** The path of Deno. The function works even if npm was not allowed to run install scripts. */
@@ -67,26 +65,26 @@ function findDeno(): string {
 }
 
 function main(): void {
-  const { name, permissions, args, isLauncher } = programOf(
-    process.argv.slice(2),
-  );
+  const args = process.argv.slice(2);
+  const launcher = LAUNCHERS.get(args[0] ?? "");
   const deno = findDeno();
   const { PATH = "" } = process.env;
-  const path = isLauncher ? `${dirname(deno)}${delimiter}${PATH}` : PATH;
+  const path = launcher ? `${dirname(deno)}${delimiter}${PATH}` : PATH;
   const child = spawn(deno, [
     ...["run", "--quiet", "--no-prompt", "--cached-only"],
     `--config=${ROOT}deno.json`,
-    `--permission-set=${permissions}`,
+    `--permission-set=${launcher ?? "dkv"}`,
     `--v8-flags=${NODE_V8_FLAGS}`,
-    `${ROOT}lib/${name}.js`,
+    `${ROOT}lib/main.js`,
     ...args,
   ], {
     stdio: "inherit",
-    env: { ...process.env, ...NODE_VARIABLES, PATH: path },
+    env: { ...process.env, ...NODE_VARIABLES, PATH: path, [PARENT_VARIABLE]: `${process.pid}` },
   });
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
     process.on(signal, () => child.kill(signal));
   }
+  stopWithNpx(() => child.kill("SIGTERM"));
   child.on("exit", (code, signal) => {
     process.exitCode = code ?? 128 + constants.signals[signal ?? "SIGKILL"];
   });

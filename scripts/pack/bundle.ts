@@ -23,9 +23,6 @@ const PROGRAMS: readonly string[] = [
   "disk/checkpoint_worker.ts",
   "disk/snapshot_worker.ts",
   "node.ts",
-  "scripts/cluster.ts",
-  "scripts/demo.ts",
-  "scripts/demo_launcher.ts",
 ];
 /** The replacements of the packages `@std/…`. */
 const LINKS: Readonly<Record<string, string>> = {

@@ -61,7 +61,9 @@ Deno.test("config: a valid file is read without warnings", () => {
     address: "127.0.0.1:50052",
     host: "127.0.0.1",
     port: 50052,
+    listen: { address: "127.0.0.1:50052", host: "127.0.0.1", port: 50052 },
     http: null,
+    listenHttp: null,
     zone: null,
   });
   assertEquals(config.settings, {
@@ -125,7 +127,7 @@ Deno.test("config: missing, unknown and mistyped fields are refused", () => {
     ],
     [
       { nodes: [{ id: "a", address: "h:1", port: 1 }] },
-      "nodes[0].port: unknown field, known: id, address, http, zone",
+      "nodes[0].port: unknown field, known: id, address, http, zone, listen, listenHttp",
     ],
     [{ nodes: [{ id: "a" }] }, "nodes[0].address: missing"],
     [{ nodes: ["a"] }, 'nodes[0]: expected an object, found "a"'],
@@ -261,8 +263,14 @@ Deno.test("config: unusable addresses are refused", () => {
     ["h:0", "port 0 is out of range, expected 1 to 65535"],
     ["h:65536", "port 65536 is out of range, expected 1 to 65535"],
     ["h:70000", "port 70000 is out of range, expected 1 to 65535"],
-    ["0.0.0.0:1", '"0.0.0.0" is not an address that other nodes can reach'],
-    ["[::]:1", '"[::]" is not an address that other nodes can reach'],
+    [
+      "0.0.0.0:1",
+      '"0.0.0.0" is not an address that other nodes can reach. Use it as the listen address',
+    ],
+    [
+      "[::]:1",
+      '"[::]" is not an address that other nodes can reach. Use it as the listen address',
+    ],
   ];
   for (const [address, line] of cases) {
     assertEquals(

@@ -613,6 +613,6 @@ needs(
     assertMatch(tooLong.err, /^dkv: File name too long.*\n$/);
     const refused = await launch([], ...args, config);
     assertEquals(refused.code, 1, refused.err);
-    assertMatch(refused.err, /^dkv: missing permission: .*\n$/);
+    assertMatch(refused.err, /^dkv: .*no permission.*\n$/);
   },
 );

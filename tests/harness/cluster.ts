@@ -21,11 +21,11 @@ import type { KeyPair } from "../../tls/issuer.ts";
 import { assert } from "@std/assert";
 import { readConfig, type Settings } from "../../base/config.ts";
 import { parentDirectory } from "../../base/files.ts";
+import { fetchPackages } from "../../cli/installation.ts";
 import {
   ClusterLauncher,
   type Exit,
   exitText,
-  fetchPackages,
   freeAddresses,
   type NodeSpec,
 } from "../../cli/launch.ts";

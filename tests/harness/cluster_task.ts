@@ -35,7 +35,7 @@ export class ClusterTask extends Subprocess {
     this.kill("SIGTERM");
   }
 
-  /** SIGKILL would leave its nodes running. */
+  /** After SIGKILL, its nodes would still be stopping when the test deletes their data. */
   override async [Symbol.asyncDispose](): Promise<void> {
     this.terminate();
     await this.exited;

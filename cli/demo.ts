@@ -1,81 +1,46 @@
 /**
- * `deno task demo`: shows on three real nodes what dkv does, checks every result, and deletes
+ * The demo: shows on three real nodes what dkv does, checks every result, and deletes
  * everything it has created.
  *
  * @module
  */
 
-import { parseArgs } from "@std/cli/parse-args";
-import { setColorEnabled } from "@std/fmt/colors";
 import { parseAddresses } from "../client/addresses.ts";
 import { DkvError } from "../base/errors.ts";
-import { defaultConfig, typed } from "../cli/installation.ts";
-import { onStop, taskArgs } from "../cli/launch.ts";
+import { defaultConfig, typed } from "./installation.ts";
+import { onStop } from "./launch.ts";
 import { count, Report, seconds, VerificationError } from "./demo_report.ts";
 import { DemoCluster, runningNodes } from "./demo_cluster.ts";
 import * as steps from "./demo_steps.ts";
-
-const USAGE = `Usage: ${typed("demo", "--endpoints HOST:PORT,…")}
-       ${typed("demo", "--private")}
-
-Uses the cluster of config/nodes.json if it is running, and otherwise starts a
-private one with three nodes and deletes it at the end. Only in a private
-cluster does it kill a node.
-
-  --endpoints HOST:PORT,…  use the cluster with these nodes
-  --private                always start a private cluster
-  --help                   print help`;
 
 const CONFIG = defaultConfig();
 
 /** Exit code after Ctrl-C, as in a shell. */
 const INTERRUPTED = 130;
 
-async function main(): Promise<number> {
-  setColorEnabled(!Deno.noColor && Deno.stdout.isTerminal());
-  let unknown = "";
-  const args = parseArgs([...taskArgs(Deno.args)], {
-    string: ["endpoints", "private-addresses", "temp-dir"],
-    boolean: ["private", "help"],
-    alias: { help: "h" },
-    unknown: (arg) => {
-      unknown = arg;
-      return false;
-    },
-  });
-  const { endpoints, help } = args;
-  const isContradiction = args.private && endpoints !== undefined;
-  if (help || unknown !== "" || endpoints === "" || isContradiction) {
-    console.log(USAGE);
-    return help ? 0 : 2;
-  }
+export interface DemoOptions {
+  /** `private`, the addresses of a running cluster, or undefined to look for one. */
+  readonly where: string | undefined;
+  /** For the nodes of a private cluster. */
+  readonly privateAddresses: readonly string[];
+  /** For the data of a private cluster. */
+  readonly tempDir: string;
+}
+
+/** Runs the demo and returns the exit code. */
+export async function runDemo(options: DemoOptions): Promise<number> {
   const report = new Report();
   try {
-    return await run(report, {
-      where: args.private ? "private" : endpoints,
-      privateAddresses: args["private-addresses"]?.split(",") ?? [],
-      tempDir: args["temp-dir"] ?? "",
-    });
+    return await run(report, options);
   } catch (error) {
     report.failed(messageOf(error));
     return 1;
   }
 }
 
-/**
- * Runs the demo and returns the exit code.
- *
- * @param options `where` is `private`, the addresses of a running cluster, or undefined to look for
- * one. `privateAddresses` and `tempDir` are for the nodes of a private cluster; `demo_launcher.ts`
- * chose them.
- */
 async function run(
   report: Report,
-  { where, privateAddresses, tempDir }: {
-    where: string | undefined;
-    privateAddresses: readonly string[];
-    tempDir: string;
-  },
+  { where, privateAddresses, tempDir }: DemoOptions,
 ): Promise<number> {
   const startedMs = performance.now();
   const interrupted = Promise.withResolvers<number>();
@@ -163,5 +128,3 @@ function messageOf(error: unknown): string {
     ? `internal error: ${error.message}`
     : String(error);
 }
-
-Deno.exit(await main());

@@ -5,7 +5,7 @@
  */
 
 import { type Client, DkvError } from "../client/client.ts";
-import { closedLoop } from "../cli/load.ts";
+import { closedLoop } from "./load.ts";
 
 /** An acknowledged write. */
 export interface Acknowledged {

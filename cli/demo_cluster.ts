@@ -8,7 +8,7 @@
 import { type Client, connect, type NodeStatus } from "../client/client.ts";
 import { readConfig } from "../base/config.ts";
 import { assert, DkvError } from "../base/errors.ts";
-import { ClusterLauncher, fetchPackages } from "../cli/launch.ts";
+import { ClusterLauncher } from "./launch.ts";
 
 /** A node of the cluster. */
 export interface DemoNode {
@@ -102,7 +102,6 @@ export class DemoCluster implements AsyncDisposable {
 
   /** Starts a node at each address, with data in a temporary directory. */
   async start(): Promise<void> {
-    await fetchPackages();
     // An interrupted demo goes on until it notices; it must not create files.
     if (this.#closed) throw new DkvError("CANCELLED", "The demo has ended");
     const dir = this.#tempDir;

@@ -1,11 +1,10 @@
 /**
- * `deno task cluster`: runs all nodes of a configuration file, each as a process, until Ctrl-C. With
+ * The command `cluster`: runs all nodes of a configuration file, each as a process, until Ctrl-C. With
  * `--nodes`, it adds nodes.
  *
  * @module
  */
 
-import { parseArgs } from "@std/cli/parse-args";
 import {
   blue,
   bold,
@@ -14,7 +13,6 @@ import {
   green,
   magenta,
   red,
-  setColorEnabled,
   yellow,
 } from "@std/fmt/colors";
 import { type Config, readConfig } from "../base/config.ts";
@@ -23,27 +21,14 @@ import {
   BECAME_LEADER,
   ClusterLauncher,
   exitText,
-  fetchPackages,
   LISTENING,
   type NodeProcess,
   onStop,
-  taskArgs,
-} from "../cli/launch.ts";
-import {
-  certificatesBeside,
-  defaultConfig,
-  typed,
-} from "../cli/installation.ts";
-import { localConfig } from "../cli/local_cluster.ts";
+} from "./launch.ts";
+import { certificatesBeside, defaultConfig, typed } from "./installation.ts";
+import type { Invocation } from "./invocation.ts";
+import { localConfig } from "./local_cluster.ts";
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
-
-const USAGE = `Usage: ${typed("cluster", "--nodes N --config FILE --data DIR")}
-
-  --nodes N      run N nodes, up to 64; new ones join with free ports of this
-                 machine; default: as many as last time, or all in the file
-  --config FILE  configuration file; default config/nodes.json
-  --data DIR     directory for the data of all nodes; default data
-  --help         print help`;
 
 const DEFAULT_DATA = "data";
 
@@ -59,44 +44,15 @@ const SAME_SIGNAL_MS = 1000;
 const LINE_REGEXP =
   /^(?<time>\d{4}-\d\d-\d\dT[\d:.]+Z) (?<level>[a-z]+) +\S+ (?<rest>.*)$/s;
 
-async function main(): Promise<number> {
-  setColorEnabled(!Deno.noColor && Deno.stdout.isTerminal());
-  let unknown = "";
-  const args = parseArgs([...taskArgs(Deno.args)], {
-    string: ["config", "data", "nodes"],
-    boolean: ["help"],
-    default: { config: defaultConfig(), data: DEFAULT_DATA },
-    alias: { help: "h" },
-    unknown: (arg) => {
-      unknown ||= arg;
-      return false;
-    },
-  });
-  const { config: path, data, nodes, help } = args;
-  if (help) {
-    console.log(USAGE);
-    return 0;
-  }
-  if (unknown !== "" || path === "" || data === "" || nodes === "") {
-    const mistake = unknown === ""
-      ? "--nodes, --config and --data take a value"
-      : `Unknown argument ${unknown}`;
-    console.error(`${mistake}\n\n${USAGE}`);
-    return 2;
-  }
-  let config: Config;
-  try {
-    const file = readConfig(path);
-    lockDirectory(data);
-    const count = nodes === undefined ? null : Number(nodes);
-    config = localConfig(file, { data, count, isFree });
-    checkCertificates(config, data);
-    await fetchPackages();
-  } catch (error) {
-    if (!(error instanceof DkvError)) throw error;
-    console.error(error.message);
-    return 1;
-  }
+/** `dkv cluster`. */
+export async function cluster({ args }: Invocation): Promise<number> {
+  args.expect();
+  const data = args.text("data") ?? DEFAULT_DATA;
+  const count = args.number("nodes") ?? null;
+  const file = readConfig(args.text("config") ?? defaultConfig());
+  lockDirectory(data);
+  const config = localConfig(file, { data, count, isFree });
+  checkCertificates(config, data);
   return await run(config, data);
 }
 
@@ -287,5 +243,3 @@ function nodeOptions({ spec: { id, config, dataDir } }: NodeProcess): string {
 function print(text: string): void {
   console.log(`${dim("cluster │")} ${text}`);
 }
-
-Deno.exit(await main());
