@@ -290,7 +290,8 @@ export class Node {
     // This node refuses unauthenticated clients itself, so that they can't take the place of others.
     if (target === null || admin.isUnauthenticated(credentials)) return null;
     const isUnverified = !admin.authentication.mayUse(credentials, database);
-    return { ...target, isUnverified };
+    const renewToken = () => admin.authentication.renew(credentials);
+    return { ...target, isUnverified, renewToken };
   }
 
   // ---------------------------------------------------------------- start

@@ -66,10 +66,12 @@ export const LIMITS = {
   /** A user with the names of its roles, or a role with its permissions. */
   userBytesMax: 16 * KIB,
   /** Passwords waiting to be hashed on one node. */
-  passwordsMax: 32,
+  passwordsMax: 20_000,
+  /** Logins waiting on one node: about 2 KiB each. Those from one address may take half of it. */
+  loginBytesMax: 64 * MIB,
   /** Access tokens that a node doesn't know, while it asks the leader for new users. */
   unknownTokensMax: 100,
-  /** How long a login is valid. Clients then log in again. */
+  /** How long a login stays valid without being used. Clients then log in again. */
   tokenMs: 3_600_000,
   /**
    * A node that has lost the leader of `default` serves users of other databases for this long. Changes

@@ -7,6 +7,7 @@
 
 import { decodeResponse, MESSAGES } from "./messages.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
+import { Buffer } from "node:buffer";
 import { setImmediate } from "node:timers";
 import { Channel, type Connecting } from "./channel.ts";
 import type { TlsOptions } from "./operation.ts";
@@ -150,6 +151,10 @@ export class Connections {
     } catch (error) {
       // Without authentication, everyone may do everything.
       if (!hasCode(error, "AUTH_DISABLED")) throw error;
+      // A token with only the name. Once authentication is enabled, nodes refuse it, which causes a login.
+      this.#connecting.token = Buffer.from(this.#login!.user).toString(
+        "base64url",
+      );
     }
     this.#connecting.mustLogIn = false;
   }

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import { CALL_OPTIONS, checkBytes, checkOptions } from "./arguments.ts";
 import {
   Candidate,
@@ -96,6 +96,24 @@ export class Election {
     options: CallOptions = {},
   ): AsyncGenerator<Entry | null, void, undefined> {
     checkOptions(options, CALL_OPTIONS);
+    let last: Entry | null | undefined;
+    while (true) {
+      try {
+        for await (const leader of this.#leaders(options)) {
+          const isKnown = last !== undefined &&
+            leader?.modRevision === last?.modRevision;
+          if (!isKnown) yield last = leader;
+        }
+        return;
+      } catch (error) {
+        // Only the current leader matters, so a new watch does without the history.
+        if (!hasCode(error, "REVISION_COMPACTED")) throw error;
+      }
+    }
+  }
+
+  /** Yields the leader whenever it may have changed. */
+  async *#leaders(options: CallOptions): AsyncGenerator<Entry | null> {
     const { signal } = options;
     const changes = this.#store.watch({
       prefix: prefixOf(this.name),
@@ -109,9 +127,7 @@ export class Election {
         // Changes of waiting candidates don't matter, nor do changes older than the last read.
         const isLeader = leader === null || key === leader.key;
         if (!isLeader || revision <= (leader?.modRevision ?? 0)) continue;
-        const next = await this.leader(options);
-        if (next?.modRevision === leader?.modRevision) continue;
-        leader = next;
+        leader = await this.leader(options);
         yield leader;
       }
     } finally {

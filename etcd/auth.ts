@@ -9,10 +9,9 @@ import type { Permission } from "../store/command.ts";
 import { fromKey, fromName, toKey, toName } from "../grpc/convert.ts";
 import { DkvError } from "../base/errors.ts";
 import type { EtcdContext, EtcdHandler } from "./handler.ts";
-import type { Handlers } from "../grpc/handler.ts";
+import { type Handlers, visibleTo } from "../grpc/handler.ts";
 import { fromBytes } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
-import { addressOf } from "../service/authentication.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import { randomHex } from "../base/random.ts";
 
@@ -47,7 +46,15 @@ interface WireRole {
 /** Creates a handler for a change; the response has only a header. */
 function changing<W>(toChange: (wire: W) => PlainUserChange): EtcdHandler {
   return async (wire, { admin }, options) => {
-    await admin.changeUsers(toChange(wire as W), options);
+    let change: PlainUserChange;
+    try {
+      change = toChange(wire as W);
+    } catch (error) {
+      // As in etcd, a missing permission is reported before an invalid request.
+      await admin.users(administer("change users and roles"), options);
+      throw error;
+    }
+    await admin.changeUsers(change, options);
     return {};
   };
 }
@@ -63,9 +70,10 @@ function plainPassword({ password, hashedPassword }: WireUser): string {
 
 /** The handlers of `etcdserverpb.Auth`. */
 export const AUTH: Handlers<EtcdContext> = {
-  async Authenticate({ name, password }: WireUser, { admin }, { reader }) {
-    const login = { name: toName(name), password, address: addressOf(reader) };
-    return { token: await admin.authentication.logIn(login) };
+  async Authenticate({ name, password }: WireUser, context, { reader }) {
+    const login = { name: toName(name), password, reader };
+    const { token, caller } = await context.admin.authentication.logIn(login);
+    return { header: visibleTo(caller, context).header(), token };
   },
   AuthEnable: changing(() => ({ type: "enableAuth", addRoot: false })),
   AuthDisable: changing(() => ({ type: "disableAuth" })),
@@ -163,7 +171,10 @@ function toPermission(wire: WirePermission | null): Permission {
       `Unknown permission type: ${wire.permType}`,
     );
   }
-  return { access, key: toKey(wire.key), rangeEnd: toKey(wire.range_end) };
+  const [key, rangeEnd] = [toKey(wire.key), toKey(wire.range_end)];
+  const hasKeys = rangeEnd === "" || rangeEnd === "\0" || key < rangeEnd;
+  if (key === "" || !hasKeys) throw new EtcdError("invalidAuthManagement");
+  return { access, key, rangeEnd };
 }
 
 function fromPermission({ access, key, rangeEnd }: Permission) {

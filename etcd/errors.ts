@@ -86,6 +86,8 @@ const TABLE = {
   ],
   authNotEnabled: [FAILED_PRECONDITION, "authentication is not enabled"],
   invalidAuthToken: [UNAUTHENTICATED, "invalid auth token"],
+  // Only in dkv. After this status, etcd's client for Go logs in again and resumes its watches.
+  loginEnded: [UNAVAILABLE, "invalid auth token"],
   invalidAuthManagement: [INVALID_ARGUMENT, "invalid auth management"],
 
   noLeader: [UNAVAILABLE, "no leader"],

@@ -102,12 +102,12 @@ export const KV: Handlers<EtcdContext> = {
     options,
   ) {
     const revision = toClamped(wire.revision);
+    if (revision <= 0) await admin.administer("compact the history", options);
     // etcd accepts revision 0 as long as nothing has been compacted.
     if (revision < 0 || revision === 0 && service.replica.compactRevision > 0) {
       throw new EtcdError("compacted");
     }
     if (revision === 0) {
-      await admin.administer("compact the history", options);
       await service.ready({ ...options, serializable: false });
     } else await service.compact({ revision }, options);
     if (wire.physical) await service.waitForCompaction(options);

@@ -19,6 +19,8 @@ import { hasCode } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
 import { toClamped } from "./convert.ts";
+import type { CallOptions } from "../service/admission.ts";
+import type { KeyValueService } from "../service/key_value_service.ts";
 
 const SECOND_MS = 1000;
 
@@ -53,6 +55,7 @@ const LEASE: Handlers<EtcdContext> = {
   ) {
     const seconds = toClamped(wire.TTL);
     if (seconds * SECOND_MS > LIMITS.leaseTtlMsMax) {
+      await service.authorize({ type: "inspect" }, options);
       throw new EtcdError("leaseTtlTooLarge");
     }
     const { electionTicksMin, tickMs } = config.settings;
@@ -67,7 +70,10 @@ const LEASE: Handlers<EtcdContext> = {
   },
 
   async LeaseRevoke(wire: WireLease, { service, header }, options) {
-    const { revision } = await service.revoke(toExistingLease(wire), options);
+    const { revision } = await service.revoke(
+      await toExistingLease(wire, service, options),
+      options,
+    );
     return { header: header(revision) };
   },
 
@@ -79,7 +85,7 @@ const LEASE: Handlers<EtcdContext> = {
   ) {
     try {
       const lease = await service.timeToLive(
-        toExistingLease(wire),
+        await toExistingLease(wire, service, options),
         options,
       );
       return {
@@ -100,11 +106,16 @@ const LEASE: Handlers<EtcdContext> = {
   },
 };
 
-/** No lease has the id 0. */
-function toExistingLease(wire: WireLease): bigint {
+/** No lease has the id 0, but the response to a request for it needs a permission, too. */
+async function toExistingLease(
+  wire: WireLease,
+  service: KeyValueService,
+  options: CallOptions,
+): Promise<bigint> {
   const lease = toLease(wire.ID);
-  if (lease === 0n) throw new EtcdError("leaseNotFound");
-  return lease;
+  if (lease !== 0n) return lease;
+  await service.authorize({ type: "inspect" }, options);
+  throw new EtcdError("leaseNotFound");
 }
 
 /** As in etcd, the response for a lease that does not exist has a TTL of 0. */
@@ -118,8 +129,9 @@ function serveKeepAlive(
   const renew = async (wire: WireLease | InvalidRequest) => {
     if (wire instanceof InvalidRequest) throw wire.error;
     try {
-      const lease = toExistingLease(wire);
-      const { ttlMs } = await service.keepAlive(lease, { caller, timeoutMs });
+      const options = { caller, timeoutMs };
+      const lease = await toExistingLease(wire, service, options);
+      const { ttlMs } = await service.keepAlive(lease, options);
       return { header: header(), ID: wire.ID, TTL: ttlMs / SECOND_MS };
     } catch (error) {
       if (!isNotFound(error)) throw error;

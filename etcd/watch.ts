@@ -15,11 +15,15 @@ import type { Caller } from "../store/caller.ts";
 import { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { KeyRange } from "../store/command.ts";
-import { duplexHandler, ResponseWriter } from "../grpc/handler.ts";
+import {
+  duplexHandler,
+  requiresLeader,
+  ResponseWriter,
+} from "../grpc/handler.ts";
 import { LIMITS } from "../base/limits.ts";
-import { DkvError, hasCode } from "../base/errors.ts";
+import { DkvError, type ErrorCode, hasCode } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
-import { EtcdError } from "./errors.ts";
+import { EtcdError, etcdStatus } from "./errors.ts";
 import type { WatchResponse } from "./codec.ts";
 import { toClamped, toRange } from "./convert.ts";
 import type { WatchEvent } from "../store.ts";
@@ -67,9 +71,12 @@ const NO_WATCH = "-1";
 const SMALLEST_KEY = Buffer.of(0);
 
 const EMPTY_RANGE = "mvcc: watcher range is empty";
-/** The text with which etcd's server for Go formats the error. */
-const NO_PERMISSION =
-  "rpc error: code = PermissionDenied desc = etcdserver: permission denied";
+/** The errors that refuse a single watch, with the names of their statuses in Go. */
+const REFUSALS: Readonly<Partial<Record<ErrorCode, string>>> = {
+  PERMISSION_DENIED: "PermissionDenied",
+  AUTH_REQUIRED: "InvalidArgument",
+  AUTH_TOKEN_INVALID: "Unauthenticated",
+};
 const DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream";
 
 /** The handlers of `etcdserverpb.Watch`. */
@@ -83,6 +90,14 @@ export function watchHandlers(
 /** etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed". */
 function resumable(error: unknown): unknown {
   return hasCode(error, "NO_LEADER") ? new EtcdError("leaderChanged") : error;
+}
+
+/** The error as etcd 3.5.30 formats it in `cancel_reason`. Throws it if it must end the whole stream. */
+function cancelReasonOf(error: unknown): string {
+  if (!(error instanceof DkvError && error.code in REFUSALS)) throw error;
+  return `rpc error: code = ${REFUSALS[error.code]} desc = ${
+    etcdStatus(error).details
+  }`;
 }
 
 function serveWatch(
@@ -111,9 +126,10 @@ class EtcdWatchStream {
   readonly #caller: Caller;
   readonly #call: DuplexStream;
   readonly #context: EtcdContext;
+  readonly #requiresLeader: boolean;
   readonly #writer: ResponseWriter;
   readonly #watches = new Map<string, Entry>();
-  /** Ids of watches that a compaction has ended. As in etcd, they stay in use until canceled. */
+  /** Ids of watches that the node has ended. As in etcd, they stay in use until canceled. */
   readonly #ended = new Set<string>();
   /** The id of the next watch for which the client doesn't choose one, unless it is in use. */
   #nextId = 0;
@@ -130,6 +146,7 @@ class EtcdWatchStream {
   ) {
     this.#call = call;
     this.#caller = caller;
+    this.#requiresLeader = requiresLeader(call);
     this.#context = context;
     this.#writer = new ResponseWriter(
       call,
@@ -141,8 +158,11 @@ class EtcdWatchStream {
   /** Resolves when the response has been sent. */
   async handle(request: WireRequest): Promise<void> {
     if (this.#isStopped) return;
-    if (request.create_request) await this.#create(request.create_request);
-    else if (request.cancel_request) this.#cancel(request.cancel_request);
+    if (request.create_request) {
+      await this.#create(request.create_request).catch((error) =>
+        this.#refuse(cancelReasonOf(error))
+      );
+    } else if (request.cancel_request) this.#cancel(request.cancel_request);
     else if (request.progress_request) this.#requestProgress();
     // As in etcd, any other request is ignored.
   }
@@ -161,7 +181,7 @@ class EtcdWatchStream {
     if (this.#isStopped) return;
     // A client that requires a leader gives up only when its new stream finds none either.
     const givesUp = hasCode(error, "NO_LEADER") && this.#watches.size === 0 &&
-      this.#call.metadata.get("hasleader")[0] === "true";
+      this.#requiresLeader;
     const reason = givesUp ? new EtcdError("noLeader") : resumable(error);
     this.stop();
     this.#call.emit("error", this.#context.toStatus(reason));
@@ -170,15 +190,15 @@ class EtcdWatchStream {
   async #create(wire: WireCreate): Promise<void> {
     const { header } = this.#context;
     const range = toWatchedRange(wire);
+    await this.#context.service.authorize({ type: "read", range }, {
+      caller: this.#caller,
+      timeoutMs: null,
+    });
     if (range.end !== null && range.end <= range.start) {
       return this.#refuse(EMPTY_RANGE);
     }
     const fromRevision = Math.max(0, toClamped(wire.start_revision));
     await this.#ready({ range, fromRevision });
-    const access = { type: "read", range } as const;
-    if (!this.#context.service.isAllowed(access, this.#caller)) {
-      return this.#refuse(NO_PERMISSION);
-    }
     if (this.#isStopped) return;
     const watchId = this.#chooseId(wire.watch_id);
     if (watchId === null) return this.#refuse(DUPLICATE_ID);
@@ -226,8 +246,8 @@ class EtcdWatchStream {
     return this.#watches.has(watchId) || this.#ended.has(watchId);
   }
 
-  /** Keeps the id of a watch that a compaction has ended; drops the oldest one beyond a limit. */
-  #endCompacted(watchId: string): void {
+  /** Keeps the id of a watch that the node has ended; drops the oldest one beyond a limit. */
+  #keepEnded(watchId: string): void {
     this.#watches.delete(watchId);
     this.#ended.add(watchId);
     if (this.#ended.size <= LIMITS.watchersPerStreamMax) return;
@@ -257,17 +277,37 @@ class EtcdWatchStream {
       ...(wire.progress_notify
         ? { progressed: (revision) => this.#reportProgress(watchId, revision) }
         : {}),
-      cancel: (error, compactRevision) => {
-        if (error.code !== "REVISION_COMPACTED") return this.fail(error);
-        this.#endCompacted(watchId);
-        this.#write({
-          header: this.#context.header(0),
-          watch_id: watchId,
-          canceled: true,
-          compact_revision: compactRevision,
-        });
-      },
+      isPatient: !this.#requiresLeader,
+      cancel: (error, compactRevision) =>
+        this.#onEnded(watchId, { error, compactRevision }),
     });
+  }
+
+  #onEnded(
+    watchId: string,
+    { error, compactRevision }: { error: DkvError; compactRevision: number },
+  ): void {
+    const response = {
+      header: this.#context.header(0),
+      watch_id: watchId,
+      canceled: true,
+    };
+    switch (error.code) {
+      case "REVISION_COMPACTED":
+        this.#keepEnded(watchId);
+        return this.#write({ ...response, compact_revision: compactRevision });
+      case "PERMISSION_DENIED":
+        this.#keepEnded(watchId);
+        return this.#write({
+          ...response,
+          cancel_reason: cancelReasonOf(error),
+        });
+      case "AUTH_REQUIRED":
+      case "AUTH_TOKEN_INVALID":
+        return this.fail(new EtcdError("loginEnded"));
+      default:
+        this.fail(error);
+    }
   }
 
   #refuse(reason: string): void {
@@ -322,7 +362,7 @@ class EtcdWatchStream {
 
   #pollProgress(): void {
     this.#progressPoll = undefined;
-    let revision = this.#context.service.revision;
+    let revision = Number(this.#context.header().revision);
     for (const { watch } of this.#watches.values()) {
       const progress = watch.progress();
       if (progress === null) {

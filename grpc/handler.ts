@@ -12,6 +12,7 @@ import type { Budget } from "../base/budget.ts";
 import {
   type DuplexStream,
   InvalidRequest,
+  REQUIRE_LEADER_HEADER,
   toStatus,
   type Wire,
 } from "../server/call.ts";
@@ -68,7 +69,7 @@ export interface UnaryContext extends ApiOptions {
   /** Returns the context for another database. Null if the handlers serve the whole cluster. */
   readonly inDatabase: ((name: string) => UnaryContext) | null;
   /** The header of a response, with the current revision. */
-  header(): object;
+  header(revision?: number): object;
   /** Converts anything thrown to the status that the client gets. */
   toStatus(error: unknown): grpc.ServiceError;
 }
@@ -144,6 +145,31 @@ export function contextsByService<C extends UnaryContext>(
   };
 }
 
+const INSPECT = { type: "inspect" } as const;
+
+/**
+ * The context with headers that hide the current revision while the caller may not use the database. The
+ * revision reveals how much others write.
+ */
+export function visibleTo<C extends UnaryContext>(
+  caller: Caller,
+  context: C,
+): C {
+  const { service } = context;
+  const header = (revision?: number) =>
+    context.header(
+      revision ?? (service.isAllowed(INSPECT, caller) ? undefined : 0),
+    );
+  return { ...context, header };
+}
+
+/** True if the client prefers an error to waiting for a leader: etcd's `WithRequireLeader`. */
+export function requiresLeader(
+  { metadata }: Pick<AnyCall, "metadata">,
+): boolean {
+  return metadata.get(REQUIRE_LEADER_HEADER)[0] === "true";
+}
+
 /** Adapts a handler to the signature that grpc-js calls. */
 export function unaryHandler<Request, C extends UnaryContext>(
   context: C,
@@ -158,8 +184,14 @@ export function unaryHandler<Request, C extends UnaryContext>(
       const found = contextOrWait(context, call);
       const own = found instanceof Promise ? await found : found;
       const options = optionsOf(call, own);
+      if (own.service.leader === "" && requiresLeader(call)) {
+        throw new DkvError("NO_LEADER", "The node has no leader");
+      }
+      // Before the call, which may end the caller's own login.
+      const mayInspect = own.service.isAllowed(INSPECT, options.caller);
       const fields = await handler(call.request, own, options);
-      callback(null, { header: own.header(), ...fields });
+      const { header } = mayInspect ? own : visibleTo(options.caller, own);
+      callback(null, { header: header(), ...fields });
     } catch (error) {
       callback(context.toStatus(error));
     }
@@ -240,7 +272,12 @@ export function duplexHandler<C extends UnaryContext>(
   return (call: DuplexStream & AnyCall): void => {
     try {
       const own = contextOf(context, call);
-      serve(call, { context: own, caller: callerOf(call, own) });
+      const { authentication } = own.admin;
+      const credentials = call.credentials!;
+      const caller = authentication.callerOfStream(credentials);
+      serve(call, { context: visibleTo(caller, own), caller });
+      if (credentials.token === undefined) return;
+      call.on("data", () => authentication.renew(credentials));
     } catch (error) {
       call.on("error", () => {});
       call.emit("error", context.toStatus(error));

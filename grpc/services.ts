@@ -97,8 +97,8 @@ export class GrpcServices {
       service,
       operations,
       inDatabase,
-      header: () => ({
-        revision: service.revision,
+      header: (revision = service.revision) => ({
+        revision,
         nodeId: options.nodeId,
         leader: service.leader,
       }),
@@ -240,6 +240,12 @@ const KEY_VALUE: Handlers<Context> = {
     options,
   ) {
     if (wire.key.length > 0) {
+      if (wire.withKeys || toLease(wire.lease) !== 0n) {
+        throw new DkvError(
+          "MALFORMED",
+          "A request for the TTL of a key must not have lease or with_keys",
+        );
+      }
       const { lease, ttlMs, remainingMs } = await service.keyTimeToLive(
         toKey(wire.key),
         options,
@@ -278,8 +284,8 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
       context,
       async (_wire, { service, status, header }, { caller }) => {
         const all = await status(name);
-        const mayUse = name === undefined || credentials === undefined ||
-          context.admin.authentication.mayUse(credentials, name);
+        const mayUse = credentials === undefined ||
+          context.admin.authentication.mayUse(credentials, name ?? DEFAULT);
         if (mayUse && service.isAllowed({ type: "look" }, caller)) {
           return { ...all, header: { ...header(), revision: all["revision"] } };
         }

@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { addressOf, createAccessToken } from "../service/authentication.ts";
+import { createAccessToken } from "../service/authentication.ts";
 import { keyAfter } from "../store/range.ts";
 import type { CallOptions } from "../service/admission.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -86,8 +86,9 @@ export const USERS: Handlers<Context> = {
     { admin },
     { reader },
   ) {
-    const login = { name: toName(user), password, address: addressOf(reader) };
-    return { token: await admin.authentication.logIn(login) };
+    const login = { name: toName(user), password, reader };
+    const { token } = await admin.authentication.logIn(login);
+    return { token };
   },
 
   async ChangeUsers(wire: WireChange, { admin, isSecure }, options) {
@@ -187,6 +188,12 @@ function toChange(wire: WireChange): PlainUserChange {
     return { type: "addUser", ...password, ...toDatabase(database) };
   }
   if (wire.setPassword) {
+    if (wire.setPassword.database !== "") {
+      throw new DkvError(
+        "MALFORMED",
+        "set_password can't change the database of a user",
+      );
+    }
     return { type: "setPassword", ...toNewPassword(wire.setPassword) };
   }
   if (wire.deleteUser !== undefined) {

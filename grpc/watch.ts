@@ -105,6 +105,8 @@ class WatchStream {
     const options = { caller, range, fromRevision, timeoutMs: null };
     await service.watchable(options);
     if (!isOpening()) return;
+    const progressed = (throughRevision: number) =>
+      this.#write(watchId, { events: [], throughRevision });
     const watch = service.watch({
       caller,
       range,
@@ -114,8 +116,8 @@ class WatchStream {
       noDeletes: wire.noDeletes,
       hasRoom: () => this.#writer.hasRoom,
       deliver: (events, through) => this.#deliver(watchId, { events, through }),
-      progressed: (throughRevision) =>
-        this.#write(watchId, { events: [], throughRevision }),
+      progressed,
+      checkpoint: progressed,
       cancel: (error, compactRevision) => {
         this.#watches.delete(watchId);
         this.#sendCancelled(watchId, {

@@ -5,6 +5,8 @@
  */
 
 import * as grpc from "@grpc/grpc-js";
+import { headerOf } from "../http2/headers.ts";
+import type { Headers } from "../http2/hpack.ts";
 import { ERROR_TABLE } from "../base/error_table.ts";
 import type { DkvError } from "../base/errors.ts";
 import type { Http2Stream } from "../http2/stream.ts";
@@ -46,6 +48,15 @@ export const ENDED_CALL: StreamOwner = {
 
 /** The metadata with the token of a user, as in etcd. */
 export const TOKEN_HEADER = "token";
+
+/** The token of a call. Like etcd 3.5.30, dkv also takes it from `authorization`; like 3.6, after `Bearer`. */
+export function tokenOf(headers: Headers): string | undefined {
+  return headerOf(headers, TOKEN_HEADER) ??
+    headerOf(headers, "authorization")?.replace(/^Bearer /, "");
+}
+
+/** The metadata with which clients of etcd ask for an error while the node has no leader. */
+export const REQUIRE_LEADER_HEADER = "hasleader";
 
 /** The metadata with the name of the database; without it, a call is for `default`. */
 export const DATABASE_HEADER = "dkv-database";

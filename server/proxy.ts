@@ -12,7 +12,12 @@ import * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
 import { unescape } from "node:querystring";
 import { Budget } from "../base/budget.ts";
-import { DATABASE_HEADER, TOKEN_HEADER, toStatus } from "./call.ts";
+import {
+  DATABASE_HEADER,
+  REQUIRE_LEADER_HEADER,
+  TOKEN_HEADER,
+  toStatus,
+} from "./call.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Credentials } from "../service/authentication.ts";
@@ -239,6 +244,7 @@ export class CallProxy {
     });
     if (isUnverified) this.#unverified.charge(1);
     call.on("data", (message: Buffer) => {
+      target.renewToken?.();
       const { isExceeded, used } = this.#queuedBytes;
       if (isExceeded) return refuse(`${used} bytes wait for it`);
       other.send(joinBytes([prefixOf(message.length), message]));
@@ -314,13 +320,14 @@ function withHandler(
  * What the other node needs to know. Other headers of the client could break the connection, which all
  * clients of this node share.
  */
-function grpcHeadersOf(info: CallInfo, hop: Hop): Headers {
+function grpcHeadersOf(info: CallInfo, target: ProxyTarget): Headers {
   const { token, user } = info.credentials;
-  return headersOf(hop, [
+  return headersOf(target, [
     ["content-type", "application/grpc"],
     ["grpc-timeout", info.timeout],
     [DATABASE_HEADER, info.database],
-    [TOKEN_HEADER, token],
+    [TOKEN_HEADER, target.renewToken?.() ?? token],
+    [REQUIRE_LEADER_HEADER, headerOf(info.headers, REQUIRE_LEADER_HEADER)],
     // The other node trusts it, because it comes from a node.
     [PROXIED_USER, user && encodeURIComponent(user)],
   ]);

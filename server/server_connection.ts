@@ -39,7 +39,7 @@ import {
   DATABASE_HEADER,
   ENDED_CALL,
   type StreamOwner,
-  TOKEN_HEADER,
+  tokenOf,
 } from "./call.ts";
 
 export interface ServerConnectionOptions {
@@ -478,9 +478,7 @@ export class ServerConnection implements CallSender, HttpSender {
         encoding: headerOf(headers, "grpc-encoding"),
         timeout: headerOf(headers, "grpc-timeout"),
         credentials: {
-          token: LOGIN_PATHS.includes(path)
-            ? undefined
-            : headerOf(headers, TOKEN_HEADER),
+          token: LOGIN_PATHS.includes(path) ? undefined : tokenOf(headers),
           ...this.#subject,
           ...this.#subject.nodeId !== null && { user: proxiedUser(headers) },
         },

@@ -23,6 +23,7 @@ import {
   Admission,
   type AdmissionOptions,
   type CallOptions,
+  sharedCatchUp,
 } from "./admission.ts";
 import { type Audit, describeChange } from "./audit.ts";
 import { placeNewGroups } from "../placement/placement.ts";
@@ -109,6 +110,7 @@ export class AdminService {
   readonly authentication = new Authentication({
     users: () => this.#group.store.users,
     passwords: this.#passwords,
+    catchUp: sharedCatchUp((): Admission => this.#admission),
   });
 
   /** `group` is this node's replica of `default`. */
@@ -199,7 +201,8 @@ export class AdminService {
       const complete = await withSecrets(change, this.#passwords);
       await this.#write({ type: "changeUsers", change: complete }, {
         caller: options.caller,
-        timeoutMs: endMs - performance.now(),
+        // Without a deadline, the wait for other passwords doesn't count.
+        timeoutMs: options.timeoutMs && endMs - performance.now(),
       });
     });
   }

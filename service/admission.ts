@@ -7,7 +7,11 @@
 
 import { DkvError } from "../base/errors.ts";
 import type { Access } from "../store/authorization.ts";
-import { type Caller, isRootCertificate } from "../store/caller.ts";
+import {
+  type Caller,
+  isRootCertificate,
+  isUnverified,
+} from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { Group } from "../group/group.ts";
@@ -56,7 +60,7 @@ export class Admission {
    * authentication was disabled. But if such callers waited for the current state, they could delay others.
    */
   refusalOfUnauthenticated(caller: Caller): ErrorResult | null {
-    return caller.type === "anonymous"
+    return isUnverified(caller)
       ? this.refusalOf({ type: "look" }, caller)
       : null;
   }
@@ -72,6 +76,7 @@ export class Admission {
     // The status of the node must stay visible.
     if (
       divergence !== null && access.type !== "look" &&
+      access.type !== "inspect" &&
       access.type !== "administer"
     ) {
       return errorResult(divergence.code, divergence.message);
@@ -162,4 +167,24 @@ export class Admission {
     }
     return timeoutMs ?? this.#options.requestTimeoutMs;
   }
+}
+
+/** Clients wait a second for the status of a node. */
+const CATCH_UP_MS = 800;
+
+/**
+ * Returns a function like {@linkcode Admission.ready} whose callers share their reads, so that
+ * unauthenticated clients may call it. It rejects with NO_LEADER.
+ */
+export function sharedCatchUp(
+  replica: () => Pick<Admission, "ready">,
+): () => Promise<void> {
+  let running: Promise<void> | null = null;
+  const read = async () =>
+    await replica().ready({ timeoutMs: CATCH_UP_MS, serializable: false });
+  return async () => {
+    // A read that has already begun is too old.
+    await running;
+    await (running ??= read().finally(() => running = null));
+  };
 }

@@ -7,7 +7,7 @@
 
 import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
-import type { Caller } from "../store/caller.ts";
+import { type Caller, isUnverified } from "../store/caller.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import type { CallOptions } from "./admission.ts";
 import { printable } from "../group/validate.ts";
@@ -66,6 +66,7 @@ export class Audit {
 }
 
 function nameOf(caller: Caller): string {
+  if (isUnverified(caller)) return "anonymous";
   if (caller.type !== "user") return caller.type;
   return new TextDecoder().decode(
     Uint8Array.from(caller.name, (unit) => unit.charCodeAt(0)),

@@ -9,6 +9,8 @@
  *   token = base64url(NAME) . CREDENTIAL . EXPIRY . base64url(HMAC-SHA256 of the text before)
  * ```
  *
+ * As in etcd, a token expires only while it is idle: each use extends it on the node that sees it.
+ *
  * With an access token, a user can use one database of Deno KV, and nothing else. Nodes store only
  * the digest of a token. The name in it tells them which one to compare:
  *
@@ -27,12 +29,13 @@ import {
   timingSafeEqual,
 } from "node:crypto";
 import { Budget } from "../base/budget.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { ANONYMOUS, type Caller } from "../store/caller.ts";
+import { ANONYMOUS, type Caller, unverified } from "../store/caller.ts";
 import type { UserDirectory } from "../store/users.ts";
 import type { Subject } from "../tls/subject.ts";
-import { AttemptLimiter } from "./attempt_limiter.ts";
+import { LoginQueue } from "./login_queue.ts";
+import { RecentMap } from "../base/recent_map.ts";
 import type { PasswordHasher } from "./passwords.ts";
 import type { CallHandle } from "../base/call.ts";
 import type { DatabaseAccess } from "../store/user_change.ts";
@@ -43,33 +46,45 @@ export interface Credentials extends Subject {
 }
 
 interface KnownToken {
-  readonly caller: Caller;
+  readonly caller: Caller & { type: "user" };
   readonly expiresMs: number;
+  /** A token with this caller and expiry time. */
+  readonly signed: string;
 }
 
-/** How many tokens are remembered, because checking a signature takes microseconds. */
-const TOKENS_MAX = 1000;
+/** A token that this node has forgotten is still valid until the time in it. */
+const TOKENS_MAX = 100_000;
+/** A token is extended at most this often, because a signature takes microseconds. */
+const RENEW_MS = 60_000;
+
+export interface AuthenticationOptions {
+  readonly users: () => UserDirectory;
+  readonly passwords: PasswordHasher;
+  /** Resolves when `users` has all acknowledged changes. */
+  readonly catchUp: () => Promise<void>;
+  /** Unix time. Default: that of the system. */
+  readonly wallMs?: () => number;
+}
 
 export class Authentication {
   readonly #users: () => UserDirectory;
-  readonly #passwords: PasswordHasher;
-  readonly #attempts: AttemptLimiter;
-  readonly #known = new Map<string, KnownToken>();
+  readonly #catchUp: () => Promise<void>;
+  readonly #wallMs: () => number;
+  readonly #logins: LoginQueue;
+  readonly #known = new RecentMap<string, KnownToken>(TOKENS_MAX);
   /** See `LIMITS.unknownTokensMax`. */
   readonly #unknownTokens = new Budget(LIMITS.unknownTokensMax);
   /** The secret that signed all `#known` tokens. */
   #secret = "";
 
   constructor(
-    { users, passwords, attempts = new AttemptLimiter() }: {
-      users: () => UserDirectory;
-      passwords: PasswordHasher;
-      attempts?: AttemptLimiter;
-    },
+    { users, passwords, catchUp, wallMs = () => Date.now() }:
+      AuthenticationOptions,
   ) {
     this.#users = users;
-    this.#passwords = passwords;
-    this.#attempts = attempts;
+    this.#catchUp = catchUp;
+    this.#wallMs = wallMs;
+    this.#logins = new LoginQueue(passwords);
   }
 
   get isEnabled(): boolean {
@@ -84,15 +99,42 @@ export class Authentication {
    */
   callerOf({ token, user, problem }: Credentials): Caller {
     if (token !== undefined && this.isEnabled) {
-      return this.#callerOfToken(token);
+      return this.#use(token).caller;
     }
     if (problem !== null) {
       const text = `The certificate of the client ${problem}`;
       throw new DkvError("AUTH_REQUIRED", text);
     }
-    if (user === null) return ANONYMOUS;
+    if (user === null) {
+      return token === undefined ? ANONYMOUS : unverified(nameInToken(token));
+    }
     const name = Buffer.from(user).toString("latin1");
     return { type: "user", name, credential: 0 };
+  }
+
+  /**
+   * Like {@linkcode callerOf}, but with an invalid token, each request on the stream fails instead of the
+   * stream. The client then knows that the request had no effect.
+   *
+   * @throws {DkvError} AUTH_REQUIRED
+   */
+  callerOfStream(credentials: Credentials): Caller {
+    try {
+      return this.callerOf(credentials);
+    } catch (error) {
+      if (hasCode(error, "AUTH_TOKEN_INVALID")) return unverified("");
+      throw error;
+    }
+  }
+
+  /** Counts a use of the token. Returns one that all nodes accept for as long; undefined if it is invalid. */
+  renew({ token }: Credentials): string | undefined {
+    if (token === undefined || !this.isEnabled) return;
+    try {
+      return this.#use(token).signed;
+    } catch (error) {
+      if (!hasCode(error, "AUTH_TOKEN_INVALID")) throw error;
+    }
   }
 
   /**
@@ -139,29 +181,31 @@ export class Authentication {
   }
 
   /**
-   * Checks a password and returns a token. `address` is that of the client, without the port.
+   * Checks a password and returns a token. It may wait for other logins: see `login_queue.ts`.
    *
-   * @throws {DkvError} AUTH_DISABLED, AUTH_FAILED, OVERLOADED
+   * @throws {DkvError} AUTH_DISABLED, AUTH_FAILED, CANCELLED, OVERLOADED
    */
   async logIn(
-    { name, password, address }: {
+    { name, password, reader }: {
       name: string;
       password: string;
-      address: string;
+      reader?: CallHandle | undefined;
     },
-  ): Promise<string> {
+  ): Promise<{ token: string; caller: Caller }> {
+    // The password may be new. Without a leader, the known one must do, or nobody could inspect the node.
+    await this.#catchUp().catch(() => {});
     if (!this.isEnabled) {
       throw new DkvError("AUTH_DISABLED", "Authentication is not enabled");
     }
-    // Before the limiter, which remembers names.
+    // Before the queue, which remembers names.
     if (name.length > LIMITS.userNameBytesMax) throw wrongLogin();
-    const attempt = { name, address };
-    this.#attempts.check(attempt);
     const known = this.#users().passwordOf(name);
     // An unknown user takes as long, so that the time doesn't reveal which names exist.
-    const isCorrect = await this.#passwords.verify(password, {
-      ...known,
-      onStart: () => this.#attempts.begin(attempt),
+    const isCorrect = await this.#logins.verify({
+      name,
+      password,
+      hash: known?.hash,
+      reader,
     });
     // Not the password that was current before the wait: it may have changed meanwhile.
     const { tokenSecret } = this.#users();
@@ -170,10 +214,12 @@ export class Authentication {
       !isCorrect || tokenSecret === "" || current === null ||
       current.credential !== known?.credential
     ) throw wrongLogin();
-    this.#attempts.succeeded(attempt);
-    const expiresMs = Date.now() + LIMITS.tokenMs;
-    const claims = [base64url(name), current.credential, expiresMs].join(".");
-    return `${claims}.${sign(claims, tokenSecret)}`;
+    const { signed: token, caller } = this.#issue({
+      type: "user",
+      name,
+      credential: current.credential,
+    });
+    return { token, caller };
   }
 
   /**
@@ -208,26 +254,33 @@ export class Authentication {
     return this.userOfToken(token);
   }
 
-  #callerOfToken(token: string): Caller {
+  #issue(caller: KnownToken["caller"]): KnownToken {
+    const expiresMs = this.#wallMs() + LIMITS.tokenMs;
+    const claims = [base64url(caller.name), caller.credential, expiresMs].join(
+      ".",
+    );
+    const signed = `${claims}.${sign(claims, this.#users().tokenSecret)}`;
+    return { caller, expiresMs, signed };
+  }
+
+  /** Verifies and extends a token. @throws {DkvError} AUTH_TOKEN_INVALID */
+  #use(token: string): KnownToken {
     const { tokenSecret } = this.#users();
     if (tokenSecret !== this.#secret) {
       this.#secret = tokenSecret;
       this.#known.clear();
     }
-    let known = this.#known.get(token);
-    if (known === undefined) {
-      known = readToken(token, tokenSecret);
-      if (this.#known.size >= TOKENS_MAX) this.#known.clear();
-      this.#known.set(token, known);
+    const known = this.#known.get(token);
+    const { caller, expiresMs } = known ?? readToken(token, tokenSecret);
+    const leftMs = expiresMs - this.#wallMs();
+    if (leftMs <= 0) {
+      throw new DkvError("AUTH_TOKEN_INVALID", "The login has expired");
     }
-    if (known.expiresMs > Date.now()) return known.caller;
-    throw new DkvError("AUTH_TOKEN_INVALID", "The login has expired");
+    if (known !== undefined && leftMs > LIMITS.tokenMs - RENEW_MS) return known;
+    const renewed = this.#issue(caller);
+    this.#known.set(token, renewed);
+    return renewed;
   }
-}
-
-/** The address of a client, without the port. */
-export function addressOf(reader: CallHandle | undefined): string {
-  return reader?.getPeer?.().replace(/:\d+$/, "") ?? "";
 }
 
 function wrongLogin(): DkvError {
@@ -255,6 +308,7 @@ function readToken(token: string, secret: string): KnownToken {
       credential: Number(credential),
     },
     expiresMs: Number(expiresMs),
+    signed: token,
   };
 }
 

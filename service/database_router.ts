@@ -19,13 +19,11 @@ import {
   type HostId,
   type PlacedReplica,
 } from "../store/catalogue.ts";
+import { sharedCatchUp } from "./admission.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
 import { printable } from "../group/validate.ts";
 import type { CallLimits } from "../base/call.ts";
-
-/** Clients wait a second for the status of a node. */
-const CATCH_UP_MS = 800;
 
 /** How often a request checks whether its replica has opened. */
 const POLL_MS = 20;
@@ -44,6 +42,8 @@ export interface ProxyTarget extends Hop {
   readonly address: string;
   /** True if this node knows no permission of the client. The other node decides: the user may be new. */
   readonly isUnverified?: boolean;
+  /** `Authentication.renew` for the client: the other node doesn't know when its token was last used. */
+  readonly renewToken?: () => string | undefined;
 }
 
 export interface DatabaseRouterOptions {
@@ -62,7 +62,7 @@ export class DatabaseRouter {
   readonly #options: DatabaseRouterOptions;
   /** For the groups that this node has replicas of. */
   readonly #services = new Map<GroupId, KeyValueService>();
-  #catchingUp: Promise<void> | null = null;
+  readonly #catchUp = sharedCatchUp(() => this.serviceOf(DEFAULT));
 
   constructor(options: DatabaseRouterOptions) {
     this.#options = options;
@@ -93,15 +93,7 @@ export class DatabaseRouter {
     const { catalogue } = this.#options;
     const isKnown = typeof groupOf(name, catalogue()) === "string";
     if (isKnown || this.shardsOf(name) > 0) return;
-    // Callers share a read, because unauthenticated clients call this, too. One that has already
-    // begun is too old.
-    await this.#catchingUp;
-    const read = async () =>
-      await this.serviceOf(DEFAULT).ready({
-        timeoutMs: CATCH_UP_MS,
-        serializable: false,
-      });
-    await (this.#catchingUp ??= read().finally(() => this.#catchingUp = null));
+    await this.#catchUp();
   }
 
   /** @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID, NO_LEADER */

@@ -43,7 +43,7 @@ import {
 } from "../group/validate.ts";
 import { onlyReads } from "../store/transaction_apply.ts";
 import type { Settings } from "../base/config.ts";
-import type { Access } from "../store/authorization.ts";
+import { type Access, accessOf } from "../store/authorization.ts";
 import type { Caller } from "../store/caller.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
@@ -245,9 +245,10 @@ export class KeyValueService {
       const write = this.#admission.withPermissions(request, caller);
       this.#reserveAndPropose(write, waiter);
     };
-    if (this.#admission.refusalOf(request, caller) === null) return propose();
+    const access = accessOf(request);
+    if (this.#admission.refusalOf(access, caller) === null) return propose();
     // The state may be stale, and the user new.
-    this.#admission.checkNow(request, { caller, timeoutMs })
+    this.#admission.checkNow(access, { caller, timeoutMs })
       .then(propose)
       .catch((error) => waiter.settle(error));
   }
@@ -513,6 +514,11 @@ export class KeyValueService {
     return this.#admission.readyFor(access, options);
   }
 
+  /** See {@linkcode Admission.authorize}. */
+  authorize(access: Access, options: CallOptions): Promise<void> {
+    return this.#admission.authorize(access, options);
+  }
+
   /** See {@linkcode Admission.ready}. */
   ready(options: CallLimits & { serializable: boolean }): Promise<void> | void {
     return this.#admission.ready(options);
@@ -604,7 +610,7 @@ export class KeyValueService {
     options: CallOptions,
   ): Promise<LeaseInfo & { keys: () => readonly Key[] }> {
     checkLease(lease);
-    await this.#admission.checkNow({ type: "look" }, options);
+    await this.#admission.checkNow({ type: "inspect" }, options);
     const { store, logTimeMs } = this.#group;
     const info = store.leaseInfo(lease, logTimeMs);
     if (info === null) {
@@ -630,7 +636,7 @@ export class KeyValueService {
 
   /** All leases, the next one to expire first. */
   async leases(options: CallOptions): Promise<readonly bigint[]> {
-    await this.#admission.checkNow({ type: "look" }, options);
+    await this.#admission.checkNow({ type: "listLeases" }, options);
     return this.#group.store.leaseIds();
   }
 

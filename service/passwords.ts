@@ -31,8 +31,12 @@ const UNKNOWN = format(
 
 /** Hashes one password at a time, outside the event loop, so that other requests aren't blocked. */
 export class PasswordHasher {
-  readonly #pending = new Budget(LIMITS.passwordsMax);
+  readonly #pending: Budget;
   readonly #running = new Budget(1);
+
+  constructor(pendingMax: number = LIMITS.passwordsMax) {
+    this.#pending = new Budget(pendingMax);
+  }
 
   /** @throws {DkvError} OVERLOADED */
   hash(password: string): Promise<string> {
@@ -45,16 +49,14 @@ export class PasswordHasher {
 
   /**
    * True if the hash is that of the password. Without a hash, it takes as long and returns false.
-   * `onStart` is called when the password is the next one; if it throws, the password isn't hashed.
    *
    * @throws {DkvError} OVERLOADED
    */
   verify(
     password: string,
-    { hash = UNKNOWN, onStart }: { hash?: string; onStart: () => void },
+    hash = UNKNOWN,
   ): Promise<boolean> {
     return this.#enqueue(async () => {
-      onStart();
       const { cost, salt, key } = parse(hash);
       return timingSafeEqual(await derive(password, salt, cost), key) &&
         hash !== UNKNOWN;

@@ -33,6 +33,11 @@ export type Access =
   | { readonly type: "read"; readonly range: KeyRange }
   /** Learn which keys are attached to a lease. */
   | { readonly type: "readLease"; readonly lease: bigint }
+  /** Renew or revoke a lease, or grant one with 0n. See {@linkcode accessOf}. */
+  | { readonly type: "useLease"; readonly lease: bigint }
+  | { readonly type: "listLeases" }
+  /** Learn something about a database but its keys, such as its revision. */
+  | { readonly type: "inspect" }
   /** Read the roles of a user or the permissions of a role. */
   | { readonly type: "readUser"; readonly user: string }
   | { readonly type: "readRole"; readonly role: string }
@@ -43,9 +48,26 @@ export type Access =
 
 /** What the rules need to know about leases. */
 export interface LeaseRules {
+  ids(): readonly bigint[];
   keys(lease: bigint): readonly Key[];
   /** True if the user may write all keys that are attached to the lease. */
   isWritable(lease: bigint, grant: Grant): boolean;
+}
+
+/**
+ * The access that a node checks before it proposes a request. As in etcd 3.5.30, replicas check less for
+ * leases: only that a revocation deletes no forbidden key.
+ */
+export function accessOf(request: Request): Access {
+  switch (request.type) {
+    case "grant":
+      return { type: "useLease", lease: 0n };
+    case "keepAlive":
+    case "revoke":
+      return { type: "useLease", lease: request.lease };
+    default:
+      return request;
+  }
 }
 
 /** The error if the user may not do this, otherwise null. */
@@ -70,11 +92,13 @@ export function refusalOf(
     case "read":
       return grant.refusal("read", access.range);
     case "readLease":
-      return leases.keys(access.lease)
-          .every((key) => grant.refusal("read", oneKey(key)) === null)
-        ? null
-        : grant.denied(`read all keys of lease ${access.lease}`);
+      return refusalOfKeysOf([access.lease], grant, leases);
+    case "listLeases":
+      return refusalOfDatabase(grant) ??
+        refusalOfKeysOf(leases.ids(), grant, leases);
     case "revoke":
+      return refusalOfLease(access.lease, grant, leases);
+    case "useLease":
       return refusalOfLeases(grant) ??
         refusalOfLease(access.lease, grant, leases);
     case "readUser":
@@ -85,11 +109,12 @@ export function refusalOf(
       return grant.roles.includes(access.role)
         ? null
         : grant.denied("read roles of others");
-    case "look":
+    case "inspect":
       return refusalOfDatabase(grant);
+    case "look":
     case "grant":
     case "keepAlive":
-      return refusalOfLeases(grant);
+      return null;
     case "administer":
       return grant.denied(access.action);
     case "changeUsers":
@@ -98,15 +123,8 @@ export function refusalOf(
       return grant.denied("change databases");
     case "compact":
       return grant.denied("compact the history");
-    case "atomicWrite": {
-      // Its checks and sums also read.
-      const range = entryRange(access.database);
-      const isAllowed = grant.refusal("read", range) === null &&
-        grant.refusal("write", range) === null;
-      return isAllowed
-        ? null
-        : grant.denied(`write to the Deno KV database ${access.database}`);
-    }
+    case "atomicWrite":
+      return refusalOfDenoKv(access.database, grant);
     case "identify":
     case "endSessions":
       // Only nodes send them, for themselves.
@@ -114,6 +132,25 @@ export function refusalOf(
     default:
       return unreachable(access);
   }
+}
+
+/** The checks and sums of an atomic write also read. */
+function refusalOfDenoKv(database: string, grant: Grant): ErrorResult | null {
+  const range = entryRange(database);
+  const refusal = grant.refusal("read", range) ?? grant.refusal("write", range);
+  return refusal && grant.denied(`write to the Deno KV database ${database}`);
+}
+
+/** The error names neither the forbidden key nor its lease. */
+function refusalOfKeysOf(
+  ids: readonly bigint[],
+  grant: Grant,
+  leases: LeaseRules,
+): ErrorResult | null {
+  const isReadable = (key: Key) => grant.refusal("read", oneKey(key)) === null;
+  return ids.every((lease) => leases.keys(lease).every(isReadable))
+    ? null
+    : grant.denied("read all keys of a lease");
 }
 
 function refusalOfDatabase(grant: Grant): ErrorResult | null {

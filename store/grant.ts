@@ -18,6 +18,8 @@ export interface GrantOptions {
   readonly roles: readonly string[];
   /** For all databases. Null if everything is allowed. */
   readonly permissions: readonly Permission[] | null;
+  /** The database for calls of the user that don't name one. Absent for `default`. */
+  readonly home?: string | undefined;
 }
 
 /** What a user may do in one database. */
@@ -29,11 +31,20 @@ export class Grant {
   readonly #others = new Map<string, Grant>();
   /** Null if the user has the role `root`, which may do everything. */
   readonly #ranges: Record<"read" | "write", readonly KeyRange[]> | null;
+  /** The databases for which the user has any permission. */
+  readonly #databases: ReadonlySet<string>;
+  /** True if the user has no tie to another database than `default`, like every user of etcd. */
+  readonly #isOnlyInDefault: boolean;
 
   constructor(user: string, options: GrantOptions, database = DEFAULT) {
     this.user = user;
     this.#options = options;
     this.#database = database;
+    this.#databases = new Set(
+      options.permissions?.map((one) => one.database ?? DEFAULT),
+    );
+    this.#isOnlyInDefault = options.home === undefined &&
+      this.#databases.values().every((name) => name === DEFAULT);
     const own = options.permissions?.filter((one) =>
       (one.database ?? DEFAULT) === database
     );
@@ -63,18 +74,18 @@ export class Grant {
   }
 
   /**
-   * Whether the user has any permission for a database, which need not exist. As in etcd, all users may
-   * use `default`.
+   * Whether the user has any permission for a database, which need not exist. As in etcd, `default` needs
+   * none, except from users of other databases.
    */
   mayUse(database = this.#database): boolean {
-    const { permissions } = this.#options;
-    return permissions === null || database === DEFAULT ||
-      permissions.some((one) => one.database === database);
+    return this.isRoot || this.#databases.has(database) ||
+      database === DEFAULT && this.#isOnlyInDefault;
   }
 
-  /** Outside of `default`, leases are for users who may write some keys. */
+  /** Leases need a permission to write some keys, with the same exception as {@linkcode mayUse}. */
   get mayUseLeases(): boolean {
-    return this.#database === DEFAULT || this.writable?.length !== 0;
+    return this.writable?.length !== 0 ||
+      this.#database === DEFAULT && this.#isOnlyInDefault;
   }
 
   /** Sorted and without overlaps; null if everything is allowed. */

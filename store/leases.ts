@@ -39,8 +39,8 @@ export interface LeaseRows {
 interface Lease extends LeaseRow {
   /** The attached keys. A private lease has only one, which takes much less memory than a set. */
   keys: Set<Key> | Key;
-  /** Users who may write all of the keys. Some may be missing. */
-  writers?: Set<Grant>;
+  /** Users who may write all of the keys, by name. Some may be missing. */
+  writers?: Map<string, Grant>;
 }
 
 /**
@@ -54,8 +54,6 @@ function compareDeadlines(a: Lease, b: Lease): number {
 
 /** Marks changes of leases in the digest. */
 const DIGEST_KIND = { grant: 1, renew: 2, end: 3 } as const;
-/** How many users a lease remembers. */
-const WRITERS_MAX = 64;
 const MASK_63 = (1n << 63n) - 1n;
 /** Spreads numbers that follow each other over all ids. */
 const MULTIPLIER = 0x9e3779b97f4a7c15n;
@@ -88,8 +86,8 @@ export class LeaseIndex {
   attach(key: Key, lease: bigint): void {
     const found = this.byId.get(lease);
     assert(found !== undefined, `Key attached to an unknown lease: ${lease}`);
-    for (const writer of found.writers ?? []) {
-      if (!writer.mayWriteKey(key)) found.writers?.delete(writer);
+    for (const [user, writer] of found.writers ?? []) {
+      if (!writer.mayWriteKey(key)) found.writers?.delete(user);
     }
     if (typeof found.keys !== "string") return void found.keys.add(key);
     assert(found.keys === "", `Private lease ${lease} already has a key`);
@@ -133,14 +131,16 @@ export class Leases {
    */
   isWritable(lease: bigint, grant: Grant): boolean {
     const found = this.#index.byId.get(lease);
-    if (found === undefined || found.writers?.has(grant)) return true;
+    if (found === undefined || found.writers?.get(grant.user) === grant) {
+      return true;
+    }
     const keys = typeof found.keys === "string" ? [found.keys] : found.keys;
     for (const key of keys) if (!grant.mayWriteKey(key)) return false;
-    if (found.isPrivate) return true;
-    if (found.writers === undefined || found.writers.size >= WRITERS_MAX) {
-      found.writers = new Set();
-    }
-    found.writers.add(grant);
+    if (typeof found.keys === "string") return true;
+    found.writers ??= new Map();
+    // With more writers than keys, checking the keys costs less than `attach` would for the writers.
+    if (found.writers.size > found.keys.size) found.writers.clear();
+    found.writers.set(grant.user, grant);
     return true;
   }
 

@@ -7,7 +7,7 @@
  *
  * @module
  */
-import type { Caller } from "./caller.ts";
+import { type Caller, isUnverified } from "./caller.ts";
 import type { Permission, UserChange } from "./command.ts";
 import { entryRange } from "./denokv_keys.ts";
 import type { Digest } from "./digest.ts";
@@ -202,6 +202,11 @@ export class Users implements UserDirectory {
         "Authentication is enabled: log in as a user, or use a client certificate",
       );
     }
+    if (isUnverified(caller)) {
+      const text =
+        "Authentication is enabled, and the token is not valid: log in again";
+      return errorResult("AUTH_TOKEN_INVALID", text);
+    }
     const { name, credential } = caller;
     const user = this.#users.get(name);
     if (credential === 0 && user === undefined) {
@@ -228,7 +233,8 @@ export class Users implements UserDirectory {
     let grant = this.#grants.get(name);
     if (grant === undefined) {
       const permissions = this.#permissionsOf(user);
-      grant = new Grant(name, { roles: user.roles, permissions });
+      const { roles, database: home } = user;
+      grant = new Grant(name, { roles, permissions, home });
       this.#grants.set(name, grant);
     }
     return grant;

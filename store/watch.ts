@@ -45,6 +45,8 @@ export interface WatchOptions {
   readonly withPrevious: boolean;
   readonly noPuts: boolean;
   readonly noDeletes: boolean;
+  /** The watch outlasts short outages, because its client may not resume it. Default: false. */
+  readonly isPatient?: boolean;
   /** False if `deliver` would return false. Called before history is read for this watcher. */
   hasRoom(): boolean;
   /**
@@ -57,6 +59,8 @@ export interface WatchOptions {
    * that resumes after it needs no history that has been compacted, even if its keys never change.
    */
   progressed?(throughRevision: number): void;
+  /** Like `progressed`, but after a compaction beyond the last report. */
+  checkpoint?(throughRevision: number): void;
   /**
    * Called when the watch ends with an error: REVISION_COMPACTED if the history that it needs is
    * gone, NO_LEADER if the node has had no leader for too long, SHUTTING_DOWN if the node stops,
@@ -115,6 +119,8 @@ const ROWS_PER_CALL_MAX = 1000;
  * them on another node.
  */
 const LEADERLESS_TIMEOUTS_MAX = 3;
+/** How much longer it keeps patient watches. */
+const PATIENCE_MS = 15_000;
 
 /** Progress is reported when this fraction of the history is new. */
 const PROGRESS_PARTS = 10;
@@ -160,6 +166,8 @@ export class Watchers {
   #toReport: Watcher[] = [];
   /** The revision at the last report, and the time since. */
   #reported: { revision: number; ticks: number };
+  /** The revision at the last checkpoint of all watchers. */
+  #checkpointed = 0;
 
   constructor(store: WatchStore, limits: WatchLimits, budget: Budget) {
     this.#budget = budget;
@@ -219,6 +227,18 @@ export class Watchers {
   publish(events: readonly WatchEvent[]): void {
     if (events.length > 0 && this.#live > 0) this.#publish(events);
     this.#published = this.#store.revision;
+    const { compactRevision } = this.#store;
+    if (
+      compactRevision <= Math.max(this.#reported.revision, this.#checkpointed)
+    ) return;
+    this.#checkpointed = this.#published;
+    for (const watcher of this.#all()) this.#checkpoint(watcher);
+  }
+
+  #checkpoint({ state, options }: Watcher): void {
+    if (state === "live" && options.hasRoom()) {
+      options.checkpoint?.(this.#published);
+    }
   }
 
   #publish(events: readonly WatchEvent[]): void {
@@ -355,6 +375,7 @@ export class Watchers {
    */
   checkPermissions(of?: DatabaseUsers): void {
     for (const watcher of this.#all()) {
+      if (watcher.state === "ended") continue;
       const { range, caller, cancel } = watcher.options;
       const access = { type: "read", range } as const;
       const refusal = this.#store.refusalOf(access, caller, of);
@@ -395,10 +416,15 @@ export class Watchers {
   tick(hasLeader: boolean): void {
     this.#reportProgress();
     this.#leaderlessTicks = hasLeader ? 0 : this.#leaderlessTicks + 1;
-    const ticksMax = LEADERLESS_TIMEOUTS_MAX * this.#limits.electionTicksMin;
-    if (this.#leaderlessTicks !== ticksMax) return;
+    const { electionTicksMin, tickMs } = this.#limits;
+    const overdue = this.#leaderlessTicks -
+      LEADERLESS_TIMEOUTS_MAX * electionTicksMin;
+    if (overdue !== 0 && overdue !== Math.ceil(PATIENCE_MS / tickMs)) return;
     const text = "Node has no leader and does not receive changes";
-    this.cancelAll(new DkvError("NO_LEADER", text));
+    this.#cancel(
+      this.#all().filter(({ options }) => overdue > 0 || !options.isPatient),
+      new DkvError("NO_LEADER", text),
+    );
   }
 
   #reportProgress(): void {
@@ -432,7 +458,11 @@ export class Watchers {
 
   /** Ends all watches with this error. */
   cancelAll(error: DkvError): void {
-    for (const watcher of this.#all()) {
+    this.#cancel(this.#all(), error);
+  }
+
+  #cancel(watchers: readonly Watcher[], error: DkvError): void {
+    for (const watcher of watchers) {
       if (watcher.state === "ended") continue;
       this.#remove(watcher);
       watcher.options.cancel(error, this.#store.compactRevision);

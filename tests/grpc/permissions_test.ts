@@ -7,7 +7,6 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
-import { LIMITS } from "../../base/limits.ts";
 import type { Owner } from "../../tls/issuer.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
@@ -29,13 +28,10 @@ const PUBLIC: readonly string[] = [
 /** Methods that every user may call. */
 const FOR_USERS: readonly string[] = [
   "kvstore.v1.KeyValue.Grant",
-  "kvstore.v1.KeyValue.KeepAlive",
   "kvstore.v1.KeyValue.TimeToLive",
   "kvstore.v1.Databases.ListDatabases",
   "etcdserverpb.Cluster.MemberList",
   "etcdserverpb.Lease.LeaseGrant",
-  "etcdserverpb.Lease.LeaseKeepAlive",
-  "etcdserverpb.Lease.LeaseLeases",
   "etcdserverpb.Lease.LeaseTimeToLive",
 ];
 
@@ -411,7 +407,7 @@ clusterTest(
     const request = { addUser: { user: "x", password: "secret" } };
     const outcomes = await Promise.all(
       Array.from(
-        { length: 2 * LIMITS.passwordsMax },
+        { length: 64 },
         () => outcomeOf(unauthenticated, { method, request }),
       ),
     );

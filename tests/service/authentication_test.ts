@@ -7,7 +7,6 @@ import {
 import { createHmac } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { AttemptLimiter } from "../../service/attempt_limiter.ts";
 import {
   Authentication,
   createAccessToken,
@@ -16,8 +15,6 @@ import { PasswordHasher } from "../../service/passwords.ts";
 import { Digest } from "../../store/digest.ts";
 import { Users } from "../../store/users.ts";
 import { NOBODY } from "../../tls/subject.ts";
-
-const ADDRESS = "10.0.0.1";
 
 /** With the user ann, whose password is "right". */
 async function start() {
@@ -33,19 +30,21 @@ async function start() {
   const password = await passwords.hash("right");
   users.apply({ type: "addUser", user: "ann", password });
   users.apply({ type: "enableAuth", secret: "secret", addRoot: true });
-  const attempts = new AttemptLimiter(() => 0);
-  const authentication = new Authentication({
-    users: () => users,
-    passwords,
-    attempts,
-  });
-  return { authentication, users };
+  const clock = { aheadMs: 0 };
+  const newNode = () =>
+    new Authentication({
+      users: () => users,
+      passwords,
+      catchUp: () => Promise.resolve(),
+      wallMs: () => Date.now() + clock.aheadMs,
+    });
+  return { authentication: newNode(), newNode, users, clock };
 }
 
 Deno.test("authentication: a token is valid until it expires, and only with its signature", async () => {
   const { authentication } = await start();
-  const login = { name: "ann", password: "right", address: ADDRESS };
-  const token = await authentication.logIn(login);
+  const login = { name: "ann", password: "right" };
+  const { token } = await authentication.logIn(login);
   const [name, credential, expiresMs, signature] = token.split(".");
   const callerOf = (token: string) =>
     authentication.callerOf({ ...NOBODY, token });
@@ -60,34 +59,42 @@ Deno.test("authentication: a token is valid until it expires, and only with its 
   }
 });
 
-Deno.test("authentication: many programs of a machine can log in at the same time", async () => {
-  const { authentication } = await start();
-  const login = { name: "ann", password: "right", address: ADDRESS };
-  const logins = Array.from(
-    { length: LIMITS.passwordsMax },
-    () => authentication.logIn(login),
+Deno.test("authentication: a token expires only while it is idle, also behind a proxy", async () => {
+  const { authentication, newNode, clock } = await start();
+  const { token, caller } = await authentication.logIn({
+    name: "ann",
+    password: "right",
+  });
+  const credentials = { ...NOBODY, token };
+  for (let uses = 0; uses < 5; uses++) {
+    clock.aheadMs += LIMITS.tokenMs / 2;
+    assertEquals(authentication.callerOf(credentials), caller);
+  }
+  const passedOn = { ...NOBODY, token: authentication.renew(credentials) };
+  assertEquals(newNode().callerOf(passedOn), caller);
+  clock.aheadMs += LIMITS.tokenMs;
+  assertEquals(authentication.renew(credentials), undefined);
+  assertThrows(
+    () => authentication.callerOf(credentials),
+    DkvError,
+    "has expired",
   );
-  assertEquals((await Promise.all(logins)).length, LIMITS.passwordsMax);
 });
 
-Deno.test("authentication: wrong passwords at the same time are limited", async () => {
-  const { authentication } = await start();
-  const login = { name: "ann", password: "wrong", address: ADDRESS };
-  const codes = await Promise.all(
-    Array.from(
-      { length: LIMITS.passwordsMax },
-      () => authentication.logIn(login).catch(({ code }) => code),
-    ),
-  );
-  const checked = codes.filter((code) => code === "AUTH_FAILED").length;
-  assertEquals(checked, 10);
+Deno.test("authentication: a name that was claimed while authentication was disabled gives no permission", async () => {
+  const { authentication, users } = await start();
+  users.apply({ type: "disableAuth" });
+  const caller = authentication.callerOf({ ...NOBODY, token: btoa("root") });
+  users.apply({ type: "enableAuth", secret: "new", addRoot: true });
+  const grant = users.grantOf(caller);
+  assertEquals("code" in grant && grant.code, "AUTH_TOKEN_INVALID");
 });
 
 Deno.test("authentication: a name that no user can have isn't remembered", async () => {
   const { authentication } = await start();
   const name = "n".repeat(LIMITS.userNameBytesMax + 1);
   for (let at = 0; at < 20; at++) {
-    const login = { name, password: "x", address: ADDRESS };
+    const login = { name, password: "x" };
     const error = await assertRejects(
       () => authentication.logIn(login),
       DkvError,
@@ -116,7 +123,7 @@ Deno.test("authentication: wrong access tokens don't use up the attempts to log 
     assertEquals(authentication.userOfToken(wrong), null);
     for (let at = 0; at < 20; at++) assertEquals(await check(wrong), null);
   }
-  const login = { name: "ann", password: "right", address: ADDRESS };
+  const login = { name: "ann", password: "right" };
   await authentication.logIn(login);
 
   users.apply({ type: "disableAuth" });
@@ -133,18 +140,6 @@ Deno.test("authentication: few unknown tokens may wait until the node knows all 
   resolve();
   assertEquals(new Set(await Promise.all(waiting)), new Set([null]));
   assertEquals(await check(), null);
-});
-
-Deno.test("attempt_limiter: nobody can lock out a user where it has logged in before", () => {
-  const attempts = new AttemptLimiter(() => 0);
-  const ann = { name: "ann", address: ADDRESS };
-  attempts.begin(ann);
-  attempts.succeeded(ann);
-  const guess = (at: number) =>
-    attempts.begin({ name: "ann", address: `10.1.0.${at}` });
-  for (let at = 0; at < 100; at++) guess(at);
-  assertThrows(() => guess(100), DkvError, "Too many wrong passwords");
-  attempts.begin(ann);
 });
 
 Deno.test("authentication: a token counts as revoked only if this node knows its revision", async () => {

@@ -6,7 +6,6 @@ import {
 } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { scryptSync } from "node:crypto";
-import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import { PasswordHasher } from "../../service/passwords.ts";
 
@@ -39,9 +38,9 @@ Deno.test("passwords: hashes are salted and verify only their own password", asy
 });
 
 Deno.test("passwords: limits how many wait", async () => {
-  const passwords = new PasswordHasher();
+  const passwords = new PasswordHasher(2);
   const asked = Array.from(
-    { length: LIMITS.passwordsMax + 1 },
+    { length: 3 },
     () => passwords.hash("x"),
   );
   const settled = await Promise.allSettled(asked);

@@ -1,0 +1,161 @@
+/**
+ * Checks the passwords of logins. It limits how fast passwords can be guessed, and does so by waiting, so
+ * that a correct login never fails because of others.
+ *
+ * ```text
+ *   login ─▶ lane of name and address ─▶ lane of the address ─▶ lane of the name ─▶ hash
+ *                    └─────────── the user has logged in from there before ───────────▲
+ * ```
+ *
+ * A lane admits one login at a time; after some wrong passwords, only one per second. The shortcut keeps
+ * attackers elsewhere from delaying a user.
+ *
+ * Verdicts are remembered. So a thousand programs with the same password cost one hash, and count as one
+ * guess if the password is wrong.
+ *
+ * @module
+ */
+
+import { createHmac, randomBytes } from "node:crypto";
+import { Budget } from "../base/budget.ts";
+import type { CallHandle } from "../base/call.ts";
+import { type Clock, SYSTEM_CLOCK } from "../base/clock.ts";
+import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import { RecentMap } from "../base/recent_map.ts";
+import { TokenBucket } from "../base/token_bucket.ts";
+import type { PasswordHasher } from "./passwords.ts";
+
+export interface Login {
+  readonly name: string;
+  readonly password: string;
+  /** Of the user's password; undefined if there is none. */
+  readonly hash: string | undefined;
+  readonly reader: CallHandle | undefined;
+}
+
+type Timers = Pick<Clock, "nowMs" | "after">;
+type Verdict = "correct" | "wrong" | "wrongAgain";
+
+/** How many wrong passwords a lane takes before it slows down. */
+const GUESSES_PER_ADDRESS = 10;
+const GUESSES_PER_NAME = 100;
+/** How many lanes of each kind are remembered, and how many verdicts. */
+const REMEMBERED_MAX = 10_000;
+/** The memory of a waiting login without its password, approximately. */
+const LOGIN_BYTES = 2048;
+
+export class LoginQueue {
+  readonly #passwords: Pick<PasswordHasher, "verify">;
+  readonly #clock: Timers;
+  readonly #bytes = new Budget(LIMITS.loginBytesMax);
+  /** By address and name. */
+  readonly #pairs = new RecentMap<string, Lane>(REMEMBERED_MAX);
+  readonly #addresses = new RecentMap<string, Lane>(REMEMBERED_MAX);
+  readonly #names = new RecentMap<string, Lane>(REMEMBERED_MAX);
+  /** The lanes of pairs with a successful login. Guesses with other names can't displace them. */
+  readonly #knownPairs = new RecentMap<string, Lane>(REMEMBERED_MAX);
+  /** By an HMAC of name, hash and password, whose key never leaves the memory of this process. */
+  readonly #verdicts = new RecentMap<string, boolean>(REMEMBERED_MAX);
+  readonly #key = randomBytes(32);
+
+  constructor(
+    passwords: Pick<PasswordHasher, "verify">,
+    clock: Timers = SYSTEM_CLOCK,
+  ) {
+    this.#passwords = passwords;
+    this.#clock = clock;
+  }
+
+  /**
+   * True if the password is correct.
+   *
+   * @throws {DkvError} CANCELLED if the client has stopped waiting; OVERLOADED above `LIMITS.loginBytesMax`
+   */
+  async verify(login: Login): Promise<boolean> {
+    const address = login.reader?.getPeer?.().replace(/:\d+$/, "") ?? "";
+    const ofAddress = this.#laneOf(this.#addresses, address);
+    const bytes = LOGIN_BYTES + login.password.length;
+    ofAddress.bytes.check(bytes, "bytes of waiting logins");
+    const pair = `${address} ${login.name}`;
+    const ofPair = this.#knownPairs.get(pair) ??
+      this.#laneOf(this.#pairs, pair);
+    const check = () => this.#check(login);
+    const checkNew = () =>
+      ofAddress.run(
+        login,
+        () => this.#laneOf(this.#names, login.name).run(login, check),
+      );
+    ofAddress.bytes.charge(bytes);
+    const verdict = await ofPair.run(login, async () => {
+      const verdict = await (this.#knownPairs.has(pair) ? check() : checkNew());
+      if (verdict === "correct") this.#knownPairs.set(pair, ofPair);
+      return verdict;
+    }).finally(() => ofAddress.bytes.release(bytes));
+    return verdict === "correct";
+  }
+
+  #laneOf(lanes: Map<string, Lane>, key: string): Lane {
+    const lane = lanes.get(key) ?? new Lane(this.#clock, {
+      guesses: lanes === this.#names ? GUESSES_PER_NAME : GUESSES_PER_ADDRESS,
+      bytes: this.#bytes.child(LIMITS.loginBytesMax / 2),
+    });
+    lanes.set(key, lane);
+    return lane;
+  }
+
+  /**
+   * Only for a login that has passed its lanes. If a remembered password overtook others, a guess could be
+   * tested without waiting. For the same reason, a guess counts from here on, even if its client leaves.
+   */
+  async #check({ name, password, hash }: Login): Promise<Verdict> {
+    const id = createHmac("sha256", this.#key).update(
+      JSON.stringify([name, hash, password]),
+    ).digest("base64");
+    const known = this.#verdicts.get(id);
+    const isCorrect = known ?? await this.#passwords.verify(password, hash);
+    this.#verdicts.set(id, isCorrect);
+    return isCorrect ? "correct" : known === undefined ? "wrong" : "wrongAgain";
+  }
+}
+
+/** Logins that share a rate of guesses, in order of arrival. */
+class Lane {
+  /** The memory of the waiting logins. */
+  readonly bytes: Budget;
+  readonly #clock: Timers;
+  readonly #guesses: TokenBucket;
+  readonly #turn = new Budget(1);
+
+  constructor(
+    clock: Timers,
+    { guesses, bytes }: { guesses: number; bytes: Budget },
+  ) {
+    this.bytes = bytes;
+    this.#clock = clock;
+    this.#guesses = new TokenBucket(clock, { perSecond: 1, burst: guesses });
+  }
+
+  async run(
+    { reader }: Login,
+    check: () => Promise<Verdict>,
+  ): Promise<Verdict> {
+    await new Promise<void>((resolve) => this.#turn.acquire(1, resolve));
+    try {
+      if (reader?.cancelled) {
+        throw new DkvError("CANCELLED", "The client has cancelled the login");
+      }
+      const waitMs = (1 - this.#guesses.tokens) * 1000;
+      if (waitMs > 0) {
+        await new Promise<void>((resolve) =>
+          this.#clock.after(waitMs, resolve)
+        );
+      }
+      const verdict = await check();
+      if (verdict === "wrong") this.#guesses.take(1);
+      return verdict;
+    } finally {
+      this.#turn.release(1);
+    }
+  }
+}
