@@ -521,6 +521,7 @@ export class Node {
         snapshot: () => host.snapshot(),
       },
       mayReach,
+      proxy: this.#server.proxy,
     });
     const denoKv = new KvConnect({
       ...context,

@@ -132,6 +132,8 @@ export class StoreWatch implements Watch {
   readonly #started = Promise.withResolvers<number>();
   /** Changes that the program has not consumed yet. */
   #buffer: Change[] = [];
+  /** The index of the first of them. In V8, `shift` copies a large array each time. */
+  #first = 0;
   #bufferBytes = 0;
   /** The first revision to request from the next stream; 0 means only new changes. */
   #next: number;
@@ -201,7 +203,7 @@ export class StoreWatch implements Watch {
   /** Empty until the watch is open. */
   get token(): string {
     if (this.#isInCurrent) return this.#tokenAt(this.#consumed);
-    const revision = this.#buffer[0]?.revision ?? this.#next;
+    const revision = this.#buffer[this.#first]?.revision ?? this.#next;
     const isBegun = revision === this.#consumed.revision;
     return this.#tokenAt(isBegun ? this.#consumed : { revision, changes: 0 });
   }
@@ -236,8 +238,12 @@ export class StoreWatch implements Watch {
       if (change !== null) return { done: false, value: change };
     }
     while (true) {
-      const change = this.#buffer.shift();
+      const change = this.#buffer[this.#first];
       if (change !== undefined) {
+        if (2 * ++this.#first >= this.#buffer.length) {
+          this.#buffer = this.#buffer.slice(this.#first);
+          this.#first = 0;
+        }
         this.#bufferBytes -= sizeOf(change);
         if (this.#buffer.length === 0) this.#drained?.();
         if (this.#isSkipped(change)) continue;
@@ -256,7 +262,7 @@ export class StoreWatch implements Watch {
 
   return(): Promise<IteratorResult<Change, undefined>> {
     // The token must not skip the discarded changes.
-    this.#next = this.#buffer[0]?.revision ?? this.#next;
+    this.#next = this.#buffer[this.#first]?.revision ?? this.#next;
     this.#buffer = [];
     this.#end(undefined);
     return Promise.resolve({ done: true, value: undefined });

@@ -119,6 +119,7 @@ const TABLE = {
   // From etcd's lock and election services.
   electionNotLeader: [UNKNOWN, "election: not leader"],
   electionNoLeader: [UNKNOWN, "election: no leader"],
+  missingLeaderKey: [UNKNOWN, '"leader" field must be provided'],
   sessionExpired: [UNKNOWN, "mutex: session is expired"],
 } as const satisfies Record<string, readonly [code: number, message: string]>;
 
@@ -126,7 +127,7 @@ const TABLE = {
 export type EtcdErrorName = keyof typeof TABLE;
 
 /** Messages without the prefix `etcdserver: `. */
-const BARE_REGEXP = /^(election|mutex): /;
+const BARE_REGEXP = /^(election:|mutex:|"leader") /;
 
 /** An error of the etcd v3 API. */
 export class EtcdError extends Error {

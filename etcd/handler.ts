@@ -7,6 +7,7 @@
 
 import { createHash } from "node:crypto";
 import type * as grpc from "@grpc/grpc-js";
+import type { CallProxy } from "../server/proxy.ts";
 import type { Wire } from "../server/call.ts";
 import {
   type ApiOptions,
@@ -30,6 +31,7 @@ const MEMBER_IDS_MAX = 256;
 /** What the handlers need from the node. */
 export interface EtcdOptions extends ApiOptions {
   readonly config: Config;
+  readonly proxy: CallProxy;
   /** The node's database file. */
   readonly disk: {
     bytes(): number;

@@ -13,6 +13,9 @@
  * A key without a lease isn't part of the queue: it was imported from a backup, and nobody would
  * delete it.
  *
+ * A waiting call outlasts elections and compactions, and follows its database to another node. If it ends
+ * without the lock, it deletes its key, which would otherwise block the queue as long as the lease lives.
+ *
  * @module
  */
 
@@ -26,10 +29,15 @@ import type {
   StoredEntry,
 } from "../store/command.ts";
 import { fromKey, toKey } from "../grpc/convert.ts";
-import { assert } from "../base/errors.ts";
+import { once } from "node:events";
+import { setTimeout as delay } from "node:timers/promises";
+import { assert, DkvError, type ErrorCode, hasCode } from "../base/errors.ts";
+import type { ServerCall } from "../server/server_call.ts";
+import { TRUSTED } from "../store/caller.ts";
 import { cancellableHandler, type EtcdContext } from "./handler.ts";
 import {
   type Handlers,
+  requiresLeader,
   type Responses,
   type StreamCall,
   streamHandler,
@@ -44,6 +52,7 @@ import type {
   WriteOptions,
 } from "../service/key_value_service.ts";
 import { checkKey } from "../group/validate.ts";
+import type { Watch } from "../store/watch.ts";
 import type { WatchEvent } from "../store.ts";
 
 /** The TTL of the lease for a request that has none. */
@@ -55,6 +64,16 @@ const EVENT_BYTES_MAX = 256 * 1024;
 const EVENT_OVERHEAD_BYTES = 256;
 /** The hexadecimal digits of the largest lease id. */
 const LEASE_DIGITS = 16;
+/** The errors that a waiting call outlasts, and its pause after each. */
+const TRANSIENT: readonly ErrorCode[] = [
+  "NO_LEADER",
+  "NOT_LEADER",
+  "OUTCOME_UNKNOWN",
+  "DEADLINE_EXCEEDED",
+  "OVERLOADED",
+  "REVISION_COMPACTED",
+];
+const RETRY_MS = 100;
 
 /** Who is in a queue, and the options of its writes. */
 interface Client {
@@ -72,9 +91,11 @@ export function lockHandlers(
 ): grpc.UntypedServiceImplementation {
   return {
     Lock: cancellableHandler(context, async (wire, own, call) => {
-      const client = clientOf(own, call);
-      const place = await enqueue(client, wire, new Uint8Array());
-      await waitUntilFirst(client, place, call.signal);
+      const place = await acquire(
+        { ...wire, value: new Uint8Array() },
+        own,
+        call,
+      );
       return { key: fromKey(place.key) };
     }),
     ...unaryHandlers(context, { Unlock: unlock }),
@@ -87,9 +108,7 @@ export function electionHandlers(
 ): grpc.UntypedServiceImplementation {
   return {
     Campaign: cancellableHandler(context, async (wire, own, call) => {
-      const client = clientOf(own, call);
-      const place = await enqueue(client, wire, wire.value);
-      await waitUntilFirst(client, place, call.signal);
+      const place = await acquire(wire, own, call);
       return {
         leader: {
           name: wire.name,
@@ -159,16 +178,35 @@ async function* observe(
 ): Responses {
   const client = clientOf(context, call);
   const name = toKey(wire.name);
+  let sentRevision = 0;
+  while (!call.signal.aborted) {
+    try {
+      for await (const kv of leadersOf(client, { name, signal: call.signal })) {
+        if (kv.modRevision === sentRevision) continue;
+        sentRevision = kv.modRevision;
+        yield { header: context.header(), kv: fromEntry(kv) };
+      }
+    } catch (error) {
+      if (await followReplica(error, context, call)) return;
+      const givesUp = hasCode(error, "NO_LEADER") &&
+        requiresLeader(call.reader as ServerCall);
+      if (givesUp || !isTransient(error)) throw error;
+      await delay(RETRY_MS);
+    }
+  }
+}
+
+/** The entry of the current leader, and then each change of it. */
+async function* leadersOf(
+  client: Client,
+  { name, signal }: { name: Key; signal: AbortSignal },
+): AsyncGenerator<StoredEntry> {
   let { first, revision } = await firstOf(client, { name });
-  const response = (kv: StoredEntry) => ({
-    header: context.header(),
-    kv: fromEntry(kv),
-  });
-  if (first !== null) yield response(first);
+  if (first !== null) yield first;
   const changes = changesOf(client, {
-    range: queueRange(name),
+    ranges: [queueRange(name)],
     fromRevision: revision + 1,
-    signal: call.signal,
+    signal,
   });
   for await (const event of changes) {
     if (event.modRevision <= revision) continue;
@@ -180,37 +218,157 @@ async function* observe(
       revision = event.modRevision;
       ({ first } = await firstOf(client, { name, revision }));
     } else continue;
-    if (first !== null) yield response(first);
+    if (first !== null) yield first;
   }
+}
+
+/**
+ * If the error means that the replica has left this node, passes the call on to another node, and resolves
+ * with true when the call is over.
+ */
+async function followReplica(
+  error: unknown,
+  { proxy }: EtcdContext,
+  { reader, signal }: StreamCall,
+): Promise<boolean> {
+  if (!hasCode(error, "SHUTTING_DOWN") || signal.aborted) return false;
+  if (!proxy.takeOver(reader as ServerCall)) return false;
+  if (!signal.aborted) await once(signal, "abort");
+  return true;
 }
 
 // ------------------------------------------------------------------ the queue
 
-/** A key in the queue. */
-interface Place {
+/** A key for a queue. */
+interface Ticket {
   readonly name: Key;
   readonly key: Key;
-  readonly createRevision: number;
   readonly lease: bigint;
-  /** True if the lease was granted for this request, which must then renew it. */
-  readonly isOwnLease: boolean;
+}
+
+/** A key in the queue. */
+interface Place extends Ticket {
+  readonly createRevision: number;
+}
+
+/** Enters the queue, and resolves when the key is first in it. */
+async function acquire(
+  wire: Wire,
+  context: EtcdContext,
+  call: StreamCall,
+): Promise<Place> {
+  const client = clientOf(context, call);
+  const { service, write } = client;
+  const { signal } = call;
+  const name = toKey(wire.name);
+  // Before a lease is granted for it.
+  checkKey(`${name}/${"f".repeat(LEASE_DIGITS)}`);
+  await service.authorize({ type: "read", range: queueRange(name) }, write);
+  const isOwnLease = BigInt(wire.lease) === 0n;
+  const lease = isOwnLease
+    ? (await service.grant({ lease: 0n, ttlMs: SESSION_TTL_MS }, write)).lease
+    : BigInt(wire.lease);
+  const renewal = isOwnLease
+    ? setInterval(async () => {
+      try {
+        await service.keepAlive(lease, write);
+      } catch {
+        // The lease lasts for two more attempts.
+      }
+    }, RENEW_MS)
+    : undefined;
+  const ticket = { name, lease, key: `${name}/${lease.toString(16)}` };
+  let mayBeQueued = false;
+  let abortedMs = Infinity;
+  signal.addEventListener("abort", () => abortedMs = performance.now());
+  try {
+    const enter = () => enqueue(client, ticket, wire.value);
+    const place = await enter().catch((error) => {
+      if (!hasCode(error, "OUTCOME_UNKNOWN")) throw error;
+      mayBeQueued = true;
+      return persist(enter, signal);
+    });
+    mayBeQueued = true;
+    await persist(() => waitUntilFirst(client, place, signal), signal);
+    return place;
+  } catch (error) {
+    const hasMoved = await followReplica(error, context, call);
+    if (mayBeQueued && !hasMoved) {
+      const { electionTicksMin, tickMs } = context.config.settings;
+      const isLate = performance.now() - abortedMs > electionTicksMin * tickMs;
+      await leave(service, ticket, { isLate });
+    }
+    throw error;
+  } finally {
+    clearInterval(renewal);
+  }
+}
+
+/**
+ * Deletes the key of a call that has failed, even if its user has lost the permission.
+ *
+ * After an outage, the client may have repeated its call on another node, and hold the lock with this
+ * very key. So a late attempt deletes the key only while another one is ahead of it.
+ */
+async function leave(
+  service: KeyValueService,
+  ticket: Ticket,
+  { isLate }: { isLate: boolean },
+): Promise<void> {
+  const write = { caller: TRUSTED, timeoutMs: null, writeId: null };
+  const client = { service, write };
+  const remove = {
+    type: "delete",
+    range: rangeOf(ticket.key),
+    returnPrevious: false,
+  } as const;
+  await persist(async () => {
+    const isPrompt = !isLate && service.leader !== "";
+    isLate = true;
+    if (isPrompt) return void await service.delete(remove, write);
+    while (true) {
+      const own = await service.get(ticket.key, {
+        ...write,
+        revision: 0,
+        serializable: false,
+      });
+      if (own === null) return;
+      const { ahead } = await aheadOf(client, { ...ticket, ...own });
+      if (ahead === null) return;
+      const isAhead = createdAt(ahead.key, ahead.createRevision);
+      if ((await writeIf(client, isAhead, remove)).succeeded) return;
+    }
+  });
+}
+
+/** Repeats an attempt after transient errors, until the signal is aborted. */
+async function persist<T>(
+  attempt: () => Promise<T>,
+  signal?: AbortSignal,
+): Promise<T> {
+  while (!signal?.aborted) {
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!isTransient(error)) throw error;
+      await delay(RETRY_MS);
+    }
+  }
+  throw new EtcdError("watchCanceled");
+}
+
+function isTransient(error: unknown): boolean {
+  return error instanceof DkvError && TRANSIENT.includes(error.code);
 }
 
 /** Adds a key to the queue, or updates the value if the lease already has a key there. */
 async function enqueue(
   client: Client,
-  wire: Wire,
+  ticket: Ticket,
   value: Uint8Array,
 ): Promise<Place> {
   const { service, write } = client;
-  const name = toKey(wire.name);
-  const isOwnLease = BigInt(wire.lease) === 0n;
-  // Before a lease is granted for it.
-  checkKey(`${name}/${"f".repeat(LEASE_DIGITS)}`);
-  const lease = isOwnLease
-    ? (await service.grant({ lease: 0n, ttlMs: SESSION_TTL_MS }, write)).lease
-    : BigInt(wire.lease);
-  const key = `${name}/${lease.toString(16)}`;
+  const { key, lease } = ticket;
   const put = putOf(key, { value, lease });
   const result = await service.transact({
     type: "transact",
@@ -221,7 +379,7 @@ async function enqueue(
   const [found] = result.results;
   if (found?.type !== "get" || found.entry === null) {
     const createRevision = result.revision;
-    return { name, key, createRevision, lease, isOwnLease };
+    return { ...ticket, createRevision };
   }
   const { createRevision } = found.entry;
   if (compareBytes(found.entry.value, value) !== 0) {
@@ -232,58 +390,44 @@ async function enqueue(
     );
     if (!proclaimed.succeeded) throw new EtcdError("electionNotLeader");
   }
-  return { name, key, createRevision, lease, isOwnLease };
+  return { ...ticket, createRevision };
 }
 
-/** Resolves when the key is first in the queue; deletes it if the client disconnects first. */
+/** Resolves when the key is first in the queue. */
 async function waitUntilFirst(
   client: Client,
   place: Place,
   signal: AbortSignal,
 ): Promise<void> {
-  const { service, write } = client;
-  const renewal = place.isOwnLease
-    ? setInterval(
-      () => service.keepAlive(place.lease, write).catch(() => {}),
-      RENEW_MS,
-    )
-    : undefined;
-  try {
-    while (!signal.aborted) {
-      const { ahead, revision } = await aheadOf(client, place);
-      if (ahead === null) return;
-      const changes = changesOf(client, {
-        range: queueRange(place.name),
-        fromRevision: revision + 1,
-        signal,
-      });
-      for await (const { type, key } of changes) {
-        const matters = key === ahead.key || key === place.key;
-        if (type === "delete" && matters) break;
-      }
-    }
-    await service.delete({
-      type: "delete",
-      range: rangeOf(place.key),
-      returnPrevious: false,
-    }, write);
-    throw new EtcdError("watchCanceled");
-  } finally {
-    clearInterval(renewal);
+  while (!signal.aborted) {
+    const { ahead, revision } = await aheadOf(client, place);
+    if (signal.aborted) break;
+    if (ahead === null) return;
+    const changes = changesOf(client, {
+      ranges: [rangeOf(ahead.key), rangeOf(place.key)],
+      fromRevision: revision + 1,
+      signal,
+    });
+    for await (const { type } of changes) if (type === "delete") break;
   }
+  throw new EtcdError("watchCanceled");
 }
 
 /** The queue of a name at one revision, in pages: it may be too large to keep for each call. */
 function pagesOf(
   { service, write }: Client,
-  { name, revision = 0 }: { name: Key; revision?: number },
+  { name, revision = 0, keysOnly = false }: {
+    name: Key;
+    revision?: number;
+    keysOnly?: boolean;
+  },
 ) {
   return service.list({
     ...write,
     range: queueRange(name),
     revision,
     limit: 0,
-    keysOnly: false,
+    keysOnly,
     reverse: false,
     serializable: false,
   });
@@ -310,7 +454,7 @@ async function aheadOf(
   let ahead: Position | null = null;
   let revision = 0;
   let isQueued = false;
-  for await (const page of pagesOf(client, place)) {
+  for await (const page of pagesOf(client, { ...place, keysOnly: true })) {
     ({ revision } = page);
     for (const { key, createRevision, lease } of page.entries) {
       const other = { key, createRevision, lease };
@@ -331,41 +475,48 @@ function isBefore(one: Position, other: Position | null): boolean {
     one.createRevision < (other?.createRevision ?? Infinity);
 }
 
-/** The changes in a range, until the signal is aborted or the caller stops iterating. */
+/** The changes in some ranges, until the signal is aborted or the caller stops iterating. */
 async function* changesOf(
   { service, write }: Client,
-  options: { range: KeyRange; fromRevision: number; signal: AbortSignal },
+  options: {
+    ranges: readonly KeyRange[];
+    fromRevision: number;
+    signal: AbortSignal;
+  },
 ): AsyncGenerator<WatchEvent> {
-  const { range, fromRevision, signal } = options;
+  const { ranges, fromRevision, signal } = options;
   let queue: WatchEvent[] = [];
   let bytes = 0;
   let failure: Error | null = null;
   let wake = () => {};
   const onAbort = () => wake();
   signal.addEventListener("abort", onAbort);
-  const watch = service.watch({
-    caller: write.caller,
-    range,
-    fromRevision,
-    withPrevious: false,
-    noPuts: false,
-    noDeletes: false,
-    hasRoom: () => bytes < EVENT_BYTES_MAX,
-    deliver: (events) => {
-      if (bytes >= EVENT_BYTES_MAX) return false;
-      for (const event of events) {
-        queue.push(event);
-        bytes += EVENT_OVERHEAD_BYTES + event.key.length + event.value.length;
-      }
-      wake();
-      return true;
-    },
-    cancel: (error) => {
-      failure = error;
-      wake();
-    },
-  });
+  const open = (range: KeyRange) =>
+    service.watch({
+      caller: write.caller,
+      range,
+      fromRevision,
+      withPrevious: false,
+      noPuts: false,
+      noDeletes: false,
+      hasRoom: () => bytes < EVENT_BYTES_MAX,
+      deliver: (events) => {
+        if (bytes >= EVENT_BYTES_MAX) return false;
+        for (const event of events) {
+          queue.push(event);
+          bytes += EVENT_OVERHEAD_BYTES + event.key.length + event.value.length;
+        }
+        wake();
+        return true;
+      },
+      cancel: (error) => {
+        failure = error;
+        wake();
+      },
+    });
+  const watches: Watch[] = [];
   try {
+    for (const range of ranges) watches.push(open(range));
     while (!signal.aborted) {
       if (queue.length > 0) {
         const events = queue;
@@ -382,7 +533,7 @@ async function* changesOf(
     }
   } finally {
     signal.removeEventListener("abort", onAbort);
-    watch.stop();
+    for (const watch of watches) watch.stop();
   }
 }
 
@@ -414,7 +565,7 @@ function putOf(
 }
 
 function leaderKey(wire: Wire): { key: Key; rev: number; lease: bigint } {
-  if (!wire.leader) throw new EtcdError("electionNotLeader");
+  if (!wire.leader) throw new EtcdError("missingLeaderKey");
   const { key, rev, lease } = wire.leader;
   assert(typeof rev === "string", "64-bit integers must be strings");
   return { key: toKey(key), rev: Number(rev), lease: BigInt(lease) };

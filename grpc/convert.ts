@@ -341,6 +341,12 @@ function toModify(wire: WireModify): AtomicOperation {
         : `A modify operation has an unknown encoding: ${wire.encoding}`,
     );
   }
+  if (name === "keep" && wire.operand.length > 0) {
+    throw new DkvError(
+      "MALFORMED",
+      "A modify operation that keeps the value must not have an operand",
+    );
+  }
   return {
     type: "atomic",
     key: toKey(wire.key),

@@ -112,6 +112,22 @@ export class CallProxy {
   }
 
   /**
+   * Passes on a running call with a single request, which must be safe to repeat. Its handler must not
+   * respond any more. False if this node is the one to serve it.
+   */
+  takeOver(call: ServerCall): boolean {
+    const { isProxied, method } = this.route(call.info);
+    if (!isProxied) return false;
+    (method.handler as unknown as (call: ServerCall) => void)(call);
+    call.emit(
+      "data",
+      call.info.method.definition.requestSerialize(call.request),
+    );
+    call.emit("end");
+    return true;
+  }
+
+  /**
    * Passes a request of Deno KV on, and returns the response of the other node.
    *
    * @throws {DkvError} UNREACHABLE if the node didn't get the request, OUTCOME_UNKNOWN if it may have.

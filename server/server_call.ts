@@ -163,6 +163,10 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     info.method.statistics.started++;
   }
 
+  get info(): CallInfo {
+    return this.#info;
+  }
+
   /** The database that the client has chosen; undefined for `default`. */
   get database(): string | undefined {
     return this.#info.database;

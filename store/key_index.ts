@@ -185,22 +185,20 @@ class Records {
     return found < 0 ? 0 : Math.max(0, before![found + 1]!);
   }
 
-  /** Appends the positions of versions from a revision on, until there are more than `max`. */
-  addPositions(
-    positions: number[],
-    { id, revision, max }: { id: number; revision: number; max: number },
-  ): void {
+  /** Offers the positions of a key's versions from a revision on, until one is too high. */
+  offerPositions(id: number, revision: number, lowest: LowestPositions): void {
     if (this.revision(id) < revision) return;
-    const older = this.older(id) ?? [];
-    const first = olderAt(older, revision - 1) + 2;
-    for (
-      let at = first;
-      at < older.length && positions.length <= max;
-      at += 2
-    ) {
-      positions.push(Math.abs(older[at + 1]!));
+    const older = this.older(id);
+    if (older !== null) {
+      for (
+        let at = olderAt(older, revision - 1) + 2;
+        at < older.length;
+        at += 2
+      ) {
+        if (!lowest.offer(Math.abs(older[at + 1]!))) return;
+      }
     }
-    positions.push(this.#number(id, POSITION));
+    lowest.offer(this.#number(id, POSITION));
   }
 
   *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
@@ -254,6 +252,36 @@ class Records {
       chunk.leases = new BigInt64Array(CHUNK_RECORDS);
     }
     chunk.leases[at] = row.lease;
+  }
+}
+
+/** Selects the `count` lowest positions from `from` on, in memory for twice as many. */
+class LowestPositions {
+  readonly #from: number;
+  readonly #count: number;
+  #found: number[] = [];
+  /** Enough positions up to this one have been found. */
+  #bound = Infinity;
+
+  constructor(from: number, count: number) {
+    this.#from = from;
+    this.#count = count;
+  }
+
+  /** False if neither this position nor a higher one can be among the lowest. */
+  offer(position: number): boolean {
+    if (position > this.#bound) return false;
+    if (
+      position >= this.#from && this.#found.push(position) === 2 * this.#count
+    ) {
+      this.#found = Array.from(this.sorted());
+      this.#bound = this.#found.at(-1)!;
+    }
+    return true;
+  }
+
+  sorted(): Float64Array {
+    return new Float64Array(this.#found).sort().subarray(0, this.#count);
   }
 }
 
@@ -320,12 +348,14 @@ export class KeyIndex {
       const id = records.add(row);
       this.#hashIndex.add(row.key, id);
       this.#order.add(id);
+      this.#order.markChanged(id, row.revision);
       if (row.version > 0) this.#live++;
       return;
     }
     const { id } = found;
     const wasLive = this.isLive(id);
     records.append(id, row);
+    this.#order.markChanged(id, row.revision);
     if (row.version > 0 === wasLive) return;
     const change = wasLive ? -1 : 1;
     this.#live += change;
@@ -355,22 +385,26 @@ export class KeyIndex {
     return this.#order.count(range);
   }
 
-  /**
-   * The positions of all versions in a range from a revision on, ascending. Null if the range has more
-   * than `max` keys or versions.
-   */
+  /** The positions of the first `count` versions in a range, from a revision and a position on. */
   positionsFrom(
     range: KeyRange,
-    { revision, max }: { revision: number; max: number },
-  ): number[] | null {
-    const positions: number[] = [];
-    let keys = 0;
+    { revision, position, count }: {
+      revision: number;
+      position: number;
+      count: number;
+    },
+  ): Float64Array {
+    const lowest = new LowestPositions(position, count);
     this.visit(range, (id) => {
-      this.#records.addPositions(positions, { id, revision, max });
-      return ++keys <= max && positions.length <= max;
-    });
-    const isSmall = keys <= max && positions.length <= max;
-    return isSmall ? positions.sort((a, b) => a - b) : null;
+      this.#records.offerPositions(id, revision, lowest);
+      return true;
+    }, { changedFrom: revision });
+    return lowest.sorted();
+  }
+
+  /** How many keys {@linkcode positionsFrom} visits at most. */
+  countChanged(range: KeyRange, revision: number): number {
+    return this.#order.countChanged(range, revision);
   }
 
   /** Visits the keys that are attached to a lease, in steps and in no particular order. */

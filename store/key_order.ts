@@ -1,7 +1,7 @@
 /**
  * The ids of all keys in key order: the ordered half of the key index (`key_index.ts`), which stores
  * the keys themselves. Each leaf knows how many of its keys exist now, so that the keys of a range
- * are counted without visiting them.
+ * are counted without visiting them, and when one of them last changed, so that watches skip quiet keys.
  *
  * ```text
  *   leaves   ids     7 4 9      2 5      1 8 3 6
@@ -27,6 +27,8 @@ class Leaf {
   readonly ids = new Int32Array(LEAF_IDS_MAX);
   size = 0;
   live = 0;
+  /** None of its keys has changed after this revision. */
+  revision = 0;
 }
 
 /** A place between two ids: before `leaves[leaf].ids[at]`. */
@@ -48,6 +50,8 @@ export type VisitId = (id: number) => boolean;
 export interface VisitOptions {
   /** Skip leaves in which no key exists now, of which there are many after a large delete. */
   readonly onlyLive?: boolean;
+  /** Skip leaves in which no key has changed at this revision or later. Only in ascending order. */
+  readonly changedFrom?: number;
 }
 
 export class KeyOrder {
@@ -101,6 +105,23 @@ export class KeyOrder {
     this.#leaf(id).live += change;
   }
 
+  /** Call for each version of a key. */
+  markChanged(id: number, revision: number): void {
+    const leaf = this.#leaf(id);
+    if (revision > leaf.revision) leaf.revision = revision;
+  }
+
+  /** An upper bound for the ids that {@linkcode visit} passes with `changedFrom`. */
+  countChanged(range: KeyRange, changedFrom: number): number {
+    const { first, end } = this.#places(range);
+    let count = 0;
+    for (let { leaf } = first; leaf <= end.leaf; leaf++) {
+      const { size, revision } = this.#leaves[leaf]!;
+      if (revision >= changedFrom) count += size;
+    }
+    return count;
+  }
+
   /** Returns the first id whose key is `key` or a later one, or 0. */
   firstFrom(key: Key): number {
     const { leaf, at } = this.#find(key);
@@ -112,12 +133,12 @@ export class KeyOrder {
   visit(
     range: KeyRange,
     visit: VisitId,
-    { onlyLive = false }: VisitOptions = {},
+    { onlyLive = false, changedFrom = 0 }: VisitOptions = {},
   ): void {
     const { first, end } = this.#places(range);
     for (let { leaf, at } = first; leaf <= end.leaf; leaf++, at = 0) {
-      const { ids, size, live } = this.#leaves[leaf]!;
-      if (onlyLive && live === 0) continue;
+      const { ids, size, live, revision } = this.#leaves[leaf]!;
+      if (onlyLive && live === 0 || revision < changedFrom) continue;
       const stop = leaf === end.leaf ? end.at : size;
       for (; at < stop; at++) if (!visit(ids[at]!)) return;
     }
@@ -194,6 +215,7 @@ export class KeyOrder {
     const half = leaf.size >>> 1;
     next.ids.set(leaf.ids.subarray(half, leaf.size));
     next.size = leaf.size - half;
+    next.revision = leaf.revision;
     leaf.size = half;
     for (let at = 0; at < next.size; at++) {
       const id = next.ids[at]!;

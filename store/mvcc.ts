@@ -21,11 +21,8 @@ import type {
 
 /** How many rows of history to read at a time. Most pages are short. */
 const HISTORY_SCAN_ROWS = 256;
-/**
- * If a range has few keys and changes, its history is found through the index. This is the maximum of
- * each, as a part of the rows that a page may read.
- */
-const INDEXED_PART = 1 / 4;
+/** Scanning a row takes about as long as visiting so many keys of the index. */
+const KEYS_PER_ROW = 32;
 /** Removing a row reads its value, so a step of the removal also ends after so many bytes. */
 const REMOVAL_STEP_BYTES = 1024 * 1024;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
@@ -74,7 +71,7 @@ export interface HistoryOptions {
   /** The page ends when it reaches one of these limits. */
   readonly eventsMax: number;
   readonly bytesMax: number;
-  /** The maximum number of rows to read, matching or not. */
+  /** The maximum number of rows of the range to read, including those that are filtered out. */
   readonly rowsMax: number;
 }
 
@@ -407,6 +404,7 @@ export class Mvcc {
     const events: WatchEvent[] = [];
     let bytes = 0;
     let rows = 0;
+    let rowsInRange = 0;
     /** The revision that is being read, and where it starts. */
     let revision = 0;
     let start = { position: 0, events: 0 };
@@ -416,7 +414,10 @@ export class Mvcc {
         revision = row.revision;
         start = { position: row.position, events: events.length };
       }
-      if (events.length >= eventsMax || bytes >= bytesMax || rows >= rowsMax) {
+      if (
+        events.length >= eventsMax || bytes >= bytesMax ||
+        rowsInRange >= rowsMax
+      ) {
         if (!isNext && revision === fromRevision) {
           const nextPosition = row.position;
           return { events, rows, throughRevision: revision - 1, nextPosition };
@@ -429,7 +430,9 @@ export class Mvcc {
         };
       }
       rows++;
-      if (!matches(row, options)) continue;
+      if (!contains(options.range, row.key)) continue;
+      rowsInRange++;
+      if (row.type === "put" ? options.noPuts : options.noDeletes) continue;
       const event = this.#historyEvent(row, options.withPrevious);
       events.push(event);
       bytes += entryBytes(event) +
@@ -438,21 +441,39 @@ export class Mvcc {
     return { events, rows, ...atEnd };
   }
 
-  /** The rows from a revision or position on: those of the range, or all if these are many. */
+  /**
+   * The rows of a range from a revision or position on, and some others.
+   *
+   * A scan is faster if most changes are in the range, and the index otherwise. That isn't known in advance.
+   * So this scans until the rows of other keys have cost as much as the index would, and then uses the
+   * index. It never takes much more than twice as long as the better way, whatever the sizes.
+   */
   *#historyRows(
-    { range, fromRevision: revision, fromPosition, rowsMax }: HistoryOptions,
+    { range, fromRevision: revision, fromPosition: position, eventsMax }:
+      HistoryOptions,
   ): Generator<VersionMeta> {
-    const max = rowsMax * INDEXED_PART;
-    const positions = this.#keys.positionsFrom(range, { revision, max });
-    for (const position of positions ?? []) {
-      if (position >= fromPosition) yield this.#rows.readVersion(position);
+    let spareRows = this.#keys.countChanged(range, revision) / KEYS_PER_ROW;
+    while (spareRows >= HISTORY_SCAN_ROWS) {
+      position ||= this.#positionOf(revision);
+      const rows = this.#rows.scanVersions(position, HISTORY_SCAN_ROWS);
+      if (rows.length === 0) return;
+      for (const row of rows) {
+        if (!contains(range, row.key)) spareRows--;
+        yield row;
+      }
+      position = rows.at(-1)!.position + 1;
     }
-    if (positions !== null) return;
-    let from = fromPosition || this.#positionOf(revision);
-    while (from <= this.#position) {
-      const page = this.#rows.scanVersions(from, HISTORY_SCAN_ROWS);
-      yield* page;
-      from = (page.at(-1)?.position ?? this.#position) + 1;
+    // A page ends at the row after its last event.
+    const count = eventsMax + 1;
+    while (true) {
+      const positions = this.#keys.positionsFrom(range, {
+        revision,
+        position,
+        count,
+      });
+      for (const one of positions) yield this.#rows.readVersion(one);
+      if (positions.length < count) return;
+      position = positions.at(-1)! + 1;
     }
   }
 
@@ -575,8 +596,6 @@ function toEntry(row: VersionRow): StoredEntry {
   return { key, value, createRevision, modRevision, version, lease };
 }
 
-function matches(row: VersionMeta, options: HistoryOptions): boolean {
-  const { range, noPuts, noDeletes } = options;
-  if (row.type === "put" ? noPuts : noDeletes) return false;
-  return row.key >= range.start && (range.end === null || row.key < range.end);
+function contains({ start, end }: KeyRange, key: Key): boolean {
+  return key >= start && (end === null || key < end);
 }

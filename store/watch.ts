@@ -25,7 +25,8 @@
  */
 import type { Budget } from "../base/budget.ts";
 import type { Caller } from "./caller.ts";
-import type { Key, KeyRange } from "./command.ts";
+import type { KeyRange } from "./command.ts";
+import { RangeIndex } from "./range_index.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import type {
@@ -102,8 +103,11 @@ export interface WatchStore {
   refusalOf: Store["refusalOf"];
 }
 
-/** Limits how often `publish` compares an event with a watcher. The remaining watchers read history. */
-const COMPARISONS_PER_ENTRY_MAX = 10_000_000;
+/**
+ * `publish` delivers at most so many events to all watchers together. Beyond it, they read the entry from
+ * history, which costs a little more per event, but runs in time slices.
+ */
+const DELIVERIES_PER_ENTRY_MAX = 1_000_000;
 
 /** A page of history has at most this many events, from so many rows. */
 const PAGE_EVENTS_MAX = 1000;
@@ -147,10 +151,7 @@ export class Watchers {
   readonly #budget: Budget;
   /** All changes up to this revision have been published. */
   #published: number;
-  /** Live watchers of a single key. */
-  readonly #byKey = new Map<Key, Set<Watcher>>();
-  /** Live watchers of larger ranges. */
-  readonly #byRange = new Set<Watcher>();
+  readonly #live = new RangeIndex<Watcher>();
   /** In the order in which they get their next pages. */
   readonly #late = new Set<Watcher>();
   /**
@@ -159,7 +160,6 @@ export class Watchers {
    */
   #reading: Watcher | null = null;
   #isClosed = false;
-  #live = 0;
   /** How long this node has had no leader. */
   #leaderlessTicks = 0;
   /** Watchers that are told their progress in the next ticks. */
@@ -178,7 +178,7 @@ export class Watchers {
   }
 
   get size(): number {
-    return this.#live + this.#late.size;
+    return this.#live.size + this.#late.size;
   }
 
   /** The total number of watchers, and the number of late ones. */
@@ -225,7 +225,7 @@ export class Watchers {
    * is changed again.
    */
   publish(events: readonly WatchEvent[]): void {
-    if (events.length > 0 && this.#live > 0) this.#publish(events);
+    if (events.length > 0 && this.#live.size > 0) this.#publish(events);
     this.#published = this.#store.revision;
     const { compactRevision } = this.#store;
     if (
@@ -250,15 +250,9 @@ export class Watchers {
       completed.set(event, complete);
       return complete;
     };
-    let comparisons = 0;
     for (const [watchers, candidates] of this.#candidatesIn(events)) {
       for (const watcher of [...watchers]) {
         if (watcher.state !== "live") continue;
-        if (comparisons >= COMPARISONS_PER_ENTRY_MAX) {
-          this.#makeLate(watcher, candidates[0]!.modRevision);
-          continue;
-        }
-        comparisons += candidates.length;
         const matching = candidates.filter((event) => matches(watcher, event));
         if (matching.length === 0) continue;
         const { options } = watcher;
@@ -271,19 +265,26 @@ export class Watchers {
     }
   }
 
-  /** The events that the watchers of each key, and those of ranges, may want. */
+  /** The events of each watched range. Makes the watchers late for which there are too many. */
   #candidatesIn(
     events: readonly WatchEvent[],
-  ): [Iterable<Watcher>, readonly WatchEvent[]][] {
-    const ofKeys = new Map<Set<Watcher>, WatchEvent[]>();
+  ): Map<ReadonlySet<Watcher>, WatchEvent[]> {
+    const ofRanges = new Map<ReadonlySet<Watcher>, WatchEvent[]>();
+    let deliveries = 0;
     for (const event of events) {
-      const watchers = this.#byKey.get(event.key);
-      if (watchers === undefined) continue;
-      const earlier = ofKeys.get(watchers);
-      if (earlier === undefined) ofKeys.set(watchers, [event]);
-      else earlier.push(event);
+      for (const watchers of this.#live.at(event.key)) {
+        const own = ofRanges.get(watchers) ?? [];
+        if (own.push(event) === 1) ofRanges.set(watchers, own);
+        deliveries += watchers.size;
+        for (const watcher of watchers) {
+          if (deliveries <= DELIVERIES_PER_ENTRY_MAX) break;
+          deliveries -= own.length;
+          this.#makeLate(watcher, own[0]!.modRevision);
+        }
+        if (watchers.size === 0) ofRanges.delete(watchers);
+      }
     }
-    return [...ofKeys, [this.#byRange, events]];
+    return ofRanges;
   }
 
   /** The watcher gets the changes from this revision on from history, unless it has ended. */
@@ -302,10 +303,12 @@ export class Watchers {
   deliverHistory(): boolean {
     let pages = 0;
     let rows = 0;
-    const late = this.#reading === null ? [...this.#late] : [this.#reading];
+    const late = this.#reading === null ? this.#late : [this.#reading];
+    // A watcher that stays late moves to the end of the set.
+    let turns = this.#late.size;
     let moved = this.#reading !== null;
     for (const watcher of late) {
-      if (watcher.state !== "late") continue;
+      if (turns-- === 0) break;
       const { compactRevision } = this.#store;
       if (watcher.nextRevision < compactRevision) {
         this.#cancelCompacted(watcher, compactRevision);
@@ -445,9 +448,7 @@ export class Watchers {
   }
 
   #all(): Watcher[] {
-    const all = [...this.#byRange, ...this.#late];
-    for (const watchers of this.#byKey.values()) all.push(...watchers);
-    return all;
+    return [...this.#live.values(), ...this.#late];
   }
 
   /** Ends all watches and rejects new ones. */
@@ -495,44 +496,24 @@ export class Watchers {
       return;
     }
     watcher.state = "live";
-    this.#live++;
-    const key = singleKey(watcher.options.range);
-    if (key === null) {
-      this.#byRange.add(watcher);
-      return;
-    }
-    const others = this.#byKey.get(key);
-    if (others === undefined) this.#byKey.set(key, new Set([watcher]));
-    else others.add(watcher);
+    this.#live.add(watcher.options.range, watcher);
   }
 
   #unplace(watcher: Watcher): void {
     this.#forgetPart(watcher);
     if (watcher.state === "late") this.#late.delete(watcher);
     if (watcher.state !== "live") return;
-    this.#live--;
-    const key = singleKey(watcher.options.range);
-    if (key === null) {
-      this.#byRange.delete(watcher);
-      return;
-    }
-    const others = this.#byKey.get(key);
-    others?.delete(watcher);
-    if (others?.size === 0) this.#byKey.delete(key);
+    this.#live.delete(watcher.options.range, watcher);
   }
 }
 
-/** The key of a range that can only contain one key, otherwise null. */
-function singleKey(range: KeyRange): Key | null {
-  return range.end === range.start + "\0" ? range.start : null;
-}
-
-function matches(watcher: Watcher, event: WatchEvent): boolean {
-  const { range, noPuts, noDeletes } = watcher.options;
-  if (event.modRevision < watcher.nextRevision) return false;
-  if (event.type === "put" ? noPuts : noDeletes) return false;
-  return event.key >= range.start &&
-    (range.end === null || event.key < range.end);
+/** For an event in the watcher's range. */
+function matches(
+  { options, nextRevision }: Watcher,
+  event: WatchEvent,
+): boolean {
+  return event.modRevision >= nextRevision &&
+    !(event.type === "put" ? options.noPuts : options.noDeletes);
 }
 
 function shuttingDown(): DkvError {

@@ -496,7 +496,6 @@ class Pair {
         noDeletes: false,
         eventsMax,
         bytesMax: Infinity,
-        // So low that some pages are found through the index and others are not.
         rowsMax: 8 * eventsMax,
       });
       found.push(

@@ -707,15 +707,53 @@ Deno.test("watch: a user who loses a permission gets no later change", () => {
   );
 });
 
-Deno.test("watch: with too many watchers and changes for one turn, the rest read history", () => {
+Deno.test("watch: with too many deliveries for one turn, only the excess is read from history", () => {
   const test = new TestStore(1 << 20, Infinity);
-  const range = { start: "k3999", end: "k4" };
-  const consumers = Array.from(
-    { length: 2510 },
-    () => new Consumer(test.watchers, { range }),
-  );
-  test.apply(...Array.from({ length: 4000 }, (_, at) => put(`k${at}`)));
+  const watch = (length: number, range: KeyRange) =>
+    Array.from({ length }, () => new Consumer(test.watchers, { range }));
+  const busy = watch(1010, ALL);
+  watch(20_000, { start: "x", end: "y" });
+  test.apply(...Array.from({ length: 1000 }, (_, at) => put(`k${at}`)));
   assertEquals(test.watchers.metrics.late, 10);
   test.deliverAllHistory();
-  for (const { seen } of consumers) assertEquals(seen, ["4000 put k3999"]);
+  for (const { events } of busy) assertEquals(events.length, 1000);
+});
+
+Deno.test("watch: a resumed watch reads few rows of other keys, however many keys it covers", () => {
+  for (const size of [1000, 1100, 20_000]) {
+    const test = new TestStore();
+    const apply = (keys: string[]) =>
+      test.watchers.publish(
+        applyEntry(test.store, keys.map((key) => put(key))).events,
+      );
+    const keys = Array.from({ length: size }, (_, at) => `q/${at}`);
+    apply(keys);
+    const fromRevision = test.store.revision + 1;
+    const changed = keys.filter((_, at) => at % (size / 100) === 0).reverse();
+    apply(changed.flatMap((key) => [key, ...Array(100).fill("busy")]));
+    const range = { start: "q/", end: "q0" };
+    const keysFrom = (fromRevision: number) => {
+      const { events } = new Consumer(test.watchers, { range, fromRevision });
+      test.rows.rowsRead = 0;
+      test.deliverAllHistory();
+      const { rowsRead } = test.rows;
+      assert(
+        rowsRead < 3 * events.length + size / 20,
+        `${size} keys: ${rowsRead} rows read`,
+      );
+      return events.map(({ key }) => key);
+    };
+    assertEquals(keysFrom(fromRevision), changed);
+    assertEquals(keysFrom(1), [...keys, ...changed]);
+  }
+});
+
+Deno.test("watch: a patient watch outlasts a short outage, but not a long one", () => {
+  const { watchers } = new TestStore();
+  const consumer = new Consumer(watchers, { isPatient: true });
+  const after10Seconds = () => {
+    for (let ticks = 0; ticks < 200; ticks++) watchers.tick(false);
+    return consumer.canceled?.code;
+  };
+  assertEquals([after10Seconds(), after10Seconds()], [undefined, "NO_LEADER"]);
 });
