@@ -17,6 +17,9 @@ export interface Etcd extends AsyncDisposable {
   readonly address: string;
   readonly addresses: readonly string[];
   readonly processes: readonly Subprocess[];
+  /** Kills the member with an index into `addresses`. */
+  kill(at: number): Promise<unknown>;
+  restart(at: number): Promise<unknown>;
 }
 
 /** Starts a member for each name, and waits until the cluster is healthy. */
@@ -28,7 +31,7 @@ export async function startEtcd(
   const dir = stack.use(await tempDir());
   const addresses = freeAddresses(2 * names.length);
   const peers = addresses.splice(names.length).map((one) => `http://${one}`);
-  const processes = names.map((name, at) => {
+  const launch = (name: string, at: number) => {
     const own = [
       `--name=${name}`,
       `--data-dir=${dir.path}/${name}`,
@@ -40,8 +43,9 @@ export async function startEtcd(
       "--logger=zap",
       "--log-level=warn",
     ];
-    return stack.use(new Subprocess("etcd", { args: [...own, ...args] }));
-  });
+    return new Subprocess("etcd", { args: [...own, ...args] });
+  };
+  const processes = names.map((name, at) => stack.use(launch(name, at)));
   const address = addresses[0]!;
   await eventually("etcd is healthy", async () => {
     const response = await fetch(`http://${address}/health`);
@@ -51,5 +55,16 @@ export async function startEtcd(
   });
   const owned = stack.move();
   const dispose = () => owned.disposeAsync();
-  return { address, addresses, processes, [Symbol.asyncDispose]: dispose };
+  return {
+    address,
+    addresses,
+    processes,
+    kill(at) {
+      processes[at]!.kill("SIGKILL");
+      return processes[at]!.exited;
+    },
+    restart: (at) =>
+      Promise.resolve(processes[at] = owned.use(launch(names[at]!, at))),
+    [Symbol.asyncDispose]: dispose,
+  };
 }

@@ -6,10 +6,7 @@
 
 import { CLUSTER_NEEDS, needs } from "./needs.ts";
 
-/**
- * On Debian, all but h2spec (github.com/summerwind/h2spec) are in the packages etcd-server, etcd-client,
- * git, nghttp2-client, prometheus and redis-server.
- */
+/** `.ci/programs` installs most of them. h2spec is at github.com/summerwind/h2spec. */
 export type Program =
   | "bash"
   | "etcd"
@@ -17,6 +14,9 @@ export type Program =
   | "git"
   | "h2load"
   | "h2spec"
+  | "kube-apiserver"
+  | "kube-controller-manager"
+  | "kubeadm"
   | "nghttp"
   | "openssl"
   | "promtool"
@@ -31,7 +31,7 @@ export function missingProgram(program: Program): string | null {
   // Deno ignores permissions for programs that are not on the PATH when it starts.
   if (Deno.permissions.querySync(descriptor).state !== "granted") return reason;
   try {
-    const hasCommand = program === "etcdctl" || program === "openssl";
+    const hasCommand = ["etcdctl", "kubeadm", "openssl"].includes(program);
     const args = [hasCommand ? "version" : "--version"];
     const command = new Deno.Command(program, { args, stdin: "null" });
     return command.outputSync().success ? null : reason;
