@@ -250,6 +250,8 @@ export class Node {
       writeRefusal: host.writeRefusal,
       readiness: host.health.readiness,
       certificateWarning: this.#certificate?.warning ?? "",
+      isReplicated: host.redundancy.isReplicated,
+      diskWarning: host.slowDisk.warning,
       weakest: host.redundancy.weakest,
     });
   }
@@ -458,6 +460,9 @@ export class Node {
     };
     const admin = new AdminService(host.group, {
       ...shared,
+      nodes: config.nodes,
+      mayReach,
+      healthOf: (group) => host.redundancy.healthOf(group),
       state: () => host.clusterState,
       denoKvDatabases: config.denoKv.databases.map(({ name }) => name),
     });
@@ -505,6 +510,7 @@ export class Node {
     };
     const grpc = new GrpcServices({
       ...context,
+      config,
       settings,
       status: async (database = DEFAULT) => ({
         ...this.#status(host, identity),
@@ -520,7 +526,6 @@ export class Node {
         writeRefusal: () => host.writeRefusal,
         snapshot: () => host.snapshot(),
       },
-      mayReach,
       proxy: this.#server.proxy,
     });
     const denoKv = new KvConnect({

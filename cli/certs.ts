@@ -17,9 +17,12 @@ import {
   type KeyPair,
   type Owner,
 } from "../tls/issuer.ts";
+import { isIpAddress } from "../base/address.ts";
+import { parentDirectory } from "../base/files.ts";
+import { existsSync } from "node:fs";
 import { subjectOf } from "../tls/subject.ts";
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
-import { DEFAULT_CERTIFICATES } from "./identity.ts";
+import { DEFAULT_CERTIFICATES, identityOf } from "./identity.ts";
 import { configOf } from "./node_config.ts";
 import { type Invocation, printResult } from "./invocation.ts";
 import { note, table } from "./terminal.ts";
@@ -90,6 +93,39 @@ async function init(folder: CertificateFolder, args: Arguments): Promise<void> {
     await folder.add(nodeOwner(id, [...hosts, ...config.httpHosts]));
   }
   await folder.add({ type: "user", name: "root" });
+}
+
+/**
+ * Creates the certificate of a new or moved node, if the key of the cluster's CA is beside the certificate
+ * of this client.
+ *
+ * @returns the operator's next step; null if the cluster doesn't use TLS.
+ */
+export async function provideCertificate(
+  args: Arguments,
+  { id, hosts }: { id: string; hosts: readonly string[] },
+): Promise<string | null> {
+  const { tls } = await identityOf(args);
+  if (typeof tls !== "object") return null;
+  const own = args.text("certs");
+  const path = own === undefined
+    ? DEFAULT_CERTIFICATES
+    : parentDirectory(own.replace(/\/+$/, ""));
+  const read = (name: string) =>
+    existsSync(`${path}/${name}`)
+      ? Deno.readTextFileSync(`${path}/${name}`)
+      : null;
+  if (!existsSync(`${path}/${CA_KEY}`) || read(`${CA}/ca.crt`) !== tls.ca) {
+    return `It needs a certificate from your CA. If dkv has created the CA, run there: dkv certs node ${id} --hosts ${hosts}`;
+  }
+  const pem = read(`${id}/node.crt`);
+  const old = pem === null ? null : new X509Certificate(pem);
+  const fits = old !== null && Date.parse(old.validTo) > Date.now() &&
+    hosts.every((host) =>
+      isIpAddress(host) ? old.checkIP(host) : old.checkHost(host)
+    );
+  if (!fits) await new CertificateFolder(path).add(nodeOwner(id, hosts));
+  return `Its certificate is in ${path}/${id}. On another machine, pass a copy as --certs.`;
 }
 
 function nodeOwner(id: string, hosts: readonly string[]): Owner {

@@ -15,13 +15,18 @@ export interface Row {
   readonly error?: string;
   /** The client's error if the node is unreachable. */
   readonly cause?: string;
+  /** True if the unreachable node's port accepts connections: its process exists, but doesn't run. */
+  readonly isStalled?: boolean;
 }
 
 export const UNREACHABLE = "unreachable";
+/** A node does nothing else while it syncs, so from outside, these causes look the same. */
+export const STALLED =
+  "stalled (by a hanging disk, or a paused or overloaded process)";
 
 export interface ClusterSummary {
   readonly acceptsWrites: boolean;
-  /** True if every database keeps its majority when any one node stops. */
+  /** True if every database keeps its majority when any one node stops, or has too few replicas by design. */
   readonly mayStopNode?: true;
   readonly text: string;
 }
@@ -50,10 +55,7 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
       text: `${warned.nodeId}: ${warned.warning}`,
     };
   }
-  const members = withoutCutLinks(
-    view.members.map((member) => conditionOf(member, { rows, view })),
-    statuses,
-  );
+  const members = membersOf(rows);
   const problems = problemText(members);
   const voters = members.filter(({ isVoter }) => isVoter);
   const majority = Math.floor(voters.length / 2) + 1;
@@ -73,22 +75,36 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     return { acceptsWrites: false, text };
   }
   const complete = voters.filter(({ problem }) => problem === "").length;
+  const isReplicated = statuses.every((one) =>
+    one.isReplicated || one.notReady !== ""
+  );
   if (complete <= majority) {
     const only = `only ${count(voters.length, "node")} can vote`;
     const text = `cannot lose another node: ${problems || only}`;
-    return { acceptsWrites, text };
+    const isFinal = isReplicated && problems === "" && members.length < 3;
+    return { acceptsWrites, text, ...isFinal && { mayStopNode: true } };
   }
   const more = problems === "" ? "" : `; ${problems}`;
   if (weakestShard !== "" && spareReplicas === 0) {
-    const text =
-      `cannot lose another node: ${weakestShard} has too few replicas${more}`;
-    return { acceptsWrites, text };
+    const lack = isReplicated
+      ? "was created with fewer than 3 replicas"
+      : "has too few replicas";
+    const text = `cannot lose another node: ${weakestShard} ${lack}${more}`;
+    return { acceptsWrites, text, ...isReplicated && { mayStopNode: true } };
   }
   const spare = weakestShard === ""
     ? complete - majority
     : Math.min(complete - majority, spareReplicas);
   const text = `survives the loss of ${count(spare, "node")}${more}`;
   return { acceptsWrites, text, mayStopNode: true };
+}
+
+/** All members, as the best informed node knows them. Empty without a response or a login. */
+export function membersOf(rows: readonly Row[]): MemberCondition[] {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const view = viewOf(statuses);
+  const members = view?.members.map((one) => conditionOf(one, { rows, view }));
+  return withoutCutLinks(members ?? [], statuses);
 }
 
 /** True if the node reported only its role and whether it is ready, as it does without a login. */
@@ -109,17 +125,22 @@ export function hasReason({ error = UNREACHABLE }: Row): boolean {
   return error !== UNREACHABLE;
 }
 
-interface MemberCondition {
+export interface MemberCondition {
   readonly nodeId: string;
+  readonly address: string;
+  /** False for a node that was added, and hasn't joined yet. */
+  readonly isStarted: boolean;
   readonly isVoter: boolean;
   /** True if it responds, or if others are connected to it. */
   readonly isRunning: boolean;
   /** Why it isn't a complete copy that can vote; empty if it is. */
   readonly problem: string;
+  /** The explanation of a node that waits to join. */
+  readonly reason?: string;
 }
 
 function conditionOf(
-  { nodeId, address, suffrage, connected, matchIndex }: MemberStatus,
+  { nodeId, memberId, address, suffrage, connected, matchIndex }: MemberStatus,
   { rows, view }: {
     readonly rows: readonly Row[];
     readonly view: NodeStatus;
@@ -127,14 +148,31 @@ function conditionOf(
 ): MemberCondition {
   const own = rows.find(({ status }) => status?.nodeId === nodeId)?.status;
   const isVoter = suffrage === "voter";
-  const isRunning = connected || own !== undefined;
-  const condition = { nodeId, isVoter, isRunning };
+  const row = rows.find((row) => row.address === address);
+  // Only a leader notices at once that a connected node doesn't respond.
+  const isSilent = row?.isStalled && view.role !== "leader";
+  const isRunning = connected && !isSilent || own !== undefined;
+  const isStarted = !memberId.endsWith("/invited");
+  const condition = { nodeId, address, isVoter, isStarted, isRunning };
+  if (!isRunning && row !== undefined && hasReason(row)) {
+    return {
+      ...condition,
+      problem: "waiting, as explained below",
+      reason: row.error!,
+    };
+  }
+  if (!isStarted) return { ...condition, problem: "not started yet" };
   if (!isRunning) {
-    const isWaiting = rows.some((row) =>
-      row.address === address && hasReason(row)
-    );
-    const problem = isWaiting ? "waiting, as explained below" : UNREACHABLE;
-    return { ...condition, problem };
+    return { ...condition, problem: row?.isStalled ? STALLED : UNREACHABLE };
+  }
+  if (
+    view.role === "leader" && !connected &&
+    own?.notReady.startsWith("no leader")
+  ) {
+    return {
+      ...condition,
+      problem: `running, but its link to the leader ${view.nodeId} is broken`,
+    };
   }
   const index = Math.max(matchIndex, own?.appliedIndex ?? 0);
   // Only a leader knows the index of a node that doesn't respond to this command.

@@ -305,14 +305,12 @@ export const COMMANDS = {
       "create NAME [--shards N] [--replicas N] [--max-bytes N] …",
       "quota NAME [--max-bytes N] …",
       "del NAME --yes",
-      "drain NODE [--undo]",
     ],
     about: "list and change databases, which have keys of their own",
     details: [
       "Other commands use a database with --database or $DKV_DATABASE. The database default always exists.",
-      "drain moves the data of all databases except default from a node to others, before you remove the node. When it is done, dkv database says that the node is drained.",
     ],
-    actions: ["list", "create", "quota", "del", "drain"],
+    actions: ["list", "create", "quota", "del"],
     options: [
       "shards",
       "replicas",
@@ -320,7 +318,6 @@ export const COMMANDS = {
       "max-keys",
       "max-requests",
       "yes",
-      "undo",
       ...CLIENT,
     ],
     meanings: { timeout: PATIENT },
@@ -330,6 +327,30 @@ export const COMMANDS = {
       "dkv database",
       "dkv database del orders --yes",
     ],
+  },
+  member: {
+    usage: [
+      "[list]",
+      "add ID HOST:PORT",
+      "drain ID [--undo]",
+      "remove ID",
+      "replace ID [HOST:PORT]",
+      "replace ID NEW_ID HOST:PORT",
+    ],
+    about: "list, add, remove and replace nodes",
+    details: [
+      "add prints the command that starts the new node, and creates its certificate if the key of the CA is here. The other nodes need no change and no restart.",
+      "drain moves the replicas of all databases except default to other nodes, and waits for that. remove drains a running node first.",
+      "replace gives the id of a stopped node to a new disk or machine. With NEW_ID, it adds that node, waits until it is ready, and removes the old one, which may be running.",
+    ],
+    actions: ["list", "add", "drain", "remove", "replace"],
+    options: ["undo", "wait", ...CLIENT],
+    meanings: {
+      wait: "how long to wait for nodes and data; default: forever",
+      timeout: "time limit per request: 800ms, 5s, 2m; default 15s",
+    },
+    permissions: ["write"],
+    examples: ["dkv member list"],
   },
   certs: {
     usage: [
@@ -519,6 +540,8 @@ export const SYNONYMS: Readonly<Record<string, CommandName>> = {
   benchmark: "bench",
   completion: "completions",
   databases: "database",
+  members: "member",
+  drain: "member",
 };
 
 /** True if the command exists. */

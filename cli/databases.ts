@@ -58,11 +58,6 @@ const ACTIONS: Actions<Action> = {
     const { quota } = find(await databases.list(), name);
     await databases.setQuota(name, { ...quota, ...changed });
   }],
-  drain: [
-    ["NODE"],
-    ({ databases }, { args, name }) =>
-      databases.drain(name, !args.flag("undo")),
-  ],
 };
 
 /** `dkv database`, `dkv database create NAME` and others. */
@@ -100,25 +95,42 @@ async function list(
     shard.nodes.join(", "),
     `${shard.loadPercent} %`,
     format(shard.bytes, { binary: true }),
-    shard.isMoving ? "moving" : "",
+    troubleOf([shard]) ?? (shard.isMoving ? "moving" : ""),
   ]);
   const headings = ["SHARD", "LEADER", "NODES", "LOAD", "SIZE", "STATE"];
   const text = table(headings, rows).join("\n");
   await printResult(invocation, { json: found, text });
 }
 
-/** A table of the databases, and whether draining nodes can be removed. */
+/** A table of the databases, their missing replicas, and whether draining nodes can be removed. */
 export function overviewOf(list: DatabaseList): string[] {
   return [
     ...databaseTable(list.databases),
+    ...list.databases.flatMap(({ name, shards }) => {
+      const trouble = troubleOf(shards);
+      return trouble === null ? [] : [`${name}: ${trouble}`];
+    }),
     ...list.drainingNodes.map((node) => drainingText(node, list.databases)),
   ];
+}
+
+/** `no majority for 2 of 8 shards; replicas missing on node4, node5`. Null if all replicas are available. */
+function troubleOf(shards: DatabaseInfo["shards"]): string | null {
+  const nodes = new Set(shards.flatMap(({ unavailable }) => unavailable));
+  if (nodes.size === 0) return null;
+  const where = `replicas missing on ${[...nodes].sort().join(", ")}`;
+  const lost = shards.filter(({ lacksMajority }) => lacksMajority).length;
+  if (lost === 0) return where;
+  const share = shards.length === 1
+    ? ""
+    : ` for ${lost} of ${shards.length} shards`;
+  return `no majority${share}; ${where}`;
 }
 
 /** A line that names the databases with a shard without a known leader, if there are any. */
 export function leaderlessOf({ databases }: DatabaseList): string[] {
   const names = databases.filter(({ shards }) =>
-    shards.some(({ leader }) => leader === "")
+    shards.some(({ leader, lacksMajority }) => leader === "" && !lacksMajority)
   ).map(({ name }) => name);
   return names.length === 0 ? [] : [`no leader known for: ${names.join(", ")}`];
 }
@@ -140,7 +152,7 @@ function drainingText(
 function databaseTable(databases: readonly DatabaseInfo[]): string[] {
   const rows = databases.map(({ name, shards, quota }) => [
     name,
-    String(Math.max(1, shards.length)),
+    shardsText(shards),
     shards.length === 0 ? "all" : nodesText(shards),
     ...shards.length === 0 ? ["", ""] : [
       `${sum(shards.map(({ loadPercent }) => loadPercent))} %`,
@@ -152,6 +164,11 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
   return table([
     ...["DATABASE", "SHARDS", "NODES", "LOAD", "SIZE", "MOVING", "QUOTA"],
   ], rows);
+}
+
+function shardsText(shards: DatabaseInfo["shards"]): string {
+  const lost = shards.filter(({ lacksMajority }) => lacksMajority).length;
+  return `${Math.max(1, shards.length)}${lost === 0 ? "" : ` (${lost} down)`}`;
 }
 
 function sum(numbers: readonly number[]): number {

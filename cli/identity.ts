@@ -30,10 +30,14 @@ export async function identityOf(
     ...(tls !== null && { tls }),
     ...(user !== undefined && {
       user,
-      password: readVariable("DKV_PASSWORD") ?? await askPassword(user),
+      password: readVariable("DKV_PASSWORD") ??
+        (typedPassword ??= await askPassword(user)),
     }),
   };
 }
+
+/** A command may connect several times, but asks only once. */
+let typedPassword: string | undefined;
 
 /** Asks in the terminal. Anything else on standard input is the input of the command. */
 async function askPassword(user: string): Promise<string> {

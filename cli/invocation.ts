@@ -14,6 +14,8 @@ import type { Client } from "../client/client.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import { isCommand, specOf } from "./commands.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
+import { splitHostPort } from "../base/host_port.ts";
+import { STALLED } from "./cluster_summary.ts";
 import { identityOf } from "./identity.ts";
 import { typed } from "./installation.ts";
 import {
@@ -57,7 +59,8 @@ export function endpointsOf(args: Arguments): string[] {
  */
 export async function connectClient(
   args: Arguments,
-  { timeoutMs, stop, shard }: {
+  { timeoutMs, stop, shard, endpoints = endpointsOf(args) }: {
+    endpoints?: readonly string[];
     timeoutMs?: number;
     stop?: StopSignals;
     shard?: string;
@@ -66,7 +69,6 @@ export async function connectClient(
   const limitMs = args.duration("timeout") ?? timeoutMs;
   // Imported dynamically: `dkv help` doesn't need it.
   const { connect } = await import("../client/client.ts");
-  const endpoints = endpointsOf(args);
   const identity = await identityOf(args);
   const database = shard ?? databaseOf(args);
   try {
@@ -78,7 +80,28 @@ export async function connectClient(
     });
   } catch (error) {
     if (!hasCode(error, "UNREACHABLE")) throw error;
-    throw new DkvError("UNREACHABLE", noResponseText(endpoints, error.message));
+    const [, silent] = error.message.match(/(\S+) does not respond$/) ?? [];
+    const text = silent !== undefined && await acceptsConnections(silent)
+      ? `The node at ${silent} accepts connections, but is ${STALLED}`
+      : noResponseText(endpoints, error.message);
+    throw new ConnectError("UNREACHABLE", text);
+  }
+}
+
+/** No node could be used. The message already says why. */
+export class ConnectError extends DkvError {}
+
+const CONNECT_MS_MAX = 500;
+
+/** True if a process listens at the address. The kernel accepts connections even while that process is blocked. */
+export async function acceptsConnections(address: string): Promise<boolean> {
+  const { host: hostname, port } = splitHostPort(address);
+  try {
+    const signal = AbortSignal.timeout(CONNECT_MS_MAX);
+    (await Deno.connect({ hostname, port, signal })).close();
+    return true;
+  } catch {
+    return false;
   }
 }
 

@@ -28,6 +28,7 @@ import { DkvError } from "../base/errors.ts";
 import { fetchPackages, isLauncher, mayRunDeno } from "./installation.ts";
 import {
   type CommandHandler,
+  ConnectError,
   exitCodeOf,
   type Invocation,
 } from "./invocation.ts";
@@ -69,6 +70,7 @@ const HANDLERS: Readonly<Record<CommandName, CommandHandler>> = {
   import: async (run) =>
     (await import("./import_export.ts")).importRecords(run),
   database: async (run) => (await import("./databases.ts")).database(run),
+  member: async (run) => (await import("./members.ts")).member(run),
   certs: async (run) => (await import("./certs.ts")).certs(run),
   role: async (run) => (await import("./users.ts")).role(run),
   user: async (run) => (await import("./users.ts")).user(run),
@@ -145,21 +147,14 @@ function dropPermissions(command: CommandName): void {
   }
 }
 
-/**
- * Replaces the message of an error if the reason is that too few nodes are running. The error comes
- * from one node, which only knows that it can't reach a leader.
- */
+/** Adds the state of the cluster to errors that it may explain. */
 async function explained(error: unknown, args?: Arguments): Promise<unknown> {
-  const mayLackMajority = error instanceof DkvError && args !== undefined &&
-    ["NO_LEADER", "OUTCOME_UNKNOWN", "DEADLINE_EXCEEDED"].includes(error.code);
-  if (!mayLackMajority) return error;
-  const text = await (await import("./status.ts")).missingMajority(args);
-  if (text === null) return error;
-  const isUnknown = error.code === "OUTCOME_UNKNOWN";
-  return new DkvError(
-    error.code,
-    isUnknown ? `${error.message}. ${text}` : text,
-  );
+  const isOutage = error instanceof DkvError &&
+    !(error instanceof ConnectError) &&
+    ["NO_LEADER", "OUTCOME_UNKNOWN", "DEADLINE_EXCEEDED", "UNREACHABLE"]
+      .includes(error.code);
+  if (!isOutage || args === undefined || isLauncher(args.command)) return error;
+  return await (await import("./status.ts")).withCause(error, args);
 }
 
 /** Prints the output that is still buffered, then the error. */

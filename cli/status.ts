@@ -10,15 +10,20 @@ import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import {
   hasReason,
   isLimited,
+  membersOf,
   type Row,
+  STALLED,
   summaryOf,
   UNREACHABLE,
 } from "./cluster_summary.ts";
-import type { Client, NodeStatus } from "../client/client.ts";
+import type { Client, ConnectOptions, NodeStatus } from "../client/client.ts";
+import { Connections } from "../client/connections.ts";
+import { Endpoint } from "../client/endpoints.ts";
 import { DkvError, type ErrorCode } from "../base/errors.ts";
 import { leaderlessOf, overviewOf } from "./databases.ts";
 import { identityOf } from "./identity.ts";
 import {
+  acceptsConnections,
   connectClient,
   endpointsOf,
   type Invocation,
@@ -95,6 +100,7 @@ export async function status(invocation: Invocation): Promise<number> {
   if (rows.some(hasReason)) {
     return EXIT.unavailable;
   }
+  if (rows.some(({ isStalled }) => isStalled)) return EXIT.unreachable;
   const causes = rows.flatMap(({ cause }) => cause ?? []);
   const cause = causes.find((cause) => tlsProblemIn(cause) !== null);
   note(`dkv: ${noResponseText(endpointsOf(args), cause)}`);
@@ -117,14 +123,39 @@ function mayStopNode(rows: readonly Row[]): boolean {
 }
 
 /**
- * Polls all nodes once, to explain why an operation failed. Returns null if the cluster has a
- * leader, or if no node responds.
+ * Polls all nodes once, to name the cause of a failed operation. Its error comes from one node, which only
+ * knows that it can't reach a leader. Returns the same error if the cluster seems fine.
  */
-export async function missingMajority(args: Arguments): Promise<string | null> {
-  const monitor = new Monitor(args, TIMEOUT_MS);
-  const rows = await monitor.poll();
-  await monitor.close();
-  return majorityText(rows);
+export async function withCause(
+  error: DkvError,
+  args: Arguments,
+): Promise<DkvError> {
+  // Without a leader, the login may fail, too.
+  const rows = await pollMembers(args).catch((): Row[] => []);
+  const summary = summaryOf(rows);
+  const unready = rows.slice(0, endpointsOf(args).length)
+    .find(({ status }) => status?.notReady)?.status;
+  const isKnown = summary?.acceptsWrites === false &&
+    membersOf(rows).length > 0;
+  const cause = isKnown
+    ? summary.text
+    : unready && `${unready.nodeId} is not ready: ${unready.notReady}`;
+  const majority = majorityText(rows);
+  if (majority === null && cause === undefined) return error;
+  const text = majority ?? `The cluster reports: ${cause}`;
+  // A node has responded.
+  if (error.code === "UNREACHABLE") return new DkvError("NO_LEADER", text);
+  const isEnough = majority !== null && error.code !== "OUTCOME_UNKNOWN";
+  return new DkvError(
+    error.code,
+    isEnough ? text : `${error.message}. ${text}`,
+  );
+}
+
+/** Polls all members once. */
+export async function pollMembers(args: Arguments): Promise<Row[]> {
+  await using monitor = new Monitor(args);
+  return await monitor.poll();
 }
 
 /**
@@ -135,7 +166,7 @@ export function majorityText(rows: readonly Row[]): string | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
   if (newest === undefined || isLimited(newest)) return null;
-  if (rows.some(hasReason)) return null;
+  if (rows.some((row) => hasReason(row) || row.isStalled)) return null;
   if (statuses.some(({ leader }) => leader !== "")) return null;
   const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
   const running =
@@ -154,7 +185,7 @@ export function majorityText(rows: readonly Row[]): string | null {
  * Polls the status of all members over connections that stay open. Each node gets one attempt
  * without retries, so that a dead one doesn't delay the table.
  */
-class Monitor {
+export class Monitor implements AsyncDisposable {
   /** Those given by the user, then those reported by members. */
   readonly #addresses: string[];
   readonly #timeoutMs: number;
@@ -162,7 +193,7 @@ class Monitor {
   /** Connected to all addresses; null until a node has been reached. */
   #client: Client | null = null;
 
-  constructor(args: Arguments, timeoutMs: number) {
+  constructor(args: Arguments, timeoutMs: number = TIMEOUT_MS) {
     this.#args = args;
     this.#addresses = endpointsOf(args);
     this.#timeoutMs = timeoutMs;
@@ -196,6 +227,10 @@ class Monitor {
     this.#client = null;
   }
 
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
   async #statuses(addresses: readonly string[]): Promise<Row[]> {
     const { connect } = await import("../client/client.ts");
     const timeoutMs = this.#timeoutMs;
@@ -207,14 +242,22 @@ class Monitor {
         timeoutMs,
       });
     } catch (error) {
-      return addresses.map((address) => failureOf(address, error));
+      if (!(error instanceof DkvError) || REFUSALS.includes(error.code)) {
+        throw error;
+      }
+      // The error has the reason of only one node.
+      return await Promise.all(
+        addresses.map((address) =>
+          rowWithoutLogin(address, { ...identity, timeoutMs })
+        ),
+      );
     }
     const client = this.#client;
     return await Promise.all(addresses.map(async (address) => {
       try {
         return { address, status: await client.status(address, { timeoutMs }) };
       } catch (error) {
-        return failureOf(address, error);
+        return await failureOf(address, error);
       }
     }));
   }
@@ -240,20 +283,38 @@ const REFUSALS: readonly ErrorCode[] = [
   "PERMISSION_DENIED",
 ];
 
+async function rowWithoutLogin(
+  address: string,
+  { tls, timeoutMs }: ConnectOptions & { timeoutMs: number },
+): Promise<Row> {
+  const connections = new Connections([address], {
+    tls: typeof tls === "object" ? tls : null,
+  });
+  try {
+    const endpoint = new Endpoint(connections.all[0]!);
+    return { address, status: await endpoint.status({ timeoutMs }) };
+  } catch (error) {
+    return await failureOf(address, error);
+  } finally {
+    connections.close();
+  }
+}
+
 /** The row of a node without a status. One that waits for others gives the reason. */
-function failureOf(address: string, error: unknown): Row {
+async function failureOf(address: string, error: unknown): Promise<Row> {
   if (!(error instanceof DkvError)) throw error;
   const { code, message } = error;
   if (code === "NO_LEADER") return { address, error: oneLine(message) };
   // The node responds, but not to this user.
   if (REFUSALS.includes(code)) throw error;
-  // The error may be about several nodes, and give the reason of only one.
-  const isCause = message.includes(`Cannot reach ${address}: `);
-  return { address, error: UNREACHABLE, ...isCause && { cause: message } };
+  const isStalled = message.endsWith("does not respond") &&
+    await acceptsConnections(address);
+  return { address, error: UNREACHABLE, cause: message, isStalled };
 }
 
 /** `unreachable`, with the reason if TLS failed. */
-function failureText({ error = "", cause = "" }: Row): string {
+function failureText({ error = "", cause = "", isStalled }: Row): string {
+  if (isStalled) return STALLED;
   const problem = tlsProblemIn(cause);
   return problem === null ? error : `${error}: ${problem}`;
 }
@@ -264,7 +325,8 @@ async function show(
 ): Promise<void> {
   if (args.flag("json")) {
     const newest = newestIndex(rows);
-    for (const { address, status, error, cause } of rows) {
+    for (const { address, status, cause, ...row } of rows) {
+      const error = row.isStalled ? STALLED : row.error;
       const lag = status === undefined
         ? {}
         : { lag: newest - status.appliedIndex };
@@ -333,6 +395,11 @@ export function statusTable(rows: readonly Row[]): string[] {
   return [
     ...summaryLine(rows),
     ...table(HEADINGS, cells, paint),
+    ...rows.flatMap(({ status }) =>
+      status?.diskWarning
+        ? yellow(`${status.nodeId}: ${status.diskWarning}`)
+        : []
+    ),
     ...majority === null ? [] : [majority],
     ...rows.flatMap(({ status }) => status?.certificateWarning || [])
       .map(yellow),
@@ -349,7 +416,7 @@ function summaryLine(rows: readonly Row[]): string[] {
 
 function paint(line: string, [, , role]: readonly string[]): string {
   if (role === "leader") return green(line);
-  return role?.startsWith(UNREACHABLE) ? red(line) : line;
+  return role === STALLED || role?.startsWith(UNREACHABLE) ? red(line) : line;
 }
 
 /** `dkv transfer-leader [NODE]`: by default to the most up-to-date follower. */

@@ -46,6 +46,10 @@ export interface ShardPlace {
   readonly isMoving: boolean;
   /** The ids of the nodes that keep the data until it has been copied. */
   readonly leaving: readonly string[];
+  /** The ids of the nodes whose copy is down, lost, damaged or still opening. */
+  readonly unavailable: readonly string[];
+  /** True if too few copies are available to read and write. */
+  readonly lacksMajority: boolean;
   /** The id of the node that leads the group; empty if there is none. */
   readonly leader: string;
   /** What the shard needs on its leader, in percent of a CPU core; an estimate. */

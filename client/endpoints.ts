@@ -164,7 +164,7 @@ export class Endpoints {
   readonly all: readonly Endpoint[];
   #current: Endpoint | null = null;
   #finding: Promise<Endpoint> | null = null;
-  /** The last error of a status query; null once a node was found. */
+  /** The last error of a status query; null once a node with a leader was found. */
   #reason: DkvError | null = null;
   /** Aborted when the client is closed. */
   readonly #closing = new AbortController();
@@ -256,6 +256,8 @@ export class Endpoints {
     const { timeoutMs, signal, write = false, spread = false } = options;
     const deadlineMs = performance.now() + timeoutMs;
     let maybeApplied = false;
+    /** The last attempt may have too little time to get this response again. */
+    let noLeader: DkvError | undefined;
     for (let tries = 0;; tries++) {
       try {
         signal?.throwIfAborted();
@@ -267,6 +269,7 @@ export class Endpoints {
           return await attempt(endpoint, { attemptMs, maybeApplied });
         } catch (error) {
           if (!(error instanceof DkvError)) throw error;
+          if (error.code === "NO_LEADER") noLeader = error;
           maybeApplied ||= write && !hadNoEffect(error);
           signal?.throwIfAborted(); // The node isn't to blame.
           if (shouldAvoidNode(error)) this.avoid(endpoint, error);
@@ -277,9 +280,10 @@ export class Endpoints {
           await delay(pauseMs, signal);
         }
       } catch (error) {
-        const reason = signal?.aborted ? signal.reason : error;
+        const cause = hasCode(error, "UNREACHABLE") ? noLeader ?? error : error;
+        const reason = signal?.aborted ? signal.reason : cause;
         if (maybeApplied) throw new OutcomeUnknownError(reason);
-        throw signal?.aborted ? reason : withCaller(error);
+        throw signal?.aborted ? reason : withCaller(cause);
       }
     }
   }
@@ -353,7 +357,7 @@ export class Endpoints {
       if (signal.aborted) throw closedError();
       if (found !== null && await this.#logIn(found)) {
         if (isAnonymous) continue; // The user may have a database of its own.
-        this.#reason = null;
+        if (found.serving) this.#reason = null;
         this.#current = found;
         return found;
       }
@@ -399,6 +403,8 @@ export class Endpoints {
     /** An error that no retry can fix. */
     let final: DkvError | null = null;
     let open = this.all.length;
+    /** The response of a running node explains more than the silence of the others. */
+    let response: DkvError | undefined;
     const finish = () => {
       clearTimeout(timer);
       if (best === null && final !== null) reject(final);
@@ -407,7 +413,13 @@ export class Endpoints {
     let timer: ReturnType<typeof setTimeout> | undefined;
     const query = async (endpoint: Endpoint) => {
       try {
-        const { leads, serves } = await this.#query(endpoint);
+        const { leads, serves, notReady } = await this.#query(endpoint);
+        if (!serves) {
+          const text = `${endpoint.nodeId}: ${
+            notReady || "the database has no leader"
+          }`;
+          this.#reason = response = new DkvError("NO_LEADER", text);
+        }
         const avoided = now - endpoint.avoidedMs < AVOID_MS;
         const rank = (leads ? 2 : serves ? 1 : 0) - (avoided ? 3 : 0);
         if (best === null || rank > best.rank) best = { endpoint, rank };
@@ -421,7 +433,8 @@ export class Endpoints {
           else reject(this.#forbidden(error));
         } else if (!error.code.startsWith("DATABASE_")) endpoint.reset();
         else final = error;
-        this.#reason = this.#unreachable(error);
+        if (error.code !== "UNREACHABLE") response = error;
+        this.#reason = response ?? this.#unreachable(error);
       } finally {
         if (--open === 0) finish();
       }
@@ -440,7 +453,7 @@ export class Endpoints {
   /** Queries the status of a node and updates its endpoint. */
   async #query(
     endpoint: Endpoint,
-  ): Promise<{ leads: boolean; serves: boolean }> {
+  ): Promise<{ leads: boolean; serves: boolean; notReady: string }> {
     const status = await endpoint.status({ timeoutMs: PROBE_MS });
     endpoint.nodeId = status.nodeId;
     endpoint.proxies = status.proxies;
@@ -450,7 +463,11 @@ export class Endpoints {
     }
     const serves = status.leader !== "";
     this.#setServing(endpoint, { serving: serves });
-    return { leads: status.role === "leader", serves };
+    return {
+      leads: status.role === "leader",
+      serves,
+      notReady: status.notReady,
+    };
   }
 
   #setServing(endpoint: Endpoint, { serving }: { serving: boolean }): void {

@@ -336,6 +336,10 @@ export interface NodeStatus {
   readonly weakestShard: string;
   /** How many nodes it can lose before it refuses writes; negative if it already does. */
   readonly spareReplicas: number;
+  /** True if every database can lose a node, or has all the replicas that it can get. */
+  readonly isReplicated: boolean;
+  /** Says that the node's disk is slow, or has stalled recently. Usually empty. */
+  readonly diskWarning: string;
   /** True if the node passes requests for the client's database on to another node. */
   readonly proxies: boolean;
   /** The name of the client's database if it is sharded; otherwise empty. */

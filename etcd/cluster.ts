@@ -10,7 +10,7 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import { isAddress, isSameAddress } from "../base/address.ts";
-import { DkvError, hasCode } from "../base/errors.ts";
+import { hasCode } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
 import { type Handlers, unaryHandlers } from "../grpc/handler.ts";
 import { EtcdError } from "./errors.ts";
@@ -44,7 +44,7 @@ const CLUSTER: Handlers<EtcdContext> = {
     const before = await context.admin.membersToChange(options);
     // A node that was added by this address and has since moved still has the id derived from it.
     const isTaken = before.some((member) =>
-      member.invitedAs === address || isAt(member, address, context)
+      member.invitedAs === address || isAt(member, address)
     );
     if (isTaken) throw new EtcdError("peerUrlExists");
     const known = config.nodes.find((node) =>
@@ -52,7 +52,6 @@ const CLUSTER: Handlers<EtcdContext> = {
       before.every(({ nodeId }) => nodeId !== node.id)
     );
     const nodeId = known?.id ?? address;
-    refuseUnreachable(address, context);
     const hold = wire.isLearner as boolean;
     await admin.changeMember(nodeId, { type: "add", address, hold }, options);
     const member = wireMember({
@@ -76,10 +75,9 @@ const CLUSTER: Handlers<EtcdContext> = {
     const address = addressIn(wire.peerURLs);
     const others = (await context.admin.membersToChange(options))
       .filter((member) => member.nodeId !== nodeId);
-    if (others.some((member) => isAt(member, address, context))) {
+    if (others.some((member) => isAt(member, address))) {
       throw new EtcdError("peerUrlExists");
     }
-    refuseUnreachable(address, context);
     await context.admin.changeMember(
       nodeId,
       { type: "move", address },
@@ -118,11 +116,10 @@ async function membersOf(
 
 /** A `Member` message. */
 function wireMember(member: MemberInfo, context: EtcdContext): object {
-  const { nodeId, isLearner, isStarted } = member;
+  const { nodeId, isLearner, isStarted, address } = member;
   const { memberId, isSecure } = context;
-  const address = addressOf(member, context);
   const scheme = isSecure ? "https" : "http";
-  const urls = address === undefined ? [] : [`${scheme}://${address}`];
+  const urls = address === null ? [] : [`${scheme}://${address}`];
   return {
     ID: memberId(nodeId),
     // As in etcd, only the address of a member is known until it has started.
@@ -146,21 +143,8 @@ async function memberOf(
   return member;
 }
 
-/** A member's address: the replicated one, or the one in this node's configuration file. */
-function addressOf(
-  { nodeId, address }: MemberInfo,
-  { config }: EtcdContext,
-): string | undefined {
-  return address ?? config.nodes.find(({ id }) => id === nodeId)?.address;
-}
-
-function isAt(
-  member: MemberInfo,
-  address: string,
-  context: EtcdContext,
-): boolean {
-  const known = addressOf(member, context);
-  return known !== undefined && isSameAddress(known, address);
+function isAt(member: MemberInfo, address: string): boolean {
+  return isSameAddress(member.address ?? "", address);
 }
 
 /** The `host:port` of a list of URLs, which must be the same in all of them. */
@@ -174,20 +158,4 @@ function addressIn(urls: readonly string[]): string {
     throw new EtcdError("memberBadUrls");
   }
   return address;
-}
-
-/**
- * Refuses an address that this node has no permission to connect to. Otherwise, the reason would
- * only appear in the logs.
- */
-function refuseUnreachable(
-  address: string,
-  { mayReach, nodeId, config }: EtcdContext,
-): void {
-  if (mayReach(address)) return;
-  throw new DkvError(
-    "MEMBERSHIP_REFUSED",
-    `${nodeId} has no permission to connect to ${address}: add it to allowedPeers in ` +
-      `${config.path} and restart the nodes, one after the other`,
-  );
 }

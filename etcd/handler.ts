@@ -40,8 +40,6 @@ export interface EtcdOptions extends ApiOptions {
     /** Creates a consistent copy, which the caller removes after use. */
     snapshot(): Promise<Snapshot>;
   };
-  /** Whether this node has permission to connect to `host:port`. */
-  mayReach(address: string): boolean;
 }
 
 /** A `ResponseHeader` message. 64-bit integers are decimal strings. */

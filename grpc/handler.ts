@@ -16,7 +16,7 @@ import {
   toStatus,
   type Wire,
 } from "../server/call.ts";
-import type { Settings } from "../base/config.ts";
+import type { Config, Settings } from "../base/config.ts";
 import { LIMITS } from "../base/limits.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
 import { AssertionError, DkvError, hasCode } from "../base/errors.ts";
@@ -50,6 +50,7 @@ export interface ApiOptions {
 
 /** What the handlers of dkv's own API need. */
 export interface GrpcOptions extends ApiOptions {
+  config: Config;
   settings: Settings;
   /** With a database, `role` and `leader` are those of its group. */
   status(database?: string): Promise<Record<string, unknown>>;

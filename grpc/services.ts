@@ -71,6 +71,7 @@ import {
 } from "./codec.ts";
 import { definitionsOf } from "./proto.ts";
 import { DATABASES } from "./databases.ts";
+import { changeMembers } from "./members.ts";
 import { USERS } from "./users.ts";
 import { serveWatch } from "./watch.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -152,6 +153,7 @@ export class GrpcServices {
         Pipeline: duplexHandler(context, servePipeline),
       },
       Cluster: {
+        ChangeMembers: unaryHandler(whole, changeMembers),
         Status: statusHandler(whole),
         TransferLeadership: unaryHandler(context, transferLeadership),
       },

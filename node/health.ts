@@ -39,6 +39,8 @@ export interface NodeHealthOptions {
   readonly clock: Pick<Clock, "nowMs">;
   /** True if this node can send to the other one. */
   isConnected(nodeId: string): boolean;
+  /** True if the other node also responds. A broken link or a stalled node keeps its connection for seconds. */
+  isResponsive(nodeId: string): boolean;
   /** Where this node tries to reach the other one; undefined if it doesn't know. */
   addressOf(nodeId: string): string | undefined;
   /** Why this node and the other one refuse each other; null if they don't. */
@@ -103,14 +105,14 @@ export class NodeHealth {
 
   /** Whether the node is ready at this moment. */
   get readiness(): Readiness {
-    const { group, isConnected, refusalOf, isReachedBy, addressOf } =
+    const { group, isResponsive, refusalOf, isReachedBy, addressOf } =
       this.#options;
     const { core, store, member } = group;
     const { configuration } = group;
     const { voters, learners } = configuration;
     const isLearner = learners.includes(member);
     const others = voters.filter((id) => id !== member).map(nodeOfMember);
-    const unreachable = others.filter((nodeId) => !isConnected(nodeId));
+    const unreachable = others.filter((nodeId) => !isResponsive(nodeId));
     return readinessOf({
       obstacle: this.obstacle,
       isStopping: this.#isStopping,
@@ -128,7 +130,7 @@ export class NodeHealth {
       }),
       refusal: unreachable.map(refusalOf).find((text) => text !== null) ?? null,
       silentVoters: others.filter((nodeId) =>
-        isConnected(nodeId) && !isReachedBy(nodeId)
+        isResponsive(nodeId) && !isReachedBy(nodeId)
       ),
       address: this.#options.address,
       hasRead: !this.isCutOff,
@@ -352,7 +354,9 @@ function reasonOf(condition: NodeCondition): string {
   if (condition.isDiverged) return UNDECIDED;
   if (!condition.hasRead) {
     if (condition.conflict !== null) return condition.conflict;
-    return condition.hasLeader
+    const hasMajority =
+      2 * condition.unreachableVoters.length < condition.voters;
+    return condition.hasLeader && hasMajority
       ? behindReason(condition)
       : noLeaderReason(condition);
   }
@@ -383,10 +387,12 @@ function noLeaderReason(condition: NodeCondition): string {
       "configuration files of the other nodes";
   }
   if (!isMember) {
-    return "the cluster has not accepted this node yet. If it was removed or is new, add it";
+    return "the cluster has not accepted this node yet. If it was removed or is new, add it with: dkv member add";
   }
-  const text = "no leader: an election is in progress";
-  return unreachableVoters.length === 0 ? text : `${text}; ${missing}`;
+  // An election would have ended by now. So the other nodes probably have a leader.
+  return unreachableVoters.length === 0
+    ? "no leader: an election is in progress"
+    : `no leader: ${missing}. If the leader is there, the network between the two is broken`;
 }
 
 function behindReason({ appliedIndex, commitIndex }: NodeCondition): string {

@@ -161,6 +161,7 @@ export class NodeHost<N extends Network = Network> {
       isConnected: (nodeId) => this.peers.connected(nodeId),
       addressOf: (nodeId) => this.#addresses.of(nodeId),
       refusalOf: (nodeId) => this.peers.refusalOf(nodeId),
+      isResponsive: (nodeId) => this.peers.isResponsive(nodeId),
       isReachedBy: (nodeId) => this.peers.isReachedBy(nodeId),
       address: nodeOf(config, identity.nodeId).address,
       writeRefusal: () => this.writeRefusal,
@@ -220,7 +221,7 @@ export class NodeHost<N extends Network = Network> {
       if (isInvited(host) || address === undefined) return [];
       const parsed = parseHostPort(address);
       const machine = typeof parsed === "string" ? address : parsed.host;
-      const zone = config.nodes.find(({ id }) => id === nodeId)?.zone ?? null;
+      const zone = this.#addresses.zoneOf(nodeId);
       return [{ host, machine, zone }];
     });
   }
@@ -432,7 +433,7 @@ export class NodeHost<N extends Network = Network> {
     });
   }
 
-  #makePeers({ id: nodeId, address }: NodeConfig): N {
+  #makePeers({ id: nodeId, address, zone }: NodeConfig): N {
     const { config, identity, known, logger, version } = this.#options;
     return this.#environment.connect({
       identity: {
@@ -444,6 +445,7 @@ export class NodeHost<N extends Network = Network> {
         incarnation: identity.incarnation,
         softwareVersion: version,
         address,
+        ...zone !== null && { zone },
         position: () => this.position,
       },
       credentials: this.#options.credentials,

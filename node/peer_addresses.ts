@@ -63,6 +63,8 @@ export class PeerAddresses {
   readonly #file: ReadonlyMap<NodeId, string>;
   /** The latest hello of each connected node. */
   readonly #hellos = new Map<NodeId, Hello>();
+  /** The zone that each node has reported. It stays known while the node is down. */
+  readonly #zones = new Map<NodeId, string>();
   /** Nodes that connected from an invited address, by the placeholder member of the invitation. */
   readonly #invited = new Map<MemberId, NodeId>();
   /**
@@ -119,7 +121,7 @@ export class PeerAddresses {
       else current.set(nodeId, previous);
       logger.error(
         `no permission to connect to ${nodeId} at ${address}: add it to allowedPeers in ` +
-          `${config.path} and restart this node`,
+          `${config.path || "its options"} and restart this node`,
       );
     }
     this.#current = current;
@@ -135,6 +137,12 @@ export class PeerAddresses {
   /** Where this node connects to another one; undefined if the address is unknown. */
   of(nodeId: NodeId): string | undefined {
     return this.#current.get(nodeId);
+  }
+
+  /** The zone that a node has reported, or else the one in the configuration file. */
+  zoneOf(nodeId: NodeId): string | null {
+    return this.#zones.get(nodeId) ??
+      this.#options.config.nodes.find(({ id }) => id === nodeId)?.zone ?? null;
   }
 
   /** True if the node of another member is connected, and runs with that member's data directory. */
@@ -160,7 +168,9 @@ export class PeerAddresses {
     const { address } = nodeOf(config, identity.nodeId);
     if (place === undefined || isSameAddress(place.address, address)) return;
     logger.warn(
-      `the cluster expects this node at ${place.address}: change its address in ${config.path} ` +
+      `the cluster expects this node at ${place.address}: change its address in ${
+        config.path || "its options"
+      } ` +
         "and restart it",
     );
   }
@@ -212,6 +222,8 @@ export class PeerAddresses {
     }
     if (isMember) known.remember(memberId, hello);
     this.#hellos.set(nodeId, hello);
+    if (hello.zone) this.#zones.set(nodeId, hello.zone);
+    else this.#zones.delete(nodeId);
     // The next tick computes the addresses again, and this node connects to the new one.
     if (this.#learnAddress(hello)) this.#configurations = [];
     return null;
@@ -240,6 +252,9 @@ export class PeerAddresses {
   /** Call when a node has closed its last connection to this one. */
   disconnected(nodeId: NodeId): void {
     this.#hellos.delete(nodeId);
+    if (this.#unlisted.has(nodeId) || !this.#current.has(nodeId)) {
+      this.#zones.delete(nodeId);
+    }
     if (this.#unlisted.delete(nodeId)) this.#configurations = [];
   }
 

@@ -13,6 +13,8 @@ import type { Histogram } from "../base/metrics.ts";
 const SLOW_SHARE = 0.25;
 /** The disk is slow after so many ticks in a row with slow syncs. Ticks without syncs don't count. */
 const SLOW_TICKS = 4;
+/** Syncs that block the node for so many election timeouts are a stall: others take it for dead. */
+const STALL_ELECTIONS = 4;
 /** It has recovered if syncs have been fast for so long. */
 const RECOVERY_TICKS = 600;
 
@@ -31,6 +33,8 @@ export class SlowDisk {
   #before = { count: 0, sum: 0 };
   #slowTicks = 0;
   #ticksSinceSlow = 0;
+  /** The duration of the last stall; 0 once the disk has recovered. */
+  #stallMs = 0;
 
   constructor(options: SlowDiskOptions) {
     this.#options = options;
@@ -40,16 +44,34 @@ export class SlowDisk {
     return this.#isSlow;
   }
 
+  /** For `dkv status`; empty if the disk is fine. */
+  get warning(): string {
+    if (this.#stallMs > 0) {
+      return `its disk has stalled for ${this.#stallMs} ms`;
+    }
+    return this.#isSlow ? "its disk is slow" : "";
+  }
+
   /** Call on each tick of the node. */
   tick(): void {
     const { syncs, settings, directory, logger } = this.#options;
     const before = this.#before;
-    this.#ticksSinceSlow++;
+    if (++this.#ticksSinceSlow >= RECOVERY_TICKS) this.#stallMs = 0;
     if (syncs.sum === before.sum) return;
     const now = { count: syncs.cumulative().at(-1)!, sum: syncs.sum };
     this.#before = now;
     const syncMs = 1000 * (now.sum - before.sum) / (now.count - before.count);
-    if (syncMs >= SLOW_SHARE * settings.electionTicksMin * settings.tickMs) {
+    const electionMs = settings.electionTicksMin * settings.tickMs;
+    const blockedMs = Math.round(1000 * (now.sum - before.sum));
+    if (blockedMs >= STALL_ELECTIONS * electionMs) {
+      this.#stallMs = blockedMs;
+      this.#ticksSinceSlow = 0;
+      logger.warn(
+        `the disk of ${directory} has stalled, so this node could not respond`,
+        { blockedMs },
+      );
+    }
+    if (syncMs >= SLOW_SHARE * electionMs) {
       this.#ticksSinceSlow = 0;
       if (++this.#slowTicks < SLOW_TICKS || this.#isSlow) return;
       this.#isSlow = true;

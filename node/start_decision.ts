@@ -301,7 +301,8 @@ export function removed(memberId: MemberId): DkvError {
     "MEMBERSHIP_REFUSED",
     `${memberId} was removed from the cluster. To bring ${
       nodeOfMember(memberId)
-    } back, add it again, move its data ` + "directory aside, and start it",
+    } back, add it again with dkv member add, move its data ` +
+      "directory aside, and start it",
   );
 }
 

@@ -26,6 +26,8 @@ export interface StatusParts {
   readonly certificateWarning: string;
   /** Null if `default` is the only group. */
   readonly weakest: WeakestGroup | null;
+  readonly isReplicated: boolean;
+  readonly diskWarning: string;
 }
 
 /** A `StatusResponse` with `revision` in place of its header. */
@@ -45,6 +47,8 @@ export function statusOf(parts: StatusParts) {
     notReady: isReady ? "" : reason,
     warning: isReady ? reason : "",
     certificateWarning: parts.certificateWarning,
+    isReplicated: parts.isReplicated,
+    diskWarning: parts.diskWarning,
     weakestShard: parts.weakest?.name ?? "",
     spareReplicas: parts.weakest?.spareReplicas ?? 0,
   };

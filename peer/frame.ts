@@ -42,6 +42,7 @@ export interface Hello {
   readonly softwareVersion: string;
   /** The node's own address, from its configuration file. Empty if unknown. */
   readonly address: string;
+  readonly zone?: string;
   /** How far the journal of the node has come: the number of its last sync. */
   readonly position: number;
 }

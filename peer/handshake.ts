@@ -23,8 +23,9 @@ export interface PeerIdentity {
   /** The random id of its data directory. */
   readonly incarnation: string;
   readonly softwareVersion: string;
-  /** `host:port` on which it listens. */
+  /** Its advertised `host:port`. */
   readonly address: string;
+  readonly zone?: string;
   /** How far its journal has come. */
   readonly position: () => number;
 }

@@ -143,6 +143,12 @@ export class Outbound {
     return this.#state === "open";
   }
 
+  /** False as soon as the response to a ping is overdue, which is long before the connection ends. */
+  get isResponsive(): boolean {
+    const silentMs = performance.now() - this.#receivedMs;
+    return this.open && silentMs < 1.5 * this.#options.limits.peerPingMs;
+  }
+
   /** Why one of the nodes refuses the other; null if none does, as far as this one knows. */
   get refusal(): string | null {
     return this.#refusal;

@@ -274,6 +274,11 @@ export class Peers {
     return this.#outbound.get(nodeId)?.open ?? false;
   }
 
+  /** True if the other node is connected, and has responded to the last ping. Only for messages. */
+  isResponsive(nodeId: NodeId): boolean {
+    return this.#outbound.get(nodeId)?.isResponsive ?? false;
+  }
+
   /** Why this node and the other one refuse each other; null if they don't. */
   refusalOf(nodeId: NodeId): string | null {
     return this.#outbound.get(nodeId)?.refusal ?? null;

@@ -14,7 +14,7 @@
  */
 
 import type { Configuration } from "../replicate/message.ts";
-import { isRejoined, nodeOfMember } from "../peer/identity.ts";
+import { isInvited, isRejoined, nodeOfMember } from "../peer/identity.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 import {
   type CatalogueReader,
@@ -45,6 +45,13 @@ export interface WeakestGroup {
   readonly spareReplicas: number;
 }
 
+/** The available replicas of one group. */
+export interface GroupHealth {
+  /** The nodes whose replica is down, lost, damaged or still opening. */
+  readonly unavailable: readonly string[];
+  readonly lacksMajority: boolean;
+}
+
 export interface RedundancyOptions {
   /** This node's member id in `default`. */
   readonly host: HostId;
@@ -71,7 +78,11 @@ export class Redundancy {
   readonly #awaited = new Set<GroupId>();
   /** {@linkcode weakest} visits all groups, so it is kept until the catalogue or a node changes. */
   #cached:
-    | { readonly epoch: number; readonly weakest: WeakestGroup | null }
+    | {
+      readonly epoch: number;
+      readonly weakest: WeakestGroup | null;
+      isReplicated?: boolean;
+    }
     | null = null;
 
   constructor(options: RedundancyOptions) {
@@ -135,6 +146,45 @@ export class Redundancy {
     }
     if (weakest === null) return null;
     return { name: this.nameOf(weakest), spareReplicas };
+  }
+
+  /**
+   * True if waiting makes the stop of a node no safer: every group can lose one, or has all the replicas
+   * that its settings and the number of nodes allow.
+   */
+  get isReplicated(): boolean {
+    if ((this.weakest?.spareReplicas ?? 1) > 0) return true;
+    return this.#cached!.isReplicated ??= this.#catalogue.groups()
+      .every((group) => this.#spare(group) > 0 || this.#isComplete(group));
+  }
+
+  #isComplete(group: GroupPlacement): boolean {
+    const nodes = futureMembersOf(this.#options.main.core.configuration).filter(
+      (host) => !isInvited(host),
+    );
+    const wanted = this.#catalogue.database(group.database)!.replicas;
+    // With one or two replicas, a majority is all of them.
+    const count = group.replicas.length;
+    return count < 3 && count >= Math.min(wanted, nodes.length) &&
+      group.former.length === 0 && this.#spare(group) === 0;
+  }
+
+  /** Replicas count as available until a report or a lost connection shows otherwise. */
+  healthOf(group: GroupPlacement): GroupHealth {
+    const unavailable = [...group.replicas, ...group.former].filter(
+      (replica) => {
+        const { host } = replica;
+        // A replica that is part of a move doesn't vote at its beginning or its end.
+        return isIncoming(replica, group) || group.former.includes(replica)
+          ? !this.#options.isUp(host)
+          : this.#votes(group.id, { host, epoch: epochOf(replica) }) === false;
+      },
+    ).map(({ host }) => nodeOfMember(host));
+    return {
+      unavailable: [...new Set(unavailable)],
+      lacksMajority: unavailable.length > 0 &&
+        this.#spare(group, { unknown: true }) < 0,
+    };
   }
 
   /** How many nodes may fail before any group refuses writes; negative if one already does. */

@@ -31,6 +31,7 @@ import type {
   BalancerGroup,
   ClusterState,
 } from "../placement/planned_cluster.ts";
+import type { GroupHealth } from "../placement/redundancy.ts";
 import { printable } from "../group/validate.ts";
 import type { Request } from "../store/command.ts";
 import type { Settings } from "../base/config.ts";
@@ -41,7 +42,11 @@ import { PasswordHasher, withSecrets } from "./passwords.ts";
 import { expectResult, type Result } from "../store/result.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import type { UserDirectory } from "../store/users.ts";
-import { type MemberInfo, Membership } from "./membership.ts";
+import {
+  type MemberInfo,
+  Membership,
+  type MembershipOptions,
+} from "./membership.ts";
 
 const LIST = { type: "look" } as const;
 const CHANGE_USERS = {
@@ -69,7 +74,7 @@ export interface DatabaseOptions {
 }
 
 /** A shard of a database, or all of it, and where it is. */
-export interface ShardInfo {
+export interface ShardInfo extends GroupHealth {
   readonly group: string;
   /** Nodes. */
   readonly replicas: readonly string[];
@@ -91,7 +96,8 @@ export interface DatabaseInfo extends Pick<Database, "name" | "isSharded"> {
 }
 
 export interface AdminServiceOptions
-  extends Pick<AdmissionOptions, "isExposed"> {
+  extends Pick<AdmissionOptions, "isExposed">, MembershipOptions {
+  readonly healthOf: (group: GroupPlacement) => GroupHealth;
   readonly settings: Settings;
   readonly audit: Audit;
   /** The names of the Deno KV databases in the configuration file. */
@@ -125,7 +131,7 @@ export class AdminService {
       users: null,
       database: DEFAULT,
     });
-    this.#membership = new Membership(group, settings);
+    this.#membership = new Membership(group, { ...options, ...settings });
   }
 
   /**
@@ -306,9 +312,20 @@ export class AdminService {
       shards: database.groups
         .map((id) => catalogue.group(id))
         .filter((group) => group !== null)
-        .map((group) => shardInfo(group, loads.get(group.id))),
+        .map((group) =>
+          shardInfo(group, {
+            load: loads.get(group.id),
+            health: this.#options.healthOf(group),
+          })
+        ),
     }));
-    return { databases, drainingNodes: catalogue.drainingNodes() };
+    // Removed nodes stay draining in the catalogue, so that they can't join again by themselves.
+    const drainingNodes = this.#membership.list()
+      .filter(({ nodeId, isStarted }) =>
+        isStarted && catalogue.isDraining(nodeId)
+      )
+      .map(({ nodeId }) => nodeId);
+    return { databases, drainingNodes };
   }
 
   /** Resolves when the database exists. Its groups then elect their leaders. */
@@ -459,7 +476,7 @@ export class AdminService {
 
 function shardInfo(
   { id, replicas, former }: GroupPlacement,
-  load: BalancerGroup | undefined,
+  { load, health }: { load: BalancerGroup | undefined; health: GroupHealth },
 ): ShardInfo {
   const { leader = null, leaderLoad = 0, bytes = 0 } = load ?? {};
   return {
@@ -467,7 +484,8 @@ function shardInfo(
     replicas: replicas.map(({ host }) => nodeOfMember(host)),
     leaving: former.map(({ host }) => nodeOfMember(host)),
     isMoving: former.length > 0,
-    leader: leader === null ? "" : nodeOfMember(leader),
+    ...health,
+    leader: leader === null || health.lacksMajority ? "" : nodeOfMember(leader),
     loadPercent: Math.round(leaderLoad * 100),
     bytes,
   };

@@ -12,6 +12,8 @@
  * @module
  */
 
+import { addressProblem, isSameAddress } from "../base/address.ts";
+import type { NodeConfig } from "../base/config.ts";
 import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
 import type { Group } from "../group/group.ts";
 import { invitedMember, isInvited, nodeOfMember } from "../peer/identity.ts";
@@ -35,10 +37,7 @@ export interface MemberInfo {
   readonly isLearner: boolean;
   /** False for an invited node that has not joined yet. */
   readonly isStarted: boolean;
-  /**
-   * `host:port` if the node was added or moved; null if its address is only in the configuration
-   * file.
-   */
+  /** The replicated `host:port`, or else the one in this node's configuration; null if neither exists. */
   readonly address: string | null;
   /** Its address if it was invited by address, otherwise its `nodeId`. Does not change. */
   readonly invitedAs: string;
@@ -47,11 +46,23 @@ export interface MemberInfo {
 /** A change that is not in effect yet is proposed again after this many ticks. */
 const PROPOSE_TICKS = 10;
 
+export interface MembershipOptions {
+  /** The nodes in the configuration of this one. */
+  readonly nodes: readonly Pick<NodeConfig, "id" | "address">[];
+  /** Whether this process may connect to `host:port`. */
+  readonly mayReach: (address: string) => boolean;
+}
+
 export class Membership {
+  readonly #options: MembershipOptions;
   readonly #group: Group;
   readonly #tickMs: number;
 
-  constructor(group: Group, { tickMs }: { tickMs: number }) {
+  constructor(
+    group: Group,
+    { tickMs, ...options }: MembershipOptions & { tickMs: number },
+  ) {
+    this.#options = options;
     this.#group = group;
     this.#tickMs = tickMs;
   }
@@ -66,7 +77,9 @@ export class Membership {
         nodeId,
         isLearner: configuration.learners.includes(member),
         isStarted: !isInvited(member),
-        address: place?.address ?? null,
+        address: place?.address ?? this.#options.nodes.find(({ id }) =>
+          id === nodeId
+        )?.address ?? null,
         invitedAs: place?.invitedAs ?? nodeId,
       };
     }).sort((a, b) => a.nodeId < b.nodeId ? -1 : 1);
@@ -94,6 +107,13 @@ export class Membership {
       timeoutMs: number;
     },
   ): Promise<void> {
+    this.#checkAddress(nodeId, address);
+    const known = this.list().find((member) => member.nodeId === nodeId);
+    if (known !== undefined && !isSameAddress(known.address ?? "", address)) {
+      refuse(
+        `${nodeId} is already a member, at ${known.address}. To move it, use: dkv member replace`,
+      );
+    }
     const member = invitedMember(nodeId);
     return this.#change(timeoutMs, (configuration) => {
       const isMember = membersOn(nodeId, configuration).length > 0 ||
@@ -113,6 +133,7 @@ export class Membership {
     nodeId: string,
     { address, timeoutMs }: { address: string; timeoutMs: number },
   ): Promise<void> {
+    this.#checkAddress(nodeId, address);
     return this.#change(timeoutMs, (configuration) => {
       const members = membersOn(nodeId, configuration);
       if (members.length === 0) {
@@ -144,6 +165,22 @@ export class Membership {
         .filter((member) => configuration.learners.includes(member));
       return promote.length === 0 ? null : { promote };
     });
+  }
+
+  #checkAddress(nodeId: string, address: string): void {
+    const problem = addressProblem(address);
+    if (problem !== null) refuse(problem);
+    const other = this.list().find((member) =>
+      member.nodeId !== nodeId && isSameAddress(member.address ?? "", address)
+    );
+    if (other !== undefined) {
+      refuse(`${address} is the address of ${other.nodeId}`);
+    }
+    if (this.#options.mayReach(address)) return;
+    refuse(
+      `This node has no permission to connect to ${address}. Choose an address like those of the other ` +
+        "nodes, with the same port. Or add it to allowedPeers and restart the nodes, one after the other",
+    );
   }
 
   /**
@@ -184,6 +221,10 @@ export class Membership {
     );
     throw pending === 0 ? error : new OutcomeUnknownError(error);
   }
+}
+
+function refuse(reason: string): never {
+  throw new DkvError("MEMBERSHIP_REFUSED", reason);
 }
 
 function membersOn(nodeId: string, configuration: Configuration): MemberId[] {

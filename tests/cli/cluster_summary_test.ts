@@ -68,6 +68,8 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       proxies: false,
       database: "",
       weakestShard: node.weakestShard ?? "",
+      isReplicated: false,
+      diskWarning: "",
       spareReplicas: node.spareReplicas ?? 0,
       members: members.map((member) => ({
         ...member,

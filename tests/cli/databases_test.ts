@@ -37,14 +37,15 @@ clusterTest(
       [
         run(["get", "a"], { env }),
         run(["get", "a", "--database", "default"], { env }),
-        on("database", "drain", "node1"),
+        on("member", "drain", "node1"),
         on("database", "del", "orders"),
         on("database", "quota", "orders", "--max-bytes", "2048"),
       ],
     );
     assertEquals(fromVariable.out, "1");
     assertEquals(fromDefault.code, 1);
-    assertEquals([drain, quota], [done, done]);
+    assertEquals([drain.code, quota], [4, done]);
+    assertMatch(drain.err, /keeps its replicas of events, orders/);
     assertEquals(unsure.code, 2);
     assertMatch(unsure.err, /deletes all keys of the database orders/);
 
@@ -78,7 +79,7 @@ clusterTest(
     assertMatch(one.out, /^2 +node1 +node1 +\d+ % +[\d.]+ (?:ki)?B$/m);
     assertEquals(await on("user", "list"), await on("user"));
     assertEquals(JSON.parse(json.out).databases.length, 3);
-    assertEquals(await on("database", "drain", "node1", "--undo"), done);
+    assertEquals((await on("member", "drain", "node1", "--undo")).code, 0);
 
     assertEquals(await on("database", "del", "orders", "--yes"), done);
     assertEquals((await run(["get", "a"], { env })).code, 4);
@@ -90,7 +91,12 @@ Deno.test("cli: a node isn't drained while its last replica is being copied", ()
     const place = { nodes: ["node2"], leaving, isMoving: leaving.length > 0 };
     const shard = { group: "g1", leader: "", loadPercent: 0, bytes: 0 };
     const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
-    const shards = [{ ...shard, ...place }];
+    const shards = [{
+      ...shard,
+      ...place,
+      unavailable: [],
+      lacksMajority: false,
+    }];
     const databases = [{ name: "orders", isSharded: false, quota, shards }];
     const list = { databases, drainingNodes: ["node1"] };
     assertEquals(leaderlessOf(list), ["no leader known for: orders"]);

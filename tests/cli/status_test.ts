@@ -27,6 +27,8 @@ Deno.test("status: lag is counted from the highest index", () => {
     revision: 3,
     shards: 0,
     weakestShard: "",
+    isReplicated: false,
+    diskWarning: "",
     spareReplicas: 0,
     proxies: false,
     database: "",

@@ -176,6 +176,8 @@ needs(["read"], "decode: the status of a node", () => {
     certificateWarning: "it expires",
     shards: 0,
     weakestShard: "orders#2",
+    isReplicated: false,
+    diskWarning: "",
     proxies: true,
     database: "events",
   };

@@ -767,6 +767,8 @@ Deno.test("group: the status names a member that no longer responds, although it
       writeRefusal: null,
       certificateWarning: "",
       weakest: null,
+      isReplicated: false,
+      diskWarning: "",
       readiness: { isReady: true, reason: "" },
     });
     return status.members.filter(({ connected }) => !connected)

@@ -53,6 +53,7 @@ const REQUESTS: Readonly<Record<string, object>> = {
   "kvstore.v1.KeyValue.KeepAlive": { lease: 1 },
   "kvstore.v1.KeyValue.TimeToLive": { lease: 1 },
   "kvstore.v1.KeyValue.Compact": { revision: 2 },
+  "kvstore.v1.Cluster.ChangeMembers": { nodeId: "n", add: "127.0.0.1:1" },
   "kvstore.v1.Users.ChangeUsers": { addRole: "r" },
   "kvstore.v1.Databases.ChangeDatabases": { create: { name: "d" } },
   "etcdserverpb.KV.Range": { key: KEY },

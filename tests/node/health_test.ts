@@ -47,7 +47,7 @@ const CASES: readonly [string, Partial<NodeCondition>][] = [
     { hasRead: false, hasLeader: false },
   ],
   [
-    "no leader: an election is in progress; cannot reach node2 at b:1",
+    "no leader: cannot reach node2 at b:1. If the leader is there, the network between the two is broken",
     { hasRead: false, hasLeader: false, unreachableVoters: ["node2 at b:1"] },
   ],
   [
@@ -73,7 +73,7 @@ const CASES: readonly [string, Partial<NodeCondition>][] = [
     },
   ],
   [
-    "the cluster has not accepted this node yet. If it was removed or is new, add it",
+    "the cluster has not accepted this node yet. If it was removed or is new, add it with: dkv member add",
     { hasRead: false, hasLeader: false, isMember: false },
   ],
   [

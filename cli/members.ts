@@ -1,0 +1,357 @@
+/**
+ * The command `member`: lists, adds, drains, removes and replaces the nodes of a running cluster. The
+ * cluster stores the result of every step, so an interrupted command can be repeated.
+ *
+ * @module
+ */
+
+import { setTimeout as delay } from "node:timers/promises";
+import { addressProblem, isSameAddress } from "../base/address.ts";
+import { DkvError } from "../base/errors.ts";
+import { joinHostPort, splitHostPort } from "../base/host_port.ts";
+import { ProtoCodec } from "../base/proto_codec.ts";
+import { schemaOf } from "../base/proto_schema.ts";
+import type { Client, DatabaseList } from "../client/client.ts";
+import { responseReader } from "../client/messages.ts";
+import PROTO from "../proto/kvstore.proto" with { type: "text" };
+import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
+import { provideCertificate } from "./certs.ts";
+import {
+  isLimited,
+  type MemberCondition,
+  membersOf,
+} from "./cluster_summary.ts";
+import { typed } from "./installation.ts";
+import { connectClient, type Invocation, printResult } from "./invocation.ts";
+import { Monitor } from "./status.ts";
+import { note, table } from "./terminal.ts";
+
+const MESSAGES = new ProtoCodec(schemaOf(PROTO), { unknownFields: "skip" });
+const POLL_MS = 500;
+/** A change may have to wait for an election, and for the previous change. */
+const TIMEOUT_MS = 15_000;
+
+/** A `ChangeMembersRequest`. */
+type Change =
+  & { readonly nodeId: string }
+  & ({ readonly add: string } | { readonly move: string } | {
+    readonly remove: true;
+  });
+
+/** A `ChangeMembersResponse`. */
+interface NodeSetup {
+  readonly nodeOptions: readonly string[];
+  readonly httpPort: number;
+  readonly httpHosts: readonly string[];
+}
+
+/** `dkv member list`, `add`, `drain`, `remove` and `replace`. */
+export async function member(invocation: Invocation): Promise<number> {
+  const { args } = invocation;
+  const action = actionOf(args);
+  await using monitor = new Monitor(args);
+  const rows = await monitor.poll();
+  // A node that leaves can't report the end of its own removal.
+  const others = rows.filter(({ status }) =>
+    status?.notReady === "" && status.nodeId !== args.positionals[1]
+  ).map(({ address }) => address);
+  await using client = await connectClient(args, {
+    ...others.length > 0 && { endpoints: others, timeoutMs: TIMEOUT_MS },
+  });
+  if (isLimited(await client.status())) {
+    throw new DkvError("AUTH_REQUIRED", "Log in as root to manage the members");
+  }
+  await action(new Members(invocation, { client, monitor }));
+  return EXIT.done;
+}
+
+/** @throws {UsageError} */
+function actionOf(args: Arguments): (members: Members) => Promise<void> {
+  const [action = "list", ...words] = args.positionals;
+  const [id = "", second = ""] = words;
+  const address = words.length > 1 ? words.at(-1)! : null;
+  if (args.flag("undo") && action !== "drain") {
+    throw new UsageError("--undo requires drain");
+  }
+  const problem = address !== null && ["add", "replace"].includes(action) &&
+    addressProblem(address);
+  if (problem) throw new UsageError(problem);
+  switch (`${action} ${words.length}`) {
+    case "list 0":
+      return (members) => members.list();
+    case "add 2":
+      return (members) => members.add(id, second);
+    case "drain 1":
+      return (members) =>
+        args.flag("undo") ? members.undrain(id) : members.drain(id);
+    case "remove 1":
+      return (members) => members.remove(id);
+    case "replace 1":
+    case "replace 2":
+      return (members) => members.replaceStopped(id, address);
+    case "replace 3":
+      return (members) =>
+        members.replace(id, { id: second, address: address! });
+    default:
+      throw new UsageError(
+        "member takes list, add ID ADDRESS, drain ID, remove ID, replace ID [ADDRESS], or replace ID NEW_ID ADDRESS",
+      );
+  }
+}
+
+class Members {
+  readonly #invocation: Invocation;
+  readonly #client: Client;
+  readonly #monitor: Monitor;
+  /** When `--wait` ends, as `performance.now()`. */
+  readonly #endMs: number;
+
+  constructor(
+    invocation: Invocation,
+    { client, monitor }: { client: Client; monitor: Monitor },
+  ) {
+    this.#monitor = monitor;
+    this.#invocation = invocation;
+    this.#client = client;
+    this.#endMs = performance.now() +
+      (invocation.args.duration("wait") ?? Infinity);
+  }
+
+  /** Works without a majority, but then doesn't know the replicas. */
+  async list(): Promise<void> {
+    const all = await this.#members();
+    const { notReady } = await this.#client.status();
+    const list = notReady === "" ? await this.#client.databases.list() : null;
+    const members = all.map(({ nodeId, address, isVoter, problem, reason }) => {
+      const replicas = list && shardsOn(nodeId, list).length;
+      const drain = list?.drainingNodes.includes(nodeId) &&
+        (replicas === 0 ? "drained" : "draining");
+      const state = [reason ?? problem, drain].filter(Boolean).join(", ") ||
+        "ready";
+      const role = isVoter ? "voter" : "learner";
+      return { nodeId, address, role, replicas, state };
+    });
+    const lines = table(
+      ["NODE", "ADDRESS", "ROLE", "REPLICAS", "STATE"],
+      members.map((one) => Object.values(one).map((cell) => `${cell ?? "?"}`)),
+    );
+    await this.#print({ members }, lines.join("\n"));
+  }
+
+  async add(nodeId: string, address: string): Promise<void> {
+    const known = (await this.#members()).find((one) => one.nodeId === nodeId);
+    if (known?.isStarted && isSameAddress(known.address, address)) {
+      return await this.#print(
+        { nodeId, address },
+        `${nodeId} is already a member`,
+      );
+    }
+    const setup = await this.#change({ nodeId, add: address });
+    await this.#printStart(
+      `${nodeId} was added. Start it with an empty data directory:`,
+      { nodeId, address, setup },
+    );
+  }
+
+  async drain(nodeId: string): Promise<void> {
+    await this.#client.databases.drain(nodeId);
+    const stuck = await this.#awaitDrain(nodeId);
+    if (stuck.length > 0) {
+      throw new CommandError(
+        `${nodeId} is draining, but keeps its replicas of ${
+          stuck.join(", ")
+        }: too few other nodes are running. ` +
+          `Start or add one, or run: ${
+            typed("member", `drain ${nodeId} --undo`)
+          }`,
+      );
+    }
+    await this.#print({ nodeId, isDrained: true }, `${nodeId} is drained`);
+  }
+
+  async undrain(nodeId: string): Promise<void> {
+    await this.#find(nodeId);
+    await this.#client.databases.drain(nodeId, false);
+    await this.#print(
+      { nodeId, isDrained: false },
+      `${nodeId} can have replicas again`,
+    );
+  }
+
+  /** Drains a running node first, so that no database loses a replica unless it must. */
+  async remove(nodeId: string): Promise<void> {
+    const { databases } = this.#client;
+    const { isRunning, isStarted } = await this.#find(nodeId);
+    const drains = isRunning && isStarted;
+    const wasDraining = (await databases.list()).drainingNodes.includes(nodeId);
+    if (drains) await databases.drain(nodeId);
+    const stuck = drains ? await this.#awaitDrain(nodeId) : [];
+    try {
+      await this.#change({ nodeId, remove: true });
+    } catch (error) {
+      const isRefused = error instanceof DkvError && error.noEffect;
+      if (isRefused && drains && !wasDraining) {
+        await databases.drain(nodeId, false);
+      }
+      throw error;
+    }
+    if (stuck.length > 0) {
+      note(
+        `warning: no other node could take its replicas of ${
+          stuck.join(", ")
+        }. Add a node`,
+      );
+    }
+    await this.#print({ nodeId, isRemoved: true }, `${nodeId} was removed`);
+  }
+
+  /** Gives the id of a stopped node to another disk or machine. */
+  async replaceStopped(nodeId: string, moved: string | null): Promise<void> {
+    const old = await this.#find(nodeId);
+    if (old.isRunning) {
+      throw new CommandError(
+        `${nodeId} is still running. Stop it first, or give its successor another id: ` +
+          typed("member", `replace ${nodeId} NEW_ID ${moved ?? "HOST:PORT"}`),
+      );
+    }
+    const address = moved ?? old.address;
+    const setup = await this.#change({ nodeId, move: address });
+    await this.#printStart(
+      `The cluster expects ${nodeId} at ${address}. Start it with its latest data directory, or an empty one:`,
+      { nodeId, address, setup },
+    );
+  }
+
+  /** Removes a node once its successor is ready. */
+  async replace(
+    nodeId: string,
+    { id, address }: { id: string; address: string },
+  ): Promise<void> {
+    if (id === nodeId) return await this.replaceStopped(nodeId, address);
+    await this.#find(nodeId);
+    await this.add(id, address);
+    await this.#waitWhile(async () => {
+      const { problem, reason } = await this.#find(id);
+      return problem === "" ? null : reason ?? `${id} is ${problem}`;
+    });
+    await this.remove(nodeId);
+  }
+
+  /** Waits for all replicas that can move. Returns the databases with a replica that can't. */
+  async #awaitDrain(nodeId: string): Promise<string[]> {
+    let stuck: string[] = [];
+    await this.#waitWhile(async () => {
+      const list = await this.#client.databases.list();
+      const targets = (await this.#members())
+        .filter((one) =>
+          one.isRunning && !list.drainingNodes.includes(one.nodeId)
+        );
+      const left = shardsOn(nodeId, list);
+      const canMove = left.some(({ nodes, isMoving, lacksMajority }) =>
+        !lacksMajority &&
+        (isMoving || targets.some((one) => !nodes.includes(one.nodeId)))
+      );
+      stuck = [...new Set(left.map(({ database }) => database))];
+      if (!canMove) return null;
+      const problems = targets.filter(({ problem }) => problem !== "")
+        .map((one) => `; ${one.nodeId} is ${one.problem}`);
+      return `replicas left on ${nodeId}: ${left.length}${problems.join("")}`;
+    });
+    return stuck;
+  }
+
+  /** Polls until `reason` returns null, and prints each new reason. */
+  async #waitWhile(reason: () => Promise<string | null>): Promise<void> {
+    for (let noted = "";; await delay(POLL_MS)) {
+      const text = await reason();
+      if (text === null) return;
+      if (performance.now() >= this.#endMs) {
+        throw new CommandError(
+          `Stopped waiting: ${text}. Repeat the command to continue`,
+        );
+      }
+      if (text !== noted) note(`waiting: ${noted = text}`);
+    }
+  }
+
+  async #printStart(
+    heading: string,
+    { nodeId, address, setup }: {
+      nodeId: string;
+      address: string;
+      setup: NodeSetup;
+    },
+  ): Promise<void> {
+    const { host } = splitHostPort(address);
+    const { nodeOptions, httpPort: port, httpHosts } = setup;
+    // On a machine with other nodes, their HTTP port is taken.
+    const isAlone = (await this.#client.status()).members.every((one) =>
+      one.nodeId === nodeId || one.address === "" ||
+      splitHostPort(one.address).host !== host
+    );
+    const options = [`--id=${nodeId}`, ...nodeOptions];
+    if (port !== 0 && isAlone) {
+      options.push(`--http=${joinHostPort({ host, port })}`);
+    }
+    const lines = [
+      heading,
+      `  ${typed("node", options.map(shellWord).join(" "))}`,
+    ];
+    if (options.some((option) => option.startsWith("--config="))) {
+      lines.push("It needs an unchanged copy of that configuration file.");
+    }
+    const owner = { id: nodeId, hosts: [host, ...httpHosts] };
+    const advice = await provideCertificate(this.#invocation.args, owner);
+    if (advice !== null) lines.push(advice);
+    await this.#print({ nodeId, address, options }, lines.join("\n"));
+  }
+
+  async #change(change: Change): Promise<NodeSetup> {
+    const response = await this.#client.request("Cluster/ChangeMembers", {
+      request: MESSAGES.encode("ChangeMembersRequest", change),
+      write: true,
+    });
+    return MESSAGES.read(responseReader(response), "ChangeMembersResponse");
+  }
+
+  async #members(): Promise<MemberCondition[]> {
+    const members = membersOf(await this.#monitor.poll());
+    if (members.length === 0) {
+      throw new DkvError("UNREACHABLE", "No node has sent its status in time");
+    }
+    return members.sort((a, b) => a.nodeId < b.nodeId ? -1 : 1);
+  }
+
+  /** @throws {DkvError} MEMBERSHIP_REFUSED */
+  async #find(nodeId: string): Promise<MemberCondition> {
+    const members = await this.#members();
+    const found = members.find((one) => one.nodeId === nodeId);
+    if (found !== undefined) return found;
+    const ids = members.map((one) => one.nodeId).join(", ");
+    throw new DkvError(
+      "MEMBERSHIP_REFUSED",
+      `The cluster has no node ${nodeId}, only ${ids}`,
+    );
+  }
+
+  async #print(json: object, text: string): Promise<void> {
+    await printResult(this.#invocation, { json, text });
+    await this.#invocation.out.flush();
+  }
+}
+
+/** The databases and shards with a replica on a node, except `default`. */
+function shardsOn(nodeId: string, { databases }: DatabaseList) {
+  return databases
+    .flatMap(({ name, shards }) =>
+      shards.map((one) => ({ ...one, database: name }))
+    )
+    .filter(({ nodes, leaving }) => [...nodes, ...leaving].includes(nodeId));
+}
+
+/** IPv6 addresses and wildcards need quotes in a shell. */
+function shellWord(word: string): string {
+  return /^[\w=,:./-]+$/.test(word)
+    ? word
+    : `'${word.replaceAll("'", `'\\''`)}'`;
+}
