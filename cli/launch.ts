@@ -14,6 +14,8 @@
 import type { Config } from "../base/config.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/files.ts";
+import { variableOf } from "./arguments.ts";
+import { COMMANDS } from "./commands.ts";
 import {
   certificatesBeside,
   executable,
@@ -282,7 +284,13 @@ export class NodeProcess extends Subprocess {
   readonly spec: NodeSpec;
 
   constructor(spec: NodeSpec) {
-    const env = { ...NODE_VARIABLES, ...AS_PARENT };
+    // Variables such as DKV_LISTEN are meant for one node, and the compiled binary may read them.
+    const unset = COMMANDS.node.variables.map((name) => [variableOf(name), ""]);
+    const env = {
+      ...Object.fromEntries(unset),
+      ...NODE_VARIABLES,
+      ...AS_PARENT,
+    };
     super(executable(), { id: spec.id, args: nodeArgs(spec), env });
     this.spec = spec;
   }

@@ -149,7 +149,8 @@ function listenError(
   if (cause.syscall === "getaddrinfo" && cause.code !== "EPERM") {
     return fail("UNREACHABLE", `the name ${host} doesn't resolve`);
   }
-  if (cause.code === "EADDRNOTAVAIL") {
+  // Deno 2.9.3 reports EINVAL where the system and Node report EADDRNOTAVAIL.
+  if (cause.code === "EADDRNOTAVAIL" || cause.code === "EINVAL") {
     return fail(
       isName ? "UNREACHABLE" : "CONFIG_INVALID",
       `${host} is not an address of this machine. Behind NAT or a published port, set a listen ` +

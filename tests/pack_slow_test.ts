@@ -6,6 +6,7 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
+import { freeAddresses, LISTENING, Subprocess } from "../cli/launch.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { cannotFetch, type Outcome, outcomeOf } from "./harness/outcome.ts";
 import { BUNDLER, PackedProject } from "./harness/packed.ts";
@@ -156,6 +157,29 @@ async function checkSize(project: PackedProject): Promise<void> {
   assert(length < CLIENT_BYTES_MAX, `The client has ${length} bytes`);
 }
 
+/** The node of the package has scoped permissions, and stops when either wrapper is killed. */
+async function checkNode({ path: cwd }: PackedProject): Promise<void> {
+  const [address = ""] = freeAddresses(1);
+  const node = ["node", "--id=n", `--nodes=n=${address}`, "--data=single"];
+  for (
+    const [command = "", ...words] of [["npx", "--no-install", "dkv"], [
+      "node",
+      "node_modules/dkv/bin/dkv.js",
+    ]]
+  ) {
+    await using wrapper = new Subprocess(command, {
+      args: [...words, ...node],
+      cwd,
+    });
+    await wrapper.waitForLine(LISTENING);
+    const add = ["member", "add", "m", "127.0.0.1:22", "--endpoints", address];
+    const { stderr } = await outcomeOf([...words, ...add], { command, cwd });
+    assertMatch(stderr, /no permission to connect/);
+    wrapper.kill("SIGKILL");
+    await wrapper.waitForLine("stopped");
+  }
+}
+
 async function checkCommandLine(project: PackedProject): Promise<void> {
   const dkv = (...args: readonly string[]) =>
     project.run("npx", "--no-install", "dkv", ...args);
@@ -198,6 +222,7 @@ needs(
       `npx --no-install dkv put greeting hello --endpoints ${endpoints}\n`,
     );
     await checkCommandLine(project);
+    await checkNode(project);
     const [program, ...options] = DENO;
     await project.run(program, ...options, "program.mjs", endpoints);
     for (const format of ["esm", "cjs"] as const) {

@@ -15,17 +15,13 @@ terminalTest(
   async () => {
     await using cluster = await TestCluster.start({ nodes: 4 });
     const page = Deno.readTextFileSync(`${ROOT}docs/scaling.md`);
-    const lines = page.match(/^dkv (database|put) .*$/gm) ?? [];
+    const lines = page.match(/^dkv (database|put|member) .*$/gm) ?? [];
     for (const { code, screen } of await runInShell(cluster, lines)) {
       assertEquals(code, 0, screen);
     }
     const dkv = async (...args: string[]) =>
       (await runOn(cluster, ...args)).out;
-    await eventually(
-      "node4 is drained",
-      async () => (await dkv("database")).includes("node4 is drained"),
-      90_000,
-    );
+    assertMatch(await dkv("database"), /node4 is drained/);
     await loseNode(cluster, "node4");
     await cluster.kill("node1");
     await eventually(

@@ -887,7 +887,11 @@ Deno.test("group: a refused membership change fails at once, with the reason", a
   leader.configure({ addLearners: ["n4"], hold: ["n4"] });
   world.tick(2);
   for (const group of [leader, follower]) {
-    const membership = new Membership(group, { tickMs: 1 });
+    const membership = new Membership(group, {
+      tickMs: 1,
+      nodes: [],
+      mayReach: () => true,
+    });
     const promotion = membership.promote("n4", { timeoutMs: 60_000 });
     const refused = assertRejects(
       () => promotion,

@@ -5,6 +5,7 @@
  */
 
 import { eventually, freeAddresses } from "./cluster.ts";
+import { acceptsConnections } from "../../cli/invocation.ts";
 import { Subprocess } from "../../cli/launch.ts";
 import { ROOT } from "./needs.ts";
 
@@ -48,4 +49,14 @@ export function freeNodes(): { id: string; address: string }[] {
     id: `node${at + 1}`,
     address,
   }));
+}
+
+/** Waits until no process listens at the addresses. */
+export async function portsClosed(addresses: readonly string[]): Promise<void> {
+  for (const address of addresses) {
+    await eventually(
+      `${address} is closed`,
+      async () => !await acceptsConnections(address),
+    );
+  }
 }

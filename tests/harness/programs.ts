@@ -45,7 +45,7 @@ export function missingProgram(program: Program): string | null {
 export function programTest(
   programs: readonly Program[],
   name: string,
-  fn: () => Promise<void>,
+  fn: (t: Deno.TestContext) => Promise<void>,
 ): void {
   // grpc-js closes its channels asynchronously.
   const options = { sanitizeOps: false, sanitizeResources: false };

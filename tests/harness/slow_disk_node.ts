@@ -1,6 +1,6 @@
 /**
  * Runs `dkv` with a slow disk: while its data directory has a file `slow`, every fsync and every commit
- * takes longer.
+ * takes longer. While it has a file `stalled`, they hang.
  *
  * @module
  */
@@ -10,11 +10,13 @@ import { StatementSync } from "node:sqlite";
 import { main } from "../../cli/main.ts";
 
 const DELAY_MS = 350;
-const SWITCH = `${Deno.args[Deno.args.indexOf("--data") + 1]}/slow`;
+const DIRECTORY = Deno.args[Deno.args.indexOf("--data") + 1];
 
 function pause(): void {
-  if (!existsSync(SWITCH)) return;
-  Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, DELAY_MS);
+  const sleep = () =>
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, DELAY_MS);
+  if (existsSync(`${DIRECTORY}/slow`)) sleep();
+  while (existsSync(`${DIRECTORY}/stalled`)) sleep();
 }
 
 const { syncDataSync } = Deno.FsFile.prototype;

@@ -44,7 +44,13 @@ export function servicesOf(
     isDiskExhausted: () => false,
     reads: new ReadQueue(new NodeResources()),
   });
-  return { group, service, admin: new AdminService(group, shared) };
+  const admin = new AdminService(group, {
+    ...shared,
+    nodes: [],
+    mayReach: () => true,
+    healthOf: () => ({ unavailable: [], lacksMajority: false }),
+  });
+  return { group, service, admin };
 }
 
 /** Creates a group with one replica, which leads. By default, the test runs its Ready cycles. */

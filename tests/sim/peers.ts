@@ -56,6 +56,7 @@ export class SimPeers implements Network {
 
   has = (nodeId: string) => this.#addresses.has(nodeId);
   connected = (nodeId: string) => this.#outbound.has(nodeId);
+  isResponsive = this.connected;
   isReachedBy = (nodeId: string) => this.#inbound.has(nodeId);
   refusalOf = (nodeId: string) => this.#refusals.get(nodeId) ?? null;
   bytesInFlight = () => 0;

@@ -1,0 +1,118 @@
+/** The command line and the client library name the cause of each kind of outage. */
+
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { connect, DkvError } from "../../client/client.ts";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
+import { ROOT, runOn } from "../harness/dkv.ts";
+
+clusterTest(
+  "causes: a broken link, a stalled disk, lost shards and a lost majority",
+  { proxied: true, program: `${ROOT}tests/harness/slow_disk_node.ts` },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const [one = "", other = ""] = await cluster.followers();
+    await breakLink(cluster, { leader: await cluster.leader(), follower: one });
+
+    const stall = `${cluster.dataDir(other)}/stalled`;
+    Deno.writeTextFileSync(stall, "");
+    await kv.put("a", "1");
+    await prints(
+      cluster,
+      "status",
+      new RegExp(`^cannot lose.*${other} is stalled .*disk`),
+    );
+    await prints(
+      cluster,
+      `get a --timeout 2s --endpoints ${cluster.address(other)}`,
+      /stalled .*disk/,
+    );
+    Deno.removeSync(stall);
+    await prints(
+      cluster,
+      "status",
+      new RegExp(`^${other}: its disk has stalled`, "m"),
+    );
+
+    await kv.databases.create("cache", { shards: 3, replicas: 1 });
+    const waited = await runOn(cluster, "status", "--wait", "30s");
+    assertEquals(waited.code, 0, waited.out);
+    assertMatch(waited.out, /cache#\d was created with fewer than 3 replicas/);
+    await cluster.kill("node3");
+    await prints(
+      cluster,
+      "database",
+      /^cache: no majority for 1 of 3 shards.* node3$/m,
+    );
+    await prints(
+      cluster,
+      "database list cache",
+      /^\d +none +node3 .*no majority/m,
+    );
+    assertEquals((await runOn(cluster, "status", "--wait", "1ms")).code, 5);
+
+    await cluster.kill("node2");
+    await prints(
+      cluster,
+      "member list",
+      /^node1 .*no majority.*\nnode2 .*unreachable/m,
+    );
+    for (const command of ["database", "user", "member remove node3"]) {
+      const { err } = await runOn(
+        cluster,
+        ...command.split(" "),
+        "--timeout",
+        "1600ms",
+      );
+      assertMatch(err, /Only 1 of 3 nodes is running/);
+    }
+    // The deadline may pass during any phase of the client's retries.
+    await Promise.all(
+      [1520, 1560, 1600, 1700].flatMap((timeoutMs) =>
+        [
+          () => kv.databases.list({ timeoutMs }),
+          () => kv.get("a", { timeoutMs }),
+        ].map(async (call) => {
+          const { code, message } = await assertRejects(call, DkvError);
+          assertEquals(code, "NO_LEADER", message);
+        })
+      ),
+    );
+  },
+);
+
+async function breakLink(
+  cluster: TestCluster,
+  { leader, follower }: { leader: string; follower: string },
+): Promise<void> {
+  await cluster.ready(follower);
+  cluster.proxy(leader, follower).pause();
+  cluster.proxy(follower, leader).pause();
+  await prints(
+    cluster,
+    "status",
+    new RegExp(`^cannot lose.*${follower} .*link to the leader ${leader}`),
+  );
+  const { text } = await cluster.page(follower, "/readyz");
+  assert(
+    text.includes(`cannot reach ${leader}`) && !text.includes("election"),
+    text,
+  );
+  cluster.reconnect(follower);
+  await cluster.ready(follower);
+}
+
+async function prints(
+  cluster: TestCluster,
+  line: string,
+  expected: RegExp,
+): Promise<void> {
+  await eventually(`dkv ${line}`, async () => {
+    const { out, err } = await runOn(cluster, ...line.split(" "));
+    assertMatch(out + err, expected);
+    return true;
+  });
+}
