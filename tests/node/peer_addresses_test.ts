@@ -295,3 +295,12 @@ Deno.test("peer addresses: a listed node joins by itself, but not after its remo
   unlisted.connect(hello("node4"));
   assertEquals(isListed(unlisted, "node4"), false);
 });
+
+Deno.test("peer addresses: a node's own zone is remembered while it is down", () => {
+  const node = new Fixture();
+  node.connect(hello("node2", { memberId: "node2", zone: "rack-2" }));
+  node.addresses.disconnected("node2");
+  assertEquals(node.addresses.zoneOf("node2"), "rack-2");
+  node.connect(hello("node2", { memberId: "node2" }));
+  assertEquals(node.addresses.zoneOf("node2"), null);
+});
