@@ -32,6 +32,7 @@ const SERVER_PACKAGES: readonly string[] = [
   "@grpc/proto-loader",
   "@grpc/reflection",
   "@peculiar/x509",
+  "bcryptjs",
   "ipaddr.js",
   "protobufjs",
   "reflect-metadata",

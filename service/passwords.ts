@@ -1,6 +1,7 @@
 /**
  * Hashes passwords with scrypt on the node that receives them, so that no plaintext password gets
  * into the log or onto a disk. A hash contains its parameters: `$scrypt$ln=15,r=8,p=1$SALT$HASH`.
+ * A user from a snapshot of etcd keeps its bcrypt hash until its password changes.
  *
  * @module
  */
@@ -22,6 +23,7 @@ const SALT_BYTES = 16;
 const SECRET_BYTES = 32;
 const HASH_BYTES = 32;
 const HASH_REGEXP = /^\$scrypt\$ln=(\d+),r=(\d+),p=(\d+)\$([^$]+)\$([^$]+)$/;
+const BCRYPT_REGEXP = /^\$2[aby]\$\d\d\$[./A-Za-z0-9]{53}$/;
 /** Compared with the passwords of unknown users. */
 const UNKNOWN = format(
   { log2: COST_LOG2, blockSize: BLOCK_SIZE, parallel: 1 },
@@ -57,6 +59,7 @@ export class PasswordHasher {
     hash = UNKNOWN,
   ): Promise<boolean> {
     return this.#enqueue(async () => {
+      if (BCRYPT_REGEXP.test(hash)) return await matchesBcrypt(password, hash);
       const { cost, salt, key } = parse(hash);
       return timingSafeEqual(await derive(password, salt, cost), key) &&
         hash !== UNKNOWN;
@@ -142,4 +145,23 @@ function derive(
     else resolve(key);
   });
   return promise;
+}
+
+function matchesBcrypt(password: string, hash: string): Promise<boolean> {
+  const worker = new Worker(new URL("./bcrypt_worker.ts", import.meta.url), {
+    type: "module",
+  });
+  return new Promise<boolean>((resolve, reject) => {
+    worker.onmessage = ({ data }) => resolve(data);
+    worker.onerror = (event) => {
+      event.preventDefault();
+      reject(
+        new DkvError(
+          "INTERNAL",
+          `Cannot check a password from etcd: ${event.message}`,
+        ),
+      );
+    };
+    worker.postMessage({ password, hash });
+  }).finally(() => worker.terminate());
 }

@@ -23,6 +23,7 @@ const PROGRAMS: readonly string[] = [
   "disk/checkpoint_worker.ts",
   "disk/snapshot_worker.ts",
   "node.ts",
+  "service/bcrypt_worker.ts",
 ];
 /** The replacements of the packages `@std/…`. */
 const LINKS: Readonly<Record<string, string>> = {

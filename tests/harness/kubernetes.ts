@@ -105,6 +105,7 @@ export class ControlPlane implements AsyncDisposable {
     this.#controllers = this.#spawn("kube-controller-manager", [
       `--kubeconfig=${this.kubeconfig}`,
       "--secure-port=0",
+      "--flex-volume-plugin-dir=volumes",
       "--leader-elect=false",
     ]);
   }
