@@ -14,6 +14,7 @@ import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
 import { shards } from "./shards.ts";
 import { failover, stall } from "./stall.ts";
+import { thresholds } from "./thresholds.ts";
 
 const BENCHMARKS = new Map(
   Object.entries({
@@ -23,6 +24,7 @@ const BENCHMARKS = new Map(
     tls,
     shards,
     stall,
+    thresholds,
     failover,
     charts,
   }),

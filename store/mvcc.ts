@@ -22,7 +22,7 @@ import type {
 /** How many rows of history to read at a time. Most pages are short. */
 const HISTORY_SCAN_ROWS = 256;
 /** Scanning a row takes about as long as visiting so many keys of the index. */
-const KEYS_PER_ROW = 32;
+const KEYS_PER_ROW = 64;
 /** Removing a row reads its value, so a step of the removal also ends after so many bytes. */
 const REMOVAL_STEP_BYTES = 1024 * 1024;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
@@ -444,18 +444,21 @@ export class Mvcc {
   /**
    * The rows of a range from a revision or position on, and some others.
    *
-   * A scan is faster if most changes are in the range, and the index otherwise. That isn't known in advance.
-   * So this scans until the rows of other keys have cost as much as the index would, and then uses the
-   * index. It never takes much more than twice as long as the better way, whatever the sizes.
+   * The index finds the first page. For further ones, a scan is faster if most changes are in the range,
+   * which isn't known in advance. So they scan until the rows of other keys have cost as much as the index
+   * would, and then use the index. That takes about twice as long as the better way at worst.
    */
   *#historyRows(
     { range, fromRevision: revision, fromPosition: position, eventsMax }:
       HistoryOptions,
   ): Generator<VersionMeta> {
-    let spareRows = this.#keys.countChanged(range, revision) / KEYS_PER_ROW;
-    while (spareRows >= HISTORY_SCAN_ROWS) {
-      position ||= this.#positionOf(revision);
-      const rows = this.#rows.scanVersions(position, HISTORY_SCAN_ROWS);
+    let spareRows = position &&
+      this.#keys.countChanged(range, revision) / KEYS_PER_ROW;
+    for (let limit = Math.ceil(spareRows); spareRows > 0; limit *= 2) {
+      const rows = this.#rows.scanVersions(
+        position,
+        Math.min(limit, HISTORY_SCAN_ROWS),
+      );
       if (rows.length === 0) return;
       for (const row of rows) {
         if (!contains(range, row.key)) spareRows--;
@@ -503,19 +506,6 @@ export class Mvcc {
         ? this.read(previousPosition)
         : null,
     };
-  }
-
-  /** Finds the position of the first row at or after a revision. */
-  #positionOf(revision: number): number {
-    let low = 1;
-    let high = this.#position + 1;
-    while (low < high) {
-      const middle = Math.floor((low + high) / 2);
-      const [row] = this.#rows.scanVersions(middle, 1);
-      if (row === undefined || row.revision >= revision) high = middle;
-      else low = row.position + 1;
-    }
-    return low;
   }
 
   /**

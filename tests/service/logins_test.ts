@@ -4,8 +4,9 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
-import { EtcdClient } from "../etcd/client.ts";
-import { clusterTest } from "../harness/cluster.ts";
+import { EtcdClient, type Message } from "../etcd/client.ts";
+import { clusterTest, eventually } from "../harness/cluster.ts";
+import { bytes } from "../harness/load.ts";
 
 const ROOT = { name: "root", password: "secret" };
 
@@ -63,5 +64,46 @@ clusterTest(
     assert(!await accepts("Authenticate", { password: "old" }));
     assert(await accepts("UserChangePassword", { password: "new" }));
     assert(await accepts("Authenticate", { password: "new" }));
+  },
+);
+
+clusterTest(
+  "logins: a burst succeeds, and a lost permission ends only its own watch",
+  { nodes: 1 },
+  async (cluster) => {
+    using root = await EtcdClient.open(cluster.address("node1"));
+    using app = await EtcdClient.open(cluster.address("node1"));
+    await enableAuth(root);
+    const login = { ...ROOT, name: "app" };
+    await root.call("Auth.UserAdd", login);
+    await root.call("Auth.RoleAdd", { name: "app" });
+    await root.call("Auth.UserGrantRole", { user: "app", role: "app" });
+    const logins = await Promise.all(
+      Array.from({ length: 64 }, () => app.call("Auth.Authenticate", login)),
+    );
+    app.token = String(logins[0]!["token"]);
+
+    const seen: Message[] = [];
+    const stream = app.duplex("Watch.Watch", {
+      onMessage: (one) => seen.push(one),
+      onEnd() {},
+    });
+    const keys = [bytes("lost"), bytes("kept")];
+    for (const key of keys) {
+      await root.call("Auth.RoleGrantPermission", {
+        name: "app",
+        perm: { key },
+      });
+      stream.send({ create_request: { key } });
+    }
+    await eventually("two watches", () => seen.length === 2);
+    await root.call("Auth.RoleRevokePermission", { role: "app", key: keys[0] });
+    for (const key of keys) await root.call("KV.Put", { key });
+    await eventually("an end and an event", () => seen.length === 4);
+    assertEquals(
+      seen.slice(2).map(({ watch_id, canceled }) => [watch_id, canceled]),
+      [["0", true], ["1", false]],
+    );
+    stream.cancel();
   },
 );

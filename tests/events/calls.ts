@@ -1,0 +1,242 @@
+/**
+ * The streams and waiting calls for keys, in all three APIs. `events_slow_test.ts` runs each across every event.
+ *
+ * @module
+ */
+
+import { assert, assertEquals } from "@std/assert";
+import type { Client } from "../../client/client.ts";
+import type { Wire } from "../../server/call.ts";
+import { lastLine, start } from "../denokv/process.ts";
+import { eventually } from "../harness/cluster.ts";
+import type { GrpcClient } from "../harness/grpc_client.ts";
+import { bytes } from "../harness/load.ts";
+import { Duplex, ResponseStream } from "../harness/rpc.ts";
+
+/** Longer than any event, for timeouts and leases. */
+export const LONG_MS = 60_000;
+
+/** The clients of one database. All but `root` are those of an ordinary user, and know only one node. */
+export interface Scene {
+  /** For keys of this call only. They are all in one shard. */
+  readonly name: string;
+  readonly root: Client;
+  readonly kv: Client;
+  readonly etcd: GrpcClient;
+  /** For calls of `etcd`, with the latest token. */
+  readonly metadata: () => Record<string, string>;
+  /** Null in a sharded database. */
+  readonly denoKv: { url: string; token: string } | null;
+  readonly stack: AsyncDisposableStack;
+}
+
+/** A call that is open. */
+export interface OpenCall {
+  /** Causes the change that the call waits for, and checks the response. Rejects with the call's error. */
+  finish(): Promise<void>;
+  /** Only without a client library: repeats the call, as libraries do after the status UNAVAILABLE. */
+  resume?(): Promise<void>;
+  /** Checks that a refused call has left nothing behind. */
+  checkGone?(): Promise<unknown>;
+}
+
+export const CALLS: Record<string, (scene: Scene) => Promise<OpenCall | null>> =
+  {
+    async "etcd Watch"({ name, root, etcd, metadata }) {
+      const open = async (start_revision: number) => {
+        const stream = new Duplex(etcd.duplex<Wire>("Watch.Watch", metadata()));
+        stream.send({ create_request: { key: bytes(name), start_revision } });
+        return {
+          stream,
+          revision: Number((await stream.expect()).header.revision),
+        };
+      };
+      const check = async ({ stream }: { stream: Duplex<Wire> }) => {
+        const { events, canceled, cancel_reason } = await stream.expect();
+        stream.cancel();
+        assert(!canceled, cancel_reason);
+        assertEquals(String(events[0].kv.value), "new");
+      };
+      const first = await open(0);
+      return {
+        finish: () => root.put(name, "new").then(() => check(first)),
+        resume: () => open(first.revision + 1).then(check),
+      };
+    },
+
+    async "etcd LeaseKeepAlive"(scene) {
+      const { name, etcd, metadata } = scene;
+      const ID = await grant(scene);
+      await etcd.unary("KV.Put", { key: bytes(name), lease: ID }, {
+        metadata: metadata(),
+      });
+      const open = () =>
+        new Duplex(etcd.duplex<Wire>("Lease.LeaseKeepAlive", metadata()));
+      const renew = async (stream: Duplex<Wire>) => {
+        stream.send({ ID });
+        assertEquals(Number((await stream.expect()).TTL), LONG_MS / 1000);
+        return stream;
+      };
+      const first = await renew(open());
+      return {
+        finish: async () => (await renew(first)).cancel(),
+        resume: async () => (await renew(open())).cancel(),
+      };
+    },
+
+    "etcd Lock": (scene) => waitInEtcd("Lock.Lock", scene),
+    "etcd Campaign": (scene) => waitInEtcd("Election.Campaign", scene),
+
+    async "etcd Observe"({ name, root, etcd, metadata }) {
+      const leadership = await root.election(name).campaign("old", {
+        ttlMs: LONG_MS,
+      });
+      const open = () =>
+        new ResponseStream(
+          etcd.stream<Wire>(
+            "Election.Observe",
+            { name: bytes(name) },
+            metadata(),
+          ),
+        );
+      const check = async (stream: ResponseStream<Wire>) => {
+        while (String((await stream.expect()).kv.value) !== "new");
+        stream.cancel();
+      };
+      const first = open();
+      await first.expect();
+      return {
+        finish: () => leadership.proclaim("new").then(() => check(first)),
+        resume: () => check(open()),
+      };
+    },
+
+    async "dkv watch"({ name, root, kv, stack }) {
+      const watch = stack.use(kv.watch({ key: name }));
+      await watch.started();
+      return {
+        async finish() {
+          await root.put(name, "new");
+          assertEquals((await watch.next()).value?.entry?.text(), "new");
+        },
+      };
+    },
+
+    async "dkv list"({ name, kv }) {
+      // Too large for one call.
+      const value = new Uint8Array(530_000);
+      await Promise.all(
+        [1, 2, 3].map((at) => kv.put(`${name}/${at}`, at < 3 ? value : "")),
+      );
+      const entries = kv.list({ prefix: `${name}/` });
+      await entries.next();
+      return {
+        finish: async () =>
+          assertEquals((await Array.fromAsync(entries)).length, 2),
+      };
+    },
+
+    async "dkv pipeline"({ name, kv }) {
+      await kv.put(name, "old");
+      return {
+        finish: async () =>
+          assertEquals((await kv.put(name, "new")).version, 2),
+      };
+    },
+
+    async "dkv held lock"({ name, kv }) {
+      const lock = await kv.lock(name, { ttlMs: LONG_MS });
+      return {
+        async finish() {
+          lock.signal.throwIfAborted();
+          await lock.release();
+        },
+      };
+    },
+
+    async "dkv campaign"(scene) {
+      const { name, root, kv } = scene;
+      const holder = await root.lock(name, { ttlMs: LONG_MS });
+      const waiting = kv.election(name).campaign("", { ttlMs: LONG_MS });
+      waiting.catch(() => {});
+      await queued(scene, 2);
+      return {
+        async finish() {
+          await holder.release();
+          await (await waiting).resign();
+        },
+      };
+    },
+
+    async "dkv observe"({ name, root, kv }) {
+      const leaders = kv.election(name).observe();
+      await leaders.next();
+      return {
+        async finish() {
+          await using _ = await root.election(name).campaign("new", {
+            ttlMs: LONG_MS,
+          });
+          assertEquals((await leaders.next()).value?.text(), "new");
+          await leaders.return();
+        },
+      };
+    },
+
+    async "Deno KV watch"({ denoKv, stack }) {
+      if (denoKv === null) return null;
+      const program = stack.use(
+        start("own_change.js", { args: [denoKv.url], token: denoKv.token }),
+      );
+      await program.printed("watching");
+      return {
+        async finish() {
+          await program.end();
+          assertEquals(lastLine(await program.output), "changed");
+        },
+      };
+    },
+  };
+
+/** Grants a lease through etcd's API. */
+export async function grant(
+  { etcd, metadata }: Pick<Scene, "etcd" | "metadata">,
+): Promise<string> {
+  return (await etcd.unary<Wire>("Lease.LeaseGrant", { TTL: LONG_MS / 1000 }, {
+    metadata: metadata(),
+  })).ID;
+}
+
+/** Waits until the queue of a lock has this length. */
+export function queued(
+  { name, root }: Pick<Scene, "name" | "root">,
+  length: number,
+): Promise<boolean> {
+  return eventually(
+    `${length} in the queue`,
+    async () => await root.count({ prefix: `${name}/` }) === length,
+  );
+}
+
+async function waitInEtcd(method: string, scene: Scene): Promise<OpenCall> {
+  const { name, root, etcd, metadata } = scene;
+  const holder = await root.lock(name, { ttlMs: LONG_MS });
+  const request = { name: bytes(name), lease: await grant(scene) };
+  const call = () =>
+    etcd.unary<void>(method, request, {
+      metadata: metadata(),
+      timeoutMs: 1000 * LONG_MS,
+    });
+  let hasWon = false;
+  const waiting = call();
+  waiting.then(() => hasWon = true, () => {});
+  await queued(scene, 2);
+  return {
+    async finish() {
+      assert(!hasWon, "two hold the lock");
+      await holder.release();
+      await waiting;
+    },
+    resume: call,
+    checkGone: () => queued(scene, 0),
+  };
+}
