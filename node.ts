@@ -89,6 +89,7 @@ interface Services {
   readonly admin: AdminService;
   readonly router: DatabaseRouter;
   readonly grpc: GrpcServices;
+  readonly etcd: EtcdServices;
   readonly denoKv: KvConnect;
 }
 
@@ -356,7 +357,12 @@ export class Node {
         { isReady: false, reason: this.#server.notReady ?? "" };
     return new NodeRoutes({
       config,
+      isSecure: this.#credentials.isSecure,
       // Clients try again after 503, but not after 404.
+      gateway: (request) =>
+        this.#services === null
+          ? textResponse(503, readiness().reason)
+          : this.#services.etcd.gateway(request),
       denoKv: (request) =>
         this.#services === null
           ? textResponse(503, readiness().reason)
@@ -535,7 +541,7 @@ export class Node {
     });
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);
-    return { admin, router, grpc, denoKv };
+    return { admin, router, grpc, etcd, denoKv };
   }
 
   // ---------------------------------------------------------------- end

@@ -13,7 +13,9 @@ import {
   clusterContext,
   unaryHandlers,
 } from "../grpc/handler.ts";
-import { definitionsOf } from "../grpc/proto.ts";
+import { loadProtos } from "../grpc/proto.ts";
+import type { Route } from "../server/http_routes.ts";
+import { gatewayRoute } from "./gateway.ts";
 import {
   type EtcdContext,
   type EtcdOptions,
@@ -59,14 +61,19 @@ const SERVICES: Readonly<
 /** etcd's services on one node. */
 export class EtcdServices {
   readonly #context: EtcdContext;
-  /** All message and service definitions; also used for gRPC reflection. */
-  readonly definition: PackageDefinition = definitionsOf(PROTOS, {
+  readonly #protos = loadProtos(PROTOS, {
     keepCase: true,
     longs: String,
     enums: String,
     defaults: true,
     oneofs: true,
   });
+  /** All message and service definitions; also used for gRPC reflection. */
+  readonly definition: PackageDefinition = this.#protos.definitions;
+  /** The same services with JSON over HTTP. */
+  readonly gateway: Route = gatewayRoute(
+    Object.keys(SERVICES).map((name) => this.#protos.root.lookupService(name)),
+  );
 
   constructor(options: EtcdOptions) {
     this.#context = makeEtcdContext(options);

@@ -29,6 +29,14 @@ export function definitionsOf(
   files: readonly string[],
   options: Options,
 ): PackageDefinition {
+  return loadProtos(files, options).definitions;
+}
+
+/** Like {@linkcode definitionsOf}, and also returns the parsed files. */
+export function loadProtos(
+  files: readonly string[],
+  options: Options,
+): { definitions: PackageDefinition; root: protobuf.Root } {
   const root = new protobuf.Root();
   for (const text of files) protobuf.parse(text, root, options);
   const definitions = fromJSON(root.toJSON(), options);
@@ -37,7 +45,7 @@ export function definitionsOf(
     if ("format" in definition) continue; // A message or an enum.
     limitFields(definition, root.lookupService(name));
   }
-  return definitions;
+  return { definitions, root };
 }
 
 /** Makes all methods count the fields of a request before they decode it. */

@@ -28,7 +28,8 @@ const SPACE = 32;
 const NOTHING = new Uint8Array(0);
 const NO_WINDOWS = { sendWindow: Infinity, receiveWindow: Infinity };
 
-const REASONS: Readonly<Record<string, string>> = {
+/** The reason phrases of RFC 9110, by status. */
+export const REASONS: Readonly<Record<string, string>> = {
   200: "OK",
   400: "Bad Request",
   401: "Unauthorized",

@@ -47,8 +47,6 @@ export interface HttpCallOptions {
   readonly stream: CallStream;
   readonly sender: HttpSender;
   readonly routes: HttpRoutes;
-  /** True if the node has too many connections. */
-  readonly isSpare: boolean;
   /** True if the route responds in a time slice, unless the request has a login. */
   readonly mustWait: boolean;
 }
@@ -114,10 +112,8 @@ export class HttpCall implements StreamOwner, CallHandle {
     return this.#options.sender.peer;
   }
 
-  /** Decides by the head of the request whether to accept it. */
-  start(): void {
-    const { routes, isSpare } = this.#options;
-    const accepted = routes.accept(requestOf(this.#headers), { isSpare });
+  /** Begins to collect the body, or responds at once, as the routes have decided. */
+  start(accepted: AcceptedRequest | HttpResponse): void {
     if ("status" in accepted) return this.#send(accepted);
     this.#accepted = accepted;
     const { bytesMax } = accepted;
@@ -257,7 +253,7 @@ export class HttpCall implements StreamOwner, CallHandle {
   }
 }
 
-function requestOf(headers: Headers): HttpRequest {
+export function requestOf(headers: Headers): HttpRequest {
   const method = headerOf(headers, ":method") ?? "";
   const [path = ""] = (headerOf(headers, ":path") ?? "").split("?", 1);
   const host = headerOf(headers, "host") ?? "";

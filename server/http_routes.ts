@@ -1,10 +1,11 @@
 /**
- * What a node serves over plain HTTP: routes for Deno KV clients, monitoring tools and load balancers.
+ * What a node serves over plain HTTP: routes for JSON and Deno KV clients, monitoring tools and load balancers.
  * The same routes work over HTTP/1.1 and HTTP/2.
  *
  * @module
  */
 
+import type protobuf from "protobufjs";
 import { Budget } from "../base/budget.ts";
 import type { Pieces } from "../base/bytes.ts";
 import { isIpAddress, normalHost } from "../base/address.ts";
@@ -60,19 +61,25 @@ export interface AcceptedRequest {
   ): Promise<HttpResponse> | HttpResponse;
 }
 
+/** A request that calls a gRPC method of the server with JSON: see `json_call.ts`. */
+export interface JsonMethod {
+  readonly method: protobuf.Method;
+}
+
+type Decision = AcceptedRequest | JsonMethod | HttpResponse;
+
 /** Decides by its head what to do with a request. Null if it isn't for this route. */
-export type Route = (
-  request: HttpRequest,
-) => AcceptedRequest | HttpResponse | null;
+export type Route = (request: HttpRequest) => Decision | null;
 
 export interface HttpRoutesOptions {
   /** Tried in this order. */
   readonly routes: readonly Route[];
-  /**
-   * The names under which browsers and other clients may reach this port, besides IP addresses and
-   * localhost. Null if any name is fine, because nothing behind the port is worth protecting.
-   */
-  readonly hostNames: ReadonlySet<string> | null;
+  /** Tried first, and under any host name, because they give web pages no data. Default: none. */
+  readonly routesForAnyHost?: readonly Route[];
+  /** The names under which clients may reach the other routes, besides IP addresses and localhost. */
+  readonly hostNames: ReadonlySet<string>;
+  /** True if the port has TLS, so that its own origin begins with `https`. Default: false. */
+  readonly isSecure?: boolean;
   /** The response if no route takes the request. */
   readonly notFound: string;
   /** Called with errors that no route has handled: bugs in dkv. */
@@ -109,22 +116,15 @@ export class HttpRoutes {
   accept(
     request: HttpRequest,
     { isSpare }: { isSpare: boolean },
-  ): AcceptedRequest | HttpResponse {
-    const refusal = this.#refusalOf(request);
-    if (refusal !== null) return textResponse(403, refusal);
-    const accepted = this.#find(request);
+  ): Decision {
+    const { routes, routesForAnyHost = [] } = this.#options;
+    const accepted = this.#checkOrigin(request) ??
+      decide(request, routesForAnyHost) ?? this.#checkHost(request) ??
+      decide(request, routes);
     if (accepted !== null && "hasPriority" in accepted) return accepted;
     if (this.#isDraining) return textResponse(503, "The node is stopping");
     if (isSpare) return textResponse(503, "The node has too many connections");
     return accepted ?? textResponse(404, this.#options.notFound);
-  }
-
-  #find(request: HttpRequest): AcceptedRequest | HttpResponse | null {
-    for (const route of this.#options.routes) {
-      const accepted = route(request);
-      if (accepted !== null) return accepted;
-    }
-    return null;
   }
 
   /** Responds to a complete request. */
@@ -187,30 +187,38 @@ export class HttpRoutes {
     known.responses.set(status, (known.responses.get(status) ?? 0) + 1);
   }
 
-  /**
-   * Why a request is refused that a web page may have made its visitor's browser send. Such a page
-   * can let its own name point to this node (DNS rebinding), but can't change the header.
-   */
-  #refusalOf(request: HttpRequest): string | null {
+  /** Refuses a request that a web page of another server has made its visitor's browser send. */
+  #checkOrigin({ header, authority }: HttpRequest): HttpResponse | null {
+    const own = `${this.#options.isSecure ? "https" : "http"}://${authority}`;
+    const origin = header("origin") ?? own;
+    if (origin.toLowerCase() === own.toLowerCase()) return null;
+    const text = "Requests from web pages of other servers are refused";
+    return textResponse(403, text);
+  }
+
+  /** A web page can let its own name point to this node (DNS rebinding), but can't change the header. */
+  #checkHost({ authority }: HttpRequest): HttpResponse | null {
     const { hostNames } = this.#options;
-    const origin = request.header("origin");
-    const { authority } = request;
-    const isForeign = origin !== null &&
-      origin.toLowerCase() !== `http://${authority.toLowerCase()}`;
-    if (isForeign) {
-      return "Requests from web pages of other servers are refused";
-    }
-    if (hostNames === null || authority === "") return null;
+    if (authority === "") return null;
     const parsed = parseHostPort(authority.replace(/:$/, ""), 80);
     const host = typeof parsed === "string" ? "" : normalHost(parsed.host);
     if (isIpAddress(host) || host === "localhost" || hostNames.has(host)) {
       return null;
     }
-    return `This node doesn't expect requests for the host ${
-      quoted(host)
-    }. If it is right, add ` +
-      "it to httpHosts in the configuration file";
+    return textResponse(
+      403,
+      `This node doesn't expect requests for the host ${quoted(host)}. ` +
+        "If it is right, add it to httpHosts in the configuration file",
+    );
   }
+}
+
+function decide(request: HttpRequest, routes: readonly Route[]) {
+  for (const route of routes) {
+    const decision = route(request);
+    if (decision !== null) return decision;
+  }
+  return null;
 }
 
 const DRAIN_POLL_MS = 5;

@@ -1,5 +1,6 @@
 /**
- * The plain HTTP that a node serves: monitoring on both of its ports, and Deno KV on the one for HTTP.
+ * The plain HTTP that a node serves: monitoring on both of its ports, etcd's gateway on the one for gRPC,
+ * and Deno KV on the one for HTTP.
  *
  * @module
  */
@@ -25,20 +26,21 @@ export const ETCD_CLUSTER_VERSION = "3.5.0";
 
 export interface NodeRoutesOptions extends MonitoringOptions {
   readonly config: Config;
+  /** True if the ports have TLS. */
+  readonly isSecure: boolean;
+  readonly gateway: Route;
   readonly denoKv: Route;
   readonly onFatalError: (error: unknown) => void;
 }
 
 export class NodeRoutes {
-  /**
-   * On the port for gRPC clients. Like etcd, it accepts any host name, because web pages can't get
-   * data from it.
-   */
+  /** On the port for gRPC clients. Like etcd, it serves monitoring under any host name. */
   readonly clientPort: HttpRoutes;
   readonly httpPort: HttpRoutes;
 
   constructor(options: NodeRoutesOptions) {
-    const { config, denoKv, onFatalError } = options;
+    const { config, isSecure, gateway, denoKv, onFatalError } = options;
+    const shared = { hostNames: hostNamesOf(config), isSecure, onFatalError };
     const monitoring = monitoringRoute({
       health: options.health,
       writeMetrics: (text) => {
@@ -47,20 +49,19 @@ export class NodeRoutes {
       },
     });
     this.clientPort = new HttpRoutes({
-      routes: [
+      ...shared,
+      routes: [gateway],
+      routesForAnyHost: [
         monitoring,
         (request) => isProxied(request) ? denoKv(request) : null,
       ],
-      hostNames: null,
       notFound:
-        "Not found. This port is for gRPC, /health, /metrics and /version",
-      onFatalError,
+        "Not found. This port is for gRPC, /v3/, /health, /metrics and /version",
     });
     this.httpPort = new HttpRoutes({
+      ...shared,
       routes: [monitoring, denoKv],
-      hostNames: hostNamesOf(config),
       notFound: "Not found",
-      onFatalError,
     });
   }
 

@@ -68,7 +68,7 @@ export interface PortOptions {
 
 const NO_ROUTES = new HttpRoutes({
   routes: [],
-  hostNames: null,
+  hostNames: new Set(),
   notFound: "Not found",
   onFatalError: () => {},
 });

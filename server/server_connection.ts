@@ -24,8 +24,9 @@ import { CANCEL, ENHANCE_YOUR_CALM, PREFACE } from "../http2/frame.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
 import { prefixOf } from "../http2/message_reader.ts";
-import { HttpCall, type HttpSender } from "./http_call.ts";
-import type { HttpRoutes } from "./http_routes.ts";
+import { HttpCall, type HttpSender, requestOf } from "./http_call.ts";
+import { callHeadersOf, JsonCall } from "./json_call.ts";
+import type { HttpRoutes, JsonMethod } from "./http_routes.ts";
 import type { Credentials } from "../service/authentication.ts";
 import {
   type CallInfo,
@@ -411,13 +412,18 @@ export class ServerConnection implements CallSender, HttpSender {
       return;
     }
     this.#info = info;
+    this.#startCall(stream, info);
+  }
+
+  #startCall(stream: CallStream, info: CallInfo, json?: JsonMethod): void {
     if (this.#owesGoAway) this.askToReconnect();
     this.#checkLogin(info.credentials);
-    const call = new ServerCall(this.#options.proxy(info), {
-      stream,
-      sender: this,
-      bytesMax: LIMITS.pipelineInFlightBytesMax,
-    });
+    const routed = this.#options.proxy(info);
+    const bytesMax = LIMITS.pipelineInFlightBytesMax;
+    const options = { stream, sender: this, bytesMax };
+    const call = json === undefined
+      ? new ServerCall(routed, options)
+      : new JsonCall(routed, { ...options, ...json, isDuplex: !this.#http1 });
     stream.owner = call;
     this.#calls.add(call);
     call.start();
@@ -430,17 +436,24 @@ export class ServerConnection implements CallSender, HttpSender {
     const { routes, isSpare } = this.#options;
     // A spare connection serves one request, so that monitoring tools still get a response.
     this.#isFinishing ||= isSpare;
+    const request = requestOf(headers);
+    const accepted = routes.accept(request, { isSpare });
+    if ("method" in accepted) {
+      const info = this.#infoOf(callHeadersOf(request, accepted.method));
+      // Routes offer only methods that the server has.
+      if ("constant" in info) return this.reset(stream);
+      return this.#startCall(stream, info, accepted);
+    }
     const call = new HttpCall(headers, {
       stream,
       sender: this,
       routes,
-      isSpare,
       // The first request doesn't wait for floods: most health checks make only one.
       mustWait: this.#isUnauthenticated && stream.id > 1,
     });
     stream.owner = call;
     this.#calls.add(call);
-    call.start();
+    call.start(accepted);
     this.#isUnauthenticated &&= !call.hasLogin;
     this.#limitRequests(stream);
     this.#admit(stream, 0);

@@ -3,7 +3,12 @@
  * nodes listen on free ports instead of the default ones.
  */
 
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertMatch,
+  assertStringIncludes,
+} from "@std/assert";
 import { parseConfig, SETTINGS } from "../base/config.ts";
 import { freeAddresses } from "./harness/cluster.ts";
 import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
@@ -15,6 +20,7 @@ import {
   tempDir,
 } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
+import { missingProgram, run } from "./harness/programs.ts";
 import { PackedProject } from "./harness/packed.ts";
 import { blocksOf, commandsOf } from "./harness/markdown.ts";
 
@@ -62,6 +68,10 @@ class Walkthrough {
     }
     const [, leader = ""] = task.output.match(/leader \(process (\d+)\)/) ?? [];
     for (const { words, output } of commands) {
+      if (words[0] === "curl") {
+        await this.#curl(words.slice(1), output);
+        continue;
+      }
       const lines = await this.#output(words, { leader });
       if (lines !== null) {
         assertEquals(comparable(lines), comparable(output), words.join(" "));
@@ -114,6 +124,20 @@ class Walkthrough {
       if (error instanceof Deno.errors.NotFound) return null;
       throw error;
     }
+  }
+
+  /** Runs curl on a node that hasn't been killed. In the output, `…` stands for any text. */
+  async #curl(args: readonly string[], output: string): Promise<void> {
+    if (missingProgram("curl") !== null) return;
+    const addresses = this.#nodes.map(({ address }) => address);
+    const reachable = await Promise.all(addresses.map(isReachable));
+    const address = addresses[reachable.indexOf(true)]!;
+    const { stdout } = await run(
+      "curl",
+      args.map((arg) => arg.replace("127.0.0.1:50051", address)),
+    );
+    const pattern = output.split("…").map(RegExp.escape).join(".*");
+    assertMatch(new TextDecoder().decode(stdout), new RegExp(`^${pattern}$`));
   }
 
   /** Runs the program for Deno KV on a node that hasn't been killed. */

@@ -61,6 +61,8 @@ async function start(revision: number, proxyTo: () => string | null) {
   });
   const routes = new NodeRoutes({
     config: CONFIG,
+    isSecure: false,
+    gateway: () => null,
     denoKv: (request) => kv.route(request),
     health: { readiness: { isReady: true, reason: "" } },
     writeMetrics: () => {},

@@ -39,6 +39,6 @@ export function sectionsOf(page: string): [heading: string, text: string][] {
 
 /** The words of a command, without the quotes around them. */
 export function wordsOf(line: string): string[] {
-  const words = line.match(/(?:"[^"]*"|[^\s"])+/g) ?? [];
-  return words.map((word) => word.replaceAll('"', ""));
+  const words = line.match(/(?:"[^"]*"|'[^']*'|[^\s"])+/g) ?? [];
+  return words.map((word) => word.replace(/(["'])(.*?)\1/g, "$2"));
 }

@@ -8,6 +8,7 @@ import { CLUSTER_NEEDS, needs } from "./needs.ts";
 
 /** `.ci/programs` installs most of them. h2spec is at github.com/summerwind/h2spec. */
 export type Program =
+  | "curl"
   | "bash"
   | "etcd"
   | "etcdctl"
@@ -34,11 +35,22 @@ export function missingProgram(program: Program): string | null {
     const hasCommand = ["etcdctl", "kubeadm", "openssl"].includes(program);
     const args = [hasCommand ? "version" : "--version"];
     const command = new Deno.Command(program, { args, stdin: "null" });
-    return command.outputSync().success ? null : reason;
+    const { success, stdout } = command.outputSync();
+    if (!success) return reason;
+    return program.startsWith("etcd") ? wrongVersion(program, stdout) : null;
   } catch (error) {
     if (error instanceof Deno.errors.NotFound) return reason;
     throw error;
   }
+}
+
+/** Even patch releases of etcd differ in their permissions and watches. */
+function wrongVersion(program: Program, output: Uint8Array): string | null {
+  const [version = "", patch] =
+    new TextDecoder().decode(output).match(/\d+\.\d+\.(\d+)/) ?? [];
+  return version.startsWith("3.5.") && Number(patch) >= 30
+    ? null
+    : `needs ${program} 3.5.30 or a later 3.5, not ${version}`;
 }
 
 /** Registers a test that is ignored where the programs that it needs are missing. */

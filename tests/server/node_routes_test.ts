@@ -19,6 +19,8 @@ needs(
     ];
     const { clientPort, httpPort } = new NodeRoutes({
       config: parseConfig(JSON.stringify({ cluster: "c", nodes }), "n.json"),
+      isSecure: false,
+      gateway: () => ({ status: 200, type: "", body: new Uint8Array() }),
       denoKv: () => ({ status: 200, type: "", body: new Uint8Array() }),
       health: { readiness: { isReady: true, reason: "" } },
       writeMetrics: () => {},

@@ -98,7 +98,7 @@ class FakeClient extends EventEmitter {
               },
             }),
           ],
-          hostNames: null,
+          hostNames: new Set(),
           notFound: "",
           onFatalError: () => {},
         }),
