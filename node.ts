@@ -528,7 +528,9 @@ export class Node {
       ...context,
       config,
       disk: {
-        bytes: () => host.storage.bytes,
+        sizeOf: (group) =>
+          host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
+        defragment: () => host.defragment(),
         writeRefusal: () => host.writeRefusal,
         snapshot: () => host.snapshot(),
       },

@@ -118,7 +118,7 @@ export function catalogueColumns(
 export function catalogueOf(row: CatalogueColumns, path: string): CatalogueRow {
   const [kind, name, crc, data] = row;
   const isKnown = kind === "database" || kind === "group" ||
-    kind === "drainingNode";
+    kind === "drainingNode" || kind === "alarm";
   if (
     !isKnown || !isBlob(data) || crc32(data, crc32(`${kind} ${name}`)) !== crc
   ) {

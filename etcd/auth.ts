@@ -5,11 +5,22 @@
  */
 
 import type { Buffer } from "node:buffer";
+import type * as grpc from "@grpc/grpc-js";
+import { DEFAULT } from "../store/catalogue.ts";
 import type { Permission } from "../store/command.ts";
 import { fromKey, fromName, toKey, toName } from "../grpc/convert.ts";
 import { DkvError } from "../base/errors.ts";
-import type { EtcdContext, EtcdHandler } from "./handler.ts";
-import { type Handlers, visibleTo } from "../grpc/handler.ts";
+import {
+  type EtcdContext,
+  type EtcdHandler,
+  memberContext,
+} from "./handler.ts";
+import {
+  clusterContext,
+  type Handlers,
+  unaryHandlers,
+  visibleTo,
+} from "../grpc/handler.ts";
 import { fromBytes } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
@@ -69,12 +80,25 @@ function plainPassword({ password, hashedPassword }: WireUser): string {
 }
 
 /** The handlers of `etcdserverpb.Auth`. */
-export const AUTH: Handlers<EtcdContext> = {
-  async Authenticate({ name, password }: WireUser, context, { reader }) {
-    const login = { name: toName(name), password, reader };
-    const { token, caller } = await context.admin.authentication.logIn(login);
-    return { header: visibleTo(caller, context).header(), token };
-  },
+export function authHandlers(
+  context: EtcdContext,
+): grpc.UntypedServiceImplementation {
+  const member = memberContext(context);
+  return {
+    ...unaryHandlers(member, AUTH),
+    ...unaryHandlers(clusterContext(context), {
+      async Authenticate({ name, password }: WireUser, { admin }, { reader }) {
+        const login = { name: toName(name), password, reader };
+        const { token, caller } = await admin.authentication.logIn(login);
+        // The same cluster id and term as in the responses that follow.
+        const own = member.inDatabase(admin.databaseOf(login.name) ?? DEFAULT);
+        return { header: visibleTo(caller, own).header(), token };
+      },
+    }),
+  };
+}
+
+const AUTH: Handlers<EtcdContext> = {
   AuthEnable: changing(() => ({ type: "enableAuth", addRoot: false })),
   AuthDisable: changing(() => ({ type: "disableAuth" })),
   UserAdd: changing((wire: WireUser) => ({

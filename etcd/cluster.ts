@@ -11,7 +11,7 @@
 import type * as grpc from "@grpc/grpc-js";
 import { isAddress, isSameAddress } from "../base/address.ts";
 import { hasCode } from "../base/errors.ts";
-import type { EtcdContext } from "./handler.ts";
+import { type EtcdContext, memberContext } from "./handler.ts";
 import { type Handlers, unaryHandlers } from "../grpc/handler.ts";
 import { EtcdError } from "./errors.ts";
 import type { MemberInfo } from "../service/membership.ts";
@@ -22,10 +22,7 @@ export function clusterHandlers(
   context: EtcdContext,
 ): grpc.UntypedServiceImplementation {
   // As in etcd, the headers of this service have no revision.
-  return unaryHandlers(
-    { ...context, header: () => context.header(0) },
-    CLUSTER,
-  );
+  return unaryHandlers(memberContext(context, 0), CLUSTER);
 }
 
 const CLUSTER: Handlers<EtcdContext> = {

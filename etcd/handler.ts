@@ -32,9 +32,12 @@ const MEMBER_IDS_MAX = 256;
 export interface EtcdOptions extends ApiOptions {
   readonly config: Config;
   readonly proxy: CallProxy;
-  /** The node's database file. */
+  /** The node's database files. */
   readonly disk: {
-    bytes(): number;
+    /** The size of a group's file, and of the data in it. */
+    sizeOf(group: string): { bytes: number; usedBytes: number };
+    /** Returns the free space in all files to the file system. */
+    defragment(): Promise<void>;
     /** The reason why the node refuses writes at the moment; null if it accepts them. */
     writeRefusal(): string | null;
     /** Creates a consistent copy, which the caller removes after use. */
@@ -67,7 +70,18 @@ export type EtcdHandler = Handler<Wire, EtcdContext>;
 /** Creates the context that all handlers of a node share. */
 export function makeEtcdContext(options: EtcdOptions): EtcdContext {
   const { admin, router, config, nodeId } = options;
-  const clusterId = hashId(["cluster", config.cluster]);
+  const main = router.serviceOf(DEFAULT);
+  const clusterIds = new WeakMap<KeyValueService, string>();
+  // Patroni rejects a response whose term is lower than an earlier one with the same cluster id. So each
+  // group has its own id, and a cluster that is created again under the same name has new ones.
+  const clusterId = (service: KeyValueService) => {
+    const known = clusterIds.get(service);
+    if (known !== undefined) return known;
+    const { clusterId: random } = main.replica;
+    const made = hashId([config.cluster, random, service.replica.group]);
+    if (random !== "") clusterIds.set(service, made);
+    return made;
+  };
   const memberIds = new Map<string, string>();
   const memberId = (id: string) => {
     const name = admin.invitedAs(id);
@@ -84,7 +98,7 @@ export function makeEtcdContext(options: EtcdOptions): EtcdContext {
     inDatabase,
     memberId,
     header: (revision = service.revision) => ({
-      cluster_id: clusterId,
+      cluster_id: clusterId(service),
       member_id: memberId(nodeId),
       revision: String(revision),
       raft_term: String(service.term),
@@ -96,6 +110,23 @@ export function makeEtcdContext(options: EtcdOptions): EtcdContext {
   });
   const inDatabase = contextsByService(router, make);
   return inDatabase(DEFAULT);
+}
+
+/**
+ * The context of handlers that every node serves, with or without a replica of the client's database.
+ * Without one, headers have the cluster id and term of `default`, and no revision.
+ *
+ * @param revision replaces the current revision in all headers.
+ */
+export function memberContext(context: EtcdContext, revision?: number) {
+  const inDatabase = (name: string): EtcdContext => {
+    if (name !== DEFAULT && !context.router.hasReplica(name)) {
+      return { ...context, header: () => context.header(0) };
+    }
+    const own = (context.inDatabase?.(name) ?? context) as EtcdContext;
+    return { ...own, header: (given = revision) => own.header(given) };
+  };
+  return { ...inDatabase(DEFAULT), inDatabase };
 }
 
 /**

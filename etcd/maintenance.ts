@@ -9,7 +9,13 @@ import type * as grpc from "@grpc/grpc-js";
 import { Budget } from "../base/budget.ts";
 import type { Wire } from "../server/call.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { EtcdContext, EtcdHandler } from "./handler.ts";
+import { alarm, alarmsOf } from "./alarms.ts";
+import { toClamped } from "./convert.ts";
+import {
+  type EtcdContext,
+  type EtcdHandler,
+  memberContext,
+} from "./handler.ts";
 import {
   type Responses,
   type StreamCall,
@@ -19,7 +25,7 @@ import {
 import { EtcdError, type EtcdErrorName } from "./errors.ts";
 import type { CallOptions } from "../service/admission.ts";
 import { readPieces, removeSnapshot } from "../disk/snapshots.ts";
-import { ETCD_VERSION } from "../server/node_routes.ts";
+import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../server/node_routes.ts";
 
 /** Clients expect a multiple of this size, followed by the digest. */
 const SECTOR_BYTES = 512;
@@ -30,19 +36,20 @@ export function maintenanceHandlers(
 ): grpc.UntypedServiceImplementation {
   const open = new Budget(SNAPSHOTS_MAX);
   return {
-    ...unaryHandlers(context, {
-      Alarm: only("read alarms", () => Promise.resolve({ alarms: [] })),
-      // As in etcd, everyone may read it.
+    ...unaryHandlers(memberContext(context), {
+      Alarm: alarm,
       Status: status,
-      // SQLite reuses free pages, so there is nothing to do.
-      Defragment: only("defragment the store", () => Promise.resolve({})),
+      Defragment: only("defragment the store", defragment),
+      Downgrade: only("change the version", downgrade),
+    }),
+    // These need a replica of the database on this node.
+    ...unaryHandlers(context, {
       Hash: only("read hashes", hash),
       HashKV: only("read hashes", hashKv),
       MoveLeader: moveLeader,
-      Downgrade: only("change the version", downgrade),
     }),
     Snapshot: streamHandler(
-      context,
+      memberContext(context),
       (_wire, own, call) => snapshot(own, { call, open }),
     ),
   };
@@ -56,23 +63,37 @@ function only(action: string, handler: EtcdHandler): EtcdHandler {
   };
 }
 
-function status(
-  _wire: Wire,
-  { service, memberId, disk }: EtcdContext,
-): Promise<Record<string, unknown>> {
-  const { commitIndex, appliedIndex, isLearner } = service.replica;
-  const refusal = disk.writeRefusal();
-  return Promise.resolve({
+/** Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited. */
+async function status(_wire: Wire, context: EtcdContext, options: CallOptions) {
+  const { service, admin, memberId, disk } = context;
+  await admin.authorize("read the status", options);
+  const { group, commitIndex, appliedIndex, isLearner } = service.replica;
+  const { bytes, usedBytes } = disk.sizeOf(group);
+  const errors = alarmsOf(context).map(({ memberID, alarm, cause }) =>
+    `memberID:${memberID} alarm:${alarm} ${cause ?? ""}`
+  );
+  if (service.leader === "") errors.unshift(new EtcdError("noLeader").message);
+  return {
+    header: context.header(),
     version: ETCD_VERSION,
-    dbSize: disk.bytes(),
-    dbSizeInUse: disk.bytes(),
+    // The newest data may not be in the file yet.
+    dbSize: Math.max(bytes, usedBytes),
+    dbSizeInUse: usedBytes,
     leader: service.leader === "" ? "0" : memberId(service.leader),
     raftIndex: commitIndex,
     raftTerm: service.term,
     raftAppliedIndex: appliedIndex,
-    errors: refusal === null ? [] : [refusal],
+    errors,
     isLearner,
-  });
+    storageVersion: ETCD_CLUSTER_VERSION,
+    dbSizeQuota: service.quota.bytesMax,
+    downgradeInfo: {},
+  };
+}
+
+async function defragment(_wire: Wire, { disk }: EtcdContext) {
+  await disk.defragment();
+  return {};
 }
 
 /** A hash of everything that this node has applied. */
@@ -90,10 +111,11 @@ async function hashKv(
   options: CallOptions,
 ) {
   const digest = createHash("sha256");
+  const revision = Math.max(0, toClamped(wire.revision)) || service.revision;
   const pages = service.list({
     ...options,
     range: { start: "", end: null },
-    revision: Number(wire.revision),
+    revision,
     limit: 0,
     keysOnly: false,
     reverse: false,
@@ -111,6 +133,7 @@ async function hashKv(
   return {
     hash: digest.digest().readUInt32BE(0),
     compact_revision: compactRevision === 0 ? -1 : compactRevision,
+    hash_revision: revision,
   };
 }
 
@@ -119,6 +142,7 @@ async function moveLeader(
   { service, admin, nodeId, memberId }: EtcdContext,
   options: CallOptions,
 ) {
+  await admin.authorize("transfer the leadership", options);
   if (service.leader !== nodeId) throw new EtcdError("notLeader");
   const members = await admin.members({
     ...options,
@@ -132,15 +156,12 @@ async function moveLeader(
   return {};
 }
 
-/** dkv cannot be downgraded, so this only responds as etcd would. */
+/** dkv cannot be downgraded to an older etcd, so no version is a valid target. */
 function downgrade(wire: Wire): Promise<Record<string, unknown>> {
   const refuse = (name: EtcdErrorName) => Promise.reject(new EtcdError(name));
   if (wire.action === "CANCEL") return refuse("noInflightDowngrade");
   if (!/^\d+\.\d+(\.\d+)?$/.test(wire.version)) {
     return refuse("wrongDowngradeVersionFormat");
-  }
-  if (wire.version.startsWith("3.4") && wire.action === "VALIDATE") {
-    return Promise.resolve({ version: ETCD_VERSION });
   }
   return refuse("invalidDowngradeTargetVersion");
 }

@@ -8,11 +8,7 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
 import { withFastCodecs } from "./codec.ts";
-import {
-  checkedDefinition,
-  clusterContext,
-  unaryHandlers,
-} from "../grpc/handler.ts";
+import { checkedDefinition, unaryHandlers } from "../grpc/handler.ts";
 import { loadProtos } from "../grpc/proto.ts";
 import type { Route } from "../server/http_routes.ts";
 import { gatewayRoute } from "./gateway.ts";
@@ -24,7 +20,7 @@ import {
 import { KV } from "./kv.ts";
 import { leaseHandlers } from "./lease.ts";
 import { watchHandlers } from "./watch.ts";
-import { AUTH } from "./auth.ts";
+import { authHandlers } from "./auth.ts";
 import { maintenanceHandlers } from "./maintenance.ts";
 import { electionHandlers, lockHandlers } from "./lock_election.ts";
 import { clusterHandlers } from "./cluster.ts";
@@ -49,11 +45,9 @@ const SERVICES: Readonly<
   "etcdserverpb.KV": (context) => unaryHandlers(context, KV),
   "etcdserverpb.Watch": watchHandlers,
   "etcdserverpb.Lease": leaseHandlers,
-  "etcdserverpb.Cluster": (context) => clusterHandlers(clusterContext(context)),
-  "etcdserverpb.Maintenance": (context) =>
-    maintenanceHandlers(clusterContext(context)),
-  "etcdserverpb.Auth": (context) =>
-    unaryHandlers(clusterContext(context), AUTH),
+  "etcdserverpb.Cluster": clusterHandlers,
+  "etcdserverpb.Maintenance": maintenanceHandlers,
+  "etcdserverpb.Auth": authHandlers,
   "v3lockpb.Lock": lockHandlers,
   "v3electionpb.Election": electionHandlers,
 };

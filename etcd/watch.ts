@@ -51,6 +51,8 @@ interface Entry {
   watch: Watch;
   /** Without the keys, which are views of the whole request. */
   readonly wire: Pick<WireCreate, "fragment" | "progress_notify">;
+  /** As requested; 0 for changes from now on. */
+  readonly fromRevision: number;
   /** True if nothing has been sent for this watch since the last progress interval began. */
   isQuiet: boolean;
 }
@@ -189,6 +191,10 @@ class EtcdWatchStream {
 
   async #create(wire: WireCreate): Promise<void> {
     const { header } = this.#context;
+    const fromRevision = toClamped(wire.start_revision);
+    if (fromRevision < 0) {
+      return this.#refuse(new EtcdError("compacted").message);
+    }
     const range = toWatchedRange(wire);
     await this.#context.service.authorize({ type: "read", range }, {
       caller: this.#caller,
@@ -197,7 +203,6 @@ class EtcdWatchStream {
     if (range.end !== null && range.end <= range.start) {
       return this.#refuse(EMPTY_RANGE);
     }
-    const fromRevision = Math.max(0, toClamped(wire.start_revision));
     await this.#ready({ range, fromRevision });
     if (this.#isStopped) return;
     const watchId = this.#chooseId(wire.watch_id);
@@ -209,6 +214,7 @@ class EtcdWatchStream {
     const entry: Entry = {
       watch: this.#open(watchId, { wire, range, fromRevision }),
       wire: { fragment: wire.fragment, progress_notify: wire.progress_notify },
+      fromRevision,
       isQuiet: false,
     };
     this.#watches.set(watchId, entry);
@@ -355,15 +361,21 @@ class EtcdWatchStream {
 
   // ---------------------------------------------------------------- progress
 
-  /** Responds once all watches have caught up, because the response must not overtake events. */
+  /**
+   * Responds once all watches have caught up, because the response must not overtake events. As in etcd,
+   * there is no response without a watch, or before the start revision of one: a client that resumed from
+   * the reported revision would get changes that it didn't ask for.
+   */
   #requestProgress(): void {
     if (this.#progressPoll === undefined) this.#pollProgress();
   }
 
   #pollProgress(): void {
     this.#progressPoll = undefined;
-    let revision = Number(this.#context.header().revision);
-    for (const { watch } of this.#watches.values()) {
+    let revision = this.#context.service.revision;
+    if (this.#watches.size === 0) return;
+    for (const { watch, fromRevision } of this.#watches.values()) {
+      if (revision < fromRevision) return;
       const progress = watch.progress();
       if (progress === null) {
         this.#progressPoll = setTimeout(
@@ -396,6 +408,7 @@ class EtcdWatchStream {
   }
 
   #reportProgress(watchId: string, revision: number): void {
+    if (revision < (this.#watches.get(watchId)?.fromRevision ?? 0)) return;
     const header = this.#context.header(revision);
     this.#write({ header, watch_id: watchId });
   }

@@ -80,6 +80,8 @@ export class Balancing {
   readonly redundancy: Redundancy;
   readonly #options: BalancingOptions;
   #ticks = 0;
+  /** The other nodes must also learn that the disk has space again. */
+  #wasDiskFull = false;
   /** Null while this node doesn't lead `default`. */
   #balancer: Balancer | null = null;
   /** The last report about each group. */
@@ -101,7 +103,8 @@ export class Balancing {
     this.#ticks++;
     const hasNewPeer = this.redundancy.tick();
     // A node with an older version, without databases, doesn't understand the report.
-    const isUseful = main.store.catalogue.epoch > 0 || isDiskFull();
+    this.#wasDiskFull ||= isDiskFull();
+    const isUseful = main.store.catalogue.epoch > 0 || this.#wasDiskFull;
     if (isUseful && (hasNewPeer || this.#ticks % NEWS_TICKS === 0)) {
       this.#report({ hasNewPeer });
     }

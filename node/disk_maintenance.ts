@@ -9,6 +9,7 @@
  */
 
 import type { Logger } from "../base/log.ts";
+import type { Steps } from "../base/scheduler.ts";
 import { translateErrors } from "../disk/errors.ts";
 import { journalBytesMax } from "../group/log_retention.ts";
 import type { Environment } from "./environment.ts";
@@ -76,6 +77,14 @@ export class DiskMaintenance {
     }
   }
 
+  /** Deletes the compacted rows of all replicas, and returns their free pages to the file system. */
+  async defragment(): Promise<void> {
+    const { scheduler } = this.#options.environment;
+    for (const replica of [...this.#replicas.all]) {
+      await scheduler.complete(defragment(replica), { priority: "bulk" });
+    }
+  }
+
   #schedule(replica: HostedReplica): void {
     if (this.#scheduled.has(replica)) return;
     this.#scheduled.add(replica);
@@ -104,5 +113,31 @@ export class DiskMaintenance {
     if (isFull) {
       logger.warn("the disk is full: refusing writes until it has space");
     } else logger.info("the disk has space again: accepting writes");
+  }
+}
+
+function* defragment(replica: HostedReplica): Steps<void> {
+  const { group, disk } = replica;
+  yield* repeat(replica, () => {
+    if (disk.rows.isCommitOverdue) disk.makeSpace();
+    // On a full disk, the open transaction must not grow.
+    if (disk.rows.isCommitOverdue) return false;
+    group.rowRemoval.force();
+    const hasMore = group.rowRemoval.step(group.store);
+    disk.saveStoreState(group.store.state);
+    return hasMore;
+  });
+  yield* repeat(replica, () => {
+    const before = disk.freeBytes;
+    if (before > 0) disk.makeSpace();
+    return disk.freeBytes < before;
+  });
+}
+
+/** Runs steps until one returns false, or the replica stops. */
+function* repeat(replica: HostedReplica, step: () => boolean): Steps<void> {
+  for (let hasMore = true; hasMore; yield) {
+    hasMore = false;
+    replica.guard(() => hasMore = step());
   }
 }

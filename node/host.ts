@@ -193,6 +193,11 @@ export class NodeHost<N extends Network = Network> {
     return this.#maintenance.writeRefusal;
   }
 
+  /** See {@linkcode DiskMaintenance.defragment}. */
+  defragment(): Promise<void> {
+    return this.#maintenance.defragment();
+  }
+
   /** All nodes and groups, as far as this node knows. */
   get clusterState(): ClusterState {
     return this.#balancing.state;

@@ -32,6 +32,7 @@ import type {
   ClusterState,
 } from "../placement/planned_cluster.ts";
 import type { GroupHealth } from "../placement/redundancy.ts";
+import { requireClusterVersion } from "../base/version.ts";
 import { printable } from "../group/validate.ts";
 import type { Request } from "../store/command.ts";
 import type { Settings } from "../base/config.ts";
@@ -174,6 +175,16 @@ export class AdminService {
     );
   }
 
+  /** Like {@linkcode administer}, without a line in the audit log. */
+  authorize(action: string, options: CallOptions): Promise<void> {
+    return this.#admission.authorize({ type: "administer", action }, options);
+  }
+
+  /** Waits until this node knows all acknowledged changes. Then throws unless the caller has this access. */
+  checkNow(access: Access, options: CallOptions): Promise<void> {
+    return this.#admission.checkNow(access, options);
+  }
+
   /** Quotas don't apply: an administrator must be able to raise them. */
   async #write(request: Request, options: CallOptions): Promise<void> {
     const timeoutMs = this.#admission.timeoutOf(options);
@@ -220,6 +231,40 @@ export class AdminService {
   ): Promise<UserDirectory> {
     await this.#admission.checkNow(access, options);
     return this.#group.store.users;
+  }
+
+  /** The database of a user; undefined for `default`. */
+  databaseOf(user: string): string | undefined {
+    return this.#group.store.users.databaseOf(user);
+  }
+
+  // ---------------------------------------------------------------- alarms
+
+  /** The ids of the running nodes that have reported a full disk. */
+  nodesWithFullDisk(): string[] {
+    return this.#options.state().nodes
+      .filter(({ isDiskFull, downSinceMs }) =>
+        isDiskFull && downSinceMs === null
+      )
+      .map(({ host }) => nodeOfMember(host));
+  }
+
+  /** The names of the alarms that administrators have raised. */
+  alarms(): string[] {
+    return this.#group.store.catalogue.alarms();
+  }
+
+  /** While an alarm is raised, all databases refuse writes that need space. */
+  async setAlarm(
+    alarm: { name: string; isRaised: boolean },
+    options: CallOptions,
+  ): Promise<void> {
+    const action = `${alarm.isRaised ? "raise" : "disarm"} alarm ${alarm.name}`;
+    await this.#changeCatalogue(action, options, () => {
+      const feature = "Raising an alarm";
+      requireClusterVersion(this.#group, { version: 2, feature });
+      return { type: "setAlarm", ...alarm };
+    });
   }
 
   // ---------------------------------------------------------------- members

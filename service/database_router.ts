@@ -123,6 +123,12 @@ export class DatabaseRouter {
     );
   }
 
+  /** True if this node has an open replica of the database or shard. */
+  hasReplica(name: string): boolean {
+    const group = groupOf(name, this.#options.catalogue());
+    return typeof group === "string" && this.#services.has(group);
+  }
+
   /** True if this node should have a replica of the database, but hasn't opened it. */
   #isOpening(name: string): boolean {
     const group = groupOf(name, this.#options.catalogue());

@@ -43,6 +43,7 @@ export class QuotaCheck {
   reads = 0;
   /** The part of one shard, as of this epoch of the catalogue. */
   #limits: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+  #hasAlarm = false;
   #epoch = -1;
   #bytes = 0;
   /** What the writes in flight may add. */
@@ -55,6 +56,12 @@ export class QuotaCheck {
   constructor(options: QuotaCheckOptions) {
     this.#options = options;
     this.#nowMs = options.nowMs ?? (() => performance.now());
+  }
+
+  /** The quota for the data of this database or shard; 0 if there is none. */
+  get bytesMax(): number {
+    this.#update();
+    return this.#limits.bytes;
   }
 
   /** @throws {DkvError} QUOTA_EXCEEDED */
@@ -72,6 +79,7 @@ export class QuotaCheck {
    */
   checkWrite(request: Request): (() => void) | null {
     this.#update();
+    if (this.#hasAlarm) checkAlarm(request);
     const { bytes, keys, requestsPerSecond } = this.#limits;
     if (bytes + keys + requestsPerSecond === 0) return null;
     if (EXEMPT.has(request.type)) return null;
@@ -94,6 +102,7 @@ export class QuotaCheck {
     const { epoch } = catalogue();
     if (epoch === this.#epoch) return;
     this.#epoch = epoch;
+    this.#hasAlarm = catalogue().alarms().length > 0;
     const database = catalogue().database(name);
     if (database === null) return;
     const { quota, groups } = database;
@@ -157,6 +166,14 @@ export class QuotaCheck {
       isSharded ? `${text} in each shard` : text,
     );
   }
+}
+
+function checkAlarm(request: Request): void {
+  if (request.type !== "grant" && writtenEntries(request).length === 0) return;
+  throw new DkvError(
+    "QUOTA_EXCEEDED",
+    "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm",
+  );
 }
 
 interface WrittenEntry {

@@ -66,11 +66,11 @@ export interface Database {
   readonly quota: Quota;
 }
 
-/** A database, a group or a draining node on disk. */
+/** A database, a group, a draining node or an alarm on disk. */
 export interface CatalogueRow {
-  readonly kind: "database" | "group" | "drainingNode";
+  readonly kind: "database" | "group" | "drainingNode" | "alarm";
   readonly name: string;
-  /** Message Database or GroupPlacement of `proto/entry.proto`; empty for a node. */
+  /** Message Database or GroupPlacement of `proto/entry.proto`; otherwise empty. */
   readonly data: Uint8Array;
 }
 
@@ -118,6 +118,8 @@ export interface CatalogueReader {
   isDraining(node: string): boolean;
   /** Sorted. */
   drainingNodes(): string[];
+  /** The alarms that administrators have raised, sorted. They stop all writes that need space. */
+  alarms(): string[];
 }
 
 /** The database and the group that every node belongs to. */
@@ -125,8 +127,15 @@ export const DEFAULT = "default";
 
 const DONE: Result = { type: "done" };
 /** Marks changes of the catalogue in the digest. `store/users.ts` uses the lower numbers. */
-const DIGEST_KIND = { database: 9, group: 10, drainingNode: 11 } as const;
+const DIGEST_KIND = {
+  database: 9,
+  group: 10,
+  drainingNode: 11,
+  alarm: 20,
+} as const;
 const EMPTY = new Uint8Array(0);
+/** etcd's clients raise one per member. */
+const ALARMS_MAX = 1000;
 const HOST_REGEXP = /^([^/]+)(?:\/[a-z0-9]{1,64})?$/;
 
 export class Catalogue implements CatalogueReader {
@@ -141,6 +150,7 @@ export class Catalogue implements CatalogueReader {
    */
   readonly #groupsByHost = new Map<HostId, Set<GroupId>>();
   readonly #drainingNodes = new Set<string>();
+  readonly #alarms = new Set<string>();
   #epoch: number;
   #lastGroup: number;
 
@@ -176,7 +186,8 @@ export class Catalogue implements CatalogueReader {
           ...decodeRow<GroupPlacement>("GroupPlacement", data),
           id: name,
         });
-      } else this.#drainingNodes.add(name);
+      } else if (kind === "alarm") this.#alarms.add(name);
+      else this.#drainingNodes.add(name);
     }
     groups.sort((a, b) => compareGroups(a.id, b.id));
     for (const group of groups) this.#setGroup(group);
@@ -220,6 +231,10 @@ export class Catalogue implements CatalogueReader {
     return [...this.#drainingNodes].sort();
   }
 
+  alarms(): string[] {
+    return [...this.#alarms].sort();
+  }
+
   /** Makes a change, or returns an error. The epoch increases if the change has an effect. */
   apply(change: CatalogueChange): Result {
     switch (change.type) {
@@ -229,6 +244,8 @@ export class Catalogue implements CatalogueReader {
         return this.#delete(change.name);
       case "setQuota":
         return this.#setQuota(change);
+      case "setAlarm":
+        return this.#setAlarm(change);
       case "placeGroup":
         return this.#place(change);
       case "settleGroup":
@@ -393,6 +410,24 @@ export class Catalogue implements CatalogueReader {
     }
     this.#drainingNodes.add(node);
     this.#put({ kind: "drainingNode", name: node, data: EMPTY });
+    return this.#changed();
+  }
+
+  #setAlarm(
+    { name, isRaised }: Extract<CatalogueChange, { type: "setAlarm" }>,
+  ): Result {
+    if (isRaised === this.#alarms.has(name)) return DONE;
+    if (!isRaised) {
+      this.#alarms.delete(name);
+      this.#remove("alarm", name);
+      return this.#changed();
+    }
+    if (!isName(name)) return refused("The name of the alarm is invalid");
+    if (this.#alarms.size >= ALARMS_MAX) {
+      return refused(`Too many alarms: at most ${ALARMS_MAX}`);
+    }
+    this.#alarms.add(name);
+    this.#put({ kind: "alarm", name, data: EMPTY });
     return this.#changed();
   }
 

@@ -35,6 +35,12 @@ export type CatalogueChange =
     readonly quota: Quota;
   }
   | {
+    /** Raises or disarms an alarm. Since cluster version 2. */
+    readonly type: "setAlarm";
+    readonly name: string;
+    readonly isRaised: boolean;
+  }
+  | {
     /** Moves a group. Replicas on hosts that stay keep their id. */
     readonly type: "placeGroup";
     readonly group: string;
@@ -72,6 +78,7 @@ export interface CatalogueRecord {
   readonly isSharded: boolean;
   readonly shards: readonly { readonly hosts: readonly HostId[] }[];
   readonly quota: Quota | null;
+  readonly isRaised: boolean;
   readonly group: string;
   readonly places: readonly string[];
   readonly epoch: number;
@@ -107,6 +114,8 @@ export function toCatalogueChange(record: CatalogueRecord): CatalogueChange {
       return { type, name };
     case "setQuota":
       return { type, name, quota };
+    case "setAlarm":
+      return { type, name, isRaised: record.isRaised };
     case "placeGroup":
       return { type, group, hosts: places, epoch };
     case "settleGroup":

@@ -22,7 +22,6 @@ const PUBLIC: readonly string[] = [
   "kvstore.v1.Cluster.Status",
   "kvstore.v1.Users.LogIn",
   "etcdserverpb.Auth.Authenticate",
-  "etcdserverpb.Maintenance.Status",
 ];
 
 /** Methods that every user may call. */
@@ -31,6 +30,7 @@ const FOR_USERS: readonly string[] = [
   "kvstore.v1.KeyValue.TimeToLive",
   "kvstore.v1.Databases.ListDatabases",
   "etcdserverpb.Cluster.MemberList",
+  "etcdserverpb.Maintenance.Alarm",
   "etcdserverpb.Lease.LeaseGrant",
   "etcdserverpb.Lease.LeaseTimeToLive",
 ];
@@ -202,7 +202,7 @@ clusterTest(
     assertEquals(sorted(allowed["unauthenticated"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["user"]), sorted([...PUBLIC, ...FOR_USERS]));
     const elsewhere = sorted(allowed["user elsewhere"]);
-    const lists = FOR_USERS.filter((name) => name.includes("List"));
+    const lists = FOR_USERS.filter((name) => /List|Alarm/.test(name));
     assertEquals(elsewhere, sorted([...PUBLIC, ...lists]));
     assertEquals(sorted(allowed["denoKv"]), sorted(PUBLIC));
     assertEquals(sorted(allowed["impostor"]), sorted(PUBLIC));
