@@ -70,7 +70,11 @@ async function status(_wire: Wire, context: EtcdContext, options: CallOptions) {
   const { group, commitIndex, appliedIndex, isLearner } = service.replica;
   const { bytes, usedBytes } = disk.sizeOf(group);
   const errors = alarmsOf(context).map(({ memberID, alarm, cause }) =>
-    `memberID:${memberID} alarm:${alarm} ${cause ?? ""}`
+    // etcd prints the message in protobuf's text format, which omits zeros.
+    `memberID:${memberID} alarm:${alarm} ${cause ?? ""}`.replace(
+      "memberID:0 ",
+      "",
+    )
   );
   if (service.leader === "") errors.unshift(new EtcdError("noLeader").message);
   return {

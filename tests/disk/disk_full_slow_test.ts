@@ -8,6 +8,7 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
+import { GatewayClient } from "../etcd/gateway_client.ts";
 import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import { CLUSTER_NEEDS, has, needs, tempDir } from "../harness/needs.ts";
@@ -119,6 +120,12 @@ async function allFull(small: SmallCluster): Promise<void> {
     );
     return states.every(({ writeRefusal }) => writeRefusal !== "");
   });
+  const hasAlarms = async (count: number) => {
+    const gateway = new GatewayClient(`http://${cluster.address("node1")}`);
+    const { alarms } = await gateway.call("Maintenance.Alarm");
+    return (alarms as unknown[]).length === count;
+  };
+  await eventually("an alarm for each node", () => hasAlarms(3));
   // Reads, deletes and elections still work on every node.
   for (const id of cluster.ids) {
     assert(await isThere(small.rpc(id), "kept"));
@@ -133,6 +140,7 @@ async function allFull(small: SmallCluster): Promise<void> {
   assert(!(await isThere(small.rpc(leader), "fill/0")));
 
   for (const id of cluster.ids) disks.dropBallast(id);
+  await eventually("the alarms end", () => hasAlarms(0));
   await eventually("the cluster accepts writes again", async () => {
     await put(rpc, "after");
     return true;

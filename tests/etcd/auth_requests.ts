@@ -13,6 +13,7 @@ import { KEYS, type Request } from "./steps.ts";
 export const USER_CALLS = [
   ["Auth.AuthEnable", 2],
   ["Auth.AuthDisable", 1],
+  ["Auth.AuthStatus", 1],
   ["Auth.Authenticate", 1],
   ["Auth.UserAdd", 6],
   ["Auth.UserDelete", 3],
@@ -50,6 +51,7 @@ export function userRequest(random: Random, call: UserCall): Request {
   switch (call) {
     case "Auth.AuthEnable":
     case "Auth.AuthDisable":
+    case "Auth.AuthStatus":
     case "Auth.UserList":
     case "Auth.RoleList":
       return {};
@@ -57,12 +59,12 @@ export function userRequest(random: Random, call: UserCall): Request {
       return { name: user(random), password: "secret" };
     case "Auth.UserAdd":
       return random.chance(PASSWORD_PERMILLE)
-        ? { name: user(random), password: "secret" }
+        ? { name: user(random), ...password(random) }
         : { name: user(random), options: { no_password: true } };
     case "Auth.UserChangePassword":
       return {
         name: random.chance(PASSWORD_PERMILLE) ? user(random) : "nobody",
-        password: "secret",
+        ...password(random),
       };
     case "Auth.UserGet":
     case "Auth.UserDelete":
@@ -86,6 +88,11 @@ export function userRequest(random: Random, call: UserCall): Request {
     case "Auth.RoleRevokePermission":
       return { role: role(random), ...range(random) };
   }
+}
+
+/** Servers replace the hash with that of the password. */
+function password(random: Random): Request {
+  return { password: "secret", hashedPassword: random.pick(["", "aGFzaA=="]) };
 }
 
 function user(random: Random): string {

@@ -56,9 +56,10 @@ export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
       "header must not be older than its events",
   },
   {
-    what: "ids of watches that a compaction has ended",
-    reason: "in etcd 3.4 they stay in use and can be canceled once more; " +
-      "requests do not use them again",
+    what: "a progress request while a watch is behind or was compacted",
+    reason:
+      "etcd drops it, and dkv responds once the watches have caught up; " +
+      "the request is repeated or skipped",
   },
   {
     what: "transactions that change a key twice",
@@ -71,10 +72,39 @@ export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
       "duplicate; requests avoid such ranges",
   },
   {
-    what: "a watch that starts at the compacted revision, if that is a delete",
-    reason: "etcd 3.4 may omit the delete (fixed in 3.5.17)",
+    what: "the order of more than 12 keys that are equal in the sort target",
+    reason: "arbitrary in etcd; such ranges are sorted only by unique targets",
+  },
+  {
+    what: "members, hashes, sizes, Raft indexes, and whether a member leads",
+    reason: "they describe one cluster and its files",
+  },
+  {
+    what: "the fields of etcd 3.6, and the header of DefragmentResponse",
+    reason: "only dkv sends them",
+  },
+  {
+    what: "raising the alarm CORRUPT, and a downgrade to 3.4",
+    reason: "dkv refuses both; requests avoid them",
+  },
+  {
+    what: "the fields of the gateway's errors, besides the code and message",
+    reason: "they depend on how etcd was built, and dkv sends all of them",
   },
 ];
+
+/** The fields of responses that the known differences leave out, by call. */
+export const UNCOMPARED: Readonly<Record<string, readonly string[]>> = {
+  "Cluster.MemberList": ["members"],
+  "Maintenance.Defragment": ["header"],
+  "Maintenance.Hash": ["hash"],
+  "Maintenance.HashKV": ["hash", "hash_revision"],
+  "Maintenance.Status": [
+    ...["dbSize", "dbSizeInUse", "leader"],
+    ...["raftIndex", "raftTerm", "raftAppliedIndex"],
+    ...["storageVersion", "dbSizeQuota", "downgradeInfo"],
+  ],
+};
 
 /** By how much remaining times may differ. */
 const TTL_SECONDS_APART_MAX = 2;
@@ -177,29 +207,18 @@ function compared(
 
 /** The outcome without known differences. */
 function masked(
-  { call, request, revisions, outcome }: Exchange,
+  { call, request, outcome }: Exchange,
   ids: HeaderIds,
   problems: string[],
 ): unknown {
-  if (call === "events") {
-    const start = Number(request["start_revision"]);
-    // `revisions` is as of the end of the sequence, so this includes every compaction in it.
-    return start === 0 || start > revisions.compacted
-      ? outcome
-      : withoutDeletesAt(outcome as Event[], start);
+  if (call === "events") return outcome;
+  if (call === "Maintenance.MoveLeader") {
+    return JSON.stringify(outcome).replace(
+      "not leader",
+      "bad leader transferee",
+    );
   }
   return maskedOutcome(outcome, { call, request, ids, problems });
-}
-
-interface Event {
-  readonly type: string;
-  readonly kv: { readonly mod_revision: string };
-}
-
-function withoutDeletesAt(events: readonly Event[], revision: number): Event[] {
-  return events.filter(({ type, kv }) =>
-    type !== "DELETE" || Number(kv.mod_revision) !== revision
-  );
 }
 
 function maskedOutcome(
@@ -222,10 +241,14 @@ function maskedOutcome(
   }
   const response = { ...outcome["response"] as Record<string, unknown> };
   const { call, request, ids, problems } = context;
-  const header = response["header"] as Record<string, unknown> | null;
+  for (const name of UNCOMPARED[call] ?? []) delete response[name];
+  const header = response["header"] as
+    | Record<string, unknown>
+    | null
+    | undefined;
   if (header === null) {
     problems.push("no header");
-  } else {
+  } else if (header !== undefined) {
     problems.push(...ids.problems(header));
     response["header"] = { revision: header["revision"] };
   }

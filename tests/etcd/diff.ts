@@ -18,7 +18,8 @@ import type { Step } from "./steps.ts";
 const USAGE = `Usage: deno task diff etcd -- [options]
 
 Starts etcd and dkv, sends the same random sequences of requests to both, and compares every field
-of every response. The exit status is 0 if there is no difference.
+of every response, over gRPC and the HTTP/JSON gateway.
+The exit status is 0 if there is no difference.
 
   --seed N          the seed of the random sequences (default: from the clock; it is printed)
   --sequences N     the number of sequences (default 5000)
@@ -32,6 +33,7 @@ of every response. The exit status is 0 if there is no difference.
   --users N         then enable authentication and compare N requests of several users, while
                     their roles change (default 5000); not with --against HOST:PORT
   --differences N   stop after N kinds of difference (default 5)
+  --shrink N        play at most N sequences to shorten one with a difference (default 400)
   --replay FILE     play the sequence in a file that an earlier run has written
   --help            print this text
 
@@ -40,6 +42,7 @@ Known differences, which are ignored or avoided:
 /** How many sequences may be played, and for how long, to shrink one with a difference. */
 const SHRINK_ATTEMPTS = 400;
 const SHRINK_MS_MAX = 40_000;
+const LINE_CHARACTERS_MAX = 1000;
 const PROGRESS_MS = 10_000;
 
 /** The server to compare with etcd; disposing it stops it if this run started it. */
@@ -61,6 +64,8 @@ interface Options {
 export interface Summary {
   readonly sequences: number;
   readonly requests: number;
+  /** How many of them went through the gateway. */
+  readonly jsonRequests: number;
   readonly seconds: number;
   /** One difference of each kind, shrunk if that succeeded. */
   readonly found: readonly Found[];
@@ -88,10 +93,13 @@ export async function compareServers(
   let printedMs = startMs;
   const found = new Map<string, Found>();
   let sequence = first;
+  const sent = { requests: 0, jsonRequests: 0 };
   await pair.equalize();
   for (; sequence < first + sequences; sequence++) {
     if (found.size >= differencesMax) break;
     const steps = generate({ seed, sequence, requests });
+    sent.requests += steps.length;
+    sent.jsonRequests += steps.filter(({ isJson }) => isJson).length;
     const differences = await pair.play(steps);
     const [difference] = differences;
     if (difference !== undefined) {
@@ -111,7 +119,7 @@ export async function compareServers(
   const played = sequence - first;
   return {
     sequences: played,
-    requests: played * requests,
+    ...sent,
     seconds: (performance.now() - startMs) / 1000,
     found: [...found.values()],
   };
@@ -131,13 +139,13 @@ export function describe({ differences, steps, sequence }: Found): string {
     ...(first?.lines ?? []).map((line) => `  ${line}`),
     `  left:  ${JSON.stringify(first?.left?.outcome)}`,
     `  right: ${JSON.stringify(first?.right?.outcome)}`,
-  ].join("\n");
+  ].map((line) => line.slice(0, LINE_CHARACTERS_MAX)).join("\n");
 }
 
 async function main(): Promise<void> {
   const args = parseArgs([...taskArgs(Deno.args)], {
     string: ["seed", "sequences", "first", "requests", "against", "replay"]
-      .concat("differences", "nodes", "users"),
+      .concat("differences", "nodes", "users", "shrink"),
     boolean: ["help"],
   });
   if (args["help"] === true) return console.log(usage());
@@ -155,6 +163,7 @@ async function main(): Promise<void> {
     sequences: number("sequences", 5000),
     requests: number("requests", 50),
     differencesMax: number("differences", 5),
+    shrinkAttempts: number("shrink", SHRINK_ATTEMPTS),
   };
   const against = String(args["against"] ?? "dkv");
   await using etcd = await startEtcd();
@@ -186,7 +195,7 @@ async function main(): Promise<void> {
 }
 
 async function printSummary(
-  { sequences, requests, seconds, found }: Summary,
+  { sequences, requests, jsonRequests, seconds, found }: Summary,
   { seed }: Options,
 ): Promise<void> {
   for (const one of found) {
@@ -201,7 +210,7 @@ async function printSummary(
     );
   }
   console.log(
-    `seed ${seed}: ${sequences} sequences, ${requests} requests in ` +
+    `seed ${seed}: ${sequences} sequences, ${requests} requests (${jsonRequests} through the gateway) in ` +
       `${seconds.toFixed(1)} s (${Math.round(requests / seconds)}/s), ` +
       `${found.length} differences`,
   );

@@ -1,6 +1,7 @@
 /**
- * Generates random sequences for the differential fuzzer. They use every call and every option, but
- * few keys and values, so that requests affect each other.
+ * Generates random sequences for the differential fuzzer. They use every field of every request. Most
+ * have few keys and values, so that requests affect each other; some have the sizes and counts of a
+ * Kubernetes cluster.
  *
  * @module
  */
@@ -15,6 +16,7 @@ import {
   type Step,
 } from "./steps.ts";
 import { USER_CALLS, userRequest } from "./auth_requests.ts";
+import { type ServiceCall, serviceSteps } from "./service_requests.ts";
 
 /** etcd's default limit for operations in a transaction. */
 const TXN_OPERATIONS_MAX = 128;
@@ -39,8 +41,10 @@ const SORT_ORDERS = ["NONE", "ASCEND", "DESCEND"];
 const SORT_TARGETS = ["KEY", "VERSION", "CREATE", "MOD", "VALUE"];
 const COMPARE_RESULTS = ["EQUAL", "GREATER", "LESS", "NOT_EQUAL"];
 
+type SingleCall = Exclude<Call, ServiceCall>;
+
 /** Calls with their relative frequencies. */
-const CALLS: readonly (readonly [Call, number])[] = [
+const CALLS: readonly (readonly [SingleCall, number])[] = [
   ["KV.Range", 26],
   ["KV.Put", 24],
   ["KV.DeleteRange", 8],
@@ -60,8 +64,24 @@ const CALLS: readonly (readonly [Call, number])[] = [
 const WATCHED_PERMILLE = 150;
 /** How many sequences have users and roles. Few, because servers take long to hash a password. */
 const USERS_PERMILLE = 200;
+/** How many requests go through the gateway. */
+const JSON_PERMILLE = 400;
 
-/** Generates the sequence with a number, for a seed. */
+/** The kinds of sequences, in rotation, so that short runs have all of them. */
+const KINDS = ["services", "many", "large", "services", "services"] as const;
+/** After these, a rotation has only small sequences, which are much faster. */
+const ROTATION = 30;
+type Kind = typeof KINDS[number] | "small";
+
+/** A pod, a custom resource, a secret, the largest object of Kubernetes, and two above etcd's limits. */
+const LARGE_BYTES = [3000, 70_000, 500_000, 1_568_000, 1_600_000, 2_200_000];
+const LONG_KEYS: readonly string[] = [300, 5000, 40_000].map((bytes) =>
+  "c".repeat(bytes)
+);
+/** The range of the many keys. Their values differ, so their order by value is certain. */
+const MANY = { key: "b/", range_end: "b0" };
+
+/** Generates the sequence with a number, for a seed. It has at least so many requests. */
 export function generate(
   { seed, sequence, requests }: {
     seed: number;
@@ -69,18 +89,25 @@ export function generate(
     requests: number;
   },
 ): Step[] {
-  const generator = new Generator(new Random(seed, `sequence ${sequence}`));
-  return Array.from({ length: requests }, () => generator.step());
+  const generator = new Generator(
+    new Random(seed, `sequence ${sequence}`),
+    KINDS[sequence % ROTATION] ?? "small",
+  );
+  const steps: Step[] = [];
+  while (steps.length < requests) steps.push(...generator.next(steps.length));
+  return steps;
 }
 
 class Generator {
   readonly #random: Random;
   readonly #calls: typeof CALLS;
   readonly #total: number;
+  readonly #kind: Kind;
 
-  constructor(random: Random) {
+  constructor(random: Random, kind: Kind) {
+    this.#kind = kind;
     this.#random = random;
-    const isWatched = random.chance(WATCHED_PERMILLE);
+    const isWatched = random.chance(kind === "small" ? WATCHED_PERMILLE : 500);
     const hasUsers = random.chance(USERS_PERMILLE);
     this.#calls = CALLS.filter(([call]) =>
       (isWatched || !call.startsWith("Watch.")) &&
@@ -89,12 +116,67 @@ class Generator {
     this.#total = this.#calls.reduce((sum, [, share]) => sum + share, 0);
   }
 
-  step(): Step {
-    const call = this.#call();
+  /** The steps from this position on. */
+  next(position: number): Step[] {
+    return this.#steps(position).map((step) => {
+      // Over HTTP/1.1, a client can't send anything after its watch has begun.
+      const needsGrpc = /^Watch\.(cancel|progress)/.test(step.call);
+      const isJson = !needsGrpc && this.#random.chance(JSON_PERMILLE);
+      return isJson ? { ...step, isJson } : step;
+    });
+  }
+
+  #steps(position: number): Step[] {
+    const random = this.#random;
+    if (position === 0 && this.#kind !== "small") {
+      const grants = list(4, () => this.#step("Lease.LeaseGrant"));
+      return this.#kind === "many" ? [...grants, ...this.#fill()] : grants;
+    }
+    if (this.#kind !== "services" || random.chance(600)) {
+      return [this.#step(this.#call())];
+    }
+    const plain = [
+      "KV.Put",
+      "KV.Txn",
+      "KV.DeleteRange",
+      "Lease.LeaseGrant",
+    ] as const;
+    return serviceSteps(random, {
+      lease: () => this.#lease(),
+      value: () => this.#value(),
+      revision: () => this.#revision(),
+      plainStep: () => this.#step(random.pick(plain)),
+    });
+  }
+
+  #step(call: SingleCall): Step {
     return { call, request: this.#request(call) };
   }
 
-  #call(): Call {
+  /** Puts up to 2,560 keys, and rarely more than the 10,000 of a page of Kubernetes. */
+  #fill(): Step[] {
+    const random = this.#random;
+    const transactions = random.chance(100) ? 90 : random.between(2, 20);
+    let number = 0;
+    return list(transactions, () => {
+      const lease = random.chance(300) ? this.#lease() : "0";
+      const success = list(TXN_OPERATIONS_MAX, () => {
+        const key = `${MANY.key}${++number}`;
+        const value = `${random.below(1000)}${key};*${random.between(20, 900)}`;
+        return { request_put: { key, value, lease } };
+      });
+      return { call: "KV.Txn", request: { success } };
+    });
+  }
+
+  #value(): string {
+    const random = this.#random;
+    return this.#kind === "large" && random.chance(400)
+      ? `\xff${random.below(3)}\0*${random.pick(LARGE_BYTES)}`
+      : random.pick(VALUES);
+  }
+
+  #call(): SingleCall {
     let at = this.#random.below(this.#total);
     for (const [call, share] of this.#calls) {
       at -= share;
@@ -103,7 +185,7 @@ class Generator {
     return "KV.Range";
   }
 
-  #request(call: Call): Request {
+  #request(call: SingleCall): Request {
     if (isUserCall(call)) return userRequest(this.#random, call);
     switch (call) {
       case "KV.Range":
@@ -134,13 +216,18 @@ class Generator {
   }
 
   #range(): Request {
-    const request: Request = { ...this.#keys() };
     const random = this.#random;
+    const isMany = this.#kind === "many" && random.chance(500);
+    const request: Request = { ...isMany ? MANY : this.#keys() };
     if (random.chance(300)) request["limit"] = random.between(-1, 6);
+    else if (isMany) request["limit"] = random.pick([0, 500, 1001, 10_000]);
     if (random.chance(350)) request["revision"] = this.#revision();
     if (random.chance(400)) {
       request["sort_order"] = random.pick(SORT_ORDERS);
-      request["sort_target"] = random.pick(SORT_TARGETS);
+      // A known difference: see `compare.ts`.
+      const unique = isMany ? ["KEY", "VALUE"] : ["KEY"];
+      const targets = this.#kind === "small" ? SORT_TARGETS : unique;
+      request["sort_target"] = random.pick(targets);
     }
     const bounds = ["min_mod_revision", "max_mod_revision"]
       .concat("min_create_revision", "max_create_revision");
@@ -160,7 +247,7 @@ class Generator {
     const request: Request = { key: this.#key() };
     const ignoresValue = random.chance(120);
     if (!ignoresValue || random.chance(100)) {
-      request["value"] = random.pick(VALUES);
+      request["value"] = this.#value();
     }
     const ignoresLease = random.chance(120);
     if (random.chance(ignoresLease ? 100 : 250)) {
@@ -176,7 +263,9 @@ class Generator {
   }
 
   #topTxn(): Request {
-    if (this.#random.chance(10)) return this.#largeTxn();
+    if (this.#random.chance(this.#kind === "many" ? 200 : 10)) {
+      return this.#largeTxn();
+    }
     for (;;) {
       const txn = this.#txn(1);
       // A known difference: see `compare.ts`.
@@ -198,12 +287,15 @@ class Generator {
   /** A transaction at or just above the limit of operations, in one of its three lists. */
   #largeTxn(): Request {
     const count = TXN_OPERATIONS_MAX + this.#random.below(2);
-    const ranges = list(count, () => ({ request_range: { key: "a" } }));
-    const equal = list(count, () => ({ key: "a", target: "VERSION" }));
+    const ranges = list(
+      count,
+      () => ({ request_range: { ...MANY, limit: 9 } }),
+    );
+    const compare = list(count, () => ({ ...MANY, result: "GREATER" }));
     return this.#random.pick<Request>([
       { success: ranges },
       { failure: ranges },
-      { compare: equal },
+      { compare },
     ]);
   }
 
@@ -234,7 +326,7 @@ class Generator {
       { version: random.below(4) },
       { create_revision: this.#revision() },
       { mod_revision: this.#revision() },
-      { value: random.pick(VALUES) },
+      { value: this.#value() },
       { lease: random.chance(500) ? "0" : this.#lease() },
     ];
     const at = random.below(unions.length);
@@ -303,6 +395,9 @@ class Generator {
   }
 
   #key(): string {
+    if (this.#kind === "large" && this.#random.chance(150)) {
+      return this.#random.pick(LONG_KEYS);
+    }
     return this.#random.chance(12) ? "" : this.#random.pick(KEYS);
   }
 
@@ -330,6 +425,7 @@ class Generator {
 
   #watchRevision(): string {
     const random = this.#random;
+    if (random.chance(40)) return "-1";
     return random.chance(150)
       ? `compacted${signed(random.between(-1, 1))}`
       : random.chance(300)

@@ -117,6 +117,10 @@ const KEY = new TextEncoder().encode("a");
 const FIRST_KEY = new Uint8Array(1);
 
 async function clean({ client, revisions }: Player): Promise<void> {
+  const { alarms } = await client.call("Maintenance.Alarm");
+  for (const alarm of alarms as object[]) {
+    await client.call("Maintenance.Alarm", { ...alarm, action: "DEACTIVATE" });
+  }
   // With a key to delete, the response below always has a new revision.
   await client.call("KV.Put", { key: KEY, value: KEY });
   const { header } = await client.call("KV.DeleteRange", {

@@ -13,6 +13,7 @@
 import type { DuplexStream, EtcdClient, Message, Outcome } from "./client.ts";
 import {
   type Call,
+  hasOtherKey,
   isRead,
   isUserCall,
   KEYS,
@@ -21,6 +22,7 @@ import {
   type Revisions,
   type Step,
 } from "./steps.ts";
+import { GatewayClient } from "./gateway_client.ts";
 import { Watches } from "./play_watches.ts";
 
 /** How long to wait for a message of a stream. */
@@ -43,11 +45,13 @@ const EVERYTHING: Request = { key: "\0", range_end: "\0" };
 /** One server under test. */
 export class Player implements Disposable {
   readonly client: EtcdClient;
+  readonly gateway: GatewayClient;
   readonly revisions: Revisions = { start: 0, current: 0, compacted: 0 };
   #keepAlives: KeepAlives | null = null;
 
   constructor(client: EtcdClient) {
     this.client = client;
+    this.gateway = new GatewayClient(`http://${client.address}`);
   }
 
   /** Plays a sequence, then deletes all keys, leases, users and roles. */
@@ -122,23 +126,25 @@ class Play {
   #isBehind = false;
   /** Whether there may be users and roles. */
   #hasUsers = false;
+  /** Whether there have been other keys than `KEYS`. */
+  #hasLargeHistory = false;
 
   constructor(player: Player) {
     this.#player = player;
-    this.#watches = new Watches(player.client);
+    this.#watches = new Watches(player.client, player.gateway);
   }
 
   async run(steps: readonly Step[]): Promise<Exchange[]> {
     const { revisions } = this.#player;
     revisions.start = revisions.current;
     this.#hasUsers = steps.some(({ call }) => isUserCall(call));
+    this.#hasLargeHistory = steps.some(({ request }) => hasOtherKey(request));
     for (const [at, step] of steps.entries()) {
       if (isRead(step)) this.#record(at, step, this.#unary(step));
       else await this.#change(at, step);
     }
     await this.#allDone();
     await this.#clean();
-    this.#watches.end();
     for (const [at, { id, events, start }] of this.#watches.all.entries()) {
       const request = { watch: at, watch_id: id, start_revision: start };
       this.#note("events", request, events);
@@ -151,24 +157,24 @@ class Play {
   async #change(at: number, step: Step): Promise<void> {
     await this.#allDone();
     const { call, request } = step;
-    // Skipped on both servers, because it depends on the sequence alone whether a watch has ended.
-    if (this.#watches.hasEnded(String(request["watch_id"]))) return;
     switch (call) {
       case "Watch.create":
-        return await this.#record(at, step, this.#create(request));
+        return await this.#record(at, step, this.#create(step));
       case "Watch.cancel": {
         const id = String(request["watch_id"]);
         if (this.#watches.isOpen(id)) await this.#sync();
         return await this.#record(at, step, this.#watches.cancel(id));
       }
-      case "Watch.progress":
+      case "Watch.progress": {
         await this.#sync();
-        return await this.#record(at, step, this.#watches.progress());
+        const { current } = this.#player.revisions;
+        return await this.#record(at, step, this.#watches.progress(current));
+      }
       case "Lease.LeaseKeepAlive":
         return await this.#record(
           at,
           step,
-          this.#player.keepAlive(resolve(request, this.#player.revisions)),
+          step.isJson ? this.#unary(step) : this.#player.keepAlive(request),
         );
       case "KV.Compact": {
         await this.#sync();
@@ -201,7 +207,7 @@ class Play {
     });
   }
 
-  async #create(request: Request): Promise<unknown> {
+  async #create({ request, isJson }: Step): Promise<unknown> {
     const { revisions } = this.#player;
     const resolved = resolve(request, revisions) as { start_revision?: string };
     const start = Number(resolved.start_revision ?? 0);
@@ -212,6 +218,7 @@ class Play {
       filters: request["filters"] as string[] ?? [],
       start,
       compacted: revisions.compacted,
+      isJson: isJson ?? false,
     });
   }
 
@@ -230,10 +237,17 @@ class Play {
   async #clean(): Promise<void> {
     await this.#putAll();
     await this.#deleteAll();
+    this.#watches.end();
     const leases = await this.#call("Lease.LeaseLeases", {});
     if (!("response" in leases)) return;
     for (const { ID } of leases.response["leases"] as { ID: string }[]) {
       await this.#call("Lease.LeaseRevoke", { ID });
+    }
+    if (this.#hasLargeHistory) {
+      // Later sequences read the history, and sort it on the assumption that it has few keys.
+      const { revisions } = this.#player;
+      await this.#call("KV.Compact", { revision: "current" });
+      revisions.compacted = revisions.current;
     }
     if (!this.#hasUsers) return;
     const users = await this.#call("Auth.UserList", {});
@@ -272,8 +286,9 @@ class Play {
     return await outcome;
   }
 
-  async #unary({ call, request }: Step): Promise<Outcome> {
-    const { client, revisions } = this.#player;
+  async #unary({ call, request, isJson }: Step): Promise<Outcome> {
+    const { revisions } = this.#player;
+    const client = isJson ? this.#player.gateway : this.#player.client;
     const outcome = await client.tryCall(call, resolve(request, revisions));
     this.#player.observe(outcome);
     return outcome;

@@ -7,10 +7,13 @@
  */
 
 import type { DuplexStream, EtcdClient, Message, Outcome } from "./client.ts";
+import type { GatewayClient } from "./gateway_client.ts";
 import { covers, KEYS } from "./steps.ts";
 
 /** How long to wait for a message. */
 const RESPONSE_MS_MAX = 5000;
+/** etcd drops a progress request while a watch catches up, which it does every 100 ms. */
+const PROGRESS_RETRY_MS = 150;
 
 /** One watch. */
 export interface Watch {
@@ -21,6 +24,8 @@ export interface Watch {
   readonly filters: readonly string[];
   /** The first revision to deliver; 0 means from now on. */
   readonly start: number;
+  /** True if it has a request of its own, through the gateway. */
+  readonly isJson: boolean;
   isOpen: boolean;
   /** The revision of the newest event. */
   revision: number;
@@ -32,17 +37,25 @@ export class Watches {
   /** Errors of the server that are certain without comparing it with another one. */
   readonly problems: string[] = [];
   readonly #client: EtcdClient;
+  readonly #gateway: GatewayClient;
+  readonly #cancelJson: (() => void)[] = [];
   /** Open watches by id. The id of a canceled watch may be used again. */
   readonly #open = new Map<string, Watch>();
   /** Ids of watches that a compaction has ended. */
   readonly #ended = new Set<string>();
   #stream: DuplexStream | null = null;
   #end: Outcome | "ended" | null = null;
-  /** Messages without events: created, canceled, progress. */
+  /** Messages without events: created and canceled. */
   #control: Message[] = [];
   #waiter: (() => void) | null = null;
+  /** The watch that waits for its id. Its events may arrive together with that. */
+  #creating: Omit<Watch, "id"> | null = null;
+  #progress: Message | null = null;
+  /** The progress requests that the server may still answer. */
+  #progressRequests = 0;
 
-  constructor(client: EtcdClient) {
+  constructor(client: EtcdClient, gateway: GatewayClient) {
+    this.#gateway = gateway;
     this.#client = client;
   }
 
@@ -52,11 +65,6 @@ export class Watches {
       isOpen && !filters.includes(`NO${type}`) &&
       KEYS.some((wanted) => covers(key, rangeEnd, wanted))
     );
-  }
-
-  /** Whether a compaction has ended a watch with this id, which servers then treat differently. */
-  hasEnded(id: string): boolean {
-    return this.#ended.has(id);
   }
 
   isOpen(id: string): boolean {
@@ -69,33 +77,26 @@ export class Watches {
    */
   async create(
     request: object,
-    { key, rangeEnd, filters, start, compacted }:
-      & Pick<Watch, "key" | "rangeEnd" | "filters" | "start">
+    { compacted, ...options }:
+      & Pick<Watch, "key" | "rangeEnd" | "filters" | "start" | "isJson">
       & { compacted: number },
   ): Promise<unknown> {
-    this.#send({ create_request: request });
+    const { start, isJson } = options;
+    const key = options.key || "\0";
+    this.#creating = { ...options, key, events: [], isOpen: true, revision: 0 };
+    if (isJson) this.#post({ create_request: request });
+    else this.#send({ create_request: request });
     const created = await this.#nextControl("created");
     if (!("response" in created)) return created;
     if (created.response["created"] !== true || created.response["canceled"]) {
       return created;
     }
-    const watch: Watch = {
-      id: String(created.response["watch_id"]),
-      events: [],
-      key: key === "" ? "\0" : key,
-      rangeEnd,
-      filters,
-      start,
-      isOpen: true,
-      revision: 0,
-    };
-    this.all.push(watch);
-    this.#open.set(watch.id, watch);
+    const watch = this.all.at(-1)!;
     if (start === 0 || start >= compacted) return created;
     // The revision is compacted, so the server also cancels the watch, in a second message.
     const canceled = await this.#nextControl("canceled");
     this.#close(watch);
-    this.#ended.add(watch.id);
+    if (!isJson) this.#ended.add(watch.id);
     return { created, canceled };
   }
 
@@ -103,15 +104,32 @@ export class Watches {
   async cancel(id: string): Promise<unknown> {
     this.#send({ cancel_request: { watch_id: id } });
     const watch = this.#open.get(id);
-    if (watch === undefined) return null;
+    if (watch === undefined && !this.#ended.delete(id)) return null;
     const canceled = await this.#nextControl("canceled");
-    this.#close(watch);
+    if (watch !== undefined) this.#close(watch);
     return canceled;
   }
 
-  async progress(): Promise<unknown> {
-    this.#send({ progress_request: {} });
-    return await this.#nextControl("progress");
+  /** Requests progress while the store is at this revision. */
+  async progress(revision: number): Promise<unknown> {
+    // A known difference: see `compare.ts`.
+    if (this.#ended.size > 0) return null;
+    const watches = [...this.#open.values()].filter(({ isJson }) => !isJson);
+    if (watches.length === 0 || watches.some(({ start }) => start > revision)) {
+      // No response is due. The refusal of a watch shows that the server has handled the request.
+      this.#send({ progress_request: {} });
+      this.#send({ create_request: { start_revision: -1 } });
+      return await this.#nextControl("refused");
+    }
+    this.#progress = null;
+    const hasArrived = () =>
+      Number((this.#progress?.["header"] as Message)?.["revision"]) >= revision;
+    for (let ms = 0; ms < RESPONSE_MS_MAX; ms += PROGRESS_RETRY_MS) {
+      this.#progressRequests++;
+      this.#send({ progress_request: {} });
+      if (await this.#until(hasArrived, PROGRESS_RETRY_MS)) break;
+    }
+    return this.#progress && { response: this.#progress };
   }
 
   /** Waits until watches have delivered a revision. */
@@ -134,26 +152,49 @@ export class Watches {
       this.problems.push(`unexpected: ${JSON.stringify(response)}`);
     }
     this.#stream?.cancel();
+    for (const cancel of this.#cancelJson) cancel();
+  }
+
+  /** Each request to the gateway is a stream with ids of its own, so they get a prefix. */
+  #post(request: object): void {
+    const prefix = `json${this.#cancelJson.length}/`;
+    this.#cancelJson.push(this.#gateway.listen("Watch.Watch", request, {
+      onMessage: (response) =>
+        this.#onMessage({
+          ...response,
+          watch_id: prefix + response["watch_id"],
+        }),
+      onEnd: (outcome) => this.#onEnd(outcome),
+    }));
+  }
+
+  #onEnd(outcome: Outcome | null): void {
+    this.#end = outcome ?? "ended";
+    this.#waiter?.();
   }
 
   #send(request: object): void {
     this.#stream ??= this.#client.duplex("Watch.Watch", {
       onMessage: (response) => this.#onMessage(response),
-      onEnd: (outcome) => {
-        this.#end = outcome ?? "ended";
-        this.#waiter?.();
-      },
+      onEnd: (outcome) => this.#onEnd(outcome),
     });
     this.#stream.send(request);
   }
 
   #onMessage(response: Message): void {
     const events = response["events"] as Message[];
-    if (events.length === 0) {
-      this.#control.push(response);
-    } else {
-      this.#onEvents(response, events);
+    const { created, canceled, watch_id: id } = response;
+    if (created && !canceled && this.#creating !== null) {
+      const watch = { ...this.#creating, id: String(id) };
+      this.#creating = null;
+      this.all.push(watch);
+      this.#open.set(watch.id, watch);
     }
+    if (events.length > 0) this.#onEvents(response, events);
+    else if (created || canceled) this.#control.push(response);
+    else if (id !== "-1") return; // Servers choose when to send `progress_notify`.
+    else if (this.#progressRequests-- > 0) this.#progress = response;
+    else this.problems.push(`unexpected: ${JSON.stringify(response)}`);
     this.#waiter?.();
   }
 
@@ -182,7 +223,7 @@ export class Watches {
           `watch ${id}: header at ${header.revision}, event at ${revision}`,
         );
       }
-      watch.revision = revision;
+      if (!response["fragment"]) watch.revision = revision;
     }
   }
 
@@ -205,8 +246,8 @@ export class Watches {
     return { error: { code: "NONE", message: "no response" } };
   }
 
-  async #until(isTrue: () => boolean): Promise<boolean> {
-    const endMs = performance.now() + RESPONSE_MS_MAX;
+  async #until(isTrue: () => boolean, ms = RESPONSE_MS_MAX): Promise<boolean> {
+    const endMs = performance.now() + ms;
     while (!isTrue()) {
       const leftMs = endMs - performance.now();
       if (leftMs <= 0 || this.#end !== null) return isTrue();

@@ -2,9 +2,10 @@
  * The steps of the differential fuzzer. Each is one request, as plain data that can be printed,
  * shrunk and replayed.
  *
- * A request has the fields of `proto/etcd/rpc.proto`. Bytes are latin1 strings. Revisions are
- * decimal strings, or relative, so that a sequence does not depend on the revision at which it
- * starts: `current-3` (the newest revision before the request), `start+2` (the revision at the
+ * A request has the fields of `proto/etcd/rpc.proto`. Bytes are latin1 strings; `ab*5` is short for
+ * `ababa`. Revisions are decimal strings, or relative, so that a sequence does not depend on the
+ * revision at which it starts:
+ * `current-3` (the newest revision before the request), `start+2` (the revision at the
  * beginning of the sequence) or `compacted+1` (the latest compaction).
  *
  * @module
@@ -12,6 +13,7 @@
 
 import { Buffer } from "node:buffer";
 import { readsUsers, type UserCall } from "./auth_requests.ts";
+import type { ServiceCall } from "./service_requests.ts";
 
 /** A request's fields. */
 export type Request = { [field: string]: Value };
@@ -31,10 +33,11 @@ export const UNARY = [
   "Lease.LeaseLeases",
 ] as const;
 
-/** What a step does. All `Watch` steps of a sequence share one stream. */
+/** What a step does. All `Watch` steps of a sequence share one gRPC stream. */
 export type Call =
   | typeof UNARY[number]
   | UserCall
+  | ServiceCall
   | "Lease.LeaseKeepAlive"
   | "Watch.create"
   | "Watch.cancel"
@@ -44,6 +47,8 @@ export type Call =
 export interface Step {
   readonly call: Call;
   readonly request: Request;
+  /** Set if the request goes through the HTTP/JSON gateway. */
+  readonly isJson?: true;
 }
 
 /** What relative revisions refer to. */
@@ -54,7 +59,7 @@ export interface Revisions {
 }
 
 /**
- * Every key that a sequence uses. At most 12, because etcd's sort is stable only for so many
+ * The keys of most sequences. At most 12, because etcd's sort is stable only for so many
  * entries.
  */
 export const KEYS: readonly string[] = [
@@ -71,6 +76,9 @@ export const KEYS: readonly string[] = [
 ];
 
 const BYTES_FIELDS = new Set(["key", "range_end", "value"]);
+/** `name` is text in the requests about users, and bytes in those about locks and elections. */
+const LOCK_NAME_REGEXP = /^of-?\d+$/;
+const REPEATED_REGEXP = /^(.+)\*(\d+)$/;
 const RELATIVE_REGEXP = /^(start|current|compacted)([+-]\d+)?$/;
 
 /** Whether a step only reads, so that it may run concurrently with other reads. */
@@ -92,6 +100,16 @@ export function isUserCall(call: Call): call is UserCall {
   return call.startsWith("Auth.");
 }
 
+/** Whether a request names a key that is not one of {@linkcode KEYS}. */
+export function hasOtherKey(request: Value): boolean {
+  return typeof request === "object" &&
+    Object.entries(request).some(([name, value]) =>
+      name === "key"
+        ? value !== "" && !KEYS.includes(String(value))
+        : hasOtherKey(value)
+    );
+}
+
 /** A request as proto-loader takes it: with binary bytes and absolute revisions. */
 export function resolve(request: Request, revisions: Revisions): object {
   return resolved(request, revisions) as object;
@@ -110,7 +128,11 @@ function resolved(
   field = "",
 ): unknown {
   if (typeof value === "string") {
-    if (BYTES_FIELDS.has(field)) return Buffer.from(value, "latin1");
+    if (BYTES_FIELDS.has(field) || LOCK_NAME_REGEXP.test(value)) {
+      const [, text = value, size = value.length] =
+        REPEATED_REGEXP.exec(value) ?? [];
+      return Buffer.alloc(Number(size), text, "latin1");
+    }
     const [, base, plus = "0"] = RELATIVE_REGEXP.exec(value) ?? [];
     return base === undefined
       ? value

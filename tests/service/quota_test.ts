@@ -27,6 +27,7 @@ class Fixture {
     catalogue: () =>
       ({
         epoch: this.epoch,
+        alarms: () => [],
         database: () => ({
           name: "orders",
           groups: this.groups,

@@ -357,6 +357,11 @@ export function catalogueChanges(some: {
       node: host,
       isDraining: fc.boolean(),
     }),
+    fc.record({
+      type: fc.constant("setAlarm" as const),
+      name: host,
+      isRaised: fc.boolean(),
+    }),
   );
 }
 

@@ -40,6 +40,7 @@ export function shownCatalogue(catalogue: CatalogueReader) {
     databases: catalogue.databases(),
     groups: catalogue.groups(),
     drainingNodes: catalogue.drainingNodes(),
+    alarms: catalogue.alarms(),
   };
 }
 
@@ -53,6 +54,7 @@ export class CatalogueModel {
     quota: NONE,
   }]]);
   readonly #groups = new Map<string, ModelGroup>();
+  readonly #alarms = new Set<string>();
   readonly #draining = new Set<string>();
 
   constructor(limits: CatalogueLimits) {
@@ -92,6 +94,7 @@ export class CatalogueModel {
         former: pairs(group.former),
         epoch: group.epoch,
       })),
+      alarms: [...this.#alarms].sort(),
       drainingNodes: [...this.#draining].sort(),
     };
   }
@@ -162,6 +165,11 @@ export class CatalogueModel {
       case "placeGroup":
       case "settleGroup":
         return this.#moveGroup(change, next);
+      case "setAlarm":
+        if (!change.isRaised) this.#alarms.delete(change.name);
+        else if (NAME.test(change.name)) this.#alarms.add(change.name);
+        else return "MEMBERSHIP_REFUSED";
+        return null;
       case "drainNode": {
         const { node, isDraining } = change;
         if (!isDraining) this.#draining.delete(node);

@@ -299,6 +299,7 @@ const CATALOGUE_CHANGES: readonly CatalogueChange["type"][] = [
   "placeGroup",
   "settleGroup",
   "drainNode",
+  "setAlarm",
 ];
 
 function catalogueChangeMessage(

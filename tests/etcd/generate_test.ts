@@ -1,0 +1,63 @@
+/** The differential fuzzer covers the whole API in `proto/etcd/`. */
+
+import { assertEquals } from "@std/assert";
+import protobuf from "protobufjs";
+import { needs } from "../harness/needs.ts";
+import { methodOf, PATHS } from "./gateway_client.ts";
+import { generate } from "./generate.ts";
+import type { Request } from "./steps.ts";
+
+/** Adds the names of all fields of a message and of those in it, and those of their enum values. */
+function addDefined(type: protobuf.Type, names: Set<string>): void {
+  for (const { name, resolvedType } of type.fieldsArray) {
+    const field = `${type.name}.${name}`;
+    if (names.has(field)) continue;
+    names.add(field);
+    if (resolvedType instanceof protobuf.Type) addDefined(resolvedType, names);
+    else {for (const value in resolvedType?.values) {
+        names.add(`${field}=${value}`);
+      }}
+  }
+}
+
+function* usedNames(request: Request, type: protobuf.Type): Generator<string> {
+  for (const [name, values] of Object.entries(request)) {
+    const { resolvedType } = type.fields[name]!;
+    for (const value of [values].flat()) {
+      if (value && value !== "0") yield `${type.name}.${name}`;
+      if (resolvedType instanceof protobuf.Type) {
+        yield* usedNames(value as Request, resolvedType);
+      } else if (resolvedType !== null) yield `${type.name}.${name}=${value}`;
+    }
+  }
+}
+
+needs(["read"], "etcd/generate: uses every field of every request", () => {
+  const unused = { grpc: new Set<string>(), json: new Set<string>() };
+  for (const call in PATHS) {
+    const service = methodOf(call).parent as protobuf.Service;
+    for (const { resolvedRequestType } of service.methodsArray) {
+      addDefined(resolvedRequestType!, unused.grpc);
+      addDefined(resolvedRequestType!, unused.json);
+    }
+  }
+  for (let sequence = 0; sequence < 500; sequence++) {
+    for (const step of generate({ seed: 1, sequence, requests: 50 })) {
+      const [, kind] = step.call.split("Watch.");
+      const request = kind
+        ? { [`${kind}_request`]: step.request }
+        : step.request;
+      const method = methodOf(kind ? "Watch.Watch" : step.call);
+      for (const name of usedNames(request, method.resolvedRequestType!)) {
+        unused[step.isJson ? "json" : "grpc"].delete(name);
+      }
+    }
+  }
+  assertEquals([...unused.grpc], []);
+  // gateway_slow_test.ts sends these.
+  assertEquals([...unused.json], [
+    "WatchRequest.cancel_request",
+    "WatchCancelRequest.watch_id",
+    "WatchRequest.progress_request",
+  ]);
+});
