@@ -41,3 +41,30 @@ clusterTest(
     stream.cancel();
   },
 );
+
+clusterTest(
+  "etcd: a watch gets no progress before its start revision, which must not be negative",
+  { nodes: 1 },
+  async (cluster) => {
+    using client = await EtcdClient.open(cluster.address("node1"));
+    const { version } = await client.call("Maintenance.Status");
+    const { text } = await cluster.page("node1", "/version");
+    // Kubernetes requests progress only from servers with a recent patch number.
+    assertEquals([version, JSON.parse(text).etcdserver], ["3.5.30", "3.5.30"]);
+    const kinds: string[] = [];
+    const stream = client.duplex("Watch.Watch", {
+      onMessage: ({ created, canceled }) =>
+        kinds.push(canceled ? "refused" : created ? "created" : "progress"),
+      onEnd: () => {},
+    });
+    stream.send({ create_request: { key: keyOf(0), start_revision: 2 } });
+    stream.send({ progress_request: {} });
+    stream.send({ create_request: { key: keyOf(0), start_revision: -1 } });
+    await eventually("two responses", () => kinds.length >= 2);
+    await client.call("KV.Put", { key: keyOf(1) });
+    stream.send({ progress_request: {} });
+    await eventually("three responses", () => kinds.length >= 3);
+    assertEquals(kinds, ["created", "refused", "progress"]);
+    stream.cancel();
+  },
+);
