@@ -21,6 +21,7 @@ import { prefixOf } from "../http2/message_reader.ts";
 import {
   type CallStream,
   DATABASE_HEADER,
+  REQUIRE_LEADER_HEADER,
   type StreamOwner,
   TOKEN_HEADER,
 } from "./call.ts";
@@ -50,7 +51,7 @@ export function callHeadersOf(
   return Object.entries({
     ":path": `/${parent?.fullName.slice(1)}/${name}`,
     "grpc-timeout": header("grpc-timeout"),
-    hasleader: metadata("hasleader"),
+    [REQUIRE_LEADER_HEADER]: metadata(REQUIRE_LEADER_HEADER),
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
     [TOKEN_HEADER]: metadata(TOKEN_HEADER) ??
       header("authorization")?.replace(/^Bearer /i, ""),

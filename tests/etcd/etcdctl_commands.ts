@@ -1,5 +1,5 @@
 /**
- * The etcdctl commands that are compared on dkv and on etcd: all subcommands of etcdctl 3.4 that
+ * The etcdctl commands that are compared on dkv and on etcd: all subcommands of etcdctl 3.5 that
  * connect to a server, with few exceptions.
  *
  * @module

@@ -1,4 +1,4 @@
-/** etcdctl 3.4 prints the same on dkv as on etcd. */
+/** etcdctl 3.5 prints the same on dkv as on etcd. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { eventually, TestCluster } from "../harness/cluster.ts";
