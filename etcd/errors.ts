@@ -57,6 +57,10 @@ const TABLE = {
   ],
 
   requestTooLarge: [INVALID_ARGUMENT, "request is too large"],
+  messageTooLarge: [
+    RESOURCE_EXHAUSTED,
+    "grpc: received message larger than max",
+  ],
   tooManyRequests: [RESOURCE_EXHAUSTED, "too many requests"],
 
   rootUserNotExist: [FAILED_PRECONDITION, "root user does not exist"],
@@ -120,6 +124,7 @@ const TABLE = {
   electionNotLeader: [UNKNOWN, "election: not leader"],
   electionNoLeader: [UNKNOWN, "election: no leader"],
   missingLeaderKey: [UNKNOWN, '"leader" field must be provided'],
+  leaderKeyMissing: [UNKNOWN, '"leader" field must be provided'],
   sessionExpired: [UNKNOWN, "mutex: session is expired"],
 } as const satisfies Record<string, readonly [code: number, message: string]>;
 
@@ -134,9 +139,9 @@ export class EtcdError extends Error {
   override name = "EtcdError";
   readonly code: grpc.status;
 
-  constructor(name: EtcdErrorName) {
+  constructor(name: EtcdErrorName, suffix = "") {
     const [code, text] = TABLE[name];
-    super(BARE_REGEXP.test(text) ? text : `etcdserver: ${text}`);
+    super(`${BARE_REGEXP.test(text) ? "" : "etcdserver: "}${text}${suffix}`);
     this.code = code;
   }
 }
@@ -187,6 +192,7 @@ const NAMES: Readonly<Partial<Record<ErrorCode, EtcdErrorName>>> = {
 function toEtcdError(
   error: DkvError,
 ): { code: grpc.status; message: string } {
+  if (error.cause instanceof EtcdError) return error.cause;
   const name = NAMES[error.code];
   if (name !== undefined) return new EtcdError(name);
   const { message } = error;
@@ -206,4 +212,14 @@ export function etcdStatus(
     details: message,
     metadata,
   });
+}
+
+/**
+ * etcd's lock and election services are clients of its other services, and pass their errors on with the
+ * status UNKNOWN. dkv keeps the statuses after which clients retry or log in.
+ */
+export function asLockStatus(status: grpc.ServiceError): grpc.ServiceError {
+  return status.code === NOT_FOUND
+    ? Object.assign(status, { code: UNKNOWN })
+    : status;
 }

@@ -8,9 +8,11 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
 import { withFastCodecs } from "./codec.ts";
-import { checkedDefinition, unaryHandlers } from "../grpc/handler.ts";
+import { unaryHandlers } from "../grpc/handler.ts";
 import { loadProtos } from "../grpc/proto.ts";
 import type { Route } from "../server/http_routes.ts";
+import { withSizeLimits } from "./request_size.ts";
+import { asLockStatus } from "./errors.ts";
 import { gatewayRoute } from "./gateway.ts";
 import {
   type EtcdContext,
@@ -48,9 +50,14 @@ const SERVICES: Readonly<
   "etcdserverpb.Cluster": clusterHandlers,
   "etcdserverpb.Maintenance": maintenanceHandlers,
   "etcdserverpb.Auth": authHandlers,
-  "v3lockpb.Lock": lockHandlers,
-  "v3electionpb.Election": electionHandlers,
+  "v3lockpb.Lock": (context) => lockHandlers(lockContext(context)),
+  "v3electionpb.Election": (context) => electionHandlers(lockContext(context)),
 };
+
+function lockContext(context: EtcdContext): EtcdContext {
+  const toStatus = (error: unknown) => asLockStatus(context.toStatus(error));
+  return { ...context, toStatus };
+}
 
 /** etcd's services on one node. */
 export class EtcdServices {
@@ -78,7 +85,7 @@ export class EtcdServices {
     for (const [name, handlers] of Object.entries(SERVICES)) {
       const definition = this.definition[name] as grpc.ServiceDefinition;
       server.addService(
-        checkedDefinition(withFastCodecs(definition), () => requestBytesMax),
+        withSizeLimits(withFastCodecs(definition), requestBytesMax),
         handlers(this.#context),
       );
     }

@@ -76,6 +76,10 @@ export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
     reason: "arbitrary in etcd; such ranges are sorted only by unique targets",
   },
   {
+    what: "a request that is both too large and invalid",
+    reason: "dkv reports the size, etcd the mistake; requests avoid that",
+  },
+  {
     what: "members, hashes, sizes, Raft indexes, and whether a member leads",
     reason: "they describe one cluster and its files",
   },

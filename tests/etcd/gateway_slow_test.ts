@@ -68,7 +68,7 @@ async function checkStatuses(address: string): Promise<void> {
     }],
     [404, "/v3alpha/kv/put", { body }],
     [404, "/v3/kv/get", { body }],
-    [504, "/v3/kv/put", { body, head: "Host: localhost\r\nGrpc-Timeout: 0m" }],
+    [503, "/v3/kv/put", { body, head: "Host: localhost\r\nGrpc-Timeout: 0m" }],
   ];
   for (const path of Object.values(PATHS)) {
     cases.push([400, `/v3/${path}`, { body: "{" }]);

@@ -73,8 +73,10 @@ const KINDS = ["services", "many", "large", "services", "services"] as const;
 const ROTATION = 30;
 type Kind = typeof KINDS[number] | "small";
 
-/** A pod, a custom resource, a secret, the largest object of Kubernetes, and two above etcd's limits. */
-const LARGE_BYTES = [3000, 70_000, 500_000, 1_568_000, 1_600_000, 2_200_000];
+/** A pod, a custom resource and a secret. */
+const LARGE_BYTES = [3000, 70_000, 500_000];
+/** The largest object of Kubernetes, and sizes above each of etcd's two limits. */
+const LIMIT_BYTES = [1_568_000, 1_600_000, 2_200_000];
 const LONG_KEYS: readonly string[] = [300, 5000, 40_000].map((bytes) =>
   "c".repeat(bytes)
 );
@@ -131,6 +133,15 @@ class Generator {
     if (position === 0 && this.#kind !== "small") {
       const grants = list(4, () => this.#step("Lease.LeaseGrant"));
       return this.#kind === "many" ? [...grants, ...this.#fill()] : grants;
+    }
+    if (this.#kind === "large" && random.chance(100)) {
+      const request = { key: "a", value: `v*${random.pick(LIMIT_BYTES)}` };
+      const compare = [{ ...request, target: "VALUE" }];
+      return [random.pick<Step>([
+        { call: "KV.Put", request },
+        { call: "KV.Txn", request: { success: [{ request_put: request }] } },
+        { call: "KV.Txn", request: { compare } },
+      ])];
     }
     if (this.#kind !== "services" || random.chance(600)) {
       return [this.#step(this.#call())];
@@ -268,8 +279,10 @@ class Generator {
     }
     for (;;) {
       const txn = this.#txn(1);
-      // A known difference: see `compare.ts`.
-      if (!deletesNestedPuts(txn)) return txn;
+      // Known differences: see `compare.ts`.
+      if (!deletesNestedPuts(txn) && approximateBytes(txn) < LIMIT_BYTES[0]!) {
+        return txn;
+      }
     }
   }
 
@@ -443,6 +456,12 @@ class Generator {
   #flag(field: string, permille = 300): Request {
     return this.#random.chance(permille) ? { [field]: true } : {};
   }
+}
+
+function approximateBytes(request: Request): number {
+  const text = JSON.stringify(request);
+  return text.matchAll(/\*(\d+)/g)
+    .reduce((sum, [, bytes]) => sum + Number(bytes), text.length);
 }
 
 /** Whether a nested transaction may delete a key that an earlier one in the same list may put. */

@@ -14,9 +14,10 @@ function addDefined(type: protobuf.Type, names: Set<string>): void {
     if (names.has(field)) continue;
     names.add(field);
     if (resolvedType instanceof protobuf.Type) addDefined(resolvedType, names);
-    else {for (const value in resolvedType?.values) {
-        names.add(`${field}=${value}`);
-      }}
+    if (!(resolvedType instanceof protobuf.Enum)) continue;
+    for (const value of Object.keys(resolvedType.values)) {
+      names.add(`${field}=${value}`);
+    }
   }
 }
 

@@ -29,7 +29,9 @@ function sqliteBytes(directory: string): number {
   for (const { name, isDirectory } of Deno.readDirSync(directory)) {
     const path = `${directory}/${name}`;
     if (isDirectory) sum += sqliteBytes(path);
-    else if (/\.(db|sqlite)/.test(name)) sum += Deno.statSync(path).size;
+    else if (/\.(db|sqlite)(-wal)?$/.test(name)) {
+      sum += Deno.statSync(path).size;
+    }
   }
   return sum;
 }

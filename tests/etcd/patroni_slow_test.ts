@@ -1,6 +1,6 @@
 /** Debian's Patroni manages two PostgreSQL servers through the gateway of three nodes. */
 
-import { assert, assertEquals, assertNotMatch } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { freeAddresses, Subprocess } from "../../cli/launch.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs, ROOT } from "../harness/needs.ts";
@@ -103,10 +103,8 @@ needs(
     await first.query("CREATE TABLE orders AS SELECT 1 AS id");
     await second.waitFor("SELECT id FROM orders", "1");
     for (const { patroni } of [first, second]) {
-      assertNotMatch(
-        patroni.output,
-        /(ERROR|WARNING).*(etcd|watch|DCS|server)/i,
-      );
+      const problem = /(ERROR|WARNING).*(etcd|watch|DCS|server)/i;
+      assert(!problem.test(patroni.output), patroni.output);
     }
 
     // The worst case: the leader is also the node that the replica is connected to.

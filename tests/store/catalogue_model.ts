@@ -166,10 +166,7 @@ export class CatalogueModel {
       case "settleGroup":
         return this.#moveGroup(change, next);
       case "setAlarm":
-        if (!change.isRaised) this.#alarms.delete(change.name);
-        else if (NAME.test(change.name)) this.#alarms.add(change.name);
-        else return "MEMBERSHIP_REFUSED";
-        return null;
+        return this.#setAlarm(change);
       case "drainNode": {
         const { node, isDraining } = change;
         if (!isDraining) this.#draining.delete(node);
@@ -182,6 +179,13 @@ export class CatalogueModel {
         return null;
       }
     }
+  }
+
+  #setAlarm({ name, isRaised }: CatalogueChange & { type: "setAlarm" }) {
+    if (!isRaised) this.#alarms.delete(name);
+    else if (NAME.test(name)) this.#alarms.add(name);
+    else return "MEMBERSHIP_REFUSED";
+    return null;
   }
 
   #moveGroup(
