@@ -124,7 +124,6 @@ const TABLE = {
   electionNotLeader: [UNKNOWN, "election: not leader"],
   electionNoLeader: [UNKNOWN, "election: no leader"],
   missingLeaderKey: [UNKNOWN, '"leader" field must be provided'],
-  leaderKeyMissing: [UNKNOWN, '"leader" field must be provided'],
   sessionExpired: [UNKNOWN, "mutex: session is expired"],
 } as const satisfies Record<string, readonly [code: number, message: string]>;
 
@@ -132,7 +131,7 @@ const TABLE = {
 export type EtcdErrorName = keyof typeof TABLE;
 
 /** Messages without the prefix `etcdserver: `. */
-const BARE_REGEXP = /^(election:|mutex:|"leader") /;
+const BARE_REGEXP = /^(election:|mutex:|grpc:|"leader") /;
 
 /** An error of the etcd v3 API. */
 export class EtcdError extends Error {

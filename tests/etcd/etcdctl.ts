@@ -5,6 +5,7 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import { type Outcome, run } from "../harness/programs.ts";
 
 /** A command. */
@@ -216,6 +217,8 @@ function same(text: string): string {
   return text;
 }
 
+/** Debian's etcdctl draws tables with the box characters of Unicode. They become those of other builds. */
 function latin1(bytes: Uint8Array): string {
-  return new TextDecoder("latin1").decode(bytes);
+  return Buffer.from(bytes).toString("latin1")
+    .replaceAll("\xe2\x94\x82", "|").replace(/\xe2\x94./g, "-");
 }

@@ -366,6 +366,7 @@ const AUTHENTICATION: readonly Group[] = [
     "role add root",
     "role get root",
     "auth enable -w json",
+    "auth status",
     "auth disable",
     "user delete bob",
     "user delete bob",
