@@ -24,6 +24,9 @@ export const ETCD_VERSION = "3.5.30";
 /** As in etcd, the version of a cluster has no patch number. */
 export const ETCD_CLUSTER_VERSION = "3.5.0";
 
+/** Patroni 3.0.2 and 4.0.7 send `GET /version` with the body `{}`. */
+const IGNORED_BODY_BYTES_MAX = 1024;
+
 export interface NodeRoutesOptions extends MonitoringOptions {
   readonly config: Config;
   /** True if the ports have TLS. */
@@ -96,7 +99,12 @@ function monitoringRoute(options: MonitoringOptions): Route {
   return ({ method, path }) => {
     const respond = Object.hasOwn(pages, path) ? pages[path] : undefined;
     if (respond === undefined || method !== "GET") return null;
-    return { name: path.slice(1), bytesMax: 0, hasPriority: true, respond };
+    return {
+      name: path.slice(1),
+      bytesMax: IGNORED_BODY_BYTES_MAX,
+      hasPriority: true,
+      respond,
+    };
   };
 }
 

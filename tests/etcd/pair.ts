@@ -62,6 +62,9 @@ export class Pair implements Disposable {
     }
     for (const player of this.#players) {
       while (player.revisions.current < target - 1) {
+        // The history that stays must not depend on the number of earlier puts.
+        const left = target - player.revisions.current;
+        if (left === KEPT_REVISIONS + 3) await clean(player);
         player.observe({
           response: await player.client.call("KV.Put", {
             key: KEY,

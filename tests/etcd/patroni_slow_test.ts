@@ -8,7 +8,7 @@ import { run } from "../harness/programs.ts";
 
 const SCRIPT = `${ROOT}tests/etcd/patroni.sh`;
 /** For `initdb`, a base backup or a failover. */
-const STEP_MS = 90_000;
+const STEP_MS = 60_000;
 const decoder = new TextDecoder();
 
 /** A PostgreSQL server with its Patroni. */
