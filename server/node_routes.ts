@@ -24,7 +24,7 @@ export const ETCD_VERSION = "3.5.30";
 /** As in etcd, the version of a cluster has no patch number. */
 export const ETCD_CLUSTER_VERSION = "3.5.0";
 
-/** Patroni 3.0.2 and 4.0.7 send `GET /version` with the body `{}`. */
+/** Patroni 3.0.2 sends `GET /version` with the body `{}`. */
 const IGNORED_BODY_BYTES_MAX = 1024;
 
 export interface NodeRoutesOptions extends MonitoringOptions {
