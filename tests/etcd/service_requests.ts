@@ -29,7 +29,7 @@ const PEER_URL = "http://127.0.0.1:9";
 
 /** A few steps that belong together. */
 export function serviceSteps(random: Random, parts: Parts): Step[] {
-  const kinds = [members, maintenance, alarms, lock, election];
+  const kinds = [members, maintenance, maintenance, alarms, lock, election];
   return random.pick(kinds)(random, parts);
 }
 
