@@ -32,7 +32,6 @@ import type {
   ClusterState,
 } from "../placement/planned_cluster.ts";
 import type { GroupHealth } from "../placement/redundancy.ts";
-import { requireClusterVersion } from "../base/version.ts";
 import { printable } from "../group/validate.ts";
 import type { Request } from "../store/command.ts";
 import type { Settings } from "../base/config.ts";
@@ -261,8 +260,6 @@ export class AdminService {
   ): Promise<void> {
     const action = `${alarm.isRaised ? "raise" : "disarm"} alarm ${alarm.name}`;
     await this.#changeCatalogue(action, options, () => {
-      const feature = "Raising an alarm";
-      requireClusterVersion(this.#group, { version: 2, feature });
       return { type: "setAlarm", ...alarm };
     });
   }
