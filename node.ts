@@ -18,6 +18,7 @@ import {
 import { AssertionError, DkvError, hasCode } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
+import { RELEASE } from "./base/version.ts";
 import { KvConnect } from "./denokv/kv_connect.ts";
 import { EtcdServices } from "./etcd/services.ts";
 import { NodeRoutes } from "./server/node_routes.ts";
@@ -44,6 +45,7 @@ import {
   noteData,
   openIdentity,
   retire,
+  saveIdentity,
 } from "./peer/identity.ts";
 import { askWith, serveQuestions } from "./peer/questions.ts";
 import { PEER_SERVICE, quietGrpc } from "./peer/rpc.ts";
@@ -55,9 +57,6 @@ import { Audit } from "./service/audit.ts";
 
 // For `mod.ts`, which loads everything that needs a package through this module.
 export { nodeOf, parseConfig, readConfig } from "./base/config.ts";
-
-/** The version of dkv, as in deno.json. */
-export const VERSION = "0.1.0";
 
 const LIST_DATABASES = "/kvstore.v1.Databases/ListDatabases";
 /** How long a stopping node waits for open requests. */
@@ -179,7 +178,7 @@ export class Node {
       identity: () => this.#identity,
       absent,
       known: this.#known,
-      version: VERSION,
+      version: RELEASE,
       clock: SYSTEM_CLOCK,
       ask: askWith(this.#credentials),
       host: () => this.#host,
@@ -246,7 +245,7 @@ export class Node {
       group: host.group,
       diskBytes: host.storage.bytes,
       isConnected: (nodeId) => host.peers.connected(nodeId),
-      version: VERSION,
+      version: RELEASE,
       uptimeMs: Math.round(performance.now() - this.#startedMs),
       writeRefusal: host.writeRefusal,
       readiness: host.health.readiness,
@@ -271,7 +270,7 @@ export class Node {
         isDiskFull: host.writeRefusal !== null,
         isDiskSlow: host.slowDisk.isSlow,
         directory: this.#options.directory,
-        version: VERSION,
+        version: RELEASE,
         connections: this.#server.connections,
       });
     }
@@ -391,7 +390,11 @@ export class Node {
       const isInitialMember = decision.type === "bootstrap";
       // Saved before the first vote: so an initial member that loses its disk is recognized.
       if (isInitialMember) this.#known.bootstrap(decision.founders);
-      identity = becomeMember(directory, { identity, isInitialMember });
+      identity = becomeMember(directory, {
+        identity,
+        isInitialMember,
+        clusterVersion: this.#bootstrap.clusterVersion,
+      });
       this.#identity = identity;
       this.#bootstrap.announce();
       this.#host = this.#open(identity as MemberIdentity);
@@ -425,10 +428,11 @@ export class Node {
       config,
       directory,
       identity,
+      saveIdentity: (next) => saveIdentity(directory, next),
       known: this.#known,
       logger,
       metrics: this.#metrics,
-      version: VERSION,
+      version: RELEASE,
       credentials: this.#credentials,
       problem: () => this.#bootstrap.problem(),
       onReady: (isReady) => this.#services?.grpc.setServing(isReady),

@@ -20,7 +20,6 @@ import {
 import {
   type DatabaseUsers,
   type UserDirectory,
-  type UserLimits,
   type UserRow,
   Users,
 } from "./store/users.ts";
@@ -28,7 +27,6 @@ import type { UserChange } from "./store/user_change.ts";
 import type { CatalogueChange } from "./store/catalogue_change.ts";
 import {
   Catalogue,
-  type CatalogueLimits,
   type CatalogueReader,
   type CatalogueRow,
   DEFAULT,
@@ -54,7 +52,6 @@ import type { RangeRead } from "./store/range_read.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
 import {
   type LogPosition,
-  type SessionLimits,
   type SessionRow,
   Sessions,
 } from "./store/sessions.ts";
@@ -64,6 +61,7 @@ import {
   responseTooLarge,
   type TransactionStore,
 } from "./store/transaction_apply.ts";
+import { limitsAt, type StoreLimits } from "./store/versioned_limits.ts";
 
 export type {
   CatalogueRow,
@@ -73,6 +71,7 @@ export type {
   ListOptions,
   ListPage,
   SessionRow,
+  StoreLimits,
   UserRow,
   WatchEvent,
 };
@@ -82,16 +81,6 @@ export type { Rows, StoreState } from "./store/rows.ts";
 
 /** How many leases can expire with one log entry; the others expire with the next entries. */
 const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
-
-/** `apply` depends on these limits: they must be the same on all replicas. */
-export interface StoreLimits
-  extends SessionLimits, UserLimits, CatalogueLimits {
-  readonly leasesMax: number;
-  /** For values that atomic operations compute; the service checks those that clients send. */
-  readonly valueBytesMax: number;
-  /** Maximum size of the entries in the result of one command. */
-  readonly responseBytesMax: number;
-}
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -138,7 +127,9 @@ const DIGEST_KIND = { compact: 4, identify: 5 } as const;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 export class Store {
+  /** Shared with the parts of the store, and changed in place when the cluster version rises. */
   readonly #limits: StoreLimits;
+  readonly #newestLimits: StoreLimits;
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
   readonly #sessions: Sessions;
@@ -148,6 +139,8 @@ export class Store {
   #appliedIndex: number;
   #appliedTerm: number;
   #timeMs: number;
+  #clusterVersion: number;
+  #wallTimeMs: number;
   #hash: number;
   readonly #recentHashes: RecentHashes;
   #clusterId: string;
@@ -168,14 +161,16 @@ export class Store {
       loader?: KeyLoader | undefined;
     },
   ) {
-    const { state, limits, loader = new KeyLoader() } = options;
+    const { state, loader = new KeyLoader() } = options;
+    const limits = limitsAt(state.clusterVersion, options.limits);
+    this.#newestLimits = options.limits;
     this.#limits = limits;
     this.#digest = new Digest(state.hash);
     while (loader.step(rows));
     this.#leases = new Leases(rows, {
       index: loader.leases,
       digest: this.#digest,
-      leasesMax: limits.leasesMax,
+      limits,
     });
     this.#sessions = new Sessions(rows, { limits, digest: this.#digest });
     const shared = { limits, digest: this.#digest, state };
@@ -186,8 +181,12 @@ export class Store {
     this.#mvcc = new Mvcc(rows, { state, loader });
     this.#transactionStore = {
       mvcc: this.#mvcc,
-      responseBytesMax: limits.responseBytesMax,
-      valueBytesMax: limits.valueBytesMax,
+      get responseBytesMax() {
+        return limits.responseBytesMax;
+      },
+      get valueBytesMax() {
+        return limits.valueBytesMax;
+      },
       checkPut: (put) => this.#checkPut(put),
       put: (put, revision) => this.#applyPut(put, revision),
       delete: (operation, revision) => this.#applyDelete(operation, revision),
@@ -195,6 +194,8 @@ export class Store {
     this.#appliedIndex = state.appliedIndex;
     this.#appliedTerm = state.appliedTerm;
     this.#timeMs = state.timeMs;
+    this.#clusterVersion = state.clusterVersion;
+    this.#wallTimeMs = state.wallTimeMs;
     this.#hash = state.hash;
     const { appliedIndex: index, hash } = state;
     this.#recentHashes = new RecentHashes({ index, hash });
@@ -215,6 +216,8 @@ export class Store {
       appliedIndex: this.#appliedIndex,
       appliedTerm: this.#appliedTerm,
       timeMs: this.#timeMs,
+      clusterVersion: this.#clusterVersion,
+      wallTimeMs: this.#wallTimeMs,
       hash: this.#hash,
       clusterId: this.#clusterId,
       userRevision: users.revision,
@@ -230,6 +233,16 @@ export class Store {
 
   get compactRevision(): number {
     return this.#mvcc.compactRevision;
+  }
+
+  /** See {@linkcode StoreState.clusterVersion}. During `apply`, it includes the current entry. */
+  get clusterVersion(): number {
+    return this.#clusterVersion;
+  }
+
+  /** See {@linkcode StoreState.wallTimeMs}. During `apply`, it includes the current entry. */
+  get wallTimeMs(): number {
+    return this.#wallTimeMs;
   }
 
   get appliedIndex(): number {
@@ -275,9 +288,7 @@ export class Store {
     this.#digest.number(term);
     const events: WatchEvent[] = [];
     this.#events = events;
-    if (batch !== null && batch.timeMs > this.#timeMs) {
-      this.#timeMs = batch.timeMs;
-    }
+    if (batch !== null) this.#advance(batch);
     this.#digest.number(this.#timeMs);
     this.#expireLeases();
     this.#sessions.expire(this.#timeMs);
@@ -297,6 +308,16 @@ export class Store {
     this.#hash = this.#digest.seal();
     this.#recentHashes.add(this.#hash);
     return { results, events };
+  }
+
+  /** Follows the clocks and the cluster version of an entry. None of them goes back. */
+  #advance({ timeMs, clusterVersion = 1, wallTimeMs = 0 }: CommandBatch): void {
+    if (timeMs > this.#timeMs) this.#timeMs = timeMs;
+    if (wallTimeMs > this.#wallTimeMs) this.#wallTimeMs = wallTimeMs;
+    if (clusterVersion <= this.#clusterVersion) return;
+    this.#clusterVersion = clusterVersion;
+    this.#digest.number(clusterVersion);
+    Object.assign(this.#limits, limitsAt(clusterVersion, this.#newestLimits));
   }
 
   /** Ends expired leases in the order of their deadlines, each in its own revision. */

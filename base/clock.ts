@@ -13,6 +13,8 @@ export type Cancel = () => void;
 export interface Clock {
   /** Monotonic, from an arbitrary origin. */
   nowMs(): number;
+  /** Unix time in whole milliseconds. It may jump in both directions, so no timeout depends on it. */
+  wallMs(): number;
   /** Calls `run` once, after at least `delayMs`. */
   after(delayMs: number, run: () => void): Cancel;
   /**
@@ -35,6 +37,7 @@ const POLL_ITERATIONS = 62;
 /** The clock and the event loop of this process. */
 export const SYSTEM_CLOCK: Clock = {
   nowMs: () => performance.now(),
+  wallMs: () => Date.now(),
   after(delayMs, run) {
     const timer = setTimeout(run, delayMs);
     return () => clearTimeout(timer);

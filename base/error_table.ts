@@ -274,6 +274,11 @@ export const ERROR_TABLE = {
     means:
       "a file of the node has a format that this version of dkv can't read",
   },
+  UPGRADE_REQUIRED: {
+    grpc: 9,
+    http: 409,
+    means: "the request needs a newer cluster version, or newer nodes",
+  },
   RUNTIME_UNSUPPORTED: {
     grpc: 9,
     http: 500,

@@ -87,6 +87,7 @@ export type ErrorCode =
   | "DATA_CORRUPT"
   | "DISK_FAILED"
   | "FORMAT_UNSUPPORTED"
+  | "UPGRADE_REQUIRED"
   | "RUNTIME_UNSUPPORTED"
   | "INTERNAL";
 
@@ -163,6 +164,7 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
   DISK_FAILED: "check the disk and the kernel's log, and start the node again",
   FORMAT_UNSUPPORTED:
     "start the node with the version of dkv that wrote its data",
+  UPGRADE_REQUIRED: "upgrade all nodes, then run `dkv upgrade finalize`",
   RUNTIME_UNSUPPORTED: "use the version that the message names",
   INTERNAL: "report the message, and check whether the write was applied",
 };

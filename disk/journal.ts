@@ -76,6 +76,8 @@ const SPARES_MAX = 2;
 
 /** See the drawing in the module comment. */
 export class Journal {
+  /** The format of new frames, which is the cluster version. */
+  format = 1;
   readonly #path: string;
   readonly #segments: Segments;
   readonly #segmentBytes: number;
@@ -96,7 +98,7 @@ export class Journal {
   #unwritten: JournalRecord[] = [];
   #isFull = false;
 
-  /** @throws {DkvError} DATA_CORRUPT if frames are damaged or missing */
+  /** @throws {DkvError} DATA_CORRUPT if frames are damaged or missing; FORMAT_UNSUPPORTED */
   constructor(options: JournalOptions) {
     const { path, segments, segmentBytes, reserveBytes } = options;
     this.#path = path;
@@ -200,13 +202,17 @@ export class Journal {
 
   #writeFrame(): void {
     const number = this.#lastFrame + 1;
-    let frame = encodeFrame(number, this.#unwritten);
+    let frame = encodeFrame(number, this.#unwritten, this.format);
     const live = this.#segmentFor(frame.length);
     const { segment, end } = live;
     if (end === 0) {
       const lastUses = [...this.#lastUses]
         .map(([group, use]) => ({ group, type: "lastUse", use } as const));
-      frame = encodeFrame(number, [...lastUses, ...this.#unwritten]);
+      frame = encodeFrame(
+        number,
+        [...lastUses, ...this.#unwritten],
+        this.format,
+      );
     }
     segment.write(end, frame);
     segment.sync();

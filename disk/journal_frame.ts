@@ -10,6 +10,7 @@
  *             3 entry      index 8 │ term 8 │ type 1 │ length 4 │ data
  *             4 group      length 1 │ id                the next records belong to this group
  *             5 last use   frame 8 │ index 8           the group's last records in earlier segments
+ *             6 format     format 1                     the first record; absent for format 1
  * ```
  *
  * Each field is followed by its size in bytes. Numbers are little-endian; those of 8 bytes are
@@ -27,7 +28,8 @@ import {
 } from "../replicate/entry_codec.ts";
 import { toBuffer } from "../base/bytes.ts";
 import type { Segment } from "./journal_segments.ts";
-import { unreachable } from "../base/errors.ts";
+import { DkvError, unreachable } from "../base/errors.ts";
+import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { Entry, HardState, Index } from "../replicate/message.ts";
 
 /** The last records of a group in a segment. */
@@ -65,11 +67,13 @@ const TRUNCATE = 2;
 const ENTRY = 3;
 const GROUP = 4;
 const LAST_USE = 5;
+const FORMAT = 6;
 const STATE_HEADER_BYTES = 5;
 const TRUNCATE_BYTES = 9;
 const ENTRY_HEADER_BYTES = 22;
 const GROUP_HEADER_BYTES = 2;
 const LAST_USE_BYTES = 17;
+const FORMAT_BYTES = 2;
 const FIRST_GROUP = "default";
 const ENTRY_TYPES = ["empty", "batch", "configuration"] as const;
 const EMPTY = new Uint8Array(0);
@@ -87,9 +91,11 @@ interface Prepared {
 export function encodeFrame(
   number: number,
   records: readonly JournalRecord[],
+  format = 1,
 ): Uint8Array {
   const prepared = records.map((record) => ({ record, data: dataOf(record) }));
-  let length = HEADER_BYTES;
+  const start = HEADER_BYTES + (format > 1 ? FORMAT_BYTES : 0);
+  let length = start;
   let group = FIRST_GROUP;
   for (const { record, data } of prepared) {
     if (record.group !== group) {
@@ -104,7 +110,8 @@ export function encodeFrame(
     : Buffer.alloc(bytes);
   frame.writeUInt32LE(length, 4);
   frame.writeDoubleLE(number, 8);
-  let at = HEADER_BYTES;
+  if (format > 1) frame.set([FORMAT, format], HEADER_BYTES);
+  let at = start;
   group = FIRST_GROUP;
   for (const one of prepared) {
     if (one.record.group !== group) {
@@ -283,7 +290,7 @@ function write(frame: Buffer, at: number, { record, data }: Prepared): number {
   return dataAt + data.length;
 }
 
-/** Decodes the records of an intact frame. Throws if another version of dkv wrote an unknown entry type. */
+/** Decodes the records of an intact frame. @throws {DkvError} FORMAT_UNSUPPORTED */
 function readAll(body: Buffer): JournalRecord[] {
   const records: JournalRecord[] = [];
   let group = FIRST_GROUP;
@@ -291,6 +298,9 @@ function readAll(body: Buffer): JournalRecord[] {
     const record = body.subarray(at, at + recordBytes(body, at));
     at += record.length;
     switch (record[0]) {
+      case FORMAT:
+        checkFormat(record.readUInt8(1));
+        break;
       case GROUP:
         group = record.toString("latin1", GROUP_HEADER_BYTES);
         break;
@@ -319,8 +329,19 @@ function readAll(body: Buffer): JournalRecord[] {
   return records;
 }
 
+function checkFormat(format: number): void {
+  if (format <= CLUSTER_VERSION_MAX) return;
+  throw new DkvError(
+    "FORMAT_UNSUPPORTED",
+    `The journal has format ${format}, dkv ${RELEASE} reads formats up to ${CLUSTER_VERSION_MAX}: ` +
+      "start the node with the newer version of dkv that wrote it",
+  );
+}
+
 function recordBytes(frame: Buffer, at: number): number {
   switch (frame[at]) {
+    case FORMAT:
+      return FORMAT_BYTES;
     case GROUP:
       return GROUP_HEADER_BYTES + frame.readUInt8(at + 1);
     case STATE:

@@ -253,6 +253,9 @@ export class ReplicaStorage implements LogStorage {
   saveStoreState(state: StoreState): void {
     // Otherwise an idle node would commit, and sync, unchanged values.
     if (isSameState(state, this.#storeState)) return;
+    if (state.clusterVersion > this.#storeState.clusterVersion) {
+      this.rows.migrate(state.clusterVersion);
+    }
     this.#storeState = state;
     this.rows.save("store", state);
   }

@@ -7,12 +7,19 @@
 
 import { DatabaseSync, type StatementSync } from "node:sqlite";
 import { DkvError } from "../base/errors.ts";
+import { CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN } from "../base/version.ts";
 import { corruptError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { RedoLog } from "./redo_log.ts";
 
-/** The version of the tables below. A file with another version is refused. */
-const FORMAT = 4;
+/** The format of a file whose store has this cluster version. Three formats preceded the first release. */
+export function fileFormatAt(clusterVersion: number): number {
+  return clusterVersion + 3;
+}
+
+/** A new file has the oldest format, until its store applies an entry of a later cluster version. */
+const FORMAT_OLDEST = fileFormatAt(CLUSTER_VERSION_MIN);
+const FORMAT_NEWEST = fileFormatAt(CLUSTER_VERSION_MAX);
 /** No release will have a higher format, so a higher number is damage. */
 const FORMAT_MAX = 200;
 /** How a SQLite file begins, and where it has its `user_version` (https://sqlite.org/fileformat2.html). */
@@ -96,14 +103,16 @@ export function checkFileFormat(path: string): void {
 }
 
 function checkFormat(path: string, format: number): void {
-  if (format === 0 || format === FORMAT) return;
+  if (format === 0 || format >= FORMAT_OLDEST && format <= FORMAT_NEWEST) {
+    return;
+  }
   if (format > FORMAT_MAX) throw corruptError(path, `its format is ${format}`);
-  const advice = format > FORMAT
+  const advice = format > FORMAT_NEWEST
     ? "start the node with the newer version of dkv that wrote it. Nothing was changed"
     : "export the data with the version of dkv that wrote it, and import it into an empty cluster";
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
-    `${path} has format ${format}, this version of dkv reads format ${FORMAT}: ${advice}`,
+    `${path} has format ${format}, this version of dkv reads formats ${FORMAT_OLDEST} to ${FORMAT_NEWEST}: ${advice}`,
   );
 }
 
@@ -137,7 +146,7 @@ export function openDatabase(
     );
     // Also adds the tables that an older version of dkv didn't have. One commit needs one sync.
     db.exec(`BEGIN; ${SCHEMA}`);
-    if (format === 0) db.exec(`PRAGMA user_version=${FORMAT}`);
+    if (format === 0) db.exec(`PRAGMA user_version=${FORMAT_OLDEST}`);
     db.exec("COMMIT; BEGIN IMMEDIATE");
     return db;
   } catch (error) {
@@ -173,6 +182,9 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     // `run` and `exec` would stop after the first page.
     shrink: redo.recording({
       run: () => db.prepare(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`).all(),
+    }),
+    setFormat: redo.recording({
+      run: (format) => db.exec(`PRAGMA user_version=${format}`),
     }),
     walFrames: rows("PRAGMA wal_checkpoint(NOOP)"),
     stateAll: rows("SELECT name, data, crc FROM state"),

@@ -44,6 +44,7 @@ import { removeIfPresent } from "./free_space.ts";
 import { RedoLog } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import {
+  fileFormatAt,
   imageOf,
   openDatabase,
   pragmaOf,
@@ -200,6 +201,11 @@ export class SqliteRows implements Rows {
   save(name: SavedName, value: unknown): void {
     this.#unsaved.set(name, value);
     this.#dirty = true;
+  }
+
+  /** Gives the file the format of a cluster version, with the next commit. */
+  migrate(clusterVersion: number): void {
+    this.#write(() => this.#sql.setFormat.run(fileFormatAt(clusterVersion)));
   }
 
   /** The last committed value; undefined if there is none. */

@@ -17,6 +17,7 @@
 
 import { GroupBudgets } from "../base/resources.ts";
 import type { Step } from "../base/scheduler.ts";
+import { CLUSTER_VERSION_MAX } from "../base/version.ts";
 import { TRUSTED } from "../store/caller.ts";
 import {
   decodeCommandBatch,
@@ -147,6 +148,8 @@ export class Group {
   readonly #batches: Batches;
   /** True if this leader has proposed the id of the cluster. */
   #hasIdentified = false;
+  /** The cluster version in the last entry of this leader; 0 before its first one. */
+  #writtenVersion = 0;
   readonly leadership: Leadership = new Leadership(
     this,
     () =>
@@ -219,6 +222,12 @@ export class Group {
   /** The state that this replica has applied; up to date in the callback of {@linkcode read}. */
   get store(): Store {
     return this.#store;
+  }
+
+  /** A command that is proposed now is applied under this cluster version or a later one. */
+  get clusterVersion(): number {
+    const known = this.#out.clusterVersion?.() ?? CLUSTER_VERSION_MAX;
+    return Math.max(known, this.#store.clusterVersion);
   }
 
   /** The current log time; on a follower, an estimate. */
@@ -723,10 +732,13 @@ export class Group {
   /** False if the core refused: too much is uncommitted, or leadership is being transferred. */
   #proposeBatch(commands: readonly Uint8Array[]): boolean {
     const timeMs = this.#clock.nextEntryMs;
-    const data = encodeCommandBatch(timeMs, commands);
+    const { clusterVersion } = this;
+    const stamp = { clusterVersion, wallTimeMs: this.#out.wallMs?.() ?? 0 };
+    const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = this.#step({ type: "propose", data });
     if (effects.some(({ type }) => type === "refused")) return false;
     this.#clock.wrote(timeMs);
+    this.#writtenVersion = clusterVersion;
     return true;
   }
 
@@ -930,7 +942,7 @@ export class Group {
     this.#forward(leader, again);
   }
 
-  /** Proposes the id of a new cluster, and log time when it is due, which makes leases expire. */
+  /** Proposes the id of a new cluster, a new cluster version, and log time, which makes leases expire. */
   #onLeaderTick(): void {
     if (!this.#core.canPropose || !this.#core.hasCommittedInTerm) return;
     if (!this.#hasIdentified && this.#store.state.clusterId === "") {
@@ -943,6 +955,10 @@ export class Group {
     }
     const deadlineMs = this.#store.nextLeaseDeadlineMs;
     if (this.#clock.isEntryDue(deadlineMs)) this.#proposeBatch([]);
+    const written = Math.max(this.#writtenVersion, this.#store.clusterVersion);
+    if (written < this.clusterVersion && this.#proposals.queued === 0) {
+      this.#proposeBatch([]);
+    }
   }
 
   /** Proposes a command of this node itself. A failure is only logged. */
@@ -991,6 +1007,7 @@ export class Group {
     this.#compaction.reset();
     this.#logRetention.clear();
     this.#hasIdentified = false;
+    this.#writtenVersion = 0;
     if (role === "leader") this.#out.log("info", "became leader", { term });
     else if (leader !== null) {
       this.#out.log("info", `follows ${leader}`, { term });

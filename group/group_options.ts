@@ -32,6 +32,10 @@ export interface GroupOutputs {
   runJob?(step: Step, priority: Priority): boolean;
   /** Whole milliseconds since the last tick. Absent in tests without a clock. */
   sinceTickMs?(): number;
+  /** Unix time in whole milliseconds. Absent in tests without a clock. */
+  wallMs?(): number;
+  /** The cluster version that the node knows. Default: the newest. */
+  clusterVersion?(): number;
   /**
    * Calls {@linkcode Group.announceCommit} after a delay. Without it, followers whose clients aren't
    * waiting get the commit index with the next entry or heartbeat, which halves the messages of shards.

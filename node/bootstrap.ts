@@ -8,7 +8,12 @@
 import type { Clock } from "../base/clock.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { type Hello, PROTOCOL_VERSION, type Report } from "../peer/frame.ts";
+import {
+  clusterVersionsOf,
+  type Hello,
+  protocolVersionsAt,
+  type Report,
+} from "../peer/frame.ts";
 import { withDigest } from "../peer/handshake.ts";
 import {
   digestOf,
@@ -22,6 +27,7 @@ import {
   type Answer,
   decideStart,
   hasData,
+  initialClusterVersion,
   lostMajority,
   type StartDecision,
 } from "./start_decision.ts";
@@ -158,6 +164,11 @@ export class Bootstrap {
     if (this.#news.size > 0) this.#askAgain();
   }
 
+  /** The cluster version for an empty data directory, once the node has decided how to start. */
+  get clusterVersion(): number {
+    return initialClusterVersion(this.#answers);
+  }
+
   /** Describes a problem that only an operator can solve; null if there is none. */
   problem(): string | null {
     const { storage, group } = this.#options.host() ?? {};
@@ -272,7 +283,7 @@ export class Bootstrap {
     const identity = this.#options.identity();
     const { address } = nodeOf(config, identity.nodeId);
     return {
-      protocolVersion: PROTOCOL_VERSION,
+      ...protocolVersionsAt(host()?.version.current ?? identity.format),
       clusterName: config.cluster,
       fingerprint: identity.fingerprint,
       clusterId: host()?.group.store.state.clusterId ?? "",
@@ -363,5 +374,14 @@ function answerOf(
     return `${address} is the address of ${hello.nodeId}`;
   }
   const { fingerprint, memberId, incarnation } = hello;
-  return { ...report, nodeId, incarnation, fingerprint, memberId };
+  const { current, max } = clusterVersionsOf(hello);
+  const clusterVersion = memberId === "" ? max : current;
+  return {
+    ...report,
+    nodeId,
+    incarnation,
+    fingerprint,
+    memberId,
+    clusterVersion,
+  };
 }

@@ -21,6 +21,8 @@ import {
 } from "../peer/identity.ts";
 import { futureMembersOf, simpleConfiguration } from "../replicate/members.ts";
 import type { Configuration, MemberId } from "../replicate/message.ts";
+import { clusterVersionsOf } from "../peer/frame.ts";
+import { ClusterVersion } from "./cluster_version.ts";
 import { Balancing } from "./balancing.ts";
 import type { Group } from "../group/group.ts";
 import { NodeHealth } from "./health.ts";
@@ -59,6 +61,8 @@ export interface NodeHostOptions {
   readonly config: Config;
   readonly directory: string;
   readonly identity: MemberIdentity;
+  /** Replaces the identity in the data directory, durably. */
+  readonly saveIdentity: (identity: MemberIdentity) => void;
   readonly known: KnownMembers;
   readonly logger: Logger;
   readonly metrics: NodeMetrics;
@@ -81,6 +85,7 @@ export class NodeHost<N extends Network = Network> {
   readonly peers: N;
   readonly health: NodeHealth;
   readonly slowDisk: SlowDisk;
+  readonly version: ClusterVersion;
   /** For the other databases than `default`. */
   readonly users: KnownUsers;
   readonly #options: NodeHostOptions;
@@ -106,6 +111,7 @@ export class NodeHost<N extends Network = Network> {
     this.#environment = environment;
     this.#lastTickMs = clock.nowMs();
     const onFailure = (error: unknown) => this.#fail(error);
+    this.version = this.#makeVersion();
     this.#cycles = new ReadyCycles({
       clock,
       flush: () => this.peers.flush(),
@@ -148,6 +154,22 @@ export class NodeHost<N extends Network = Network> {
     const { sync: syncs } = options.metrics.diskTimes;
     this.slowDisk = new SlowDisk({ ...options, ...config, syncs });
     this.health = this.#makeHealth();
+  }
+
+  #makeVersion(): ClusterVersion {
+    const { identity, logger, saveIdentity } = this.#options;
+    const { journal } = this.#environment.files;
+    journal.format = identity.format;
+    return new ClusterVersion({
+      saved: identity.format,
+      save: (format) => saveIdentity({ ...identity, format }),
+      others: () => this.#addresses.hellos,
+      onRaised: (version) => {
+        journal.format = version;
+        logger.info(`the cluster version is now ${version}`);
+        for (const { group } of this.replicas.all) group.quiescence.disturb();
+      },
+    });
   }
 
   #makeHealth(): NodeHealth {
@@ -368,6 +390,8 @@ export class NodeHost<N extends Network = Network> {
     if (ticks === 0) return;
     this.#lastTickMs += ticks * tickMs;
     this.#maintenance.tick();
+    // After a restart, the store is ahead if the disk was too full to save the version.
+    this.version.observe(this.group.store.clusterVersion);
     this.#addresses.update(this.peers);
     for (let i = 0; i < Math.min(ticks, CATCH_UP_TICKS_MAX); i++) {
       this.replicas.tick();
@@ -380,6 +404,7 @@ export class NodeHost<N extends Network = Network> {
     }
     if (this.group.ticks % SAVE_TICKS === 0 && this.writeRefusal === null) {
       this.#options.known.save();
+      this.version.save();
     }
     this.#options.metrics.tick(this.group.core);
     this.slowDisk.tick();
@@ -408,6 +433,8 @@ export class NodeHost<N extends Network = Network> {
       logger: this.#options.logger,
       outputs: {
         sinceTickMs: () => this.#sinceTickMs(),
+        wallMs: () => this.#environment.clock.wallMs(),
+        clusterVersion: () => this.version.current,
         writeRefusal: () => this.writeRefusal,
         isDiskSlow: () => this.slowDisk.isSlow,
         refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
@@ -449,6 +476,7 @@ export class NodeHost<N extends Network = Network> {
         memberId: identity.memberId,
         incarnation: identity.incarnation,
         softwareVersion: version,
+        clusterVersion: () => this.version.current,
         address,
         ...zone !== null && { zone },
         position: () => this.position,
@@ -458,7 +486,13 @@ export class NodeHost<N extends Network = Network> {
       invites: (hello) => this.#addresses.mayJoin(hello),
       mayReach: this.#environment.mayReach,
       log: (level, text, fields) => logger[level](text, fields),
-      onMessages: ({ memberId }, { envelopes, position }) => {
+      onMessages: (hello, { envelopes, position, clusterVersion }) => {
+        const { memberId } = hello;
+        this.#try(() =>
+          this.version.observe(
+            clusterVersion ?? clusterVersionsOf(hello).current,
+          )
+        );
         // Any position may be a lie, but about nobody else: a member whose journal has seemingly come
         // further than it has is refused when it restarts.
         known.advance(memberId, position);

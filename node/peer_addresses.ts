@@ -20,6 +20,7 @@ import type { Logger } from "../base/log.ts";
 import type { Hello } from "../peer/frame.ts";
 import {
   invitedMember,
+  isInvited,
   isInvitedByAddress,
   isRejoined,
   type KnownMembers,
@@ -152,6 +153,17 @@ export class PeerAddresses {
       this.#options.isConnected(nodeId);
   }
 
+  /** The hello of every other member and every connected node, by node id; null for a member that is down. */
+  get hellos(): ReadonlyMap<NodeId, Hello | null> {
+    const { group, identity } = this.#options;
+    const hellos = new Map<NodeId, Hello | null>(this.#hellos);
+    for (const member of membersOf(group.core.configuration)) {
+      if (member === identity.memberId || isInvited(member)) continue;
+      if (!this.isRunning(member)) hellos.set(nodeOfMember(member), null);
+    }
+    return hellos;
+  }
+
   /** Updates the connections after a change; call it on every tick. */
   update(peers: Pick<Peers, "setAddresses">): void {
     const { group } = this.#options;
@@ -274,9 +286,9 @@ export class PeerAddresses {
       if (members.includes(member)) continue;
       const isDraining = group.store.catalogue.isDraining(nodeId);
       const isListed = this.#file.has(nodeId) && !isDraining;
-      const isInvited = members.includes(invitedMember(nodeId)) ||
+      const hasInvitation = members.includes(invitedMember(nodeId)) ||
         invitationAt(configuration, address) !== undefined;
-      if (isDraining && isInvited) onReturn(nodeId);
+      if (isDraining && hasInvitation) onReturn(nodeId);
       group.join({ member, address, isListed });
     }
   }

@@ -26,6 +26,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import { CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN } from "../base/version.ts";
 import { isInvited, nodeOfMember } from "../peer/identity.ts";
 import type { Index, MemberId } from "../replicate/message.ts";
 
@@ -48,6 +49,8 @@ export interface NodeReport {
   readonly learners: readonly MemberId[];
   readonly configurationIndex: Index;
   readonly hasLeader: boolean;
+  /** The cluster version of its data; without data, the newest one that it supports. */
+  readonly clusterVersion?: number;
   /** Why the asking node must not replace its former member; empty or absent if it may. */
   readonly joinRefusal?: string;
   /** The highest position that the asking node's journal is known to have had. */
@@ -158,6 +161,22 @@ function hasMemberOn({ members }: NodeReport, nodeId: string): boolean {
 export function hasData(answers: ReadonlyMap<string, Answer>): boolean {
   return [...answers.values()].some((answer) =>
     typeof answer !== "string" && answer.memberId !== ""
+  );
+}
+
+/**
+ * The cluster version with which an empty node starts: the lowest one that was reported. If that is too
+ * low, the first message of another member corrects it.
+ */
+export function initialClusterVersion(
+  answers: ReadonlyMap<string, Answer>,
+): number {
+  const versions = [...answers.values()].flatMap((answer) =>
+    typeof answer === "string" ? [] : answer.clusterVersion ?? []
+  );
+  return Math.max(
+    CLUSTER_VERSION_MIN,
+    Math.min(CLUSTER_VERSION_MAX, ...versions),
   );
 }
 

@@ -20,9 +20,32 @@ import {
   writeMessage,
 } from "./message_codec.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
+import { CLUSTER_VERSION_MAX } from "../base/version.ts";
 
-/** Increase this when nodes of the previous version can't understand this one. */
-export const PROTOCOL_VERSION = 2;
+/** The protocol had one version before there were cluster versions. Since then, they rise together. */
+const PROTOCOL_OFFSET = 1;
+/** The newest version of the peer protocol. */
+export const PROTOCOL_VERSION = CLUSTER_VERSION_MAX + PROTOCOL_OFFSET;
+
+type ProtocolVersions = Pick<Hello, "protocolVersion" | "protocolVersionMax">;
+
+/** The versions in this node's hello. */
+export function protocolVersionsAt(clusterVersion: number): ProtocolVersions {
+  return {
+    protocolVersion: clusterVersion + PROTOCOL_OFFSET,
+    protocolVersionMax: PROTOCOL_VERSION,
+  };
+}
+
+/** The cluster version that a node knew at its hello, and the newest one that it supports. */
+export function clusterVersionsOf(
+  { protocolVersion, protocolVersionMax = protocolVersion }: ProtocolVersions,
+): { current: number; max: number } {
+  return {
+    current: protocolVersion - PROTOCOL_OFFSET,
+    max: protocolVersionMax - PROTOCOL_OFFSET,
+  };
+}
 
 /** The size of a SHA-256 hash. */
 export const CHECKSUM_BYTES = 32;
@@ -30,6 +53,7 @@ export const CHECKSUM_BYTES = 32;
 /** How a node introduces itself. proto/peer.proto describes the fields. */
 export interface Hello {
   readonly protocolVersion: number;
+  readonly protocolVersionMax?: number;
   readonly clusterName: string;
   readonly fingerprint: string;
   /** Empty until the node has learned it. */
@@ -55,6 +79,8 @@ export type Frame =
     readonly envelopes: readonly Envelope[];
     /** How far the sender's journal has come. It contains the votes and acknowledgements here. */
     readonly position: number;
+    /** The cluster version that the sender knows. Default: 1. */
+    readonly clusterVersion?: number;
   }
   | { readonly type: "ping"; readonly id: number }
   | { readonly type: "goodbye"; readonly reason: string };
@@ -128,6 +154,9 @@ export function encodeFrame(frame: Frame): Uint8Array {
         writeEnvelope(writer, 2, envelope);
       }
       writer.nonzero(5, frame.position);
+      if (frame.clusterVersion !== 1) {
+        writer.nonzero(6, frame.clusterVersion ?? 0);
+      }
       break;
     case "ping":
       writer.uint64(3, frame.id);
@@ -148,6 +177,7 @@ export function decodeFrame(bytes: Uint8Array): Frame {
   const envelopes: Envelope[] = [];
   const others: Frame[] = [];
   let position = 0;
+  let clusterVersion = 1;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === (1 << 3 | 2)) {
       others.push({ type: "hello", hello: reader.message(readHello) });
@@ -158,10 +188,20 @@ export function decodeFrame(bytes: Uint8Array): Frame {
     } else if (tag === (4 << 3 | 2)) {
       others.push({ type: "goodbye", reason: reader.string() });
     } else if (tag === 5 << 3) position = reader.uint64();
-    else reader.skip(tag, 5);
+    else if (tag === 6 << 3) clusterVersion = reader.uint64();
+    else reader.skip(tag, 6);
+  }
+  if (clusterVersion > CLUSTER_VERSION_MAX) {
+    throw reader.malformed(
+      `cluster version ${clusterVersion}, at most ${CLUSTER_VERSION_MAX}`,
+    );
   }
   if (envelopes.length > 0) {
-    others.push({ type: "messages", envelopes, position });
+    others.push(
+      clusterVersion > 1
+        ? { type: "messages", envelopes, position, clusterVersion }
+        : { type: "messages", envelopes, position },
+    );
   }
   return only(reader, others);
 }

@@ -5,7 +5,8 @@
  * @module
  */
 
-import { type Hello, PROTOCOL_VERSION } from "./frame.ts";
+import { CLUSTER_VERSION_MAX } from "../base/version.ts";
+import { clusterVersionsOf, type Hello, protocolVersionsAt } from "./frame.ts";
 import { digestOf, isRejoined } from "./identity.ts";
 
 /** The id of a node in the configuration file. */
@@ -23,6 +24,7 @@ export interface PeerIdentity {
   /** The random id of its data directory. */
   readonly incarnation: string;
   readonly softwareVersion: string;
+  readonly clusterVersion: () => number;
   /** Its advertised `host:port`. */
   readonly address: string;
   readonly zone?: string;
@@ -46,9 +48,9 @@ const QUOTED_CHARACTERS_MAX = 64;
 
 /** The hello of this node. */
 export function helloOf(identity: PeerIdentity): Hello {
-  const { clusterId, position, ...rest } = identity;
+  const { clusterId, clusterVersion, position, ...rest } = identity;
   return {
-    protocolVersion: PROTOCOL_VERSION,
+    ...protocolVersionsAt(clusterVersion()),
     ...rest,
     clusterId: clusterId(),
     position: position(),
@@ -78,13 +80,8 @@ export function refusalOf(hello: Hello, expected: Expectation): string | null {
 
 function firstMismatch(hello: Hello, expected: Expectation): string | null {
   const { identity, nodes } = expected;
-  if (hello.protocolVersion !== PROTOCOL_VERSION) {
-    return `it speaks version ${hello.protocolVersion} of the peer protocol (dkv ${
-      quote(hello.softwareVersion)
-    }), ${identity.nodeId} speaks version ${PROTOCOL_VERSION} (dkv ${
-      quote(identity.softwareVersion)
-    }). Run the same version of dkv on both`;
-  }
+  const version = versionMismatch(hello, identity);
+  if (version !== null) return version;
   const { clusterName: theirs } = hello;
   const { clusterName: ours } = identity;
   if (theirs !== ours) {
@@ -112,6 +109,22 @@ function firstMismatch(hello: Hello, expected: Expectation): string | null {
   }
   if (hello.incarnation === "") return "it sent no id of its data directory";
   return null;
+}
+
+/** Each node must support the cluster version of the other one. */
+function versionMismatch(hello: Hello, identity: PeerIdentity): string | null {
+  const { current, max } = clusterVersionsOf(hello);
+  const own = identity.clusterVersion();
+  if (own <= max && current <= CLUSTER_VERSION_MAX) return null;
+  const speaks = ({ protocolVersion, softwareVersion }: Hello) =>
+    `speaks version ${protocolVersion} of the peer protocol (dkv ${
+      quote(softwareVersion)
+    })`;
+  const older = own > max ? quote(hello.nodeId) : identity.nodeId;
+  return `it ${speaks(hello)}, ${identity.nodeId} ${
+    speaks(helloOf(identity))
+  }. ` +
+    `The cluster no longer supports the older release: upgrade dkv on ${older}`;
 }
 
 /**

@@ -30,13 +30,18 @@ import { fingerprint } from "../base/config.ts";
 import { DkvError, isErrorCode } from "../base/errors.ts";
 import { damaged, isNoSpace, readJson, writeJson } from "../base/files.ts";
 import type { MemberId } from "../replicate/message.ts";
+import {
+  CLUSTER_VERSION_MAX,
+  CLUSTER_VERSION_MIN,
+  RELEASE,
+} from "../base/version.ts";
 
-const FORMAT = 1;
 /** Only this user may read the data. */
 const DIRECTORY_MODE = 0o700;
 
 /** The contents of `identity.json`. */
 export interface Identity {
+  /** The cluster version that the node knows. No file in the directory has a newer format. */
   readonly format: number;
   readonly cluster: string;
   /** Hash of the cluster's name and initial members. */
@@ -159,7 +164,7 @@ export function newIdentity(
 ): Identity {
   const founders = options.founders.toSorted();
   return {
-    format: FORMAT,
+    format: CLUSTER_VERSION_MIN,
     cluster: options.cluster,
     fingerprint: fingerprint(options.cluster, founders),
     founders,
@@ -173,33 +178,41 @@ export function newIdentity(
 /** Remembers that another node has data: from now on, this directory never bootstraps a cluster. */
 export function noteData(directory: string, identity: Identity): Identity {
   const noted = { ...identity, hasSeenData: true };
-  writeJson(pathIn(directory), noted);
+  saveIdentity(directory, noted);
   return noted;
+}
+
+/** Replaces `identity.json` durably. */
+export function saveIdentity(directory: string, identity: Identity): void {
+  writeJson(pathIn(directory), identity);
+}
+
+interface MemberOptions {
+  readonly isInitialMember: boolean;
+  /** Default: the newest. */
+  readonly clusterVersion?: number;
 }
 
 /** Makes the node a member of a cluster: an initial member, or a new member in place of its former one. */
 export function becomeMember(
   directory: string,
-  { identity, isInitialMember }: {
-    identity: Identity;
-    isInitialMember: boolean;
-  },
+  { identity, ...options }: MemberOptions & { identity: Identity },
 ): MemberIdentity {
-  const member = asMember(identity, { isInitialMember });
-  writeJson(pathIn(directory), member);
+  const member = asMember(identity, options);
+  saveIdentity(directory, member);
   return member;
 }
 
 /** The identity that {@linkcode becomeMember} saves. */
 export function asMember(
   identity: Identity,
-  { isInitialMember }: { isInitialMember: boolean },
+  { isInitialMember, clusterVersion = CLUSTER_VERSION_MAX }: MemberOptions,
 ): MemberIdentity {
   const { nodeId, incarnation } = identity;
   const memberId = isInitialMember
     ? nodeId
     : `${nodeId}/${incarnation.slice(0, 12)}`;
-  return { ...identity, memberId };
+  return { ...identity, memberId, format: clusterVersion };
 }
 
 function pathIn(directory: string): string {
@@ -229,12 +242,12 @@ function checkIdentity(
       `Cannot use data directory ${directory}: ${reason}`,
     );
   };
-  if (json["format"] !== FORMAT) {
+  const format = Number(json["format"]);
+  if (format < CLUSTER_VERSION_MIN || format > CLUSTER_VERSION_MAX) {
     throw new DkvError(
       "FORMAT_UNSUPPORTED",
-      `Cannot use data directory ${directory}: it has format ${
-        json["format"]
-      }, this version of dkv reads format ${FORMAT}. Start the node with the version that created it`,
+      `Cannot use data directory ${directory}: it has format ${format}, dkv ${RELEASE} reads formats ` +
+        `${CLUSTER_VERSION_MIN} to ${CLUSTER_VERSION_MAX}. Start the node with the release that it ran last`,
     );
   }
   for (const name of IDENTITY_TEXTS) {

@@ -21,6 +21,8 @@ export type ServerCall = grpc.ServerDuplexStream<Buffer, Buffer>;
 export interface PeerMessages {
   readonly envelopes: readonly Envelope[];
   readonly position: number;
+  /** The cluster version that the sender knows. Default: the one in its hello. */
+  readonly clusterVersion?: number;
 }
 
 /** How to make an {@linkcode Inbound}. */

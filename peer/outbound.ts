@@ -45,6 +45,7 @@ export interface OutboundOptions {
   readonly hello: () => Hello;
   /** How far the journal of this node has come. */
   readonly position: () => number;
+  readonly clusterVersion: () => number;
   /** A reason to refuse the node that responded, or null. */
   readonly refusalOf: (welcome: Hello) => string | null;
   readonly onOpen: () => void;
@@ -285,8 +286,12 @@ export class Outbound {
 
   #sendMessages(envelopes: readonly Envelope[]): void {
     assert(this.#attempt !== null, "Messages are queued only while connected");
-    const position = this.#options.position();
-    this.#write(this.#attempt, { type: "messages", envelopes, position });
+    this.#write(this.#attempt, {
+      type: "messages",
+      envelopes,
+      position: this.#options.position(),
+      clusterVersion: this.#options.clusterVersion(),
+    });
     this.#inFlightMessages += envelopes.length;
   }
 

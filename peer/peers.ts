@@ -331,6 +331,7 @@ export class Peers {
       credentials: this.#credentials,
       hello: () => helloOf(identity),
       position: identity.position,
+      clusterVersion: identity.clusterVersion,
       refusalOf: (welcome) => this.#refusalOf(welcome, only),
       onOpen: () => this.#options.onConnected?.(nodeId),
       onUnreachable: () => this.#options.onUnreachable(nodeId),

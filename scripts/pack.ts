@@ -2,7 +2,7 @@
  * `deno task pack`: builds the npm packages `@dkv/client` and `dkv`, as files that npm can install.
  *
  * ```text
- *   dist/dkv-client-0.1.0.tgz   dist/dkv-0.1.0.tgz
+ *   dist/dkv-client-VERSION.tgz   dist/dkv-VERSION.tgz
  *     client.js, client.d.ts      bin/dkv.js   the command, which starts Deno
  *                                 lib/         the programs, and the module with `startNode`
  *                                 config/nodes.json, deno.json

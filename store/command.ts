@@ -6,6 +6,7 @@
  */
 import { RECORDS } from "./records.ts";
 import { assert } from "../base/errors.ts";
+import { CLUSTER_VERSION_MAX } from "../base/version.ts";
 import { ANONYMOUS, type Caller, TRUSTED } from "./caller.ts";
 import type { Key, KeyRange } from "./range.ts";
 import {
@@ -123,8 +124,16 @@ export interface Command {
   readonly request: Request;
 }
 
+/** The fields that a leader adds to its entries from cluster version 2 on. */
+export interface BatchStamp {
+  /** The store applies this entry and all later ones under at least this version. */
+  readonly clusterVersion?: number;
+  /** The leader's clock, as Unix time in milliseconds. */
+  readonly wallTimeMs?: number;
+}
+
 /** The commands of one log entry. */
-export interface CommandBatch {
+export interface CommandBatch extends BatchStamp {
   /**
    * Log time in milliseconds: a clock that the leader advances and that never goes back. Leases and
    * sessions expire by it.
@@ -329,11 +338,16 @@ function readLeaseRequest(
 export function encodeCommandBatch(
   timeMs: number,
   commands: readonly Uint8Array[],
+  { clusterVersion = 1, wallTimeMs = 0 }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
   writer.reset();
   if (timeMs !== 0) writer.int64(1, timeMs);
   for (const command of commands) writer.bytes(2, command);
+  if (clusterVersion > 1) {
+    writer.int64(3, clusterVersion);
+    if (wallTimeMs > 0) writer.int64(4, wallTimeMs);
+  }
   return writer.finish();
 }
 
@@ -344,6 +358,8 @@ export function encodeCommandBatch(
 export function decodeCommandBatch(data: Uint8Array): CommandBatch {
   const reader = new Reader(data, "Command");
   let timeMs = 0;
+  let clusterVersion = 1;
+  let wallTimeMs = 0;
   const commands: Command[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === 1 << 3) timeMs = reader.int64();
@@ -351,9 +367,18 @@ export function decodeCommandBatch(data: Uint8Array): CommandBatch {
       const outer = reader.enter();
       commands.push(readCommand(reader));
       reader.leave(outer);
-    } else throw reader.unexpected(tag);
+    } else if (tag === 3 << 3) clusterVersion = reader.int64();
+    else if (tag === 4 << 3) wallTimeMs = reader.int64();
+    else throw reader.unexpected(tag);
   }
-  return { timeMs, commands };
+  if (clusterVersion > CLUSTER_VERSION_MAX) {
+    throw reader.malformed(
+      `cluster version ${clusterVersion}, at most ${CLUSTER_VERSION_MAX}`,
+    );
+  }
+  return clusterVersion > 1
+    ? { timeMs, commands, clusterVersion, wallTimeMs }
+    : { timeMs, commands };
 }
 
 /** Reads only the log time of an encoded batch. */

@@ -99,20 +99,20 @@ export class Leases {
   readonly #rows: LeaseRows;
   readonly #digest: Digest;
   /** The maximum number of leases that clients grant. Private ones are as many as their keys. */
-  readonly #leasesMax: number;
+  readonly #limits: { readonly leasesMax: number };
   readonly #index: LeaseIndex;
 
   constructor(
     rows: LeaseRows,
-    { index, digest, leasesMax }: {
+    { index, digest, limits }: {
       index: LeaseIndex;
       digest: Digest;
-      leasesMax: number;
+      limits: { readonly leasesMax: number };
     },
   ) {
     this.#rows = rows;
     this.#digest = digest;
-    this.#leasesMax = leasesMax;
+    this.#limits = limits;
     this.#index = index;
   }
 
@@ -170,10 +170,10 @@ export class Leases {
         `Lease already exists: ${request.lease}`,
       );
     }
-    if (this.size >= this.#leasesMax) {
+    if (this.size >= this.#limits.leasesMax) {
       return errorResult(
         "OVERLOADED",
-        `Too many leases: at most ${this.#leasesMax}`,
+        `Too many leases: at most ${this.#limits.leasesMax}`,
       );
     }
     const lease = request.lease || this.#choose(at);

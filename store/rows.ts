@@ -72,6 +72,10 @@ export interface StoreState extends UserState, CatalogueState {
   readonly physicalPosition: number;
   /** Log time, in milliseconds. */
   readonly timeMs: number;
+  /** The highest cluster version in the applied entries; see `base/version.ts`. */
+  readonly clusterVersion: number;
+  /** The latest wall-clock time in the applied entries, as Unix time in milliseconds; 0 under version 1. */
+  readonly wallTimeMs: number;
   /** The digest of all changes. Equal on all replicas with the same `appliedIndex`. */
   readonly hash: number;
   /** Empty until the `identify` command of a new cluster is applied. */
@@ -87,6 +91,8 @@ export const EMPTY_STATE: StoreState = {
   physicalRevision: 0,
   physicalPosition: 0,
   timeMs: 0,
+  clusterVersion: 1,
+  wallTimeMs: 0,
   hash: 0,
   clusterId: "",
   userRevision: 1,

@@ -339,7 +339,7 @@ needs(
     assertThrows(
       () => new TestStorage({ path, bootstrap: BOOTSTRAP }),
       DkvError,
-      "has format 1, this version of dkv reads format 4: export",
+      "has format 1, this version of dkv reads formats 4 to 5: export",
     );
   },
 );

@@ -20,6 +20,10 @@ export class ManualClock implements Clock {
     return this.timeMs;
   }
 
+  wallMs(): number {
+    return Math.floor(this.timeMs);
+  }
+
   after(delayMs: number, run: () => void): Cancel {
     this.delaysMs.push(delayMs);
     return this.nextIteration(run);

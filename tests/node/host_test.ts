@@ -43,6 +43,7 @@ async function openHost(directory: string) {
       config,
       directory,
       identity,
+      saveIdentity: () => {},
       known: new KnownMembers(directory),
       logger,
       metrics,

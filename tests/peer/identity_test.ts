@@ -192,7 +192,7 @@ needs(
       ["{}", "DATA_CORRUPT"],
       [JSON.stringify({ ...identity, incarnation: "" }), "DATA_CORRUPT"],
       [JSON.stringify({ ...identity, memberId: "node2" }), "DATA_CORRUPT"],
-      [JSON.stringify({ ...identity, format: 2 }), "FORMAT_UNSUPPORTED"],
+      [JSON.stringify({ ...identity, format: 99 }), "FORMAT_UNSUPPORTED"],
     ];
     for (const [text, code] of damaged) {
       Deno.writeTextFileSync(path, text);

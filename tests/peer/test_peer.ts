@@ -192,6 +192,7 @@ export function identityOf(
     memberId: `${nodeId}-member`,
     incarnation: `${nodeId}-disk`,
     softwareVersion: "0.0.0",
+    clusterVersion: () => 1,
     address: `${nodeId}:1`,
     position: () => 0,
     ...changed,

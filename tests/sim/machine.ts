@@ -151,6 +151,11 @@ export class Process implements Clock {
     return Math.floor(this.#cluster.clock.nowMs * this.#rate) + this.jumpedMs;
   }
 
+  /** The machines disagree by minutes, and a restart sets the clock back. */
+  wallMs(): number {
+    return Math.floor(1e7 * this.#rate) + this.nowMs();
+  }
+
   after(delayMs: number, callback: () => void): Cancel {
     const trueMs = Math.ceil(delayMs / this.#rate);
     this.#cluster.clock.after(trueMs, () => this.run(() => callback()));
@@ -280,6 +285,8 @@ export class Process implements Clock {
       config: cluster.config,
       directory: name,
       identity: { ...directory.identity, memberId: member! },
+      saveIdentity: (identity) =>
+        this.files!.write(() => directory.identity = identity),
       known: this.#known,
       logger: new Logger({ node: name, sink }),
       metrics: this.#metrics,
