@@ -167,16 +167,19 @@ async function checkNode({ path: cwd }: PackedProject): Promise<void> {
       "node_modules/dkv/bin/dkv.js",
     ]]
   ) {
-    await using wrapper = new Subprocess(command, {
+    const wrapper = new Subprocess(command, {
       args: [...words, ...node],
       cwd,
     });
+    // Not the disposal of the process, which would wait forever for the output of an orphan.
+    using _ = { [Symbol.dispose]: () => wrapper.kill("SIGKILL") };
     await wrapper.waitForLine(LISTENING);
     const add = ["member", "add", "m", "127.0.0.1:22", "--endpoints", address];
     const { stderr } = await outcomeOf([...words, ...add], { command, cwd });
     assertMatch(stderr, /no permission to connect/);
     wrapper.kill("SIGKILL");
     await wrapper.waitForLine("stopped");
+    await wrapper.exited;
   }
 }
 

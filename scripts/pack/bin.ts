@@ -45,7 +45,7 @@ function parentOfShell(pid: number): string | null {
  */
 function stopWithNpx(stop: () => void): void {
   const { npm_lifecycle_event: event, npm_lifecycle_script: script = "" } = process.env;
-  if (event !== "npx" || !/^"?dkv"?$/.test(script)) return;
+  if (event !== "npx" || !/^["']?dkv["']?$/.test(script)) return;
   const { ppid } = process;
   const npx = parentOfShell(ppid);
   const timer = setInterval(() => {

@@ -60,7 +60,7 @@ export class PackedProject {
   }
 
   /**
-   * Does what `npx --no-install dkv cluster` does, with the nodes of the project. npx doesn't pass on
+   * Does what `npx --no-install dkv cluster` does, with the nodes of the project. npx hides its exit code after
    * SIGTERM, so the test starts the command of the package itself.
    */
   startCluster(): ClusterTask {

@@ -284,7 +284,8 @@ class Torture {
 
   /** Stops and cleans up everything, then exits. */
   async stop(why: string): Promise<never> {
-    if (this.#stopped) Deno.exit(1);
+    // Ctrl-C arrives from the terminal, and again from each wrapper.
+    if (this.#stopped) await new Promise(() => {});
     this.#stopped = true;
     console.error(`torture: ${why}: stopping`);
     this.#abort.abort();
