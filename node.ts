@@ -474,6 +474,7 @@ export class Node {
       mayReach,
       healthOf: (group) => host.redundancy.healthOf(group),
       state: () => host.clusterState,
+      finalize: () => host.version.finalize(),
       denoKvDatabases: config.denoKv.databases.map(({ name }) => name),
     });
     const reads = new ReadQueue(this.#server.resources);

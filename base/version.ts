@@ -40,3 +40,12 @@ export function requireClusterVersion(
       `that older nodes still work. When all nodes run dkv ${RELEASE}, run: dkv upgrade finalize`,
   );
 }
+
+/** The error of `dkv upgrade finalize`, with an obstacle for each node: "node3 is unreachable". */
+export function cannotFinalize(obstacles: readonly string[]): DkvError {
+  return new DkvError(
+    "UPGRADE_REQUIRED",
+    `Cannot finalize the upgrade: ${obstacles.join(", ")}. ` +
+      `Start every member with dkv ${RELEASE}, or remove it`,
+  );
+}

@@ -238,3 +238,50 @@ function problemText(members: readonly MemberCondition[]): string {
 function count(number: number, noun: string): string {
   return `${number} ${noun}${number === 1 ? "" : "s"}`;
 }
+
+/** How far an upgrade has come. */
+export interface Upgrade {
+  readonly clusterVersion: number;
+  /** True if a node supports a newer cluster version. */
+  readonly isPending: boolean;
+  /** The release is null, and the version 0, for a member that doesn't respond. */
+  readonly nodes: readonly {
+    readonly nodeId: string;
+    readonly release: string | null;
+    readonly clusterVersionMax: number;
+  }[];
+  /** One line with the next step. */
+  readonly summary: string;
+}
+
+/** dkv 0.1.0 reports no cluster versions, and has only version 1. */
+export function upgradeOf(rows: readonly Row[]): Upgrade {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const ids = statuses.flatMap(({ members }) => members)
+    .filter(({ memberId }) => !memberId.endsWith("/invited"))
+    .map(({ nodeId }) => nodeId);
+  const nodes = [...new Set(ids)].sort().map((nodeId) => {
+    const status = statuses.find((one) => one.nodeId === nodeId);
+    const clusterVersionMax = status ? status.clusterVersionMax || 1 : 0;
+    return { nodeId, release: status?.version ?? null, clusterVersionMax };
+  });
+  const clusterVersion = Math.max(
+    ...statuses.map((one) => one.clusterVersion || 1),
+  );
+  const newest = Math.max(...nodes.map((one) => one.clusterVersionMax));
+  const awaited = nodes.filter((one) => one.clusterVersionMax < newest).map((
+    { nodeId },
+  ) => nodeId);
+  const isPending = newest > clusterVersion;
+  const step = !isPending
+    ? "no upgrade is pending"
+    : awaited.length > 0
+    ? `the upgrade waits for ${awaited.join(", ")}`
+    : "all nodes are upgraded. Finish with: dkv upgrade finalize";
+  return {
+    clusterVersion,
+    isPending,
+    nodes,
+    summary: `cluster version ${clusterVersion}: ${step}`,
+  };
+}

@@ -256,6 +256,17 @@ export const COMMANDS = {
     options: CLIENT,
     examples: ["dkv transfer-leader", "dkv transfer-leader node1"],
   },
+  upgrade: {
+    usage: ["[status]", "finalize"],
+    about: "show or finish an upgrade of the nodes",
+    details: [
+      "Restart the nodes with the new release, one at a time. They keep the formats of the old release, so you can go back.",
+      "finalize turns on the new formats and features. It needs all members running the new release, and cannot be undone.",
+    ],
+    actions: ["status", "finalize"],
+    options: CLIENT,
+    examples: ["dkv upgrade", "dkv upgrade finalize"],
+  },
   export: {
     usage: ["[PREFIX]", "--from KEY --to KEY"],
     about: "write keys and values as JSON lines",

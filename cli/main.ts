@@ -65,6 +65,7 @@ const HANDLERS: Readonly<Record<CommandName, CommandHandler>> = {
   compact: async (run) => (await import("./keys.ts")).compact(run),
   "transfer-leader": async (run) =>
     (await import("./status.ts")).transferLeader(run),
+  upgrade: async (run) => (await import("./upgrade.ts")).upgrade(run),
   export: async (run) =>
     (await import("./import_export.ts")).exportRecords(run),
   import: async (run) =>

@@ -15,6 +15,7 @@ import {
   STALLED,
   summaryOf,
   UNREACHABLE,
+  upgradeOf,
 } from "./cluster_summary.ts";
 import type { Client, ConnectOptions, NodeStatus } from "../client/client.ts";
 import { Connections } from "../client/connections.ts";
@@ -392,6 +393,7 @@ export function statusTable(rows: readonly Row[]): string[] {
       ];
   });
   const majority = majorityText(rows);
+  const upgrade = upgradeOf(rows);
   return [
     ...summaryLine(rows),
     ...table(HEADINGS, cells, paint),
@@ -401,6 +403,7 @@ export function statusTable(rows: readonly Row[]): string[] {
         : []
     ),
     ...majority === null ? [] : [majority],
+    ...upgrade.isPending ? [yellow(upgrade.summary)] : [],
     ...rows.flatMap(({ status }) => status?.certificateWarning || [])
       .map(yellow),
   ];

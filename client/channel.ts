@@ -58,7 +58,7 @@ const TIMEOUT_MS_MAX = 99_999_999;
 export type Method =
   | `Users/${"LogIn" | "ChangeUsers" | "ListUsers"}`
   | `Cluster/${"Status" | "TransferLeadership"}`
-  | "Cluster/ChangeMembers"
+  | `Cluster/${"ChangeMembers" | "FinalizeUpgrade"}`
   | `Databases/${"ListDatabases" | "ChangeDatabases"}`
   | `KeyValue/${"Pipeline" | "List" | "Count" | "Watch" | "Compact"}`
   | `KeyValue/${"Grant" | "Revoke" | "KeepAlive" | "TimeToLive"}`;

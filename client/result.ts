@@ -324,6 +324,10 @@ export interface NodeStatus {
    * invalid. Usually empty.
    */
   readonly certificateWarning: string;
+  /** The version of the formats and features that the cluster uses; 0 from dkv 0.1.0. */
+  readonly clusterVersion: number;
+  /** The newest cluster version that the node supports; 0 from dkv 0.1.0. */
+  readonly clusterVersionMax: number;
   /**
    * The number of shards of the client's database, which have leaders and revisions of their own; 0 if
    * it isn't sharded.

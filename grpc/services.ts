@@ -155,6 +155,7 @@ export class GrpcServices {
       Cluster: {
         ChangeMembers: unaryHandler(whole, changeMembers),
         Status: statusHandler(whole),
+        FinalizeUpgrade: unaryHandler(whole, finalizeUpgrade),
         TransferLeadership: unaryHandler(context, transferLeadership),
       },
       Users: unaryHandlers(whole, USERS),
@@ -297,6 +298,15 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
     );
     return handler(call, callback);
   };
+}
+
+async function finalizeUpgrade(
+  _wire: Wire,
+  { admin }: Context,
+  options: CallOptions,
+) {
+  await admin.finalizeUpgrade(options);
+  return {};
 }
 
 async function transferLeadership(

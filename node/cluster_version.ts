@@ -9,11 +9,9 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
 import { isNoSpace } from "../base/files.ts";
-import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
+import { cannotFinalize, CLUSTER_VERSION_MAX } from "../base/version.ts";
 import { clusterVersionsOf, type Hello } from "../peer/frame.ts";
-import { listed } from "./start_decision.ts";
 
 export interface ClusterVersionOptions {
   /** The version in the data directory. */
@@ -71,10 +69,6 @@ export class ClusterVersion {
       return isOld ? `${nodeId} runs dkv ${hello.softwareVersion}` : [];
     });
     if (obstacles.length === 0) return this.observe(CLUSTER_VERSION_MAX);
-    throw new DkvError(
-      "UPGRADE_REQUIRED",
-      `Cannot finalize the upgrade: ${listed(obstacles)}. ` +
-        `Start every member with dkv ${RELEASE}, or remove it. Nothing was changed`,
-    );
+    throw cannotFinalize(obstacles);
   }
 }

@@ -16,6 +16,7 @@ import {
 import type { DiskTimes, ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Peers } from "../peer/peers.ts";
 import { nodeOfMember } from "../peer/identity.ts";
+import { CLUSTER_VERSION_MAX } from "../base/version.ts";
 import type { Group } from "../group/group.ts";
 import type { Redundancy } from "../placement/redundancy.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -226,6 +227,14 @@ export class NodeMetrics {
     text.histogram("dkv_event_loop_delay_seconds", {
       help: "How late timers run: for so long, requests have to wait.",
       samples: [{ labels: {}, histogram: this.#loopDelays }],
+    });
+    text.gauge("dkv_cluster_version", {
+      help: "The version of the formats and features that the cluster uses.",
+      samples: [{ labels: {}, value: node.group.clusterVersion }],
+    });
+    text.gauge("dkv_cluster_version_max", {
+      help: "The newest cluster version that the node supports.",
+      samples: [{ labels: {}, value: CLUSTER_VERSION_MAX }],
     });
     text.gauge("dkv_info", {
       help: "The version of dkv. The value is always 1.",

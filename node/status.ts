@@ -5,6 +5,7 @@
  */
 
 import type { Config } from "../base/config.ts";
+import { CLUSTER_VERSION_MAX } from "../base/version.ts";
 import type { Group } from "../group/group.ts";
 import { type MemberIdentity, nodeOfMember } from "../peer/identity.ts";
 import type { Readiness } from "../base/readiness.ts";
@@ -41,6 +42,8 @@ export function statusOf(parts: StatusParts) {
     ...replicaStatus(parts.group),
     diskBytes: parts.diskBytes,
     version: parts.version,
+    clusterVersion: parts.group.clusterVersion,
+    clusterVersionMax: CLUSTER_VERSION_MAX,
     members: memberStatus(parts),
     uptimeMs: parts.uptimeMs,
     writeRefusal: parts.writeRefusal ?? "",

@@ -33,6 +33,7 @@ import type {
 } from "../placement/planned_cluster.ts";
 import type { GroupHealth } from "../placement/redundancy.ts";
 import { printable } from "../group/validate.ts";
+import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
 import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/authorization.ts";
@@ -100,6 +101,8 @@ export interface AdminServiceOptions
   readonly healthOf: (group: GroupPlacement) => GroupHealth;
   readonly settings: Settings;
   readonly audit: Audit;
+  /** Raises the cluster version, or throws UPGRADE_REQUIRED. Absent in tests without a node. */
+  readonly finalize?: () => void;
   /** The names of the Deno KV databases in the configuration file. */
   readonly denoKvDatabases: readonly string[];
   /** All nodes and groups, as far as this node knows. */
@@ -182,6 +185,27 @@ export class AdminService {
   /** Waits until this node knows all acknowledged changes. Then throws unless the caller has this access. */
   checkNow(access: Access, options: CallOptions): Promise<void> {
     return this.#admission.checkNow(access, options);
+  }
+
+  /**
+   * Raises the cluster version, and resolves when a majority has it in the log of `default`.
+   *
+   * @throws {DkvError} UPGRADE_REQUIRED while a member is older or unreachable.
+   */
+  finalizeUpgrade(options: CallOptions): Promise<void> {
+    const action = "finalize the upgrade";
+    return this.#audit.run(action, options, async () => {
+      await this.#admission.checkNow({ type: "administer", action }, options);
+      this.#options.finalize?.();
+      // Every entry now carries the version, so a command without an effect is enough.
+      await afterChange(
+        this.#write({ type: "endSessions", clients: [] }, {
+          ...options,
+          caller: TRUSTED,
+        }),
+        "This node has finalized the upgrade, but the others may not know it yet",
+      );
+    });
   }
 
   /** Quotas don't apply: an administrator must be able to raise them. */

@@ -70,6 +70,8 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       weakestShard: node.weakestShard ?? "",
       isReplicated: false,
       diskWarning: "",
+      clusterVersion: 2,
+      clusterVersionMax: 2,
       spareReplicas: node.spareReplicas ?? 0,
       members: members.map((member) => ({
         ...member,

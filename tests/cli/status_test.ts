@@ -29,6 +29,8 @@ Deno.test("status: lag is counted from the highest index", () => {
     weakestShard: "",
     isReplicated: false,
     diskWarning: "",
+    clusterVersion: 2,
+    clusterVersionMax: 2,
     spareReplicas: 0,
     proxies: false,
     database: "",

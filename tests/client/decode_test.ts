@@ -183,6 +183,8 @@ needs(["read"], "decode: the status of a node", () => {
   };
   const numbers = {
     spareReplicas: -1,
+    clusterVersion: 1,
+    clusterVersionMax: 2,
     term: 3,
     compactRevision: 4,
     commitIndex: 2 ** 40,

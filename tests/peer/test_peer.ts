@@ -200,7 +200,9 @@ export function identityOf(
 }
 
 export function helloOf(nodeId: string, changed: Partial<Hello> = {}): Hello {
-  const { clusterId, position, ...rest } = identityOf(nodeId);
+  const { clusterId, clusterVersion: _, position, ...rest } = identityOf(
+    nodeId,
+  );
   return {
     protocolVersion: PROTOCOL_VERSION,
     ...rest,

@@ -1,0 +1,61 @@
+/**
+ * The command `upgrade`: shows how far an upgrade has come, and finalizes it.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import { cannotFinalize, CLUSTER_VERSION_MAX } from "../base/version.ts";
+import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+import { isLimited, type Row, upgradeOf } from "./cluster_summary.ts";
+import { connectClient, type Invocation, printResult } from "./invocation.ts";
+import { pollMembers } from "./status.ts";
+import { table } from "./terminal.ts";
+
+/** `dkv upgrade [status | finalize]`. */
+export async function upgrade(invocation: Invocation): Promise<number> {
+  const { args } = invocation;
+  const [action = "status", ...rest] = args.positionals;
+  if (rest.length > 0 || action !== "status" && action !== "finalize") {
+    throw new UsageError("upgrade takes status or finalize");
+  }
+  await using client = await connectClient(args);
+  if (action === "finalize") {
+    // The node checks this, too, but dkv 0.1.0 doesn't know the call.
+    const old = upgradeOf(await poll(args)).nodes
+      .filter((node) =>
+        node.release !== null && node.clusterVersionMax < CLUSTER_VERSION_MAX
+      )
+      .map(({ nodeId, release }) => `${nodeId} runs dkv ${release}`);
+    if (old.length > 0) throw cannotFinalize(old);
+    await client.request("Cluster/FinalizeUpgrade", {
+      request: new Uint8Array(0),
+      write: true,
+    });
+  }
+  const { summary, ...json } = upgradeOf(await poll(args));
+  const cells = json.nodes.map(({ nodeId, release, clusterVersionMax }) =>
+    release === null
+      ? [nodeId, "unreachable"]
+      : [nodeId, release, `up to ${clusterVersionMax}`]
+  );
+  const lines = action === "status"
+    ? table(["NODE", "RELEASE", "CLUSTER VERSIONS"], cells)
+    : [];
+  await printResult(invocation, { json, text: [summary, ...lines].join("\n") });
+  return EXIT.done;
+}
+
+/** @throws {DkvError} AUTH_REQUIRED, UNREACHABLE */
+async function poll(args: Arguments): Promise<Row[]> {
+  const rows = await pollMembers(args);
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  if (statuses.length === 0) {
+    throw new DkvError("UNREACHABLE", "No node has sent its status in time");
+  }
+  if (!statuses.some(isLimited)) return rows;
+  throw new DkvError(
+    "AUTH_REQUIRED",
+    "Log in to see the versions of the nodes",
+  );
+}
