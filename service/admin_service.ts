@@ -32,6 +32,7 @@ import type {
   ClusterState,
 } from "../placement/planned_cluster.ts";
 import type { GroupHealth } from "../placement/redundancy.ts";
+import { requireClusterVersion } from "../base/version.ts";
 import { printable } from "../group/validate.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
@@ -284,6 +285,8 @@ export class AdminService {
   ): Promise<void> {
     const action = `${alarm.isRaised ? "raise" : "disarm"} alarm ${alarm.name}`;
     await this.#changeCatalogue(action, options, () => {
+      const feature = "Raising an alarm";
+      requireClusterVersion(this.#group, { version: 2, feature });
       return { type: "setAlarm", ...alarm };
     });
   }
