@@ -156,7 +156,7 @@ export function toPutOperation(wire: WirePut) {
   return {
     type: "atomic",
     key,
-    function: wire.ignore_value ? "keep" : "set",
+    function: wire.ignore_value ? "touch" : "set",
     encoding: "decimal",
     operand: value,
     lease: wire.ignore_lease ? null : lease,

@@ -12,7 +12,7 @@ import {
   isRootCertificate,
   isUnverified,
 } from "../store/caller.ts";
-import type { Request } from "../store/command.ts";
+import type { Operation, Request, TransactRequest } from "../store/command.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { Group } from "../group/group.ts";
 import type { KnownUsers } from "./known_users.ts";
@@ -104,6 +104,9 @@ export class Admission {
    */
   withPermissions(write: Request, caller: Caller): Request {
     const { users, database } = this.#options;
+    if (write.type === "transact" && this.#group.clusterVersion < 2) {
+      return withoutTouch(write);
+    }
     if (write.type !== "revoke" || users === null) return write;
     const grant = users.grantOf(caller);
     if ("type" in grant) throw new DkvError(grant.code, grant.message);
@@ -167,6 +170,20 @@ export class Admission {
     }
     return timeoutMs ?? this.#options.requestTimeoutMs;
   }
+}
+
+/** The transaction for replicas of dkv 0.1.0, which know only `keep`. */
+function withoutTouch(request: TransactRequest): TransactRequest {
+  const convert = (one: Operation): Operation => {
+    if (one.type === "transact") return withoutTouch(one);
+    const isTouch = one.type === "atomic" && one.function === "touch";
+    return isTouch ? { ...one, function: "keep" } : one;
+  };
+  return {
+    ...request,
+    then: request.then.map(convert),
+    else: request.else.map(convert),
+  };
 }
 
 /** Clients wait a second for the status of a node. */

@@ -28,14 +28,23 @@ import type { Reader, Writer } from "../base/protobuf.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
 
 /** The index is the enum's number in `proto/entry.proto`. */
-const FUNCTIONS = ["add", "min", "max", "append", "keep", "set"] as const;
+const FUNCTIONS = [
+  "add",
+  "min",
+  "max",
+  "append",
+  "keep",
+  "set",
+  "touch",
+] as const;
 /** The index is the enum's number in `proto/entry.proto`. */
 const ENCODINGS = ["decimal", "uint64le"] as const;
 
 /**
  * How the new value is computed from the current one and the operand. `keep` leaves the value as it
  * is and `set` replaces it, but both fail if the key does not exist: they implement etcd's puts
- * with `ignore_value` and `ignore_lease`.
+ * with `ignore_value` and `ignore_lease`. `touch` is `keep` for a caller who doesn't get the value, and so
+ * needs no permission to read it. It requires cluster version 2.
  */
 export type AtomicFunction = typeof FUNCTIONS[number];
 
@@ -76,6 +85,7 @@ export function checkOperand(operation: AtomicOperation): ErrorResult | null {
   switch (operation.function) {
     case "append":
     case "keep":
+    case "touch":
     case "set":
       return null;
     case "add":
@@ -108,7 +118,10 @@ export function applyAtomicOperation(
   if (operation.function === "append") {
     return appended(operation, { current, valueBytesMax });
   }
-  if (operation.function === "keep" || operation.function === "set") {
+  if (
+    operation.function === "keep" || operation.function === "touch" ||
+    operation.function === "set"
+  ) {
     if (current === null) {
       return errorResult(
         "KEY_NOT_FOUND",

@@ -212,7 +212,7 @@ function refusalOfPut(
   const key = oneKey(put.key);
   // The result of an atomic operation has the new value, which depends on the current one.
   const reads = put.returnPrevious ||
-    put.type === "atomic" && put.function !== "set";
+    put.type === "atomic" && put.function !== "set" && put.function !== "touch";
   return grant.refusal("write", key) ??
     (reads ? grant.refusal("read", key) : null) ??
     (put.lease ? refusalOfLease(put.lease, grant, leases) : null);

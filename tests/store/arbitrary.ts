@@ -113,7 +113,15 @@ const atomicOperation = fc.tuple(
   fc.record({
     type: fc.constant("atomic" as const),
     key: latin1(200),
-    function: fc.constantFrom("add", "min", "max", "append", "keep", "set"),
+    function: fc.constantFrom(
+      "add",
+      "min",
+      "max",
+      "append",
+      "keep",
+      "set",
+      "touch",
+    ),
     encoding: fc.constantFrom("decimal", "uint64le"),
     operand: value,
     lease: fc.option(lease),

@@ -372,9 +372,12 @@ export class Model {
       }
       return Uint8Array.from(joined);
     }
-    if (operation.function === "keep" || operation.function === "set") {
+    if (
+      operation.function === "keep" || operation.function === "touch" ||
+      operation.function === "set"
+    ) {
       if (current === undefined) throw new Failure("KEY_NOT_FOUND");
-      return operation.function === "keep" ? current : operand;
+      return operation.function === "set" ? operand : current;
     }
     const by = numberOf(operand, encoding);
     if (by === null) throw new Failure("MALFORMED");
