@@ -48,7 +48,8 @@ import { assert, unreachable } from "./base/errors.ts";
 import type { KeyRecord } from "./store/key_index.ts";
 import { type LeaseRow, Leases, unknownLease } from "./store/leases.ts";
 import { applyAtomicWrite } from "./store/denokv_atomic_write_apply.ts";
-import type { RangeRead } from "./store/range_read.ts";
+import { readOf } from "./store/range.ts";
+import type { RangeSource } from "./store/range_read.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
 import {
   type LogPosition,
@@ -405,6 +406,13 @@ export class Store {
   }
 
   #delete(operation: DeleteOperation): Result {
+    if (operation.deferReads && operation.returnPrevious) {
+      const at = { revision: this.#mvcc.revision };
+      const deferred = { operation: readOf(operation.range), at };
+      const plain = { ...operation, returnPrevious: false };
+      const done = this.#applyDelete(plain, at.revision + 1);
+      return { type: "delete", revision: this.revision, ...done, deferred };
+    }
     const bytes = responseBytes(operation, {
       mvcc: this.#mvcc,
       bytesMax: this.#limits.responseBytesMax,
@@ -557,9 +565,9 @@ export class Store {
     return this.#mvcc.list(range, options);
   }
 
-  /** Continues to read a range. See {@linkcode RangeRead.step}. */
-  continueRange(read: RangeRead): boolean {
-    return read.step(this.#mvcc);
+  /** For a `RangeReader`. */
+  get ranges(): RangeSource {
+    return this.#mvcc;
   }
 
   /** Counts the keys in a range at a revision. Throws like {@linkcode Store.get}. */
@@ -613,8 +621,8 @@ export class Store {
   }
 
   /** Removes compacted rows from the disk. Returns true if there are more to remove. */
-  removeCompacted(rowsMax: number): boolean {
-    return this.#mvcc.removeCompacted(rowsMax);
+  removeCompacted(rowsMax: number, pinnedRevision?: number): boolean {
+    return this.#mvcc.removeCompacted(rowsMax, pinnedRevision);
   }
 
   /** Throws if an invariant is violated. For tests, since it checks everything in memory. */

@@ -9,8 +9,46 @@ import { Buffer } from "node:buffer";
 /** A message in pieces, because joining a large one would take long and double its memory. */
 export type Pieces = readonly Uint8Array[];
 
-export function lengthOf(pieces: Pieces): number {
-  return pieces.reduce((sum, { length }) => sum + length, 0);
+/** A part of a message whose size is known before it is encoded. */
+export interface LazyBytes {
+  readonly length: number;
+  /** Encodes one piece per step. A piece may be empty. */
+  pieces(): Iterable<Uint8Array>;
+}
+
+/** A message of any size that takes little memory. */
+export type Parts = readonly (Uint8Array | LazyBytes)[];
+
+/** A large message, encoded at the pace of its receiver, who must read it to the end or call `stop`. */
+export interface ByteStream {
+  readonly bytes: number;
+  /** Resolves with the next piece; null at the end. A rejection ends the stream. */
+  next(): Promise<Uint8Array | null>;
+  stop(): void;
+}
+
+/** An encoded response. */
+export type Encoded = Pieces | ByteStream;
+
+/** The same response, whose stream calls `rethrow` with its errors. */
+export function mapErrors(
+  encoded: Encoded,
+  rethrow: (error: unknown) => never,
+): Encoded {
+  if (!("next" in encoded)) return encoded;
+  return { ...encoded, next: () => encoded.next().catch(rethrow) };
+}
+
+/** Encodes a message, one piece per step. */
+export function* piecesOf(parts: Parts): Generator<Uint8Array, void> {
+  for (const part of parts) {
+    if (part instanceof Uint8Array) yield part;
+    else yield* part.pieces();
+  }
+}
+
+export function lengthOf(parts: Parts): number {
+  return parts.reduce((sum, { length }) => sum + length, 0);
 }
 
 /** One array with the contents of all parts. */

@@ -18,21 +18,22 @@ const FRAME_BYTES = COMMAND_BYTES + BATCH_BYTES + 3 * MIB;
 
 /** Sizes are in bytes and times in milliseconds, as the names say. */
 export const LIMITS = {
-  keyBytesMax: 4 * KIB,
-  /** Leaves room for the largest key in a request of etcd's default size, 1.5 MiB. */
-  valueBytesMax: 1528 * KIB,
+  /** A value after an `append`. */
+  valueBytesMax: 1536 * KIB,
   /** Every cluster accepts this many operations; the setting of the same name can allow more. */
   transactionOperationsMax: 128,
   /**
    * Operations in a transaction with nested ones, which can contain many times the setting above.
    */
-  nestedOperationsMax: 4096,
-  /** Comparisons of whole ranges in a transaction. */
-  rangeComparesMax: 16,
+  nestedOperationsMax: 12_500,
+  /** Keys in all ranges that a transaction with writes compares. Every replica visits them in one step. */
+  comparedKeysMax: 20_000_000,
+  /** Those of the compared keys whose values are compared, which are read from disk. */
+  comparedValuesMax: 200_000,
   /** The entries in a single response. Larger results need `List`, which responds in pages. */
   responseBytesMax: 8 * MIB,
-  /** Like `responseBytesMax`, for etcd's `Range` and reads of Deno KV, which have no pages. */
-  rangeBytesMax: 64 * MIB,
+  /** How long a response that its client reads slowly keeps compacted history on disk. */
+  pinnedHistoryMsMax: 10 * 60_000,
   listPageEntries: 1000,
   /** Keys and values in a page of `List`. A larger entry gets its own page. */
   listPageBytes: 512 * KIB,
@@ -90,10 +91,8 @@ export const LIMITS = {
   /** Nodes that are losing their replicas. */
   drainingNodesMax: 1000,
 
-  /** Watches in one gRPC stream. etcd's client for Go uses one stream for all. */
-  watchersPerStreamMax: 10_000,
-  /** Watches of one database on one node. */
-  watchersMax: 50_000,
+  /** Watches of one database on one node. Each 512 bytes of its keys count as another watch. */
+  watchersMax: 250_000,
   /** How much a watch that is behind reads from disk at a time. */
   watchSliceBytes: 256 * KIB,
 
@@ -119,25 +118,28 @@ export const LIMITS = {
   /** Fields of one protobuf message, without those of nested ones. Each element of a list counts. */
   messageFieldsMax: 65_536,
   /** Elements of all lists of a request. Well above `nestedOperationsMax`, whose error says more. */
-  requestElementsMax: 16_384,
+  requestElementsMax: 48_000,
   /** Fields of a request, with nested ones. */
-  requestFieldsMax: 150_000,
-  /** The same for `Pipeline`: the client sends up to 128 KiB of operations, and then one more. */
-  pipelineElementsMax: 48_000,
-  pipelineFieldsMax: 250_000,
+  requestFieldsMax: 250_000,
   /** A larger message on a connection without a valid login is refused without decoding it. */
   unauthenticatedMessageBytesMax: 16 * KIB,
   /** The node closes such a connection above this backlog, which exceeds the HTTP/2 window and a body. */
   unauthenticatedInputBytesMax: 9 * MIB,
   /** Unread responses on all such connections. They don't count for `unsentBytesMax`. */
   unauthenticatedUnsentBytesMax: 8 * MIB,
-  /** Requests on a stream whose client is behind: enough to create and cancel all of its watches. */
-  unreadRequestsMax: 20_000,
-  /** The same for reflection, whose responses are whole `.proto` files. */
-  reflectionUnreadMax: 100,
+  /** Requests that a stream handles while its client reads no responses. */
+  unreadRequestsMax: 100,
+  /** Lease renewals and requests for watches that one stream handles at a time. */
+  streamInFlightMax: 1024,
   reflectionRequestBytesMax: 4 * KIB,
   /** The HTTP/2 window of a client's connection, and of each call on it. */
   receiveWindowBytes: 4 * MIB,
+  /** The HTTP/2 window of a new call. A larger request waits for `uploadBytesMax`. */
+  initialWindowBytes: 32 * KIB,
+  /** Large requests that a node receives and handles at a time. */
+  uploadBytesMax: 32 * MIB,
+  /** Large requests that a node receives and handles at a time on one connection. */
+  connectionUploadBytesMax: 8 * MIB,
   /** Operations in flight on one `Pipeline` stream. */
   pipelineInFlightMax: 4096,
   pipelineInFlightBytesMax: 16 * MIB,
@@ -187,8 +189,6 @@ export const LIMITS = {
 
   /** The body of an HTTP request. */
   httpBodyBytesMax: 8 * MIB,
-  /** Complete HTTP requests without a response on one node. */
-  httpRequestsMax: 4096,
   /** Deno KV databases in one cluster. */
   denoKvDatabasesMax: 100,
   /** Access tokens of one Deno KV database. */

@@ -177,7 +177,7 @@ export class Writer {
   head(field: number, length: number): void {
     this.#reserve(20);
     this.#small(field << 3 | BYTES);
-    this.#small(length);
+    this.#varint(length);
   }
 
   /** Copies fields that are already encoded. */
@@ -301,12 +301,12 @@ export class Writer {
   }
 }
 
-/** How many bytes a length takes as a varint. */
-function varintBytes(length: number): number {
-  if (length < 1 << 7) return 1;
-  if (length < 1 << 14) return 2;
-  if (length < 1 << 21) return 3;
-  return length < 1 << 28 ? 4 : 5;
+/** How many bytes a safe integer from 0 takes as a varint. */
+export function varintBytes(value: number): number {
+  if (value < 1 << 7) return 1;
+  if (value < 1 << 14) return 2;
+  if (value < 1 << 21) return 3;
+  return value < 1 << 28 ? 4 : 4 + varintBytes(Math.floor(value / (1 << 28)));
 }
 
 /**

@@ -10,33 +10,41 @@ import { Scheduler } from "./scheduler.ts";
 import { Budget } from "./budget.ts";
 import { LIMITS } from "./limits.ts";
 
+/** The part of the unsent bytes that large responses may take. */
+const STREAMED_PART = 3 / 4;
+
 /** The parts of the node's budgets with the same names that one connection may take. */
 export interface OutputBudgets {
   readonly unsentBytes: Budget;
-  readonly largeBytes: Budget;
+  readonly streamedBytes: Budget;
 }
 
 /**
  * What the calls of clients use.
  *
  * ```text
- *   requestBytes ──────────────────── connection
- *   unsentBytes ── unsentRangeBytes ── connection
- *   largeBytes ────────────────────── connection
+ *   requestBytes ── connection
+ *   unsentBytes ── unsentRangeBytes ── streamedBytes ── connection ── its streamedBytes
  * ```
  */
 export class NodeResources {
   readonly scheduler: Scheduler;
   /** The requests of open calls. */
   readonly requestBytes = new Budget(LIMITS.requestBytesMax);
+  /** The announced sizes of the large requests that clients may send now. */
+  readonly uploadBytes = new Budget(LIMITS.uploadBytesMax);
   /** Responses that clients have not read yet, and results that wait for them. */
   readonly unsentBytes = new Budget(LIMITS.unsentBytesMax);
   /** The same bytes with a lower limit, so that reads of ranges leave room for reads of one key. */
   readonly unsentRangeBytes = this.unsentBytes.child(LIMITS.unsentBytesMax / 2);
-  /** One large read, and the unread responses to earlier ones. Small reads never wait for these. */
-  readonly largeBytes = new Budget(
-    LIMITS.rangeBytesMax + LIMITS.unsentBytesMax / 2,
+  /** Again the same bytes. Large responses pause first, so that small reads never wait for them. */
+  readonly streamedBytes = this.unsentRangeBytes.child(
+    STREAMED_PART * this.unsentRangeBytes.limit,
   );
+  /** One read at a time may sort many keys, or collect its result in memory over many steps. */
+  readonly collectingReads = new Budget(1);
+  /** The order of the keys in sorted responses that clients have not read yet. */
+  readonly sortedKeyBytes = new Budget(LIMITS.unsentBytesMax / 2);
   /** Unread responses to unauthenticated clients. Users never wait for these. */
   readonly unauthenticatedBytes = new Budget(
     LIMITS.unauthenticatedUnsentBytesMax,
@@ -53,10 +61,9 @@ export class NodeResources {
 
   /** The budgets for a new connection. */
   newOutput(bytesMax: number = LIMITS.connectionUnsentBytesMax): OutputBudgets {
-    return {
-      unsentBytes: this.unsentRangeBytes.child(bytesMax),
-      largeBytes: this.largeBytes.child(LIMITS.rangeBytesMax + bytesMax),
-    };
+    const unsentBytes = this.streamedBytes.child(bytesMax);
+    const streamedBytes = unsentBytes.child(STREAMED_PART * bytesMax);
+    return { unsentBytes, streamedBytes };
   }
 }
 

@@ -19,6 +19,14 @@ export type Step = () => boolean;
 /** A job as a generator, which yields between its steps. */
 export type Steps<T> = Generator<void, T, void>;
 
+/** Runs all steps at once. Only for work with a small bound. */
+export function allSteps<T>(steps: Steps<T>): T {
+  while (true) {
+    const step = steps.next();
+    if (step.done) return step.value;
+  }
+}
+
 interface Policy {
   /** No step begins after this much work without a pause. */
   readonly sliceMs: number;

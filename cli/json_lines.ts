@@ -22,7 +22,7 @@ import { decodeUtf8 } from "./terminal.ts";
 
 const KIB = 1024;
 /** The largest key and value with every byte escaped as `\u0000`, and room for other fields. */
-export const LINE_BYTES_MAX = 6 * (LIMITS.keyBytesMax + LIMITS.valueBytesMax) +
+export const LINE_BYTES_MAX = 6 * LIMITS.commandBytesMax +
   64 * KIB;
 
 const encoder = new TextEncoder();
@@ -116,8 +116,8 @@ export function parseRecord(
   const key = bytesOf(fields as Record<string, unknown>, "key");
   const value = bytesOf(fields as Record<string, unknown>, "value");
   if (key.length === 0) throw new CommandError("key is empty");
-  checkLength("key", key.length, LIMITS.keyBytesMax);
-  checkLength("value", value.length, LIMITS.valueBytesMax);
+  checkLength("key", key.length, LIMITS.commandBytesMax);
+  checkLength("value", value.length, LIMITS.commandBytesMax);
   return { key, value };
 }
 

@@ -102,8 +102,8 @@ async function readAll(
   for await (const chunk of stream) {
     chunks.push(chunk);
     length += chunk.length;
-    if (length > LIMITS.valueBytesMax) {
-      const text = `more than ${LIMITS.valueBytesMax} bytes in ${name}`;
+    if (length > LIMITS.commandBytesMax) {
+      const text = `more than ${LIMITS.commandBytesMax} bytes in ${name}`;
       throw new DkvError("VALUE_TOO_LARGE", `Value is too large: ${text}`);
     }
   }

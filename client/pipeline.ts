@@ -64,7 +64,7 @@ const SEQUENCES_MAX = 4000;
 const WAITING_BYTES_MAX = 256 * 1024 * 1024;
 /** Approximate memory of a waiting operation, besides its encoded bytes. */
 const OPERATION_OVERHEAD_BYTES = 400;
-/** No operation is added to a message that has reached this size: see `LIMITS.pipelineElementsMax`. */
+/** No operation is added to a message that has reached this size: see `LIMITS.requestElementsMax`. */
 const MESSAGE_BYTES = 128 * 1024;
 
 /**

@@ -269,14 +269,20 @@ export class KvConnect {
   ): Promise<HttpResponse> {
     const ranges = readSnapshotRead(body);
     this.#checkRanges(ranges);
-    const pieces = await snapshotRead({
+    const encoded = await snapshotRead({
       service: this.#serviceOf(database),
       database: database.name,
       ranges,
       reader,
       caller,
     });
-    return protobuf(pieces);
+    if (!("next" in encoded)) return protobuf(encoded);
+    // The response has begun, so an error can only cut it off. `toError` reports defects and damage.
+    const cutOff = (error: unknown) => {
+      toError(error, this.#options);
+      return null;
+    };
+    return protobuf({ ...encoded, next: () => encoded.next().catch(cutOff) });
   }
 
   #checkRanges(ranges: readonly ReadRange[]): void {

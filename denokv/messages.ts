@@ -4,7 +4,7 @@
  * @module
  */
 
-import { lengthOf, type Pieces } from "../base/bytes.ts";
+import { lengthOf, type Parts } from "../base/bytes.ts";
 import type { Key } from "../store/command.ts";
 import { type DenoKvValue, encodingNumber } from "../store/denokv_value.ts";
 import { LIMITS } from "../base/limits.ts";
@@ -180,7 +180,9 @@ export function writeEntries(entries: readonly DenoKvEntry[]): Uint8Array {
   return writer.finish();
 }
 
-export function writeSnapshotRead(ranges: readonly Pieces[]): Pieces {
+export function writeSnapshotRead<Part extends Parts[number]>(
+  ranges: readonly (readonly Part[])[],
+): (Part | Uint8Array)[] {
   writer.reset();
   const pieces = ranges.flatMap((range) => {
     writer.head(1, lengthOf(range));

@@ -1,17 +1,17 @@
 /**
  * Reads ranges for clients of Deno KV, all at one revision. A response has no pages and may be large,
- * so it is read and encoded in steps.
+ * so it is read in steps. Its size depends on the expiry times in the values, so the entries of a large
+ * response are read twice: to measure them, and to send them.
  *
  * @module
  */
 
 import { sumBytes } from "../store/result.ts";
-import { BYTES_PER_STEP } from "../store/range_read.ts";
+import { rangeAfter, type RangeQuery, readOf } from "../store/range.ts";
+import { PAGE_BYTES, type RangeReader } from "../store/range_read.ts";
 import type { Steps } from "../base/scheduler.ts";
-import { lengthOf, type Pieces } from "../base/bytes.ts";
+import type { Encoded, Parts } from "../base/bytes.ts";
 import type { Caller } from "../store/caller.ts";
-import { LIMITS } from "../base/limits.ts";
-import { DkvError } from "../base/errors.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import type { CallHandle } from "../base/call.ts";
 import { entryKey, entryPrefixLength } from "../store/denokv_keys.ts";
@@ -41,69 +41,99 @@ interface ReadOptions {
 /** A page takes about as long as reading this much, even if it has only a few expired entries. */
 const PAGE_COST_BYTES = 1024;
 
+/** A response that takes no longer to read than this many bytes is read only once. */
+const FIRST_STEP_BYTES = 1024 * 1024;
+
+/** Encoded entries, and the work of reading them. */
+interface Page {
+  readonly piece: Uint8Array;
+  readonly costBytes: number;
+}
+
 /**
  * Resolves with the encoded response.
  *
- * @throws {DkvError} REQUEST_TOO_LARGE, DEADLINE_EXCEEDED
+ * @throws {DkvError} DEADLINE_EXCEEDED, PERMISSION_DENIED and others
  */
-export async function snapshotRead(options: ReadOptions): Promise<Pieces> {
-  const { service, reader } = options;
-  await service.ready({ serializable: false, timeoutMs: null });
-  return await service.reads.runSteps(() => readRanges(options), {
+export function snapshotRead(
+  { service, database, ranges, reader, caller }: ReadOptions,
+): Promise<Encoded> {
+  const operations = ranges.map(({ start, end, limit, reverse }) =>
+    readOf({ start: entryKey(database, start), end: entryKey(database, end) }, {
+      limit,
+      sortOrder: reverse ? "descend" : "none",
+    })
+  );
+  return service.read(operations, {
     reader,
+    caller,
     timeoutMs: null,
-    kind: options.ranges.every(({ limit }) => limit === 1) ? "key" : "range",
-    bytesOf: lengthOf,
+    serializable: false,
+    layout(at, ranges) {
+      const options = { ranges, database, nowMs: Date.now() };
+      return layoutOf(
+        operations.map((operation) => () =>
+          pagesOf({ operation, at }, options)
+        ),
+      );
+    },
   });
 }
 
-function* readRanges(
-  { service, database, caller, ranges }: ReadOptions,
-): Steps<Pieces> {
-  const { revision } = service;
-  const nowMs = Date.now();
+function* layoutOf(reads: readonly (() => Generator<Page>)[]): Steps<Parts> {
+  const lazy: Parts[] = [];
+  /** Null after the first step: no budget would count these pieces. */
+  let encoded: Uint8Array[][] | null = [];
+  let stepBytes = FIRST_STEP_BYTES;
+  for (const pages of reads) {
+    let length = 0;
+    encoded?.push([]);
+    for (const { piece, costBytes } of pages()) {
+      length += piece.length;
+      encoded?.at(-1)?.push(piece);
+      stepBytes -= costBytes;
+      if (stepBytes > 0) continue;
+      encoded = null;
+      stepBytes = PAGE_BYTES;
+      yield;
+    }
+    lazy.push([{ length, pieces: () => pages().map(({ piece }) => piece) }]);
+  }
+  return writeSnapshotRead(encoded ?? lazy);
+}
+
+/** Expired entries don't count for the limit, so a range may need several reads. */
+function* pagesOf(
+  { operation, at }: RangeQuery,
+  { ranges, database, nowMs }: {
+    ranges: RangeReader;
+    database: string;
+    nowMs: number;
+  },
+): Generator<Page> {
   const prefixLength = entryPrefixLength(database);
-  const outputs: Pieces[] = [];
-  let bytes = 0;
-  let stepBytes = 0;
-  for (const range of ranges) {
-    const pieces: Uint8Array[] = [];
-    let start = entryKey(database, range.start);
-    let end = entryKey(database, range.end);
-    for (let left = range.limit; left > 0 && start < end;) {
-      if (stepBytes >= BYTES_PER_STEP) {
-        stepBytes = 0;
-        yield;
-      }
-      const { entries: rows, more } = service.listNow({ start, end }, {
-        caller,
-        revision,
-        limit: left,
-        keysOnly: false,
-        reverse: range.reverse,
-        bytesMax: LIMITS.listPageBytes,
-      });
-      stepBytes += PAGE_COST_BYTES + sumBytes(rows);
+  const reverse = operation.sortOrder === "descend";
+  let { range, limit } = operation;
+  for (let hasExpired = true; hasExpired && limit > 0;) {
+    hasExpired = false;
+    const rest = { ...operation, range, limit };
+    for (const rows of ranges.pages({ operation: rest, at })) {
       const entries: DenoKvEntry[] = [];
       for (const { key, value, modRevision } of rows) {
         const stored = decodeStoredValue(value);
         if (isExpired(stored, nowMs)) continue;
-        bytes += key.length + value.length;
         const versionstamp = toVersionstamp(modRevision);
         entries.push({ key: key.slice(prefixLength), ...stored, versionstamp });
       }
-      if (bytes > LIMITS.rangeBytesMax) {
-        const text =
-          `More than ${LIMITS.rangeBytesMax} bytes in one read: use a smaller batch size`;
-        throw new DkvError("REQUEST_TOO_LARGE", text);
+      limit -= entries.length;
+      hasExpired ||= entries.length < rows.length;
+      if (rows.length > 0) {
+        range = rangeAfter(range, { entries: rows, reverse });
       }
-      if (entries.length > 0) pieces.push(writeEntries(entries));
-      left -= entries.length;
-      if (!more) break;
-      if (range.reverse) end = rows.at(-1)!.key;
-      else start = `${rows.at(-1)!.key}\0`;
+      yield {
+        piece: writeEntries(entries),
+        costBytes: PAGE_COST_BYTES + sumBytes(rows),
+      };
     }
-    outputs.push(pieces);
   }
-  return writeSnapshotRead(outputs);
 }

@@ -33,8 +33,8 @@ import type { CatalogueRow } from "../store/catalogue.ts";
 import type { LeaseRow } from "../store/leases.ts";
 import type {
   Rows,
+  ScannedVersion,
   StoreState,
-  VersionMeta,
   VersionRow,
 } from "../store/rows.ts";
 import type { SessionRow } from "../store/sessions.ts";
@@ -128,12 +128,20 @@ export class SqliteRows implements Rows {
     return this.#run(() => this.#versions.read(position));
   }
 
+  readValues(positions: readonly number[]): Uint8Array[] {
+    return this.#run(() => this.#versions.values(positions));
+  }
+
   removeVersions(positions: readonly number[]): void {
     if (positions.length === 0) return;
     this.#write(() => this.#versions.remove(positions));
   }
 
-  scanVersions(from: number, limit: number, bytesMax?: number): VersionMeta[] {
+  scanVersions(
+    from: number,
+    limit: number,
+    bytesMax?: number,
+  ): ScannedVersion[] {
     return this.#run(() => this.#versions.scan(from, limit, bytesMax));
   }
 

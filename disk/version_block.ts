@@ -19,7 +19,7 @@
 
 import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
-import type { VersionMeta, VersionRow } from "../store/rows.ts";
+import type { ScannedVersion, VersionRow } from "../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import { isBlob } from "./row_codec.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
@@ -135,10 +135,24 @@ export class BlockMeta {
     this.last = position + new Reader(meta).packedSint64();
   }
 
+  /** The position of each version and the end of its value, in turns. Decodes no keys. */
+  protected valueEnds(): number[] {
+    const reader = new Reader(this.#meta);
+    reader.packedSint64();
+    const numbers: number[] = [];
+    for (let end = 0; reader.more;) {
+      numbers.push(this.position + reader.packedSint64());
+      for (let skipped = 0; skipped < 3; skipped++) reader.int64();
+      numbers.push(end += reader.packedSint64());
+      for (let tag = 0; tag !== KEY_TAG;) reader.skip(tag = reader.tag());
+    }
+    return numbers;
+  }
+
   /** Calls `visit` for each version from position `from` on, until it returns false. */
   visit(
     from: number,
-    visit: (meta: VersionMeta, value: ValuePlace) => boolean,
+    visit: (meta: ScannedVersion, valueStart: number) => boolean,
   ): void {
     const reader = new Reader(this.#meta);
     reader.packedSint64();
@@ -165,23 +179,19 @@ export class BlockMeta {
           createRevision,
           version,
           lease,
+          valueBytes: end - start,
         } as const;
-        if (!visit(meta, { start, end })) return;
+        if (!visit(meta, start)) return;
       }
       start = end;
     }
   }
 }
 
-/** The part of the block's values that belongs to one version. */
-interface ValuePlace {
-  readonly start: number;
-  readonly end: number;
-}
-
 /** A decoded block. */
 export class Block extends BlockMeta {
   readonly #value: Uint8Array;
+  #valueEnds: number[] | null = null;
 
   /** @throws {DkvError} DATA_CORRUPT, naming `path` */
   constructor(columns: BlockColumns, path: string) {
@@ -194,8 +204,8 @@ export class Block extends BlockMeta {
   /** All versions in the block. Their values are views of the row. */
   versions(): VersionRow[] {
     const versions: VersionRow[] = [];
-    this.visit(0, (meta, place) => {
-      versions.push(this.#withValue(meta, place));
+    this.visit(0, (meta, start) => {
+      versions.push(this.#withValue(meta, start));
       return true;
     });
     return versions;
@@ -204,15 +214,41 @@ export class Block extends BlockMeta {
   /** The version at a position; undefined if the block doesn't have it. */
   version(position: number): VersionRow | undefined {
     let found: VersionRow | undefined;
-    this.visit(position, (meta, place) => {
-      if (meta.position === position) found = this.#withValue(meta, place);
+    this.visit(position, (meta, start) => {
+      if (meta.position === position) found = this.#withValue(meta, start);
       return false;
     });
     return found;
   }
 
-  #withValue(meta: VersionMeta, { start, end }: ValuePlace): VersionRow {
-    return { ...meta, value: this.#value.subarray(start, end) };
+  /** Like {@linkcode Block.version}, for the value alone. */
+  value(position: number): Uint8Array | undefined {
+    if (position === this.position && position === this.last) {
+      return this.#value;
+    }
+    const ends = this.#valueEnds ??= this.valueEnds();
+    for (let at = 0; at < ends.length; at += 2) {
+      if (ends[at] === position) {
+        return this.#value.subarray(at === 0 ? 0 : ends[at - 1], ends[at + 1]);
+      }
+    }
+    return undefined;
+  }
+
+  #withValue(meta: ScannedVersion, start: number): VersionRow {
+    const { position, revision, key, type, createRevision, version, lease } =
+      meta;
+    const value = this.#value.subarray(start, start + meta.valueBytes);
+    return {
+      position,
+      revision,
+      key,
+      type,
+      createRevision,
+      version,
+      lease,
+      value,
+    };
   }
 }
 

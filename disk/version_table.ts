@@ -19,7 +19,7 @@ import {
   blocksOf,
 } from "./version_block.ts";
 import { assert } from "../base/errors.ts";
-import type { VersionMeta, VersionRow } from "../store/rows.ts";
+import type { ScannedVersion, VersionRow } from "../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import type { Statements } from "./schema.ts";
 
@@ -102,6 +102,22 @@ export class VersionTable {
     );
   }
 
+  /** The values at these positions. Throws like {@linkcode VersionTable.read}. */
+  values(positions: readonly number[]): Uint8Array[] {
+    const buffered = this.#buffer[0]?.position ?? Infinity;
+    const values = new Array<Uint8Array>(positions.length);
+    // In the order of the file, so that each block is read and verified once.
+    const order = [...positions.keys()].sort((a, b) =>
+      positions[a]! - positions[b]!
+    );
+    for (const at of order) {
+      const position = positions[at]!;
+      const block = position < buffered ? this.#blockOf(position) : null;
+      values[at] = block?.value(position) ?? this.read(position).value;
+    }
+    return values;
+  }
+
   remove(positions: readonly number[]): void {
     this.flush();
     const ascending = positions.toSorted((a, b) => a - b);
@@ -118,14 +134,14 @@ export class VersionTable {
   }
 
   /** Up to `limit` versions from position `from` on, in order and without their values. */
-  scan(from: number, limit: number, bytesMax = Infinity): VersionMeta[] {
+  scan(from: number, limit: number, bytesMax = Infinity): ScannedVersion[] {
     this.flush();
-    const versions: VersionMeta[] = [];
+    const versions: ScannedVersion[] = [];
     let bytes = 0;
     for (const columns of this.#sql.eventScan.iterate(from)) {
       const row = columns as unknown as BlockMetaColumns;
-      new BlockMeta(row, this.#path).visit(from, (meta, { start, end }) => {
-        bytes += end - start;
+      new BlockMeta(row, this.#path).visit(from, (meta) => {
+        bytes += meta.valueBytes;
         return versions.push(meta) < limit;
       });
       if (versions.length >= limit || bytes >= bytesMax) break;

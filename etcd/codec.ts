@@ -8,18 +8,27 @@
  */
 
 import { AssertionError } from "../base/errors.ts";
-import { BYTES_PER_STEP, KEYS_PER_STEP } from "../store/range_read.ts";
+import type { EntryMeta, RangeQuery } from "../store/range.ts";
+import type { RangeReader, Selection } from "../store/range_read.ts";
 import type { Steps } from "../base/scheduler.ts";
-import { type Pieces, toBuffer } from "../base/bytes.ts";
+import {
+  type Encoded,
+  type LazyBytes,
+  lengthOf,
+  type Parts,
+  type Pieces,
+  toBuffer,
+} from "../base/bytes.ts";
 import type * as grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
-import { Reader, Writer } from "../base/protobuf.ts";
+import { Reader, varintBytes, Writer } from "../base/protobuf.ts";
 import { finish, readOrNull } from "../grpc/codec.ts";
 import type { StoredEntry } from "../store/command.ts";
 import {
   entryBytes,
   type OperationResult,
   type ResultOf,
+  sumBytes,
 } from "../store/result.ts";
 import type { WatchEvent } from "../store.ts";
 import type { WirePut } from "./convert.ts";
@@ -34,14 +43,8 @@ const writer = new Writer();
 /** Separate, so that small responses don't keep the buffers of large ones in memory. */
 const largeWriter = new Writer();
 
-/** A `RangeResponse` message. */
-export type RangeResponse = {
-  readonly header: EtcdHeader;
-  /** The result of {@linkcode encodeEntries}. */
-  readonly kvs: Pieces;
-  readonly more: boolean;
-  readonly count: number;
-};
+/** The response of a handler that has encoded its message. */
+export type EncodedResponse = { readonly encoded: Encoded };
 
 /** A `WatchResponse` message. Omitted fields have their defaults. */
 export interface WatchResponse {
@@ -61,16 +64,14 @@ type Method = grpc.MethodDefinition<unknown, unknown>;
 export function withFastCodecs(
   service: grpc.ServiceDefinition,
 ): grpc.ServiceDefinition {
-  const { Put, Range, Watch, Txn, DeleteRange } = service;
+  const { Put, Watch } = service;
   const fast: Record<string, Method> = {};
   if (Put) fast["Put"] = withPutCodec(Put);
-  const responseSerialize = encodeResult as Method["responseSerialize"];
-  if (Txn) fast["Txn"] = { ...Txn, responseSerialize };
-  if (DeleteRange) fast["DeleteRange"] = { ...DeleteRange, responseSerialize };
-  if (Range) {
-    const encode = (response: unknown) =>
-      encodeRange(response as RangeResponse) as unknown as Buffer; // dkv's server takes pieces.
-    fast["Range"] = { ...Range, responseSerialize: encode };
+  // Unlike that of grpc-js, dkv's server takes pieces and streams.
+  const responseSerialize = (response: unknown) =>
+    (response as EncodedResponse).encoded as unknown as Buffer;
+  for (const name of ["Range", "RangeStream", "Txn", "DeleteRange"]) {
+    if (service[name]) fast[name] = { ...service[name], responseSerialize };
   }
   if (Watch) {
     const encode = (response: unknown) =>
@@ -109,30 +110,78 @@ function writeHeader(writer: Writer, header: EtcdHeader): void {
 
 // ------------------------------------------------------------------ Range and Watch
 
-/** Encodes entries as the field `kvs` of a `RangeResponse`. */
-export function* encodeEntries(entries: readonly StoredEntry[]): Steps<Pieces> {
-  const pieces: Uint8Array[] = [];
-  for (let start = 0, end = 0; start < entries.length; start = end) {
-    if (start > 0) yield;
-    const endMax = Math.min(entries.length, start + KEYS_PER_STEP);
-    let bytes = 0;
-    while (end < endMax && bytes < BYTES_PER_STEP) {
-      bytes += entryBytes(entries[end++]!);
-    }
-    largeWriter.reset(bytes);
-    for (let at = start; at < end; at++) writeEntry(2, entries[at]!);
-    pieces.push(largeWriter.finish());
-  }
-  return pieces;
-}
-
-function encodeRange({ header, kvs, more, count }: RangeResponse): Pieces {
+/**
+ * Lays out a `RangeResponse`. Each of its pieces is a valid `RangeResponse` by itself. For
+ * `RangeStream`, the header is in the last one.
+ */
+export function* rangeLayout(
+  query: RangeQuery,
+  { ranges, header, isStream }: {
+    ranges: RangeReader;
+    header: EtcdHeader;
+    isStream: boolean;
+  },
+): Steps<Parts> {
+  const selection = yield* ranges.select(query, keyValueBytes);
   writer.reset();
   writeHeader(writer, header);
-  writer.bool(3, more);
-  writer.nonzero(4, count);
-  // The fields of a message can be in any order.
-  return [writer.finish(), ...kvs];
+  const first = isStream ? [] : [writer.finish()];
+  writer.bool(3, selection.more);
+  writer.nonzero(4, selection.count);
+  return [...first, lazyEntries(2, selection), writer.finish()];
+}
+
+/** Makes a `RangeStreamResponse` of pieces of {@linkcode rangeLayout}. */
+export function encodeRangeChunk(pieces: Pieces): Pieces {
+  return nested(1, pieces);
+}
+
+function lazyEntries(field: number, { bytes, pages }: Selection): LazyBytes {
+  const encode = (page: readonly StoredEntry[]) => encodeEntries(field, page);
+  return { length: bytes, pieces: () => pages().map(encode) };
+}
+
+function encodeEntries(
+  field: number,
+  entries: readonly StoredEntry[],
+): Uint8Array {
+  largeWriter.reset(sumBytes(entries));
+  for (const entry of entries) writeEntry(field, entry);
+  return largeWriter.finish();
+}
+
+/** Makes a field of a message. */
+function nested<Part extends Parts[number]>(
+  field: number,
+  parts: readonly Part[],
+): (Part | Uint8Array)[] {
+  return [fields(() => writer.head(field, lengthOf(parts))), ...parts];
+}
+
+/** The bytes that `write` gives to `writer`. */
+function fields(write: () => void): Uint8Array {
+  writer.reset();
+  write();
+  return writer.finish();
+}
+
+/** The exact size of the field that {@linkcode writeEntry} writes for an existing key. */
+function keyValueBytes(meta: EntryMeta, valueBytes: number): number {
+  const { key, createRevision, modRevision, version, lease } = meta;
+  const leaseBits = lease === 0n
+    ? 0
+    : BigInt.asUintN(64, lease).toString(2).length;
+  return fieldBytes(
+    fieldBytes(key.length) + 1 + varintBytes(createRevision) +
+      1 + varintBytes(modRevision) + 1 + varintBytes(version) +
+      (valueBytes === 0 ? 0 : fieldBytes(valueBytes)) +
+      (leaseBits === 0 ? 0 : 1 + Math.ceil(leaseBits / 7)),
+  );
+}
+
+/** The size of a field with its tag and its length. */
+function fieldBytes(length: number): number {
+  return 1 + varintBytes(length) + length;
 }
 
 function encodeWatch(response: WatchResponse): Buffer {
@@ -184,62 +233,79 @@ const RESULT_FIELDS: Partial<Record<OperationResult["type"], number>> = {
   transact: 4,
 };
 
-/** As in etcd, operations report the revision before their transaction until one changes something. */
-interface Revisions {
-  current: number;
-  readonly last: number;
+interface ResultContext {
+  readonly ranges: RangeReader;
+  /** As in etcd, operations report the revision before their transaction until one changes something. */
+  revision: number;
+  readonly lastRevision: number;
 }
 
-function encodeResult(
-  { header, result }: {
-    header: EtcdHeader;
-    result: ResultOf<"delete" | "transact">;
-  },
-): Buffer {
-  const { revision: last } = result;
-  largeWriter.reset();
-  writeHeader(largeWriter, header);
-  writeResult(result, { current: hasChanged(result) ? last - 1 : last, last });
-  return finish(largeWriter);
+/** Lays out a `TxnResponse` or a `DeleteRangeResponse`. */
+export function* resultLayout(
+  result: ResultOf<"delete" | "transact">,
+  { ranges, header }: { ranges: RangeReader; header: EtcdHeader },
+): Steps<Parts> {
+  const { revision: lastRevision } = result;
+  const revision = hasChanged(result) ? lastRevision - 1 : lastRevision;
+  return [
+    fields(() => writeHeader(writer, header)),
+    ...yield* resultFields(result, { ranges, revision, lastRevision }),
+  ];
 }
 
-/** Writes the fields of the response to an operation, except the header. */
-function writeResult(result: OperationResult, revisions: Revisions): void {
+/** The fields of the response to an operation, except the header. */
+function* resultFields(
+  result: OperationResult,
+  context: ResultContext,
+): Steps<Parts> {
+  const selection = result.deferred &&
+    (yield* context.ranges.select(result.deferred, keyValueBytes));
+  const entries = (field: number, known: readonly StoredEntry[]) =>
+    selection ? lazyEntries(field, selection) : encodeEntries(field, known);
   switch (result.type) {
     case "put":
     case "atomic":
-      if (result.previous !== null) writeEntry(2, result.previous);
-      return;
+      return [entries(2, result.previous === null ? [] : [result.previous])];
     case "delete":
-      largeWriter.nonzero(2, result.deleted);
-      return result.previous.forEach((entry) => writeEntry(3, entry));
-    case "range":
-      for (const entry of result.entries) writeEntry(2, entry);
-      largeWriter.bool(3, result.more);
-      return largeWriter.nonzero(4, result.count);
-    case "transact":
-      largeWriter.bool(2, result.succeeded);
-      for (const part of result.results) writeResponseOp(part, revisions);
+      return [
+        fields(() => writer.nonzero(2, result.deleted)),
+        entries(3, result.previous),
+      ];
+    case "range": {
+      const { more, count } = selection ?? result;
+      const last = fields(() => {
+        writer.bool(3, more);
+        writer.nonzero(4, count);
+      });
+      return [entries(2, result.entries), last];
+    }
+    case "transact": {
+      const parts: Parts[] = [[fields(() => writer.bool(2, result.succeeded))]];
+      for (const one of result.results) {
+        parts.push(yield* responseOp(one, context));
+      }
+      return parts.flat();
+    }
+    default:
+      throw new AssertionError(`etcd's API has no operation ${result.type}`);
   }
 }
 
 /** As in etcd, its header has only the revision, and that of a nested transaction is empty. */
-function writeResponseOp(result: OperationResult, revisions: Revisions): void {
-  const field = RESULT_FIELDS[result.type];
-  if (field === undefined) {
-    throw new AssertionError(`etcd's API has no operation ${result.type}`);
-  }
-  const outer = largeWriter.open(3);
-  const inner = largeWriter.open(field);
-  const header = largeWriter.open(1);
-  if (result.type !== "transact") {
-    if (hasChanged(result)) revisions.current = revisions.last;
-    largeWriter.int64(3, revisions.current);
-  }
-  largeWriter.close(header);
-  writeResult(result, revisions);
-  largeWriter.close(inner);
-  largeWriter.close(outer);
+function* responseOp(
+  result: OperationResult,
+  context: ResultContext,
+): Steps<Parts> {
+  const header = fields(() => {
+    const opened = writer.open(1);
+    if (result.type !== "transact") {
+      if (hasChanged(result)) context.revision = context.lastRevision;
+      writer.int64(3, context.revision);
+    }
+    writer.close(opened);
+  });
+  const parts = [header, ...yield* resultFields(result, context)];
+  return nested(3, nested(RESULT_FIELDS[result.type]!, parts));
 }
 
 function hasChanged(result: OperationResult): boolean {

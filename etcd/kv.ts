@@ -22,30 +22,40 @@ import {
   type WireTxn,
 } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
-import { encodeEntries, type RangeResponse } from "./codec.ts";
+import {
+  type EncodedResponse,
+  encodeRangeChunk,
+  rangeLayout,
+  resultLayout,
+} from "./codec.ts";
 import type { EtcdContext } from "./handler.ts";
-import type { Handlers } from "../grpc/handler.ts";
+import {
+  type Handlers,
+  type Responses,
+  streamHandler,
+  unaryHandlers,
+} from "../grpc/handler.ts";
+import type * as grpc from "@grpc/grpc-js";
+import { type Encoded, mapErrors } from "../base/bytes.ts";
+import type { CallOptions } from "../service/admission.ts";
+import type { DeleteOperation, TransactRequest } from "../store/command.ts";
 
 /** The handlers of `etcdserverpb.KV`. */
-export const KV: Handlers<EtcdContext> = {
-  async Range(wire: WireRange, { service, header }, options) {
-    checkRange(wire);
-    const { serializable } = wire;
-    // As in etcd, a negative revision means the current one, except inside a transaction.
-    const operation = toRangeOperation(wire);
-    const revision = Math.max(0, operation.revision);
-    const read = await service.range({ ...operation, revision }, {
-      ...options,
-      serializable,
-      encode: encodeEntries,
-    });
-    const { encoded: kvs, more, count } = read;
-    return {
-      header: header(read.revision),
-      kvs,
-      more,
-      count,
-    } satisfies RangeResponse;
+export function kvHandlers(
+  context: EtcdContext,
+): grpc.UntypedServiceImplementation {
+  return {
+    ...unaryHandlers(context, UNARY),
+    RangeStream: streamHandler(context, rangeStream),
+  };
+}
+
+const UNARY: Handlers<EtcdContext> = {
+  async Range(wire: WireRange, context, options) {
+    return responseOf(
+      await readRange(wire, { context, options, isStream: false }),
+      context,
+    );
   },
 
   async Put(wire: WirePut, { service, header }, options) {
@@ -73,27 +83,20 @@ export const KV: Handlers<EtcdContext> = {
     return { header: header(revision), prev_kv: fromOptionalEntry(previous) };
   },
 
-  async DeleteRange(wire: WireDelete, { service, header }, options) {
+  DeleteRange(wire: WireDelete, context, options) {
     checkDelete(wire);
-    const result = await service.delete({
-      type: "delete",
-      range: toRange(wire),
-      returnPrevious: wire.prev_kv,
-    }, { ...options, writeId: null });
-    return { header: header(result.revision), result };
+    return execute(
+      { type: "delete", range: toRange(wire), returnPrevious: wire.prev_kv },
+      { context, options, serializable: false },
+    );
   },
 
-  async Txn(wire: WireTxn, { service, header, config }, options) {
-    checkTxn(wire, config.settings.transactionOperationsMax);
-    const isSerializable = [...wire.success, ...wire.failure].every((one) =>
+  Txn(wire: WireTxn, context, options) {
+    checkTxn(wire, context.config.settings.transactionOperationsMax);
+    const serializable = [...wire.success, ...wire.failure].every((one) =>
       one.request_range?.serializable === true
     );
-    const result = await service.transact(toTransact(wire), {
-      ...options,
-      writeId: null,
-      serializable: isSerializable,
-    });
-    return { header: header(result.revision), result };
+    return execute(toTransact(wire), { context, options, serializable });
   },
 
   async Compact(
@@ -114,6 +117,74 @@ export const KV: Handlers<EtcdContext> = {
     return {};
   },
 };
+
+// ------------------------------------------------------------------ responses of any size
+
+interface Call {
+  readonly context: EtcdContext;
+  readonly options: CallOptions;
+}
+
+function readRange(
+  wire: WireRange,
+  { context, options, isStream }: Call & { isStream: boolean },
+): Promise<Encoded> {
+  checkRange(wire);
+  // As in etcd, a negative revision means the current one, except inside a transaction.
+  const asked = toRangeOperation(wire);
+  const operation = asked.revision < 0 ? { ...asked, revision: 0 } : asked;
+  return context.service.read([operation], {
+    ...options,
+    serializable: wire.serializable,
+    layout: (at, ranges) =>
+      rangeLayout({ operation, at }, {
+        ranges,
+        header: context.header(),
+        isStream,
+      }),
+  });
+}
+
+/** `RangeStream` of etcd 3.7. Unlike there, all options of `Range` work. */
+async function* rangeStream(
+  wire: WireRange,
+  context: EtcdContext,
+  options: CallOptions,
+): Responses {
+  const response = await readRange(wire, { context, options, isStream: true });
+  if (!("next" in response)) {
+    return yield { encoded: encodeRangeChunk(response) };
+  }
+  try {
+    for (let piece; (piece = await response.next()) !== null;) {
+      yield { encoded: encodeRangeChunk([piece]) };
+    }
+  } finally {
+    response.stop();
+  }
+}
+
+async function execute(
+  request: TransactRequest | DeleteOperation,
+  { context, options, serializable }: Call & { serializable: boolean },
+): Promise<EncodedResponse> {
+  const encoded = await context.service.execute(request, {
+    ...options,
+    serializable,
+    layout: (result, ranges) =>
+      resultLayout(result, { ranges, header: context.header(result.revision) }),
+  });
+  return responseOf(encoded, context);
+}
+
+/** A large response can still fail after its handler has returned. */
+function responseOf(encoded: Encoded, context: EtcdContext): EncodedResponse {
+  return {
+    encoded: mapErrors(encoded, (error) => {
+      throw context.toStatus(error);
+    }),
+  };
+}
 
 // ------------------------------------------------------------------ validation, in etcd's order
 

@@ -19,7 +19,7 @@ import {
   type EtcdOptions,
   makeEtcdContext,
 } from "./handler.ts";
-import { KV } from "./kv.ts";
+import { kvHandlers } from "./kv.ts";
 import { leaseHandlers } from "./lease.ts";
 import { watchHandlers } from "./watch.ts";
 import { authHandlers } from "./auth.ts";
@@ -44,7 +44,7 @@ const PROTOS: readonly string[] = [
 const SERVICES: Readonly<
   Record<string, (context: EtcdContext) => grpc.UntypedServiceImplementation>
 > = {
-  "etcdserverpb.KV": (context) => unaryHandlers(context, KV),
+  "etcdserverpb.KV": kvHandlers,
   "etcdserverpb.Watch": watchHandlers,
   "etcdserverpb.Lease": leaseHandlers,
   "etcdserverpb.Cluster": clusterHandlers,

@@ -17,10 +17,10 @@ import type * as grpc from "@grpc/grpc-js";
 import type { KeyRange } from "../store/command.ts";
 import {
   duplexHandler,
+  limitInFlight,
   requiresLeader,
   ResponseWriter,
 } from "../grpc/handler.ts";
-import { LIMITS } from "../base/limits.ts";
 import { DkvError, type ErrorCode, hasCode } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
@@ -63,8 +63,8 @@ const PROGRESS_INTERVAL_MS = 10 * 60_000;
 const PROGRESS_POLL_MS = 20;
 /** A watch that is opened this soon after another one may deliver a write from in between. */
 const READY_MS = 50;
-/** How many requests of one stream can wait for earlier ones. */
-const WAITING_REQUESTS_MAX = LIMITS.watchersPerStreamMax;
+/** How many ids of compacted watches a stream remembers. */
+const ENDED_IDS_MAX = 10_000;
 /** Approximate size of an event on the wire, besides its keys and values. */
 const EVENT_OVERHEAD_BYTES = 40;
 /** The watch id in responses to refused watches and to progress requests. */
@@ -107,18 +107,13 @@ function serveWatch(
   options: { context: EtcdContext; caller: Caller },
 ): void {
   const stream = new EtcdWatchStream(call, options);
-  let waiting = 0;
+  const begin = limitInFlight(call);
   let last = Promise.resolve();
   call.on("data", (request: WireRequest | InvalidRequest) => {
     if (request instanceof InvalidRequest) return stream.fail(request.error);
-    if (waiting >= WAITING_REQUESTS_MAX) {
-      const text = `Too many requests in flight on this stream: ${waiting}`;
-      return stream.fail(new DkvError("OVERLOADED", text));
-    }
-    waiting++;
     last = last.then(() => stream.handle(request))
       .catch((error) => stream.fail(error))
-      .finally(() => waiting--);
+      .finally(begin());
   });
   call.on("cancelled", () => stream.stop());
   call.on("error", () => stream.stop());
@@ -207,9 +202,6 @@ class EtcdWatchStream {
     if (this.#isStopped) return;
     const watchId = this.#chooseId(wire.watch_id);
     if (watchId === null) return this.#refuse(DUPLICATE_ID);
-    if (this.#watches.size >= LIMITS.watchersPerStreamMax) {
-      return this.#refuse(new EtcdError("tooManyRequests").message);
-    }
     // No event is delivered before this function returns, so the response below is sent first.
     const entry: Entry = {
       watch: this.#open(watchId, { wire, range, fromRevision }),
@@ -256,7 +248,7 @@ class EtcdWatchStream {
   #keepEnded(watchId: string): void {
     this.#watches.delete(watchId);
     this.#ended.add(watchId);
-    if (this.#ended.size <= LIMITS.watchersPerStreamMax) return;
+    if (this.#ended.size <= ENDED_IDS_MAX) return;
     for (const oldest of this.#ended) {
       this.#ended.delete(oldest);
       return;

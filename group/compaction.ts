@@ -10,6 +10,7 @@
  * @module
  */
 
+import { LIMITS } from "../base/limits.ts";
 import type { StoreMetrics } from "../store.ts";
 import type { StoreState } from "../store/rows.ts";
 
@@ -71,7 +72,7 @@ export class CompactionPolicy {
 export interface CompactableStore {
   readonly state: StoreState;
   readonly metrics: StoreMetrics;
-  removeCompacted(rowsMax: number): boolean;
+  removeCompacted(rowsMax: number, pinnedRevision?: number): boolean;
 }
 
 /** Takes about a millisecond. */
@@ -87,6 +88,18 @@ const STEP_ROWS = 500;
 export class RowRemoval {
   #isForced = false;
   #isRunning = false;
+  /** Oldest first. The time is log time. */
+  readonly #pins = new Set<{ revision: number; timeMs: number }>();
+
+  /**
+   * Keeps the rows of all revisions that are readable now, even if they are compacted, until the
+   * returned function is called. A pin expires, so that a client that never reads can't fill the disk.
+   */
+  pin(compactRevision: number, timeMs: number): () => void {
+    const pin = { revision: compactRevision, timeMs };
+    this.#pins.add(pin);
+    return () => this.#pins.delete(pin);
+  }
 
   /** True if the next tick continues a removal. */
   get isRunning(): boolean {
@@ -113,8 +126,12 @@ export class RowRemoval {
 
   /** Deletes the next rows. Returns true if more are due. */
   step(store: CompactableStore): boolean {
-    if (store.removeCompacted(STEP_ROWS)) return this.isDue(store);
-    this.#isForced = false;
+    const { timeMs, compactRevision } = store.state;
+    const pinned = this.#pins.values()
+      .find((pin) => timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax)
+      ?.revision ?? compactRevision;
+    if (store.removeCompacted(STEP_ROWS, pinned)) return this.isDue(store);
+    this.#isForced &&= pinned < compactRevision;
     return false;
   }
 }

@@ -9,48 +9,112 @@ import type {
   AtomicOperation,
   Command,
   Key,
-  KeyRange,
   Operation,
   PutOperation,
   RangeOperation,
+  Request,
   TransactRequest,
 } from "../store/command.ts";
 import { findDuplicateWrite } from "../store/transaction_apply.ts";
 import { SETTINGS } from "../base/config.ts";
-import { LIMITS } from "../base/limits.ts";
+import { requireClusterVersion } from "../base/version.ts";
+import { KIB, LIMITS } from "../base/limits.ts";
 import { DkvError, unreachable } from "../base/errors.ts";
 import { checkOperand } from "../store/atomic_op.ts";
 
 export function checkKey(key: Key): void {
   if (key.length === 0) throw new DkvError("KEY_EMPTY", "The key is empty");
-  if (key.length > LIMITS.keyBytesMax) {
-    throw new DkvError(
-      "KEY_TOO_LARGE",
-      `The key is too large: ${key.length} bytes, at most ${LIMITS.keyBytesMax}`,
-    );
+}
+
+/** The longest key or bound and the largest value of a request, and its totals with nested transactions. */
+interface Sizes {
+  keyBytes: number;
+  valueBytes: number;
+  /** Includes comparisons. */
+  operations: number;
+  rangeCompares: number;
+}
+
+/** A leader with dkv 0.1.0 refuses larger commands. */
+const VERSION_1_SIZES: readonly (readonly [keyof Sizes, number, string])[] = [
+  ["keyBytes", 4 * KIB, "bytes in a key"],
+  ["valueBytes", 1528 * KIB, "bytes in a value"],
+  ["operations", 4096, "operations"],
+  ["rangeCompares", 16, "comparisons of ranges"],
+];
+
+/** Checks the keys and values of a write. As in etcd, each may be as large as a request. */
+export function checkSizes(
+  request: Request,
+  { bytesMax, group }: {
+    bytesMax: number;
+    group: { readonly clusterVersion: number };
+  },
+): void {
+  const sizes = sizesOf(request);
+  if (sizes.keyBytes > bytesMax) {
+    const text =
+      `The key is too large: ${sizes.keyBytes} bytes, at most ${bytesMax}`;
+    throw new DkvError("KEY_TOO_LARGE", text);
+  }
+  if (sizes.valueBytes > bytesMax) {
+    const text =
+      `The value is too large: ${sizes.valueBytes} bytes, at most ${bytesMax}`;
+    throw new DkvError("VALUE_TOO_LARGE", text);
+  }
+  if (group.clusterVersion >= 2) return;
+  for (const [name, max, what] of VERSION_1_SIZES) {
+    if (sizes[name] <= max) continue;
+    const feature = `A write with ${sizes[name]} ${what} (more than ${max})`;
+    requireClusterVersion(group, { version: 2, feature });
   }
 }
 
-function checkValue(value: Uint8Array): void {
-  if (value.length > LIMITS.valueBytesMax) {
-    throw new DkvError(
-      "VALUE_TOO_LARGE",
-      `The value is too large: ${value.length} bytes, at most ${LIMITS.valueBytesMax}`,
-    );
-  }
-}
-
-/** Checks the length of the bounds. An empty range is valid. */
-export function checkRange({ start, end }: KeyRange): void {
-  for (const bound of [start, end ?? ""]) {
-    // A range that contains only the longest possible key has an end that is one byte longer.
-    if (bound.length > LIMITS.keyBytesMax + 1) {
-      throw new DkvError(
-        "KEY_TOO_LARGE",
-        `A bound of the range is too large: ${bound.length} bytes, at most ${LIMITS.keyBytesMax}`,
-      );
+function sizesOf(
+  request: Request | Operation,
+  sizes: Sizes = {
+    keyBytes: 0,
+    valueBytes: 0,
+    operations: 0,
+    rangeCompares: 0,
+  },
+): Sizes {
+  switch (request.type) {
+    case "put":
+      return grow(sizes, request.key.length, request.value.length);
+    case "atomic":
+      return grow(sizes, request.key.length, request.operand.length);
+    case "get":
+      return grow(sizes, request.key.length);
+    case "delete":
+    case "list":
+    case "range": {
+      // The bound after a key is one byte longer.
+      const { start, end } = request.range;
+      return grow(sizes, Math.max(start.length, end?.length ?? 0) - 1);
+    }
+    case "transact": {
+      const operations = [...request.then, ...request.else];
+      sizes.operations += request.compares.length + operations.length;
+      for (const { key, end, target } of request.compares) {
+        const keyBytes = Math.max(key.length, (end?.length ?? 0) - 1);
+        grow(
+          sizes,
+          keyBytes,
+          target.type === "value" ? target.value.length : 0,
+        );
+        if (end !== undefined) sizes.rangeCompares++;
+      }
+      for (const operation of operations) sizesOf(operation, sizes);
     }
   }
+  return sizes;
+}
+
+function grow(sizes: Sizes, keyBytes: number, valueBytes = 0): Sizes {
+  sizes.keyBytes = Math.max(sizes.keyBytes, keyBytes);
+  sizes.valueBytes = Math.max(sizes.valueBytes, valueBytes);
+  return sizes;
 }
 
 export function checkRevision(revision: number): void {
@@ -102,23 +166,19 @@ export function checkOperation(
   switch (operation.type) {
     case "put":
       checkKey(operation.key);
-      checkTtl(operation);
-      return checkValue(operation.value);
+      return checkTtl(operation);
     case "atomic": {
       checkKey(operation.key);
       checkTtl(operation);
-      checkValue(operation.operand);
       const error = checkOperand(operation);
       if (error !== null) throw new DkvError(error.code, error.message);
       return;
     }
     case "delete":
-      checkRange(operation.range);
       return;
     case "get":
       return checkKey(operation.key);
     case "list":
-      checkRange(operation.range);
       return checkCount("limit", operation.limit);
     case "range":
       return checkRangeOperation(operation);
@@ -128,7 +188,6 @@ export function checkOperation(
 }
 
 export function checkRangeOperation(operation: RangeOperation): void {
-  checkRange(operation.range);
   checkRevision(Math.abs(operation.revision));
   checkCount("limit", operation.limit);
   checkRevision(operation.modRevisionMin);
@@ -142,16 +201,9 @@ export function checkTransaction(
   { operationsMax }: { operationsMax: number },
 ): void {
   checkBranches(request, operationsMax);
-  const ranges = countRangeCompares(request);
-  const rangesMax = LIMITS.rangeComparesMax;
-  if (ranges > rangesMax) {
-    throw new DkvError(
-      "TOO_MANY_OPERATIONS",
-      `Too many comparisons of ranges in one transaction: ${ranges}, at most ${rangesMax}`,
-    );
-  }
-  const total = countOperations(request);
-  const totalMax = LIMITS.nestedOperationsMax;
+  const total = sizesOf(request).operations;
+  // Comparisons and both branches of a transaction without nested ones always fit.
+  const totalMax = Math.max(LIMITS.nestedOperationsMax, 3 * operationsMax);
   if (total > totalMax) {
     throw new DkvError(
       "TOO_MANY_OPERATIONS",
@@ -180,10 +232,8 @@ function checkBranches(request: TransactRequest, operationsMax: number): void {
       );
     }
   }
-  for (const { key, end, target } of compares) {
+  for (const { key, target } of compares) {
     checkKey(key);
-    if (end !== undefined) checkRange({ start: key, end });
-    if (target.type === "value") checkValue(target.value);
     if ("number" in target && !Number.isSafeInteger(target.number)) {
       const text = `A compared number must be below 2^53: ${target.number}`;
       throw new DkvError("MALFORMED", text);
@@ -195,25 +245,6 @@ function checkBranches(request: TransactRequest, operationsMax: number): void {
     if (operation.type === "transact") checkBranches(operation, left);
     else checkOperation(operation);
   }
-}
-
-/** The number of comparisons that apply to all keys of a range, each of which every node must visit. */
-function countRangeCompares(request: TransactRequest): number {
-  const { compares, then, else: otherwise } = request;
-  return [...then, ...otherwise].reduce(
-    (sum, one) => sum + (one.type === "transact" ? countRangeCompares(one) : 0),
-    compares.filter(({ end }) => end !== undefined).length,
-  );
-}
-
-/** The number of operations and comparisons, including nested transactions and theirs. */
-function countOperations(request: TransactRequest): number {
-  const { compares, then, else: otherwise } = request;
-  return [...then, ...otherwise].reduce(
-    (sum, one) =>
-      sum + 1 + (one.type === "transact" ? countOperations(one) : 0),
-    compares.length,
-  );
 }
 
 /**

@@ -13,7 +13,6 @@ import {
   type DuplexStream,
   InvalidRequest,
   REQUIRE_LEADER_HEADER,
-  toStatus,
   type Wire,
 } from "../server/call.ts";
 import type { Config, Settings } from "../base/config.ts";
@@ -241,9 +240,10 @@ export function streamHandler<C extends UnaryContext>(
         ...optionsOf(call, own),
       });
       for await (const response of responses) {
+        // A response counts for the budgets only once it is written, so the wait comes afterwards.
+        writer.write(response);
         await writer.ready();
         if (signal.aborted) return;
-        writer.write(response);
       }
       call.end();
     } catch (error) {
@@ -357,6 +357,21 @@ export class ResponseWriter {
 }
 
 /**
+ * Pauses a stream while it has many requests without a response. Call the returned function for each
+ * request, and its result when that request is done.
+ */
+export function limitInFlight(call: DuplexStream): () => () => void {
+  let count = 0;
+  const end = () => {
+    if (count-- === LIMITS.streamInFlightMax) call.resume();
+  };
+  return () => {
+    if (++count === LIMITS.streamInFlightMax) call.pause();
+    return end;
+  };
+}
+
+/**
  * Serves a stream of lease renewals. They run concurrently; responses are sent in the order of the
  * requests. If `renew` rejects, the stream ends with that error.
  */
@@ -368,22 +383,16 @@ export function serveRenewals<Request>(
   },
 ): void {
   let last = Promise.resolve();
-  let waiting = 0;
+  const begin = limitInFlight(call);
   call.on("data", (wire: Request | InvalidRequest) => {
-    if (waiting >= LIMITS.pipelineInFlightMax) {
-      const text =
-        `Too many renewals in flight on this stream: at most ${waiting}`;
-      call.emit("error", toStatus(new DkvError("OVERLOADED", text)));
-      return;
-    }
-    waiting++;
+    const end = begin();
     const renewed = renew(wire);
     // A rejection is handled below, perhaps after earlier renewals. Until then, it must not count
     // as unhandled.
     renewed.catch(() => {});
     last = last.then(async () => {
       const response = await renewed;
-      waiting--;
+      end();
       if (!call.cancelled) call.write(response);
     }).catch((error) => {
       if (!call.cancelled) call.emit("error", statusOf(error));

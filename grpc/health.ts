@@ -10,7 +10,6 @@
 import * as grpc from "@grpc/grpc-js";
 import { InvalidRequest, toStatus, type Wire } from "../server/call.ts";
 import type { ServerStream } from "./handler.ts";
-import { LIMITS } from "../base/limits.ts";
 import HEALTH_PROTO from "../proto/health.proto" with { type: "text" };
 import { definitionsOf } from "./proto.ts";
 
@@ -69,13 +68,6 @@ export class Health {
     if (!this.#services.has(call.request.service)) {
       // The protocol requires the call to stay open, because the service may be added later.
       call.write({ status: "SERVICE_UNKNOWN" });
-      return;
-    }
-    if (this.#watchers.size >= LIMITS.concurrentStreamsMax) {
-      call.emit("error", {
-        code: grpc.status.RESOURCE_EXHAUSTED,
-        details: `Too many health watches: ${this.#watchers.size}`,
-      });
       return;
     }
     this.#watchers.add(call);

@@ -15,15 +15,6 @@ import protobuf from "protobufjs";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 
-const REQUEST_LIMITS: FieldLimits = {
-  fieldsMax: LIMITS.requestFieldsMax,
-  elementsMax: LIMITS.requestElementsMax,
-};
-const PIPELINE_LIMITS: FieldLimits = {
-  fieldsMax: LIMITS.pipelineFieldsMax,
-  elementsMax: LIMITS.pipelineElementsMax,
-};
-
 /** `files`: the text of the files, including those that they import. */
 export function definitionsOf(
   files: readonly string[],
@@ -55,10 +46,9 @@ function limitFields(
 ): void {
   for (const [name, method] of Object.entries(definition)) {
     const type = service.methods[name]!.resolvedRequestType!;
-    const limits = name === "Pipeline" ? PIPELINE_LIMITS : REQUEST_LIMITS;
     const decode = method.requestDeserialize;
     method.requestDeserialize = (bytes) => {
-      checkFields(bytes, { type, limits });
+      checkFields(bytes, type);
       return decode(bytes);
     };
   }
@@ -67,12 +57,6 @@ function limitFields(
 // ------------------------------------------------------------------ field limits
 // Limits the fields of a request before protobufjs decodes it: two bytes on the wire can become an
 // object of a hundred bytes.
-
-/** For a whole request. Elements are the fields that belong to lists. */
-export interface FieldLimits {
-  readonly fieldsMax: number;
-  readonly elementsMax: number;
-}
 
 /** As in protobufjs. */
 const DEPTH_MAX = 100;
@@ -85,13 +69,15 @@ const LENGTH_DELIMITED = 2;
  */
 function checkFields(
   bytes: Uint8Array,
-  { type, limits }: { type: protobuf.Type; limits: FieldLimits },
+  type: protobuf.Type,
 ): void {
   // A field takes at least one byte.
-  if (bytes.length <= Math.min(LIMITS.messageFieldsMax, limits.elementsMax)) {
+  if (
+    bytes.length <= Math.min(LIMITS.messageFieldsMax, LIMITS.requestElementsMax)
+  ) {
     return;
   }
-  new FieldCounter(bytes, limits).count(type, 0);
+  new FieldCounter(bytes).count(type, 0);
 }
 
 /**
@@ -100,20 +86,19 @@ function checkFields(
  */
 class FieldCounter {
   readonly #reader: protobuf.Reader;
-  readonly #limits: FieldLimits;
   #elements = 0;
   #total = 0;
 
-  constructor(bytes: Uint8Array, limits: FieldLimits) {
+  constructor(bytes: Uint8Array) {
     this.#reader = protobuf.Reader.create(bytes);
-    this.#limits = limits;
   }
 
   count(type: protobuf.Type, depth: number): void {
     if (depth > DEPTH_MAX) throw new Error("maximum nesting depth exceeded");
     const reader = this.#reader;
     const { fieldsById } = type;
-    const { fieldsMax, elementsMax } = this.#limits;
+    const fieldsMax = LIMITS.requestFieldsMax;
+    const elementsMax = LIMITS.requestElementsMax;
     let fields = 0;
     while (reader.pos < reader.len) {
       const tag = reader.uint32();

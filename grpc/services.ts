@@ -59,7 +59,6 @@ import { PipelineCodec } from "./pipeline_codec.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import type { CallOptions } from "../service/admission.ts";
 import type { Caller } from "../store/caller.ts";
-import { checkRevision } from "../group/validate.ts";
 import {
   type Codec,
   encodeListResponse,
@@ -199,24 +198,8 @@ const KEY_VALUE: Handlers<Context> = {
     { service },
     options,
   ) {
-    const { revision, serializable } = toReadOptions(wire);
-    // A range operation also accepts the negative revisions of etcd's API.
-    checkRevision(revision);
-    const { count } = await service.range({
-      type: "range",
-      range: toRange(wire.range),
-      revision,
-      limit: 0,
-      sortOrder: "none",
-      sortTarget: "key",
-      keysOnly: true,
-      countOnly: true,
-      modRevisionMin: 0,
-      modRevisionMax: 0,
-      createRevisionMin: 0,
-      createRevisionMax: 0,
-    }, { ...options, serializable });
-    return { count };
+    const read = { ...options, ...toReadOptions(wire) };
+    return { count: await service.count(toRange(wire.range), read) };
   },
 
   async Grant(
@@ -425,7 +408,7 @@ function addReflection(
       checkedDefinition(definition, () => LIMITS.reflectionRequestBytesMax),
       {
         ServerReflectionInfo: (call: DuplexStream) => {
-          limitRequests(call);
+          refuseInvalid(call);
           serve(call);
         },
       },
@@ -434,15 +417,10 @@ function addReflection(
   new ReflectionService(packages).addToServer({ addService });
 }
 
-function limitRequests(call: DuplexStream): void {
-  const fail = (error: DkvError) => void call.emit("error", toStatus(error));
-  const max = LIMITS.reflectionUnreadMax;
-  let unread = 0;
+function refuseInvalid(call: DuplexStream): void {
   call.on("data", (request: unknown) => {
-    if (request instanceof InvalidRequest) return fail(request.error);
-    unread = call.writableNeedDrain ? unread + 1 : 0;
-    if (unread <= max) return;
-    const text = `Too many unread responses on this stream: at most ${max}`;
-    fail(new DkvError("OVERLOADED", text));
+    if (request instanceof InvalidRequest) {
+      call.emit("error", toStatus(request.error));
+    }
   });
 }

@@ -5,8 +5,12 @@
  */
 
 import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
-import { type Context, fromError, ResponseWriter } from "./handler.ts";
-import { LIMITS } from "../base/limits.ts";
+import {
+  type Context,
+  fromError,
+  limitInFlight,
+  ResponseWriter,
+} from "./handler.ts";
 import {
   toInteger,
   toTarget,
@@ -62,12 +66,14 @@ class WatchStream {
   readonly #writer: ResponseWriter;
   readonly #watches = new Map<string, Watch>();
   readonly #caller: Caller;
+  readonly #begin: () => () => void;
 
   constructor(
     call: DuplexStream,
     { context, caller }: { context: Context; caller: Caller },
   ) {
     this.#call = call;
+    this.#begin = limitInFlight(call);
     this.#caller = caller;
     this.#context = context;
     this.#writer = new ResponseWriter(
@@ -92,7 +98,7 @@ class WatchStream {
       this.#watches.delete(watchId);
       const { toError } = this.#context;
       this.#sendCancelled(watchId, { error: fromError(toError(error)) });
-    });
+    }).finally(this.#begin());
   }
 
   /** Opens a watch once this node has applied all writes acknowledged before the request. */
@@ -159,12 +165,7 @@ class WatchStream {
         `The watch id ${watchId} is in use on this stream`,
       );
     }
-    const max = LIMITS.watchersPerStreamMax;
-    if (this.#watches.size < max) return null;
-    return new DkvError(
-      "OVERLOADED",
-      `Too many watches on this stream: ${this.#watches.size}, at most ${max}`,
-    );
+    return null;
   }
 
   #deliver(

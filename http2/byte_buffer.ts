@@ -58,9 +58,19 @@ export class ByteBuffer {
     return this.#bytes.subarray(0, this.#length);
   }
 
-  /** Returns a copy of all bytes and empties the buffer. */
+  /** Makes room for more bytes in one step. */
+  reserve(bytes: number): void {
+    if (this.#length + bytes > this.#bytes.length) this.#grow(bytes);
+  }
+
+  /** Returns all bytes, which never change afterwards, and empties the buffer. */
   take(): Uint8Array {
-    const taken = this.#bytes.slice(0, this.#length);
+    // A large buffer is released anyway, so it needs no copy unless much of it is unused.
+    const isHandedOver = this.capacity > KEPT_BYTES_MAX &&
+      this.#length > this.capacity * 7 / 8;
+    const taken = isHandedOver
+      ? this.view()
+      : this.#bytes.slice(0, this.#length);
     this.clear();
     return taken;
   }

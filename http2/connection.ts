@@ -75,6 +75,8 @@ export class Http2Connection<Owner> {
   #receiveWindow: number;
   #peerWindowBytes = frame.WINDOW_BYTES_DEFAULT;
   #peerStreamsMax = Infinity;
+  /** The most streams beyond `streamsMax` that the peer was ever allowed. */
+  #extraStreams = 0;
   #queuedBytes = 0;
   #nuisances = 0;
 
@@ -171,6 +173,13 @@ export class Http2Connection<Owner> {
     if (stream.isLocalClosed && stream.isRemoteClosed) return;
     this.#writeReset(stream.id, code);
     this.#remove(stream);
+  }
+
+  /** Tells the peer that it may have so many streams beyond `streamsMax`. */
+  allowExtraStreams(count: number): void {
+    this.#extraStreams = Math.max(this.#extraStreams, count);
+    const max = this.#limits.streamsMax + count;
+    this.#output.settings([[frame.MAX_CONCURRENT_STREAMS, max]]);
   }
 
   ping(): void {
@@ -352,7 +361,7 @@ export class Http2Connection<Owner> {
     }
     this.#hasSkippedIds ||= streamId > this.#lastStreamId + 2;
     this.#lastStreamId = streamId;
-    if (this.#streams.size < this.#limits.streamsMax) {
+    if (this.#streams.size < this.#limits.streamsMax + this.#extraStreams) {
       return this.#addStream(streamId);
     }
     this.#countNuisance();
@@ -464,7 +473,9 @@ export class Http2Connection<Owner> {
 
   #countNuisance(weight = 1): void {
     this.#nuisances += weight;
-    if (this.#nuisances <= NUISANCES_MAX) return;
+    // A client may cancel all of its streams at once.
+    const max = NUISANCES_MAX + RESET_WEIGHT * this.#extraStreams;
+    if (this.#nuisances <= max) return;
     const reason = "too many control frames per second";
     throw new ConnectionError(frame.ENHANCE_YOUR_CALM, reason);
   }
@@ -472,10 +483,12 @@ export class Http2Connection<Owner> {
   // ---------------------------------------------------------------- streams
 
   #addStream(id: number): Http2Stream<Owner> {
+    const { windowBytes, initialWindowBytes } = this.#limits;
     const stream = new Http2Stream<Owner>(id, {
       sendWindow: this.#peerWindowBytes,
-      receiveWindow: this.#limits.windowBytes,
+      receiveWindow: initialWindowBytes ?? windowBytes,
     });
+    stream.isPaused = initialWindowBytes !== undefined;
     this.#streams.set(id, stream);
     return stream;
   }
@@ -525,6 +538,16 @@ export class Http2Connection<Owner> {
     while (this.#sendWindow > 0 && this.#output.length < OUTPUT_BYTES) {
       const stream = this.#sendable.get(this.#sendable.first ?? 0);
       if (stream === undefined) return;
+      if (this.#output.length < frame.FRAME_BYTES_MAX) {
+        this.#output.reserve(
+          Math.min(
+            stream.queuedBytes,
+            stream.sendWindow,
+            this.#sendWindow,
+            OUTPUT_BYTES,
+          ),
+        );
+      }
       this.#unschedule(stream);
       this.#writeData(stream);
       this.#schedule(stream);
@@ -595,7 +618,10 @@ export class Http2Connection<Owner> {
   #sendSettings(): void {
     const { streamsMax, headerBytesMax, windowBytes } = this.#limits;
     this.#output.settings([
-      [frame.INITIAL_WINDOW_SIZE, windowBytes],
+      [
+        frame.INITIAL_WINDOW_SIZE,
+        this.#limits.initialWindowBytes ?? windowBytes,
+      ],
       [frame.MAX_HEADER_LIST_SIZE, headerBytesMax],
       this.#isServer
         ? [frame.MAX_CONCURRENT_STREAMS, streamsMax]

@@ -244,6 +244,11 @@ export class FrameWriter {
     return this.#output.length;
   }
 
+  /** Makes room for so many bytes of data, the heads of their frames and some trailers. */
+  reserve(dataBytes: number): void {
+    this.#output.reserve(dataBytes + (dataBytes >> 8));
+  }
+
   take(): Uint8Array {
     return this.#output.take();
   }

@@ -17,6 +17,8 @@ export interface Http2Limits {
    * 65,535, which a peer may send before it has read any settings.
    */
   readonly windowBytes: number;
+  /** If set, a stream begins paused and with this smaller window. */
+  readonly initialWindowBytes?: number;
 }
 
 /**
@@ -51,6 +53,8 @@ export class Http2Stream<Owner> {
   receiveWindow: number;
   /** While the application sets it, the peer gets no more window. `Http2Connection.resume` clears it. */
   isPaused = false;
+  /** The application sets it once it has decided when to resume a stream that began paused. */
+  isAdmitted = false;
   /** True after the first headers from the peer. */
   hasHeaders = false;
   /** Bytes of the body that the headers announced and that have not arrived; -1: not announced. */

@@ -6,11 +6,9 @@
  */
 
 import type protobuf from "protobufjs";
-import { Budget } from "../base/budget.ts";
 import type { Pieces } from "../base/bytes.ts";
 import { isIpAddress, normalHost } from "../base/address.ts";
 import { parseHostPort } from "../base/host_port.ts";
-import { LIMITS } from "../base/limits.ts";
 import {
   Histogram,
   type MetricsText,
@@ -95,7 +93,7 @@ interface RouteStatistics {
 export class HttpRoutes {
   readonly #options: HttpRoutesOptions;
   /** Complete requests without a response. */
-  readonly #open = new Budget(LIMITS.httpRequestsMax);
+  #open = 0;
   #isDraining = false;
   readonly #statistics = new Map<string, RouteStatistics>();
 
@@ -107,7 +105,7 @@ export class HttpRoutes {
   async drain(timeoutMs: number): Promise<void> {
     this.#isDraining = true;
     const end = performance.now() + timeoutMs;
-    while (this.#open.used > 0 && performance.now() < end) {
+    while (this.#open > 0 && performance.now() < end) {
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
   }
@@ -132,12 +130,7 @@ export class HttpRoutes {
     { name, respond }: AcceptedRequest,
     { body, client }: { body: Uint8Array; client: CallHandle },
   ): Promise<HttpResponse> {
-    if (!this.#open.tryAcquire(1)) {
-      return textResponse(
-        503,
-        `Too many requests are pending: ${this.#open.used}`,
-      );
-    }
+    this.#open++;
     const startedMs = performance.now();
     let response: HttpResponse;
     try {
@@ -148,7 +141,7 @@ export class HttpRoutes {
       const text = "Internal error: the request may have taken effect";
       response = textResponse(409, text);
     }
-    this.#open.release(1);
+    this.#open--;
     this.#count(name, response.status, performance.now() - startedMs);
     return response;
   }

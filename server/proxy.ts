@@ -66,8 +66,6 @@ const HTTP_HEADERS: readonly string[] = [
   "x-denokv-database-id",
   "x-transaction-domain-id",
 ];
-/** Connections to one node. Further calls are refused. */
-const CONNECTIONS_MAX = 16;
 /** Calls of clients without permissions, which must not take the place of others. */
 const UNVERIFIED_MAX = 100;
 /** What all calls together may have waiting for other nodes. */
@@ -226,12 +224,10 @@ export class CallProxy {
   }
 
   /** A connection with room for another call: on a full one, the call would have to wait. */
-  #sharedTo(target: ProxyTarget): Upstream | null {
-    let full = 0;
+  #sharedTo(target: ProxyTarget): Upstream {
     for (const upstream of this.#shared) {
       if (upstream.options.address !== target.address) continue;
       if (upstream.isUsable) return upstream;
-      if (++full === CONNECTIONS_MAX) return null;
     }
     const upstream = this.#connect(target);
     this.#shared.add(upstream);

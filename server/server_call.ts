@@ -4,7 +4,12 @@
  * @module
  */
 
-import { type Pieces, toBuffer } from "../base/bytes.ts";
+import {
+  type ByteStream,
+  type Encoded,
+  type Pieces,
+  toBuffer,
+} from "../base/bytes.ts";
 import type { Cancel } from "../base/clock.ts";
 import type { Step } from "../base/scheduler.ts";
 import type { OutputBudgets } from "../base/resources.ts";
@@ -12,7 +17,7 @@ import * as grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
-import { MessageReader } from "../http2/message_reader.ts";
+import { MessageReader, prefixOf } from "../http2/message_reader.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Credentials } from "../service/authentication.ts";
@@ -89,6 +94,8 @@ const REQUEST_TICKS_MAX = 60;
 const QUEUED_BYTES_MAX = 256 * 1024;
 /** A unary request up to this size costs little more than its call, and never waits. */
 const SMALL_REQUEST_BYTES = 512;
+/** The prefix of a message has four bytes for its size. */
+const GRPC_MESSAGE_BYTES_MAX = 2 ** 32 - 1;
 const MESSAGE_CHARACTERS_MAX = 2048;
 /** Not part of the metadata that handlers get. */
 const PROTOCOL_HEADERS: ReadonlySet<string> = new Set([
@@ -139,6 +146,8 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   #hasSentHeaders = false;
   #isDone = false;
   #needsDrain = false;
+  #isPausedByHandler = false;
+  #hasPausedStream = false;
 
   constructor(
     info: CallInfo,
@@ -212,10 +221,22 @@ export class ServerCall extends EventEmitter implements StreamOwner {
       return this.#receiveNow(data);
     }
     const queue = this.#queue ??= new RequestQueue(this.#reader);
+    const wasEmpty = queue.data.length === 0;
     queue.data.push(data);
-    if (this.#cancelJob !== null) return;
+    this.#handleQueue();
+    if (wasEmpty) queue.data.detach();
+  }
+
+  /** Handlers respond to each request, so requests also wait while their client reads nothing. */
+  get #isPaused(): boolean {
+    return this.#isPausedByHandler ||
+      this.#unreadRequests >= LIMITS.unreadRequestsMax;
+  }
+
+  #handleQueue(): void {
+    const queue = this.#queue;
+    if (queue === null || this.#cancelJob !== null || this.#isPaused) return;
     this.#cancelJob = this.#sender.runJob(() => this.#step(queue));
-    if (this.#cancelJob !== null) queue.data.detach();
   }
 
   #receiveNow(data: Uint8Array): void {
@@ -240,14 +261,26 @@ export class ServerCall extends EventEmitter implements StreamOwner {
       const message = queue.shift();
       this.#limitInflated();
       if (message !== undefined) this.#onMessage(message);
-      if (this.#hasEnd && queue.isEmpty) this.#onEnd();
+      if (this.#hasEnd && queue.isEmpty) {
+        this.#queue = null;
+        this.#onEnd();
+      }
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       this.fail(error);
     }
-    if (hasWaited && !this.#isDone) this.#sender.onResumed(this.#stream);
-    if (queue.isEmpty) this.#cancelJob = null;
-    return !queue.isEmpty && !this.#isDone;
+    // HTTP/2 flow control stops the client until the queue is empty.
+    const wasPaused = this.#hasPausedStream;
+    this.#hasPausedStream = this.#isPaused || wasPaused && !queue.isEmpty;
+    if (this.#hasPausedStream !== wasPaused) {
+      this.#stream.isPaused = this.#hasPausedStream;
+    }
+    if ((hasWaited || wasPaused) && !this.#isDone) {
+      this.#sender.onResumed(this.#stream);
+    }
+    const hasMore = !queue.isEmpty && !this.#isDone && !this.#isPaused;
+    if (!hasMore) this.#cancelJob = null;
+    return hasMore;
   }
 
   /** A few compressed bytes can take long to decompress. */
@@ -314,6 +347,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     this.#needsDrain = false;
     this.#unreadRequests = 0;
     this.emit("drain");
+    if (this.#hasPausedStream) this.#handleQueue();
   }
 
   /** Ends the call, and tells its handler to stop. */
@@ -335,19 +369,11 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     }
     this.#info.method.statistics.received++;
     if (this.#info.method.definition.requestStream) {
-      if (this.#needsDrain) this.#limitUnread();
+      if (this.#needsDrain) this.#unreadRequests++;
       return void this.emit("data", this.#decode(bytes));
     }
     this.#message = bytes;
     this.#messageBytes = bytes.length;
-  }
-
-  /** Handlers respond to each request, even if the client reads nothing. */
-  #limitUnread(): void {
-    const max = LIMITS.unreadRequestsMax;
-    if (++this.#unreadRequests <= max) return;
-    const text = `Too many unread responses on this stream: at most ${max}`;
-    throw new DkvError("OVERLOADED", text);
   }
 
   #onEnd(): void {
@@ -378,11 +404,16 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   }
 
   #run(): void {
-    const { handler } = this.#info.method;
+    const { handler, definition } = this.#info.method;
     this.#isRunning = true;
     const respond: grpc.sendUnaryData<unknown> = (error, value, trailer) => {
       if (error) return this.#fail(error, trailer);
-      this.write(value);
+      // Unlike with grpc-js, a codec may return pieces or a stream.
+      const message = definition.responseSerialize(value) as
+        | Uint8Array
+        | Encoded;
+      if ("next" in message) return void this.#sendStream(message);
+      this.#send(message);
       this.end(trailer);
     };
     try {
@@ -391,6 +422,42 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     } catch {
       this.#fail({ details: "Unknown error" });
     }
+  }
+
+  /** Sends one large message at the pace of the client, and ends the call. */
+  async #sendStream(message: ByteStream): Promise<void> {
+    let resume = () => {};
+    this.on("drain", () => resume()).on("close", () => resume());
+    try {
+      if (message.bytes > GRPC_MESSAGE_BYTES_MAX) {
+        const text =
+          `The response has ${message.bytes} bytes, but gRPC allows ${GRPC_MESSAGE_BYTES_MAX}`;
+        return this.#fail({
+          code: grpc.status.RESOURCE_EXHAUSTED,
+          details: text,
+        });
+      }
+      let piece: Uint8Array | null = prefixOf(message.bytes);
+      for (; piece !== null; piece = await message.next()) {
+        if (!this.writeEncoded(piece) && !this.#isDone) {
+          await new Promise<void>((resolve) => resume = resolve);
+        }
+        if (this.#isDone) return;
+      }
+      this.#info.method.statistics.sent++;
+      this.end();
+    } catch (status) {
+      this.#fail(status as Status);
+    } finally {
+      message.stop();
+    }
+  }
+
+  #send(message: Uint8Array | Pieces): void {
+    if (this.#isDone) return;
+    this.sendMetadata();
+    this.#sender.sendMessage(this.#stream, message);
+    this.#info.method.statistics.sent++;
   }
 
   #fail(status: Status, trailer = status.metadata): void {
@@ -438,6 +505,16 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     return this.#info.credentials;
   }
 
+  /** Call while handling a request: no further ones are emitted until {@linkcode resume}. */
+  pause(): void {
+    this.#isPausedByHandler = true;
+  }
+
+  resume(): void {
+    this.#isPausedByHandler = false;
+    if (this.#hasPausedStream) this.#handleQueue();
+  }
+
   getDeadline(): grpc.Deadline {
     return this.#deadline;
   }
@@ -465,16 +542,11 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   /** Sends a message. False if the client is behind: then "drain" follows once it has caught up. */
   write(message: unknown): boolean {
     if (this.#isDone) return false;
-    this.sendMetadata();
-    const { definition, statistics } = this.#info.method;
-    // Unlike with grpc-js, a codec may return pieces.
-    const bytes: Uint8Array | Pieces = definition.responseSerialize(message);
-    this.#sender.sendMessage(this.#stream, bytes);
-    statistics.sent++;
+    this.#send(this.#info.method.definition.responseSerialize(message));
     return !this.writableNeedDrain;
   }
 
-  /** Like {@linkcode write}, for any part of the messages that another node has encoded. */
+  /** Like {@linkcode write}, for any part of encoded messages with their prefixes. */
   writeEncoded(data: Uint8Array): boolean {
     if (this.#isDone) return false;
     this.sendMetadata();

@@ -7,6 +7,7 @@
 
 import type { Socket } from "node:net";
 import { TLSSocket } from "node:tls";
+import { Uploads } from "./uploads.ts";
 import { ByteQueue } from "./request_input.ts";
 import type { Budget } from "../base/budget.ts";
 import type { Cancel } from "../base/clock.ts";
@@ -20,10 +21,10 @@ import { DkvError } from "../base/errors.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import type { Http2Event } from "../http2/stream.ts";
 import { Http1Connection } from "./http1_connection.ts";
-import { CANCEL, ENHANCE_YOUR_CALM, PREFACE } from "../http2/frame.ts";
+import { CANCEL, ENHANCE_YOUR_CALM, PREFACE, uint32 } from "../http2/frame.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
-import { prefixOf } from "../http2/message_reader.ts";
+import { PREFIX_BYTES, prefixOf } from "../http2/message_reader.ts";
 import { HttpCall, type HttpSender, requestOf } from "./http_call.ts";
 import { callHeadersOf, JsonCall } from "./json_call.ts";
 import type { HttpRoutes, JsonMethod } from "./http_routes.ts";
@@ -94,12 +95,18 @@ const LOGIN_PATHS: readonly string[] = [
   "/kvstore.v1.Users/LogIn",
 ];
 
+/** Like streams, these calls wait for other clients, for any time. */
+const WAITING_PATHS: readonly string[] = [
+  "/v3lockpb.Lock/Lock",
+  "/v3electionpb.Election/Campaign",
+];
+/** The announced limit of streams follows the number of long-lived calls in such steps. */
+const STREAMS_STEP = 256;
+
 /** Unauthenticated input is handled in pieces of this size, because a few bytes can start a call. */
 const INPUT_PIECE_BYTES = 1024;
 /** After writing this much at once, a connection continues in a time slice. */
 const WRITE_STEP_BYTES = 256 * 1024;
-/** Only a read of several steps has a larger response; see `service/read_queue.ts`. */
-const ORDINARY_RESPONSE_BYTES_MAX = 4 * 1024 * 1024;
 
 /** So many bytes tell HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
 const PREFACE_START_BYTES = 3;
@@ -119,6 +126,11 @@ export class ServerConnection implements CallSender, HttpSender {
   /** The first bytes, if they are too few to recognize the protocol. */
   #first: Uint8Array = new Uint8Array(0);
   readonly #calls = new Set<StreamOwner>();
+  /** Watches and the like. If they counted for the limit of streams, other calls would wait forever. */
+  readonly #longLived = new Set<StreamOwner>();
+  /** By how much the announced limit of streams has been raised for them. */
+  #extraStreams = 0;
+  readonly #uploads: Uploads;
   /** Of the last call: most calls of a client have equal headers. */
   #info: CallInfo | null = null;
   /** True until the first valid login, and never again: streams outlive their tokens. */
@@ -151,10 +163,8 @@ export class ServerConnection implements CallSender, HttpSender {
   readonly #requestBytes: Budget;
   #partialBytes = 0;
   output: OutputBudgets;
-  /** The streams with unsent responses to large reads. */
-  readonly #largeStreams = new Set<CallStream>();
   /** What the unread responses count for in each budget. */
-  #unsent = { ordinary: 0, large: 0, unauthenticated: 0 };
+  #unsent = { ordinary: 0, unauthenticated: 0 };
 
   constructor(socket: Socket, options: ServerConnectionOptions) {
     this.#socket = socket;
@@ -169,6 +179,9 @@ export class ServerConnection implements CallSender, HttpSender {
       LIMITS.connectionRequestBytesMax,
     );
     this.output = resources.newOutput();
+    this.#uploads = new Uploads(
+      resources.uploadBytes.child(LIMITS.connectionUploadBytesMax),
+    );
     socket.on("data", (chunk: Uint8Array) => this.#receive(chunk));
     socket.on("drain", () => {
       this.#isBlocked = false;
@@ -185,15 +198,14 @@ export class ServerConnection implements CallSender, HttpSender {
   flush(): void {
     this.#isScheduled = false;
     const http = this.#http;
+    this.#announceStreams();
     while (http !== null && !this.#isBlocked && !this.#isClosed) {
       const output = http.takeOutput();
       if (output.length === 0) break;
       this.#isBlocked = !this.#socket.write(output);
       for (const call of this.#calls) call.onSent();
       if (output.length < WRITE_STEP_BYTES) continue;
-      this.#flushLater(
-        http.queuedBytes > ORDINARY_RESPONSE_BYTES_MAX ? "bulk" : "request",
-      );
+      this.#flushLater();
       break;
     }
     this.#countUnsent();
@@ -202,13 +214,22 @@ export class ServerConnection implements CallSender, HttpSender {
     if (isLast && this.#isIdle) this.#hangUp();
   }
 
-  #flushLater(priority: "request" | "bulk"): void {
+  #announceStreams(): void {
+    const { size } = this.#longLived;
+    if (Math.abs(size - this.#extraStreams) < STREAMS_STEP) return;
+    this.#extraStreams = size;
+    if (this.#http instanceof Http2Connection) {
+      this.#http.allowExtraStreams(size);
+    }
+  }
+
+  #flushLater(): void {
     this.#cancelWrite ??= this.#options.resources.scheduler.schedule(() => {
       this.#cancelWrite = null;
       this.clock.expire();
       this.flush();
       return false;
-    }, { priority });
+    }, { priority: "request" });
   }
 
   /** True if the connection has no open calls and no unsent bytes. */
@@ -274,7 +295,10 @@ export class ServerConnection implements CallSender, HttpSender {
       this.#options.isSpare && !this.hasPriority &&
         this.#ticks > SPARE_TICKS_MAX;
     if (isDead) return this.destroy();
-    for (const call of this.#calls) call.tick();
+    this.#uploads.tick();
+    for (const call of this.#calls) {
+      if (!this.#uploads.isWaiting(call)) call.tick();
+    }
     if (stalledMax < Infinity) this.#resetStalled(stalledMax);
     if (this.#silentTicks === PING_TICKS) this.#http?.ping();
     this.flush();
@@ -282,12 +306,13 @@ export class ServerConnection implements CallSender, HttpSender {
 
   /** How long a client may read nothing: less if that keeps others from getting their responses. */
   #stalledTicksMax(): number {
-    const { unsentBytes, unsentRangeBytes, largeBytes } =
+    const { unsentBytes, unsentRangeBytes, streamedBytes, sortedKeyBytes } =
       this.#options.resources;
     if (unsentBytes.isExceeded) return 1;
     const isInTheWay = unsentRangeBytes.isExceeded ||
       unsentRangeBytes.waiting > 0 ||
-      this.#unsent.large > 0 && largeBytes.waiting > 0;
+      streamedBytes.waiting > 0 ||
+      sortedKeyBytes.waiting > 0;
     return isInTheWay ? STALLED_TICKS_MAX : Infinity;
   }
 
@@ -391,6 +416,9 @@ export class ServerConnection implements CallSender, HttpSender {
         if (event.data.length > 0) this.#admit(event.stream, event.data.length);
         event.stream.owner?.receive(event.data, event.isEnd);
         this.#limitRequests(event.stream);
+        if (!event.stream.isAdmitted) {
+          this.#admitUpload(event.stream, messageBytesOf(event.data));
+        }
         return;
       case "reset":
         event.stream.owner?.cancel();
@@ -426,6 +454,14 @@ export class ServerConnection implements CallSender, HttpSender {
       : new JsonCall(routed, { ...options, ...json, isDuplex: !this.#http1 });
     stream.owner = call;
     this.#calls.add(call);
+    const { requestStream, responseStream, path } = info.method.definition;
+    if (responseStream || WAITING_PATHS.includes(path)) {
+      this.#longLived.add(call);
+    }
+    if (requestStream) this.#admitUpload(stream, null);
+    else if (json !== undefined) {
+      this.#admitUpload(stream, contentLengthOf(stream));
+    }
     call.start();
     this.#limitRequests(stream);
     this.#admit(stream, 0);
@@ -455,8 +491,33 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#calls.add(call);
     call.start(accepted);
     this.#isUnauthenticated &&= !call.hasLogin;
+    this.#admitUpload(
+      stream,
+      contentLengthOf(stream),
+    );
     this.#limitRequests(stream);
     this.#admit(stream, 0);
+  }
+
+  /** Lets the client send the rest of a request, at once or later. `bytes` is null if it is unknown. */
+  #admitUpload(stream: CallStream, bytes: number | null): void {
+    const { owner, isPaused, isRemoteClosed } = stream;
+    stream.isAdmitted = true;
+    if (!isPaused || isRemoteClosed || owner === null) return;
+    if (bytes !== null && bytes <= LIMITS.initialWindowBytes / 2) return;
+    // Users must not wait for the reservations of unauthenticated clients.
+    if (bytes === null || this.#isUnauthenticated || !this.#calls.has(owner)) {
+      this.#resume(stream);
+    } else {this.#uploads.add(
+        owner,
+        Math.min(bytes, LIMITS.commandBytesMax),
+        () => this.#resume(stream),
+      );}
+  }
+
+  #resume(stream: CallStream): void {
+    if (this.#http instanceof Http2Connection) this.#http.resume(stream);
+    this.#schedule();
   }
 
   /** The call that a request makes, or the response if it is not a call of a known method. */
@@ -515,13 +576,11 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   sendBody(stream: CallStream, data: Uint8Array | Pieces): void {
+    // Whether a plain request is a watch is known only with its response.
+    const { owner } = stream;
+    if (owner instanceof HttpCall && owner.isStream) this.#longLived.add(owner);
     if (data instanceof Uint8Array) this.#http?.sendData(stream, data);
-    else {
-      for (const piece of data) this.#http?.sendData(stream, piece);
-      if (lengthOf(data) > ORDINARY_RESPONSE_BYTES_MAX) {
-        this.#largeStreams.add(stream);
-      }
-    }
+    else for (const piece of data) this.#http?.sendData(stream, piece);
     this.#countUnsent();
     this.#schedule();
   }
@@ -547,6 +606,8 @@ export class ServerConnection implements CallSender, HttpSender {
 
   onDone(call: StreamOwner): void {
     this.#calls.delete(call);
+    this.#longLived.delete(call);
+    this.#uploads.remove(call);
     this.#countRequest(call);
   }
 
@@ -571,6 +632,7 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   onResumed(stream: CallStream): void {
+    if (!stream.isPaused) this.#resume(stream);
     this.#limitRequests(stream);
   }
 
@@ -621,19 +683,10 @@ export class ServerConnection implements CallSender, HttpSender {
       ? 0
       : (this.#http?.queuedBytes ?? 0) + this.#socket.writableLength;
     const unauthenticated = this.#isUnauthenticated ? bytes : 0;
-    let large = 0;
-    for (const stream of this.#largeStreams) {
-      // HTTP/1.1 doesn't update a stream after its end.
-      if (stream.queuedBytes === 0 || bytes === 0) {
-        this.#largeStreams.delete(stream);
-      }
-      large = Math.min(large + stream.queuedBytes, bytes - unauthenticated);
-    }
-    const ordinary = bytes - unauthenticated - large;
+    const ordinary = bytes - unauthenticated;
     const before = this.#unsent;
-    this.#unsent = { ordinary, large, unauthenticated };
-    this.output.unsentBytes.charge(ordinary - before.ordinary);
-    this.output.largeBytes.charge(large - before.large);
+    this.#unsent = { ordinary, unauthenticated };
+    this.output.streamedBytes.charge(ordinary - before.ordinary);
     if (unauthenticated === before.unauthenticated) return;
     const { behind, resources: { unauthenticatedBytes } } = this.#options;
     unauthenticatedBytes.charge(unauthenticated - before.unauthenticated);
@@ -684,7 +737,22 @@ function newHttp2(): Http2Connection<StreamOwner> {
     streamsMax: LIMITS.concurrentStreamsMax,
     headerBytesMax: LIMITS.headerBytesMax,
     windowBytes: LIMITS.receiveWindowBytes,
+    initialWindowBytes: LIMITS.initialWindowBytes,
   });
+}
+
+/** The size of the gRPC message that begins with this data; null if its prefix is incomplete. */
+function messageBytesOf(data: Uint8Array): number | null {
+  return data.length < PREFIX_BYTES ? null : uint32(data, 1);
+}
+
+/** Null if it is unknown. A part of the body may have arrived together with the headers. */
+function contentLengthOf(
+  { expectedBytes, receiveWindow }: CallStream,
+): number | null {
+  return expectedBytes < 0
+    ? null
+    : expectedBytes + LIMITS.initialWindowBytes - receiveWindow;
 }
 
 function isGrpcCall(headers: Headers): boolean {

@@ -6,15 +6,21 @@
  * @module
  */
 
-import type { Pieces } from "../base/bytes.ts";
-import type { Steps } from "../base/scheduler.ts";
+import {
+  type Encoded,
+  mapErrors,
+  type Parts,
+  piecesOf,
+} from "../base/bytes.ts";
+import { allSteps, type Steps } from "../base/scheduler.ts";
 import {
   keyAfter,
   rangeAfter,
   rangeOf,
-  type RangeResult,
+  readOf,
+  type ReadPoint,
 } from "../store/range.ts";
-import { RangeRead } from "../store/range_read.ts";
+import { RangeReader } from "../store/range_read.ts";
 import { query } from "../store/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type {
@@ -35,16 +41,16 @@ import {
   checkKey,
   checkLease,
   checkOperation,
-  checkRange,
   checkRangeOperation,
   checkRevision,
+  checkSizes,
   checkTransaction,
   printable,
 } from "../group/validate.ts";
 import { onlyReads } from "../store/transaction_apply.ts";
 import type { Settings } from "../base/config.ts";
 import { type Access, accessOf } from "../store/authorization.ts";
-import type { Caller } from "../store/caller.ts";
+import { type Caller, TRUSTED } from "../store/caller.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import {
@@ -61,6 +67,7 @@ import type { WriteWaiter } from "../group/proposals.ts";
 import {
   entryBytes,
   expectResult,
+  hasDeferred,
   type Result,
   resultBytes,
   type ResultOf,
@@ -117,9 +124,12 @@ export interface ListOptions extends ReadOptions {
   readonly reverse: boolean;
 }
 
-export interface RangeOptions extends Omit<ReadOptions, "revision"> {
-  /** Encodes the entries, within the time slices and the memory of the read. */
-  readonly encode?: (entries: readonly StoredEntry[]) => Steps<Pieces>;
+/** Lays out a response, with the entries that it selects through `ranges`. */
+export type Layout<From> = (from: From, ranges: RangeReader) => Steps<Parts>;
+
+export interface ResponseOptions<From> extends CallOptions {
+  readonly serializable: boolean;
+  readonly layout: Layout<From>;
 }
 
 export interface Page {
@@ -240,6 +250,10 @@ export class KeyValueService {
   /** Proposes a write. In `default`, every replica checks the permissions again. */
   #propose(request: Request, waiter: WriteWaiter): void {
     const { caller, timeoutMs } = waiter;
+    checkSizes(request, {
+      bytesMax: this.#settings.requestBytesMax,
+      group: this.#group,
+    });
     const propose = () => {
       if (this.#shard !== null) checkShard(request, this.#shard);
       const write = this.#admission.withPermissions(request, caller);
@@ -259,7 +273,7 @@ export class KeyValueService {
    */
   #reserveAndPropose(request: Request, waiter: WriteWaiter): void {
     const releaseQuota = this.quota.checkWrite(request);
-    const bytes = reservedBytes(request);
+    const bytes = "deferReads" in request ? 0 : reservedBytes(request);
     if (releaseQuota === null && bytes === 0) {
       return this.#group.propose(request, waiter);
     }
@@ -309,6 +323,53 @@ export class KeyValueService {
   ): Promise<ResultOf<"transact">> {
     if (this.#changesNothing(request)) return this.#query(request, options);
     return this.#write(request, { ...options, expect: "transact" });
+  }
+
+  /**
+   * Like `transact` and `delete`, with a response of any size. The result that `layout` gets may have
+   * `deferred` reads. Before cluster version 2, the response to a write has at most `responseBytesMax`.
+   */
+  async execute(
+    request: TransactRequest | DeleteOperation,
+    options: ResponseOptions<ResultOf<"transact" | "delete">>,
+  ): Promise<Encoded> {
+    if (request.type === "delete") checkOperation(request);
+    const isQuery = request.type === "transact" &&
+      this.#changesNothing(request);
+    const defers = this.#group.clusterVersion >= 2 &&
+      reservedBytes(request) > 0;
+    const unpin = this.#pin();
+    let result;
+    try {
+      result = isQuery
+        ? await this.#query({ ...request, deferReads: true }, options)
+        : await this.#write(
+          defers ? { ...request, deferReads: true } : request,
+          {
+            ...options,
+            writeId: null,
+            expect: request.type,
+          },
+        );
+    } catch (error) {
+      unpin();
+      throw error;
+    }
+    const ranges = this.#newReader();
+    const steps = options.layout(result, ranges);
+    if (!hasDeferred(result)) {
+      unpin();
+      return [...piecesOf(allSteps(steps))];
+    }
+    const kind = reservedBytes(request) > KEY_BYTES ? "range" : "key";
+    const response = this.reads.respond(steps, {
+      ...options,
+      kind,
+      ranges,
+      onEnd: unpin,
+    });
+    if (isQuery) return await response;
+    return mapErrors(await response.catch(failAfterWrite), failAfterWrite);
   }
 
   #changesNothing(request: TransactRequest): boolean {
@@ -420,59 +481,77 @@ export class KeyValueService {
     return await this.reads.runSteps(
       () => query(request, { store, responseBytesMax }),
       { ...options, kind: "range", bytesOf: resultBytes, check },
-    );
+    ).finally(this.#pin());
   }
 
   /**
-   * Reads a range with filters and sorting, for a single response.
+   * Reads ranges for a single response of any size, all at the `revision` of the first. As in etcd,
+   * permissions and compactions count only at the start.
    *
-   * @throws {DkvError} REQUEST_TOO_LARGE, REVISION_COMPACTED, OVERLOADED, CANCELLED and others
+   * @throws {DkvError} REVISION_COMPACTED, OVERLOADED, CANCELLED and others
    */
-  async range(
-    operation: RangeOperation,
-    options: RangeOptions,
-  ): Promise<RangeResult & { encoded: Pieces }> {
-    checkRangeOperation(operation);
-    const { range } = operation;
-    const access = { type: "read", range } as const;
-    await this.#admission.readyFor(access, options);
-    const check = () => this.#admission.check(access, options.caller);
-    check();
-    this.quota.checkRead();
-    return await this.reads.runSteps(
-      () => this.#readRange(operation, options),
-      {
-        reader: options.reader,
-        timeoutMs: options.timeoutMs,
-        kind: range.end === keyAfter(range.start) ? "key" : "range",
-        bytesOf: ({ entries }) => sumBytes(entries),
-        check,
-      },
+  async read(
+    operations: readonly RangeOperation[],
+    options: ResponseOptions<ReadPoint>,
+  ): Promise<Encoded> {
+    operations.forEach(checkRangeOperation);
+    const { reader, timeoutMs, caller } = options;
+    const [first] = operations;
+    await this.#admission.readyFor(
+      first ? { type: "read", range: first.range } : { type: "look" },
+      options,
     );
+    for (const { range } of operations) {
+      this.#admission.check({ type: "read", range }, caller);
+    }
+    if (caller.type !== "trusted") this.quota.checkRead();
+    const at = this.#group.store.ranges.pointOf(first?.revision ?? 0);
+    const ranges = this.#newReader();
+    const isSmall = operations.every(({ range, limit }) =>
+      limit === 1 || range.end === keyAfter(range.start)
+    );
+    return await this.reads.respond(options.layout(at, ranges), {
+      reader,
+      timeoutMs,
+      kind: isSmall ? "key" : "range",
+      ranges,
+      onEnd: this.#pin(),
+    });
   }
 
-  *#readRange(
-    operation: RangeOperation,
-    { encode }: RangeOptions,
-  ): Steps<RangeResult & { encoded: Pieces }> {
-    const read = new RangeRead(operation, { bytesMax: LIMITS.rangeBytesMax });
-    // A snapshot may replace the store between two steps.
-    while (!this.#group.store.continueRange(read)) yield;
-    if (read.result === null) {
-      throw new DkvError(
-        "REQUEST_TOO_LARGE",
-        `The range is too large for one response: its entries have more than ${LIMITS.rangeBytesMax} ` +
-          "bytes. Read it in parts",
-      );
-    }
-    const { entries, count, more, revision } = read.result;
-    const encoded = encode === undefined ? [] : yield* encode(entries);
-    return { entries, count, more, revision, encoded };
+  /** Counts the keys of a range. Rejects like {@linkcode read}. */
+  async count(range: KeyRange, options: ReadOptions): Promise<number> {
+    const { revision } = options;
+    checkRevision(revision);
+    const operation = readOf(range, { revision, countOnly: true });
+    let count = 0;
+    const empty = await this.read([operation], {
+      ...options,
+      *layout(at, ranges) {
+        ({ count } = yield* ranges.select({ operation, at }));
+        return [];
+      },
+    });
+    if ("stop" in empty) empty.stop();
+    return count;
+  }
+
+  #pin(): () => void {
+    const { rowRemoval, store, logTimeMs } = this.#group;
+    return rowRemoval.pin(store.compactRevision, logTimeMs);
+  }
+
+  #newReader(): RangeReader {
+    return new RangeReader(() => {
+      const { isClosed, divergence, store } = this.#group;
+      if (divergence !== null) throw divergence;
+      if (isClosed) this.#admission.check({ type: "look" }, TRUSTED);
+      return store.ranges;
+    });
   }
 
   /** Reads a range in pages, in key order and all at one revision. */
   async *list(options: ListOptions): AsyncGenerator<Page> {
-    checkRange(options.range);
     checkRevision(options.revision);
     checkCount("limit", options.limit);
     const { range, caller } = options;
@@ -539,7 +618,6 @@ export class KeyValueService {
     },
   ): Promise<void> | void {
     const { range, fromRevision } = options;
-    checkRange(range);
     checkRevision(fromRevision);
     const access = { type: "read", range } as const;
     return this.#admission.readyFor(access, {
@@ -752,10 +830,18 @@ function checkShard(request: Request, { number, count }: Shard): void {
   }
 }
 
+/** The errors of reads promise that a request had no effect, which is wrong after a write. */
+function failAfterWrite(cause: unknown): never {
+  if (!(cause instanceof DkvError) || cause.code === "DATA_CORRUPT") {
+    throw cause;
+  }
+  const text =
+    `The write was applied, but its response is lost: ${cause.message}`;
+  throw new DkvError("OUTCOME_UNKNOWN", text, { cause });
+}
+
 /** Reserved for the entry of one key. Most are smaller. */
 const KEY_BYTES = 64 * 1024;
-/** A read of a range with a higher limit may return as much as a response can have. */
-const SMALL_LIMIT = 8;
 
 /** The memory for the entries that a write returns. */
 function reservedBytes(request: Request | Operation): number {
@@ -785,7 +871,5 @@ function reservedBytes(request: Request | Operation): number {
 
 function rangeBytes({ start, end }: KeyRange, limit: number): number {
   if (end === start + "\0") return KEY_BYTES;
-  return limit > 0 && limit <= SMALL_LIMIT
-    ? limit * KEY_BYTES
-    : LIMITS.responseBytesMax;
+  return Math.min((limit || Infinity) * KEY_BYTES, LIMITS.responseBytesMax);
 }

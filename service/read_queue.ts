@@ -3,8 +3,8 @@
  * the node has already sent them, more reads wait here instead of filling its memory with results.
  *
  * ```text
- *   wait for room ─▶ first step ─▶ result
- *                        └─▶ more: wait for the memory of a large read ─▶ all steps ─▶ result
+ *   wait for room ─▶ first step ─▶ small response
+ *                        └─▶ more steps ─▶ size ─▶ wait for room ─▶ piece ─▶ wait for room ─▶ piece …
  * ```
  *
  * A client that reads slowly delays only its own reads, and large reads delay only each other.
@@ -13,19 +13,40 @@
  */
 
 import type { Budget } from "../base/budget.ts";
+import {
+  type ByteStream,
+  type Encoded,
+  lengthOf,
+  type Parts,
+  piecesOf,
+} from "../base/bytes.ts";
+import type { RangeReader } from "../store/range_read.ts";
 import type { CallLimits } from "../base/call.ts";
 import type { Cancel } from "../base/clock.ts";
-import { DkvError } from "../base/errors.ts";
+import { assert, DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { NodeResources } from "../base/resources.ts";
 import type { Steps } from "../base/scheduler.ts";
 
 export interface ReadCall<T> extends CallLimits {
-  /** Reads of one key have more room than the others. "nextPage" continues a long listing. */
+  /** Reads of one key have more room than the others. "nextPage" continues a long response. */
   readonly kind: "key" | "range" | "nextPage";
   readonly bytesOf: (result: T) => number;
 }
 
+/** A read whose response may have any size. */
+export interface ResponseCall extends CallLimits {
+  readonly kind: "key" | "range";
+  /** The reader that the steps use. */
+  readonly ranges: Pick<RangeReader, "isSortingMany" | "sortedKeys">;
+  /** Called once, when the response needs the store no longer. */
+  readonly onEnd: () => void;
+}
+
+/** A response up to this size is encoded in one step. */
+const WHOLE_RESPONSE_BYTES_MAX = 2 * 1024 * 1024;
+/** A sorted response has a reference to each key of the index. */
+const SORTED_KEY_BYTES = 8;
 /** A smaller result isn't worth counting before its response does. */
 const COUNTED_BYTES_MIN = 4096;
 /** How long a read waits if the client has set no deadline. */
@@ -59,10 +80,17 @@ export class ReadQueue {
    * @throws {DkvError} OVERLOADED, DEADLINE_EXCEEDED, CANCELLED
    */
   run<T>(read: () => T, call: ReadCall<T>): Promise<T> {
-    const { scheduler, unsentBytes, unsentRangeBytes } = this.resources;
+    const { scheduler, unsentBytes, unsentRangeBytes, streamedBytes } =
+      this.resources;
     const { reader, kind } = call;
-    const shared = kind === "key" ? unsentBytes : unsentRangeBytes;
-    const own = reader?.output?.unsentBytes ?? shared;
+    const isNext = kind === "nextPage";
+    const shared = isNext
+      ? streamedBytes
+      : kind === "key"
+      ? unsentBytes
+      : unsentRangeBytes;
+    const own = reader?.output?.[isNext ? "streamedBytes" : "unsentBytes"] ??
+      shared;
     let deadline: Deadline | undefined;
     return new Promise((resolve, reject) => {
       const step = () => {
@@ -88,7 +116,7 @@ export class ReadQueue {
       };
       // A scheduled slice includes what the caller does with the page, such as hashing it.
       const start = () =>
-        kind === "nextPage"
+        isNext
           ? scheduler.schedule(step, BULK)
           : scheduler.run(step, { priority: "request", owner: own });
       start();
@@ -96,7 +124,7 @@ export class ReadQueue {
   }
 
   /**
-   * Like `run`, for a read that may need many steps and `rangeBytesMax` of memory. Such a read begins
+   * Like `run`, for a read that may need many steps and `responseBytesMax` of memory. Such a read begins
    * twice, so that it keeps nothing in memory while it waits. `check` is called before each step.
    */
   async runSteps<T>(
@@ -117,22 +145,108 @@ export class ReadQueue {
       bytesOf: (step) => step.done ? call.bytesOf(step.value) : 0,
     });
     if (first.done) return first.value;
-    const { scheduler, largeBytes, unsentRangeBytes } = this.resources;
-    const memory = reader?.output?.largeBytes ?? largeBytes;
-    // The response may turn out to be of ordinary size, so there must be room for that, too.
-    const ordinary = reader?.output?.unsentBytes ?? unsentRangeBytes;
+    const { scheduler, collectingReads, unsentRangeBytes } = this.resources;
+    const own = reader?.output?.unsentBytes ?? unsentRangeBytes;
     while (true) {
-      await this.#acquire(memory, LIMITS.rangeBytesMax, deadline);
-      if (ordinary.lacking(0) === null) break;
-      memory.release(LIMITS.rangeBytesMax);
-      await this.#acquire(ordinary, 0, deadline);
+      await this.#acquire(collectingReads, 1, deadline);
+      const full = own.isExceeded ? own : unsentRangeBytes.lacking(0);
+      if (full === null) break;
+      collectingReads.release(1);
+      await this.#acquire(full, 0, deadline);
     }
     try {
       const steps = begin();
       return await scheduler.complete({ next: () => advance(steps) }, BULK);
     } finally {
-      this.#releaseSoon(memory, LIMITS.rangeBytesMax);
+      this.#releaseSoon(collectingReads, 1);
     }
+  }
+
+  /** Runs the steps that lay out a response, and encodes it: at once if it is small. Rejects like `run`. */
+  async respond(steps: Steps<Parts>, call: ResponseCall): Promise<Encoded> {
+    const { kind, reader, timeoutMs, onEnd } = call;
+    let stream: ByteStream | undefined;
+    try {
+      let parts: Parts | undefined;
+      const whole = await this.run(() => {
+        parts = steps.next().value ?? undefined;
+        return parts && lengthOf(parts) <= WHOLE_RESPONSE_BYTES_MAX
+          ? [...piecesOf(parts)]
+          : null;
+      }, { kind, reader, timeoutMs, bytesOf: (all) => lengthOf(all ?? []) });
+      if (whole !== null) return whole;
+      stream = this.#stream(parts ?? await this.#complete(steps, call), call);
+      return stream;
+    } finally {
+      if (stream === undefined) onEnd();
+    }
+  }
+
+  /** Runs the remaining steps. Before a large sort, it waits for earlier ones. */
+  async #complete(steps: Steps<Parts>, call: ResponseCall): Promise<Parts> {
+    const { scheduler, collectingReads, sortedKeyBytes } = this.resources;
+    const runUntil = (mustWait: () => boolean) =>
+      scheduler.complete<Parts | null>({
+        next() {
+          if (call.reader?.cancelled) throw cancelled();
+          return mustWait() ? { done: true, value: null } : steps.next();
+        },
+      }, BULK);
+    const parts = await runUntil(() => call.ranges.isSortingMany);
+    if (parts !== null) return parts;
+    const deadline = { reader: call.reader, endMs: Infinity };
+    await this.#acquire(collectingReads, 1, deadline);
+    try {
+      await this.#acquire(sortedKeyBytes, 0, deadline);
+      return (await runUntil(() => false))!;
+    } finally {
+      this.#releaseSoon(collectingReads, 1);
+    }
+  }
+
+  #stream(parts: Parts, { reader, ranges, onEnd }: ResponseCall): ByteStream {
+    const { sortedKeyBytes } = this.resources;
+    const keptBytes = ranges.sortedKeys * SORTED_KEY_BYTES;
+    sortedKeyBytes.charge(keptBytes);
+    const pieces = piecesOf(parts);
+    const bytes = lengthOf(parts);
+    let left = bytes;
+    let isStopped = false;
+    const stop = () => {
+      if (isStopped) return;
+      isStopped = true;
+      sortedKeyBytes.release(keptBytes);
+      onEnd();
+    };
+    const read = () => {
+      if (isStopped) throw cancelled();
+      const { value } = pieces.next();
+      assert(
+        value !== undefined && value.length <= left,
+        "A response has another size than announced",
+      );
+      left -= value.length;
+      return value;
+    };
+    const next = async () => {
+      try {
+        while (left > 0) {
+          const piece = await this.run(read, {
+            kind: "nextPage",
+            reader,
+            timeoutMs: Infinity,
+            bytesOf: ({ length }) => length,
+          });
+          if (piece.length > 0) return piece;
+        }
+      } catch (error) {
+        stop();
+        throw error;
+      }
+      stop();
+      return null;
+    };
+    return { bytes, next, stop };
   }
 
   /**

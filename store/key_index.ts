@@ -23,7 +23,10 @@ import { assert } from "../base/errors.ts";
 import { HashIndex } from "./hash_index.ts";
 import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
 import type { Key, KeyRange } from "./command.ts";
-import type { VersionMeta } from "./rows.ts";
+import type { EntryMeta, ReadPoint } from "./range.ts";
+import type { ScannedVersion, VersionRow } from "./rows.ts";
+
+type Version = VersionRow | ScannedVersion;
 
 /** A copy of the newest version of a key. It doesn't reflect later changes. */
 export interface KeyRecord {
@@ -55,6 +58,7 @@ const RECORD_NUMBERS = 4;
 
 class Chunk {
   readonly numbers = new Float64Array(CHUNK_RECORDS * RECORD_NUMBERS);
+  readonly valueBytes = new Uint32Array(CHUNK_RECORDS);
   readonly keys: Key[] = new Array<Key>(CHUNK_RECORDS).fill("");
   /** For each record the pairs of revision and position of its older versions, ascending. */
   older: (number[] | null)[] | null = null;
@@ -81,7 +85,7 @@ class Records {
   }
 
   /** Adds a key with its first version and returns its id. */
-  add(row: VersionMeta): number {
+  add(row: Version): number {
     const id = this.#free || this.#end;
     if (id === this.#end) {
       assert(id <= RECORDS_MAX, `Too many keys: more than ${RECORDS_MAX}`);
@@ -97,7 +101,7 @@ class Records {
   }
 
   /** Adds a newer version of a key. */
-  append(id: number, row: VersionMeta): void {
+  append(id: number, row: Version): void {
     const { numbers, older } = this.#chunkOf(id);
     const at = id % CHUNK_RECORDS;
     const from = at * RECORD_NUMBERS;
@@ -143,6 +147,21 @@ class Records {
     };
   }
 
+  meta(id: number): EntryMeta {
+    const { numbers, keys, leases, valueBytes } = this.#chunkOf(id);
+    const at = id % CHUNK_RECORDS;
+    const from = at * RECORD_NUMBERS;
+    return {
+      key: keys[at]!,
+      createRevision: numbers[from + CREATE_REVISION]!,
+      modRevision: numbers[from + REVISION]!,
+      version: numbers[from + VERSION]!,
+      lease: leases === null ? 0n : leases[at]!,
+      position: numbers[from + POSITION]!,
+      valueBytes: valueBytes[at]!,
+    };
+  }
+
   /** Reads all parts of a record into the processor's cache. The result depends on all of them. */
   touch(id: number): number {
     const { numbers, keys, older } = this.#chunkOf(id);
@@ -173,16 +192,18 @@ class Records {
     this.#setOlder(id, end === older.length ? null : older.slice(end));
   }
 
+  /** Negative for a delete, and 0 if the key had no version yet. */
   positionAt(id: number, revision: number): number {
     const { numbers, older } = this.#chunkOf(id);
     const at = id % CHUNK_RECORDS;
     const from = at * RECORD_NUMBERS;
     if (numbers[from + REVISION]! <= revision) {
-      return numbers[from + VERSION] === 0 ? 0 : numbers[from + POSITION]!;
+      const position = numbers[from + POSITION]!;
+      return numbers[from + VERSION] === 0 ? -position : position;
     }
     const before = older?.[at] ?? null;
     const found = olderAt(before, revision);
-    return found < 0 ? 0 : Math.max(0, before![found + 1]!);
+    return found < 0 ? 0 : before![found + 1]!;
   }
 
   /** Offers the positions of a key's versions from a revision on, until one is too high. */
@@ -238,7 +259,7 @@ class Records {
     chunk.older[id % CHUNK_RECORDS] = older;
   }
 
-  #write(id: number, row: VersionMeta): void {
+  #write(id: number, row: Version): void {
     const chunk = this.#chunkOf(id);
     const { numbers } = chunk;
     const at = id % CHUNK_RECORDS;
@@ -247,6 +268,7 @@ class Records {
     numbers[from + POSITION] = row.position;
     numbers[from + CREATE_REVISION] = row.createRevision;
     numbers[from + VERSION] = row.version;
+    chunk.valueBytes[at] = "value" in row ? row.value.length : row.valueBytes;
     if (chunk.leases === null) {
       if (row.lease === 0n) return;
       chunk.leases = new BigInt64Array(CHUNK_RECORDS);
@@ -342,7 +364,7 @@ export class KeyIndex {
   }
 
   /** Adds the next version of a key; `found` must be the result of `get` for the key. */
-  append(row: VersionMeta, found: KeyRecord | undefined): void {
+  append(row: Version, found: KeyRecord | undefined): void {
     const records = this.#records;
     if (found === undefined) {
       const id = records.add(row);
@@ -364,7 +386,21 @@ export class KeyIndex {
 
   /** The position of the version that was current at `revision`; 0 if the key did not exist. */
   positionAt(id: number, revision: number): number {
-    return this.#records.positionAt(id, revision);
+    return Math.max(0, this.#records.positionAt(id, revision));
+  }
+
+  /** Like {@linkcode KeyIndex.positionAt}, for a state that may be inside a transaction. */
+  positionIn(id: number, { revision, position }: ReadPoint): number {
+    if (position !== undefined) {
+      const next = this.#records.positionAt(id, revision + 1);
+      if (Math.abs(next) <= position) return Math.max(0, next);
+    }
+    return this.positionAt(id, revision);
+  }
+
+  /** The newest version of a key. */
+  meta(id: number): EntryMeta {
+    return this.#records.meta(id);
   }
 
   /**

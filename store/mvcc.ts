@@ -9,8 +9,7 @@ import { assert, DkvError } from "../base/errors.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
 import type { KeyIndex, KeyRecord } from "./key_index.ts";
 import type { KeyLoader } from "./key_loader.ts";
-import type { RangeOperation, RangeResult } from "./range.ts";
-import { type PartOptions, type RangePart, RangeRead } from "./range_read.ts";
+import { type EntryMeta, keyAfter, type ReadPoint } from "./range.ts";
 import { entryBytes } from "./result.ts";
 import type {
   StoreState,
@@ -57,6 +56,24 @@ export interface ListPage {
   readonly more: boolean;
   /** The revision at which the page was read. */
   readonly revision: number;
+}
+
+export interface ScanOptions {
+  readonly at: ReadPoint;
+  /** The scan ends after so many keys, existing or not. */
+  readonly keysMax: number;
+  readonly reverse?: boolean;
+  readonly countOnly?: boolean;
+}
+
+/** The first keys of a range. */
+export interface ScanPart {
+  readonly metas: readonly EntryMeta[];
+  /** The number of existing keys, and the number with deleted and future ones. */
+  readonly count: number;
+  readonly visited: number;
+  /** Null at the end of the range. */
+  readonly rest: KeyRange | null;
 }
 
 export interface HistoryOptions {
@@ -272,6 +289,12 @@ export class Mvcc {
     return revision;
   }
 
+  /** The state of a readable revision, 0 for the current one. As in transactions of etcd, negative revisions count as compacted. */
+  pointOf(revision: number): ReadPoint {
+    if (revision < 0) throw this.#compacted(revision);
+    return { revision: this.#readable(revision) };
+  }
+
   #compacted(revision: number): DkvError {
     return new DkvError(
       "REVISION_COMPACTED",
@@ -326,70 +349,103 @@ export class Mvcc {
     return { entries, more, revision };
   }
 
-  /**
-   * Reads a range with the options of etcd's `Range`. Returns null if its entries have more than
-   * `bytesMax` bytes.
-   */
-  range(operation: RangeOperation, bytesMax: number): RangeResult | null {
-    const read = new RangeRead(operation, { bytesMax });
-    while (!read.step(this));
-    return read.result;
+  /** Counts the keys of a range without visiting each; null if the state is a past one. */
+  countIfCurrent(range: KeyRange, at: ReadPoint): number | null {
+    if (!this.#isCurrent(at)) return null;
+    return range.end === keyAfter(range.start)
+      ? this.find(range.start) === undefined ? 0 : 1
+      : this.#keys.count(range);
   }
 
-  /** Reads the first keys of a range, for {@linkcode RangeRead}. */
-  readPart(range: KeyRange, options: PartOptions): RangePart {
-    const { keysOnly, keysMax, entriesMax, bytesMax } = options;
-    // As in transactions of etcd, negative revisions count as compacted.
-    if (options.revision < 0) throw this.#compacted(options.revision);
-    const revision = this.#readable(options.revision);
-    const entries: StoredEntry[] = [];
-    let keys = 0;
+  /** Finds the first keys of a range. Like `metaAt` and `values`, it may read a compacted state. */
+  scan(range: KeyRange, options: ScanOptions): ScanPart {
+    const { at, keysMax, reverse = false, countOnly = false } = options;
+    this.#checkKept(at);
+    const metas: EntryMeta[] = [];
     let count = 0;
-    let bytes = 0;
-    let next: Key | null = null;
-    const onlyLive = revision === this.#revision;
-    this.#keys.visit(range, (id) => {
-      if (onlyLive && entries.length >= entriesMax) {
-        count += this.#keys.count({ ...range, start: this.#keys.key(id) });
+    let visited = 0;
+    let rest: KeyRange | null = null;
+    const visit = (id: number): boolean => {
+      if (visited === keysMax) {
+        const key = this.#keys.key(id);
+        rest = reverse
+          ? { start: range.start, end: keyAfter(key) }
+          : { start: key, end: range.end };
         return false;
       }
-      if (keys >= keysMax || bytes >= bytesMax) {
-        next = this.#keys.key(id);
-        return false;
-      }
-      keys++;
-      const position = this.#keys.positionAt(id, revision);
+      visited++;
+      const position = this.#keys.positionIn(id, at);
       if (position === 0) return true;
       count++;
-      if (entries.length >= entriesMax) return true;
-      const entry = keysOnly
-        ? this.#entryWithoutValue(id, position)
-        : this.read(position);
-      bytes += entryBytes(entry);
-      entries.push(entry);
+      if (!countOnly) metas.push(this.#metaOf(id, position));
       return true;
-    }, { onlyLive });
-    const pastCount = onlyLive ? 0 : count;
-    return { entries, count, pastCount, bytes, next, revision };
+    };
+    const onlyLive = this.#isCurrent(at);
+    if (range.end === keyAfter(range.start)) {
+      const record = this.#keys.get(range.start);
+      if (record !== undefined) visit(record.id);
+    } else if (reverse) this.#keys.visitReverse(range, visit, { onlyLive });
+    else this.#keys.visit(range, visit, { onlyLive });
+    return { metas, count, visited, rest };
+  }
+
+  /** Finds a key that exists in this state. */
+  metaAt(key: Key, at: ReadPoint): EntryMeta {
+    this.#checkKept(at);
+    const { id } = this.#keys.get(key)!;
+    return this.#metaOf(id, this.#keys.positionIn(id, at));
+  }
+
+  /** Reads the values of entries of this state. */
+  values(metas: readonly EntryMeta[], at: ReadPoint): Uint8Array[] {
+    this.#checkKept(at);
+    return this.#rows.readValues(metas.map(({ position }) => position));
+  }
+
+  #isCurrent({ revision, position }: ReadPoint): boolean {
+    return revision === this.#revision || position === this.#position;
+  }
+
+  /** The client's request was valid when it began, so the error is one after which clients retry. */
+  #checkKept({ revision }: ReadPoint): void {
+    if (revision >= this.#physicalRevision) return;
+    throw new DkvError(
+      "UNREACHABLE",
+      `Revision ${revision} was compacted and removed while the node read it. Read again`,
+    );
+  }
+
+  #metaOf(id: number, position: number): EntryMeta {
+    const newest = this.#keys.meta(id);
+    if (newest.position === position) return newest;
+    const [row] = this.#rows.scanVersions(position, 1);
+    assert(row?.position === position, () => `Row ${position} is missing`);
+    const {
+      createRevision,
+      revision: modRevision,
+      version,
+      lease,
+      valueBytes,
+    } = row;
+    const { key } = newest;
+    return {
+      key,
+      createRevision,
+      modRevision,
+      version,
+      lease,
+      position,
+      valueBytes,
+    };
   }
 
   #entryWithoutValue(id: number, position: number): StoredEntry {
-    const record = this.#keys.record(id);
-    if (record.position === position) {
-      const { key, createRevision, revision: modRevision, version, lease } =
-        record;
-      return {
-        key,
-        value: EMPTY_VALUE,
-        createRevision,
-        modRevision,
-        version,
-        lease,
-      };
-    }
-    const [row] = this.#rows.scanVersions(position, 1);
-    assert(row?.position === position, `Row ${position} is missing`);
-    return toEntry({ ...row, value: EMPTY_VALUE });
+    const { key, createRevision, modRevision, version, lease } = this.#metaOf(
+      id,
+      position,
+    );
+    const value = EMPTY_VALUE;
+    return { key, value, createRevision, modRevision, version, lease };
   }
 
   /** Reads changes from the history, for watchers that are behind. */
@@ -537,12 +593,15 @@ export class Mvcc {
    * Rows are removed in the order of their positions, for two reasons. The disk stores consecutive
    * rows in blocks and must rewrite a block to remove some of its rows. And older versions of a key
    * must never outlive the delete that hides them.
+   *
+   * The rows that reads from `pinnedRevision` on need are kept.
    */
-  removeCompacted(rowsMax: number): boolean {
+  removeCompacted(rowsMax: number, pinnedRevision = Infinity): boolean {
+    const wanted = Math.min(this.#compactRevision, pinnedRevision);
     if (this.#physicalPosition === 0) {
-      if (this.#physicalRevision === this.#compactRevision) return false;
+      if (this.#physicalRevision >= wanted) return false;
       this.#physicalPosition = 1;
-      this.#physicalRevision = this.#compactRevision;
+      this.#physicalRevision = wanted;
     }
     const target = this.#physicalRevision;
     const page = this.#rows.scanVersions(
@@ -571,7 +630,7 @@ export class Mvcc {
     }
     if (removed.length > 0) this.#rows.removeVersions(removed);
     if (done) this.#physicalPosition = 0;
-    return !done || target !== this.#compactRevision;
+    return !done || target < wanted;
   }
 
   /** Throws if an invariant is violated. For tests: it checks everything in memory. */

@@ -16,7 +16,7 @@ import type {
   StoredEntry,
   TransactRequest,
 } from "./command.ts";
-import { BYTES_PER_STEP, KEYS_PER_STEP, RangeRead } from "./range_read.ts";
+import { KEYS_PER_STEP, RangeReader } from "./range_read.ts";
 import {
   type ErrorResult,
   type OperationResult,
@@ -24,11 +24,13 @@ import {
   sumBytes,
 } from "./result.ts";
 import {
-  checkComparedValues,
+  deferredRange,
   isTrueFor,
   responseTooLarge,
 } from "./transaction_apply.ts";
 import { rangeAfter, rangeOf } from "./range.ts";
+
+const BYTES_PER_STEP = 1024 * 1024;
 
 export interface QueryOptions {
   /** Returns the current store: a snapshot may replace it between two steps. */
@@ -43,11 +45,9 @@ export function* query(
 ): Steps<ResultOf<"transact">> {
   while (true) {
     const { revision } = options.store();
-    const refusal = checkComparedValues(request, options.store());
-    if (refusal !== null) fail(refusal);
     try {
       return {
-        ...yield* new Query(options, revision).transact(request),
+        ...yield* new Query(options, request).transact(request),
         revision,
       };
     } catch (error) {
@@ -61,13 +61,15 @@ export function* query(
 class Query {
   readonly #options: QueryOptions;
   readonly #revision: number;
+  readonly #deferReads: boolean;
   #bytesLeft: number;
   /** The part of the current step that has been used; 1 is all of it. */
   #used = 0;
 
-  constructor(options: QueryOptions, revision: number) {
+  constructor(options: QueryOptions, { deferReads }: TransactRequest) {
     this.#options = options;
-    this.#revision = revision;
+    this.#revision = options.store().revision;
+    this.#deferReads = deferReads ?? false;
     this.#bytesLeft = options.responseBytesMax;
   }
 
@@ -159,16 +161,19 @@ class Query {
         `Cannot read at revision ${operation.revision}: the store is at revision ${revision}`;
       throw new DkvError("REVISION_FUTURE", text);
     }
-    const at = operation.revision || revision;
-    const read = new RangeRead({ ...operation, revision: at }, {
-      bytesMax: this.#bytesLeft,
-    });
-    yield* this.#pace();
-    while (!this.#options.store().continueRange(read)) yield;
-    // Counting is free at the revision of the query, even if that has become a past one.
-    this.#spend(at === revision ? read.bytes : read.cost);
-    this.#count(read.visited, read.bytes);
-    return { type: "range", ...read.result!, revision };
+    const source = () => this.#options.store().ranges;
+    const at = source().pointOf(operation.revision || revision);
+    if (this.#deferReads) return deferredRange({ operation, at }, revision);
+    const { count, more, bytes, pages } = yield* new RangeReader(source)
+      .select({ operation, at });
+    this.#spend(bytes);
+    const entries: StoredEntry[] = [];
+    for (const page of pages()) {
+      entries.push(...page);
+      this.#count(page.length, sumBytes(page));
+      yield* this.#pace();
+    }
+    return { type: "range", entries, count, more, revision };
   }
 
   #spend(bytes: number): void {

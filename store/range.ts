@@ -11,7 +11,6 @@
  *
  * @module
  */
-import { unreachable } from "../base/errors.ts";
 import type { Reader, Writer } from "../base/protobuf.ts";
 
 /** A key as a latin1 string, one code unit per byte, so that string order is byte order. */
@@ -92,6 +91,48 @@ export interface RangeOperation {
   readonly createRevisionMax: number;
 }
 
+/** Reads all entries of a range in key order, unless `options` say otherwise. */
+export function readOf(
+  range: KeyRange,
+  options?: Partial<RangeOperation>,
+): RangeOperation {
+  return {
+    type: "range",
+    range,
+    revision: 0,
+    limit: 0,
+    sortOrder: "none",
+    sortTarget: "key",
+    keysOnly: false,
+    countOnly: false,
+    modRevisionMin: 0,
+    modRevisionMax: 0,
+    createRevisionMin: 0,
+    createRevisionMax: 0,
+    ...options,
+  };
+}
+
+/** An entry whose value is still on disk. */
+export interface EntryMeta extends Omit<StoredEntry, "value"> {
+  /** The row that has the value. */
+  readonly position: number;
+  readonly valueBytes: number;
+}
+
+/** A state of the store. It means the same on all replicas. */
+export interface ReadPoint {
+  readonly revision: number;
+  /** Inside a transaction: the rows of the next revision up to this one are visible, too. */
+  readonly position?: number;
+}
+
+/** A read with a fixed state, which replaces the `revision` of the operation. It can run later. */
+export interface RangeQuery {
+  readonly operation: RangeOperation;
+  readonly at: ReadPoint;
+}
+
 export interface RangeResult {
   readonly entries: readonly StoredEntry[];
   /** The number of keys in the range, before filters and limit. */
@@ -118,7 +159,7 @@ export function needsValues({ sortTarget }: RangeOperation): boolean {
 }
 
 /** True if an entry is within the bounds of the operation. */
-export function passes(entry: StoredEntry, operation: RangeOperation): boolean {
+export function passes(entry: EntryMeta, operation: RangeOperation): boolean {
   const { modRevision, createRevision } = entry;
   const { modRevisionMin, modRevisionMax } = operation;
   const { createRevisionMin, createRevisionMax } = operation;
@@ -128,30 +169,17 @@ export function passes(entry: StoredEntry, operation: RangeOperation): boolean {
     (createRevisionMax === 0 || createRevision <= createRevisionMax);
 }
 
-/** Compares two entries by the sort target, unless that is the key. */
-export function compareEntries(
-  { sortTarget, sortOrder }: RangeOperation,
-  [a, b]: readonly [StoredEntry, StoredEntry],
-): number {
-  const sign = sortOrder === "descend" ? -1 : 1;
-  switch (sortTarget) {
-    case "key":
-      return 0;
-    case "version":
-    case "createRevision":
-    case "modRevision":
-      return sign * (a[sortTarget] - b[sortTarget]);
-    case "value":
-      return sign * compareBytes(a.value, b.value);
-    default:
-      return unreachable(sortTarget);
-  }
-}
-
 /** Compares byte by byte. Returns a negative number, 0 or a positive number. */
 export function compareBytes(a: Uint8Array, b: Uint8Array): number {
   const length = Math.min(a.length, b.length);
-  for (let i = 0; i < length; i++) {
+  let i = 0;
+  // Views pay off for long values, which often have a long common prefix.
+  if (length > 256) {
+    const x = new DataView(a.buffer, a.byteOffset);
+    const y = new DataView(b.buffer, b.byteOffset);
+    while (i + 4 <= length && x.getInt32(i) === y.getInt32(i)) i += 4;
+  }
+  for (; i < length; i++) {
     if (a[i] !== b[i]) return a[i]! - b[i]!;
   }
   return a.length - b.length;

@@ -1,234 +1,221 @@
 /**
- * Reads a range in steps. A range can have any number of keys, and a node that reads them all at once
- * sends no heartbeats meanwhile. All steps read the same revision.
+ * Reads a range of any size in short steps and little memory. The key index knows everything about an
+ * entry except its value, so the size of a response is known before the first value is read.
  *
  * ```text
- *   step, step, …    read the next keys ─▶ filter ─▶ sort them
- *   step, step, …    merge the sorted parts ─▶ limit ─▶ `result`
+ *   select   key index ─▶ count ─▶ filter ─▶ sort ─▶ limit      gives `count`, `more` and the size
+ *   pages    the same keys again ─▶ their values from disk      at the pace of the client
  * ```
+ *
+ * Both passes see the same state. Between them, only a sorted read keeps something: its keys.
  *
  * @module
  */
+import type { Steps } from "../base/scheduler.ts";
+import type { Mvcc } from "./mvcc.ts";
 import {
-  compareEntries,
+  type EntryMeta,
   type Key,
   type KeyRange,
   needsAll,
-  needsValues,
   passes,
-  type RangeOperation,
-  type RangeResult,
+  type RangeQuery,
   type StoredEntry,
 } from "./range.ts";
+import { ENTRY_OVERHEAD_BYTES } from "./result.ts";
+import { sortInSteps } from "./sort.ts";
 
 /** Reading this many keys takes some milliseconds if their rows are far apart. */
 export const KEYS_PER_STEP = 1000;
-export const BYTES_PER_STEP = 1024 * 1024;
+/** A page ends with the entry that reaches this size. */
+export const PAGE_BYTES = 256 * 1024;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
-/** Counting a key takes as long as reading an entry of this size. */
-const COUNTED_KEY_BYTES = 16;
 
-/** What to read in one step. */
-export interface PartOptions {
-  /** 0 for the current revision. */
-  readonly revision: number;
-  readonly keysOnly: boolean;
-  /** The part ends after so many keys, existing or not, or so many bytes of entries. */
-  readonly keysMax: number;
-  readonly bytesMax: number;
-  /** Further keys are only counted. */
-  readonly entriesMax: number;
-}
+/** The part of the store that ranges are read from. */
+export type RangeSource = Pick<
+  Mvcc,
+  "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values"
+>;
 
-export interface RangePart {
-  readonly entries: readonly StoredEntry[];
+/** The entries that a query has selected. */
+export interface Selection {
+  /** The number of keys in the range, before filters and limit. */
   readonly count: number;
+  /** True if entries were left out because of the limit. */
+  readonly more: boolean;
+  /** The sum of `sizeOf` over the entries. */
   readonly bytes: number;
-  /** `count` if the revision is past: then each key is visited. Otherwise 0. */
-  readonly pastCount: number;
-  /** The key at which the next part starts; null at the end of the range. */
-  readonly next: Key | null;
-  /** The revision that was read. */
-  readonly revision: number;
+  /** Reads the entries, one page per step. A page may be empty. */
+  pages(): IteratorObject<StoredEntry[]>;
 }
 
-/** What a read needs of the store. */
-export interface RangeSource {
-  readonly revision: number;
-  /** Reads the first keys of a range. Throws like `Store.get`. */
-  readPart(range: KeyRange, options: PartOptions): RangePart;
-}
+/** The size of an entry in a response. */
+export type SizeOf = (meta: EntryMeta, valueBytes: number) => number;
 
-export interface RangeReadOptions {
-  /** The maximum size of the entries that are read. */
-  readonly bytesMax: number;
-  readonly keysPerStep?: number;
-}
-
-export class RangeRead {
-  readonly #operation: RangeOperation;
-  readonly #bytesMax: number;
+/**
+ * Reads the ranges of one request. All steps throw `DkvError` DATA_CORRUPT, and UNREACHABLE if the rows
+ * of their revision have been removed, which `RowRemoval.pin` prevents.
+ */
+export class RangeReader {
+  /** Becomes true one step before the reader begins to sort more keys than fit a step. */
+  isSortingMany = false;
+  /** How many keys the selections keep in memory. */
+  sortedKeys = 0;
+  readonly #source: () => RangeSource;
   readonly #keysPerStep: number;
-  /** The part of the range that has not been read yet. */
-  #rest: KeyRange | null;
-  /** The revision to read; 0 until the first step if it is the current one. */
-  #at: number;
-  /** The revision of the store in the first step. */
-  #revision = 0;
-  /** How many entries are left to read, if there are enough keys. */
-  #entriesLeft: number;
-  /** The entries of each step; sorted, unless by key. */
-  readonly #runs: StoredEntry[][] = [];
-  #count = 0;
-  #bytes = 0;
+  /** Keys visited in the current step of `select`. */
   #visited = 0;
-  #pastCount = 0;
-  #arranging: Generator<void, RangeResult> | null = null;
-  #result: RangeResult | null = null;
 
-  constructor(operation: RangeOperation, options: RangeReadOptions) {
-    this.#operation = operation;
-    this.#bytesMax = options.bytesMax;
-    this.#keysPerStep = options.keysPerStep ?? KEYS_PER_STEP;
-    this.#rest = operation.range;
-    this.#at = operation.revision;
-    const { limit, countOnly } = operation;
-    this.#entriesLeft = countOnly
-      ? 0
-      : limit === 0 || needsAll(operation)
-      ? Infinity
-      : limit + 1;
+  /** `source` returns the current store: a snapshot may replace it between two steps. */
+  constructor(source: () => RangeSource, keysPerStep = KEYS_PER_STEP) {
+    this.#source = source;
+    this.#keysPerStep = keysPerStep;
   }
 
-  /**
-   * The size of the entries that were read, returned or not. Keys that were only counted cost less.
-   * All replicas must agree on it, so it doesn't include deleted keys, which some have removed.
-   */
-  get cost(): number {
-    return Math.max(this.#bytes, this.#pastCount * COUNTED_KEY_BYTES);
-  }
-
-  /** The size of the entries that were read. */
-  get bytes(): number {
-    return this.#bytes;
-  }
-
-  /** How many keys were read or counted one by one. */
-  get visited(): number {
-    return this.#visited;
-  }
-
-  /** Null before the end, and if the entries have more than `bytesMax` bytes. */
-  get result(): RangeResult | null {
-    return this.#result;
-  }
-
-  /**
-   * Continues, and returns true at the end. Throws `DkvError` REVISION_COMPACTED if the revision was
-   * compacted since the last step, and other errors like `Store.get`.
-   */
-  step(source: RangeSource): boolean {
-    if (this.#rest !== null) {
-      this.#read(source, this.#rest);
-      if (this.#bytes > this.#bytesMax) return true;
-      if (this.#rest !== null) return false;
+  /** Finds the entries of a query. It reads values only to sort by them. */
+  *select(query: RangeQuery, sizeOf: SizeOf = sizeInMemory): Steps<Selection> {
+    const { countOnly, keysOnly, sortTarget, limit } = query.operation;
+    const count = yield* this.#count(query);
+    if (countOnly || count === 0) {
+      return { count, more: false, bytes: 0, pages: () => [].values() };
     }
-    this.#arranging ??= this.#arrange();
-    const next = this.#arranging.next();
-    if (next.done) this.#result = next.value;
-    return next.done === true;
-  }
-
-  #read(source: RangeSource, range: KeyRange): void {
-    const operation = this.#operation;
-    const { sortTarget, limit } = operation;
-    const part = source.readPart(range, {
-      revision: this.#at,
-      keysOnly: operation.keysOnly && !needsValues(operation),
-      keysMax: this.#keysPerStep,
-      entriesMax: this.#entriesLeft,
-      bytesMax: BYTES_PER_STEP,
-    });
-    if (this.#revision === 0) {
-      this.#revision = source.revision;
-      this.#at = part.revision;
-    }
-    this.#rest = part.next === null ? null : { ...range, start: part.next };
-    this.#count += part.count;
-    this.#bytes += part.bytes;
-    this.#visited += Math.max(part.entries.length, part.pastCount);
-    this.#pastCount += part.pastCount;
-    this.#entriesLeft -= part.entries.length;
-    const run = part.entries.filter((entry) => passes(entry, operation));
-    if (sortTarget !== "key") {
-      run.sort((a, b) => compareEntries(operation, [a, b]));
-      // One more than the limit shows that entries were left out.
-      if (limit > 0 && run.length > limit) run.length = limit + 1;
-    }
-    if (run.length > 0) this.#runs.push(run);
-  }
-
-  *#arrange(): Generator<void, RangeResult> {
-    const operation = this.#operation;
-    const { sortTarget, sortOrder, limit, keysOnly } = operation;
-    const entries = sortTarget === "key"
-      ? yield* this.#concatenate()
-      : yield* this.#merge();
-    if (sortTarget === "key" && sortOrder === "descend") entries.reverse();
-    const more = limit > 0 && entries.length > limit;
-    if (more) entries.length = limit;
-    if (keysOnly && needsValues(operation)) {
-      for (const [at, entry] of entries.entries()) {
-        entries[at] = { ...entry, value: EMPTY_VALUE };
-        if ((at + 1) % this.#keysPerStep === 0) yield;
-      }
-    }
-    return { entries, count: this.#count, more, revision: this.#revision };
-  }
-
-  *#concatenate(): Generator<void, StoredEntry[]> {
-    const [entries = [], ...others] = this.#runs;
-    for (const run of others) {
-      yield;
-      for (const entry of run) entries.push(entry);
-    }
-    return entries;
-  }
-
-  /** Merges neighbors until one run is left, so that equal entries stay in key order. */
-  *#merge(): Generator<void, StoredEntry[]> {
-    let runs = this.#runs;
-    while (runs.length > 1) {
-      const merged: StoredEntry[][] = [];
-      for (let at = 0; at < runs.length; at += 2) {
-        const [a, b] = [runs[at]!, runs[at + 1]];
-        merged.push(b === undefined ? a : yield* this.#mergeTwo(a, b));
-        yield;
-      }
-      runs = merged;
-    }
-    return runs[0] ?? [];
-  }
-
-  *#mergeTwo(
-    a: StoredEntry[],
-    b: StoredEntry[],
-  ): Generator<void, StoredEntry[]> {
-    const merged: StoredEntry[] = [];
-    let [i, j] = [0, 0];
-    // Comparing two values may read all of their bytes.
+    const wanted = Math.min(limit || count, count);
+    const keys = sortTarget === "key" ? null : yield* this.#sort(query, count);
+    const metas = (max: number) =>
+      keys === null ? this.#scan(query, max) : this.#look(query, { keys, max });
+    let found = 0;
     let bytes = 0;
-    while (i < a.length || j < b.length) {
-      const isFirst = j === b.length ||
-        i < a.length && compareEntries(this.#operation, [a[i]!, b[j]!]) <= 0;
-      merged.push(isFirst ? a[i++]! : b[j++]!);
-      bytes += merged.at(-1)!.value.length;
-      if (merged.length % this.#keysPerStep !== 0 && bytes < BYTES_PER_STEP) {
-        continue;
+    // One more than the limit shows that entries were left out.
+    for (const some of metas(wanted + 1)) {
+      for (const meta of some) {
+        if (++found > wanted) break;
+        bytes += sizeOf(meta, keysOnly ? 0 : meta.valueBytes);
       }
-      bytes = 0;
+      if (this.#isStepOver()) yield;
+    }
+    const pages = () => this.#read(metas(Math.min(found, wanted)), query);
+    return { count, more: found > wanted, bytes, pages };
+  }
+
+  /** Reads entries in key order without counting them first, one page per step. */
+  pages(query: RangeQuery): IteratorObject<StoredEntry[]> {
+    const max = query.operation.limit || Infinity;
+    return this.#read(this.#scan(query, max), query);
+  }
+
+  #isStepOver(): boolean {
+    if (this.#visited < this.#keysPerStep) return false;
+    this.#visited = 0;
+    return true;
+  }
+
+  *#count({ operation: { range }, at }: RangeQuery): Steps<number> {
+    const known = this.#source().countIfCurrent(range, at);
+    if (known !== null) return known;
+    let count = 0;
+    const keysMax = this.#keysPerStep;
+    for (let rest: KeyRange | null = range; rest !== null;) {
+      const part = this.#source().scan(rest, { at, keysMax, countOnly: true });
+      count += part.count;
+      rest = part.rest;
+      this.#visited += part.visited;
+      if (this.#isStepOver()) yield;
+    }
+    return count;
+  }
+
+  /** The first `max` entries that pass the filters, by key. */
+  *#scan({ operation, at }: RangeQuery, max: number): Generator<EntryMeta[]> {
+    const reverse = operation.sortTarget === "key" &&
+      operation.sortOrder === "descend";
+    let rest: KeyRange | null = operation.range;
+    // Usually the first keys are the result. Further steps are for deleted and filtered ones.
+    let keysMax = Math.min(max, this.#keysPerStep);
+    for (let left = max; left > 0 && rest !== null;) {
+      const part = this.#source().scan(rest, { at, keysMax, reverse });
+      const metas = part.metas.filter((meta) => passes(meta, operation));
+      if (metas.length > left) metas.length = left;
+      left -= metas.length;
+      rest = part.rest;
+      keysMax = Math.min(4 * keysMax, this.#keysPerStep);
+      this.#visited += part.visited;
+      yield metas;
+    }
+  }
+
+  /** The entries of the first `max` keys. */
+  *#look(
+    { at }: RangeQuery,
+    { keys, max }: { keys: readonly Key[]; max: number },
+  ): Generator<EntryMeta[]> {
+    const step = this.#keysPerStep;
+    for (let from = 0; from < Math.min(max, keys.length); from += step) {
+      const source = this.#source();
+      const some = keys.slice(from, Math.min(from + step, max));
+      this.#visited += some.length;
+      yield some.map((key) => source.metaAt(key, at));
+    }
+  }
+
+  /** The sorted keys, up to one more than the limit. Equal entries stay in key order. */
+  *#sort(query: RangeQuery, count: number): Steps<Key[]> {
+    const { operation, operation: { sortTarget, sortOrder, limit } } = query;
+    const max = limit === 0 ? Infinity : limit + 1;
+    if (this.sortedKeys + count > this.#keysPerStep) {
+      this.isSortingMany = true;
       yield;
     }
-    return merged;
+    const all: EntryMeta[] = [];
+    for (const some of this.#scan(query, needsAll(operation) ? count : max)) {
+      all.push(...some);
+      if (this.#isStepOver()) yield;
+    }
+    const keysPerStep = this.#keysPerStep;
+    const sorted = yield* sortInSteps(all, {
+      max,
+      isDescending: sortOrder === "descend",
+      costOf: ({ valueBytes }) =>
+        1 / keysPerStep +
+        (sortTarget === "value" ? valueBytes / PAGE_BYTES : 0),
+      ranksOf: (metas) =>
+        sortTarget === "value" || sortTarget === "key"
+          ? this.#source().values(metas, query.at)
+          : metas.map((meta) => meta[sortTarget]),
+    });
+    this.sortedKeys += sorted.length;
+    return sorted.map(({ key }) => key);
+  }
+
+  *#read(
+    parts: Iterable<EntryMeta[]>,
+    { at, operation: { keysOnly } }: RangeQuery,
+  ): Generator<StoredEntry[]> {
+    for (const metas of parts) {
+      let end = 0;
+      do {
+        const start = end;
+        for (let bytes = 0; end < metas.length && bytes < PAGE_BYTES; end++) {
+          const meta = metas[end]!;
+          bytes += sizeInMemory(meta, keysOnly ? 0 : meta.valueBytes);
+        }
+        const page = metas.slice(start, end);
+        yield entriesOf(page, keysOnly ? [] : this.#source().values(page, at));
+      } while (end < metas.length);
+    }
   }
 }
+
+function entriesOf(
+  metas: readonly EntryMeta[],
+  values: readonly Uint8Array[],
+): StoredEntry[] {
+  return metas.map(
+    ({ key, createRevision, modRevision, version, lease }, i) => {
+      const value = values[i] ?? EMPTY_VALUE;
+      return { key, value, createRevision, modRevision, version, lease };
+    },
+  );
+}
+
+const sizeInMemory: SizeOf = ({ key }, valueBytes) =>
+  key.length + valueBytes + ENTRY_OVERHEAD_BYTES;

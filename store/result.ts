@@ -5,10 +5,17 @@
  * @module
  */
 import { DkvError, type ErrorCode, unreachable } from "../base/errors.ts";
-import type { RangeResult, StoredEntry } from "./range.ts";
+import type { RangeQuery, RangeResult, StoredEntry } from "./range.ts";
+
+interface Deferred {
+  /** With `deferReads`: the read that replaces `previous`, or `entries`, `count` and `more`. */
+  readonly deferred?: RangeQuery;
+}
 
 /** The result of one operation inside a transaction. */
-export type OperationResult =
+export type OperationResult = Deferred & ImmediateResult;
+
+type ImmediateResult =
   | {
     readonly type: "put";
     readonly version: number;
@@ -54,7 +61,7 @@ export type Result =
     readonly version: number;
     readonly previous: StoredEntry | null;
   }
-  | {
+  | Deferred & {
     readonly type: "delete";
     readonly revision: number;
     readonly deleted: number;
@@ -108,6 +115,12 @@ export function expectResult<Type extends Result["type"]>(
     "SEQUENCE_STALE",
     `Sequence number was used for a write of type ${outcome.type}, not ${expect}`,
   );
+}
+
+/** True if a part of the result has still to be read. */
+export function hasDeferred(result: OperationResult): boolean {
+  return result.deferred !== undefined ||
+    result.type === "transact" && result.results.some(hasDeferred);
 }
 
 export type ErrorResult = Extract<Result, { type: "error" }>;
@@ -174,7 +187,7 @@ export function entryBytes(entry: StoredEntry): number {
 }
 
 /** For the numbers in an entry. */
-const ENTRY_OVERHEAD_BYTES = 64;
+export const ENTRY_OVERHEAD_BYTES = 64;
 
 /** Removes the entries from a result: sessions store large results without them. */
 export function stripResult(result: Result): Result {

@@ -30,16 +30,27 @@ export interface VersionRow extends VersionMeta {
   readonly value: Uint8Array;
 }
 
+/** A version as a scan finds it. */
+export interface ScannedVersion extends VersionMeta {
+  readonly valueBytes: number;
+}
+
 export interface VersionRows {
   appendVersion(row: VersionRow): void;
   /** Throws `DkvError` DATA_CORRUPT if the checksum is wrong. */
   readVersion(position: number): VersionRow;
+  /** The values of several rows, in the same order. Throws like `readVersion`. */
+  readValues(positions: readonly number[]): Uint8Array[];
   removeVersions(positions: readonly number[]): void;
   /**
    * Reads up to `limit` rows from position `from` on, in ascending order, without values. It may end
    * earlier once their values have `bytesMax` bytes.
    */
-  scanVersions(from: number, limit: number, bytesMax?: number): VersionMeta[];
+  scanVersions(
+    from: number,
+    limit: number,
+    bytesMax?: number,
+  ): ScannedVersion[];
 }
 
 /**

@@ -40,6 +40,8 @@ export interface DeleteOperation {
   readonly type: "delete";
   readonly range: KeyRange;
   readonly returnPrevious: boolean;
+  /** Outside a transaction: see {@linkcode TransactRequest.deferReads}. */
+  readonly deferReads?: true;
 }
 
 /** Reads one key. Sees the changes of earlier operations of the same transaction. */
@@ -100,6 +102,11 @@ export interface TransactRequest {
   readonly compares: readonly Compare[];
   readonly then: readonly Operation[];
   readonly else: readonly Operation[];
+  /**
+   * The results only say where to read ranges and previous entries. So these can have any size, and only
+   * the client's node reads them. For the outermost transaction, without a write id; cluster version 2.
+   */
+  readonly deferReads?: true;
 }
 
 /** Writes message Put as a field. */
@@ -120,6 +127,7 @@ export function writePut(
 export function writeDelete(writer: Writer, operation: DeleteOperation): void {
   writeRange(writer, 1, operation.range);
   if (operation.returnPrevious) writer.int64(2, 1);
+  if (operation.deferReads) writer.int64(3, 1);
 }
 
 /** Writes the fields of message Transact of `proto/entry.proto`. */
@@ -127,6 +135,7 @@ export function writeTransact(writer: Writer, request: TransactRequest): void {
   for (const compare of request.compares) writeCompare(writer, compare);
   for (const operation of request.then) writeOperation(writer, 2, operation);
   for (const operation of request.else) writeOperation(writer, 3, operation);
+  if (request.deferReads) writer.int64(4, 1);
 }
 
 function writeOperation(
@@ -261,19 +270,27 @@ export function readPut(reader: Reader): PutOperation {
 export function readDelete(reader: Reader): DeleteOperation {
   let range: KeyRange = { start: "", end: "" };
   let returnPrevious = false;
+  let deferReads = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === (1 << 3 | 2)) range = readRange(reader);
     else if (tag === 2 << 3) returnPrevious = reader.bool();
+    else if (tag === 3 << 3) deferReads = reader.bool();
     else throw reader.unexpected(tag);
   }
-  return { type: "delete", range, returnPrevious };
+  const operation = { type: "delete", range, returnPrevious } as const;
+  return deferReads ? { ...operation, deferReads } : operation;
 }
 
 export function readTransact(reader: Reader): TransactRequest {
   const compares: Compare[] = [];
   const then: Operation[] = [];
   const otherwise: Operation[] = [];
+  let deferReads = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag === 4 << 3) {
+      deferReads = reader.bool();
+      continue;
+    }
     if ((tag & 7) !== 2 || tag >> 3 > 3) throw reader.unexpected(tag);
     const outer = reader.enter();
     if (tag >> 3 === 1) compares.push(readCompare(reader));
@@ -281,7 +298,13 @@ export function readTransact(reader: Reader): TransactRequest {
     else otherwise.push(readOperation(reader));
     reader.leave(outer);
   }
-  return { type: "transact", compares, then, else: otherwise };
+  const request = {
+    type: "transact",
+    compares,
+    then,
+    else: otherwise,
+  } as const;
+  return deferReads ? { ...request, deferReads } : request;
 }
 
 function readOperation(reader: Reader): Operation {

@@ -21,11 +21,20 @@ import type {
   StoredEntry,
   TransactRequest,
 } from "./command.ts";
-import { assert, DkvError, unreachable } from "../base/errors.ts";
+import { DkvError, unreachable } from "../base/errors.ts";
 import { applyAtomicOperation } from "./atomic_op.ts";
 import type { KeyRecord } from "./key_index.ts";
-import { compareBytes, rangeOf, type RangeOperation } from "./range.ts";
-import { RangeRead } from "./range_read.ts";
+import {
+  compareBytes,
+  needsAll,
+  needsValues,
+  rangeOf,
+  type RangeOperation,
+  type RangeQuery,
+  readOf,
+} from "./range.ts";
+import { allSteps } from "../base/scheduler.ts";
+import { RangeReader } from "./range_read.ts";
 import {
   type ErrorResult,
   errorResult,
@@ -97,11 +106,16 @@ export function applyTransaction(
   const refusal = checkComparedValues(request, store.mvcc);
   if (refusal !== null) return refusal;
   const branch = choose(request, store.mvcc);
-  const operations = new Preparation(store).prepare(branch.operations);
+  const { deferReads = false } = request;
+  const operations = new Preparation(store, deferReads).prepare(
+    branch.operations,
+  );
   if ("type" in operations) return operations;
   const { mvcc } = store;
   const revision = mvcc.revision + 1;
-  const results = operations.map((one) => run(one, { store, revision }));
+  const results = operations.map((one) =>
+    run(one, { store, revision, deferReads })
+  );
   return {
     type: "transact",
     revision: mvcc.revision,
@@ -131,7 +145,7 @@ function choose(request: TransactRequest, mvcc: Mvcc): Branch {
 type Counter = Pick<Mvcc, "count" | "revision">;
 
 /** The error if a transaction compares too many values, otherwise null. */
-export function checkComparedValues(
+function checkComparedValues(
   request: TransactRequest,
   mvcc: Counter,
 ): ErrorResult | null {
@@ -232,9 +246,11 @@ export function isTrueFor(
  */
 class Preparation {
   readonly #store: TransactionStore;
+  readonly #deferReads: boolean;
   #bytesLeft: number;
 
-  constructor(store: TransactionStore) {
+  constructor(store: TransactionStore, deferReads: boolean) {
+    this.#deferReads = deferReads;
     this.#store = store;
     this.#bytesLeft = store.responseBytesMax;
   }
@@ -319,6 +335,7 @@ class Preparation {
       const bytes = responseBytes(operation, {
         mvcc: this.#store.mvcc,
         bytesMax: this.#bytesLeft,
+        deferReads: this.#deferReads,
       });
       if (typeof bytes !== "number") return bytes;
       this.#bytesLeft -= bytes;
@@ -334,16 +351,17 @@ class Preparation {
  */
 export function responseBytes(
   operation: Exclude<Operation, TransactRequest>,
-  { mvcc, bytesMax }: { mvcc: Mvcc; bytesMax: number },
+  options: { mvcc: Mvcc; bytesMax: number; deferReads?: boolean },
 ): number | ErrorResult {
+  const { mvcc, bytesMax, deferReads } = options;
   switch (operation.type) {
     case "put":
     case "atomic":
-      return operation.returnPrevious
+      return operation.returnPrevious && !deferReads
         ? listBytes(rangeOf(operation.key), { mvcc, bytesMax })
         : 0;
     case "delete":
-      return operation.returnPrevious
+      return operation.returnPrevious && !deferReads
         ? listBytes(operation.range, { mvcc, bytesMax })
         : 0;
     case "get":
@@ -352,7 +370,8 @@ export function responseBytes(
       return listBytes(operation.range, { mvcc, bytesMax, ...operation });
     case "range":
       try {
-        return rangeCost(operation, { mvcc, bytesMax });
+        mvcc.pointOf(operation.revision);
+        return deferReads ? 0 : rangeCost(operation, { mvcc, bytesMax });
       } catch (error) {
         if (!(error instanceof DkvError) || error.code === "DATA_CORRUPT") {
           throw error;
@@ -364,26 +383,41 @@ export function responseBytes(
   }
 }
 
-/** Ranges can read much more than they return: to sort, filter or count past entries. */
+/** Counting a key of a past revision takes as long as reading an entry of this size. */
+const COUNTED_KEY_BYTES = 16;
+
+/**
+ * Ranges can read much more than they return: to sort, filter or count past entries. All replicas and
+ * releases must agree on this number.
+ */
 function rangeCost(
   operation: RangeOperation,
   { mvcc, bytesMax }: { mvcc: Mvcc; bytesMax: number },
 ): number {
-  const read = new RangeRead(operation, { bytesMax });
-  while (!read.step(mvcc)) if (read.cost > bytesMax) return Infinity;
-  return read.result === null ? Infinity : read.cost;
+  const { range, revision, limit, keysOnly, countOnly } = operation;
+  const isPast = revision !== 0 && revision !== mvcc.revision;
+  const counted = isPast ? mvcc.count(range, revision) : 0;
+  const bytes = countOnly ? 0 : listBytes(range, {
+    mvcc,
+    bytesMax,
+    revision,
+    limit: limit === 0 || needsAll(operation) ? 0 : limit + 1,
+    keysOnly: keysOnly && !needsValues(operation),
+  });
+  return Math.max(bytes, counted * COUNTED_KEY_BYTES);
 }
 
 function listBytes(range: KeyRange, options: {
   mvcc: Mvcc;
   bytesMax: number;
+  revision?: number;
   limit?: number;
   keysOnly?: boolean;
   reverse?: boolean;
 }): number {
-  const { mvcc, bytesMax } = options;
+  const { mvcc, bytesMax, revision = 0 } = options;
   const { limit = 0, keysOnly = false, reverse = false } = options;
-  const page = { revision: 0, limit, keysOnly, reverse, bytesMax };
+  const page = { revision, limit, keysOnly, reverse, bytesMax };
   const { entries, more } = mvcc.list(range, page);
   const all = !more || limit > 0 && entries.length === limit;
   return all ? sumBytes(entries) : Infinity;
@@ -401,10 +435,57 @@ export function responseTooLarge(
 
 // ------------------------------------------------------------------ execution
 
-function run(
-  operation: Prepared,
-  at: { store: TransactionStore; revision: number },
+interface Execution {
+  readonly store: TransactionStore;
+  /** The revision of the transaction's changes. */
+  readonly revision: number;
+  readonly deferReads: boolean;
+}
+
+function run(operation: Prepared, at: Execution): OperationResult {
+  if (!at.deferReads) return runNow(operation, at);
+  if (operation.type === "range") {
+    return deferredRange(queryOf(operation, at), at.store.mvcc.revision);
+  }
+  const write = operation.type === "atomic" ? operation.put : operation;
+  if (!("returnPrevious" in write && write.returnPrevious)) {
+    return runNow(operation, at);
+  }
+  const range = write.type === "put" ? rangeOf(write.key) : write.range;
+  const deferred = queryOf(readOf(range), at);
+  const plain: Prepared = operation.type === "atomic"
+    ? { type: "atomic", put: { ...operation.put, returnPrevious: false } }
+    : { ...write, returnPrevious: false };
+  return { ...runNow(plain, at), deferred };
+}
+
+/** The result of a range that is read later. */
+export function deferredRange(
+  deferred: RangeQuery,
+  revision: number,
 ): OperationResult {
+  return {
+    type: "range",
+    entries: [],
+    count: 0,
+    more: false,
+    revision,
+    deferred,
+  };
+}
+
+/** Fixes the state that an operation sees, which includes the earlier changes of its transaction. */
+function queryOf(
+  operation: RangeOperation,
+  { store, revision }: Execution,
+): RangeQuery {
+  const at = operation.revision === 0
+    ? { revision: revision - 1, position: store.mvcc.nextPosition - 1 }
+    : { revision: operation.revision };
+  return { operation, at };
+}
+
+function runNow(operation: Prepared, at: Execution): OperationResult {
   const { store, revision } = at;
   const { mvcc } = store;
   switch (operation.type) {
@@ -436,9 +517,12 @@ function run(
     case "range": {
       // No limit is needed: preparation has counted all entries except those that the transaction
       // itself writes, and these are limited by the size of a command.
-      const read = mvcc.range(operation, Infinity);
-      assert(read !== null, "A read without a limit exceeded it");
-      return { type: "range", ...read };
+      const reader = new RangeReader(() => mvcc);
+      const { count, more, pages } = allSteps(
+        reader.select(queryOf(operation, at)),
+      );
+      const entries = [...pages()].flat();
+      return { type: "range", entries, count, more, revision: mvcc.revision };
     }
     case "transact": {
       const { succeeded, operations } = operation;

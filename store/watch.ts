@@ -200,7 +200,7 @@ export class Watchers {
       );
     }
     if (this.#isClosed) throw shuttingDown();
-    this.#budget.check(1, "watches");
+    this.#budget.check(weightOf(options), "watches");
     const nextRevision = fromRevision === 0
       ? this.#store.revision + 1
       : fromRevision;
@@ -211,7 +211,7 @@ export class Watchers {
       state: "ended",
       pending: [],
     };
-    this.#budget.charge(1);
+    this.#budget.charge(weightOf(options));
     this.#place(watcher);
     return {
       fromRevision: nextRevision,
@@ -483,7 +483,9 @@ export class Watchers {
   }
 
   #remove(watcher: Watcher): void {
-    if (watcher.state !== "ended") this.#budget.release(1);
+    if (watcher.state !== "ended") {
+      this.#budget.release(weightOf(watcher.options));
+    }
     this.#unplace(watcher);
     watcher.state = "ended";
   }
@@ -514,6 +516,11 @@ function matches(
 ): boolean {
   return event.modRevision >= nextRevision &&
     !(event.type === "put" ? options.noPuts : options.noDeletes);
+}
+
+/** A watch keeps its bounds in memory, so it counts once more for each 512 bytes of them. */
+function weightOf({ range: { start, end } }: WatchOptions): number {
+  return 1 + (start.length + (end?.length ?? 0) >> 9);
 }
 
 function shuttingDown(): DkvError {

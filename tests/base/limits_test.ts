@@ -6,11 +6,6 @@ Deno.test("limits: what must fit into something else does", () => {
   const requestBytesMax = SETTINGS.requestBytesMax;
   const fits: [string, number, number][] = [
     [
-      "a largest key and value in the smallest request",
-      LIMITS.keyBytesMax + LIMITS.valueBytesMax,
-      requestBytesMax.min,
-    ],
-    [
       "an append with the largest entry in a frame",
       LIMITS.batchBytesMax + requestBytesMax.max,
       LIMITS.peerFrameBytesMax,

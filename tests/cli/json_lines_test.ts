@@ -47,7 +47,10 @@ Deno.test("json_lines: an invalid line is refused with the reason", () => {
     ['{"key":"b","value":"\\ud800"}', /value contains a lone surrogate/],
     ['{"__proto__":{"key":"a","value":"b"}}', /key is missing/],
     ['{"revision":"7"}', /revision is not an integer/],
-    [`{"key":"${"k".repeat(4097)}","value":""}`, /key is too large: 4097/],
+    [
+      `{"key":"${"k".repeat(9000000)}","value":""}`,
+      /key is too large: 9000000/,
+    ],
   ];
   for (const [line, message] of wrong) {
     const error = assertThrows(() => parseRecord(line), CommandError);

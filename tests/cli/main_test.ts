@@ -80,18 +80,18 @@ async function keys(cluster: TestCluster): Promise<void> {
 
 async function changes(cluster: TestCluster): Promise<void> {
   const on = (...args: string[]) => runOn(cluster, ...args);
-  const [visits, word, large, absent, deleted] = await Promise.all([
+  const [visits, word, noKey, absent, deleted] = await Promise.all([
     on("incr", "visits", "41", "--json"),
     on("incr", "user/3"),
-    on("put", "k".repeat(5000), "x"),
+    on("put", "", "x"),
     on("put", "k", "--file", "no/such/file"),
     on("del", "user/1"),
   ]);
   assertEquals(JSON.parse(visits.out).value, "41");
   assertEquals([word.code, word.out], [4, ""]);
   assertStringIncludes(word.err, "VALUE_INVALID");
-  assertEquals([large.code, large.out], [4, ""]);
-  assertMatch(large.err, /^dkv: .*5000 bytes.*\(KEY_TOO_LARGE\)\n$/);
+  assertEquals([noKey.code, noKey.out], [4, ""]);
+  assertMatch(noKey.err, /^dkv: .*\(KEY_EMPTY\)\n$/);
   assertEquals(absent.err, "dkv: File not found: no/such/file\n");
   assertEquals(absent.code, 4);
   assertStringIncludes(deleted.out, "1 key deleted");

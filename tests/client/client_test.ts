@@ -209,7 +209,7 @@ clusterTest(
     await rejectsWith("KEY_EMPTY", kv.put("", "x"));
     await rejectsWith("KEY_EMPTY", kv.get(""));
     await rejectsWith("KEY_EMPTY", kv.delete(""));
-    await rejectsWith("KEY_TOO_LARGE", kv.put("k".repeat(5000), "x"));
+    await rejectsWith("KEY_TOO_LARGE", kv.put("k".repeat(2e6), "x"));
     await rejectsWith(
       "VALUE_TOO_LARGE",
       kv.put("k", "x".repeat(LIMITS.valueBytesMax + 1)),

@@ -59,19 +59,21 @@ clusterTest(
     assertEquals(new Set(await Promise.all(puts)), new Set([true]));
 
     using rpc = await Rpc.open(cluster.address("node1"));
+    // A watch of this key counts a thousand times.
+    const key = new Uint8Array(999 * 256);
     const createWatches = async (database: string, count: number) => {
       const stream = rpc.duplex<{ created?: unknown }>("KeyValue.Watch", {
         "dkv-database": database,
       });
       for (let watchId = 0; watchId < count; watchId++) {
-        stream.send({ create: { watchId, key: Uint8Array.of(1) } });
+        stream.send({ create: { watchId, key } });
       }
       let created = 0;
       while (count-- > 0) if ((await stream.expect()).created) created++;
       return created;
     };
-    const { watchersMax, watchersPerStreamMax: count } = LIMITS;
-    for (let shard = 0; shard < watchersMax / count; shard++) {
+    const count = 50;
+    for (let shard = 0; shard < LIMITS.watchersMax / 1000 / count; shard++) {
       assertEquals(await createWatches(`events#${shard}`, count), count);
     }
     assertEquals(await createWatches("events#31", 1), 0);

@@ -71,8 +71,8 @@ function plain(row: VersionRow | undefined): unknown {
   return row && { ...row, value: [...row.value] };
 }
 
-function metaOf({ value: _, ...meta }: VersionRow): unknown {
-  return meta;
+function metaOf({ value, ...meta }: VersionRow): unknown {
+  return { ...meta, valueBytes: value.length };
 }
 
 Deno.test("version block: returns all versions, and each one by its position", () => {
@@ -213,6 +213,13 @@ Deno.test("version block: a disk returns the same versions as a list", () => {
           );
         } else if (one !== undefined && kind === "read") {
           assertEquals(plain(disk.rows.readVersion(one.position)), plain(one));
+          const some = held.slice(0, count).reverse();
+          assertEquals(
+            disk.rows.readValues(some.map(({ position }) => position)).map(
+              String,
+            ),
+            some.map(({ value }) => String(value)),
+          );
         } else if (one !== undefined) {
           const gone = held.filter((_, i) => i % (1 + at % 4) === 0)
             .slice(0, count);

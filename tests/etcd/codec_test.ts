@@ -4,11 +4,14 @@ import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import type * as grpc from "@grpc/grpc-js";
 import { Buffer } from "node:buffer";
-import { encodeEntries, withFastCodecs } from "../../etcd/codec.ts";
+import { lengthOf, piecesOf } from "../../base/bytes.ts";
+import { allSteps } from "../../base/scheduler.ts";
+import { RangeReader, type RangeSource } from "../../store/range_read.ts";
+import { rangeLayout, withFastCodecs } from "../../etcd/codec.ts";
 import { fromEntry, fromOptionalEntry } from "../../etcd/convert.ts";
 import type { StoredEntry } from "../../store/command.ts";
 import { needs } from "../harness/needs.ts";
-import { runs } from "../store/arbitrary.ts";
+import { READ_ALL, runs } from "../store/arbitrary.ts";
 
 const number = fc.oneof(
   fc.integer({ min: 0, max: 300 }),
@@ -36,6 +39,23 @@ const event = fc.record({
   previous: fc.option(entry),
 });
 
+/** Has entries with numbers that no store reaches in a test. */
+function sourceOf(entries: readonly StoredEntry[]): RangeSource {
+  const metas = entries.map((one, position) => ({
+    ...one,
+    position,
+    valueBytes: one.value.length,
+  }));
+  const count = metas.length;
+  return {
+    pointOf: (revision) => ({ revision }),
+    countIfCurrent: () => count,
+    scan: () => ({ metas, count, visited: count, rest: null }),
+    metaAt: (key) => metas.find((one) => one.key === key)!,
+    values: (some) => some.map(({ position }) => entries[position]!.value),
+  };
+}
+
 needs(
   ["read", "env"],
   "etcd/codec: responses mean the same as those of proto-loader",
@@ -61,17 +81,24 @@ needs(
         theirs.responseDeserialize(theirs.responseSerialize(slow)),
       );
     };
-    const range = fc.record({ header, more: fc.boolean(), count: number });
-    const entries = fc.array(fc.array(entry, { maxLength: 5 }));
+    const existing = entry.filter((one) =>
+      one.createRevision * one.modRevision * one.version > 0
+    );
     fc.assert(
-      fc.property(range, entries, (response, pieces) =>
-        compare("KV.Range", [
-          {
-            ...response,
-            kvs: pieces.flatMap((one) => encodeEntries(one).next().value!),
-          },
-          { ...response, kvs: pieces.flat().map(fromEntry) },
-        ])),
+      fc.property(header, fc.array(existing), (header, entries) => {
+        const ranges = new RangeReader(() => sourceOf(entries));
+        const query = { operation: READ_ALL, at: { revision: 1 } };
+        const parts = allSteps(
+          rangeLayout(query, { ranges, header, isStream: false }),
+        );
+        const encoded = [...piecesOf(parts)];
+        assertEquals(lengthOf(encoded), lengthOf(parts), "the announced size");
+        compare("KV.Range", [{ encoded }, {
+          header,
+          kvs: entries.map(fromEntry),
+          count: entries.length,
+        }]);
+      }),
       runs(200),
     );
     const watch = fc.record({

@@ -18,7 +18,7 @@ type Case = readonly [
   includes?: readonly (string | number)[],
 ];
 
-const { keyBytesMax, valueBytesMax, transactionOperationsMax } = LIMITS;
+const { transactionOperationsMax } = LIMITS;
 const REQUEST_BYTES_MAX = SETTINGS.requestBytesMax.default;
 /** 2^60, which is beyond the safe integers. */
 const INEXACT = "1152921504606846976";
@@ -26,8 +26,7 @@ const INEXACT = "1152921504606846976";
 const key = bytes("bad/key");
 const value = bytes("value");
 const noKey = new Uint8Array();
-const longKey = new Uint8Array(keyBytesMax + 1).fill(97);
-const longValue = new Uint8Array(valueBytesMax + 1);
+const longKey = new Uint8Array(REQUEST_BYTES_MAX + 1).fill(97);
 
 function then(...operations: object[]): object {
   return { then: operations };
@@ -39,28 +38,11 @@ function range(start: string, end: string): object {
 
 const KEYS_AND_VALUES: readonly Case[] = [
   ["Put", { key: noKey, value }, "KEY_EMPTY"],
-  ["Put", { key: longKey, value }, "KEY_TOO_LARGE", [
-    keyBytesMax,
-    keyBytesMax + 1,
-  ]],
-  ["Put", { key, value: longValue }, "VALUE_TOO_LARGE", [
-    valueBytesMax,
-    valueBytesMax + 1,
-  ]],
   ["Get", { key: noKey }, "KEY_EMPTY"],
-  ["Get", { key: longKey }, "KEY_TOO_LARGE", [keyBytesMax, keyBytesMax + 1]],
   ["Delete", { key: noKey }, "KEY_EMPTY"],
   ["Delete", {}, "MALFORMED", ["key", "range"]],
   ["Delete", { range: range("b", "a") }, "RANGE_INVERTED", ['"b"', '"a"']],
   ["Delete", { range: range("a", "a") }, "RANGE_INVERTED", ['"a"']],
-  [
-    "Delete",
-    {
-      range: { start: new Uint8Array(keyBytesMax + 2), end: noKey },
-    },
-    "KEY_TOO_LARGE",
-    [keyBytesMax, keyBytesMax + 2],
-  ],
 ];
 
 const REVISIONS: readonly Case[] = [
@@ -138,7 +120,6 @@ const TRANSACTIONS: readonly Case[] = [
   ["Transact", then({}), "MALFORMED", ["empty"]],
   ["Transact", then({ delete: {} }), "MALFORMED", ["key", "range"]],
   ["Transact", then({ put: { key: noKey, value } }), "KEY_EMPTY"],
-  ["Transact", then({ get: { key: longKey } }), "KEY_TOO_LARGE"],
   ["Transact", then({ get: { key, revision: 1 } }), "MALFORMED", ["revision"]],
   ["Transact", then({ list: { serializable: true } }), "MALFORMED", [
     "serializable",
@@ -283,10 +264,10 @@ const TABLES: Steps = {
   "keys, values and transactions at the limits are accepted": async (
     { rpcs: [rpc] },
   ) => {
-    const longest = longKey.subarray(1);
+    const longest = longKey.subarray(0, 5000);
     await rpc.call("KeyValue.Put", {
       key: longest,
-      value: longValue.subarray(1),
+      value: longKey.subarray(5020),
     });
     await rpc.call("KeyValue.Delete", { key: longest });
     await rpc.call("KeyValue.Transact", {
@@ -410,28 +391,12 @@ const STREAMS: Steps = {
     });
   },
 
-  "too many watches": async ({ rpcs: [rpc] }) => {
-    const max = LIMITS.watchersPerStreamMax;
-    const stream = rpc.duplex<WatchResponse>("KeyValue.Watch");
-    for (let at = 0; at <= max; at++) {
-      stream.send({ create: { watchId: at, key: bytes(`bad/watch/${at}`) } });
-    }
-    const responses: WatchResponse[] = [];
-    for (let at = 0; at <= max; at++) responses.push(await stream.expect());
-    assertEquals(responses.filter(({ created }) => created).length, max);
-    const refused = responses.find(({ cancelled }) => cancelled);
-    assertEquals(refused?.watchId, String(max));
-    assertEquals(refused?.cancelled?.error?.code, "OVERLOADED");
-    assertStringIncludes(refused?.cancelled?.error?.message ?? "", String(max));
-    stream.cancel();
-  },
-
   "operations of a pipeline": async ({ rpcs: [rpc] }) => {
     const stream = pipeline(rpc);
     const put = { key, value };
     const cases: [object, ErrorCode, string][] = [
       [{}, "MALFORMED", "empty"],
-      [{ put: { key: longKey, value } }, "KEY_TOO_LARGE", `${keyBytesMax + 1}`],
+      [{ put: { key: longKey, value } }, "KEY_TOO_LARGE", `${longKey.length}`],
       [{ put, sequence: -4 }, "MALFORMED", "-4"],
       [{ put, sequence: INEXACT }, "MALFORMED", INEXACT],
       [{ put, timeoutMs: -1 }, "DEADLINE_EXCEEDED", "deadline"],
@@ -533,14 +498,16 @@ const DEADLINES_AND_ENDS: Steps = {
         await rpc.call("KeyValue.Put", { key: bytes(`bad/list/${at}`), value });
       }
       // More watches than a node allows, if those of disconnected clients still counted.
-      const rounds = LIMITS.watchersMax / LIMITS.watchersPerStreamMax + 3;
+      const count = 50;
+      const key = new Uint8Array(999 * 256); // Counts a thousand times.
+      const rounds = LIMITS.watchersMax / 1000 / count + 3;
       for (let round = 0; round < rounds; round++) {
         const vanishing = await Rpc.open(address);
         const watch = vanishing.duplex<WatchResponse>("KeyValue.Watch");
-        for (let at = 0; at < LIMITS.watchersPerStreamMax; at++) {
+        for (let at = 0; at < count; at++) {
           watch.send({ create: { watchId: at, key } });
         }
-        for (let at = 0; at < LIMITS.watchersPerStreamMax; at++) {
+        for (let at = 0; at < count; at++) {
           const { created, cancelled } = await watch.expect();
           assert(created, `round ${round}: ${JSON.stringify(cancelled)}`);
         }

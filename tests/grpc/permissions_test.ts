@@ -58,6 +58,7 @@ const REQUESTS: Readonly<Record<string, object>> = {
   "kvstore.v1.Databases.ChangeDatabases": { create: { name: "d" } },
   "etcdserverpb.KV.Range": { key: KEY },
   "etcdserverpb.KV.Put": { key: KEY, value: KEY },
+  "etcdserverpb.KV.RangeStream": { key: KEY },
   "etcdserverpb.KV.DeleteRange": { key: KEY },
   "etcdserverpb.KV.Txn": { success: [{ requestRange: { key: KEY } }] },
   "etcdserverpb.KV.Compact": { revision: 2 },

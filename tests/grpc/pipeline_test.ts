@@ -182,8 +182,7 @@ needs(
     const large = Math.floor(pipelineInFlightBytesMax / bytes) - 1;
     for (let round = 0; round < 4; round++) {
       const many = pipelineInFlightMax - large;
-      const tooLong = "k".repeat(LIMITS.keyBytesMax + 1);
-      const small = round % 2 === 0 ? put(tooLong) : put(`key ${round}`);
+      const small = round % 2 === 0 ? put("") : put(`key ${round}`);
       fixture.send([
         ...Array.from({ length: large }, () => put("large", bytes)),
         ...Array.from({ length: many - 2000 }, () => small),

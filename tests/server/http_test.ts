@@ -164,7 +164,7 @@ test("unfinished requests lock nobody out", async ({ address }) => {
     Array.from({ length: 5 }, () => RawClient.connect(address)),
   );
   for (const client of clients) {
-    for (let i = 0; i < LIMITS.httpRequestsMax / 4; i++) {
+    for (let i = 0; i < LIMITS.concurrentStreamsMax; i++) {
       client.call("/echo", null, { isEnd: false, type: "text/plain" });
     }
     await client.flush();

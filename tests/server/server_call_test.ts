@@ -114,17 +114,17 @@ needs(
   },
 );
 
-needs(["env"], "server call: ends a stream whose client doesn't read", () => {
+needs(["env"], "server call: pauses a stream whose client doesn't read", () => {
   const max = LIMITS.unreadRequestsMax;
   for (const isReading of [true, false]) {
     const fixture = new Fixture();
     fixture.isReading = isReading;
     const call = fixture.open({ requestStream: true });
-    let isStopped = false;
-    call.on("cancelled", () => isStopped = true);
     call.receive(messages(Array(2 * max).fill(1)), false);
     assertEquals(fixture.decoded.length, isReading ? 2 * max : max + 1);
-    assertEquals(isStopped, !isReading);
+    fixture.isReading = true;
+    call.onSent();
+    assertEquals(fixture.decoded.length, 2 * max);
   }
 });
 

@@ -154,7 +154,19 @@ Deno.test("service: a read of a large range takes many steps", async () => {
       return ++steps < 0;
     },
   };
-  const options = { ...NOW, reader };
+  const countOf = async (kind: Partial<RangeOperation>) => {
+    const operation = { ...READ_ALL, ...kind };
+    let count = 0;
+    await service.read([operation], {
+      ...NOW,
+      reader,
+      *layout(at, ranges) {
+        ({ count } = yield* ranges.select({ operation, at }));
+        return [];
+      },
+    });
+    return count;
+  };
   const kinds: Partial<RangeOperation>[] = [
     {},
     { keysOnly: true },
@@ -165,22 +177,13 @@ Deno.test("service: a read of a large range takes many steps", async () => {
   ];
   for (const kind of kinds) {
     steps = 0;
-    const result = await service.range({ ...READ_ALL, ...kind }, options);
-    assertEquals(result.count, count);
+    assertEquals(await countOf(kind), count);
     assert(steps >= 15, `${steps} steps for ${JSON.stringify(kind)}`);
   }
   // Several at once don't fail, nor do small ones that overtake them.
   const range = { start: "k20000", end: "k20010" };
-  const results = await Promise.all([
-    service.range(READ_ALL, options),
-    service.range(READ_ALL, options),
-    service.range({ ...READ_ALL, range }, options),
-  ]);
-  assertEquals(results.map(({ entries }) => entries.length), [
-    count,
-    count,
-    10,
-  ]);
+  const counts = await Promise.all([{}, {}, { range }].map(countOf));
+  assertEquals(counts, [count, count, 10]);
 });
 
 Deno.test("service: all pages of a list are from one revision", async () => {
@@ -212,7 +215,7 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
   const { service, group } = startSingle();
   await put(service, "a");
   const { lastIndex } = group.core;
-  const long = "k".repeat(LIMITS.keyBytesMax + 1);
+  const long = "k".repeat(LIMITS.valueBytesMax + 1);
   await assertRefuses(async () => await put(service, ""), "KEY_EMPTY");
   await assertRefuses(async () => await put(service, long), "KEY_TOO_LARGE");
   await assertRefuses(
@@ -236,7 +239,7 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
     [{ operand: new Uint8Array(0) }, "MALFORMED"],
     [{ operand: new TextEncoder().encode("+1") }, "MALFORMED"],
     [{ encoding: "uint64le" }, "MALFORMED"],
-    [{ operand }, "VALUE_TOO_LARGE"],
+    [{ operand }, "MALFORMED"],
     [{ function: "append", operand }, "VALUE_TOO_LARGE"],
     [twice, "DUPLICATE_KEY"],
   ];

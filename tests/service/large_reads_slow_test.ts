@@ -39,20 +39,29 @@ function read(
   return client.call("/etcdserverpb.KV/Range", writer.finish(), { more });
 }
 
-clusterTest("large reads: all databases share the memory for them", {
+clusterTest("large reads: unread ones block no other, in any database", {
   nodes: 1,
 }, async (cluster) => {
   const databases = await createKinds(cluster);
   for (const database of databases) await fill(database, 20e6);
   using client = await RawClient.connect(cluster.addresses[0]!);
-  for (const database of databases) read(client, database, { timeout: "5S" });
+  for (const database of databases) read(client, database);
   await client.flush();
-  // The client grants no window, so each response that has begun is in the memory of the node.
+  // The client grants no window, so each response stops after its beginning.
   const responses = [...client.responses.values()];
   while (responses.some(({ bytes, status }) => bytes === 0 && status === "")) {
     assert(await client.read());
   }
-  assertEquals(responses.filter(({ bytes }) => bytes > 0).length, 1);
+  using other = await RawClient.connect(cluster.addresses[0]!);
+  const id = read(other, databases[0]!);
+  await other.flush();
+  assertEquals((await other.response(id)).status, "0");
+  for (const id of client.responses.keys()) {
+    client.frames.windowUpdate(id, 64e6);
+    await client.flush();
+    const { status, bytes } = await client.response(id);
+    assertEquals([status, bytes > 20e6], ["0", true]);
+  }
 });
 
 clusterTest("large reads: small ones overtake them, and the leader stays", {

@@ -1,6 +1,5 @@
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
 import { NodeResources } from "../../base/resources.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { ReadQueue } from "../../service/read_queue.ts";
@@ -35,11 +34,9 @@ Deno.test("read queue: reads that take long don't block the event loop", async (
   assertEquals(polls, polls.toSorted((a, b) => a - b), "in order");
 });
 
-Deno.test("read queue: an unread large response delays large reads, but no small one", async () => {
+Deno.test("read queue: reads that collect their results run one at a time, and delay no small one", async () => {
   const { clock, queue, call, resources } = start();
-  const own = call();
   let order = "";
-  own.reader.output.largeBytes.charge(LIMITS.rangeBytesMax);
   for (const name of "ab") {
     void queue.runSteps(function* () {
       for (let at = 0; at < 3; at++) {
@@ -49,12 +46,9 @@ Deno.test("read queue: an unread large response delays large reads, but no small
       }
     }, call());
   }
-  void queue.run(() => order += "s", own);
-  await clock.finish(10);
-  assertEquals(order, "s");
-  own.reader.output.largeBytes.release(LIMITS.rangeBytesMax);
+  void queue.run(() => order += "s", call());
   await clock.finish();
-  assertEquals([order, resources.largeBytes.used], ["saaabbb", 0]);
+  assertEquals([order, resources.collectingReads.used], ["saaabbb", 0]);
 });
 
 Deno.test("read queue: a slow client delays only itself, until its deadline or cancellation", async () => {

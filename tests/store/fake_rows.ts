@@ -15,7 +15,7 @@ import {
   type StoreLimits,
   type UserRow,
 } from "../../store.ts";
-import type { VersionMeta, VersionRow } from "../../store/rows.ts";
+import type { ScannedVersion, VersionRow } from "../../store/rows.ts";
 
 /** The defaults for tests. */
 export const TEST_LIMITS: StoreLimits = {
@@ -73,6 +73,10 @@ export class FakeRows implements Rows {
     return row;
   }
 
+  readValues(positions: readonly number[]): Uint8Array[] {
+    return positions.map((position) => this.readVersion(position).value);
+  }
+
   removeVersions(positions: readonly number[]): void {
     for (const position of positions) {
       assert(this.#versions[position - 1] !== undefined, `No row ${position}`);
@@ -80,8 +84,8 @@ export class FakeRows implements Rows {
     }
   }
 
-  scanVersions(from: number, limit: number): VersionMeta[] {
-    const page: VersionMeta[] = [];
+  scanVersions(from: number, limit: number): ScannedVersion[] {
+    const page: ScannedVersion[] = [];
     for (
       let at = from - 1;
       at < this.#versions.length && page.length < limit;
@@ -89,8 +93,8 @@ export class FakeRows implements Rows {
     ) {
       const row = this.#versions[at];
       if (row === undefined) continue;
-      const { value: _, ...meta } = row;
-      page.push(meta);
+      const { value, ...meta } = row;
+      page.push({ ...meta, valueBytes: value.length });
     }
     this.rowsRead += page.length;
     return page;

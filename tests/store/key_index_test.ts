@@ -2,7 +2,7 @@ import { assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { AssertionError } from "../../base/errors.ts";
 import { KeyIndex } from "../../store/key_index.ts";
-import type { VersionMeta } from "../../store/rows.ts";
+import type { ScannedVersion } from "../../store/rows.ts";
 import { latin1, runs } from "./arbitrary.ts";
 import { collidingKeys } from "./collisions.ts";
 
@@ -13,6 +13,7 @@ function add(
   [revision, version]: [number, number],
 ): void {
   keys.append({
+    valueBytes: 0,
     position: revision * 10,
     revision,
     key,
@@ -143,7 +144,7 @@ Deno.test("key index: rejects versions out of order", () => {
 /** Makes the same changes to a key index and to a map with the versions of each key. */
 class Pair {
   readonly keys = new KeyIndex();
-  readonly model = new Map<string, VersionMeta[]>();
+  readonly model = new Map<string, ScannedVersion[]>();
   revision = 0;
 
   /**
@@ -153,7 +154,7 @@ class Pair {
     const versions = this.model.get(key) ?? [];
     const revision = ++this.revision;
     const isPut = lease !== null;
-    const row: VersionMeta = {
+    const row: ScannedVersion = {
       position: revision * 10,
       revision,
       key,
@@ -161,6 +162,7 @@ class Pair {
       createRevision: isPut ? versions[0]?.revision ?? revision : 0,
       version: isPut ? versions.length + 1 : 0,
       lease: lease ?? 0n,
+      valueBytes: 0,
     };
     this.keys.append(row, this.keys.get(key));
     this.model.set(key, [...versions, row]);

@@ -1,67 +1,108 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
-import type { RangeOperation, Request } from "../../store/command.ts";
+import type {
+  Operation,
+  RangeOperation,
+  Request,
+} from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
-import { RangeRead } from "../../store/range_read.ts";
-import type { Store } from "../../store.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { allSteps } from "../../base/scheduler.ts";
+import { RowRemoval } from "../../group/compaction.ts";
+import { rangeOf, type RangeQuery } from "../../store/range.ts";
+import { RangeReader } from "../../store/range_read.ts";
+import { type OperationResult, Store } from "../../store.ts";
 import { READ_ALL, runs, SORTING } from "./arbitrary.ts";
-import { emptyStore } from "./fake_rows.ts";
-import { applyEntry } from "./requests.ts";
+import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
+import { applyEntry, transact } from "./requests.ts";
 
-function put(key: string, byte = 0): Request {
+function put(key: string, byte = 0) {
   const value = Uint8Array.of(byte);
-  return { type: "put", key, value, lease: 0n, returnPrevious: false };
+  return { type: "put", key, value, lease: 0n, returnPrevious: true } as const;
 }
 
-function apply(store: Store, ...requests: Request[]): void {
-  applyEntry(store, requests);
+function remove(range = READ_ALL.range) {
+  return { type: "delete", range, returnPrevious: true } as const;
 }
 
-function rangeRead(
-  operation: Partial<RangeOperation> = {},
-  keysPerStep = 10,
-): RangeRead {
-  return new RangeRead({ ...READ_ALL, ...operation }, {
-    bytesMax: Infinity,
-    keysPerStep,
-  });
+function apply(store: Store, ...requests: Request[]) {
+  return applyEntry(store, requests).results[0]!.result;
 }
 
-const someKeys = Array.from({ length: 100 }, (_, at) => `k${at + 100}`);
+function queryOf(
+  store: Store,
+  options: Partial<RangeOperation> = {},
+): RangeQuery {
+  return {
+    operation: { ...READ_ALL, ...options },
+    at: store.ranges.pointOf(0),
+  };
+}
 
-Deno.test("store/range_read: every step reads a limited number of rows, and all read one revision", () => {
-  const { store, rows } = emptyStore();
-  apply(store, ...someKeys.map((key) => put(key)));
-  const { revision } = store;
-  const read = rangeRead();
-  let steps = 1;
-  for (; !store.continueRange(read); steps++) {
-    assert(rows.rowsRead <= 10, `${rows.rowsRead} rows read in one step`);
-    apply(store, put("k1"), put("k150", 1), put(`k${300 + steps}`));
-    apply(store, {
-      type: "delete",
-      range: { start: "k180", end: "k181" },
-      returnPrevious: false,
-    });
+function read(store: Store, query: RangeQuery, keysPerStep = 10) {
+  const reader = new RangeReader(() => store.ranges, keysPerStep);
+  const { count, more, pages } = allSteps(reader.select(query));
+  return { count, more, entries: [...pages()].flat() };
+}
+
+const KEYS = Array.from({ length: 100 }, (_, at) => `k${at + 100}`);
+
+function filled() {
+  const made = emptyStore();
+  apply(made.store, ...KEYS.map((key) => put(key)));
+  made.rows.rowsRead = 0;
+  return made;
+}
+
+Deno.test("store/range_read: only pages read rows, a few each, all of one revision, even after a snapshot", () => {
+  let { store, rows } = filled();
+  const expected = read(store, queryOf(store)).entries;
+  rows.rowsRead = 0;
+  const reader = new RangeReader(() => store.ranges, 10);
+  const { pages } = allSteps(reader.select(queryOf(store)));
+  assertEquals(rows.rowsRead, 0);
+  const entries = [];
+  for (const page of pages()) {
+    assert(rows.rowsRead <= 20, `${rows.rowsRead} rows read in one step`);
+    entries.push(...page);
+    apply(store, put("k1901"), put("k150", 1), remove(rangeOf("k180")));
+    store = Store.load(rows, store.state, TEST_LIMITS);
     rows.rowsRead = 0;
   }
-  assert(steps >= 10, `${steps} steps`);
-  assertEquals(read.result?.entries.map(({ key }) => key), someKeys);
-  assertEquals(read.result?.entries[50]?.value, Uint8Array.of(0));
-  assertEquals([read.result?.count, read.result?.revision], [100, revision]);
+  assertEquals(entries.map(({ key }) => key), KEYS);
+  assertEquals(entries, expected);
 });
 
-Deno.test("store/range_read: a read fails if its revision is compacted before the end", () => {
-  const { store } = emptyStore();
-  apply(store, ...someKeys.map((key) => put(key)));
-  const read = rangeRead();
-  assertEquals(store.continueRange(read), false);
-  apply(store, { type: "compact", revision: store.revision });
-  assertEquals(store.continueRange(read), false);
-  apply(store, put("a"));
-  apply(store, { type: "compact", revision: store.revision });
-  const error = assertThrows(() => store.continueRange(read), DkvError);
-  assertEquals(error.code, "REVISION_COMPACTED");
+Deno.test("store/range_read: a pin keeps a compacted revision until it ends or expires", () => {
+  for (const expires of [false, true]) {
+    const { store } = filled();
+    const query = queryOf(store);
+    const removal = new RowRemoval();
+    const unpin = removal.pin(store.compactRevision, store.state.timeMs);
+    apply(store, remove());
+    apply(store, { type: "compact", revision: store.revision });
+    while (removal.step(store));
+    assertEquals(read(store, query).entries.length, KEYS.length);
+    const timeMs = store.state.timeMs + LIMITS.pinnedHistoryMsMax;
+    const index = store.appliedIndex + 1;
+    if (expires) {
+      store.apply({ index, term: 1, batch: { timeMs, commands: [] } });
+    } else unpin();
+    while (removal.step(store));
+    assertEquals(
+      assertThrows(() => read(store, query), DkvError).code,
+      "UNREACHABLE",
+    );
+  }
+});
+
+const OPTIONS = fc.record({
+  limit: fc.integer({ min: 0, max: 70 }),
+  ...SORTING,
+  keysOnly: fc.boolean(),
+  countOnly: fc.boolean(),
+  modRevisionMin: fc.constantFrom(0, 170),
+  createRevisionMax: fc.constantFrom(0, 30),
 });
 
 Deno.test("store/range_read: the number of steps does not change the result", () => {
@@ -69,24 +110,46 @@ Deno.test("store/range_read: the number of steps does not change the result", ()
   for (let at = 0; at < 200; at++) {
     apply(store, put(`k${at * 37 % 60}`, at * 11 % 7));
   }
-  const operation = fc.record({
-    limit: fc.integer({ min: 0, max: 70 }),
-    ...SORTING,
-    keysOnly: fc.boolean(),
-    countOnly: fc.boolean(),
-    modRevisionMin: fc.constantFrom(0, 170),
-    createRevisionMax: fc.constantFrom(0, 30),
+  const steps = fc.integer({ min: 1, max: 20 });
+  const property = fc.property(OPTIONS, steps, (options, keysPerStep) => {
+    const query = queryOf(store, options);
+    assertEquals(read(store, query, keysPerStep), read(store, query, 1000));
   });
-  const resultOf = (wanted: Partial<RangeOperation>, keysPerStep: number) => {
-    const read = rangeRead(wanted, keysPerStep);
-    while (!store.continueRange(read));
-    return read.result;
-  };
-  const property = fc.property(
-    operation,
-    fc.integer({ min: 1, max: 20 }),
-    (wanted, keysPerStep) =>
-      assertEquals(resultOf(wanted, keysPerStep), resultOf(wanted, 1000)),
-  );
   fc.assert(property, runs(500));
+});
+
+Deno.test("store/range_read: deferred reads see the state in the middle of their transaction", () => {
+  const operations: Operation[] = [
+    put("k101", 1),
+    put("new"),
+    remove({ start: "k110", end: "k130" }),
+    remove({ start: "k120", end: "k140" }),
+    READ_ALL,
+    { ...READ_ALL, revision: 50 },
+    { ...READ_ALL, sortTarget: "modRevision", sortOrder: "descend", limit: 3 },
+  ];
+  const property = fc.property(fc.shuffledSubarray(operations), (some) => {
+    const { store } = filled();
+    const now = apply(filled().store, transact(...some));
+    const later = apply(store, {
+      type: "transact",
+      compares: [],
+      then: some,
+      else: [],
+      deferReads: true,
+    });
+    apply(store, remove());
+    const complete = ({ deferred, ...result }: OperationResult) => {
+      const found = read(store, deferred!);
+      if (result.type === "range") return { ...result, ...found };
+      const { entries } = found;
+      return {
+        ...result,
+        previous: result.type === "put" ? entries[0] ?? null : entries,
+      };
+    };
+    assert(now.type === "transact" && later.type === "transact");
+    assertEquals<unknown>(later.results.map(complete), now.results);
+  });
+  fc.assert(property, runs(100));
 });

@@ -74,7 +74,7 @@ Deno.test("transaction reads: what the ranges of a transaction read is limited, 
       () => ({ ...READ_ALL, ...operation }),
     );
     const request = { type: "transact", compares: [], then, else: [] } as const;
-    const result = readBothWays(store, request);
+    const result = apply(store, request);
     return result.type === "error" ? result.code : result.type;
   };
   const past = store.revision - 1;
@@ -168,7 +168,7 @@ Deno.test("transaction reads: a query begins again if its revision is compacted"
   const steps = query({
     type: "transact",
     compares: [],
-    then: [READ_ALL],
+    then: [READ_ALL, READ_ALL],
     else: [],
   }, { ...TEST_LIMITS, store: () => store });
   let step = steps.next();

@@ -1,0 +1,71 @@
+/**
+ * A stable three-way quicksort in short steps. It needs only the pivot and the ranks of one step in
+ * memory, so it can sort by values that are on disk. It leaves the items beyond a limit unsorted, which
+ * makes the search for the first few linear on average.
+ *
+ * @module
+ */
+import type { Steps } from "../base/scheduler.ts";
+import { compareBytes } from "./range.ts";
+
+/** Items are sorted by numbers, or by bytes. */
+type Rank = number | Uint8Array;
+
+export interface SortOptions<Item> {
+  /** How many items to return at most. */
+  readonly max: number;
+  readonly isDescending: boolean;
+  /** The part of a step that an item takes; 1 is a whole step. */
+  readonly costOf: (item: Item) => number;
+  /** The ranks of the items of one step, in the same order. */
+  readonly ranksOf: (items: readonly Item[]) => readonly Rank[];
+}
+
+/** Its multiples spread pivots evenly without random numbers. */
+const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
+
+/** Returns the first items in the order of their ranks. Equal ones keep their order. */
+export function* sortInSteps<Item>(
+  all: readonly Item[],
+  { max, isDescending, costOf, ranksOf }: SortOptions<Item>,
+): Steps<Item[]> {
+  const sign = isDescending ? -1 : 1;
+  const compare = (a: Rank, b: Rank) =>
+    sign *
+    (typeof a === "number" ? a - Number(b) : compareBytes(a, b as Uint8Array));
+  const stepFrom = (items: readonly Item[], start: number) => {
+    let end = start;
+    for (let cost = 0; cost < 1 && end < items.length;) {
+      cost += costOf(items[end++]!);
+    }
+    return items.slice(start, end);
+  };
+  const sorted: Item[] = [];
+  /** The last part comes first in the result. */
+  const parts = [{ items: all, isSorted: false }];
+  for (let round = 1; parts.length > 0 && sorted.length < max; round++) {
+    const { items, isSorted } = parts.pop()!;
+    if (isSorted || items.length < 2) {
+      for (const item of items) sorted.push(item);
+    } else if (stepFrom(items, 0).length === items.length) {
+      const ranks = ranksOf(items);
+      const order = [...items.keys()]
+        .sort((a, b) => compare(ranks[a]!, ranks[b]!));
+      for (const at of order) sorted.push(items[at]!);
+      if (parts.length > 0) yield;
+    } else {
+      const chosen = Math.floor(round * GOLDEN_RATIO % 1 * items.length);
+      const pivot = ranksOf([items[chosen]!])[0]!;
+      /** After the pivot, equal to it, and before it. */
+      const thirds: Item[][] = [[], [], []];
+      for (let at = 0; at < items.length; yield) {
+        for (const rank of ranksOf(stepFrom(items, at))) {
+          thirds[1 - Math.sign(compare(rank, pivot))]!.push(items[at++]!);
+        }
+      }
+      parts.push(...thirds.map((items, i) => ({ items, isSorted: i === 1 })));
+    }
+  }
+  sorted.length = Math.min(sorted.length, max);
+  return sorted;
+}

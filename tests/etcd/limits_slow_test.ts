@@ -1,0 +1,197 @@
+/** Large but ordinary use of etcd's API. etcd 3.5.30 accepts all of it with its default settings. */
+
+import { assert, assertEquals } from "@std/assert";
+import { Buffer } from "node:buffer";
+import { clusterTest, eventually } from "../harness/cluster.ts";
+import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
+import { createDatabase } from "../harness/kinds.ts";
+
+interface KeyValue {
+  key: Buffer;
+  value: Buffer;
+}
+
+/** The fields of all responses. */
+interface Response {
+  header: { revision: string };
+  kvs: KeyValue[];
+  prev_kvs: KeyValue[];
+  count: string;
+  succeeded: boolean;
+  responses: Record<string, Response>[];
+  ID: string;
+}
+
+const VALUES = 140;
+const VALUE_BYTES = 500_000;
+
+const times = <T>(length: number, make: (at: number) => T) =>
+  Array.from({ length }, (_, at) => make(at));
+const under = (prefix: string) => ({
+  key: Buffer.from(`${prefix}/`),
+  range_end: Buffer.from(`${prefix}0`),
+});
+const entryOf = (at: number) => ({
+  key: Buffer.from(`big/${100 + at}`),
+  // Only the last byte differs, and orders the values against their keys.
+  value: Buffer.alloc(VALUE_BYTES, 1).fill(VALUES - at, VALUE_BYTES - 1),
+});
+
+function callerOf(client: GrpcClient, database = "default") {
+  const options = { timeoutMs: 60_000, metadata: { "dkv-database": database } };
+  return (name: string, request: object) =>
+    client.unary<Response>(name, request, options);
+}
+
+function assertEntries(found: KeyValue[], numbers = times(VALUES, (at) => at)) {
+  assertEquals(found.length, numbers.length);
+  for (const [at, number] of numbers.entries()) {
+    const { key, value } = entryOf(number);
+    assert(
+      key.equals(found[at]!.key) && value.equals(found[at]!.value),
+      `entry ${at}`,
+    );
+  }
+}
+
+clusterTest(
+  "etcd limits: 70 MB written at once and read in one response, through a node without a replica",
+  {},
+  async (cluster) => {
+    const database = await createDatabase(cluster, {
+      name: "far",
+      replicas: 1,
+    });
+    const leader = await database.leaderOf("big");
+    const proxy = cluster.address(cluster.ids.find((id) => id !== leader)!);
+    using client = await GrpcClient.open(proxy, ETCD_API);
+    const call = callerOf(client, "far");
+    const all = under("big");
+    await call("KV.Put", entryOf(7));
+    await Promise.all(times(VALUES, (at) => call("KV.Put", entryOf(at))));
+    const { header } = await call("KV.Put", entryOf(9));
+    assertEntries((await call("KV.Range", all)).kvs);
+    for (
+      const [number, options] of [
+        [0, { sort_order: "ASCEND" }],
+        [VALUES - 1, { sort_order: "DESCEND" }],
+        [7, { sort_order: "ASCEND", sort_target: "CREATE" }],
+        [VALUES - 1, { sort_order: "ASCEND", sort_target: "VALUE" }],
+        [9, { min_mod_revision: header.revision }],
+      ] as const
+    ) {
+      const request_range = { ...all, limit: 1, ...options };
+      assertEntries((await call("KV.Range", request_range)).kvs, [number]);
+      const { responses } = await call("KV.Txn", {
+        success: [{ request_range }],
+      });
+      assertEntries(responses[0]!.response_range!.kvs, [number]);
+    }
+    const { responses } = await call("KV.Txn", {
+      success: [
+        { request_delete_range: { key: entryOf(0).key, prev_kv: true } },
+        { request_range: { ...all, sort_target: "VALUE" } },
+      ],
+    });
+    const rest = times(VALUES - 1, (at) => at + 1);
+    assertEntries(responses[0]!.response_delete_range!.prev_kvs, [0]);
+    assertEntries(responses[1]!.response_range!.kvs, rest.toReversed());
+    assertEntries(
+      (await call("KV.DeleteRange", { ...all, prev_kv: true })).prev_kvs,
+      rest,
+    );
+  },
+);
+
+clusterTest("etcd limits: sizes and counts", { nodes: 1 }, async (cluster) => {
+  using client = await GrpcClient.open(cluster.addresses[0]!, ETCD_API);
+  await checkSizes(client);
+  await checkRangeStream(client);
+  await checkStreams(client);
+});
+
+async function checkSizes(client: GrpcClient): Promise<void> {
+  const call = callerOf(client);
+  for (
+    const [keyBytes, valueBytes] of [[40, 1_568_000], [1_000_000, 1]] as const
+  ) {
+    const [key, value] = [
+      Buffer.alloc(keyBytes, 1),
+      Buffer.alloc(valueBytes, 2),
+    ];
+    await call("KV.Put", { key, value });
+    const [found] = (await call("KV.Range", { key })).kvs;
+    assert(found?.key.equals(key) && found.value.equals(value));
+  }
+  const value = Buffer.from("v");
+  const put = (key: string) => ({
+    request_put: { key: Buffer.from(key), value },
+  });
+  for (const round of "abc") {
+    await call("KV.Txn", {
+      success: times(
+        64,
+        (i) => ({
+          request_txn: {
+            success: times(64, (j) => put(`n/${round}/${i}/${j}`)),
+          },
+        }),
+      ),
+    });
+  }
+  const compare = [
+    { ...under("n"), target: "VALUE", value },
+    ...times(127, () => ({ ...under("n"), target: "VERSION", version: 1 })),
+  ];
+  for (const success of [[], [put("x")]]) {
+    assert((await call("KV.Txn", { compare, success })).succeeded);
+  }
+}
+
+/** The stream also outlives a compaction of its revision. */
+async function checkRangeStream(client: GrpcClient): Promise<void> {
+  const call = callerOf(client);
+  await Promise.all(times(VALUES, (at) => call("KV.Put", entryOf(at))));
+  const [path, encode, decode] = client.method("KV.RangeStream");
+  const stream = client.client.makeServerStreamRequest(
+    path,
+    encode,
+    decode,
+    under("big"),
+  );
+  const parts: Response[] = [];
+  for await (const { range_response } of stream) {
+    if (parts.push(range_response) > 1) continue;
+    const { header } = await call("KV.DeleteRange", {
+      key: Buffer.of(0),
+      range_end: Buffer.of(0),
+    });
+    await call("KV.Compact", { revision: header.revision });
+  }
+  assertEntries(parts.flatMap(({ kvs }) => kvs));
+  assertEquals(parts.findIndex(({ header }) => header), parts.length - 1);
+  assertEquals(parts.at(-1)!.count, String(VALUES));
+}
+
+async function checkStreams(client: GrpcClient): Promise<void> {
+  const call = callerOf(client);
+  const { ID } = await call("Lease.LeaseGrant", { TTL: 600 });
+  const create = { create_request: under("w") };
+  let missing = 0;
+  const open = (name: string, request: object, count: number) => {
+    const stream = client.duplex(name, {});
+    stream.on("data", ({ canceled }) => missing -= canceled ? 0 : 1);
+    missing += count;
+    times(count, () => stream.write(request));
+    return stream;
+  };
+  const streams = [
+    open("Lease.LeaseKeepAlive", { ID }, 5000),
+    open("Watch.Watch", create, 11_000),
+    ...times(2100, () => open("Watch.Watch", create, 1)),
+  ];
+  await eventually("all responses", () => missing === 0, 60_000);
+  await call("KV.Range", under("w"));
+  for (const stream of streams) stream.cancel();
+  await call("KV.Range", under("w"));
+}
