@@ -182,6 +182,7 @@ export class Store {
     this.#mvcc = new Mvcc(rows, { state, loader });
     this.#transactionStore = {
       mvcc: this.#mvcc,
+      limits,
       get responseBytesMax() {
         return limits.responseBytesMax;
       },

@@ -8,7 +8,6 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
 import { withFastCodecs } from "./codec.ts";
-import { unaryHandlers } from "../grpc/handler.ts";
 import { loadProtos } from "../grpc/proto.ts";
 import type { Route } from "../server/http_routes.ts";
 import { withSizeLimits } from "./request_size.ts";

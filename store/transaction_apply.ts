@@ -34,6 +34,7 @@ import {
   readOf,
 } from "./range.ts";
 import { allSteps } from "../base/scheduler.ts";
+import type { StoreLimits } from "./versioned_limits.ts";
 import { RangeReader } from "./range_read.ts";
 import {
   type ErrorResult,
@@ -47,6 +48,7 @@ import { entryAfter, type Mvcc, type WatchEvent } from "./mvcc.ts";
 /** The part of the store that transactions use. */
 export interface TransactionStore {
   readonly mvcc: Mvcc;
+  readonly limits: StoreLimits;
   /** Maximum size of the entries in the result of one command. */
   readonly responseBytesMax: number;
   /** For values that the store computes. */
@@ -88,9 +90,6 @@ type Prepared =
     readonly operations: readonly Prepared[];
   };
 
-/** Every node reads these values from disk in one step. */
-const COMPARED_VALUES_MAX = 10_000;
-
 /** Runs a transaction. If it returns an error, nothing was changed. */
 export function applyTransaction(
   request: TransactRequest,
@@ -103,7 +102,7 @@ export function applyTransaction(
       `Transaction writes a key twice: ${JSON.stringify(duplicate)}`,
     );
   }
-  const refusal = checkComparedValues(request, store.mvcc);
+  const refusal = checkCompared(request, store);
   if (refusal !== null) return refusal;
   const branch = choose(request, store.mvcc);
   const { deferReads = false } = request;
@@ -142,33 +141,32 @@ function choose(request: TransactRequest, mvcc: Mvcc): Branch {
   };
 }
 
-type Counter = Pick<Mvcc, "count" | "revision">;
-
-/** The error if a transaction compares too many values, otherwise null. */
-function checkComparedValues(
+/** The error if the ranges that a transaction compares are too large, otherwise null. */
+function checkCompared(
   request: TransactRequest,
-  mvcc: Counter,
+  { mvcc, limits }: TransactionStore,
 ): ErrorResult | null {
-  const compared = countComparedValues(request, mvcc);
-  return compared <= COMPARED_VALUES_MAX ? null : errorResult(
-    "REQUEST_TOO_LARGE",
-    `The transaction compares ${compared} values, at most ${COMPARED_VALUES_MAX}`,
-  );
-}
-
-/** The number of values in the ranges whose values the transaction compares. */
-function countComparedValues(request: TransactRequest, mvcc: Counter): number {
-  let count = 0;
-  for (const { key: start, end, target } of request.compares) {
-    if (end === undefined || target.type !== "value") continue;
-    count += mvcc.count({ start, end }, mvcc.revision);
-  }
-  for (const operation of [...request.then, ...request.else]) {
-    if (operation.type === "transact") {
-      count += countComparedValues(operation, mvcc);
+  let keys = 0;
+  let values = 0;
+  const add = ({ compares, then, else: otherwise }: TransactRequest) => {
+    for (const { key: start, end, target } of compares) {
+      if (end === undefined) continue;
+      const count = mvcc.count({ start, end }, mvcc.revision);
+      keys += count;
+      if (target.type === "value") values += count;
     }
-  }
-  return count;
+    for (const one of [...then, ...otherwise]) {
+      if (one.type === "transact") add(one);
+    }
+  };
+  add(request);
+  const refusal = (count: number, what: string, max: number) =>
+    count <= max ? null : errorResult(
+      "REQUEST_TOO_LARGE",
+      `The transaction compares ${count} ${what}, at most ${max}`,
+    );
+  return refusal(values, "values", limits.comparedValuesMax) ??
+    refusal(keys, "keys", limits.comparedKeysMax);
 }
 
 function isTrue(compare: Compare, mvcc: Mvcc): boolean {

@@ -110,6 +110,8 @@ const LIMITS_HANDED_ON: readonly string[] = [
   "sessionBytesMax",
   "sessionTtlMs",
   "sessionIdleMsMin",
+  "comparedKeysMax",
+  "comparedValuesMax",
   "usersMax",
   "userNameBytesMax",
   "userBytesMax",

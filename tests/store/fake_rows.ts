@@ -27,6 +27,8 @@ export const TEST_LIMITS: StoreLimits = {
   sessionIdleMsMin: 60_000,
   valueBytesMax: 1 << 20,
   responseBytesMax: 8 << 20,
+  comparedKeysMax: 1_000_000,
+  comparedValuesMax: 10_000,
   usersMax: 100,
   userNameBytesMax: 256,
   userBytesMax: 4096,
