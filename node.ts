@@ -25,6 +25,9 @@ import { NodeRoutes } from "./server/node_routes.ts";
 import { textResponse } from "./server/http_routes.ts";
 import type { ProxiedCall } from "./server/proxy.ts";
 import { GrpcServer } from "./server/server.ts";
+import { BackupService } from "./service/backup_service.ts";
+import { ReplicaReader } from "./service/replica_reader.ts";
+import { relayBackup } from "./grpc/backup.ts";
 import { GrpcServices } from "./grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
 import { DatabaseRouter, type ProxyTarget } from "./service/database_router.ts";
@@ -506,6 +509,23 @@ export class Node {
     return { admin, router };
   }
 
+  #makeBackups(host: NodeHost<Peers>, admin: AdminService): BackupService {
+    const { config: { settings: { requestTimeoutMs } }, id } = this.#options;
+    const { replicas } = host;
+    const scheduler = this.#scheduler;
+    return new BackupService({
+      nodeId: id,
+      main: host.group,
+      admin,
+      reader: new ReplicaReader({ replicas, scheduler, requestTimeoutMs }),
+      isUp: (hostId) => host.isUp(hostId),
+      relay: (nodeId, call) => {
+        const address = host.addressOf(nodeId) ?? "";
+        return relayBackup(this.#server.proxy, { ...call, nodeId, address });
+      },
+    });
+  }
+
   #makeServices(host: NodeHost<Peers>, identity: MemberIdentity): Services {
     const { config, id, logger } = this.#options;
     const { settings } = config;
@@ -515,6 +535,7 @@ export class Node {
       admin,
       router,
       nodeId: id,
+      backups: this.#makeBackups(host, admin),
       isSecure: this.#credentials.isSecure,
       onFatalError,
       log: (text: string, fields: LogFields) => logger.error(text, fields),
@@ -537,7 +558,6 @@ export class Node {
           host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
         defragment: () => host.defragment(),
         writeRefusal: () => host.writeRefusal,
-        snapshot: () => host.snapshot(),
       },
       proxy: this.#server.proxy,
     });

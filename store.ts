@@ -606,6 +606,11 @@ export class Store {
     return this.leaseInfo(lease, timeMs) ?? none;
   }
 
+  /** See {@linkcode Leases.rows}. */
+  leaseRows(): Iterable<LeaseRow> {
+    return this.#leases.rows();
+  }
+
   /** All lease ids, in the order of their deadlines. */
   leaseIds(): bigint[] {
     return this.#leases.ids();

@@ -284,6 +284,17 @@ export const ERROR_TABLE = {
     http: 500,
     means: "the SQLite in this version of Deno has a bug that can damage data",
   },
+  BACKUP_INVALID: {
+    grpc: 3,
+    http: 400,
+    means: "a file is not a backup, or is truncated or damaged",
+  },
+  BACKUP_INCOMPLETE: {
+    grpc: 9,
+    http: 503,
+    means:
+      "a database or shard could not be saved, or the backup lacks the requested time or revision",
+  },
   INTERNAL: {
     grpc: 13,
     http: 500,

@@ -89,6 +89,8 @@ export type ErrorCode =
   | "FORMAT_UNSUPPORTED"
   | "UPGRADE_REQUIRED"
   | "RUNTIME_UNSUPPORTED"
+  | "BACKUP_INVALID"
+  | "BACKUP_INCOMPLETE"
   | "INTERNAL";
 
 /** What to do about each error. `docs/errors.md` contains the same phrases. */
@@ -160,6 +162,8 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
     "use the data directory of this node, or a new one if that was lost; keep this one",
   MEMBERSHIP_REFUSED:
     "wait for the previous change to finish, or do what the message says",
+  BACKUP_INVALID: "use another backup",
+  BACKUP_INCOMPLETE: "start the missing nodes, or choose another time",
   DATA_CORRUPT: "move its data directory away, and start the node again",
   DISK_FAILED: "check the disk and the kernel's log, and start the node again",
   FORMAT_UNSUPPORTED:

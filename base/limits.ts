@@ -132,6 +132,12 @@ export const LIMITS = {
   /** Lease renewals and requests for watches that one stream handles at a time. */
   streamInFlightMax: 1024,
   reflectionRequestBytesMax: 4 * KIB,
+  /** Backups that a node serves at the same time. */
+  backupsMax: 64,
+  /** The body of a frame in a backup. */
+  backupFrameBytesMax: 16 * MIB,
+  /** The timeline of a replica, from which `dkv backup --follow` resumes. Lease renewals fill it fastest. */
+  timelineBytesMax: 64 * MIB,
   /** The HTTP/2 window of a client's connection, and of each call on it. */
   receiveWindowBytes: 4 * MIB,
   /** The HTTP/2 window of a new call. A larger request waits for `uploadBytesMax`. */

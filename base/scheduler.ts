@@ -57,6 +57,8 @@ const POLICIES = {
   bulk: { sliceMs: 2, pauseMs: unlimited },
   /** Work that nobody waits for. */
   background: { sliceMs: 2, pauseMs: share(25) },
+  /** A full backup on a busy node. Sending its pages costs about twice as much again. */
+  backup: { sliceMs: 2, pauseMs: share(4) },
   /** All work for connections without a valid login. */
   unauthenticated: { sliceMs: 1, pauseMs: share(10) },
 } satisfies Record<string, Policy>;
@@ -87,6 +89,7 @@ export class Scheduler {
       request: new RunQueue(clock, POLICIES.request),
       bulk: new RunQueue(clock, POLICIES.bulk),
       background: new RunQueue(clock, POLICIES.background),
+      backup: new RunQueue(clock, POLICIES.backup),
       unauthenticated: new RunQueue(clock, POLICIES.unauthenticated),
     };
   }

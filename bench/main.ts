@@ -7,6 +7,7 @@
 import { DkvError } from "../base/errors.ts";
 import { subcommandOf } from "../cli/launch.ts";
 import { api } from "./api.ts";
+import { backup } from "./backup.ts";
 import { charts } from "./charts.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare, tls } from "./compare.ts";
@@ -26,6 +27,7 @@ const BENCHMARKS = new Map(
     stall,
     thresholds,
     failover,
+    backup,
     charts,
   }),
 );

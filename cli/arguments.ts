@@ -108,6 +108,13 @@ export const OPTIONS = {
     about: "names and IP addresses at which clients reach the node",
   },
   ca: { kind: "flag", about: "renew: create a new certificate authority" },
+  verify: { kind: "flag", about: "check a backup and list its contents" },
+  follow: { kind: "flag", about: "keep saving every change, until Ctrl-C" },
+  retain: {
+    kind: "text",
+    value: "TIME",
+    about: "how far back --follow can be restored; default 24h",
+  },
   serializable: {
     kind: "flag",
     about: "allow stale reads; works without a majority",
@@ -385,12 +392,12 @@ export class Arguments {
 
   /** Like {@linkcode Arguments.text}, but accepts an empty value, such as the empty prefix. */
   textOrEmpty(name: NamesOf<"text">): string | undefined {
-    const value = this.#options[name];
+    const value = [this.#options[name]].flat().at(-1);
     return value === undefined ? undefined : String(value);
   }
 
   /** All values of an option that may be repeated. */
-  list(name: NamesOf<"list">): readonly string[] {
+  list(name: NamesOf<"list"> | "data"): readonly string[] {
     const values = this.#options[name];
     return Array.isArray(values) ? values : [];
   }
@@ -547,7 +554,8 @@ function splitOptions(args: readonly string[], unknown: string[]) {
   return parseArgs(joined, {
     string: ["_", ...texts],
     boolean: namesOf("flag"),
-    collect: namesOf("list"),
+    // `dkv backup` takes several directories.
+    collect: [...namesOf("list"), "data"],
     alias: { help: "h" },
     unknown: (arg) => {
       if (!/^-./s.test(arg)) return true;

@@ -267,6 +267,22 @@ export const COMMANDS = {
     options: CLIENT,
     examples: ["dkv upgrade", "dkv upgrade finalize"],
   },
+  backup: {
+    usage: ["FILE", "-", "--verify FILE", "FILE --data DIR…", "DIR --follow"],
+    about: "save all databases, users and roles",
+    details: [
+      "A backup has every write that was acknowledged before it began. Each database or shard is consistent by itself, but they are saved one after the other. FILE appears only when it is complete, and - is standard output.",
+      "With --data, dkv reads the directories of stopped nodes, and doesn't change them. With --follow, it keeps a base and every later change in DIR, so that dkv restore can go back to any moment.",
+    ],
+    options: ["verify", "data", "follow", "retain", ...CLIENT],
+    meanings: { data: "data directories of stopped nodes" },
+    permissions: ["write"],
+    examples: [
+      "dkv backup all.backup",
+      "dkv backup --verify all.backup",
+      "dkv backup - | gzip > all.backup.gz",
+    ],
+  },
   export: {
     usage: ["[PREFIX]", "--from KEY --to KEY"],
     about: "write keys and values as JSON lines",

@@ -66,6 +66,7 @@ const HANDLERS: Readonly<Record<CommandName, CommandHandler>> = {
   "transfer-leader": async (run) =>
     (await import("./status.ts")).transferLeader(run),
   upgrade: async (run) => (await import("./upgrade.ts")).upgrade(run),
+  backup: async (run) => (await import("./backup.ts")).backup(run),
   export: async (run) =>
     (await import("./import_export.ts")).exportRecords(run),
   import: async (run) =>

@@ -56,6 +56,7 @@ const TIMEOUT_MS_MAX = 99_999_999;
 
 /** A method of `proto/kvstore.proto`. */
 export type Method =
+  | "Cluster/Backup"
   | `Users/${"LogIn" | "ChangeUsers" | "ListUsers"}`
   | `Cluster/${"Status" | "TransferLeadership"}`
   | `Cluster/${"ChangeMembers" | "FinalizeUpgrade"}`
@@ -366,6 +367,17 @@ export class ClientCall {
   end(): void {
     const { http2, stream, schedule } = this.#context;
     http2.end(stream);
+    schedule();
+  }
+
+  /** The node stops sending when it has used up its window, until {@linkcode resume}. */
+  pause(): void {
+    this.#context.stream.isPaused = true;
+  }
+
+  resume(): void {
+    const { http2, stream, schedule } = this.#context;
+    if (!this.#isClosed) http2.resume(stream);
     schedule();
   }
 

@@ -33,7 +33,7 @@ import { encodeCompact } from "./encode.ts";
 import type { Method } from "./channel.ts";
 import { Connections, type Identity } from "./connections.ts";
 import { Databases } from "./databases.ts";
-import { Endpoints } from "./endpoints.ts";
+import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
 import type {
   CallOptions,
@@ -318,6 +318,21 @@ export class Client extends Keyspace implements AsyncDisposable {
       { method, request },
       { ...this.#callOptions(options), write },
     );
+  }
+
+  /**
+   * Makes a call with a stream, on one node after the other until it succeeds.
+   *
+   * @internal
+   */
+  retry<Result>(
+    attempt: (endpoint: Endpoint) => Promise<Result>,
+    options: Omit<RetryOptions, "timeoutMs">,
+  ): Promise<Result> {
+    return this.#endpoints.retry(attempt, {
+      ...options,
+      timeoutMs: this.#timeoutMs,
+    });
   }
 
   /**

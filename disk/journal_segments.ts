@@ -36,8 +36,10 @@ export interface Segments {
 export class SegmentFiles implements Segments {
   readonly #folder: string;
   readonly #name: string;
+  readonly #access: Deno.OpenOptions;
 
-  constructor(path: string) {
+  constructor(path: string, { isReadOnly = false } = {}) {
+    this.#access = { read: true, write: !isReadOnly, create: !isReadOnly };
     this.#folder = parentDirectory(path);
     this.#name = `${path.slice(path.lastIndexOf("/") + 1)}-log.`;
   }
@@ -53,7 +55,7 @@ export class SegmentFiles implements Segments {
   }
 
   open(number: number): Segment {
-    const segment = new SegmentFile(this.#pathOf(number));
+    const segment = new SegmentFile(this.#pathOf(number), this.#access);
     if (segment.bytes === 0) syncDirectory(this.#folder); // It may have been created.
     return segment;
   }
@@ -81,9 +83,9 @@ class SegmentFile implements Segment {
   /** The position in the file. Frames follow each other, so most writes need no seek. */
   #at = 0;
 
-  constructor(path: string) {
+  constructor(path: string, access: Deno.OpenOptions) {
     this.#path = path;
-    this.#file = Deno.openSync(path, { read: true, write: true, create: true });
+    this.#file = Deno.openSync(path, access);
     this.#bytes = this.#file.statSync().size;
   }
 

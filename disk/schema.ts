@@ -10,7 +10,7 @@ import { DkvError } from "../base/errors.ts";
 import { CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN } from "../base/version.ts";
 import { corruptError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
-import type { RedoLog } from "./redo_log.ts";
+import type { RedoLog, WriteStatement } from "./redo_log.ts";
 
 /** The format of a file whose store has this cluster version. Three formats preceded the first release. */
 export function fileFormatAt(clusterVersion: number): number {
@@ -48,6 +48,11 @@ CREATE TABLE IF NOT EXISTS catalogue (
   kind TEXT NOT NULL, name TEXT NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL,
   PRIMARY KEY (kind, name)
 ) STRICT, WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS timeline (
+  crc INTEGER NOT NULL, data BLOB NOT NULL, last_index INTEGER PRIMARY KEY,
+  after_index INTEGER NOT NULL, revision INTEGER NOT NULL, time_ms INTEGER NOT NULL,
+  offset_bytes INTEGER NOT NULL
+) STRICT;
 `;
 
 /**
@@ -187,8 +192,17 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
       run: (format) => db.exec(`PRAGMA user_version=${format}`),
     }),
     walFrames: rows("PRAGMA wal_checkpoint(NOOP)"),
+    ...rowStatements({ write, rows }),
     stateAll: rows("SELECT name, data, crc FROM state"),
     statePut: write("INSERT OR REPLACE INTO state VALUES (?, ?, ?)"),
+  };
+}
+
+function rowStatements({ write, rows }: {
+  write(text: string): WriteStatement;
+  rows(text: string): StatementSync;
+}) {
+  return {
     eventInsert: write("INSERT INTO event VALUES (?, ?, ?, ?, ?)"),
     eventPut: write("INSERT OR REPLACE INTO event VALUES (?, ?, ?, ?, ?)"),
     eventGet: rows(
@@ -198,6 +212,10 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     eventScan: rows(
       "SELECT position, crc, value_crc, meta FROM event WHERE position >= " +
         "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) ORDER BY position",
+    ),
+    eventRange: rows(
+      "SELECT * FROM event WHERE position >= " +
+        "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) AND position <= ? ORDER BY position",
     ),
     eventAll: rows("SELECT position, crc, value_crc, meta, value FROM event"),
     eventRemove: write("DELETE FROM event WHERE position = ?"),
@@ -220,5 +238,14 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
       "DELETE FROM catalogue WHERE kind = ? AND name = ?",
     ),
     catalogueAll: rows("SELECT kind, name, crc, data FROM catalogue"),
+    timelinePut: write("INSERT INTO timeline VALUES (?, ?, ?, ?, ?, ?, ?)"),
+    timelineRemove: write("DELETE FROM timeline WHERE last_index <= ?"),
+    timelineAfter: rows(
+      "SELECT * FROM timeline WHERE last_index > ? ORDER BY last_index LIMIT 1",
+    ),
+    timelineLast: rows(
+      "SELECT * FROM timeline ORDER BY last_index DESC LIMIT 1",
+    ),
+    timelineAll: rows("SELECT * FROM timeline"),
   };
 }

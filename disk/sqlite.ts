@@ -26,7 +26,17 @@ import {
   userOf,
 } from "./row_codec.ts";
 import { assert, type DkvError, hasCode } from "../base/errors.ts";
-import { VersionTable } from "./version_table.ts";
+import {
+  type TimelineBlock,
+  timelineBlockOf,
+  type TimelineHorizon,
+  TimelineTable,
+} from "./timeline_table.ts";
+import {
+  type BlockPage,
+  type BlockRange,
+  VersionTable,
+} from "./version_table.ts";
 import { parentDirectory, syncDirectory } from "../base/files.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 import type { CatalogueRow } from "../store/catalogue.ts";
@@ -83,6 +93,7 @@ export class SqliteRows implements Rows {
   #sql: Statements;
   #wal: WriteAheadLog;
   #versions: VersionTable;
+  #timeline: TimelineTable;
   /** Sessions to write before the next commit: each changes with every write of its client. */
   readonly #sessions = new Map<string, () => Uint8Array>();
   /** Values to write before the next commit. */
@@ -107,6 +118,7 @@ export class SqliteRows implements Rows {
     this.#sql = sql;
     this.#wal = wal;
     this.#versions = new VersionTable(sql, this.#path);
+    this.#timeline = new TimelineTable(sql, this.#path);
   }
 
   // ---------------------------------------------------------------- rows
@@ -147,10 +159,12 @@ export class SqliteRows implements Rows {
 
   putLease(row: LeaseRow): void {
     this.#write(() => this.#sql.leasePut.run(...leaseColumns(row)));
+    this.#timeline.add({ type: "putLease", row });
   }
 
   removeLease(lease: bigint): void {
     this.#write(() => this.#sql.leaseRemove.run(lease.toString()));
+    this.#timeline.add({ type: "removeLease", lease });
   }
 
   leases(after: bigint | null, limit: number): LeaseRow[] {
@@ -179,10 +193,12 @@ export class SqliteRows implements Rows {
 
   putUser(row: UserRow): void {
     this.#write(() => this.#sql.userPut.run(...userColumns(row)));
+    this.#timeline.add({ type: "putRow", row });
   }
 
   removeUser({ kind, name }: Pick<UserRow, "kind" | "name">): void {
     this.#write(() => this.#sql.userRemove.run(kind, latin1Bytes(name)));
+    this.#timeline.add({ type: "removeRow", row: { kind, name } });
   }
 
   users(): UserRow[] {
@@ -192,15 +208,42 @@ export class SqliteRows implements Rows {
 
   putCatalogueRow(row: CatalogueRow): void {
     this.#write(() => this.#sql.cataloguePut.run(...catalogueColumns(row)));
+    this.#timeline.add({ type: "putRow", row });
   }
 
   removeCatalogueRow({ kind, name }: Pick<CatalogueRow, "kind" | "name">) {
     this.#write(() => this.#sql.catalogueRemove.run(kind, name));
+    this.#timeline.add({ type: "removeRow", row: { kind, name } });
   }
 
   catalogueRows(): CatalogueRow[] {
     return this.#all<CatalogueColumns>(this.#sql.catalogueAll)
       .map((row) => catalogueOf(row, this.#path));
+  }
+
+  // ---------------------------------------------------------------- backups
+
+  /** Adds an applied entry to the timeline, with the rows that were written since the previous one. */
+  endEntry(state: StoreState): void {
+    this.#write(() => this.#timeline.endEntry(state));
+  }
+
+  /** Writes the buffers, so that a block of versions and one of the timeline end with the last entry. */
+  endBlocks(): void {
+    this.#flushVersions();
+    this.#run(() => this.#timeline.flush());
+  }
+
+  versionBlocks(range: BlockRange): BlockPage {
+    return this.#run(() => this.#versions.blocks(range));
+  }
+
+  timelineAfter(index: number): TimelineBlock | null {
+    return this.#run(() => this.#timeline.after(index));
+  }
+
+  pruneTimeline(horizon: TimelineHorizon): void {
+    if (this.#run(() => this.#timeline.prune(horizon))) this.#dirty = true;
   }
 
   // ---------------------------------------------------------------- values saved with the rows
@@ -325,9 +368,10 @@ export class SqliteRows implements Rows {
     return pragmaOf(this.#db, "page_count") * pragmaOf(this.#db, "page_size");
   }
 
-  /** Size of the data, including the versions that wait in the buffer. */
+  /** Size of the data, including the versions that wait in the buffer, but not the timeline. */
   get usedBytes(): number {
-    return this.bytes - this.freeBytes + this.#versions.bufferBytes;
+    return this.bytes - this.freeBytes + this.#versions.bufferBytes -
+      this.#run(() => this.#timeline.bytes);
   }
 
   /** Size of the free pages. */
@@ -412,6 +456,7 @@ export class SqliteRows implements Rows {
   }
 
   #forget(): void {
+    this.#timeline = new TimelineTable(this.#sql, this.#path);
     this.#versions = new VersionTable(this.#sql, this.#path);
     this.#sessions.clear();
     this.#unsaved.clear();
@@ -427,7 +472,7 @@ export class SqliteRows implements Rows {
   /** Writes everything that is buffered and commits. False if the transaction stays open. */
   #end(): boolean {
     if (this.#isCommitPostponed && this.#isReserveInUse) return false;
-    this.#versions.flush();
+    this.endBlocks();
     this.#writeSessions();
     for (const [name, value] of this.#unsaved) {
       const data = JSON.stringify(value);
@@ -518,6 +563,7 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
   each(sql.sessionAll, sessionOf);
   each(sql.userAll, userOf);
   each(sql.catalogueAll, catalogueOf);
+  each(sql.timelineAll, timelineBlockOf);
 }
 
 /**

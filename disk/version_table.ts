@@ -33,6 +33,19 @@ const BUFFER_BYTES_MAX = 1024 * 1024;
 const FLUSH_VERSIONS = 16;
 const FLUSH_BYTES = 2000;
 
+/** The positions above `after`, up to `last`. A page ends once it has `bytesMax` bytes. */
+export interface BlockRange {
+  readonly after: number;
+  readonly last: number;
+  readonly bytesMax: number;
+}
+
+/** Verified blocks with all versions up to position `last`. The first may begin before the range. */
+export interface BlockPage {
+  readonly blocks: readonly BlockColumns[];
+  readonly last: number;
+}
+
 export class VersionTable {
   readonly #sql: Statements;
   /** For error messages. */
@@ -147,6 +160,22 @@ export class VersionTable {
       if (versions.length >= limit || bytes >= bytesMax) break;
     }
     return versions;
+  }
+
+  /** Reads blocks without decoding their versions. It doesn't see the buffer. */
+  blocks({ after, last, bytesMax }: BlockRange): BlockPage {
+    const blocks: BlockColumns[] = [];
+    let bytes = 0;
+    for (const row of this.#sql.eventRange.iterate(after + 1, last)) {
+      const columns = row as unknown as BlockColumns;
+      const block = new Block(columns, this.#path);
+      if (block.last <= after) continue;
+      blocks.push(columns);
+      const [, , , meta, value] = columns;
+      bytes += meta.length + value.length;
+      if (bytes >= bytesMax) return { blocks, last: block.last };
+    }
+    return { blocks, last };
   }
 
   #shrink(block: Block, gone: ReadonlySet<number>): void {

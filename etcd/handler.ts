@@ -22,7 +22,6 @@ import {
 import type { Config } from "../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
-import type { Snapshot } from "../disk/snapshots.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 
 /** How many member ids are cached; clusters have fewer members. */
@@ -40,8 +39,6 @@ export interface EtcdOptions extends ApiOptions {
     defragment(): Promise<void>;
     /** The reason why the node refuses writes at the moment; null if it accepts them. */
     writeRefusal(): string | null;
-    /** Creates a consistent copy, which the caller removes after use. */
-    snapshot(): Promise<Snapshot>;
   };
 }
 

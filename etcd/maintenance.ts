@@ -6,9 +6,7 @@
 
 import { createHash } from "node:crypto";
 import type * as grpc from "@grpc/grpc-js";
-import { Budget } from "../base/budget.ts";
 import type { Wire } from "../server/call.ts";
-import { LIMITS } from "../base/limits.ts";
 import { alarm, alarmsOf } from "./alarms.ts";
 import { toClamped } from "./convert.ts";
 import {
@@ -16,25 +14,16 @@ import {
   type EtcdHandler,
   memberContext,
 } from "./handler.ts";
-import {
-  type Responses,
-  type StreamCall,
-  streamHandler,
-  unaryHandlers,
-} from "../grpc/handler.ts";
+import { streamHandler, unaryHandlers } from "../grpc/handler.ts";
 import { EtcdError, type EtcdErrorName } from "./errors.ts";
+import { snapshot } from "./snapshot.ts";
 import type { CallOptions } from "../service/admission.ts";
-import { readPieces, removeSnapshot } from "../disk/snapshots.ts";
 import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../server/node_routes.ts";
-
-/** Clients expect a multiple of this size, followed by the digest. */
-const SECTOR_BYTES = 512;
 
 /** The handlers of `etcdserverpb.Maintenance`. */
 export function maintenanceHandlers(
   context: EtcdContext,
 ): grpc.UntypedServiceImplementation {
-  const open = new Budget(SNAPSHOTS_MAX);
   return {
     ...unaryHandlers(memberContext(context), {
       Alarm: alarm,
@@ -50,7 +39,7 @@ export function maintenanceHandlers(
     }),
     Snapshot: streamHandler(
       memberContext(context),
-      (_wire, own, call) => snapshot(own, { call, open }),
+      snapshot,
     ),
   };
 }
@@ -168,50 +157,4 @@ function downgrade(wire: Wire): Promise<Record<string, unknown>> {
     return refuse("wrongDowngradeVersionFormat");
   }
   return refuse("invalidDowngradeTargetVersion");
-}
-
-/** Each is a copy of the database on the disk of the node. */
-const SNAPSHOTS_MAX = 2;
-
-/** The database file, padded to whole sectors, and its SHA-256, which etcd's clients verify. */
-async function* snapshot(
-  context: EtcdContext,
-  { call, open }: { call: StreamCall; open: Budget },
-): Responses {
-  await context.admin.administer("read a snapshot", call);
-  open.check(1, "snapshots are being read");
-  open.charge(1);
-  try {
-    yield* readSnapshot(context, call.signal);
-  } finally {
-    open.release(1);
-  }
-}
-
-async function* readSnapshot(
-  context: EtcdContext,
-  signal: AbortSignal,
-): Responses {
-  const file = await context.disk.snapshot();
-  try {
-    const padding = (SECTOR_BYTES - file.bytes % SECTOR_BYTES) % SECTOR_BYTES;
-    const digest = createHash("sha256");
-    let left = file.bytes + padding;
-    const response = (blob: Uint8Array) => {
-      digest.update(blob);
-      left -= blob.length;
-      return { header: context.header(), remaining_bytes: left, blob };
-    };
-    for await (
-      const blob of readPieces(file.path, LIMITS.snapshotChunkBytes)
-    ) {
-      if (signal.aborted) return;
-      yield response(blob);
-    }
-    if (padding > 0) yield response(new Uint8Array(padding));
-    const blob = digest.digest();
-    yield { header: context.header(), remaining_bytes: 0, blob };
-  } finally {
-    await removeSnapshot(file);
-  }
 }

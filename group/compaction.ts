@@ -101,6 +101,29 @@ export class RowRemoval {
     return () => this.#pins.delete(pin);
   }
 
+  readonly #holds = new Set<{ readonly afterRevision: number }>();
+
+  /** True while a client waits for the removal. */
+  get isForced(): boolean {
+    return this.#isForced;
+  }
+
+  /** Keeps the rows after a revision, or all rows for 0, for a backup. Call the result to release them. */
+  hold(afterRevision: number): () => void {
+    const hold = { afterRevision };
+    this.#holds.add(hold);
+    return () => void this.#holds.delete(hold);
+  }
+
+  /** True if the removal must wait. A full backup takes too long for a waiting client, and starts over. */
+  isHeld({ state }: CompactableStore): boolean {
+    return this.#holds.values().some(({ afterRevision }) =>
+      afterRevision === 0
+        ? !this.#isForced
+        : afterRevision < state.compactRevision
+    );
+  }
+
   /** True if the next tick continues a removal. */
   get isRunning(): boolean {
     return this.#isRunning || this.#isForced;

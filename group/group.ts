@@ -829,6 +829,7 @@ export class Group {
       : null;
     const { revision } = this.#store.users;
     const applied = this.#store.apply({ index, term, batch });
+    this.#disk.rows.endEntry(this.#store.state);
     if (this.#store.users.revision !== revision) {
       this.watchers.checkPermissions();
       this.#out.usersChanged?.();
@@ -909,9 +910,16 @@ export class Group {
   }
 
   #removeRows(): void {
+    this.#disk.rows.pruneTimeline({
+      revision: this.#store.state.physicalRevision,
+      timeMs: this.#clock.timeMs - this.#options.settings.historyMs,
+    });
     if (!this.rowRemoval.isDue(this.#store)) return;
     this.#runJob("removeRows", () => {
       if (this.#disk.rows.isCommitOverdue) return false; // A later tick continues.
+      // A full disk needs the space more than a backup needs the rows.
+      const isFull = this.#out.writeRefusal() !== null;
+      if (!isFull && this.rowRemoval.isHeld(this.#store)) return false;
       const hasMore = this.rowRemoval.step(this.#store);
       this.#disk.saveStoreState(this.#store.state);
       return hasMore;

@@ -26,6 +26,7 @@ import type { Caller } from "../store/caller.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { AdminService } from "../service/admin_service.ts";
+import type { BackupService } from "../service/backup_service.ts";
 import type { DatabaseRouter } from "../service/database_router.ts";
 import type { EventEmitter } from "node:events";
 import type { OperationStatistics } from "../server/call_statistics.ts";
@@ -39,6 +40,7 @@ const DEADLINE_MARGIN_MS = 30;
 export interface ApiOptions {
   readonly admin: AdminService;
   readonly router: DatabaseRouter;
+  readonly backups: BackupService;
   readonly nodeId: string;
   /** Whether the nodes have certificates, and serve clients only over TLS. */
   readonly isSecure: boolean;

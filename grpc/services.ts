@@ -52,6 +52,7 @@ import {
   unaryHandler,
   unaryHandlers,
 } from "./handler.ts";
+import { serveBackup } from "./backup.ts";
 import { Health } from "./health.ts";
 import { servePipeline } from "./pipeline.ts";
 import type { MetricsText } from "../base/metrics.ts";
@@ -153,6 +154,7 @@ export class GrpcServices {
       },
       Cluster: {
         ChangeMembers: unaryHandler(whole, changeMembers),
+        Backup: streamHandler(whole, serveBackup),
         Status: statusHandler(whole),
         FinalizeUpgrade: unaryHandler(whole, finalizeUpgrade),
         TransferLeadership: unaryHandler(context, transferLeadership),

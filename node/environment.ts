@@ -21,7 +21,6 @@ import {
   type IncomingSnapshot,
   readPieces,
   removeSnapshot,
-  type Snapshot,
   Snapshots,
 } from "../disk/snapshots.ts";
 import { nodeOfMember } from "../peer/identity.ts";
@@ -55,8 +54,6 @@ export interface SnapshotOwner {
 
 /** The snapshots of one replica, for members that need entries which the leader has dropped. */
 export interface SnapshotTransfers {
-  /** Copies the committed state. */
-  make(): Promise<Snapshot>;
   /** Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`. */
   send(to: MemberId, term: Term): void;
   receive(meta: SnapshotMeta): IncomingSnapshot;
@@ -133,10 +130,6 @@ class FileTransfers implements SnapshotTransfers {
     this.#options = options;
   }
 
-  make(): Promise<Snapshot> {
-    return this.#options.snapshots.make(this.#replica.disk.path);
-  }
-
   receive(meta: SnapshotMeta): IncomingSnapshot {
     return this.#options.snapshots.receive(meta);
   }
@@ -169,7 +162,9 @@ class FileTransfers implements SnapshotTransfers {
     const { peers, logger } = this.#options;
     const { group } = this.#replica;
     if (this.#replica.isHalted || group.core.term !== term) return null;
-    const snapshot = await this.make();
+    const snapshot = await this.#options.snapshots.make(
+      this.#replica.disk.path,
+    );
     try {
       const { meta, bytes } = snapshot;
       const message = group.snapshotMessage(to, { term, meta });

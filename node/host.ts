@@ -11,7 +11,6 @@ import { type Config, type NodeConfig, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
-import type { Snapshot } from "../disk/snapshots.ts";
 import {
   isInvited,
   isRejoined,
@@ -261,13 +260,6 @@ export class NodeHost<N extends Network = Network> {
   /** The addresses of the other nodes, by id. */
   get addresses(): ReadonlyMap<string, string> {
     return this.#addresses.current();
-  }
-
-  /** A copy of the store with every write that was acknowledged before this call. */
-  snapshot(): Promise<Snapshot> {
-    if (this.group.divergence !== null) throw this.group.divergence;
-    this.#try(() => this.storage.commit());
-    return this.replicas.main.snapshots.make();
   }
 
   /** Connects to the other nodes and starts the timers. */

@@ -290,10 +290,9 @@ export function lostMajority(
   return `waiting for an operator: ${
     listed(lost.map(nodeOfMember).sort())
   } lost the data of this cluster, ` +
-    "and the other nodes are no majority. Restore the data directories. Or save what the other " +
-    "nodes have with `dkv export --serializable --endpoints ADDRESS`, for each database and " +
-    "from each node, because a node may be behind or empty. Then move all data " +
-    "directories aside, start the nodes, and import the newest export of each database";
+    "and the other nodes are no majority. Restore the data directories. Or stop the other " +
+    "nodes, and save their data with `dkv backup FILE --data DIR…`. Then move all data " +
+    "directories aside, start the nodes, and run `dkv restore FILE`";
 }
 
 function outdated({ nodeId }: StartingNode): DkvError {

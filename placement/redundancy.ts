@@ -214,8 +214,8 @@ export class Redundancy {
         `${names} would have no majority without the data directory that ${nodes} has had so far. ` +
         `Keep that directory. Start the nodes that are down, or run ${nodes} with it until ` +
         "`dkv status --wait` returns or the node is drained. If the data is lost for good, save " +
-        `what is left with \`dkv export --serializable --database ${first.database}\`, and only ` +
-        `then give it up with \`dkv database del ${first.database}\``,
+        "what is left on a stopped node with `dkv backup FILE --data DIR`. Only then run " +
+        `\`dkv database del ${first.database}\` and \`dkv restore FILE --database ${first.database}\``,
       // The replicas run, so their reports or the end of a move may change the answer.
       isBusy: endangered.every(({ replicas }) =>
         spareOf([replicas], stays) >= 0

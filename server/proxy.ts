@@ -19,15 +19,15 @@ import {
   toStatus,
 } from "./call.ts";
 import { LIMITS } from "../base/limits.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, isErrorCode } from "../base/errors.ts";
 import type { Credentials } from "../service/authentication.ts";
 import type { Hop, ProxyTarget } from "../service/database_router.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { Headers } from "../http2/hpack.ts";
-import { prefixOf } from "../http2/message_reader.ts";
+import { MessageReader, prefixOf } from "../http2/message_reader.ts";
 import type { CallInfo, ServerCall, ServerMethod } from "./server_call.ts";
-import { Upstream } from "./upstream.ts";
+import { Upstream, type UpstreamCall } from "./upstream.ts";
 import { joinBytes, lengthOf } from "../base/bytes.ts";
 import type { HttpRequest, HttpResponse } from "./http_routes.ts";
 
@@ -52,6 +52,14 @@ export interface ProxiedCall {
  * to refuse the call. `service/database_router.ts` decides.
  */
 export type ProxyRoute = (call: ProxiedCall) => ProxyTarget | null;
+
+/** A call that this node makes for a client. */
+export interface OwnCall extends Pick<Credentials, "token" | "user"> {
+  readonly nodeId: string;
+  readonly address: string;
+  /** The encoded request. */
+  readonly message: Uint8Array;
+}
 
 /** {@linkcode Hop.via}, with commas. Older nodes send "1", and never pass such a request on again. */
 export const PROXIED = "dkv-relayed";
@@ -194,6 +202,59 @@ export class CallProxy {
     return promise;
   }
 
+  /**
+   * Calls a gRPC method with a stream of responses, which arrive only as fast as they are read. The stream
+   * fails with the other node's {@linkcode DkvError}, or with UNREACHABLE.
+   */
+  stream(path: string, call: OwnCall): ReadableStream<Uint8Array> {
+    const target = { ...call, via: [], epoch: 0 };
+    const upstream = this.#sharedTo(target);
+    if (upstream === null) {
+      throw new DkvError("OVERLOADED", `Too many calls to ${call.address}`);
+    }
+    const reader = new MessageReader(2 * LIMITS.backupFrameBytesMax);
+    let trailers: Headers = [];
+    let other: UpstreamCall;
+    const start = (queue: ReadableStreamDefaultController<Uint8Array>) => {
+      other = upstream.call(
+        path,
+        grpcHeadersOf({ credentials: call }, target),
+        {
+          onHeaders: (headers) => trailers = headers,
+          onData(data) {
+            try {
+              for (const message of reader.read(data)) queue.enqueue(message);
+            } catch (error) {
+              other.cancel();
+              queue.error(error);
+            }
+            return (queue.desiredSize ?? 0) > 0;
+          },
+          onEnd() {
+            if (queue.desiredSize === null) return; // It has failed.
+            if (headerOf(trailers, "grpc-status") === "0") return queue.close();
+            const code = headerOf(trailers, "dkv-code") ?? "";
+            const { details } = statusOf(trailers);
+            queue.error(
+              new DkvError(isErrorCode(code) ? code : "UNREACHABLE", details),
+            );
+          },
+          onError: (reason) =>
+            queue.error(
+              new DkvError("UNREACHABLE", noResponse(target, reason)),
+            ),
+        },
+      );
+      other.send(joinBytes([prefixOf(call.message.length), call.message]));
+      other.end();
+    };
+    return new ReadableStream({
+      start,
+      pull: () => other.resume(),
+      cancel: () => other.cancel(),
+    });
+  }
+
   /** Call every second. Without it, a request to a node that has become silent would wait forever. */
   tick(): void {
     for (const upstream of this.#upstreams) {
@@ -332,14 +393,22 @@ function withHandler(
  * What the other node needs to know. Other headers of the client could break the connection, which all
  * clients of this node share.
  */
-function grpcHeadersOf(info: CallInfo, target: ProxyTarget): Headers {
+function grpcHeadersOf(
+  info: Partial<Omit<CallInfo, "credentials">> & {
+    credentials: Pick<Credentials, "token" | "user">;
+  },
+  target: ProxyTarget,
+): Headers {
   const { token, user } = info.credentials;
   return headersOf(target, [
     ["content-type", "application/grpc"],
     ["grpc-timeout", info.timeout],
     [DATABASE_HEADER, info.database],
     [TOKEN_HEADER, target.renewToken?.() ?? token],
-    [REQUIRE_LEADER_HEADER, headerOf(info.headers, REQUIRE_LEADER_HEADER)],
+    [
+      REQUIRE_LEADER_HEADER,
+      headerOf(info.headers ?? [], REQUIRE_LEADER_HEADER),
+    ],
     // The other node trusts it, because it comes from a node.
     [PROXIED_USER, user && encodeURIComponent(user)],
   ]);

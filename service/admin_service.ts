@@ -170,11 +170,10 @@ export class AdminService {
    * snapshot. It works without a majority. `action` completes "has no permission to".
    */
   administer(action: string, options: CallOptions): Promise<void> {
-    const access = { type: "administer", action } as const;
     return this.#audit.run(
       action,
       options,
-      () => this.#admission.authorize(access, options),
+      () => this.authorize(action, options),
     );
   }
 

@@ -137,6 +137,18 @@ export class Authentication {
     }
   }
 
+  /** For a call to another node on behalf of a caller. The caller's own token may expire before it. */
+  credentialsOf(caller: Caller): Pick<Credentials, "token" | "user"> {
+    if (caller.type !== "user") return { user: null, token: undefined };
+    if (caller.credential === 0) {
+      return {
+        user: Buffer.from(caller.name, "latin1").toString(),
+        token: undefined,
+      };
+    }
+    return { user: null, token: this.#issue(caller).signed };
+  }
+
   /**
    * The database for calls that don't name one; undefined for `default`, and if the credentials are
    * invalid.

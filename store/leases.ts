@@ -149,6 +149,11 @@ export class Leases {
     return this.#index.byDeadline.minKey();
   }
 
+  /** The current leases. Later changes don't affect the result: the tree is copied on write. */
+  rows(): Iterable<LeaseRow> {
+    return this.#index.byDeadline.clone().keys();
+  }
+
   /** All lease ids, in the order of their deadlines. */
   ids(): bigint[] {
     return this.#index.byDeadline.keysArray().map(({ lease }) => lease);

@@ -27,7 +27,15 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   peer: ["replicate", "http2", "tls"],
   group: ["replicate", "store", "disk", "peer"],
   placement: ["replicate", "store", "peer"],
-  service: ["replicate", "store", "peer", "tls", "group", "placement"],
+  service: [
+    "backup",
+    "replicate",
+    "store",
+    "peer",
+    "tls",
+    "group",
+    "placement",
+  ],
   node: [
     "replicate",
     "store",
@@ -39,8 +47,8 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
     "service",
   ],
   server: ["http2", "tls", "service"],
-  grpc: ["store", "tls", "group", "service", "server"],
-  etcd: ["store", "disk", "group", "service", "server", "grpc"],
+  grpc: ["backup", "store", "tls", "group", "service", "server"],
+  etcd: ["store", "backup", "group", "service", "server", "grpc"],
   denokv: ["store", "tls", "service", "server", "grpc"],
   "node.ts": [
     "store",

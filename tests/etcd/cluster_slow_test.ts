@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
-import { DatabaseSync } from "node:sqlite";
+import { openBackup } from "../../backup/open.ts";
 import {
   clusterTest,
   eventually,
@@ -80,12 +80,9 @@ async function snapshot(
   const digest = createHash("sha256").update(file).digest("hex");
   assertEquals(digest, bytes.subarray(-32).toString("hex"));
   await using dir = await tempDir();
-  await Deno.writeFile(`${dir.path}/snapshot.db`, file);
-  const db = new DatabaseSync(`${dir.path}/snapshot.db`);
-  const row = db.prepare("SELECT data FROM state WHERE name = 'store'").get();
-  db.close();
-  const { revision } = JSON.parse(String(row?.["data"]));
-  assertEquals(revision, header.revision);
+  await Deno.writeFile(`${dir.path}/snapshot.db`, bytes);
+  const { databases: [main] } = await openBackup(`${dir.path}/snapshot.db`);
+  assertEquals(main?.groups[0]?.revision, header.revision);
 }
 
 async function grant(cluster: TestCluster, node: string): Promise<string> {

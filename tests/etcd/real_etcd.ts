@@ -22,30 +22,43 @@ export interface Etcd extends AsyncDisposable {
   restart(at: number): Promise<unknown>;
 }
 
-/** Starts a member for each name, and waits until the cluster is healthy. */
+/** Starts a member for each name, from the file `snapshot` if there is one, and waits until the cluster is healthy. */
 export async function startEtcd(
-  { names = ["default"], args = [] }: { names?: string[]; args?: string[] } =
-    {},
+  { names = ["default"], args = [], snapshot }: {
+    names?: string[];
+    args?: string[];
+    snapshot?: string;
+  } = {},
 ): Promise<Etcd> {
   await using stack = new AsyncDisposableStack();
   const dir = stack.use(await tempDir());
   const addresses = freeAddresses(2 * names.length);
   const peers = addresses.splice(names.length).map((one) => `http://${one}`);
-  const launch = (name: string, at: number) => {
+  const identities = names.map((name, at) => [
+    `--name=${name}`,
+    `--data-dir=${dir.path}/${name}`,
+    `--initial-advertise-peer-urls=${peers[at]}`,
+    `--initial-cluster=${names.map((name, at) => `${name}=${peers[at]}`)}`,
+  ]);
+  if (snapshot !== undefined) {
+    await Promise.all(identities.map(async (identity) => {
+      const args = ["snapshot", "restore", snapshot, ...identity];
+      const restore = stack.use(new Subprocess("etcdctl", { args }));
+      if ((await restore.exited).code !== 0) throw new Error(restore.output);
+    }));
+  }
+  const launch = (identity: string[], at: number) => {
     const own = [
-      `--name=${name}`,
-      `--data-dir=${dir.path}/${name}`,
+      ...identity,
       `--listen-client-urls=http://${addresses[at]}`,
       `--advertise-client-urls=http://${addresses[at]}`,
       `--listen-peer-urls=${peers[at]}`,
-      `--initial-advertise-peer-urls=${peers[at]}`,
-      `--initial-cluster=${names.map((name, at) => `${name}=${peers[at]}`)}`,
       "--logger=zap",
       "--log-level=warn",
     ];
     return new Subprocess("etcd", { args: [...own, ...args] });
   };
-  const processes = names.map((name, at) => stack.use(launch(name, at)));
+  const processes = identities.map((one, at) => stack.use(launch(one, at)));
   const address = addresses[0]!;
   await eventually("etcd is healthy", async () => {
     const response = await fetch(`http://${address}/health`);
@@ -64,7 +77,7 @@ export async function startEtcd(
       return processes[at]!.exited;
     },
     restart: (at) =>
-      Promise.resolve(processes[at] = owned.use(launch(names[at]!, at))),
+      Promise.resolve(processes[at] = owned.use(launch(identities[at]!, at))),
     [Symbol.asyncDispose]: dispose,
   };
 }

@@ -163,8 +163,6 @@ export class SimPeers implements Network {
   ): SnapshotTransfers {
     const arrived = new Map<number, Uint8Array>();
     return {
-      make: () =>
-        Promise.reject(new Error("Simulated clients make no backups")),
       send: (to, term) => peers().#ship(replica, { to, term }),
       receive: ({ index }) => ({
         write: (image) => Promise.resolve(void arrived.set(index, image)),

@@ -1,0 +1,219 @@
+/**
+ * Makes a backup of the whole running cluster, for `dkv backup` and `etcdctl snapshot save`.
+ *
+ * ```text
+ *   default ─▶ its catalogue names the groups ─▶ for each: a linearizable read, then its section
+ *                                                from this node's replica, or relayed from another node
+ * ```
+ *
+ * The client's pace drives every step, so a backup has only a few pages in memory.
+ *
+ * @module
+ */
+
+import { setTimeout as delay } from "node:timers/promises";
+import {
+  describe,
+  encodeBackup,
+  FORMAT,
+  type Frame,
+  type GroupName,
+  groupNames,
+} from "../backup/frame.ts";
+import { type BackupRequest, cursorOf } from "../backup/request.ts";
+import { Budget } from "../base/budget.ts";
+import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import { RELEASE, requireClusterVersion } from "../base/version.ts";
+import type { Group } from "../group/group.ts";
+import { nodeOfMember } from "../peer/identity.ts";
+import { DEFAULT, type HostId } from "../store/catalogue.ts";
+import type { AdminService } from "./admin_service.ts";
+import type { CallOptions } from "./admission.ts";
+import type { Credentials } from "./authentication.ts";
+import type { ReplicaReader } from "./replica_reader.ts";
+
+const ACTION = "read a backup";
+/** A full backup waits this long for a group, which is enough for an election. */
+const GROUP_WAIT_MS = 10_000;
+const RETRY_MS = 200;
+
+export interface BackupServiceOptions {
+  readonly nodeId: string;
+  /** The group `default`. */
+  readonly main: Group;
+  readonly admin: AdminService;
+  readonly reader: ReplicaReader;
+  isUp(host: HostId): boolean;
+  /** Calls `Cluster.Backup` on another node, and yields the data of its responses. */
+  relay(
+    nodeId: string,
+    call: { request: BackupRequest } & Pick<Credentials, "token" | "user">,
+  ): AsyncIterable<Frame>;
+}
+
+export interface BackupCall extends CallOptions {
+  readonly signal: AbortSignal;
+  /** The caller appends etcd's digest. */
+  readonly hasDigest?: boolean;
+}
+
+type Job = BackupRequest & BackupCall;
+
+export class BackupService {
+  readonly #options: BackupServiceOptions;
+  readonly #running = new Budget(LIMITS.backupsMax);
+  /** The user of each connection's last entry in the audit log. */
+  readonly #audited = new WeakMap<object, string>();
+
+  constructor(options: BackupServiceOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * The bytes of a backup; with `request.group`, the frames of that group's section.
+   *
+   * @throws {DkvError} PERMISSION_DENIED except for root; BACKUP_INCOMPLETE, naming the group; NO_LEADER;
+   * for an incremental backup also IDENTITY_MISMATCH and UPGRADE_REQUIRED
+   */
+  async *read(
+    request: BackupRequest,
+    call: BackupCall,
+  ): AsyncGenerator<Uint8Array> {
+    const job = { ...request, ...call };
+    await this.#authorize(job);
+    this.#running.check(1, "backups are being read");
+    this.#running.charge(1);
+    try {
+      if (job.group === "") yield* this.#cluster(job);
+      else yield* this.#options.reader.section(this.#nameOf(job.group), job);
+    } finally {
+      this.#running.release(1);
+    }
+  }
+
+  /** A follower calls several times a second, so its calls are audited once per connection. */
+  async #authorize(job: Job): Promise<void> {
+    const { admin } = this.#options;
+    const connection = job.reader?.output ?? {};
+    const user = job.caller.type === "user" ? job.caller.name : "";
+    if (job.cursors.size > 0 && this.#audited.get(connection) === user) {
+      return await admin.authorize(ACTION, job);
+    }
+    await admin.administer(ACTION, job);
+    this.#audited.set(connection, user);
+  }
+
+  async *#cluster(job: Job): AsyncGenerator<Uint8Array> {
+    const { main, reader } = this.#options;
+    const wallTimeMs = Date.now();
+    await reader.catchUp(main);
+    const { clusterId } = main.store.state;
+    if (clusterId === "") {
+      throw new DkvError("NO_LEADER", "The cluster is still starting");
+    }
+    if (job.clusterId !== "" && job.clusterId !== clusterId) {
+      throw new DkvError(
+        "IDENTITY_MISMATCH",
+        `The backup is of another cluster than this one, ${clusterId}: use a new directory`,
+      );
+    }
+    const isIncremental = job.cursors.size > 0;
+    if (isIncremental) {
+      const feature = "Point-in-time recovery";
+      requireClusterVersion(main, { version: 2, feature });
+    }
+    yield* encodeBackup({
+      format: FORMAT,
+      release: RELEASE,
+      clusterId,
+      wallTimeMs,
+      groups: this.#groups().length + 1,
+      isIncremental,
+      round: job.round,
+      hasDigest: job.hasDigest ?? false,
+    }, this.#sections(job));
+  }
+
+  async *#sections(job: Job): AsyncGenerator<Frame> {
+    const { reader } = this.#options;
+    let groups: GroupName[] = [];
+    // The list must be that of the saved catalogue, whatever changes afterwards.
+    const onBegin = () => groups = this.#groups();
+    yield* reader.section(this.#nameOf(DEFAULT), { ...job, onBegin });
+    for (const name of groups) yield* this.#group(name, job);
+    const known = new Set([DEFAULT, ...groups.map(({ group }) => group)]);
+    for (const group of job.cursors.keys()) {
+      if (!known.has(group)) yield deleted({ group, name: group });
+    }
+  }
+
+  /** Tries one replica after the other. An incremental backup leaves a failed group to the next one. */
+  async *#group(name: GroupName, job: Job): AsyncGenerator<Frame> {
+    const { main, isUp, nodeId } = this.#options;
+    let deadlineMs: number | undefined;
+    while (!job.signal.aborted) {
+      const placement = main.store.catalogue.group(name.group);
+      if (placement === null) return yield deleted(name);
+      const hosts = [...placement.replicas, ...placement.former]
+        .map(({ host }) => host);
+      const up = hosts.filter(isUp).map(nodeOfMember)
+        .sort((a, b) => Number(b === nodeId) - Number(a === nodeId));
+      const reasons = hosts.filter((host) => !isUp(host))
+        .map((host) => `its replica on ${nodeOfMember(host)} is unreachable`);
+      for (const node of up) {
+        try {
+          return yield* this.#sectionFrom(node, { name, job });
+        } catch (error) {
+          if (!(error instanceof DkvError)) throw error;
+          reasons.push(`${node}: ${error.message}`);
+        }
+      }
+      const reason = reasons.join("; ");
+      if (job.cursors.size > 0) {
+        return yield describe("missing", { ...name, isDeleted: false, reason });
+      }
+      deadlineMs ??= performance.now() + GROUP_WAIT_MS;
+      if (performance.now() > deadlineMs) {
+        const text = `Cannot back up ${name.name}: ${reason}`;
+        throw new DkvError("BACKUP_INCOMPLETE", text);
+      }
+      await delay(RETRY_MS);
+    }
+    throw new DkvError("CANCELLED", "The client has cancelled the backup");
+  }
+
+  #sectionFrom(
+    node: string,
+    { name, job }: { name: GroupName; job: Job },
+  ): AsyncIterable<Frame> {
+    const { admin, nodeId, reader, relay } = this.#options;
+    if (node === nodeId) return reader.section(name, job);
+    const { group } = name;
+    const since = cursorOf(job, group);
+    const cursors = new Map(since && [[group, since]]);
+    return relay(node, {
+      request: { ...job, group, cursors },
+      ...admin.authentication.credentialsOf(job.caller),
+    });
+  }
+
+  /** All groups except `default` and those of unfinished restores. */
+  #groups(): GroupName[] {
+    return this.#options.main.store.catalogue.databases()
+      .filter(({ name }) => name !== DEFAULT)
+      .flatMap(groupNames);
+  }
+
+  #nameOf(group: string): GroupName {
+    const { catalogue } = this.#options.main.store;
+    const name = catalogue.group(group)?.database ?? DEFAULT;
+    return groupNames(catalogue.database(name)!)
+      .find((one) => one.group === group) ?? { group, name: group };
+  }
+}
+
+function deleted(name: GroupName): Frame {
+  const reason = "its database was deleted";
+  return describe("missing", { ...name, isDeleted: true, reason });
+}

@@ -1,0 +1,214 @@
+/** Backups of one real store, without a cluster: every point of its history, and every kind of damage. */
+
+import { assertEquals, assertRejects } from "@std/assert";
+import fc from "fast-check";
+import { archivePath } from "../../backup/archive.ts";
+import {
+  encodeBackup,
+  FORMAT,
+  type Frame,
+  type Header,
+} from "../../backup/frame.ts";
+import { FrameReader } from "../../backup/frame_reader.ts";
+import { openBackup } from "../../backup/open.ts";
+import { scan } from "../../backup/scan.ts";
+import { fullSection, incrementalSection } from "../../backup/section.ts";
+import { joinBytes } from "../../base/bytes.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { SqliteRows } from "../../disk/sqlite.ts";
+import { EMPTY_STATE, Store } from "../../store.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import type { Request } from "../../store/command.ts";
+import { needs, tempDir } from "../harness/needs.ts";
+import { del, put, transact } from "../store/requests.ts";
+import { keysIn, keysOf, savedKeys } from "./contents.ts";
+
+const ENTRY_MS = 10;
+const KEYS = [..."abcde"];
+
+class Replica implements Disposable {
+  readonly group = "default";
+  readonly name = "default";
+  readonly rows = new SqliteRows({ path: ":memory:" });
+  readonly store = Store.load(this.rows, EMPTY_STATE, LIMITS);
+
+  apply(requests: readonly Request[], { hasTimeline = true } = {}): void {
+    const index = this.store.appliedIndex + 1;
+    const timeMs = index * ENTRY_MS;
+    const commands = requests.map((request, id) => ({
+      origin: 1,
+      id,
+      caller: TRUSTED,
+      writeId: null,
+      request,
+    }));
+    const batch = { timeMs, wallTimeMs: timeMs, clusterVersion: 2, commands };
+    this.store.apply({ index, term: 1, batch });
+    if (hasTimeline) this.rows.endEntry(this.store.state);
+  }
+
+  keysAt(revision: number) {
+    return keysIn(KEYS.flatMap((key) => this.store.get(key, revision) ?? []));
+  }
+
+  [Symbol.dispose](): void {
+    this.rows.close();
+  }
+}
+
+function encoded(frames: Iterable<Frame>, header: Partial<Header> = {}) {
+  return Array.fromAsync(encodeBackup({
+    format: FORMAT,
+    release: "9.0.0",
+    clusterId: "c",
+    wallTimeMs: 0,
+    groups: 1,
+    isIncremental: false,
+    round: 0,
+    hasDigest: false,
+    ...header,
+  }, frames));
+}
+
+const expiring = (key: string, ttlMs: number) => ({ ...put(key), ttlMs });
+const key = fc.constantFrom(...KEYS);
+const lease = fc.constantFrom(1n, -2n);
+const ttlMs = fc.integer({ min: 1, max: 8 * ENTRY_MS });
+const request: fc.Arbitrary<Request> = fc.oneof(
+  fc.tuple(key, fc.string(), lease).map((args) => put(...args)),
+  fc.tuple(key, ttlMs).map((args) => expiring(...args)),
+  fc.tuple(key, key).map(([one, other]) => transact(put(one), del(other))),
+  fc.record({
+    type: fc.constantFrom("grant", "revoke", "keepAlive"),
+    lease,
+    ttlMs,
+  }),
+);
+/** Rounds of entries of requests. */
+const history = fc.array(fc.array(fc.array(request), { maxLength: 3 }), {
+  minLength: 4,
+  maxLength: 6,
+});
+
+needs(
+  ["read", "write"],
+  "backup/open: has the state at every time and revision, whichever replica was read",
+  () =>
+    fc.assert(
+      fc.asyncProperty(history, async (rounds) => {
+        await using dir = await tempDir();
+        // Each ends its blocks only when it is read, so their blocks overlap.
+        using one = new Replica(), other = new Replica();
+        const append = (kind: "base" | "changes", bytes: Uint8Array[]) =>
+          Deno.writeFileSync(
+            archivePath(dir.path, { number: 1, kind }),
+            joinBytes(bytes),
+            { append: true },
+          );
+        const { store } = one;
+        const moments = [];
+        let baseRevision = 0;
+        for (const [round, entries] of rounds.entries()) {
+          const since = store.state;
+          for (const requests of entries) {
+            for (const replica of [one, other]) replica.apply(requests);
+            const leases = store.leaseIds().map((id) =>
+              `${id} ${store.leaseInfo(id)!.remainingMs}`
+            );
+            if (round > 0) moments.push({ ...store.state, leases });
+          }
+          if (round === 0) {
+            baseRevision = store.revision;
+            append("base", await encoded(fullSection(one)));
+          } else {
+            const frames = incrementalSection(round % 2 ? other : one, since);
+            append(
+              "changes",
+              await encoded(frames, { round, isIncremental: true }),
+            );
+          }
+        }
+        for (const { wallTimeMs: atMs, revision, leases } of moments) {
+          const group = (await openBackup(dir.path, { atMs })).databases[0]!
+            .groups[0]!;
+          assertEquals(await keysOf(group), one.keysAt(revision));
+          assertEquals(group.newestRevision, store.revision);
+          const saved = (await Array.fromAsync(group.leases())).flat().map((
+            { lease, remainingMs },
+          ) => `${lease} ${remainingMs}`);
+          assertEquals(saved.sort(), leases.sort());
+        }
+        for (let at = baseRevision; at <= store.revision; at++) {
+          assertEquals(await savedKeys(dir.path, { atRevision: at }), {
+            default: one.keysAt(at),
+          });
+        }
+      }),
+      { numRuns: 12 },
+    ),
+);
+
+needs(
+  ["read", "write"],
+  "backup/section: has the state of its first step, whatever follows",
+  async () => {
+    using replica = new Replica();
+    const large = "x".repeat(300_000);
+    replica.apply(KEYS.map((key) => ({ ...put(key, large), ttlMs: 5 })));
+    const keys = replica.keysAt(0);
+    const frames = fullSection(replica).map((frame) => {
+      replica.apply([expiring("e", 1000)]);
+      return frame;
+    });
+    await using dir = await tempDir();
+    Deno.writeFileSync(`${dir.path}/file`, joinBytes(await encoded(frames)));
+    assertEquals(await savedKeys(`${dir.path}/file`), { default: keys });
+  },
+);
+
+const scanned = (chunks: Uint8Array[]) =>
+  scan(new FrameReader(ReadableStream.from(chunks), "file"));
+
+Deno.test("backup/section: changes are void if the timeline has a gap or was pruned", async () => {
+  using replica = new Replica();
+  const cursors = [true, false, true, true].map((hasTimeline) => {
+    const { state } = replica.store;
+    replica.apply([put("a")], { hasTimeline });
+    replica.rows.commit();
+    return state;
+  });
+  const sections = () =>
+    Array.fromAsync(
+      cursors,
+      async (since) =>
+        (await scanned(await encoded(incrementalSection(replica, since))))
+          .sections.length,
+    );
+  assertEquals(await sections(), [0, 0, 1, 1]);
+  replica.rows.pruneTimeline({ revision: 0, timeMs: 4 * ENTRY_MS });
+  assertEquals(await sections(), [0, 0, 0, 1]);
+});
+
+Deno.test("backup/scan: refuses every truncation, changed byte and lost frame, and a newer format", async () => {
+  using replica = new Replica();
+  replica.apply([expiring("a", 1000)]);
+  const frames = await encoded(fullSection(replica));
+  const bytes = joinBytes(frames);
+  const singly = Array.from(bytes, (byte) => Uint8Array.of(byte));
+  assertEquals((await scanned(singly)).sections[0]?.keys, 1);
+  const refused = (chunks: Uint8Array[], text: string) =>
+    assertRejects(() => scanned(chunks), DkvError, text);
+  for (const [at, byte] of bytes.entries()) {
+    await refused([bytes.subarray(0, at)], "truncated");
+    await refused(
+      [bytes.with(at, byte ^ 1)],
+      at < frames[0]!.length ? "not a backup" : "damaged",
+    );
+  }
+  for (const at of frames.keys()) {
+    await refused(frames.toSpliced(at, 1), "file");
+  }
+  await refused([bytes, bytes], "follows its end");
+  await refused(await encoded([], { format: FORMAT + 1 }), "dkv 9.0.0");
+});
