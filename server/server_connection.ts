@@ -478,6 +478,8 @@ export class ServerConnection implements CallSender, HttpSender {
       const info = this.#infoOf(callHeadersOf(request, accepted.method));
       // Routes offer only methods that the server has.
       if ("constant" in info) return this.reset(stream);
+      // HTTP/1.1 has no pings, and a quiet watch or a waiting lock must notice a dead client.
+      if (this.#http1) this.#socket.setKeepAlive(true, PING_TICKS * 1000);
       return this.#startCall(stream, info, accepted);
     }
     const call = new HttpCall(headers, {

@@ -1,11 +1,12 @@
 /** The gateway as an HTTP server. `diff_slow_test.ts` compares its messages with those of etcd. */
 
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../base/host_port.ts";
 import { Users } from "../../mod.ts";
-import { clusterTest } from "../harness/cluster.ts";
+import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { createDatabase } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
+import { usageOf } from "../harness/memory.ts";
 import type { Message, Outcome } from "./client.ts";
 import { GatewayClient, PATHS } from "./gateway_client.ts";
 
@@ -83,12 +84,45 @@ async function checkStatuses(address: string): Promise<void> {
   assertEquals(await lost.json(), { error: message, code: 5, message });
 }
 
+async function checkLargeRange(cluster: TestCluster): Promise<void> {
+  const [count, value] = [100, new Uint8Array(1_000_000).fill(7)];
+  const address = cluster.address("node1");
+  for (let at = 0; at < count; at++) {
+    await cluster.call("node1", "KeyValue.Put", {
+      key: bytes(`l${at}`),
+      value,
+    });
+  }
+  const body = JSON.stringify({ key: btoa("l"), range_end: btoa("m") });
+  const memory = async () =>
+    (await usageOf([cluster.node("node1").pid]))[0]?.rssBytes ?? 0;
+  const before = await memory();
+  using unread = new DisposableStack();
+  for (let at = 0; at < 4; at++) {
+    await unread.use(await post(address, "/v3/kv/range", { body })).until(
+      /kvs/,
+    );
+  }
+  const { kvs } = await new GatewayClient(`http://${address}`).call(
+    "KV.Range",
+    JSON.parse(body),
+  );
+  const sizes = (kvs as { value: string }[]).map((one) => one.value.length);
+  assertEquals(sizes, Array(count).fill(value.length));
+  // The unread responses have 533 MB.
+  assertLess(await memory() - before, 2 * count * value.length);
+  const url = `http://${address}/v3/kv/rangestream`;
+  const lines = await (await fetch(url, { method: "POST", body })).text();
+  assertEquals(lines.match(/"key":/g)?.length, count);
+}
+
 clusterTest(
   "etcd/gateway: statuses, large responses, and one chunk per message",
   { nodes: 1 },
   async (cluster) => {
     const address = cluster.address("node1");
     await checkStatuses(address);
+    await checkLargeRange(cluster);
 
     using renewals = await post(address, "/v3/lease/keepalive", {
       body: '{"ID":1}\n{"ID":2}',
