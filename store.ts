@@ -41,7 +41,7 @@ import {
   type WatchEvent,
 } from "./store/mvcc.ts";
 import { KeyLoader } from "./store/key_loader.ts";
-import { type Access, refusalOf } from "./store/authorization.ts";
+import { type Access, refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { Digest, RecentHashes } from "./store/digest.ts";
 import { assert, unreachable } from "./base/errors.ts";
@@ -50,6 +50,7 @@ import { type LeaseRow, Leases, unknownLease } from "./store/leases.ts";
 import { applyAtomicWrite } from "./store/denokv_atomic_write_apply.ts";
 import { readOf } from "./store/range.ts";
 import type { RangeSource } from "./store/range_read.ts";
+import { Restore, restoringError } from "./store/restore.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
 import {
   type LogPosition,
@@ -135,6 +136,7 @@ export class Store {
   readonly #leases: Leases;
   readonly #sessions: Sessions;
   readonly #administration: Administration;
+  readonly #restore: Restore;
   readonly #digest: Digest;
   readonly #transactionStore: TransactionStore;
   #appliedIndex: number;
@@ -180,6 +182,17 @@ export class Store {
       catalogue: new Catalogue(rows, shared),
     };
     this.#mvcc = new Mvcc(rows, { state, loader });
+    this.#restore = new Restore({
+      ...this.#administration,
+      rows,
+      mvcc: this.#mvcc,
+      leases: this.#leases,
+      digest: this.#digest,
+    }, state.restore);
+    assert(
+      this.isRestoring || this.#leases.missing === 0,
+      "Keys are attached to unknown leases",
+    );
     this.#transactionStore = {
       mvcc: this.#mvcc,
       limits,
@@ -209,7 +222,7 @@ export class Store {
     // Without spreads, which would cost as much as a put.
     const mvcc = this.#mvcc.state;
     const { users, catalogue: { state: catalogue } } = this.#administration;
-    return {
+    const state = {
       revision: mvcc.revision,
       position: mvcc.position,
       compactRevision: mvcc.compactRevision,
@@ -227,6 +240,18 @@ export class Store {
       catalogueEpoch: catalogue.catalogueEpoch,
       lastGroup: catalogue.lastGroup,
     };
+    const restore = this.#restore.state;
+    return restore === undefined ? state : Object.assign(state, { restore });
+  }
+
+  /** True while a restore loads keys. Clients can't use them, and leases don't expire. */
+  get isRestoring(): boolean {
+    return this.#restore.isLoading;
+  }
+
+  /** The id of the restore that has loaded all keys of this store; undefined if none has. */
+  get restoredBy(): string | undefined {
+    return this.isRestoring ? undefined : this.#restore.state?.id;
   }
 
   get revision(): number {
@@ -292,7 +317,7 @@ export class Store {
     this.#events = events;
     if (batch !== null) this.#advance(batch);
     this.#digest.number(this.#timeMs);
-    this.#expireLeases();
+    if (!this.isRestoring) this.#expireLeases();
     this.#sessions.expire(this.#timeMs);
     if (batch !== null) this.#mvcc.prefetch(keysToPut(batch));
     const results: AppliedResult[] = [];
@@ -353,7 +378,9 @@ export class Store {
   ): ErrorResult | null {
     const grant = (of?.users ?? this.users).grantOf(caller);
     if ("type" in grant) return grant;
-    return refusalOf(access, grant.in(of?.database ?? DEFAULT), this.#leases);
+    const database = of?.database ?? DEFAULT;
+    return refusalOf(access, grant.in(database), this.#leases) ??
+      (this.isRestoring && usesData(access) ? restoringError(database) : null);
   }
 
   #applyRequest(
@@ -375,8 +402,13 @@ export class Store {
         return changeUsers(request.change, this.#administration);
       case "changeCatalogue":
         return changeCatalogue(request.change, this.#administration);
-      case "grant":
-        return this.#leases.grant(request, at);
+      case "restore":
+        return this.#restore.apply(request.step, at.timeMs);
+      case "grant": {
+        // A restored group has a new log. The ids of the old group's leases must not recur.
+        const index = at.index + (this.#restore.state?.revision ?? 0);
+        return this.#leases.grant(request, { ...at, index });
+      }
       case "revoke": {
         if (this.#leases.get(request.lease) === undefined) {
           return unknownLease(request.lease);
@@ -623,7 +655,7 @@ export class Store {
 
   /** The log time at which the next lease expires; null if there are no leases. */
   get nextLeaseDeadlineMs(): number | null {
-    return this.#leases.next?.deadlineMs ?? null;
+    return this.isRestoring ? null : this.#leases.next?.deadlineMs ?? null;
   }
 
   /** Removes compacted rows from the disk. Returns true if there are more to remove. */

@@ -236,6 +236,16 @@ export const ERROR_TABLE = {
     http: 429,
     means: "there are too many databases or shards",
   },
+  DATABASE_RESTORING: {
+    grpc: 14,
+    http: 503,
+    means: "a restore of the database is running, or was interrupted",
+  },
+  RESTORE_REFUSED: {
+    grpc: 9,
+    http: 409,
+    means: "a restore would overwrite data, or another one has taken over",
+  },
   QUOTA_EXCEEDED: {
     grpc: 8,
     http: 429,

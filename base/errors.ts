@@ -80,6 +80,8 @@ export type ErrorCode =
   | "DATABASE_EXISTS"
   | "DATABASE_NOT_FOUND"
   | "DATABASE_LIMIT"
+  | "DATABASE_RESTORING"
+  | "RESTORE_REFUSED"
   | "QUOTA_EXCEEDED"
   | "CONFIG_INVALID"
   | "IDENTITY_MISMATCH"
@@ -155,6 +157,8 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
   DATABASE_NOT_FOUND: "correct the name, or create the database first",
   DATABASE_LIMIT:
     "delete databases that you don't need: the message shows the limit",
+  DATABASE_RESTORING: "wait for `dkv restore`, or run it again",
+  RESTORE_REFUSED: "restore into a new cluster, or with `--as`",
   QUOTA_EXCEEDED:
     "delete keys, send fewer requests, or raise the quota with: dkv database quota",
   CONFIG_INVALID: "correct the field that the message names",

@@ -279,10 +279,10 @@ export class Writer {
     if (value >= 0 && value <= 0x7fffffff && Number.isInteger(value)) {
       return this.#small(value);
     }
-    assert(
-      Number.isSafeInteger(value),
-      `Not a safe integer: ${value}`,
-    );
+    // Not a condition of `assert`, which would build the message for each revision of a restored store.
+    if (!Number.isSafeInteger(value)) {
+      assert(false, `Not a safe integer: ${value}`);
+    }
     if (value < 0) return this.#bigVarint(BigInt(value));
     while (value > 0x7fffffff) {
       this.#buffer[this.#at++] = (value & 127) | 128;

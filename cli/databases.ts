@@ -110,6 +110,9 @@ export function overviewOf(list: DatabaseList): string[] {
       const trouble = troubleOf(shards);
       return trouble === null ? [] : [`${name}: ${trouble}`];
     }),
+    ...(list.restoring ?? []).map((name) =>
+      `${name} is unavailable until dkv restore has finished`
+    ),
     ...list.drainingNodes.map((node) => drainingText(node, list.databases)),
   ];
 }

@@ -62,7 +62,7 @@ export type Method =
   | `Cluster/${"ChangeMembers" | "FinalizeUpgrade"}`
   | `Databases/${"ListDatabases" | "ChangeDatabases"}`
   | `KeyValue/${"Pipeline" | "List" | "Count" | "Watch" | "Compact"}`
-  | `KeyValue/${"Grant" | "Revoke" | "KeepAlive" | "TimeToLive"}`;
+  | `KeyValue/${"Grant" | "Revoke" | "KeepAlive" | "TimeToLive" | "Restore"}`;
 
 /** Receives the responses of a call. Nothing is called after {@linkcode ClientCall.cancel}. */
 export interface CallHandlers {

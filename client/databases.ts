@@ -76,6 +76,8 @@ export interface DatabaseList {
   readonly databases: readonly DatabaseInfo[];
   /** The ids of the nodes that are losing their data: see {@linkcode Databases.drain}. */
   readonly drainingNodes: readonly string[];
+  /** The names of the databases that `dkv restore` hasn't finished, if there are any. */
+  readonly restoring?: readonly string[];
 }
 
 const QUOTA_OPTIONS = {
@@ -236,8 +238,11 @@ interface WireDatabase extends Pick<DatabaseInfo, "name" | "isSharded"> {
 }
 
 function decodeList(bytes: Uint8Array): DatabaseList {
-  const list: { databases: WireDatabase[]; drainingNodes: string[] } =
-    decodeResponse("ListDatabasesResponse", bytes);
+  const list: {
+    databases: WireDatabase[];
+    drainingNodes: string[];
+    restoring: string[];
+  } = decodeResponse("ListDatabasesResponse", bytes);
   const databases = list.databases.map(({ quota, shards, ...database }) => ({
     ...database,
     quota: quota ?? { bytes: 0, keys: 0, requestsPerSecond: 0 },
@@ -246,5 +251,6 @@ function decodeList(bytes: Uint8Array): DatabaseList {
       nodes: replicas,
     })),
   }));
-  return { databases, drainingNodes: list.drainingNodes };
+  const { drainingNodes, restoring } = list;
+  return { databases, drainingNodes, ...restoring.length > 0 && { restoring } };
 }

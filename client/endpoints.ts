@@ -512,6 +512,7 @@ export function isTransient(error: DkvError): boolean {
     case "SHUTTING_DOWN":
     case "UNREACHABLE":
     case "OVERLOADED":
+    case "DATABASE_RESTORING":
     case "OUTCOME_UNKNOWN":
     case "AUTH_TOKEN_INVALID":
       return true;
@@ -527,7 +528,8 @@ function hadNoEffect(error: DkvError): boolean {
 
 /** True if the next requests should go to another node. */
 export function shouldAvoidNode(error: DkvError): boolean {
-  return isTransient(error) && error.code !== "OVERLOADED";
+  return isTransient(error) && error.code !== "OVERLOADED" &&
+    error.code !== "DATABASE_RESTORING";
 }
 
 /** Waits for this time, or until the signal is aborted. */

@@ -219,6 +219,8 @@ function rowStatements({ write, rows }: {
     ),
     eventAll: rows("SELECT position, crc, value_crc, meta, value FROM event"),
     eventRemove: write("DELETE FROM event WHERE position = ?"),
+    eventClear: write("DELETE FROM event"),
+    leaseClear: write("DELETE FROM lease"),
     leasePut: write("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?)"),
     leaseRemove: write("DELETE FROM lease WHERE id = ?"),
     leasePage: rows(

@@ -157,6 +157,14 @@ export class SqliteRows implements Rows {
     return this.#run(() => this.#versions.scan(from, limit, bytesMax));
   }
 
+  clearKeys(): void {
+    this.#versions = new VersionTable(this.#sql, this.#path);
+    this.#write(() => {
+      this.#sql.eventClear.run();
+      this.#sql.leaseClear.run();
+    });
+  }
+
   putLease(row: LeaseRow): void {
     this.#write(() => this.#sql.leasePut.run(...leaseColumns(row)));
     this.#timeline.add({ type: "putLease", row });

@@ -138,10 +138,7 @@ export class RowRemoval {
 
   /** True if a removal is in progress, or should begin. */
   isDue({ state, metrics }: CompactableStore): boolean {
-    const revisions = state.compactRevision - state.physicalRevision;
-    // A revision has one row per key that it changed; estimated from the average.
-    const rows = revisions * state.position / state.revision;
-    const rowsPerKey = rows / Math.max(metrics.keys, 1);
+    const rowsPerKey = compactedRows(state) / Math.max(metrics.keys, 1);
     const hasBegun = state.physicalPosition > 0;
     this.#isRunning = hasBegun || rowsPerKey >= 1 || this.#isForced;
     return this.#isRunning;
@@ -157,4 +154,16 @@ export class RowRemoval {
     this.#isForced &&= pinned < compactRevision;
     return false;
   }
+}
+
+/** Estimates the rows of the revisions that were compacted since the last removal. */
+function compactedRows(state: StoreState): number {
+  const revisions = state.compactRevision - state.physicalRevision;
+  const { isLoading, revision = 0, lastPosition = 0 } = state.restore ?? {};
+  // A restore counts its rows, and compacts when a removal is worthwhile.
+  if (isLoading) return revisions > 0 ? Infinity : 0;
+  // A revision has one row per key that it changed. Restores and imports skip revisions without rows.
+  const average = (state.position - lastPosition) /
+    Math.max(1, state.revision - revision);
+  return revisions * Math.max(1, average);
 }

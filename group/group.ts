@@ -55,7 +55,7 @@ import {
 import { LogClock, newestTimeMs } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
 import { Quiescence } from "./quiescence.ts";
-import { describeConfiguration } from "../replicate/members.ts";
+import { describeConfiguration, membersOf } from "../replicate/members.ts";
 import type {
   Configuration,
   ConfigurationChange,
@@ -117,6 +117,7 @@ export class Group {
   #ticks = 0;
   #leaderlessMs = 0;
   #hasSentEntries = false;
+  #isFilled = false;
   isClosed = false;
   /** Messages to send after the next fsync. */
   #afterSync: Message[] = [];
@@ -256,6 +257,12 @@ export class Group {
     const { voters, votersOutgoing } = this.configuration;
     return voters.includes(this.member) && !this.stateCheck.isDiverged &&
       (votersOutgoing.length === 0 || votersOutgoing.includes(this.member));
+  }
+
+  /** False until this replica has received the log up to the entry that made it a member. */
+  get isFilled(): boolean {
+    return this.#isFilled ||= this.#store.appliedIndex > 0 &&
+      membersOf(this.configuration).includes(this.member);
   }
 
   /** The error for all requests if this replica is known to have wrong data; otherwise null. */
@@ -987,6 +994,7 @@ export class Group {
 
   /** Proposes to compact the history, so that all replicas drop the same versions. */
   #compactHistory(): void {
+    if (this.#store.isRestoring) return;
     const { revision, compactRevision } = this.#store.state;
     const { timeMs } = this.#clock;
     const next = this.#compaction.next({ timeMs, revision, compactRevision });

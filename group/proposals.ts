@@ -306,6 +306,8 @@ export function growsStore(request: Request): boolean {
     case "identify":
     case "endSessions":
       return false;
+    case "restore":
+      return request.step.type !== "cancel";
     case "changeUsers":
       return !/^(delete|revoke)/.test(request.change.type);
     case "changeCatalogue":

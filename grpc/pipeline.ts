@@ -316,7 +316,10 @@ class PipelineStream {
         const { service } = this.#context;
         const range = rangeOf(key);
         const access = { type: "read", range } as const;
-        if (!service.isAllowed(access, this.caller)) {
+        if (
+          !service.isAllowed(access, this.caller) ||
+          serializable && !service.isFilled
+        ) {
           const options = { caller: this.caller, timeoutMs, serializable };
           this.#runWhen(service.readyFor(access, options), [read]);
         } else if (serializable) this.#gets.push(read);

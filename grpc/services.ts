@@ -75,6 +75,9 @@ import { changeMembers } from "./members.ts";
 import { USERS } from "./users.ts";
 import { serveWatch } from "./watch.ts";
 import { DEFAULT } from "../store/catalogue.ts";
+import { Reader } from "../base/protobuf.ts";
+import { RECORDS } from "../store/records.ts";
+import type { RestoreStep } from "../store/restore_step.ts";
 import KVSTORE_PROTO from "../proto/kvstore.proto" with { type: "text" };
 import { ReflectionService } from "@grpc/reflection";
 import { DkvError } from "../base/errors.ts";
@@ -247,6 +250,18 @@ const KEY_VALUE: Handlers<Context> = {
       remainingMs: info.remainingMs,
       keys: wire.withKeys ? info.keys().map(fromKey) : [],
     };
+  },
+
+  async Restore(wire: { step: Buffer }, { admin, service }, options) {
+    // Decoding takes time, so the permission comes first.
+    await admin.authorize("restore a backup", options);
+    const reader = new Reader(wire.step, "The step of the restore");
+    const step = RECORDS.read<RestoreStep>(reader, "RestoreStep");
+    await (service.database === DEFAULT ? admin : service).restore(
+      step,
+      options,
+    );
+    return {};
   },
 
   async Compact(

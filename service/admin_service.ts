@@ -36,6 +36,8 @@ import { requireClusterVersion } from "../base/version.ts";
 import { printable } from "../group/validate.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
+import type { RestoredDatabase, RestoreStep } from "../store/restore_step.ts";
+import { requireClusterVersion } from "../base/version.ts";
 import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/authorization.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
@@ -134,6 +136,7 @@ export class AdminService {
       isExposed,
       users: null,
       database: DEFAULT,
+      catalogue: () => group.store.catalogue,
     });
     this.#membership = new Membership(group, { ...options, ...settings });
   }
@@ -369,13 +372,19 @@ export class AdminService {
 
   async listDatabases(
     options: CallOptions,
-  ): Promise<{ databases: DatabaseInfo[]; drainingNodes: string[] }> {
+  ): Promise<
+    { databases: DatabaseInfo[]; drainingNodes: string[]; restoring: string[] }
+  > {
     await this.#admission.checkNow(LIST, options);
     const { catalogue } = this.#group.store;
     const loads = new Map(
       this.#options.state().groups.map((group) => [group.id, group]),
     );
-    const databases = catalogue.databases().map((database) => ({
+    const restoring = catalogue.databases().filter((one) =>
+      one.name === DEFAULT ? this.#group.store.isRestoring : one.isRestoring
+    ).map(({ name }) => name);
+    const visible = catalogue.databases().filter((one) => !one.isRestoring);
+    const databases = visible.map((database) => ({
       ...database,
       shards: database.groups
         .map((id) => catalogue.group(id))
@@ -393,7 +402,7 @@ export class AdminService {
         isStarted && catalogue.isDraining(nodeId)
       )
       .map(({ nodeId }) => nodeId);
-    return { databases, drainingNodes };
+    return { databases, drainingNodes, restoring };
   }
 
   /** Resolves when the database exists. Its groups then elect their leaders. */
@@ -456,6 +465,57 @@ export class AdminService {
       "DATABASE_EXISTS",
       `The configuration file lists another database ${name}, for Deno KV, with its data in ${DEFAULT}`,
     );
+  }
+
+  /**
+   * Runs a step of a restore in the group `default`: see `store/restore.ts`.
+   *
+   * @throws {DkvError} RESTORE_REFUSED, UPGRADE_REQUIRED, and the errors of creating a database
+   */
+  async restore(step: RestoreStep, options: CallOptions): Promise<void> {
+    const run = async () => {
+      const request = { type: "restore", step } as const;
+      // Blocks skip this wait, and so stay in order.
+      if (step.type !== "load") {
+        await this.#admission.checkNow(request, options);
+      }
+      requireClusterVersion(this.#group, {
+        version: 2,
+        feature: "Restoring a backup",
+      });
+      const placed = step.type === "begin"
+        ? { ...step, databases: this.#placeRestored(step.databases) }
+        : step;
+      await this.#write({ ...request, step: placed }, options);
+    };
+    if (step.type === "load") return await run();
+    await this.#audit.run(`restore a backup (${step.type})`, options, run);
+  }
+
+  /** Places databases with equally many replicas together, so that they spread over the nodes. */
+  #placeRestored(databases: readonly RestoredDatabase[]): RestoredDatabase[] {
+    const shardsOf = (some: readonly RestoredDatabase[]) =>
+      some.reduce((sum, { shards }) => sum + shards.length, 0);
+    for (const { name, shards, replicas } of databases) {
+      this.#checkLayout({ shards: shards.length, replicas });
+      this.#checkUnlisted(name);
+    }
+    const total = shardsOf(databases);
+    if (total > LIMITS.groupsMax) {
+      const text = `Too many shards: ${total}, at most ${LIMITS.groupsMax}`;
+      throw new DkvError("DATABASE_LIMIT", text);
+    }
+    const byReplicas = Map.groupBy(
+      databases,
+      (one) => one.replicas || REPLICAS,
+    );
+    return [...byReplicas].flatMap(([replicas, some]) => {
+      const hosts = this.#place(shardsOf(some), replicas);
+      return some.map((one) => {
+        const shards = one.shards.map(() => ({ hosts: hosts.shift()! }));
+        return { ...one, replicas, shards };
+      });
+    });
   }
 
   async deleteDatabase(name: string, options: CallOptions): Promise<void> {

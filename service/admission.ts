@@ -5,14 +5,16 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import type { Access } from "../store/authorization.ts";
 import {
   type Caller,
   isRootCertificate,
   isUnverified,
 } from "../store/caller.ts";
 import type { Operation, Request, TransactRequest } from "../store/command.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
+import { type Access, usesData } from "../store/authorization.ts";
+import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
+import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
 import type { Group } from "../group/group.ts";
 import type { KnownUsers } from "./known_users.ts";
@@ -34,11 +36,13 @@ export interface AdmissionOptions {
   /** The users, if they belong to another group than the one that is served; otherwise null. */
   readonly users: KnownUsers | null;
   readonly database: string;
+  readonly catalogue: () => CatalogueReader;
 }
 
 export class Admission {
   readonly #group: Group;
   readonly #options: AdmissionOptions;
+  #isVisible = false;
 
   constructor(group: Group, options: AdmissionOptions) {
     this.#group = group;
@@ -89,13 +93,46 @@ export class Admission {
     if (!isUnprotected) {
       const { store } = this.#group;
       const of = { users: known ?? store.users, database };
-      return store.refusalOf(access, caller, of);
+      return store.refusalOf(access, caller, of) ??
+        (this.#isHidden() && usesData(access)
+          ? restoringError(database)
+          : null);
     }
     return errorResult(
       "AUTH_REQUIRED",
       "Authentication is disabled, so this node serves only root, with a client certificate. Enable " +
         "it with: dkv auth enable",
     );
+  }
+
+  /**
+   * True until the restore that created the database has loaded all shards, and this replica has applied its
+   * part. A database is never hidden again.
+   */
+  #isHidden(): boolean {
+    if (this.#isVisible) return false;
+    const { catalogue, database } = this.#options;
+    const { restoreId, isRestoring } = catalogue().database(database) ?? {};
+    this.#isVisible = database === DEFAULT ||
+      !isRestoring && restoreId === this.#group.store.restoredBy;
+    return !this.#isVisible;
+  }
+
+  /**
+   * Throws unless the restore with this id has created the group. A repeated restore creates new groups
+   * under the same name.
+   *
+   * @throws {DkvError} RESTORE_REFUSED, SHUTTING_DOWN
+   */
+  async checkRestore(id: string, options: CallOptions): Promise<void> {
+    const { catalogue, database, users } = this.#options;
+    const isCurrent = () => catalogue().database(database)?.restoreId === id;
+    // A read of the users also brings the catalogue up to date.
+    if (!isCurrent()) await users?.ready(this.timeoutOf(options));
+    if (!isCurrent()) throw new DkvError(SUPERSEDED.code, SUPERSEDED.message);
+    if (catalogue().group(this.#group.id) !== null) return;
+    const text = `This replica belongs to an earlier restore of ${database}`;
+    throw new DkvError("SHUTTING_DOWN", text);
   }
 
   /**
@@ -146,7 +183,10 @@ export class Admission {
     options: CallOptions & { serializable: boolean },
   ): Promise<void> | void {
     if (this.refusalOf(access, options.caller) === null) {
-      return this.ready(options);
+      const isEmpty = options.serializable && !this.#group.isFilled;
+      return isEmpty && usesData(access)
+        ? this.#filled(options)
+        : this.ready(options);
     }
     const isUnauthenticated =
       this.refusalOfUnauthenticated(options.caller) !== null;
@@ -158,6 +198,18 @@ export class Admission {
       await this.#options.users?.ready(this.timeoutOf(options));
       await this.ready({ ...options, serializable: false });
     });
+  }
+
+  /** Even a serializable read waits for a new replica, which would report that the database is empty. */
+  async #filled(options: CallLimits): Promise<void> {
+    try {
+      await this.ready({ ...options, serializable: false });
+    } catch (cause) {
+      if (!hasCode(cause, "NO_LEADER")) throw cause;
+      const text =
+        `This node has not received the data of database ${this.#options.database} yet, and can't get it from a leader`;
+      throw new DkvError("NO_LEADER", text, { cause });
+    }
   }
 
   /** @throws {DkvError} DEADLINE_EXCEEDED if no time is left */

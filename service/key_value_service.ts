@@ -79,7 +79,7 @@ import type {
   ListPage,
 } from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
-import type { CatalogueReader } from "../store/catalogue.ts";
+import { changesCluster, type RestoreStep } from "../store/restore_step.ts";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../base/shard_key.ts";
 
@@ -94,7 +94,6 @@ interface Shard {
 export interface KeyValueServiceOptions
   extends Omit<AdmissionOptions, "requestTimeoutMs"> {
   readonly settings: Settings;
-  readonly catalogue: () => CatalogueReader;
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** True while the disk takes no more log entries. */
@@ -202,6 +201,11 @@ export class KeyValueService {
   /** False while a new replica copies the data. */
   get isVoter(): boolean {
     return this.#group.configuration.voters.includes(this.#group.member);
+  }
+
+  /** False until a new replica has received the data. */
+  get isFilled(): boolean {
+    return this.#group.isFilled;
   }
 
   /** The latest revision that this node has applied. */
@@ -388,6 +392,18 @@ export class KeyValueService {
       writeId: null,
       expect: "atomicWrite",
     });
+  }
+
+  /** Loads a part of a backup into a group other than `default`: see `store/restore.ts`. */
+  async restore(step: RestoreStep, options: CallOptions): Promise<void> {
+    const request = { type: "restore", step } as const;
+    if (!("id" in step) || changesCluster(step)) {
+      const text =
+        "Only the database default has users and databases to restore";
+      throw new DkvError("MALFORMED", text);
+    }
+    await this.#admission.checkRestore(step.id, options);
+    await this.#write(request, { ...options, writeId: null, expect: "done" });
   }
 
   /** Ends the session of a client that has closed. `client` is the one of its `WriteId`s. */
@@ -688,7 +704,7 @@ export class KeyValueService {
     options: CallOptions,
   ): Promise<LeaseInfo & { keys: () => readonly Key[] }> {
     checkLease(lease);
-    await this.#admission.checkNow({ type: "inspect" }, options);
+    await this.#admission.checkNow({ type: "inspectLease" }, options);
     const { store, logTimeMs } = this.#group;
     const info = store.leaseInfo(lease, logTimeMs);
     if (info === null) {

@@ -24,6 +24,7 @@ const EXEMPT: ReadonlySet<Request["type"]> = new Set([
   "changeUsers",
   "compact",
   "keepAlive",
+  "restore",
 ]);
 
 export interface QuotaCheckOptions {

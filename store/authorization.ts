@@ -43,8 +43,28 @@ export type Access =
   | { readonly type: "readRole"; readonly role: string }
   /** Learn something that any user may know, such as the members of the cluster. */
   | { readonly type: "look" }
+  /** Learn when a lease expires. */
+  | { readonly type: "inspectLease" }
   /** Everything else. `action` completes "has no permission to". */
   | { readonly type: "administer"; readonly action: string };
+
+/** True if the access reads or changes the keys, leases or history of a database. */
+export function usesData({ type }: Access): boolean {
+  return !WITHOUT_DATA.has(type);
+}
+
+const WITHOUT_DATA: ReadonlySet<Access["type"]> = new Set([
+  "administer",
+  "changeCatalogue",
+  "changeUsers",
+  "endSessions",
+  "identify",
+  "inspect",
+  "look",
+  "readRole",
+  "readUser",
+  "restore",
+]);
 
 /** What the rules need to know about leases. */
 export interface LeaseRules {
@@ -110,6 +130,7 @@ export function refusalOf(
         ? null
         : grant.denied("read roles of others");
     case "inspect":
+    case "inspectLease":
       return refusalOfDatabase(grant);
     case "look":
     case "grant":
@@ -121,6 +142,8 @@ export function refusalOf(
       return grant.denied("change users and roles");
     case "changeCatalogue":
       return grant.denied("change databases");
+    case "restore":
+      return grant.denied("restore a backup");
     case "compact":
       return grant.denied("compact the history");
     case "atomicWrite":

@@ -26,6 +26,7 @@ import {
   UNLIMITED,
 } from "./catalogue_change.ts";
 import type { Digest } from "./digest.ts";
+import type { RestoredDatabase } from "./restore_step.ts";
 import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 
@@ -64,6 +65,10 @@ export interface Database {
   /** How many replicas each group should have. 0 for `default`, which every node has. */
   readonly replicas: number;
   readonly quota: Quota;
+  /** The id of the restore that created the database. */
+  readonly restoreId?: string;
+  /** True until that restore is complete. Clients can't use the database before. */
+  readonly isRestoring?: boolean;
 }
 
 /** A database, a group, a draining node or an alarm on disk. */
@@ -255,8 +260,25 @@ export class Catalogue implements CatalogueReader {
     }
   }
 
+  /** Creates a database for a restore. Clients can use it after {@linkcode Catalogue.show}. */
+  createHidden(database: RestoredDatabase, restoreId: string): Result {
+    const hosts = database.shards.map(({ hosts }) => hosts);
+    const quota = database.quota ?? UNLIMITED;
+    return this.#create({ ...database, type: "createDatabase", hosts, quota }, {
+      restoreId,
+      isRestoring: true,
+    });
+  }
+
+  /** Completes the restore of a database, which must exist. */
+  show(name: string): void {
+    this.#putDatabase({ ...this.#databases.get(name)!, isRestoring: false });
+    this.#changed();
+  }
+
   #create(
     change: Extract<CatalogueChange, { type: "createDatabase" }>,
+    restore: Pick<Database, "restoreId" | "isRestoring"> = {},
   ): Result {
     const { name, isSharded, replicas, hosts, quota } = change;
     const { databasesMax, groupsMax, replicasMax, shardsMax } = this.#limits;
@@ -298,7 +320,7 @@ export class Catalogue implements CatalogueReader {
       );
     }
     const groups = hosts.map((one) => this.#addGroup(name, one));
-    this.#putDatabase({ name, groups, isSharded, replicas, quota });
+    this.#putDatabase({ name, groups, isSharded, replicas, quota, ...restore });
     return this.#changed();
   }
 

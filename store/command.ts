@@ -35,6 +35,7 @@ import {
   toUserChange,
   toUserRecord,
 } from "./user_change.ts";
+import type { RestoreRequest } from "./restore_step.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 
 export type {
@@ -74,6 +75,7 @@ export type Request =
   | AtomicWriteRequest
   | ChangeUsersRequest
   | ChangeCatalogueRequest
+  | RestoreRequest
   | {
     readonly type: "grant";
     /** 0n lets the store choose an id. */
@@ -187,6 +189,8 @@ function writeRequest(request: Request): void {
       return RECORDS.write(writer, "Command", {
         changeCatalogue: toCatalogueRecord(request.change),
       });
+    case "restore":
+      return RECORDS.write(writer, "Command", { restore: request.step });
     case "changeUsers":
       return RECORDS.write(writer, "Command", {
         changeUsers: toUserRecord(request.change),
@@ -308,6 +312,8 @@ function readRequestBody(reader: Reader, field: number): Request {
     }
     case 22:
       return readRecord(reader, "EndSessions", "endSessions");
+    case 26:
+      return { type: "restore", step: RECORDS.read(reader, "RestoreStep") };
     default:
       throw reader.unexpected(field << 3 | 2);
   }

@@ -79,6 +79,21 @@ export function commitKey(database: string): Key {
   return COMMITS + database;
 }
 
+/**
+ * Turns a key of either database into the same key of the other one, and returns other keys unchanged.
+ * Unlike a change in one direction, this never makes two keys equal.
+ */
+export function swapDatabases(
+  key: Key,
+  [a, b]: readonly [string, string],
+): Key {
+  const kind = [ENTRIES, EXPIRIES, COMMITS].find((one) => key.startsWith(one));
+  if (kind === undefined) return key;
+  const [name = ""] = key.slice(kind.length).split("/", 1);
+  if (name !== a && name !== b) return key;
+  return kind + (name === a ? b : a) + key.slice(kind.length + name.length);
+}
+
 /** 8 bytes, big-endian. */
 function millis(ms: number): string {
   let text = "";

@@ -44,7 +44,9 @@ export class KeyLoader {
       last = page.at(-1)!.lease;
     }
     yield* this.keys.visitLeased((key, lease) =>
-      this.leases.attach(key, lease)
+      this.leases.byId.has(lease)
+        ? this.leases.attach(key, lease)
+        : this.leases.addOrphan(key, lease)
     );
   }
 }

@@ -13,6 +13,7 @@ import type { Key, PutOperation } from "./command.ts";
 import type { Digest } from "./digest.ts";
 import type { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
+import type { RestoredLease } from "./restore_step.ts";
 import type { LogPosition } from "./sessions.ts";
 
 /** The package is CommonJS, so its default export is nested in another one. */
@@ -73,6 +74,20 @@ export class LeaseIndex {
     compareDeadlines,
   );
   privates = 0;
+  /** The keys of each lease that a restore has yet to load. A single key takes no set. */
+  readonly orphans = new Map<bigint, Set<Key> | Key>();
+
+  addOrphan(key: Key, lease: bigint): void {
+    const others = this.orphans.get(lease);
+    if (typeof others === "object") others.add(key);
+    else this.orphans.set(lease, others ? new Set([others, key]) : key);
+  }
+
+  removeOrphan(key: Key, lease: bigint): void {
+    const keys = this.orphans.get(lease);
+    if (typeof keys === "object" && keys.size > 1) keys.delete(key);
+    else this.orphans.delete(lease);
+  }
 
   insert(row: LeaseRow): void {
     const { lease, ttlMs, deadlineMs, isPrivate } = row;
@@ -100,7 +115,7 @@ export class Leases {
   readonly #digest: Digest;
   /** The maximum number of leases that clients grant. Private ones are as many as their keys. */
   readonly #limits: { readonly leasesMax: number };
-  readonly #index: LeaseIndex;
+  #index: LeaseIndex;
 
   constructor(
     rows: LeaseRows,
@@ -202,6 +217,43 @@ export class Leases {
     const deadlineMs = timeMs + ttlMs;
     this.#add({ lease, ttlMs, deadlineMs, isPrivate: true });
     return lease;
+  }
+
+  /** Forgets all leases, whose rows must have been removed. */
+  clear(): void {
+    this.#index = new LeaseIndex();
+  }
+
+  /** The number of unknown leases that keys are attached to. It is 0 except during a restore. */
+  get missing(): number {
+    return this.#index.orphans.size;
+  }
+
+  /** Moves a restored key between two leases that aren't loaded yet; 0n stands for no lease. */
+  moveOrphan(key: Key, { from, to }: { from: bigint; to: bigint }): void {
+    if (from !== 0n) this.#index.removeOrphan(key, from);
+    if (to !== 0n) this.#index.addOrphan(key, to);
+  }
+
+  /** Adds a lease of a backup, and attaches its keys. Returns an error if the lease is invalid. */
+  restore(restored: RestoredLease, timeMs: number): ErrorResult | null {
+    const { lease, ttlMs, remainingMs, isPrivate } = restored;
+    const orphans = this.#index.orphans.get(lease) ?? [];
+    const keys = typeof orphans === "string" ? [orphans] : [...orphans];
+    const error = checkTtl(ttlMs, timeMs);
+    if (error !== null) return error;
+    if (lease === 0n || this.#index.byId.has(lease)) {
+      return errorResult("LEASE_EXISTS", `Lease id is in use: ${lease}`);
+    }
+    if (isPrivate && keys.length !== 1) {
+      const text = `Private lease ${lease} has ${keys.length} keys, not 1`;
+      return errorResult("LEASE_INVALID", text);
+    }
+    const deadlineMs = timeMs + Math.max(0, Math.min(remainingMs, ttlMs));
+    this.#add({ lease, ttlMs, deadlineMs, isPrivate });
+    this.#index.orphans.delete(lease);
+    for (const key of keys) this.attach(key, lease);
+    return null;
   }
 
   /** Returns the error with which a put would fail because of its lease or its TTL. */

@@ -7,7 +7,7 @@
  */
 import { assert, DkvError } from "../base/errors.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
-import type { KeyIndex, KeyRecord } from "./key_index.ts";
+import { KeyIndex, type KeyRecord } from "./key_index.ts";
 import type { KeyLoader } from "./key_loader.ts";
 import { type EntryMeta, keyAfter, type ReadPoint } from "./range.ts";
 import { entryBytes } from "./result.ts";
@@ -128,7 +128,7 @@ export function entryAfter(event: WatchEvent): StoredEntry {
 
 export class Mvcc {
   readonly #rows: VersionRows;
-  readonly #keys: KeyIndex;
+  #keys: KeyIndex;
   #revision: number;
   #position: number;
   #compactRevision: number;
@@ -230,7 +230,8 @@ export class Mvcc {
     const { type, key, value, revision } = change;
     assert(
       revision === this.#revision || revision === this.#revision + 1,
-      `Change at revision ${revision}, but the store is at revision ${this.#revision}`,
+      () =>
+        `Change at revision ${revision}, but the store is at revision ${this.#revision}`,
     );
     const { record } = change;
     const old = record?.version === 0 ? undefined : record;
@@ -266,6 +267,23 @@ export class Mvcc {
       previousPosition,
       previous: null,
     };
+  }
+
+  /** Forgets all versions, whose rows must have been removed, and continues from a higher revision. */
+  clear(revision: number): void {
+    this.#keys = new KeyIndex();
+    this.#revision = revision;
+    this.#compactRevision = this.#physicalRevision = this.#physicalPosition = 0;
+  }
+
+  /**
+   * Appends a version of a backup at {@linkcode Mvcc.nextPosition}. No row may have a later revision.
+   * `record` is the result of {@linkcode Mvcc.record} for its key.
+   */
+  load(row: VersionRow, record: KeyRecord | undefined): void {
+    this.#rows.appendVersion(row);
+    this.#keys.append(row, record);
+    this.#position = row.position;
   }
 
   /** Resolves 0 to the current revision. Throws if the revision can't be read. */

@@ -10,13 +10,14 @@ import { Reader } from "../base/protobuf.ts";
 import PROTO from "../proto/entry.proto" with { type: "text" };
 
 /**
- * The store keeps all bytes except values as latin1 strings. Unknown fields are errors: a replica that
+ * The store keeps all bytes except values and encoded rows as latin1 strings. Unknown fields are errors: a replica that
  * skipped them would apply a different change than a newer one.
  */
 export const RECORDS: ProtoCodec = new ProtoCodec(
   schemaOf(
     PROTO,
-    ({ name, type }) => type === "bytes" && name !== "value" ? "latin1" : type,
+    ({ name, type }) =>
+      type === "bytes" && name !== "value" && name !== "data" ? "latin1" : type,
   ),
   { unknownFields: "reject" },
 );

@@ -7,6 +7,7 @@
 import type { CatalogueRows, CatalogueState } from "./catalogue.ts";
 import type { Key } from "./command.ts";
 import type { LeaseRows } from "./leases.ts";
+import type { RestoreState } from "./restore.ts";
 import type { SessionRows } from "./sessions.ts";
 import type { UserRows, UserState } from "./users.ts";
 
@@ -59,7 +60,10 @@ export interface VersionRows {
  * result of a command, because it doesn't happen on the other replicas.
  */
 export interface Rows
-  extends VersionRows, LeaseRows, SessionRows, UserRows, CatalogueRows {}
+  extends VersionRows, LeaseRows, SessionRows, UserRows, CatalogueRows {
+  /** Removes all versions and leases. */
+  clearKeys(): void;
+}
 
 /** State of the store that is committed together with the rows. */
 export interface StoreState extends UserState, CatalogueState {
@@ -91,6 +95,8 @@ export interface StoreState extends UserState, CatalogueState {
   readonly hash: number;
   /** Empty until the `identify` command of a new cluster is applied. */
   readonly clusterId: string;
+  /** Absent unless a restore has loaded keys into this group. */
+  readonly restore?: RestoreState;
 }
 
 export const EMPTY_STATE: StoreState = {

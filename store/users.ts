@@ -11,7 +11,7 @@ import { type Caller, isUnverified } from "./caller.ts";
 import type { Permission, UserChange } from "./command.ts";
 import { entryRange } from "./denokv_keys.ts";
 import type { Digest } from "./digest.ts";
-import { unreachable } from "../base/errors.ts";
+import { DkvError, unreachable } from "../base/errors.ts";
 import { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { DatabaseAccess } from "./user_change.ts";
@@ -114,6 +114,10 @@ const ROOT_ROLE = "root";
 /** While authentication is enabled, this user exists and has that role. */
 const ROOT_USER = "root";
 const DONE: Result = { type: "done" };
+const LIMITED_ROOT = errorResult(
+  "MALFORMED",
+  "The user root can't be limited to a database",
+);
 const UNLIMITED = new Grant("", { roles: [], permissions: null });
 /** Marks changes of users and roles in the digest. `store.ts` uses the lower numbers. */
 const DIGEST_KIND = { user: 6, role: 7, secret: 8 } as const;
@@ -272,6 +276,60 @@ export class Users implements UserDirectory {
     this.#grants.clear();
   }
 
+  /**
+   * Adds the users and roles of a backup, or returns an error and adds none. Those that exist stay as they
+   * are. Only root gets its password if it has none, as in a new cluster with certificates.
+   */
+  restore(rows: readonly UserRow[]): ErrorResult | null {
+    const error = this.#checkRestored(rows);
+    if (error !== null) return error;
+    for (const { kind, name, data } of rows) {
+      if (kind === "role") {
+        if (this.#roles.has(name)) continue;
+        this.#putRole(name, decodeRow<Role>("Role", data).permissions);
+        continue;
+      }
+      const user = decodeRow<User>("User", data);
+      const known = this.#users.get(name);
+      // Credentials are revisions of this cluster's users.
+      const hasSecret = user.password !== "" || "databaseAccess" in user;
+      const credential = hasSecret ? this.#revision + 1 : 0;
+      if (known === undefined) this.#putUser(name, { ...user, credential });
+      else if (name === ROOT_USER && known.password === "" && hasSecret) {
+        this.#putUser(name, { ...known, password: user.password, credential });
+      }
+    }
+    this.#grants.clear();
+    return null;
+  }
+
+  #checkRestored(rows: readonly UserRow[]): ErrorResult | null {
+    const { usersMax, userNameBytesMax } = this.#limits;
+    const counts = { user: this.#users.size, role: this.#roles.size };
+    for (const { kind, name, data } of rows) {
+      const known = kind === "user" ? this.#users : this.#roles;
+      if (!known.has(name) && ++counts[kind] > usersMax) {
+        const text = `Too many ${kind}s: at most ${usersMax}`;
+        return errorResult("USER_LIMIT", text);
+      }
+      if (name === "" || name.length > userNameBytesMax) {
+        const text =
+          `The name of a ${kind} has ${name.length} bytes, not 1 to ${userNameBytesMax}`;
+        return errorResult("USER_LIMIT", text);
+      }
+      try {
+        const row = decodeRow<object>(kind === "user" ? "User" : "Role", data);
+        if (name === ROOT_USER && "databaseAccess" in row) return LIMITED_ROOT;
+      } catch (error) {
+        if (!(error instanceof DkvError)) throw error;
+        return errorResult("MALFORMED", error.message);
+      }
+      const error = this.#tooLarge(data);
+      if (error !== null) return error;
+    }
+    return null;
+  }
+
   /** Makes a change or returns an error. Errors are checked in the same order as in etcd. */
   apply(change: UserChange): Result {
     const before = this.#revision;
@@ -399,10 +457,7 @@ export class Users implements UserDirectory {
         });
       }
       case "addTokenUser": {
-        if (name === ROOT_USER) {
-          const text = "The user root can't be limited to a database";
-          return errorResult("MALFORMED", text);
-        }
+        if (name === ROOT_USER) return LIMITED_ROOT;
         const { type: _, user: __, ...databaseAccess } = change;
         return this.#putUser(name, {
           password: "",

@@ -98,6 +98,7 @@ export interface WatchLimits {
 export interface WatchStore {
   readonly revision: number;
   readonly compactRevision: number;
+  readonly isRestoring: boolean;
   history(options: HistoryOptions): HistoryPage;
   previousOf(event: WatchEvent): ReturnType<Store["previousOf"]>;
   refusalOf: Store["refusalOf"];
@@ -226,6 +227,12 @@ export class Watchers {
    */
   publish(events: readonly WatchEvent[]): void {
     if (events.length > 0 && this.#live.size > 0) this.#publish(events);
+    if (this.#store.isRestoring) {
+      // Restored keys have no events, so clients must read them.
+      for (const one of this.#all()) {
+        this.#cancelCompacted(one, this.#store.revision);
+      }
+    }
     this.#published = this.#store.revision;
     const { compactRevision } = this.#store;
     if (

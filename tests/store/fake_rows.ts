@@ -102,6 +102,11 @@ export class FakeRows implements Rows {
     return page;
   }
 
+  clearKeys(): void {
+    this.#versions.fill(undefined);
+    this.#leases.clear();
+  }
+
   putLease(row: LeaseRow): void {
     this.#leases.set(row.lease, { ...row });
   }

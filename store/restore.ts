@@ -1,0 +1,287 @@
+/**
+ * Loads a backup into the store, through the log. Clients can't use a database from `begin` until `commit`,
+ * so they see all of it or nothing.
+ *
+ * ```text
+ *   default        begin ─────────── load … load ─────────── commit
+ *                    │ creates the databases, hidden           ▲ shows all databases, adds the users
+ *   other groups     └──▶ begin ──▶ load … load ──▶ commit ────┘
+ * ```
+ *
+ * A dead command looks like a slow one. So `begin` discards any unfinished restore of the same
+ * databases, whose later steps fail because of their id.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import { type Catalogue, DEFAULT } from "./catalogue.ts";
+import type { Digest } from "./digest.ts";
+import type { Leases } from "./leases.ts";
+import type { Mvcc } from "./mvcc.ts";
+import {
+  decodeVersions,
+  type RestoreStep,
+  type StepOf,
+} from "./restore_step.ts";
+import { type ErrorResult, errorResult, type Result } from "./result.ts";
+import type { Rows, VersionRow } from "./rows.ts";
+import type { Users } from "./users.ts";
+
+/** The last restore that loaded keys into a group. */
+export interface RestoreState {
+  /** Empty after it was discarded. */
+  readonly id: string;
+  readonly isLoading: boolean;
+  /** The revision from which the group continues. Those of the loaded versions are lower. */
+  readonly revision: number;
+  /** The number of loaded blocks. */
+  readonly blocks: number;
+  /** The revision and the position of the last loaded version. */
+  readonly lastRevision: number;
+  readonly lastPosition: number;
+  /** Rows that the next compaction makes removable. */
+  readonly obsoleteRows: number;
+}
+
+/** The parts of the store that a restore changes. */
+export interface RestoreTarget {
+  readonly rows: Pick<Rows, "clearKeys">;
+  readonly mvcc: Mvcc;
+  readonly leases: Leases;
+  readonly catalogue: Catalogue;
+  readonly users: Users;
+  readonly digest: Digest;
+}
+
+/** Some encodings double revisions, so the store can't go beyond 2^52. This leaves half for later changes. */
+const REVISION_MAX = 2 ** 51;
+const ID_BYTES_MAX = 32;
+/** Marks steps in the digest, above the numbers of the other modules. */
+const DIGEST_KIND = { clear: 20, load: 21, finish: 22 } as const;
+const DONE: Result = { type: "done" };
+
+/** The result of a step whose restore is no longer in progress. */
+export const SUPERSEDED: ErrorResult = errorResult(
+  "RESTORE_REFUSED",
+  "This restore has ended: another one took over, it was canceled, or its database was deleted",
+);
+
+/** The error for the clients of a database from `begin` until `commit`. */
+export function restoringError(database: string): ErrorResult {
+  return errorResult(
+    "DATABASE_RESTORING",
+    `Database ${database} is being restored. If dkv restore was interrupted, run it again`,
+  );
+}
+
+export class Restore {
+  readonly #target: RestoreTarget;
+  #state: RestoreState | undefined;
+
+  constructor(target: RestoreTarget, state: RestoreState | undefined) {
+    this.#target = target;
+    this.#state = state;
+  }
+
+  get state(): RestoreState | undefined {
+    return this.#state;
+  }
+
+  get isLoading(): boolean {
+    return this.#state?.isLoading ?? false;
+  }
+
+  /** Runs a step at a log time. A step that fails changes no data that clients can see. */
+  apply(step: RestoreStep, timeMs: number): Result {
+    if ("id" in step && (step.id === "" || step.id.length > ID_BYTES_MAX)) {
+      return malformed(
+        `its id has ${step.id.length} bytes, not 1 to ${ID_BYTES_MAX}`,
+      );
+    }
+    switch (step.type) {
+      case "begin":
+        return this.#begin(step);
+      case "load":
+        return this.#load(step, timeMs);
+      case "addUsers":
+        return this.#target.users.restore(step.users) ?? DONE;
+      case "commit":
+        return this.#commit(step);
+      case "cancel":
+        this.#discard(() => true);
+        return DONE;
+    }
+  }
+
+  #begin({ id, revision, databases }: StepOf<"begin">): Result {
+    const { catalogue, mvcc } = this.#target;
+    const existing = databases.flatMap(({ name }) =>
+      catalogue.database(name) ?? []
+    );
+    if (this.#state?.id === id || existing[0]?.restoreId === id) return DONE;
+    const used = existing.filter(({ isRestoring }) => !isRestoring)
+      .map(({ name }) => `${name} exists`);
+    const earlier = new Set(existing.map(({ restoreId }) => restoreId));
+    if (revision !== undefined) {
+      if (revision > REVISION_MAX) {
+        return malformed(`revision ${revision} is above ${REVISION_MAX}`);
+      }
+      if (this.isLoading) earlier.add(this.#state?.id);
+      else if (mvcc.size > 0) used.unshift(`${DEFAULT} has keys`);
+    }
+    if (used.length > 0) return wouldOverwrite(used);
+    this.#discard((other) => earlier.has(other));
+    for (const database of databases) {
+      const result = catalogue.createHidden(database, id);
+      if (result.type === "done") continue;
+      this.#discard((other) => other === id);
+      return result;
+    }
+    if (revision !== undefined) this.#clear(id, revision);
+    return DONE;
+  }
+
+  /** Deletes the data of the unfinished restores whose id matches. */
+  #discard(matches: (id: string | undefined) => boolean): void {
+    const { catalogue, users } = this.#target;
+    for (const { name, isRestoring, restoreId } of catalogue.databases()) {
+      if (!isRestoring || !matches(restoreId)) continue;
+      catalogue.apply({ type: "deleteDatabase", name });
+      users.databaseDeleted(name);
+    }
+    if (this.isLoading && matches(this.#state?.id)) {
+      this.#finish(this.#clear("", 0));
+    }
+  }
+
+  /** Starts over without versions and leases: those of the backup must be the first ones. */
+  #clear(id: string, revisionMin: number): RestoreState {
+    const { rows, mvcc, leases, digest } = this.#target;
+    const revision = Math.max(revisionMin, mvcc.revision + 1);
+    rows.clearKeys();
+    mvcc.clear(revision);
+    leases.clear();
+    digest.number(DIGEST_KIND.clear);
+    digest.number(revision);
+    return this.#state = {
+      id,
+      isLoading: true,
+      revision,
+      blocks: 0,
+      lastRevision: 1,
+      lastPosition: mvcc.nextPosition - 1,
+      obsoleteRows: 0,
+    };
+  }
+
+  #load(step: StepOf<"load">, timeMs: number): Result {
+    const { mvcc, leases, digest } = this.#target;
+    const state = this.#state;
+    if (state?.id !== step.id) return SUPERSEDED;
+    if (step.block < state.blocks) return DONE;
+    if (!state.isLoading) return SUPERSEDED;
+    if (step.block > state.blocks) {
+      return errorResult(
+        "SEQUENCE_STALE",
+        `Block ${step.block} of the restore arrived before block ${state.blocks}`,
+      );
+    }
+    let rows: VersionRow[];
+    try {
+      rows = decodeVersions(step.value, mvcc.nextPosition);
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      return errorResult(error.code, error.message);
+    }
+    digest.number(DIGEST_KIND.load);
+    digest.bytes(step.value);
+    let error = this.#loadVersions(rows, state);
+    for (const lease of step.leases) error ??= leases.restore(lease, timeMs);
+    if (error !== null) return error;
+    this.#state = { ...this.#state!, blocks: state.blocks + 1 };
+    return DONE;
+  }
+
+  /** Appends the rows up to the first one that would break an invariant of the store. */
+  #loadVersions(rows: VersionRow[], state: RestoreState): ErrorResult | null {
+    const { mvcc, leases } = this.#target;
+    if (rows.length > 0 && leases.next !== undefined) {
+      return malformed("keys follow leases");
+    }
+    let { lastRevision, lastPosition, obsoleteRows } = state;
+    let error: ErrorResult | null = null;
+    for (const row of rows) {
+      const { key, revision } = row;
+      const record = mvcc.record(key);
+      if (
+        revision < lastRevision || revision >= state.revision ||
+        revision === record?.revision
+      ) {
+        error = malformed(`a version of revision ${revision} is out of order`);
+        break;
+      }
+      mvcc.load(row, record);
+      const from = record?.lease ?? 0n;
+      if (from !== row.lease) leases.moveOrphan(key, { from, to: row.lease });
+      if (record !== undefined && record.version > 0) obsoleteRows++;
+      if (row.type === "delete") obsoleteRows++;
+      lastRevision = revision;
+      lastPosition = row.position;
+    }
+    // A long history of few keys must not fill the memory and the disk.
+    if (obsoleteRows > mvcc.size && lastRevision > mvcc.compactRevision) {
+      mvcc.compact(lastRevision);
+      obsoleteRows = 0;
+    }
+    this.#state = { ...state, lastRevision, lastPosition, obsoleteRows };
+    return error;
+  }
+
+  #commit(step: StepOf<"commit">): Result {
+    const { catalogue, users, leases } = this.#target;
+    const { id, blocks, secret, quota } = step;
+    const state = blocks === undefined ? null : this.#state;
+    const databases = step.databases.map((name) => catalogue.database(name));
+    if (state !== null && state?.id !== id) return SUPERSEDED;
+    if (databases.some((one) => one?.restoreId !== id)) return SUPERSEDED;
+    if (!(state?.isLoading ?? databases[0]?.isRestoring)) return DONE;
+    if (state !== null && state.blocks !== blocks) {
+      return malformed(`${state.blocks} of ${blocks} blocks were loaded`);
+    }
+    if (state !== null && leases.missing > 0) {
+      return malformed(`${leases.missing} leases of its keys are missing`);
+    }
+    const error = users.restore(step.users);
+    if (error !== null) return error;
+    if (secret !== "") {
+      users.apply({ type: "enableAuth", secret, addRoot: true });
+    }
+    if (quota !== null) {
+      catalogue.apply({ type: "setQuota", name: DEFAULT, quota });
+    }
+    for (const name of step.databases) catalogue.show(name);
+    if (state !== null) this.#finish(state);
+    return DONE;
+  }
+
+  /** Compacts the history, because clients may have seen other changes at the old revisions. */
+  #finish(state: RestoreState): void {
+    this.#target.mvcc.compact(state.revision);
+    this.#target.digest.number(DIGEST_KIND.finish);
+    this.#state = { ...state, isLoading: false };
+  }
+}
+
+function wouldOverwrite(reasons: readonly string[]): ErrorResult {
+  const listed = reasons.length > 5 ? [...reasons.slice(0, 5), "..."] : reasons;
+  return errorResult(
+    "RESTORE_REFUSED",
+    `A restore never overwrites a database, but ${listed.join(", ")}. ` +
+      "Restore into a new cluster, or one database with --database NAME --as NEW",
+  );
+}
+
+function malformed(reason: string): ErrorResult {
+  return errorResult("MALFORMED", `The restore is malformed: ${reason}`);
+}
