@@ -15,7 +15,12 @@
  */
 
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
-import type { Client, Entry, PutOperation } from "../client/client.ts";
+import type {
+  Client,
+  Entry,
+  ListOptions,
+  PutOperation,
+} from "../client/client.ts";
 import { hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
@@ -46,10 +51,12 @@ const KIB = 1024;
  * Total size of the keys and values in one transaction; a larger record gets its own transaction.
  */
 const BATCH_BYTES = 256 * KIB;
-/** Transactions in flight. */
+/** Calls in flight. */
 const IN_FLIGHT_MAX = 32;
 /** Long enough to outlast an election. */
 const TIMEOUT_MS = 30_000;
+/** For calls that an export can do without. */
+const BRIEFLY = { timeoutMs: 3000 };
 /** How many revisions the exported cluster may have made after the export. */
 const LATER_REVISIONS = 1_000_000_000;
 /** How often the progress of an import is saved. */
@@ -81,28 +88,72 @@ export async function exportRecords(invocation: Invocation): Promise<number> {
     isShown: path !== undefined || !out.isTerminal,
   });
   let records = 0;
-  let leased = 0;
   await writeTo(path, out, async (target) => {
     const options = { ...keys, ...readOptions(args) };
-    for await (const entry of client.list(options)) {
-      if (isCandidate(entry)) continue;
-      const { keyBytes, value, lease } = entry;
+    for await (const record of recordsOf(client, options)) {
       if (records === 0) await target.write(formatRevision(current));
-      await target.write(formatRecord({ key: keyBytes, value }));
+      await target.write(formatRecord(record));
       records++;
-      if (lease !== 0n) leased++;
       progress.update(records, total === null ? null : records / total);
     }
   });
   note(summary("exported", { records, seconds: progress.end() }));
-  if (leased > 0) {
+  if (isAll) await noteOtherDatabases(client);
+  return records > 0 ? EXIT.done : EXIT.notFound;
+}
+
+/** Lists keys with their expiry times, which only a majority can tell. */
+async function* recordsOf(
+  client: Client,
+  options: ListOptions,
+): AsyncGenerator<KeyValueRecord> {
+  let hasMajority = true;
+  const recordOf = async ({ keyBytes: key, value, lease }: Entry) => {
+    if (lease === 0n || !hasMajority) return { key, value };
+    try {
+      const leftMs =
+        await client.ttl(key, options.serializable ? BRIEFLY : {}) ?? 0;
+      return {
+        key,
+        value,
+        ...leftMs < Infinity && { expiresAtMs: Date.now() + leftMs },
+      };
+    } catch (error) {
+      if (!options.serializable) throw error;
+      if (hasMajority) {
+        note(
+          "dkv: without a majority, expiry times are not exported. dkv backup --data keeps them",
+        );
+      }
+      hasMajority = false;
+      return { key, value };
+    }
+  };
+  const entries: Entry[] = [];
+  const take = () => Promise.all(entries.splice(0).map(recordOf));
+  for await (const entry of client.list(options)) {
+    if (!isCandidate(entry) && entries.push(entry) === IN_FLIGHT_MAX) {
+      yield* await take();
+    }
+  }
+  yield* await take();
+}
+
+async function noteOtherDatabases(client: Client): Promise<void> {
+  const own = (await client.status()).database || "default";
+  // Listing them needs a majority and the role root.
+  const others = await client.databases.list(BRIEFLY).then(
+    ({ databases }) =>
+      databases.map(({ name }) => name).filter((name) => name !== own).join(
+        ", ",
+      ),
+    () => "any other databases",
+  );
+  if (others !== "") {
     note(
-      `dkv: ${leased} of them ${
-        leased === 1 ? "has" : "have"
-      } a lease or a TTL, which is not exported`,
+      `dkv: this export of ${own} leaves out ${others}. dkv backup saves everything`,
     );
   }
-  return records > 0 ? EXIT.done : EXIT.notFound;
 }
 
 /**
@@ -484,17 +535,25 @@ class Writer implements AsyncDisposable {
     this.#isSharded = isSharded;
   }
 
-  /** Adds a record. Returns a promise only if it has to wait for transactions in flight. */
-  add({ key, value }: KeyValueRecord, line: number): Promise<void> | void {
+  /** Adds a record unless it has expired. Returns a promise only if it has to wait for transactions in flight. */
+  add(record: KeyValueRecord, line: number): Promise<void> | void {
+    const { key, value, expiresAtMs = Infinity } = record;
+    const ttlMs = expiresAtMs - Date.now();
+    if (ttlMs <= 0) return;
     const name = String.fromCharCode(...key);
     const bytes = key.length + value.length;
     const isFull = this.#puts.length >= LIMITS.transactionOperationsMax ||
       this.#bytes + bytes > BATCH_BYTES && this.#puts.length > 0 ||
       this.#keys.has(name);
     if (isFull || this.#busy.has(name)) {
-      return this.#makeRoom(name).then(() => this.add({ key, value }, line));
+      return this.#makeRoom(name).then(() => this.add(record, line));
     }
-    this.#puts.push({ type: "put", key, value });
+    this.#puts.push({
+      type: "put",
+      key,
+      value,
+      ...ttlMs < Infinity && { ttlMs },
+    });
     this.#keys.add(name);
     this.#bytes += bytes;
     this.#line = line;
@@ -532,7 +591,9 @@ class Writer implements AsyncDisposable {
     for (const key of keys) this.#busy.add(key);
     const writes = this.#isSharded
       ? Promise.all(
-        this.#puts.map(({ key, value }) => this.#client.put(key, value)),
+        this.#puts.map(({ key, value, ttlMs }) =>
+          this.#client.put(key, value, ttlMs ? { ttlMs } : {})
+        ),
       )
       : this.#client.transact({ then: this.#puts });
     const settled = writes.then(

@@ -4,6 +4,7 @@
  *
  *     {"revision":1234}
  *     {"key":"user/ann","value":"Ann"}
+ *     {"key":"code","value":"42","expiresAt":"2026-12-25T10:15:00.000Z"}
  *     {"keyBase64":"/wA=","valueBase64":"AAEC"}
  *
  * The first line of an export is the revision of the cluster. Bytes that aren't UTF-8 are encoded as base64, in a field with another name, so that an import
@@ -32,6 +33,8 @@ const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 export interface KeyValueRecord {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
+  /** Unix time; absent for never. */
+  readonly expiresAtMs?: number;
 }
 
 /** Consecutive lines of a file. */
@@ -79,8 +82,14 @@ export function formatRevision(revision: number): string {
 }
 
 /** Formats a line of an export, including the newline. */
-export function formatRecord({ key, value }: KeyValueRecord): string {
-  const record = { ...bytesField("key", key), ...bytesField("value", value) };
+export function formatRecord(
+  { key, value, expiresAtMs }: KeyValueRecord,
+): string {
+  const record = {
+    ...bytesField("key", key),
+    ...bytesField("value", value),
+    ...expiresAtMs !== undefined && { expiresAt: new Date(expiresAtMs) },
+  };
   return `${JSON.stringify(record)}\n`;
 }
 
@@ -118,7 +127,14 @@ export function parseRecord(
   if (key.length === 0) throw new CommandError("key is empty");
   checkLength("key", key.length, LIMITS.commandBytesMax);
   checkLength("value", value.length, LIMITS.commandBytesMax);
-  return { key, value };
+  if (!("expiresAt" in fields)) return { key, value };
+  const expiresAtMs = typeof fields.expiresAt === "string"
+    ? Date.parse(fields.expiresAt)
+    : NaN;
+  if (Number.isNaN(expiresAtMs)) {
+    throw new CommandError("expiresAt is not a time");
+  }
+  return { key, value, expiresAtMs };
 }
 
 function checkLength(name: string, length: number, max: number): void {
