@@ -5,7 +5,7 @@
  * @module
  */
 
-import { hasCode } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import { KIB, MIB } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -20,14 +20,14 @@ import type { User, UserRow } from "../store/users.ts";
 import type { Backup, BackupDatabase, BackupGroup } from "./backup.ts";
 
 /** The connection to one group. */
-export interface GroupConnection extends Disposable {
+export interface GroupConnection extends AsyncDisposable {
   /** Resolves when the group has applied the step. Retries while a node or a leader is missing. */
   send(step: RestoreStep): Promise<void>;
 }
 
 export interface RestoreOptions {
   /** Connects to a database, or to a shard such as `events#3`. */
-  readonly connect: (name: string) => GroupConnection;
+  readonly connect: (name: string) => Promise<GroupConnection>;
   /** The revision from which all groups continue: see {@linkcode revisionAfter}. */
   readonly revision: number;
   readonly enablesAuthentication: boolean;
@@ -79,6 +79,12 @@ export function onlyDatabase(
     return access !== undefined &&
       (access.isInCatalogue ? access.database : DEFAULT) === name;
   });
+  if (isSharded && as === DEFAULT) {
+    throw new DkvError(
+      "DATABASE_INVALID",
+      `Database ${name} has shards, which ${DEFAULT} can't have`,
+    );
+  }
   // Deno KV can't use a sharded database.
   const groups = as === name || isSharded
     ? database.groups
@@ -120,7 +126,7 @@ export async function restoreBackup(
   const id = randomHex(16);
   const own = backup.databases.find(({ name }) => name === DEFAULT);
   const others = backup.databases.filter((one) => one !== own);
-  using cluster = connect(DEFAULT);
+  await using cluster = await connect(DEFAULT);
   const databases = others.map((one) => ({
     ...one,
     shards: one.groups.map(() => ({ hosts: [] })),
@@ -133,7 +139,7 @@ export async function restoreBackup(
   ).values();
   await Promise.all(Array.from({ length: GROUPS_IN_FLIGHT }, async () => {
     for (const { name, group } of shards) {
-      using to = connect(name);
+      await using to = await connect(name);
       await to.send({ type: "begin", id, revision, databases: [] });
       const blocks = await loadGroup(group, { to, id, onProgress });
       await to.send({ ...BARE_COMMIT, id, blocks });
@@ -207,8 +213,15 @@ async function* blocksOf(
     }
   }
   for await (const page of group.leases()) {
+    // A key's TTL ends at its original time. Other leases wait, so that their holders can renew them.
+    const ageMs = Math.max(0, Date.now() - group.wallTimeMs);
+    const aged = page.map((one) =>
+      one.isPrivate
+        ? { ...one, remainingMs: Math.max(0, one.remainingMs - ageMs) }
+        : one
+    );
     // A lease takes longer to apply than a version, because it has a row of its own.
-    for (const leases of divide(page, { bytesMax: BLOCK_BYTES / 4 })) {
+    for (const leases of divide(aged, { bytesMax: BLOCK_BYTES / 4 })) {
       yield { value: new Uint8Array(0), leases, versions: 0 };
     }
   }

@@ -130,6 +130,22 @@ export const OPTIONS = {
     value: "ID",
     about: "delete the key when this lease ends",
   },
+  as: {
+    kind: "text",
+    value: "NAME",
+    about: "restore the database under this name",
+  },
+  at: {
+    kind: "text",
+    value: "TIME",
+    about: "go back to this moment, such as 2026-12-25T10:15:00Z",
+  },
+  "at-revision": {
+    kind: "text",
+    value: "N",
+    about: "go back to revision N of the database",
+  },
+  cancel: { kind: "flag", about: "discard the data of unfinished restores" },
   revision: {
     kind: "text",
     value: "N",

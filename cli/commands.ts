@@ -256,6 +256,26 @@ export const COMMANDS = {
     options: CLIENT,
     examples: ["dkv transfer-leader", "dkv transfer-leader node1"],
   },
+  restore: {
+    usage: [
+      "FILE",
+      "FILE --database NAME --as NAME",
+      "DIR --at TIME",
+      "--cancel",
+    ],
+    about: "load a backup, or a snapshot of etcd",
+    details: [
+      "dkv checks the whole file first, and never overwrites data. Clients see the databases only when all are complete. If the command is interrupted, repeat it. - is standard input.",
+      "Keys keep their revisions, versions, leases and expiry times. New revisions continue far above the old ones. With --database, users and roles are not restored.",
+    ],
+    options: ["database", "as", "at", "at-revision", "cancel", ...CLIENT],
+    meanings: { database: "restore only this database" },
+    permissions: ["read"],
+    examples: [
+      "dkv backup - | dkv restore - --database default --as copy",
+      "dkv restore --cancel",
+    ],
+  },
   upgrade: {
     usage: ["[status]", "finalize"],
     about: "show or finish an upgrade of the nodes",
@@ -287,7 +307,7 @@ export const COMMANDS = {
     usage: ["[PREFIX]", "--from KEY --to KEY"],
     about: "write keys and values as JSON lines",
     details: [
-      "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Leases, locks, elections, users and roles are not exported. The first line is the revision of the cluster. With --file, the file appears only when the export is complete.",
+      "All keys are read at the same revision. Binary keys and values are base64 in keyBase64 and valueBase64. Keys with a TTL or a lease get expiresAt. Other databases, locks, elections, users and roles are not exported: see dkv backup. The first line is the revision of the cluster. With --file, the file appears only when the export is complete.",
     ],
     options: [
       "file",

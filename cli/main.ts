@@ -65,6 +65,7 @@ const HANDLERS: Readonly<Record<CommandName, CommandHandler>> = {
   compact: async (run) => (await import("./keys.ts")).compact(run),
   "transfer-leader": async (run) =>
     (await import("./status.ts")).transferLeader(run),
+  restore: async (run) => (await import("./restore.ts")).restore(run),
   upgrade: async (run) => (await import("./upgrade.ts")).upgrade(run),
   backup: async (run) => (await import("./backup.ts")).backup(run),
   export: async (run) =>

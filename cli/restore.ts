@@ -1,0 +1,153 @@
+/**
+ * `dkv restore`: loads a backup, a moment of a followed directory, or a snapshot of etcd into a running
+ * cluster.
+ *
+ * @module
+ */
+
+import type { Backup } from "../backup/backup.ts";
+import { formatTime } from "../backup/frame.ts";
+import { openBackup } from "../backup/open.ts";
+import {
+  type GroupConnection,
+  onlyDatabase,
+  restoreBackup,
+  revisionAfter,
+} from "../backup/restore.ts";
+import { Users } from "../client/users.ts";
+import { DEFAULT } from "../store/catalogue.ts";
+import { decodeRow, RECORDS } from "../store/records.ts";
+import { Writer } from "../base/protobuf.ts";
+import { ROOT_USER, type User } from "../store/users.ts";
+import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+import { counted, seekable } from "./backup.ts";
+import { connectClient, type Invocation, printResult } from "./invocation.ts";
+import { note, ProgressBar } from "./terminal.ts";
+
+/** For one step. Long enough for an election, or for a node that restarts. */
+const TIMEOUT_MS = 60_000;
+/** RFC 3339. Without a zone, a time would depend on the machine that runs the command. */
+const TIME_REGEXP =
+  /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
+
+/** `dkv restore`. */
+export async function restore(invocation: Invocation): Promise<number> {
+  const { args } = invocation;
+  if (args.flag("cancel")) return await cancel(invocation);
+  const [path] = args.expect("FILE");
+  const { as, ...selection } = selectionOf(args);
+  using file = await seekable(path);
+  const whole = await openBackup(file.path, selection);
+  const backup = as === undefined
+    ? whole
+    : onlyDatabase(whole, { database: whole.databases[0]!, as });
+  const warnings = [...backup.warnings];
+  const hadAuthentication = backup.tokenSecret !== "";
+  // Without a password, root can log in only to a cluster with certificates, which has authentication.
+  const enablesAuthentication = hadAuthentication && hasRootPassword(backup);
+  if (hadAuthentication && !enablesAuthentication && !await isProtected(args)) {
+    warnings.push(
+      "Authentication stays off, because root has no password: see dkv auth --help",
+    );
+  }
+  for (const warning of warnings) note(`warning: ${warning}`);
+
+  const keys = backup.databases.flatMap(({ groups }) => groups).reduce(
+    (sum, { keys }) => sum + keys,
+    0,
+  );
+  const revision = revisionAfter(backup, Date.now());
+  const bar = new ProgressBar("restoring");
+  let versions: number | null = null;
+  await restoreBackup(backup, {
+    connect: (name) => connectGroup(args, name),
+    revision,
+    enablesAuthentication,
+    onProgress(more) {
+      versions = (versions ?? 0) + more;
+      bar.update(versions, versions < keys ? versions / keys : null);
+    },
+  }).catch((error) => {
+    bar.end();
+    if (versions !== null) {
+      note(
+        "dkv: the restore is unfinished. Repeat the command, or undo it with: dkv restore --cancel",
+      );
+    }
+    throw error;
+  });
+  const databases = backup.databases.map(({ name }) => name);
+  const time = formatTime(backup.wallTimeMs);
+  const text =
+    `Restored ${counted(databases.length, "database")} as of ${time} in ${
+      bar.end().toFixed(1)
+    } s. ` +
+    `Revisions continue from ${revision}.`;
+  await printResult(invocation, {
+    text,
+    json: { databases, time, revision, warnings },
+  });
+  return EXIT.done;
+}
+
+async function cancel(invocation: Invocation): Promise<number> {
+  invocation.args.expect();
+  await using cluster = await connectGroup(invocation.args, DEFAULT);
+  await cluster.send({ type: "cancel" });
+  await printResult(invocation, {
+    text: "No restore is unfinished now.",
+    json: {},
+  });
+  return EXIT.done;
+}
+
+/** @throws {UsageError} */
+function selectionOf(args: Arguments) {
+  const database = args.text("database");
+  const as = args.text("as") ?? database;
+  const at = args.text("at");
+  const atRevision = args.number("at-revision");
+  if (database === undefined && as !== undefined) {
+    throw new UsageError("--as needs --database");
+  }
+  if (at === undefined) return { database, as, atRevision };
+  if (atRevision !== undefined) {
+    throw new UsageError("--at and --at-revision exclude each other");
+  }
+  const atMs = TIME_REGEXP.test(at) ? Date.parse(at) : NaN;
+  if (!Number.isNaN(atMs)) return { database, as, atMs };
+  throw new UsageError(
+    `--at takes a time with its zone, such as 2026-12-25T10:15:00Z, not ${at}`,
+  );
+}
+
+function hasRootPassword({ users }: Backup): boolean {
+  return users.some(({ kind, name, data }) =>
+    kind === "user" && name === ROOT_USER &&
+    decodeRow<User>("User", data).password !== ""
+  );
+}
+
+async function isProtected(args: Arguments): Promise<boolean> {
+  await using client = await connectClient(args, { shard: DEFAULT });
+  return (await new Users(client).list()).isAuthEnabled;
+}
+
+async function connectGroup(
+  args: Arguments,
+  name: string,
+): Promise<GroupConnection> {
+  const client = await connectClient(args, {
+    shard: name,
+    timeoutMs: TIMEOUT_MS,
+  });
+  const writer = new Writer();
+  return {
+    async send(step) {
+      writer.bytes(1, RECORDS.encode("RestoreStep", step));
+      // Steps are idempotent, so the client may repeat them like reads.
+      await client.request("KeyValue/Restore", { request: writer.finish() });
+    },
+    [Symbol.asyncDispose]: () => client.close(),
+  };
+}
