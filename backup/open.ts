@@ -1,5 +1,5 @@
 /**
- * Opens a backup file, or a directory of `dkv backup --follow` at a point in time.
+ * Opens a backup file, a snapshot of etcd, or a directory of `dkv backup --follow` at a point in time.
  *
  * @module
  */
@@ -12,6 +12,8 @@ import { decodeRow } from "../store/records.ts";
 import type { UserRow } from "../store/users.ts";
 import { Archive } from "./archive.ts";
 import type { Backup, BackupDatabase, BackupGroup } from "./backup.ts";
+import { isBolt } from "./bbolt.ts";
+import { openEtcdSnapshot } from "./etcd_snapshot.ts";
 import { type Chain, chainsOf, type Stop } from "./chain.ts";
 import {
   formatTime,
@@ -49,7 +51,15 @@ export async function openBackup(
   path: string,
   options: OpenOptions = {},
 ): Promise<Backup> {
-  return await backupOf(await Archive.read(path), options);
+  if (!isBolt(path)) return await backupOf(await Archive.read(path), options);
+  const { atMs, atRevision, database = DEFAULT } = options;
+  if ((atMs ?? atRevision) === undefined && database === DEFAULT) {
+    return await openEtcdSnapshot(path);
+  }
+  throw new DkvError(
+    "BACKUP_INCOMPLETE",
+    `${path} is a snapshot of etcd, with one state of the database ${DEFAULT}`,
+  );
 }
 
 /** Like {@linkcode openBackup}, for an archive that has been read. */

@@ -159,12 +159,8 @@ async function followCluster(
 }
 
 async function verify(invocation: Invocation): Promise<number> {
-  let [path] = invocation.args.expect("FILE");
-  using scratch = path === "-" ? scratchDirectory({}) : null;
-  if (scratch !== null) {
-    path = `${scratch.path}/standard-input`;
-    await Deno.writeFile(path, Deno.stdin.readable);
-  }
+  using file = await seekable(invocation.args.expect("FILE")[0]);
+  const { path } = file;
   const { backupOf, describePeriods } = await import("../backup/open.ts");
   const bar = new ProgressBar("verifying");
   const archive = await Archive.read(path, bar.update.bind(bar)).finally(() =>
@@ -259,6 +255,18 @@ function startCall(
   return started.promise;
 }
 
+/** The path itself, or for `-` that of a temporary copy of standard input. */
+export async function seekable(
+  path: string,
+): Promise<{ path: string } & Disposable> {
+  using stack = new DisposableStack();
+  if (path === "-") {
+    path = `${stack.use(scratchDirectory({})).path}/standard-input`;
+    await Deno.writeFile(path, Deno.stdin.readable);
+  }
+  return Object.assign(stack.move(), { path });
+}
+
 /** A directory that only this user can read. */
 function scratchDirectory(options: Deno.MakeTempOptions) {
   const path = Deno.makeTempDirSync({ prefix: "dkv-backup-", ...options });
@@ -268,6 +276,7 @@ function scratchDirectory(options: Deno.MakeTempOptions) {
   };
 }
 
-function counted(count: number, noun: string): string {
+/** "1 key", "2,000 keys". */
+export function counted(count: number, noun: string): string {
   return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
 }

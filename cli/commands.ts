@@ -270,7 +270,6 @@ export const COMMANDS = {
     ],
     options: ["database", "as", "at", "at-revision", "cancel", ...CLIENT],
     meanings: { database: "restore only this database" },
-    permissions: ["read"],
     examples: [
       "dkv backup - | dkv restore - --database default --as copy",
       "dkv restore --cancel",

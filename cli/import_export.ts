@@ -14,6 +14,7 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
 import type {
   Client,
@@ -540,7 +541,7 @@ class Writer implements AsyncDisposable {
     const { key, value, expiresAtMs = Infinity } = record;
     const ttlMs = expiresAtMs - Date.now();
     if (ttlMs <= 0) return;
-    const name = String.fromCharCode(...key);
+    const name = Buffer.from(key).toString("latin1");
     const bytes = key.length + value.length;
     const isFull = this.#puts.length >= LIMITS.transactionOperationsMax ||
       this.#bytes + bytes > BATCH_BYTES && this.#puts.length > 0 ||

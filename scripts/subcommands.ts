@@ -35,6 +35,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "replaces all disks one by one, under load: --runs 10 --shards 64 --nodes 3",
       "run tests/torture/rollout.ts",
     ],
+    kubernetes: [
+      "runs Kubernetes' control plane on dkv and on etcd, and compares its logs: --megabytes 500",
+      "run tests/torture/kubernetes.ts",
+    ],
     scale: [
       "watches while leaders die, imports and lists: --changes 100000 --keys 1000000",
       "run tests/torture/scale.ts",
@@ -66,7 +70,7 @@ const wantsHelp = args.includes("--help") && !about.includes("--help");
 if (wantsHelp || programs.length === 0) {
   console.log(`Usage: deno task ${task} SUBCOMMAND [OPTIONS]\n`);
   for (const [name, [about]] of subcommands) {
-    console.log(`  ${name.padEnd(10)}${about}`);
+    console.log(`  ${name.padEnd(12)}${about}`);
   }
   Deno.exit(wantsHelp ? 0 : 2);
 }

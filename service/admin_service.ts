@@ -37,7 +37,6 @@ import { printable } from "../group/validate.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
 import type { RestoredDatabase, RestoreStep } from "../store/restore_step.ts";
-import { requireClusterVersion } from "../base/version.ts";
 import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/authorization.ts";
 import { Authentication, type Credentials } from "./authentication.ts";

@@ -112,7 +112,7 @@ export interface UserState {
 /** Has all permissions. As in etcd, it can be granted without having been added. */
 const ROOT_ROLE = "root";
 /** While authentication is enabled, this user exists and has that role. */
-const ROOT_USER = "root";
+export const ROOT_USER = "root";
 const DONE: Result = { type: "done" };
 const LIMITED_ROOT = errorResult(
   "MALFORMED",

@@ -12,6 +12,7 @@ export type Program =
   | "bash"
   | "etcd"
   | "etcdctl"
+  | "etcdutl"
   | "git"
   | "h2load"
   | "h2spec"
@@ -32,7 +33,9 @@ export function missingProgram(program: Program): string | null {
   // Deno ignores permissions for programs that are not on the PATH when it starts.
   if (Deno.permissions.querySync(descriptor).state !== "granted") return reason;
   try {
-    const hasCommand = ["etcdctl", "kubeadm", "openssl"].includes(program);
+    const hasCommand = ["etcdctl", "etcdutl", "kubeadm", "openssl"].includes(
+      program,
+    );
     const args = [hasCommand ? "version" : "--version"];
     const command = new Deno.Command(program, { args, stdin: "null" });
     const { success, stdout } = command.outputSync();
