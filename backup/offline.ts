@@ -112,7 +112,7 @@ class Salvage {
       const isMain = name.group === DEFAULT;
       using other = isMain ? null : this.#newest(name.group);
       const newest = isMain ? main : other;
-      if (newest === null) {
+      if (newest === null || newest.store.isRestoring) {
         yield* this.#lost(name, isMain ? settings : null);
         continue;
       }

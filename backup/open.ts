@@ -138,7 +138,9 @@ export function databasesIn(rows: readonly SettingRow[]): Database[] {
     const settings = { isSharded: false, replicas: 0, quota: UNLIMITED };
     databases.push({ name: DEFAULT, groups: [DEFAULT], ...settings });
   }
-  return databases.sort((a, b) => a.name < b.name ? -1 : 1);
+  return databases.filter(({ isRestoring }) => !isRestoring).sort((a, b) =>
+    a.name < b.name ? -1 : 1
+  );
 }
 
 /** The periods to which a group can be restored, for people. */

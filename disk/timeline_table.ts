@@ -70,6 +70,8 @@ export class TimelineTable {
   }
 
   endEntry(state: StoreState): void {
+    // A restore replaces all keys, which no event describes. The gap makes a backup copy them.
+    if (state.restore?.isLoading) return this.flush();
     if (state.userRevision !== this.#userRevision) {
       this.#userRevision = state.userRevision;
       this.add({ type: "auth", state });

@@ -201,7 +201,7 @@ export class BackupService {
   /** All groups except `default` and those of unfinished restores. */
   #groups(): GroupName[] {
     return this.#options.main.store.catalogue.databases()
-      .filter(({ name }) => name !== DEFAULT)
+      .filter(({ name, isRestoring }) => name !== DEFAULT && !isRestoring)
       .flatMap(groupNames);
   }
 

@@ -125,6 +125,12 @@ export class ReplicaReader {
         const text = "The replica was closed or replaced during the backup";
         throw new DkvError("UNREACHABLE", text);
       }
+      if (store.isRestoring) {
+        throw new DkvError(
+          "DATABASE_RESTORING",
+          `${name.name} is being restored`,
+        );
+      }
       release();
       release = hold(group, { afterRevision, forMs: STALLED_HOLD_MS });
       return steps.next();

@@ -30,6 +30,9 @@ Deno.test("admission: no entry has the function touch while nodes of 0.1.0 may r
     isExposed: false,
     users: null,
     database: "default",
+    catalogue: () => {
+      throw new Error("Not needed for default");
+    },
   };
   for (const [clusterVersion, name] of [[1, "keep"], [2, "touch"]] as const) {
     const admission = new Admission({ clusterVersion } as Group, options);

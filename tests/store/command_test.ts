@@ -287,6 +287,8 @@ function requestMessage(request: Command["request"]): Record<string, unknown> {
           ? {}
           : { clients: request.clients.map(bytes) },
       };
+    case "restore":
+      throw new Error("The generator makes no steps of a restore");
     default:
       return unreachable(request);
   }

@@ -201,6 +201,8 @@ export class Model {
         if (code !== null) throw new Failure(code);
         return { type: "done" };
       }
+      case "restore":
+        throw new Error("The generator makes no steps of a restore");
       default:
         return unreachable(request);
     }
