@@ -3,7 +3,7 @@
  *
  * Versions and the timeline are only appended to, so their ends at the first step define a consistent
  * state. Leases are a copy-on-write view. The section needs no copy of the file and no open transaction;
- * it only needs compacted rows to stay until it is done (`RowRemoval.hold`).
+ * it only needs compacted rows to stay until it is done (`RowRemoval.pin`).
  *
  * @module
  */

@@ -79,6 +79,12 @@ export interface CompactableStore {
 const STEP_ROWS = 500;
 
 /**
+ * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a waiting client
+ * or a full disk, so those override it, and the backup starts over.
+ */
+export const ALL_ROWS = -1;
+
+/**
  * Deletes the rows of compacted versions from one replica's disk.
  *
  * A removal scans all rows up to the compact revision. One removal per compaction would cost more
@@ -88,40 +94,22 @@ const STEP_ROWS = 500;
 export class RowRemoval {
   #isForced = false;
   #isRunning = false;
-  /** Oldest first. The time is log time. */
+  /** The time is log time. */
   readonly #pins = new Set<{ revision: number; timeMs: number }>();
 
   /**
-   * Keeps the rows of all revisions that are readable now, even if they are compacted, until the
-   * returned function is called. A pin expires, so that a client that never reads can't fill the disk.
+   * Keeps the rows of a revision and all later ones, or {@linkcode ALL_ROWS}, even if they are compacted, until
+   * the returned function is called. A pin expires, so that a client that never reads can't fill the disk.
    */
-  pin(compactRevision: number, timeMs: number): () => void {
-    const pin = { revision: compactRevision, timeMs };
+  pin(revision: number, timeMs: number): () => void {
+    const pin = { revision, timeMs };
     this.#pins.add(pin);
     return () => this.#pins.delete(pin);
   }
 
-  readonly #holds = new Set<{ readonly afterRevision: number }>();
-
   /** True while a client waits for the removal. */
   get isForced(): boolean {
     return this.#isForced;
-  }
-
-  /** Keeps the rows after a revision, or all rows for 0, for a backup. Call the result to release them. */
-  hold(afterRevision: number): () => void {
-    const hold = { afterRevision };
-    this.#holds.add(hold);
-    return () => void this.#holds.delete(hold);
-  }
-
-  /** True if the removal must wait. A full backup takes too long for a waiting client, and starts over. */
-  isHeld({ state }: CompactableStore): boolean {
-    return this.#holds.values().some(({ afterRevision }) =>
-      afterRevision === 0
-        ? !this.#isForced
-        : afterRevision < state.compactRevision
-    );
   }
 
   /** True if the next tick continues a removal. */
@@ -145,11 +133,14 @@ export class RowRemoval {
   }
 
   /** Deletes the next rows. Returns true if more are due. */
-  step(store: CompactableStore): boolean {
-    const { timeMs, compactRevision } = store.state;
+  step(store: CompactableStore, { isDiskFull = false } = {}): boolean {
+    const { timeMs, compactRevision, physicalRevision } = store.state;
+    const isUrgent = this.#isForced || isDiskFull;
     const pinned = this.#pins.values()
-      .find((pin) => timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax)
-      ?.revision ?? compactRevision;
+      .filter((pin) => timeMs - pin.timeMs < LIMITS.pinnedHistoryMsMax)
+      .filter(({ revision }) => revision !== ALL_ROWS || !isUrgent)
+      .reduce((min, { revision }) => Math.min(min, revision), compactRevision);
+    if (pinned < physicalRevision) return false;
     if (store.removeCompacted(STEP_ROWS, pinned)) return this.isDue(store);
     this.#isForced &&= pinned < compactRevision;
     return false;

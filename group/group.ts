@@ -924,10 +924,8 @@ export class Group {
     if (!this.rowRemoval.isDue(this.#store)) return;
     this.#runJob("removeRows", () => {
       if (this.#disk.rows.isCommitOverdue) return false; // A later tick continues.
-      // A full disk needs the space more than a backup needs the rows.
-      const isFull = this.#out.writeRefusal() !== null;
-      if (!isFull && this.rowRemoval.isHeld(this.#store)) return false;
-      const hasMore = this.rowRemoval.step(this.#store);
+      const isDiskFull = this.#out.writeRefusal() !== null;
+      const hasMore = this.rowRemoval.step(this.#store, { isDiskFull });
       this.#disk.saveStoreState(this.#store.state);
       return hasMore;
     });

@@ -15,13 +15,14 @@ import {
 import type { Cancel } from "../base/clock.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Priority, Scheduler } from "../base/scheduler.ts";
+import { ALL_ROWS } from "../group/compaction.ts";
 import type { Group } from "../group/group.ts";
 import type { GroupId } from "../store/catalogue.ts";
 
 /** Compacted rows wait this long for a client to read the next page… */
-const STALLED_HOLD_MS = 60_000;
+const STALLED_PIN_MS = 60_000;
 /** …and this long for the next incremental backup. */
-const FOLLOWER_HOLD_MS = 3000;
+const FOLLOWER_PIN_MS = 3000;
 /** How often a full section starts over because rows had to be removed. */
 const RESTARTS_MAX = 3;
 /** Above this many writes per second on the node, a full backup slows down. */
@@ -53,14 +54,14 @@ interface SectionRequest extends BackupRequest {
 interface Reading {
   readonly name: GroupName;
   readonly request: SectionRequest;
-  /** The rows after this revision must stay; 0 for all rows. */
+  /** The rows after this revision must stay. */
   readonly afterRevision: number;
   frames(source: SectionSource): Generator<Frame, boolean>;
 }
 
 export class ReplicaReader {
   readonly #options: ReplicaReaderOptions;
-  readonly #followerHolds = new WeakMap<Group, Cancel>();
+  readonly #followerPins = new WeakMap<Group, Cancel>();
   #load = { sampledMs: 0, commands: 0, isBusy: false };
 
   constructor(options: ReplicaReaderOptions) {
@@ -100,7 +101,12 @@ export class ReplicaReader {
       frames: (source) => incrementalSection(source, since),
     }));
     if (isDone) return;
-    const full = { name, request, afterRevision: 0, frames: fullSection };
+    const full = {
+      name,
+      request,
+      afterRevision: ALL_ROWS,
+      frames: fullSection,
+    };
     for (let restarts = 0; restarts <= RESTARTS_MAX; restarts++) {
       const { rowRemoval } = replica.group;
       while (rowRemoval.isForced && !replica.isHalted) await delay(SAMPLE_MS);
@@ -132,7 +138,7 @@ export class ReplicaReader {
         );
       }
       release();
-      release = hold(group, { afterRevision, forMs: STALLED_HOLD_MS });
+      release = pin(group, { afterRevision, forMs: STALLED_PIN_MS });
       return steps.next();
     };
     try {
@@ -146,7 +152,7 @@ export class ReplicaReader {
           { priority: this.#priorityOf(request) },
         );
       }
-      if (request.cursors.size > 0) this.#holdForFollower(group, revision);
+      if (request.cursors.size > 0) this.#pinForFollower(group, revision);
       return next.value;
     } catch (error) {
       if (!hasCode(error, "DATA_CORRUPT")) throw error;
@@ -158,10 +164,10 @@ export class ReplicaReader {
   }
 
   /** Otherwise, compacting to the current revision would leave a gap between two rounds. */
-  #holdForFollower(group: Group, afterRevision: number): void {
-    this.#followerHolds.get(group)?.();
-    const release = hold(group, { afterRevision, forMs: FOLLOWER_HOLD_MS });
-    this.#followerHolds.set(group, release);
+  #pinForFollower(group: Group, afterRevision: number): void {
+    this.#followerPins.get(group)?.();
+    const release = pin(group, { afterRevision, forMs: FOLLOWER_PIN_MS });
+    this.#followerPins.set(group, release);
   }
 
   /** An incremental backup never slows down, because it must keep up with the writes. */
@@ -181,11 +187,11 @@ export class ReplicaReader {
 }
 
 /** Keeps compacted rows until the time has passed or the result is called. */
-function hold(
+function pin(
   group: Group,
   { afterRevision, forMs }: { afterRevision: number; forMs: number },
 ): Cancel {
-  const release = group.rowRemoval.hold(afterRevision);
+  const release = group.rowRemoval.pin(afterRevision, group.logTimeMs);
   const timer = setTimeout(release, forMs);
   Deno.unrefTimer(timer);
   return () => {

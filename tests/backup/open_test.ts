@@ -16,6 +16,7 @@ import { fullSection, incrementalSection } from "../../backup/section.ts";
 import { joinBytes } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { ALL_ROWS, RowRemoval } from "../../group/compaction.ts";
 import { SqliteRows } from "../../disk/sqlite.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
@@ -211,4 +212,22 @@ Deno.test("backup/scan: refuses every truncation, changed byte and lost frame, a
   }
   await refused([bytes, bytes], "follows its end");
   await refused(await encoded([], { format: FORMAT + 1 }), "dkv 9.0.0");
+});
+
+Deno.test("backup/section: a pin pauses a removal in progress, except on a full disk", async () => {
+  using replica = new Replica();
+  const { store } = replica;
+  replica.apply(Array.from({ length: 2000 }, () => put("a")));
+  replica.apply([{ type: "compact", revision: store.revision }]);
+  const removal = new RowRemoval();
+  removal.step(store);
+  removal.pin(ALL_ROWS, store.state.timeMs);
+  for (const isDiskFull of [false, true]) {
+    const frames = fullSection(replica).map((frame) => {
+      removal.step(store, { isDiskFull });
+      return frame;
+    });
+    const { sections } = await scanned(await encoded(frames));
+    assertEquals(sections.length, isDiskFull ? 0 : 1);
+  }
 });
