@@ -18,6 +18,7 @@ import type {
   CatalogueChange,
   HostId,
   Quota,
+  RestoredDatabase,
 } from "../store/catalogue_change.ts";
 import {
   Admission,
@@ -36,7 +37,7 @@ import { requireClusterVersion } from "../base/version.ts";
 import { printable } from "../group/validate.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
-import type { RestoredDatabase, RestoreStep } from "../store/restore_step.ts";
+import type { RestoreStep } from "../store/restore_step.ts";
 import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/authorization.ts";
 import { Authentication, type Credentials } from "./authentication.ts";

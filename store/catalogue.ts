@@ -23,10 +23,10 @@ import {
   type CatalogueChange,
   type HostId,
   type Quota,
+  type RestoredDatabase,
   UNLIMITED,
 } from "./catalogue_change.ts";
 import type { Digest } from "./digest.ts";
-import type { RestoredDatabase } from "./restore_step.ts";
 import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 

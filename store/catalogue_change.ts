@@ -124,3 +124,9 @@ export function toCatalogueChange(record: CatalogueRecord): CatalogueChange {
       return { type, node: record.node, isDraining: record.isDraining };
   }
 }
+
+/** A database that a restore creates. The node that proposes the step chooses the hosts in `shards`. */
+export type RestoredDatabase = Pick<
+  CatalogueRecord,
+  "name" | "isSharded" | "replicas" | "quota" | "shards"
+>;

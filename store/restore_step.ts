@@ -6,15 +6,9 @@
  */
 
 import { Reader, Writer } from "../base/protobuf.ts";
-import type { CatalogueRecord, Quota } from "./catalogue_change.ts";
+import type { Quota, RestoredDatabase } from "./catalogue_change.ts";
 import type { VersionRow } from "./rows.ts";
 import type { UserRow } from "./users.ts";
-
-/** A database that a restore creates. The node that proposes the step chooses the hosts in `shards`. */
-export type RestoredDatabase = Pick<
-  CatalogueRecord,
-  "name" | "isSharded" | "replicas" | "quota" | "shards"
->;
 
 /** A version of a key, with its revisions from the backup. */
 export type RestoredVersion = Omit<VersionRow, "position">;

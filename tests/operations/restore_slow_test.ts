@@ -80,7 +80,7 @@ async function prepare(
     await using watch = ann.watch({ prefix: "", from: 5 });
     assertEquals(
       (await assertRejects(() => Array.fromAsync(watch), DkvError)).code,
-      "COMPACTED",
+      "REVISION_COMPACTED",
     );
     using client = Deno.createHttpClient({ caCerts: [ca] });
     const response = await fetch(`https://${target.addresses[0]}/orders`, {
