@@ -56,11 +56,14 @@ export function storeOf(cluster: TestCluster): Store {
   };
 }
 
-/** Uses a running control plane, with `megabytes` of Secrets. Throws if a result is wrong. */
+/**
+ * Uses a running control plane, with `megabytes` of Secrets. Throws if a result is wrong. Returns the number
+ * of elections before the first fault, which other programs on the machine can cause, too.
+ */
 export async function exercise(
   plane: ControlPlane,
   { store, megabytes }: { store: Store; megabytes: number },
-): Promise<void> {
+): Promise<number> {
   const { term } = await leadership(store);
   plane.startControllers();
   const oldVersion = await changeObjects(plane, `${CORE}/configmaps`, {});
@@ -83,15 +86,12 @@ export async function exercise(
   plane.startControllers();
   await checkLists(plane, secrets);
   await preflight(store);
-  assertEquals(
-    (await leadership(store)).term,
-    term,
-    "elections without a fault",
-  );
+  const elections = (await leadership(store)).term - term;
   await killLeaders(plane, store);
   await deployment(plane);
   await checkLists(plane, secrets);
   await plane.killControllers();
+  return elections;
 }
 
 /** Moves a control plane from etcd to an empty cluster. Returns how many objects were compared. */
@@ -413,9 +413,11 @@ function kindsOf(lines: readonly string[]): Map<string, string[]> {
 async function onEtcd(megabytes: number): Promise<Map<string, string[]>> {
   await using store = await startEtcd({ names: ["etcd1", "etcd2", "etcd3"] });
   await using plane = await ControlPlane.start(store.addresses, APISERVER_ARGS);
-  await exercise(plane, { store, megabytes });
+  const elections = await exercise(plane, { store, megabytes });
   const kinds = kindsOf(plane.problems);
-  console.log(`etcd: passed, with ${kinds.size} kinds of warnings and errors`);
+  console.log(
+    `etcd: ${elections} elections without a fault, ${kinds.size} kinds of warnings and errors`,
+  );
   await using to = await TestCluster.start();
   const objects = await migrate(plane, { from: store.address, to });
   console.log(`moved to dkv: ${objects} objects kept their resourceVersion`);
@@ -428,14 +430,23 @@ async function onDkv(megabytes: number): Promise<Map<string, string[]>> {
     cluster.addresses,
     APISERVER_ARGS,
   );
-  await exercise(plane, { store: storeOf(cluster), megabytes }).catch(
+  const elections = await exercise(plane, {
+    store: storeOf(cluster),
+    megabytes,
+  }).catch(
     (error) => {
       console.error(cluster.output());
       throw error;
     },
   );
   const kinds = kindsOf(plane.problems);
-  console.log(`dkv: passed, with ${kinds.size} kinds of warnings and errors`);
+  if (elections > 0) {
+    console.error(cluster.output());
+    Deno.exitCode = 1;
+  }
+  console.log(
+    `dkv: ${elections} elections without a fault, ${kinds.size} kinds of warnings and errors`,
+  );
   return kinds;
 }
 
