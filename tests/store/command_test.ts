@@ -142,7 +142,7 @@ Deno.test("command: rejects malformed bytes", () => {
     ["a comparison without a target", [0x42, 2, 0x0a, 0]],
     ["an unknown relation", [0x42, 6, 0x0a, 4, 0x10, 9, 0x18, 1]],
     ["an empty operation", [0x42, 2, 0x12, 0]],
-    ["an unknown function", [0x42, 7, 0x12, 4, 0x2a, 2, 0x10, 6]],
+    ["an unknown function", [0x42, 6, 0x12, 4, 0x2a, 2, 0x10, 7]],
     ["an unknown encoding", [0x42, 6, 0x12, 4, 0x2a, 2, 0x18, 2]],
     ["an unknown field of an atomic operation", [
       0x42,
