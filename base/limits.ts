@@ -1,6 +1,7 @@
 /**
  * The limits of everything that clients or peers could make grow without bound. They are the same
- * in every cluster; `config.ts` has the settings that a cluster can choose.
+ * in every cluster; `config.ts` has the settings that a cluster can choose. The tables of
+ * `docs/limits.md` are generated from this file, with its comments.
  *
  * @module
  */
@@ -18,69 +19,35 @@ const FRAME_BYTES = COMMAND_BYTES + BATCH_BYTES + 3 * MIB;
 
 /** Sizes are in bytes and times in milliseconds, as the names say. */
 export const LIMITS = {
+  // -------------------------------- Sizes and counts that are refused
+
   /** A value after an `append`. */
   valueBytesMax: 1536 * KIB,
-  /** Every cluster accepts this many operations; the setting of the same name can allow more. */
+  /** Comparisons, `then` or `else` operations. The setting of this name can raise it. */
   transactionOperationsMax: 128,
-  /**
-   * Operations in a transaction with nested ones, which can contain many times the setting above.
-   */
+  /** All operations of nested transactions, or three times the setting above. */
   nestedOperationsMax: 12_500,
   /** Keys in all ranges that a transaction with writes compares. Every replica visits them in one step. */
   comparedKeysMax: 20_000_000,
   /** Those of the compared keys whose values are compared, which are read from disk. */
   comparedValuesMax: 200_000,
-  /** The entries in a single response. Larger results need `List`, which responds in pages. */
+  /** Entries that a transaction or delete of dkv's own API returns. `List` has no limit. */
   responseBytesMax: 8 * MIB,
-  /** How long a response that its client reads slowly keeps compacted history on disk. */
-  pinnedHistoryMsMax: 10 * 60_000,
-  listPageEntries: 1000,
-  /** Keys and values in a page of `List`. A larger entry gets its own page. */
-  listPageBytes: 512 * KIB,
-
   /** The id that a client sends so that its retried writes are recognized. */
   clientIdBytesMax: 32,
-  /** With this many sessions, a new client replaces the one that has been idle for longest. */
-  sessionsMax: 10_000,
-  /**
-   * A session isn't replaced earlier than this after its client's last write, which the client may
-   * still retry.
-   */
-  sessionIdleMsMin: 60_000,
-  /** Results kept in one session. */
-  sessionResultsMax: 4096,
-  /** Results kept in all sessions of a database or shard. */
-  sessionBytesMax: 64 * MIB,
-  /** Inactive sessions are removed after this time. */
-  sessionTtlMs: 1 * HOUR_MS,
-
-  /** A shorter lease could expire during an election. */
+  /** The TTL of a lease. A shorter one could expire during an election. */
   leaseTtlMsMin: 1000,
-  /** 285 years, as in etcd. */
+  /** The TTL of a lease: 285 years, as in etcd. */
   leaseTtlMsMax: 9_000_000_000_000,
-  leasesMax: 100_000,
-
-  /** Applies to users and to roles, each. */
-  usersMax: 10_000,
+  /** Leases of a database or shard, without those of keys with a TTL. */
+  leasesMax: 1_000_000,
+  /** Users, and roles. */
+  usersMax: 100_000,
   /** The name of a user or a role. */
-  userNameBytesMax: 256,
+  userNameBytesMax: 4 * KIB,
   /** A user with the names of its roles, or a role with its permissions. */
-  userBytesMax: 16 * KIB,
-  /** Passwords waiting to be hashed on one node. */
-  passwordsMax: 20_000,
-  /** Logins waiting on one node: about 2 KiB each. Those from one address may take half of it. */
-  loginBytesMax: 64 * MIB,
-  /** Access tokens that a node doesn't know, while it asks the leader for new users. */
-  unknownTokensMax: 100,
-  /** How long a login stays valid without being used. Clients then log in again. */
-  tokenMs: 3_600_000,
-  /**
-   * A node that has lost the leader of `default` serves users of other databases for this long. Changes
-   * of their permissions may need as long there.
-   */
-  permissionAgeMsMax: 10_000,
-
-  /** Includes the database `default`. */
+  userBytesMax: 1 * MIB,
+  /** Databases, including `default`. */
   databasesMax: 1000,
   /** The shards of one database. */
   shardsMax: 1024,
@@ -90,109 +57,22 @@ export const LIMITS = {
   replicasMax: 5,
   /** Nodes that are losing their replicas. */
   drainingNodesMax: 1000,
-
-  /** Watches of one database on one node. Each 512 bytes of its keys count as another watch. */
-  watchersMax: 250_000,
-  /** How much a watch that is behind reads from disk at a time. */
-  watchSliceBytes: 256 * KIB,
-
-  /** Concurrent calls on one connection. */
-  concurrentStreamsMax: 1024,
-  /** Connections of clients and other nodes. */
-  connectionsMax: 10_000,
-  connectionsPerAddressMax: 5000,
   /** The headers of one call. */
   headerBytesMax: 64 * KIB,
-  /** Requests of the open calls of one connection, and of all. */
-  connectionRequestBytesMax: 64 * MIB,
-  requestBytesMax: 128 * MIB,
-  /**
-   * What the clients of a node have not read yet. Above it, streams and reads of keys wait for them;
-   * above half of it, reads of ranges.
-   */
-  unsentBytesMax: 64 * MIB,
-  /** A connection may leave this much unread before its next reads wait. */
-  connectionUnsentBytesMax: 8 * MIB,
-  /** Compressed requests of all clients of a node, after decompression. */
-  inflatedBytesPerSecond: 128 * MIB,
   /** Fields of one protobuf message, without those of nested ones. Each element of a list counts. */
   messageFieldsMax: 65_536,
   /** Elements of all lists of a request. Well above `nestedOperationsMax`, whose error says more. */
   requestElementsMax: 48_000,
   /** Fields of a request, with nested ones. */
   requestFieldsMax: 250_000,
-  /** A larger message on a connection without a valid login is refused without decoding it. */
-  unauthenticatedMessageBytesMax: 16 * KIB,
-  /** The node closes such a connection above this backlog, which exceeds the HTTP/2 window and a body. */
-  unauthenticatedInputBytesMax: 9 * MIB,
-  /** Unread responses on all such connections. They don't count for `unsentBytesMax`. */
-  unauthenticatedUnsentBytesMax: 8 * MIB,
-  /** Requests that a stream handles while its client reads no responses. */
-  unreadRequestsMax: 100,
-  /** Lease renewals and requests for watches that one stream handles at a time. */
-  streamInFlightMax: 1024,
+  /** A request to the reflection service. */
   reflectionRequestBytesMax: 4 * KIB,
   /** Backups that a node serves at the same time. */
   backupsMax: 64,
   /** The body of a frame in a backup. */
   backupFrameBytesMax: 16 * MIB,
-  /** The timeline of a replica, from which `dkv backup --follow` resumes. Lease renewals fill it fastest. */
-  timelineBytesMax: 64 * MIB,
-  /** The HTTP/2 window of a client's connection, and of each call on it. */
-  receiveWindowBytes: 4 * MIB,
-  /** The HTTP/2 window of a new call. A larger request waits for `uploadBytesMax`. */
-  initialWindowBytes: 32 * KIB,
-  /** Large requests that a node receives and handles at a time. */
-  uploadBytesMax: 32 * MIB,
-  /** Large requests that a node receives and handles at a time on one connection. */
-  connectionUploadBytesMax: 8 * MIB,
-  /** Operations in flight on one `Pipeline` stream. */
-  pipelineInFlightMax: 4096,
-  pipelineInFlightBytesMax: 16 * MIB,
-  /** Pending writes to one database on one node. */
-  pendingProposalsMax: 20_000,
-  pendingProposalBytesMax: 64 * MIB,
-  /** Reads of one database on one node that wait for their read index. */
-  pendingReadsMax: 20_000,
-
   /** An encoded command. */
   commandBytesMax: COMMAND_BYTES,
-  /** No command is added to a log entry that has reached this size. */
-  batchBytesMax: BATCH_BYTES,
-  /** Uncommitted entries in the leader's log. Doesn't apply to empty and configuration entries. */
-  uncommittedBytesMax: 64 * MIB,
-  /** Entries in one append message. A larger entry gets its own message. */
-  appendBytesMax: 1 * MIB,
-  /** Unacknowledged append messages to one follower. */
-  inflightMessagesMax: 256,
-  inflightBytesMax: 8 * MIB,
-  /** Committed entries that a replica reads from its log at a time, to apply them. */
-  applyBytesMax: 4 * MIB,
-  /** The log on disk. A follower that needs older entries receives a snapshot. */
-  logBytesMax: 256 * MIB,
-  /** Applied entries that stay in the log for followers that were down. */
-  catchUpBytesMax: 64 * MIB,
-
-  /** Disk space allocated on startup, so that a node can still commit when the disk is full. */
-  commitReserveBytes: 32 * MIB,
-  journalReserveBytes: 24 * MIB,
-  /** What SQLite caches of each shard or database besides `default`: a node can have hundreds. */
-  groupCacheBytes: 2 * MIB,
-  /** Their applied entries in memory. Each keeps the whole frame alive in which it arrived. */
-  groupRecentBytesMax: 256,
-  /**
-   * Their appends to one follower. When a node returns, all groups read its entries from disk in the
-   * same Ready cycle, and send them over the same connection.
-   */
-  groupAppendBytesMax: 16 * KIB,
-  groupInflightMessagesMax: 16,
-
-  /** One frame between nodes. */
-  peerFrameBytesMax: FRAME_BYTES,
-  /** Unacknowledged frames to one peer. */
-  peerUnackedBytesMax: FRAME_BYTES + 4 * MIB,
-  snapshotChunkBytes: 256 * KIB,
-
   /** The body of an HTTP request. */
   httpBodyBytesMax: 8 * MIB,
   /** Deno KV databases in one cluster. */
@@ -201,7 +81,6 @@ export const LIMITS = {
   denoKvTokensMax: 16,
   /** An encoded Deno KV key, without the prefix that dkv adds. */
   denoKvKeyBytesMax: 2048,
-
   /** Nodes of one cluster. */
   nodesMax: 64,
   /** The voters of one group. More would only make writes slower. */
@@ -214,6 +93,137 @@ export const LIMITS = {
   allowedPeersMax: 100,
   /** Elements of `httpHosts` in the configuration file. */
   httpHostsMax: 100,
+
+  // -------------------------------- Load that is refused
+
+  /** With this many sessions, a new client replaces the one that has been idle for longest. */
+  sessionsMax: 10_000,
+  /** Results kept in one session. */
+  sessionResultsMax: 4096,
+  /** Results kept in all sessions of a database or shard. */
+  sessionBytesMax: 64 * MIB,
+  /** Passwords waiting to be hashed on one node. */
+  passwordsMax: 20_000,
+  /** Logins waiting on one node: about 2 KiB each. Those from one address may take half of it. */
+  loginBytesMax: 64 * MIB,
+  /** Access tokens that a node doesn't know, while it asks the leader for new users. */
+  unknownTokensMax: 100,
+  /** Watches of one database on one node. Each 512 bytes of its keys count as another watch. */
+  watchersMax: 250_000,
+  /** Connections of clients and other nodes. */
+  connectionsMax: 50_000,
+  /** Connections from one IP address. */
+  connectionsPerAddressMax: 25_000,
+  /** Requests of the open calls of one connection. A call takes at least 2 KiB. */
+  connectionRequestBytesMax: 64 * MIB,
+  /** The same for a node, which then closes the connection that has the most. */
+  requestBytesMax: 128 * MIB,
+  /** Compressed requests of all clients of a node, after decompression. */
+  inflatedBytesPerSecond: 128 * MIB,
+  /** A larger message on a connection without a valid login is refused without decoding it. */
+  unauthenticatedMessageBytesMax: 16 * KIB,
+  /** The node closes such a connection above this backlog, which exceeds the HTTP/2 window and a body. */
+  unauthenticatedInputBytesMax: 9 * MIB,
+  /** Unread responses on all such connections. They don't count for `unsentBytesMax`. */
+  unauthenticatedUnsentBytesMax: 8 * MIB,
+  /** Operations in flight on one `Pipeline` stream. */
+  pipelineInFlightMax: 4096,
+  /** The size of the operations in flight on one `Pipeline` stream. */
+  pipelineInFlightBytesMax: 16 * MIB,
+  /** Pending writes to one database on one node. */
+  pendingProposalsMax: 20_000,
+  /** The size of the pending writes to one database on one node. */
+  pendingProposalBytesMax: 64 * MIB,
+  /** Reads of one database on one node that wait for their read index. */
+  pendingReadsMax: 20_000,
+
+  // -------------------------------- Load that waits
+
+  /** Calls on one connection, besides watches, other streams and waits for locks. */
+  concurrentStreamsMax: 1024,
+  /** Unread responses of a node. Ranges wait above half of it, large responses earlier. */
+  unsentBytesMax: 64 * MIB,
+  /** A connection may leave this much unread before its next reads wait. */
+  connectionUnsentBytesMax: 8 * MIB,
+  /** Requests that a stream handles while its client reads no responses. */
+  unreadRequestsMax: 100,
+  /** Lease renewals and requests for watches that one stream handles at a time. */
+  streamInFlightMax: 1024,
+  /** The HTTP/2 window of a client's connection, and of each call on it. */
+  receiveWindowBytes: 4 * MIB,
+  /** The HTTP/2 window of a new call. A larger request waits for `uploadBytesMax`. */
+  initialWindowBytes: 32 * KIB,
+  /** Large requests that a node receives and handles at a time. */
+  uploadBytesMax: 32 * MIB,
+  /** Large requests that a node receives and handles at a time on one connection. */
+  connectionUploadBytesMax: 8 * MIB,
+  /** Entries in a page of `List`. */
+  listPageEntries: 1000,
+  /** Keys and values in a page of `List`. A larger entry gets its own page. */
+  listPageBytes: 512 * KIB,
+  /** How much a watch that is behind reads from disk at a time. */
+  watchSliceBytes: 256 * KIB,
+
+  // -------------------------------- Times
+
+  /** How long a response that its client reads slowly keeps compacted history on disk. */
+  pinnedHistoryMsMax: 10 * 60_000,
+  /**
+   * A session isn't replaced earlier than this after its client's last write, which the client may
+   * still retry.
+   */
+  sessionIdleMsMin: 60_000,
+  /** Inactive sessions are removed after this time. */
+  sessionTtlMs: 1 * HOUR_MS,
+  /** How long a login stays valid without being used. Clients then log in again. */
+  tokenMs: 3_600_000,
+  /**
+   * A node that has lost the leader of `default` serves users of other databases for this long. Changes
+   * of their permissions may need as long there.
+   */
+  permissionAgeMsMax: 10_000,
+
+  // -------------------------------- Replication and disk
+
+  /** No command is added to a log entry that has reached this size. */
+  batchBytesMax: BATCH_BYTES,
+  /** Uncommitted entries in the leader's log. Doesn't apply to empty and configuration entries. */
+  uncommittedBytesMax: 64 * MIB,
+  /** Entries in one append message. A larger entry gets its own message. */
+  appendBytesMax: 1 * MIB,
+  /** Unacknowledged append messages to one follower. */
+  inflightMessagesMax: 256,
+  /** The size of the unacknowledged append messages to one follower. */
+  inflightBytesMax: 8 * MIB,
+  /** Committed entries that a replica reads from its log at a time, to apply them. */
+  applyBytesMax: 4 * MIB,
+  /** The log on disk. A follower that needs older entries receives a snapshot. */
+  logBytesMax: 256 * MIB,
+  /** Applied entries that stay in the log for followers that were down. */
+  catchUpBytesMax: 64 * MIB,
+  /** Disk space allocated on startup, so that a node can still commit when the disk is full. */
+  commitReserveBytes: 32 * MIB,
+  /** The same for the journal. */
+  journalReserveBytes: 24 * MIB,
+  /** What SQLite caches of each shard or database besides `default`: a node can have hundreds. */
+  groupCacheBytes: 2 * MIB,
+  /** Their applied entries in memory. Each keeps the whole frame alive in which it arrived. */
+  groupRecentBytesMax: 256,
+  /**
+   * Their appends to one follower. When a node returns, all groups read its entries from disk in the
+   * same Ready cycle, and send them over the same connection.
+   */
+  groupAppendBytesMax: 16 * KIB,
+  /** Their unacknowledged appends to one follower. */
+  groupInflightMessagesMax: 16,
+  /** The timeline of a replica, from which `dkv backup --follow` resumes. Lease renewals fill it fastest. */
+  timelineBytesMax: 64 * MIB,
+  /** One frame between nodes. */
+  peerFrameBytesMax: FRAME_BYTES,
+  /** Unacknowledged frames to one peer. */
+  peerUnackedBytesMax: FRAME_BYTES + 4 * MIB,
+  /** A piece of a snapshot. */
+  snapshotChunkBytes: 256 * KIB,
 } as const;
 
 // ------------------------------------------------------------------ names

@@ -13,6 +13,7 @@ import { assert } from "@std/assert";
 import { closedLoop, openLoop } from "../cli/load.ts";
 import { eventually, TestCluster } from "../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../tests/harness/grpc_client.ts";
+import { peakGrowthOf } from "../tests/harness/memory.ts";
 import { outcomeOf } from "../tests/harness/outcome.ts";
 import type { Cleanup } from "./cleanup.ts";
 import { rotated } from "./compare.ts";
@@ -41,13 +42,14 @@ export const stall: Benchmark = {
   usage:
     `elections and waits of small requests during long work (about 3 minutes)
   --parts A,B      reads: ten large reads from the leader, next to etcd;
-                   open: a restarted node opens a large database (both)
-  --megabytes N    size of each read (60)
+                   open: a restarted node opens a large database;
+                   memory: what one range adds to a node, next to etcd (all)
+  --megabytes N    size of each read (60; for memory, 500)
   --keys N         keys of the database (1000000)
   --rounds N       number of rounds (3)`,
   async run(options, cleanup) {
     const all: Series[] = [];
-    for (const part of options.select("parts", [reads, open])) {
+    for (const part of options.select("parts", [reads, open, memory])) {
       all.push(...await cleanup.within((inner) => part(options, inner)));
     }
     const title =
@@ -130,18 +132,81 @@ async function reads(options: Options, cleanup: Cleanup): Promise<Series[]> {
       for (const { store, rounds } of rotated(pair, round)) {
         const address = store.addresses[await store.findLeader()]!;
         const before = await termOf(store);
-        const waits = await probe(address, async () => {
-          const { success, stderr } = await outcomeOf([
-            ...["run", "-q", "--lock", "--frozen", "-P=test", import.meta.url],
-            JSON.stringify({ address, prefix: `${size}/`, inFlight, bytes }),
-          ]);
-          assert(success, stderr);
-        });
+        const waits = await probe(
+          address,
+          () =>
+            readElsewhere({
+              address,
+              prefix: `${size}/`,
+              inFlight,
+              bytes,
+              count: READS,
+            }),
+        );
         rounds.push({ ...waits, elections: await termOf(store) - before });
       }
     }
     all.push(...pair);
   }
+  return all;
+}
+
+/** Runs this module as a program. */
+async function readElsewhere(
+  load: {
+    address: string;
+    prefix: string;
+    inFlight: number;
+    bytes: number;
+    count: number;
+  },
+): Promise<void> {
+  const { success, stderr } = await outcomeOf([
+    ...["run", "-q", "--lock", "--frozen", "-P=test", import.meta.url],
+    JSON.stringify(load),
+  ]);
+  assert(success, stderr);
+}
+
+/** Only the first read counts: a later one could reuse the memory that it has added. */
+async function memory(options: Options, cleanup: Cleanup): Promise<Series[]> {
+  const bytes = 1e6 * options.number("megabytes", 500);
+  const value = valueOf(10_000);
+  const work = `1 read of ${bytes / 1e6} MB`;
+  const all: (Series & { addedBytes: number })[] = [];
+  for (const deploy of [deployDkv, deployEtcd]) {
+    await cleanup.within(async (inner) => {
+      const store = await inner.own<EtcdApi | null>(deploy);
+      if (store === null) return console.log("etcd is not installed");
+      const system = store.bulk[0]!;
+      await system.prepare?.();
+      await closedLoop((n) => system.put(`m/${n}`, value), {
+        count: bytes / value.length,
+        inFlight: 100,
+      });
+      const before = await termOf(store);
+      const leader = await store.findLeader();
+      const address = store.addresses[leader]!;
+      const read = () =>
+        readElsewhere({ address, prefix: "m/", inFlight: 1, bytes, count: 1 });
+      const { result, addedBytes } = await peakGrowthOf(
+        store.pids[leader]!,
+        () => probe(address, read),
+      );
+      const rounds = [{ ...result, elections: await termOf(store) - before }];
+      all.push({ work, system: store.version, rounds, addedBytes });
+    });
+  }
+  const rows = all.map(({ system, addedBytes }, at) => {
+    const ratios = at === 0 && all[1] ? [addedBytes / all[1].addedBytes] : [];
+    return {
+      "System": system,
+      "added MB": addedBytes / 1e6,
+      "added / etcd": report.spreadText(ratios),
+      ...report.targetCells(ratios, ratios.length > 0 ? { atMost: 0.25 } : {}),
+    };
+  });
+  report.printTables({ [`Peak resident memory of the leader, ${work}`]: rows });
   return all;
 }
 
@@ -214,7 +279,7 @@ async function probe(address: string, work: () => Promise<unknown>) {
 }
 
 if (import.meta.main) {
-  const { address, prefix, inFlight, bytes } = JSON.parse(Deno.args[0]!);
+  const { address, prefix, inFlight, bytes, count } = JSON.parse(Deno.args[0]!);
   using node = await GrpcClient.open(address, ETCD_API);
   const { start: key, end: range_end } = rangeOf(prefix);
   await closedLoop(async () => {
@@ -224,5 +289,5 @@ if (import.meta.main) {
       { timeoutMs: WORK_MS_MAX },
     );
     assert(report.sum(kvs.map(({ value }) => value.length)) === bytes);
-  }, { inFlight, count: READS });
+  }, { inFlight, count });
 }

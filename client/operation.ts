@@ -103,7 +103,7 @@ export interface DeleteOptions extends CallOptions {
   readonly returnPrevious?: boolean;
 }
 
-/** A key: text, which is stored as UTF-8, or bytes. 1 byte to 4 KiB. */
+/** A key: text, which is stored as UTF-8, or bytes. Not empty. */
 export type Key = string | Uint8Array;
 
 /** A value: text, which is stored as UTF-8, or bytes. At most 1528 KiB. */

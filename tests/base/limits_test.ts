@@ -1,6 +1,7 @@
 import { assertEquals } from "@std/assert";
 import { SETTINGS } from "../../base/config.ts";
-import { LIMITS } from "../../base/limits.ts";
+import { KIB, LIMITS, MIB } from "../../base/limits.ts";
+import { needs } from "../harness/needs.ts";
 
 Deno.test("limits: what must fit into something else does", () => {
   const requestBytesMax = SETTINGS.requestBytesMax;
@@ -41,3 +42,47 @@ Deno.test("limits: what must fit into something else does", () => {
     assertEquals(inner <= outer, true, `${what}: ${inner} and ${outer}`);
   }
 });
+
+const ROOT = `${import.meta.dirname}/../../`;
+const TABLES_START = "<!-- deno-fmt-ignore-start -->\n";
+
+function valueOf(name: string): string {
+  const value = LIMITS[name as keyof typeof LIMITS];
+  const units = name.includes("Bytes")
+    ? { " MiB": MIB, " KiB": KIB, " B": 1 }
+    : name.includes("Ms")
+    ? { " min": 60_000, " s": 1000, " ms": 1 }
+    : { "": 1 };
+  const [unit, size] = Object.entries(units).find(([, size]) =>
+    value % size === 0
+  )!;
+  return (value / size).toLocaleString("en") + unit;
+}
+
+needs(
+  ["read", "env"],
+  "limits: docs/limits.md has every limit with its value and comment",
+  () => {
+    const parts = Deno.readTextFileSync(`${ROOT}base/limits.ts`)
+      .matchAll(/^ {2}(?:\/\/ -+ (.+)|\/\*\*([^]*?)\*\/\n {2}(\w+):)/gm)
+      .toArray();
+    assertEquals(
+      parts.flatMap((part) => part[3] ?? []),
+      Object.keys(LIMITS),
+      "each limit needs a comment",
+    );
+    const tables = parts.map(([, title, comment = "", name = ""]) =>
+      title
+        ? `\n## ${title}\n\n| Name | Value | Meaning |\n| --- | --: | --- |\n`
+        : `| \`${name}\` | ${valueOf(name)} | ${
+          comment.replace(/\n +\*/g, "").trim()
+        } |\n`
+    );
+    const path = `${ROOT}docs/limits.md`;
+    const page = Deno.readTextFileSync(path);
+    const current = page.split(TABLES_START)[0] + TABLES_START +
+      tables.join("") + "\n<!-- deno-fmt-ignore-end -->\n";
+    if (Deno.env.get("REWRITE")) Deno.writeTextFileSync(path, current);
+    else assertEquals(page, current, "Run this test with REWRITE=1");
+  },
+);

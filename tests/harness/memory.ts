@@ -48,6 +48,24 @@ export async function memoryOf(...pids: number[]): Promise<number | null> {
   return sizes.length === 0 ? null : Math.max(...sizes);
 }
 
+/** Prints the peak of the resident memory in KiB. With a second argument, resets it first: see proc(5). */
+const PEAK_SAMPLER = `
+const [pid, resets] = Deno.args;
+if (resets) Deno.writeTextFileSync("/proc/" + pid + "/clear_refs", "5");
+console.log(/VmHWM:\\s+(\\d+)/.exec(Deno.readTextFileSync("/proc/" + pid + "/status"))[1]);
+`;
+
+/** By how much the resident memory of a process grows at most while `run` runs; NaN without `/proc`. */
+export async function peakGrowthOf<T>(pid: number, run: () => Promise<T>) {
+  const peakBytes = async (...more: string[]) => {
+    const args = ["eval", "--quiet", "--no-config", PEAK_SAMPLER, String(pid)];
+    return 1024 * parseInt((await outcomeOf([...args, ...more])).stdout);
+  };
+  const before = await peakBytes("reset");
+  const result = await run();
+  return { result, addedBytes: await peakBytes() - before };
+}
+
 /** Measures the CPU time that the processes use together while `run` runs; NaN without `/proc`. */
 export async function cpuMsDuring<T>(
   pids: readonly number[],
