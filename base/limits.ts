@@ -112,6 +112,8 @@ export const LIMITS = {
   watchersMax: 250_000,
   /** Connections of clients and other nodes. */
   connectionsMax: 50_000,
+  /** Incomplete TLS handshakes on one port. A further one aborts the oldest. */
+  handshakesMax: 2048,
   /** Connections from one IP address. */
   connectionsPerAddressMax: 25_000,
   /** Requests of the open calls of one connection. A call takes at least 2 KiB. */

@@ -9,7 +9,12 @@
 
 import { AssertionError } from "../base/errors.ts";
 import type { EntryMeta, RangeQuery } from "../store/range.ts";
-import type { RangeReader, Selection } from "../store/range_read.ts";
+import {
+  KEYS_PER_STEP,
+  PAGE_BYTES,
+  type RangeReader,
+  type Selection,
+} from "../store/range_read.ts";
 import type { Steps } from "../base/scheduler.ts";
 import {
   type Encoded,
@@ -60,7 +65,7 @@ export interface WatchResponse {
 
 type Method = grpc.MethodDefinition<unknown, unknown>;
 
-/** The services `KV` and `Watch` of `etcdserverpb` with these codecs; others as they are. */
+/** The services `KV`, `Lease` and `Watch` of `etcdserverpb` with these codecs; others as they are. */
 export function withFastCodecs(
   service: grpc.ServiceDefinition,
 ): grpc.ServiceDefinition {
@@ -73,9 +78,20 @@ export function withFastCodecs(
   for (const name of ["Range", "RangeStream", "Txn", "DeleteRange"]) {
     if (service[name]) fast[name] = { ...service[name], responseSerialize };
   }
+  for (const name of ["LeaseLeases", "LeaseTimeToLive"]) {
+    const method = service[name];
+    if (method === undefined) continue;
+    const encode = (
+      response: { list?: Pieces },
+    ) => [method.responseSerialize(response), ...response.list ?? []];
+    fast[name] = {
+      ...method,
+      responseSerialize: encode as unknown as Method["responseSerialize"],
+    };
+  }
   if (Watch) {
     const encode = (response: unknown) =>
-      encodeWatch(response as WatchResponse);
+      encodeWatch(response as WatchResponse) as unknown as Buffer;
     fast["Watch"] = { ...Watch, responseSerialize: encode };
   }
   return { ...service, ...fast };
@@ -184,7 +200,7 @@ function fieldBytes(length: number): number {
   return 1 + varintBytes(length) + length;
 }
 
-function encodeWatch(response: WatchResponse): Buffer {
+function encodeWatch(response: WatchResponse): Pieces {
   const { events = [] } = response;
   const to = events.length === 0 ? writer : largeWriter;
   to.reset();
@@ -195,11 +211,20 @@ function encodeWatch(response: WatchResponse): Buffer {
   to.nonzero(5, response.compact_revision ?? 0);
   to.nonempty(6, response.cancel_reason ?? "");
   to.bool(7, response.fragment ?? false);
-  for (const event of events) writeEvent(event);
-  return finish(to);
+  // One revision can have any size, and a single buffer would be copied each time it grows.
+  const pieces: Uint8Array[] = [];
+  let bytes = 0;
+  for (const event of events) {
+    bytes += writeEvent(event);
+    if (bytes < PAGE_BYTES) continue;
+    pieces.push(to.finish());
+    bytes = 0;
+  }
+  return [...pieces, to.finish()];
 }
 
-function writeEvent(event: WatchEvent): void {
+/** Returns its approximate size. */
+function writeEvent(event: WatchEvent): number {
   const { previous } = event;
   const bytes = entryBytes(event) + (previous ? entryBytes(previous) : 0);
   const opened = largeWriter.open(11, bytes);
@@ -207,6 +232,7 @@ function writeEvent(event: WatchEvent): void {
   writeEntry(2, event);
   if (previous !== null) writeEntry(3, previous);
   largeWriter.close(opened);
+  return bytes;
 }
 
 /** Writes a `KeyValue` message. As in etcd, empty fields are absent. */
@@ -322,6 +348,37 @@ function hasChanged(result: OperationResult): boolean {
     case "range":
       return false;
   }
+}
+
+// ------------------------------------------------------------------ Lease
+// A handler returns the last field of its response as `list`, because it can have a million elements.
+
+/** Encodes the field `leases` of a `LeaseLeasesResponse`. */
+export function encodeLeaseIds(ids: readonly bigint[]): Steps<Pieces> {
+  return encodeList(ids, (id) => {
+    const opened = largeWriter.open(2);
+    largeWriter.bigint(1, id);
+    largeWriter.close(opened);
+  });
+}
+
+/** Encodes the field `keys` of a `LeaseTimeToLiveResponse`. */
+export function encodeLeaseKeys(keys: readonly string[]): Steps<Pieces> {
+  return encodeList(keys, (key) => largeWriter.latin1(5, key));
+}
+
+function* encodeList<T>(
+  all: readonly T[],
+  write: (one: T) => void,
+): Steps<Pieces> {
+  const pieces: Uint8Array[] = [];
+  for (let at = 0; at < all.length; at += KEYS_PER_STEP) {
+    if (at > 0) yield;
+    largeWriter.reset();
+    all.slice(at, at + KEYS_PER_STEP).forEach(write);
+    pieces.push(largeWriter.finish());
+  }
+  return pieces;
 }
 
 // ------------------------------------------------------------------ parts of messages

@@ -13,8 +13,10 @@ import {
   serveRenewals,
   unaryHandlers,
 } from "../grpc/handler.ts";
+import { lengthOf } from "../base/bytes.ts";
+import { encodeLeaseIds, encodeLeaseKeys } from "./codec.ts";
 import { LIMITS } from "../base/limits.ts";
-import { fromKey, toLease } from "../grpc/convert.ts";
+import { toLease } from "../grpc/convert.ts";
 import { hasCode } from "../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
@@ -22,6 +24,8 @@ import { toClamped } from "./convert.ts";
 import type { CallOptions } from "../service/admission.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 
+/** How the read queue treats an encoded list. */
+const LIST = { kind: "range", bytesOf: lengthOf } as const;
 const SECOND_MS = 1000;
 
 /**
@@ -92,7 +96,12 @@ const LEASE: Handlers<EtcdContext> = {
         ID: wire.ID,
         TTL: Math.trunc(lease.remainingMs / SECOND_MS),
         grantedTTL: Math.trunc(lease.ttlMs / SECOND_MS),
-        keys: wire.keys ? lease.keys().map(fromKey) : [],
+        list: wire.keys
+          ? await service.reads.runSteps(() => encodeLeaseKeys(lease.keys()), {
+            ...options,
+            ...LIST,
+          })
+          : [],
       };
     } catch (error) {
       if (!isNotFound(error)) throw error;
@@ -102,7 +111,10 @@ const LEASE: Handlers<EtcdContext> = {
 
   async LeaseLeases(_wire, { service }, options) {
     const ids = await service.leases(options);
-    return { leases: ids.map((id) => ({ ID: id.toString() })) };
+    const encode = () => encodeLeaseIds(ids());
+    return {
+      list: await service.reads.runSteps(encode, { ...options, ...LIST }),
+    };
   },
 };
 

@@ -14,6 +14,7 @@ import {
   type TLSSocket,
 } from "node:tls";
 import { isIpAddress } from "../base/address.ts";
+import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
 import type { NodeCertificate } from "../tls/node_certificate.ts";
 
@@ -25,15 +26,15 @@ export interface ListenerOptions {
   readonly port: number;
   /** The certificate; null for connections without TLS. */
   readonly tls: NodeCertificate | null;
-  /** Called for each connection as soon as it takes a file descriptor. */
-  readonly onAccept: () => void;
+  /** Called for each connection as soon as it takes a file descriptor. Returns false if few are left. */
+  readonly onAccept: () => boolean;
   /** With TLS, called after the handshake. */
   readonly onConnection: (socket: Socket | TLSSocket) => void;
 }
 
 const HANDSHAKE_MS_MAX = 10_000;
-/** Handshakes at the same time. Beyond it, the oldest one is aborted. */
-const HANDSHAKES_MAX = 256;
+/** Replaces `LIMITS.handshakesMax` while file descriptors are scarce. */
+const SCARCE_HANDSHAKES_MAX = 256;
 
 export class Listener {
   readonly #options: ListenerOptions;
@@ -61,9 +62,9 @@ export class Listener {
   async open(): Promise<void> {
     const { host, port, onAccept, onConnection } = this.#options;
     const server = createServer({ noDelay: true }, (socket) => {
-      onAccept();
+      const max = onAccept() ? LIMITS.handshakesMax : SCARCE_HANDSHAKES_MAX;
       if (this.#tlsServer === null) onConnection(socket);
-      else this.#shakeHands(socket);
+      else this.#shakeHands(socket, max);
     });
     const { promise, resolve, reject } = Promise.withResolvers<void>();
     server.once("error", reject);
@@ -105,12 +106,12 @@ export class Listener {
     return server;
   }
 
-  #shakeHands(socket: Socket): void {
+  #shakeHands(socket: Socket, max: number): void {
     const address = addressOf(socket);
     this.#handshakes.set(address, socket);
     socket.on("error", () => {});
     socket.on("close", () => this.#handshakes.delete(address));
-    if (this.#handshakes.size > HANDSHAKES_MAX) this.#abortOldest();
+    while (this.#handshakes.size > max) this.#abortOldest();
     this.#tlsServer?.emit("connection", socket);
   }
 

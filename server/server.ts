@@ -283,11 +283,12 @@ export class GrpcServer {
   }
 
   /** Also counts connections without a complete handshake, which take descriptors as well. */
-  #checkDescriptors(): void {
+  #checkDescriptors(): boolean {
     const isDue = this.#accepted++ % DESCRIPTOR_CHECK_INTERVAL === 0;
     if (isDue || !this.#hasDescriptors) {
       this.#hasDescriptors = this.#countDescriptors();
     }
+    return this.#hasDescriptors;
   }
 
   /** True if enough descriptors are free. There is no permission to ask for their limit. */

@@ -728,10 +728,13 @@ export class KeyValueService {
     throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
   }
 
-  /** All leases, the next one to expire first. */
-  async leases(options: CallOptions): Promise<readonly bigint[]> {
+  /** Resolves with a function that lists all leases, the next one to expire first. */
+  async leases(options: CallOptions): Promise<() => readonly bigint[]> {
     await this.#admission.checkNow({ type: "listLeases" }, options);
-    return this.#group.store.leaseIds();
+    return () => {
+      this.#admission.check({ type: "listLeases" }, options.caller);
+      return this.#group.store.leaseIds();
+    };
   }
 
   // ---------------------------------------------------------------- history

@@ -27,6 +27,7 @@ import type { Budget } from "../base/budget.ts";
 import type { Caller } from "./caller.ts";
 import type { KeyRange } from "./command.ts";
 import { RangeIndex } from "./range_index.ts";
+import { entryBytes } from "./result.ts";
 import type { DatabaseUsers } from "./users.ts";
 import { assert, DkvError } from "../base/errors.ts";
 import type {
@@ -109,6 +110,9 @@ export interface WatchStore {
  * history, which costs a little more per event, but runs in time slices.
  */
 const DELIVERIES_PER_ENTRY_MAX = 1_000_000;
+
+/** Beyond this, watchers get the previous entries of a log entry from history, in steps. */
+const PREVIOUS_BYTES_PER_ENTRY_MAX = 4 * 1024 * 1024;
 
 /** A page of history has at most this many events, from so many rows. */
 const PAGE_EVENTS_MAX = 1000;
@@ -251,11 +255,17 @@ export class Watchers {
   #publish(events: readonly WatchEvent[]): void {
     const through = this.#store.revision;
     const completed = new Map<WatchEvent, WatchEvent>();
-    const withPrevious = (event: WatchEvent) => {
-      const complete = completed.get(event) ??
-        { ...event, previous: this.#store.previousOf(event) };
-      completed.set(event, complete);
-      return complete;
+    let previousBytes = 0;
+    /** Null if that takes too long: a small entry can delete any amount of data. */
+    const withPrevious = (some: readonly WatchEvent[]) => {
+      for (const event of some) {
+        if (completed.has(event)) continue;
+        if (previousBytes > PREVIOUS_BYTES_PER_ENTRY_MAX) return null;
+        const previous = this.#store.previousOf(event);
+        previousBytes += previous === null ? 0 : entryBytes(previous);
+        completed.set(event, { ...event, previous });
+      }
+      return some.map((event) => completed.get(event)!);
     };
     for (const [watchers, candidates] of this.#candidatesIn(events)) {
       for (const watcher of [...watchers]) {
@@ -263,10 +273,8 @@ export class Watchers {
         const matching = candidates.filter((event) => matches(watcher, event));
         if (matching.length === 0) continue;
         const { options } = watcher;
-        const own = options.withPrevious
-          ? matching.map(withPrevious)
-          : matching;
-        if (options.deliver(own, through)) continue;
+        const own = options.withPrevious ? withPrevious(matching) : matching;
+        if (own !== null && options.deliver(own, through)) continue;
         this.#makeLate(watcher, matching[0]!.modRevision);
       }
     }

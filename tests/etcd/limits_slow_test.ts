@@ -20,6 +20,8 @@ interface Response {
   succeeded: boolean;
   responses: Record<string, Response>[];
   ID: string;
+  keys: Buffer[];
+  leases: object[];
 }
 
 const VALUES = 140;
@@ -124,8 +126,9 @@ async function checkSizes(client: GrpcClient): Promise<void> {
     assert(found?.key.equals(key) && found.value.equals(value));
   }
   const value = Buffer.from("v");
+  const { ID } = await call("Lease.LeaseGrant", { TTL: 600 });
   const put = (key: string) => ({
-    request_put: { key: Buffer.from(key), value },
+    request_put: { key: Buffer.from(key), value, lease: ID },
   });
   for (const round of "abc") {
     await call("KV.Txn", {
@@ -139,6 +142,9 @@ async function checkSizes(client: GrpcClient): Promise<void> {
       ),
     });
   }
+  const { keys } = await call("Lease.LeaseTimeToLive", { ID, keys: true });
+  assertEquals(new Set(keys.map(String)).size, 3 * 64 * 64);
+  assertEquals((await call("Lease.LeaseLeases", {})).leases, [{ ID }]);
   const compare = [
     { ...under("n"), target: "VALUE", value },
     ...times(127, () => ({ ...under("n"), target: "VERSION", version: 1 })),
@@ -159,6 +165,11 @@ async function checkRangeStream(client: GrpcClient): Promise<void> {
     decode,
     under("big"),
   );
+  const watch = client.duplex("Watch.Watch", {});
+  const watched: { events: { prev_kv: KeyValue }[] }[] = [];
+  watch.on("data", (response) => watched.push(response));
+  watch.write({ create_request: { ...under("big"), prev_kv: true } });
+  await eventually("the watch", () => watched.length === 1);
   const parts: Response[] = [];
   for await (const { range_response } of stream) {
     if (parts.push(range_response) > 1) continue;
@@ -166,6 +177,9 @@ async function checkRangeStream(client: GrpcClient): Promise<void> {
       key: Buffer.of(0),
       range_end: Buffer.of(0),
     });
+    await eventually("the deletes", () => watched.length === 2, 60_000);
+    assertEntries(watched[1]!.events.map(({ prev_kv }) => prev_kv));
+    watch.cancel();
     await call("KV.Compact", { revision: header.revision });
   }
   assertEntries(parts.flatMap(({ kvs }) => kvs));

@@ -1,5 +1,6 @@
 /** The server with certificates: errors that name the cause, new certificates, hostile handshakes. */
 
+import { LIMITS } from "../../base/limits.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import type * as Net from "node:net";
 import { connect, type ConnectOptions } from "../../client/client.ts";
@@ -9,8 +10,8 @@ import { needs, type TempDir, tempDir } from "../harness/needs.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 
 /** As in `server/listener.ts`. */
-const HANDSHAKES_MAX = 256;
-const HANDSHAKES = 600;
+const HANDSHAKES_MAX = LIMITS.handshakesMax;
+const HANDSHAKES = HANDSHAKES_MAX + 300;
 /** Much less than the timeout of a handshake. */
 const CLOSE_MS_MAX = 5000;
 
@@ -116,6 +117,10 @@ needs(
       // Half of them say nothing, the others begin a handshake.
       if (at % 2 === 1) socket.write(Uint8Array.of(0x16, 3, 1, 2));
       sockets.push(socket);
+      // Stays within the backlog of the listener.
+      if (at % 100 === 0) {
+        await new Promise((resolve) => socket.once("connect", resolve));
+      }
     }
     const ca = authority.certificate;
     assertStringIncludes(await errorOf(port, { tls: { ca } }), CONNECTED);
@@ -145,7 +150,7 @@ needs(
       host: "127.0.0.1",
       port: 0,
       tls,
-      onAccept: () => accepted++,
+      onAccept: () => ++accepted > 0,
       onConnection: (socket) => served.push(socket.destroy()),
     });
     await listener.open();
