@@ -24,7 +24,7 @@ const RANGES = {
   // Up to 1,024 puts are in flight, and the keys in one transaction must differ.
   keys: [1024, 10_000_000],
   sizes: [1024, 10_000_000],
-  megabytes: [1, 60],
+  megabytes: [1, 1000],
 } as const;
 
 /** With these options, a run doesn't measure everything. */
