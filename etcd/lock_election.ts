@@ -92,7 +92,7 @@ export function lockHandlers(
   return {
     Lock: cancellableHandler(context, async (wire, own, call) => {
       const place = await acquire(
-        { ...wire, value: new Uint8Array() },
+        { ...wire, value: null },
         own,
         call,
       );
@@ -365,11 +365,12 @@ function isTransient(error: unknown): boolean {
 async function enqueue(
   client: Client,
   ticket: Ticket,
-  value: Uint8Array,
+  /** Null for a lock, which leaves the value of an existing key as it is. */
+  value: Uint8Array | null,
 ): Promise<Place> {
   const { service, write } = client;
   const { key, lease } = ticket;
-  const put = putOf(key, { value, lease });
+  const put = putOf(key, { value: value ?? new Uint8Array(), lease });
   const result = await service.transact({
     type: "transact",
     compares: [createdAt(key, 0)],
@@ -382,7 +383,7 @@ async function enqueue(
     return { ...ticket, createRevision };
   }
   const { createRevision } = found.entry;
-  if (compareBytes(found.entry.value, value) !== 0) {
+  if (value !== null && compareBytes(found.entry.value, value) !== 0) {
     const proclaimed = await writeIf(
       client,
       createdAt(key, createRevision),

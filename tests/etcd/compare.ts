@@ -38,7 +38,7 @@ export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
     reason: "random; must not be 0",
   },
   {
-    what: "LeaseTimeToLiveResponse.TTL by up to 2 s",
+    what: "LeaseTimeToLiveResponse.TTL by the duration of the sequence",
     reason: "the remaining time depends on when the request arrives",
   },
   {
@@ -80,6 +80,11 @@ export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
     reason: "dkv reports the size, etcd the mistake; requests avoid that",
   },
   {
+    what: "HashKV at the revision of a recent compaction",
+    reason:
+      "etcd responds from a cache, as of that compaction; requests avoid that",
+  },
+  {
     what: "members, hashes, sizes, Raft indexes, and whether a member leads",
     reason: "they describe one cluster and its files",
   },
@@ -110,7 +115,7 @@ export const UNCOMPARED: Readonly<Record<string, readonly string[]>> = {
   ],
 };
 
-/** By how much remaining times may differ. */
+/** By how much remaining times may differ, besides the age of the lease. */
 const TTL_SECONDS_APART_MAX = 2;
 /** How many lines of a difference are kept. */
 const LINES_MAX = 20;
@@ -205,7 +210,9 @@ function compared(
     masked(left, ids[0], problems),
     masked(right, ids[1], problems),
   ];
-  if (left.call === "Lease.LeaseTimeToLive") alignTtl(l, r);
+  if (left.call === "Lease.LeaseTimeToLive") {
+    alignTtl([l, r], Math.max(left.elapsedMs ?? 0, right.elapsedMs ?? 0));
+  }
   return [...problems, ...valueDifferences(l, r)];
 }
 
@@ -267,13 +274,16 @@ function maskedOutcome(
 }
 
 /** Makes remaining times that are about equal the same. */
-function alignTtl(left: unknown, right: unknown): void {
-  const [l, r] = [left, right].map((outcome) =>
+function alignTtl(outcomes: unknown[], elapsedMs: number): void {
+  const [l, r] = outcomes.map((outcome) =>
     (outcome as { response?: { TTL: string } }).response
   );
   if (l === undefined || r === undefined) return;
   if (Number(l.TTL) < 0 || Number(r.TTL) < 0) return;
-  if (Math.abs(Number(l.TTL) - Number(r.TTL)) <= TTL_SECONDS_APART_MAX) {
+  if (
+    Math.abs(Number(l.TTL) - Number(r.TTL)) <=
+      TTL_SECONDS_APART_MAX + elapsedMs / 1000
+  ) {
     l.TTL = r.TTL;
   }
 }

@@ -85,7 +85,7 @@ async function checkStatuses(address: string): Promise<void> {
 }
 
 async function checkLargeRange(cluster: TestCluster): Promise<void> {
-  const [count, value] = [100, new Uint8Array(1_000_000).fill(7)];
+  const [count, value] = [50, new Uint8Array(1_000_000).fill(7)];
   const address = cluster.address("node1");
   for (let at = 0; at < count; at++) {
     await cluster.call("node1", "KeyValue.Put", {
@@ -98,7 +98,7 @@ async function checkLargeRange(cluster: TestCluster): Promise<void> {
     (await usageOf([cluster.node("node1").pid]))[0]?.rssBytes ?? 0;
   const before = await memory();
   using unread = new DisposableStack();
-  for (let at = 0; at < 4; at++) {
+  for (let at = 0; at < 8; at++) {
     await unread.use(await post(address, "/v3/kv/range", { body })).until(
       /kvs/,
     );
@@ -110,7 +110,7 @@ async function checkLargeRange(cluster: TestCluster): Promise<void> {
   const sizes = (kvs as { value: string }[]).map((one) => one.value.length);
   assertEquals(sizes, Array(count).fill(value.length));
   // The unread responses have 533 MB.
-  assertLess(await memory() - before, 2 * count * value.length);
+  assertLess(await memory() - before, 200_000_000);
   const url = `http://${address}/v3/kv/rangestream`;
   const lines = await (await fetch(url, { method: "POST", body })).text();
   assertEquals(lines.match(/"key":/g)?.length, count);

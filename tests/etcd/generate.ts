@@ -155,7 +155,6 @@ class Generator {
     return serviceSteps(random, {
       lease: () => this.#lease(),
       value: () => this.#value(),
-      revision: () => this.#revision(),
       plainStep: () => this.#step(random.pick(plain)),
     });
   }

@@ -42,7 +42,9 @@ needs(["read"], "etcd/generate: uses every field of every request", () => {
       addDefined(resolvedRequestType!, unused.json);
     }
   }
-  for (let sequence = 0; sequence < 500; sequence++) {
+  // The sequences of a run of 100,000 requests, until only the fields below are left.
+  for (let sequence = 0; sequence < 2000; sequence++) {
+    if (unused.grpc.size + unused.json.size <= 3) break;
     for (const step of generate({ seed: 1, sequence, requests: 50 })) {
       const [, kind] = step.call.split("Watch.");
       const request = kind

@@ -37,6 +37,8 @@ export interface Exchange {
   /** What relative revisions in the request refer to. */
   readonly revisions: Revisions;
   readonly outcome: unknown;
+  /** From the start of the sequence to the response. No lease is older. */
+  readonly elapsedMs?: number;
 }
 
 /** The range of all keys. */
@@ -120,6 +122,7 @@ class KeepAlives {
 /** One sequence on one server. */
 class Play {
   readonly #player: Player;
+  readonly #startMs = performance.now();
   readonly #watches: Watches;
   readonly #exchanges: Promise<Exchange>[] = [];
   /** Whether some watch may not have delivered everything yet. */
@@ -306,6 +309,7 @@ class Play {
       request,
       revisions,
       outcome,
+      elapsedMs: performance.now() - this.#startMs,
     }));
     this.#exchanges.push(exchange);
     await exchange;

@@ -19,7 +19,6 @@ export type ServiceCall = `${
 export interface Parts {
   lease(): string;
   value(): string;
-  revision(): string;
   /** A step with keys or leases that doesn't make the player write. */
   plainStep(): Step;
 }
@@ -51,12 +50,17 @@ function members(random: Random): Step[] {
   ])];
 }
 
-function maintenance(random: Random, parts: Parts): Step[] {
+function maintenance(random: Random): Step[] {
   if (random.chance(30)) return [step("Maintenance.Defragment")];
+  if (random.chance(200)) {
+    // After two puts, none of these is the revision of a compaction: see `compare.ts`.
+    const put = step("KV.Put", { key: "a" });
+    const revision = random.pick(["-1", "0", "1", "current-1", "current+1"]);
+    return [put, put, step("Maintenance.HashKV", { revision })];
+  }
   return [random.pick([
     step("Maintenance.Status"),
     step("Maintenance.Hash"),
-    step("Maintenance.HashKV", { revision: parts.revision() }),
     step("Maintenance.MoveLeader", { targetID: UNKNOWN_MEMBER }),
     step("Maintenance.Downgrade", {
       action: random.pick(["VALIDATE", "ENABLE", "CANCEL"]),
@@ -103,6 +107,7 @@ function election(random: Random, parts: Parts): Step[] {
   return [
     step("Election.Campaign", { name, lease, value: parts.value() }),
     step("Election.Proclaim", { ...leader("current"), value: parts.value() }),
+    step("Lock.Lock", { name, lease }),
     step("Election.Leader", { name }),
     step("Election.Resign", leader(random.pick(["current", "current-1"]))),
   ];
