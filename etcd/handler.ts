@@ -21,6 +21,7 @@ import {
 } from "../grpc/handler.ts";
 import type { Config } from "../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
+import type { BackupService } from "../service/backup_service.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 
@@ -29,6 +30,7 @@ const MEMBER_IDS_MAX = 256;
 
 /** What the handlers need from the node. */
 export interface EtcdOptions extends ApiOptions {
+  readonly backups: BackupService;
   readonly config: Config;
   readonly proxy: CallProxy;
   /** The node's database files. */

@@ -40,7 +40,6 @@ const DEADLINE_MARGIN_MS = 30;
 export interface ApiOptions {
   readonly admin: AdminService;
   readonly router: DatabaseRouter;
-  readonly backups: BackupService;
   readonly nodeId: string;
   /** Whether the nodes have certificates, and serve clients only over TLS. */
   readonly isSecure: boolean;
@@ -51,6 +50,7 @@ export interface ApiOptions {
 
 /** What the handlers of dkv's own API need. */
 export interface GrpcOptions extends ApiOptions {
+  readonly backups: BackupService;
   config: Config;
   settings: Settings;
   /** With a database, `role` and `leader` are those of its group. */

@@ -27,6 +27,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "opens, uses and breaks TLS connections: --seconds 300 --seed N",
       "run tests/torture/tls.ts",
     ],
+    recovery: [
+      "restores random moments and compares them with a model, despite kills: --moments 10 --steps 300 --seed N",
+      "run tests/torture/recovery.ts",
+    ],
     move: [
       "moves a database while clients use it: --keys 1000000 --clients 64",
       "run tests/torture/move.ts",
