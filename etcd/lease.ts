@@ -54,13 +54,15 @@ export function leaseHandlers(
 const LEASE: Handlers<EtcdContext> = {
   async LeaseGrant(
     wire: WireLease & { TTL: string },
-    { service, config },
+    { service, admin, config },
     options,
   ) {
     const seconds = toClamped(wire.TTL);
     if (seconds * SECOND_MS > LIMITS.leaseTtlMsMax) {
       await service.authorize({ type: "inspect" }, options);
-      throw new EtcdError("leaseTtlTooLarge");
+      // etcd reports an alarm first.
+      const hasAlarm = admin.alarms().length > 0;
+      throw new EtcdError(hasAlarm ? "noSpace" : "leaseTtlTooLarge");
     }
     const { electionTicksMin, tickMs } = config.settings;
     const secondsMin = Math.ceil(

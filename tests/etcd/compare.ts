@@ -85,6 +85,10 @@ export const KNOWN_DIFFERENCES: readonly KnownDifference[] = [
       "etcd responds from a cache, as of that compaction; requests avoid that",
   },
   {
+    what: "some transactions during the alarm NOSPACE",
+    reason: "dkv is stricter; requests have only simple ones then",
+  },
+  {
     what: "members, hashes, sizes, Raft indexes, and whether a member leads",
     reason: "they describe one cluster and its files",
   },

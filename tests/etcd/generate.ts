@@ -148,14 +148,18 @@ class Generator {
     }
     const plain = [
       "KV.Put",
-      "KV.Txn",
+
       "KV.DeleteRange",
       "Lease.LeaseGrant",
     ] as const;
     return serviceSteps(random, {
       lease: () => this.#lease(),
       value: () => this.#value(),
-      plainStep: () => this.#step(random.pick(plain)),
+      // Only simple transactions, because of a known difference: see `compare.ts`.
+      plainStep: () =>
+        random.chance(250)
+          ? { call: "KV.Txn", request: this.#txn(TXN_DEPTH_MAX) }
+          : this.#step(random.pick(plain)),
     });
   }
 
