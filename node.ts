@@ -63,7 +63,9 @@ export { nodeOf, parseConfig, readConfig } from "./base/config.ts";
 
 const LIST_DATABASES = "/kvstore.v1.Databases/ListDatabases";
 /** How long a stopping node waits for open requests. */
-const STOP_GRACE_MS = 1000;
+const STOP_GRACE_MS = 5000;
+/** How long the clients of the remaining requests have to read their errors. */
+const CLOSE_GRACE_MS = 1000;
 const LISTEN_RETRY_MS = 500;
 const CERTIFICATE_CHECK_MS = 5000;
 /** With these errors, a data directory can't be used again. */
@@ -206,7 +208,7 @@ export class Node {
     return this.#identity;
   }
 
-  /** Transfers leadership, ends open calls and makes everything durable. */
+  /** Transfers leadership, finishes open requests and makes everything durable. */
   async stop(): Promise<void> {
     if (this.#state === "stopping" || this.#state === "stopped") return;
     const wasRunning = this.#state === "running";
@@ -215,15 +217,15 @@ export class Node {
     this.#bootstrap.stop();
     this.#host?.health.stop();
     this.#services?.denoKv.stop();
-    await this.#http.drain(STOP_GRACE_MS);
     if (wasRunning) await this.#host?.transferLeadership();
+    await this.#server.drain(STOP_GRACE_MS);
     await this.#host?.disconnect();
     if (wasRunning) {
       // The last responses are sent in the next iterations of the event loop. Then close the rest.
       const { tickMs } = this.#options.config.settings;
       await new Promise((resolve) => setTimeout(resolve, tickMs));
     }
-    await this.#server.close(STOP_GRACE_MS);
+    await this.#server.close(CLOSE_GRACE_MS);
     try {
       this.#host?.close();
     } catch (error) {

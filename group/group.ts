@@ -155,7 +155,7 @@ export class Group {
     this,
     () =>
       this.#out.writeRefusal() !== null || this.stateCheck.isDiverged ||
-      this.#out.isDiskSlow?.() === true,
+      this.#out.isUnfit?.() === true,
   );
   readonly #compaction: CompactionPolicy;
   readonly #logRetention = new LogRetention();

@@ -55,8 +55,8 @@ export interface GroupOutputs {
   writeRefusal(): string | null;
   /** True if the disk is so full that this replica cannot even accept entries from a leader. */
   diskExhausted(): boolean;
-  /** True if syncs take so long that another replica should lead. */
-  isDiskSlow?(): boolean;
+  /** True if another replica should lead, because the disk is slow or the node is stopping. */
+  isUnfit?(): boolean;
   /** Why the leader must not remove these members; null if it may. Only for `default`. */
   refusalToRemove?(members: readonly MemberId[]): ChangeRefusal | null;
   log(

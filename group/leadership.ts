@@ -30,6 +30,8 @@ const PAUSE_TICKS_MIN = 40;
  */
 const BACKOFF_FACTOR = 8;
 const PAUSE_TICKS_MAX = 6000;
+/** The pause between the attempts of a node that stops. */
+const HAND_OVER_TICKS = 10;
 
 export class Leadership {
   readonly #group: LedGroup;
@@ -81,6 +83,13 @@ export class Leadership {
     // Right after an election, the reason for it may persist.
     if (this.#group.ticks - this.#sinceTick < PAUSE_TICKS_MIN) return;
     if (this.#mayTransferTo(target)) this.#transfer(target);
+  }
+
+  /** Call regularly on the leader while its node stops. A second target would compete with the first. */
+  handOver(target: MemberId): void {
+    if (this.#group.ticks - this.#last.tick >= HAND_OVER_TICKS) {
+      this.#transfer(target);
+    }
   }
 
   #mayTransferTo(target: MemberId): boolean {

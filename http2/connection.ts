@@ -196,6 +196,16 @@ export class Http2Connection<Owner> {
     this.#output.goAway(frame.STREAM_ID_MAX, frame.NO_ERROR);
   }
 
+  /**
+   * Tells a client that the server is closing the connection, and which stream was its last. The client
+   * can safely repeat later ones elsewhere (RFC 9113, section 6.8).
+   */
+  sayLastStream(): void {
+    if (!this.#hasFailed) {
+      this.#output.goAway(this.#lastStreamId, frame.NO_ERROR);
+    }
+  }
+
   /** The next bytes for the peer; empty if there are none. */
   takeOutput(): Uint8Array {
     this.#putDataIntoFrames();

@@ -54,7 +54,7 @@ const SAVE_TICKS = 200;
 /** A node that isn't a member, and has had no leader for this long, has been removed. */
 const REMOVAL_TICKS = 60;
 /** How long a stopping node waits for a new leader. */
-const TRANSFER_MS_MAX = 1000;
+const TRANSFER_MS_MAX = 2000;
 
 export interface NodeHostOptions {
   readonly config: Config;
@@ -96,6 +96,7 @@ export class NodeHost<N extends Network = Network> {
   #cancelTimer: Cancel = () => {};
   /** True once no more cycles may run. */
   #isHalted = false;
+  #isStopping = false;
   /** Why nothing more may be written. */
   #failure: { readonly error: unknown } | null = null;
   #lastTickMs: number;
@@ -272,14 +273,9 @@ export class NodeHost<N extends Network = Network> {
 
   /** Transfers leadership, so that the cluster doesn't have to wait for an election timeout. */
   async transferLeadership(): Promise<void> {
-    const led = this.replicas.all.map(({ group }) => group)
-      .filter(({ core: { role, configuration } }) =>
-        role === "leader" && configuration.voters.length > 1
-      );
-    for (const group of led) group.transferLeadership(null);
-    const end = this.#environment.clock.nowMs() + TRANSFER_MS_MAX;
-    const isLeading = () => led.some(({ core }) => core.role === "leader");
-    while (isLeading() && this.#environment.clock.nowMs() < end) {
+    this.#isStopping = true;
+    const endMs = this.#environment.clock.nowMs() + TRANSFER_MS_MAX;
+    while (this.#handOver() && this.#environment.clock.nowMs() < endMs) {
       await new Promise<void>((resolve) =>
         this.#environment.clock.after(
           this.#options.config.settings.tickMs,
@@ -287,6 +283,26 @@ export class NodeHost<N extends Network = Network> {
         )
       );
     }
+  }
+
+  /** Offers each group that this node leads to a connected voter. False if there is nothing to wait for. */
+  #handOver(): boolean {
+    let isWaiting = false;
+    for (const { group } of this.replicas.all) {
+      const { role, configuration: { voters } } = group.core;
+      if (role !== "leader") continue;
+      const [best] = [...group.core.progress()]
+        .filter(([id, { isActive }]) =>
+          isActive && voters.includes(id) &&
+          this.peers.connected(nodeOfMember(id))
+        )
+        .sort(([, a], [, b]) => b.match - a.match);
+      if (best === undefined) continue;
+      group.quiescence.disturb();
+      group.leadership.handOver(best[0]);
+      isWaiting = true;
+    }
+    return isWaiting && !this.#isHalted;
   }
 
   /** Ends all cycles, pending calls and connections. */
@@ -399,6 +415,7 @@ export class NodeHost<N extends Network = Network> {
       this.version.save();
     }
     this.#options.metrics.tick(this.group.core);
+    if (this.#isStopping) this.#handOver();
     this.slowDisk.tick();
     this.health.tick();
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
@@ -428,7 +445,7 @@ export class NodeHost<N extends Network = Network> {
         wallMs: () => this.#environment.clock.wallMs(),
         clusterVersion: () => this.version.current,
         writeRefusal: () => this.writeRefusal,
-        isDiskSlow: () => this.slowDisk.isSlow,
+        isUnfit: () => this.slowDisk.isSlow || this.#isStopping,
         refusalToRemove: (hosts) => this.redundancy.refusalToRemove(hosts),
         usersChanged: () => this.replicas.checkPermissions(this.users),
       },

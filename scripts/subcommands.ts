@@ -35,6 +35,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "moves a database while clients use it: --keys 1000000 --clients 64",
       "run tests/torture/move.ts",
     ],
+    restart: [
+      "restarts, upgrades and rolls back all nodes, under load: --rounds 10 --nodes 4",
+      "run tests/torture/restart.ts",
+    ],
     rollout: [
       "replaces all disks one by one, under load: --runs 10 --shards 64 --nodes 3",
       "run tests/torture/rollout.ts",

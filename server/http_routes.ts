@@ -48,7 +48,7 @@ export interface AcceptedRequest {
   readonly name: string;
   /** The size of the body. */
   readonly bytesMax: number;
-  /** Set if the request is served even while the node is stopping or has too many connections. */
+  /** Set if the request is served even while the node has too many connections. */
   readonly hasPriority?: true;
   /** True if the request has a valid token. */
   readonly hasLogin?: boolean;
@@ -94,20 +94,10 @@ export class HttpRoutes {
   readonly #options: HttpRoutesOptions;
   /** Complete requests without a response. */
   #open = 0;
-  #isDraining = false;
   readonly #statistics = new Map<string, RouteStatistics>();
 
   constructor(options: HttpRoutesOptions) {
     this.#options = options;
-  }
-
-  /** Refuses new requests and waits up to `timeoutMs` for the responses to the others. */
-  async drain(timeoutMs: number): Promise<void> {
-    this.#isDraining = true;
-    const end = performance.now() + timeoutMs;
-    while (this.#open > 0 && performance.now() < end) {
-      await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
-    }
   }
 
   /** Decides by its head what to do with a request. */
@@ -120,7 +110,6 @@ export class HttpRoutes {
       decide(request, routesForAnyHost) ?? this.#checkHost(request) ??
       decide(request, routes);
     if (accepted !== null && "hasPriority" in accepted) return accepted;
-    if (this.#isDraining) return textResponse(503, "The node is stopping");
     if (isSpare) return textResponse(503, "The node has too many connections");
     return accepted ?? textResponse(404, this.#options.notFound);
   }
@@ -213,8 +202,6 @@ function decide(request: HttpRequest, routes: readonly Route[]) {
   }
   return null;
 }
-
-const DRAIN_POLL_MS = 5;
 
 /** Part of a response, so it isn't repeated as it is. */
 function quoted(host: string): string {

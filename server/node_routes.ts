@@ -67,12 +67,6 @@ export class NodeRoutes {
       notFound: "Not found",
     });
   }
-
-  /** Refuses new requests and waits up to `timeoutMs` for the responses to the others. */
-  async drain(timeoutMs: number): Promise<void> {
-    const ports = [this.clientPort, this.httpPort];
-    await Promise.all(ports.map((port) => port.drain(timeoutMs)));
-  }
 }
 
 /** Responds like etcd to `/health`, `/livez`, `/readyz`, `/metrics` and `/version`. */

@@ -27,7 +27,11 @@ import { headerOf } from "../http2/headers.ts";
 import type { Headers } from "../http2/hpack.ts";
 import { MessageReader, prefixOf } from "../http2/message_reader.ts";
 import type { CallInfo, ServerCall, ServerMethod } from "./server_call.ts";
-import { Upstream, type UpstreamCall } from "./upstream.ts";
+import {
+  type ResponseHandler,
+  Upstream,
+  type UpstreamCall,
+} from "./upstream.ts";
 import { joinBytes, lengthOf } from "../base/bytes.ts";
 import type { HttpRequest, HttpResponse } from "./http_routes.ts";
 
@@ -82,6 +86,7 @@ const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
 const BUFFERED_BYTES_MAX = 256 * 1024;
 /** Far below the size at which the other node closes the connection, which all clients share. */
 const HEADER_CHARACTERS_MAX = LIMITS.headerBytesMax / 4;
+const TOO_MANY_CALLS = "too many calls are passed on to it";
 
 interface CallProxyOptions {
   readonly route: ProxyRoute;
@@ -109,8 +114,7 @@ export class CallProxy {
     try {
       const target = this.#options.route({ path, credentials, database, hop });
       if (target === null || !PATH_REGEXP.test(path)) return info;
-      const sent = grpcHeadersOf(info, target);
-      return withHandler(info, (call) => this.#passOn(call, target, sent));
+      return withHandler(info, (call) => this.#passOn(call, info, target));
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       return withHandler(info, (call) => call.emit("error", toStatus(error)));
@@ -122,8 +126,8 @@ export class CallProxy {
    * respond any more. False if this node is the one to serve it.
    */
   takeOver(call: ServerCall): boolean {
-    const { isProxied, method } = this.route(call.info);
-    if (!isProxied) return false;
+    const { original, method } = this.route(call.info);
+    if (original === undefined) return false;
     (method.handler as unknown as (call: ServerCall) => void)(call);
     call.emit(
       "data",
@@ -295,38 +299,90 @@ export class CallProxy {
     return upstream;
   }
 
-  #passOn(call: ServerCall, target: ProxyTarget, headers: Headers): void {
-    const { address, isUnverified } = target;
+  /**
+   * If the target takes no connection, for example because it is stopping, the call goes to another
+   * replica: clients of etcd don't repeat a write themselves.
+   */
+  #passOn(call: ServerCall, info: CallInfo, first: ProxyTarget): void {
+    let target = first;
+    let upstream: Upstream | null = null;
+    let other: UpstreamCall | undefined;
+    /** The request so far, until a node has received it. Null is its end. */
+    let unsent: (Uint8Array | null)[] = [];
+    const send = (piece: Uint8Array | null) => {
+      if (upstream?.hasConnected) unsent = [];
+      else unsent.push(piece);
+      if (piece === null) other?.end();
+      else other?.send(piece);
+    };
     const refuse = (reason: string) => {
-      const text = `The node at ${address} is overloaded: ${reason}`;
+      const text = `The node at ${target.address} is overloaded: ${reason}`;
       call.emit("error", toStatus(new DkvError("OVERLOADED", text)));
     };
-    const isFull = isUnverified && this.#unverified.lacking(1) !== null;
-    const upstream = isFull ? null : this.#sharedTo(target);
-    if (upstream === null) return refuse("too many calls are passed on to it");
-    let trailers: Headers = [];
-    const other = upstream.call(call.getPath(), headers, {
-      onHeaders: (headers) => trailers = headers,
-      onData: (data) => call.writeEncoded(data),
-      onEnd() {
-        if (headerOf(trailers, "grpc-status") === "0") call.end();
-        else call.emit("error", statusOf(trailers));
-      },
-      onError: (reason) =>
-        call.fail(new DkvError("UNREACHABLE", noResponse(target, reason))),
-    });
-    if (isUnverified) this.#unverified.charge(1);
+    const onError = (reason: string) => {
+      const next = upstream?.hasConnected ? null : this.#after(target, info);
+      if (next === null) {
+        return call.fail(
+          new DkvError("UNREACHABLE", noResponse(target, reason)),
+        );
+      }
+      target = next;
+      open();
+    };
+    const open = () => {
+      upstream = this.#sharedTo(target);
+      if (upstream === null) return refuse(TOO_MANY_CALLS);
+      try {
+        other = upstream.call(call.getPath(), grpcHeadersOf(info, target), {
+          ...responseTo(call),
+          onError,
+        });
+      } catch (error) {
+        if (!(error instanceof DkvError)) throw error;
+        return void call.emit("error", toStatus(error));
+      }
+      unsent.splice(0).forEach(send);
+    };
+    if (first.isUnverified && !this.#unverified.tryAcquire(1)) {
+      return refuse(TOO_MANY_CALLS);
+    }
     call.on("data", (message: Buffer) => {
       target.renewToken?.();
       const { isExceeded, used } = this.#queuedBytes;
       if (isExceeded) return refuse(`${used} bytes wait for it`);
-      other.send(joinBytes([prefixOf(message.length), message]));
+      send(joinBytes([prefixOf(message.length), message]));
     });
-    call.on("end", other.end).on("drain", other.resume).on("close", () => {
-      other.cancel();
-      if (isUnverified) this.#unverified.release(1);
+    call.on("end", () => send(null)).on("drain", () => other?.resume());
+    call.on("close", () => {
+      other?.cancel();
+      if (first.isUnverified) this.#unverified.release(1);
     });
+    open();
   }
+
+  /** The node to try after one that took no connection; null if there is none. */
+  #after(
+    failed: ProxyTarget,
+    { method, credentials, database }: CallInfo,
+  ): ProxyTarget | null {
+    const hop = { epoch: 0, via: [...failed.via, failed.nodeId] };
+    const { path } = method.definition;
+    const next = this.#options.route({ path, credentials, database, hop });
+    return next === null || hop.via.includes(next.nodeId) ? null : next;
+  }
+}
+
+/** Gives a call the response of another node. */
+function responseTo(call: ServerCall): Omit<ResponseHandler, "onError"> {
+  let trailers: Headers = [];
+  return {
+    onHeaders: (headers) => trailers = headers,
+    onData: (data) => call.writeEncoded(data),
+    onEnd() {
+      if (headerOf(trailers, "grpc-status") === "0") call.end();
+      else call.emit("error", statusOf(trailers));
+    },
+  };
 }
 
 function noResponse({ address }: ProxyTarget, reason: string): string {
@@ -384,7 +440,7 @@ function withHandler(
   };
   return {
     ...info,
-    isProxied: true,
+    original: info.method,
     method: { ...info.method, definition, handler: handler as () => void },
   };
 }

@@ -27,6 +27,7 @@ import type { CallInfo, ServerMethod } from "./server_call.ts";
 
 /** How often connections are checked for timeouts. */
 const TICK_MS = 1000;
+const DRAIN_POLL_MS = 10;
 
 /** Connections above the limits, for priority calls. */
 const SPARES_MAX = 64;
@@ -209,17 +210,32 @@ export class GrpcServer {
   }
 
   /**
-   * Stops listening and closes the connections: those without calls at once, the others when their
-   * calls have ended, at the latest after `graceMs`.
+   * Stops listening, sends the clients elsewhere, and waits up to `graceMs` for their calls. The
+   * connections of other nodes stay open, because those calls need Raft.
    */
+  drain(graceMs: number): Promise<void> {
+    return this.#drain(graceMs, ({ isPeer }) => !isPeer);
+  }
+
+  /** Drains all connections, and closes those that are left after `graceMs`. */
   async close(graceMs: number): Promise<void> {
-    for (const listener of this.#listeners) listener.close();
-    for (const connection of this.#connections) connection.finish();
-    const end = performance.now() + graceMs;
-    while (this.#connections.size > 0 && performance.now() < end) {
-      await new Promise((resolve) => setTimeout(resolve, 5));
-    }
+    await this.#drain(graceMs, () => true);
     this.destroy();
+  }
+
+  async #drain(
+    graceMs: number,
+    includes: (connection: ServerConnection) => boolean,
+  ): Promise<void> {
+    for (const listener of this.#listeners) listener.close();
+    const endMs = performance.now() + graceMs;
+    while (true) {
+      const nowMs = performance.now();
+      const open = [...this.#connections].filter(includes);
+      for (const connection of open) connection.drain(nowMs);
+      if (open.length === 0 || nowMs >= endMs) return;
+      await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
+    }
   }
 
   /** Closes everything at once. */

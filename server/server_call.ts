@@ -39,8 +39,8 @@ export interface ServerMethod {
 
 /** What a request's headers say about the call. Equal calls share one. */
 export interface CallInfo {
-  /** True if the handler passes the call on to another node. */
-  readonly isProxied?: boolean;
+  /** Set if the handler passes the call on to another node: the method that the client has called. */
+  readonly original?: ServerMethod;
   readonly method: ServerMethod;
   readonly headers: Headers;
   readonly encoding: string | undefined;
@@ -85,6 +85,8 @@ type Status = Partial<grpc.StatusObject>;
 const RESPONSE_HEADERS: HeaderList = {
   constant: [":status", "200", "content-type", "application/grpc"],
 };
+/** Methods with one request whose responses never end. */
+const ENDLESS_REGEXP = /\/(Watch|Observe)$/;
 const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
 /** A call without its request, approximately. */
 const CALL_BYTES = 2048;
@@ -194,8 +196,9 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   /** True if the call may go on for as long as the client wants. */
   get isStream(): boolean {
-    const { requestStream, responseStream } = this.#info.method.definition;
-    return requestStream || responseStream;
+    const { definition } = this.#info.original ?? this.#info.method;
+    return definition.requestStream && definition.responseStream ||
+      ENDLESS_REGEXP.test(definition.path);
   }
 
   // ---------------------------------------------------------------- for the server
@@ -355,7 +358,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.#isDone) return;
     this.cancelled = true;
     // The other node may still apply the request, so the code must not promise that it had no effect.
-    const code = this.#isRunning && this.#info.isProxied
+    const code = this.#isRunning && this.#info.original
       ? "UNREACHABLE"
       : error.code;
     this.#fail(toStatus(new DkvError(code, error.message)));

@@ -87,6 +87,10 @@ const BLOCKED_TICKS_MAX = 30;
 const STALLED_TICKS_MAX = 2;
 /** How long a spare connection may go without a priority call. */
 const SPARE_TICKS_MAX = 3;
+/** How long a stopping node waits for a request that an idle client may have sent already. */
+const LINGER_MS = 250;
+/** The same for a client that has only connected so far. */
+const FIRST_REQUEST_MS = 1000;
 const HANG_UP_MS = 1000;
 
 /** These methods ignore a token: a client that logs in again may still send the one that has ended. */
@@ -151,6 +155,11 @@ export class ServerConnection implements CallSender, HttpSender {
   #isFromNode = false;
   /** True until the next tick if the client must reconnect, and had no open call to learn it with. */
   #owesGoAway = false;
+  #isPeer = false;
+  /** See {@linkcode takesNotice}. Null before the first request. */
+  #takesNotice: boolean | null = null;
+  /** While the node stops: when the connection last had a call. Null before. */
+  #busyMs: number | null = null;
   #isHungUp = false;
   #isClosed = false;
   /** True once a spare connection has a priority call. */
@@ -238,17 +247,36 @@ export class ServerConnection implements CallSender, HttpSender {
     return http === null || http.streams === 0 && http.queuedBytes === 0;
   }
 
-  /** Lets the calls end and then closes the connection. */
-  finish(): void {
-    this.#isFinishing = true;
-    const error = new DkvError("SHUTTING_DOWN", "The node is shutting down");
+  /** True if another node uses the connection for Raft. */
+  get isPeer(): boolean {
+    return this.#isPeer;
+  }
+
+  /**
+   * Call repeatedly while the node stops. Sends the client elsewhere, ends its endless calls, and serves
+   * the others, including those that are still on their way. Most clients then close the connection.
+   */
+  drain(nowMs: number): void {
+    const http = this.#http;
+    if (this.#isHungUp) return;
+    this.#busyMs ??= nowMs;
     for (const call of [...this.#calls]) {
-      if (call.isStream) call.fail(error);
+      if (call.isStream) {
+        call.fail(new DkvError("SHUTTING_DOWN", "The node is shutting down"));
+      }
     }
     this.flush();
-    // GOAWAY tells a client which of its calls will still be answered. Other connections are just closed.
-    if (this.#http === null || this.#http.streams === 0) return;
-    this.#http.goAway();
+    if (this.#takesNotice || (http?.streams ?? 0) > 0) http?.goAway();
+    if (!this.#isIdle || this.#input.length > 0) {
+      this.#busyMs = nowMs;
+    }
+    const lingerMs = this.#takesNotice === null ? FIRST_REQUEST_MS : LINGER_MS;
+    if (this.#isPeer || nowMs - this.#busyMs >= lingerMs) {
+      if (this.#takesNotice && http instanceof Http2Connection) {
+        http.sayLastStream();
+      }
+      this.#isFinishing = true;
+    }
     this.flush();
   }
 
@@ -257,6 +285,7 @@ export class ServerConnection implements CallSender, HttpSender {
    * flight go on.
    */
   askToReconnect(): void {
+    if (this.#busyMs !== null) return; // `drain` does it.
     if (this.#isFromNode || this.#isFinishing || this.#http === null) return;
     if (this.#http.streams > 0) this.#http.goAway();
     // A client that has just sent something may have its next request on the way.
@@ -430,6 +459,8 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   #open(stream: CallStream, headers: Headers): void {
+    this.#takesNotice ??= this.#http1 === null && takesNotice(headers);
+    if (this.#busyMs !== null) this.#http?.goAway();
     const isKnown = this.#info?.headers === headers;
     const isGrpc = isKnown || this.#http1 === null && isGrpcCall(headers);
     if (!isGrpc) return this.#openPlain(stream, headers);
@@ -544,6 +575,7 @@ export class ServerConnection implements CallSender, HttpSender {
       // All clients of the other node share this connection: a slow one must not use up its budgets.
       this.output = this.#options.resources.newOutput(Infinity);
     }
+    this.#isPeer ||= hasPriority(path);
     this.#isFromNode ||= hasPriority(path) || isProxy;
     this.#isUnauthenticated &&= !hasPriority(path);
     const method = methods.get(path);
@@ -755,6 +787,12 @@ function contentLengthOf(
   return expectedBytes < 0
     ? null
     : expectedBytes + LIMITS.initialWindowBytes - receiveWindow;
+}
+
+/** True for clients that a stopping node notifies at once. The others learn it with their next response. */
+function takesNotice(headers: Headers): boolean {
+  return headerOf(headers, PROXIED) !== undefined ||
+    /\bgrpc-(?!node)/.test(headerOf(headers, "user-agent") ?? "");
 }
 
 function isGrpcCall(headers: Headers): boolean {

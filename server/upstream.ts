@@ -57,6 +57,8 @@ export class Upstream {
     headerBytesMax: LIMITS.headerBytesMax,
     windowBytes: WINDOW_BYTES,
   });
+  /** Requests wait for the response to this: the kernel also connects to a node that is about to stop. */
+  readonly #preface = this.#http.takeOutput().slice();
   /** Of the calls whose response is incomplete. */
   readonly #handlers = new Set<ResponseHandler>();
   #socket: Socket | null = null;
@@ -140,10 +142,10 @@ export class Upstream {
       return this.destroy(String(error)); // The address may come from another node.
     }
     this.#socket.on(tls === null ? "connect" : "secureConnect", () => {
-      this.hasConnected = true;
       this.#socket?.setNoDelay(true);
-      this.#flush();
+      this.#socket?.write(this.#preface);
     }).on("data", ({ buffer, byteOffset, length }: Uint8Array) => {
+      this.hasConnected = true;
       const bytes = new Uint8Array(buffer, byteOffset, length);
       for (const event of this.#http.receive(bytes)) this.#onEvent(event);
       this.#flush();

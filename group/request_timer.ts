@@ -1,0 +1,59 @@
+/**
+ * Finds out where a slow request has spent its time. Requests that wait in a queue together also share
+ * their log entry or read round, so only the first of them is timed: it takes the longest.
+ *
+ * @module
+ */
+
+/** The parts of a request's time on this node, which add up to `totalMs`. */
+export interface RequestTimes {
+  readonly totalMs: number;
+  /** Until it was appended to the log or sent to the leader, without `diskMs`. */
+  readonly queueMs: number;
+  /** While the node was waiting for its own disk, for any group. */
+  readonly diskMs: number;
+  /** The rest: the network, the disks of other nodes, and applying the log. */
+  readonly replicationMs: number;
+}
+
+/** Two clocks of a node, in milliseconds. `diskMs` runs only while the node waits for its disk. */
+export interface Moment {
+  readonly nowMs: number;
+  readonly diskMs: number;
+}
+
+/** Times the requests of one queue. */
+export class RequestTimer {
+  readonly #now: () => Moment;
+  #queued: { submitted?: Moment } | null = null;
+
+  constructor(now: () => Moment) {
+    this.#now = now;
+  }
+
+  /** Call for each new request. If it is timed, returns the function to call at its end. */
+  start(): (() => RequestTimes) | null {
+    if (this.#queued !== null) return null;
+    const request: { submitted?: Moment } = this.#queued = {};
+    const start = this.#now();
+    return () => {
+      if (this.#queued === request) this.#queued = null;
+      const end = this.#now();
+      const { submitted = end } = request;
+      const diskMs = Math.round(end.diskMs - start.diskMs);
+      const queueMs = withoutDiskMs(start, submitted);
+      const replicationMs = withoutDiskMs(submitted, end);
+      return { totalMs: queueMs + diskMs + replicationMs, queueMs, diskMs, replicationMs };
+    };
+  }
+
+  /** Call when requests have left the queue. */
+  submitted(): void {
+    if (this.#queued !== null) this.#queued.submitted = this.#now();
+    this.#queued = null;
+  }
+}
+
+function withoutDiskMs(from: Moment, to: Moment): number {
+  return Math.max(0, Math.round(to.nowMs - from.nowMs - (to.diskMs - from.diskMs)));
+}

@@ -1,0 +1,187 @@
+/**
+ * `deno task torture restart`: restarts all nodes one by one, under load from the client library,
+ * `etcdctl` and `Deno.openKv`. No request may fail. Then it upgrades a cluster from the previous release,
+ * goes back, upgrades again and finalizes. No acknowledged write may be lost.
+ *
+ *     deno task torture restart --rounds 10 --nodes 4
+ *
+ * With more than three nodes, some have no replica of a database, and pass its calls on.
+ *
+ * @module
+ */
+
+import { assert, assertEquals } from "@std/assert";
+import { parseArgs } from "@std/cli/parse-args";
+import { taskArgs } from "../../cli/launch.ts";
+import { Users } from "../../client/users.ts";
+import { lastLine, start } from "../denokv/process.ts";
+import { eventually, TestCluster } from "../harness/cluster.ts";
+import { createKinds, type TestDatabase } from "../harness/kinds.ts";
+import { tempDir } from "../harness/needs.ts";
+import { outcomeOf } from "../harness/outcome.ts";
+import { checkOutPrevious } from "../versions/releases.ts";
+import { createCertificate } from "../../tls/issuer.ts";
+
+/** The options of a cluster for {@linkcode underLoad}. */
+export const LOADED = { secure: true, kvConnect: {} } as const;
+
+interface Writer {
+  readonly name: string;
+  readonly database: TestDatabase;
+  put(key: string): Promise<unknown>;
+}
+
+/** `etcdctl` for a new user, whose certificate chooses the database. */
+async function etcdctlWriter(
+  cluster: TestCluster,
+  database: TestDatabase,
+): Promise<Writer> {
+  const name = `etcdctl-${database.name}`;
+  await using root = await database.connect({ database: "default" });
+  await new Users(root).add(name, undefined, { database: database.name });
+  await new Users(root).grantRole(name, "root");
+  const pair = await createCertificate(
+    { type: "user", name },
+    cluster.authority!,
+  );
+  const env = {
+    ETCDCTL_ENDPOINTS: cluster.addresses.map((one) => `https://${one}`).join(),
+    ETCDCTL_CACERT: cluster.path("data/certs/ca/ca.crt"),
+    ETCDCTL_CERT: cluster.path(`${name}.crt`),
+    ETCDCTL_KEY: cluster.path(`${name}.key`),
+  };
+  await Deno.writeTextFile(env.ETCDCTL_CERT, pair.certificate);
+  await Deno.writeTextFile(env.ETCDCTL_KEY, pair.key);
+  const put = async (key: string) => {
+    const { success, stderr } = await outcomeOf(["put", key, "x"], {
+      command: "etcdctl",
+      env,
+    });
+    assert(success, stderr);
+  };
+  return { name, database, put };
+}
+
+/** Writes new keys until `signal` is aborted, and checks that each acknowledged one was written once. */
+async function write(
+  { name, database, put }: Writer,
+  { signal, failures }: { signal: AbortSignal; failures: string[] },
+): Promise<string> {
+  const keys = new Set<string>();
+  for (let n = 0; !signal.aborted; n++) {
+    const key = `${n}/${name}`;
+    await put(key).then(
+      () => keys.add(key),
+      (error) => failures.push(`${new Date().toISOString()} ${name}: ${error}`),
+    );
+  }
+  const { size } = keys;
+  assert(size > 0, `${name} has written nothing: ${failures[0]}`);
+  await using kv = await database.connect();
+  for await (const { key, version } of kv.list({ prefix: "" })) {
+    if (version === 1) keys.delete(key);
+  }
+  assertEquals([...keys], [], `${name} has lost or repeated writes`);
+  return `${name} ${size}`;
+}
+
+/** Runs `action` while all kinds of clients write. Returns their failed requests and their counts. */
+export async function underLoad(
+  cluster: TestCluster,
+  action: () => Promise<void>,
+): Promise<{ failures: string[]; counts: string[] }> {
+  await using stack = new AsyncDisposableStack();
+  const databases = await createKinds(cluster);
+  const writers: Writer[] = [];
+  for (const database of databases) {
+    const kv = stack.use(await database.connect());
+    writers.push({
+      name: `client-${database.name}`,
+      database,
+      put: (key) => kv.put(key, "x"),
+    });
+    if (database.parts.length === 1) {
+      writers.push(await etcdctlWriter(cluster, database));
+    }
+  }
+  const root = stack.use(await databases[0]!.connect());
+  const token = await new Users(root).addTokenUser("app", {
+    database: "plain",
+  });
+  const ca = cluster.path("data/certs/ca/ca.crt");
+  const counters = cluster.ids.map((id) =>
+    stack.use(start("counter.js", { args: [cluster.httpUrl(id)], token, ca }))
+  );
+  await Promise.all(counters.map((one) => one.printed("running")));
+  const end = new AbortController();
+  const failures: string[] = [];
+  const [, ...counts] = await Promise.all([
+    action().finally(() => end.abort()),
+    ...writers.map((one) => write(one, { signal: end.signal, failures })),
+  ]);
+  for (const counter of counters) {
+    await counter.end();
+    counts.push(`Deno.openKv ${lastLine(await counter.output)}`);
+  }
+  await cluster.agreed();
+  return { failures, counts };
+}
+
+/** Restarts each node when the previous one is ready. */
+export async function rollingRestart(cluster: TestCluster): Promise<void> {
+  for (const id of cluster.ids) {
+    assertEquals(await cluster.stop(id), { code: 0, signal: null });
+    await cluster.restart(id);
+    await eventually(
+      `${id} is ready`,
+      async () => (await cluster.status(id)).notReady === "",
+    );
+  }
+}
+
+async function restarts(nodes: number, rounds: number): Promise<void> {
+  await using cluster = await TestCluster.start({ ...LOADED, nodes });
+  const { failures, counts } = await underLoad(cluster, async () => {
+    for (let round = 0; round < rounds; round++) await rollingRestart(cluster);
+  });
+  console.log(
+    `${rounds} rolling restarts, ${failures.length} failed requests: ${
+      counts.join(", ")
+    }`,
+  );
+  assertEquals(failures, []);
+}
+
+/** Requests may fail here, because dkv 0.1.0 doesn't finish them when it stops. */
+async function upgrades(): Promise<void> {
+  await using old = await tempDir();
+  assert(await checkOutPrevious(old.path), "needs git and the whole history");
+  let checkout: string | undefined = old.path;
+  await using cluster = await TestCluster.start({
+    ...LOADED,
+    checkout: () => checkout,
+  });
+  const { failures, counts } = await underLoad(cluster, async () => {
+    for (checkout of [undefined, old.path, undefined]) {
+      await rollingRestart(cluster);
+    }
+    await eventually(
+      "finalize",
+      () => cluster.call("node1", "Cluster.FinalizeUpgrade", {}),
+    );
+    await rollingRestart(cluster);
+  });
+  console.log(
+    `upgrade, rollback, upgrade, finalize: none lost, ${failures.length} failed requests: ${
+      counts.join(", ")
+    }`,
+  );
+}
+
+if (import.meta.main) {
+  const { rounds = 10, nodes = 4 } = parseArgs([...taskArgs(Deno.args)], {
+    string: ["rounds", "nodes"],
+  });
+  if (Number(rounds) > 0) await restarts(Number(nodes), Number(rounds));
+  await upgrades();
+}
