@@ -35,6 +35,8 @@ export interface Settings {
   readonly electionTicksMin: number;
   /** The timeout of operations whose client sets no deadline. */
   readonly requestTimeoutMs: number;
+  /** A request that takes this long is logged. */
+  readonly slowRequestMs: number;
   /** The size of an encoded request. */
   readonly requestBytesMax: number;
   /** The maximum number of comparisons, of `then` operations and of `else` operations, each. */
@@ -59,6 +61,7 @@ export const SETTINGS: {
   heartbeatTicks: { default: 2, min: 1, max: 100 },
   electionTicksMin: { default: 10, min: 4, max: 1000 },
   requestTimeoutMs: { default: 5000, min: 100, max: 10 * MINUTE_MS },
+  slowRequestMs: { default: 500, min: 1, max: 10 * MINUTE_MS },
   requestBytesMax: {
     default: 1536 * KIB,
     min: 1536 * KIB,

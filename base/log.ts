@@ -2,11 +2,10 @@
  * Writes a node's log, one line for each event:
  *
  *     2026-11-22T21:45:28.123Z info  node1 became leader term=3 lastIndex=17
+ *     {"time":"2026-11-22T21:45:28.123Z","level":"info","node":"node1","message":"became leader","term":3}
  *
  * @module
  */
-
-import { assert } from "./errors.ts";
 
 /** Log levels, the least important first. */
 export const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
@@ -26,6 +25,8 @@ export interface LoggerOptions {
   readonly node: string;
   /** Lines below this level are dropped. Default: info. */
   readonly level?: LogLevel;
+  /** Default: text. */
+  readonly format?: "text" | "json";
   /** Default: standard error. */
   readonly sink?: LogSink;
   /** Returns milliseconds since 1970. Default: `Date.now`. */
@@ -37,7 +38,7 @@ const LOG_VALUE_CHARACTERS_MAX = 500;
 
 /** Writes log lines. */
 export class Logger {
-  readonly #node: string;
+  readonly #options: LoggerOptions;
   readonly #rank: number;
   readonly #sink: LogSink;
   readonly #now: () => number;
@@ -45,7 +46,7 @@ export class Logger {
 
   /** `fields` are added to every line. */
   constructor(options: LoggerOptions, fields: LogFields = {}) {
-    this.#node = options.node;
+    this.#options = options;
     this.#rank = LOG_LEVELS.indexOf(options.level ?? "info");
     this.#sink = options.sink ?? ((line) => console.error(line));
     this.#now = options.now ?? Date.now;
@@ -54,12 +55,7 @@ export class Logger {
 
   /** Returns a logger that adds more fields to every line. */
   with(fields: LogFields): Logger {
-    const level = LOG_LEVELS[this.#rank];
-    assert(level !== undefined, `No log level has the rank ${this.#rank}`);
-    return new Logger(
-      { node: this.#node, level, sink: this.#sink, now: this.#now },
-      { ...this.#fields, ...fields },
-    );
+    return new Logger(this.#options, { ...this.#fields, ...fields });
   }
 
   /** True if lines of this level are written. Check it before computing expensive fields. */
@@ -90,14 +86,35 @@ export class Logger {
   #write(level: LogLevel, message: string, fields: LogFields = {}): void {
     if (!this.writes(level)) return;
     const time = new Date(this.#now()).toISOString();
-    const parts = [time, level.padEnd(5), this.#node, oneLine(cut(message))];
-    for (
-      const [name, value] of Object.entries({ ...this.#fields, ...fields })
-    ) {
-      if (value !== undefined) parts.push(`${name}=${showValue(value)}`);
-    }
-    this.#sink(parts.join(" "), level);
+    const { node, format } = this.#options;
+    const head = { time, level, node, message: oneLine(cut(message)) };
+    const entries = Object.entries({ ...this.#fields, ...fields }).filter((
+      [, value],
+    ) => value !== undefined);
+    const line = format === "json" ? jsonLine(head, entries) : [
+      time,
+      level.padEnd(5),
+      node,
+      head.message,
+      ...entries.map(([name, value]) => `${name}=${showValue(value)}`),
+    ].join(" ");
+    this.#sink(line, level);
   }
+}
+
+/** Numbers and booleans keep their types. A field with a name from `head` gets an underscore. */
+function jsonLine(
+  head: LogFields,
+  entries: readonly [string, unknown][],
+): string {
+  const line = { ...head };
+  for (const [name, value] of entries) {
+    const isScalar = typeof value === "number" || typeof value === "boolean";
+    line[name in head ? `_${name}` : name] = isScalar
+      ? value
+      : cut(plainText(value));
+  }
+  return JSON.stringify(line);
 }
 
 /** Quotes a value unless it is a single word. */

@@ -287,6 +287,11 @@ export const OPTIONS = {
     about:
       "start a new cluster without these nodes; loses the cluster's data if one of them has it",
   },
+  "log-format": {
+    kind: "text",
+    value: "FORMAT",
+    about: "text or json; default text",
+  },
   "log-level": {
     kind: "text",
     value: "LEVEL",

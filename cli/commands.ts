@@ -54,6 +54,7 @@ const NODE = [
   "certs",
 
   "log-level",
+  "log-format",
 ] as const;
 const REPLACED = "time until a crashed holder is replaced; default 10s";
 const PATIENT = "time limit per request: 800ms, 5s, 2m; default 30s";

@@ -59,9 +59,13 @@ async function runInProcess(
 }
 
 function loggerOf(args: Arguments, id: string): Logger {
+  const format = args.text("log-format") ?? "text";
+  if (format !== "text" && format !== "json") {
+    throw new UsageError(`--log-format takes text or json, not ${format}`);
+  }
   const name = args.text("log-level") ?? "info";
   const level = LOG_LEVELS.find((level) => level === name);
-  if (level !== undefined) return new Logger({ node: id, level });
+  if (level !== undefined) return new Logger({ node: id, level, format });
   throw new UsageError(
     `--log-level takes ${LOG_LEVELS.join(", ")}, not ${name}`,
   );

@@ -54,6 +54,7 @@ import {
 } from "./join.ts";
 import { LogClock, newestTimeMs } from "./log_clock.ts";
 import { LogRetention } from "./log_retention.ts";
+import { RequestTimer } from "./request_timer.ts";
 import { Quiescence } from "./quiescence.ts";
 import { describeConfiguration, membersOf } from "../replicate/members.ts";
 import type {
@@ -105,6 +106,9 @@ export class Group {
   readonly #core: Replica;
   readonly #proposals: Proposals;
   readonly #reads: PendingReads;
+  readonly #now = () => this.#out.now?.() ?? { nowMs: 0, diskMs: 0 };
+  readonly #writeTimer = new RequestTimer(this.#now);
+  readonly #readTimer = new RequestTimer(this.#now);
   readonly watchers: Watchers;
   readonly #endedSessions = new EndedSessions();
   readonly #changes = new MembershipChanges();
@@ -405,10 +409,13 @@ export class Group {
   propose(request: Request, waiter: WriteWaiter): void {
     this.#admit();
     const { requestTimeoutMs } = this.#options.settings;
-    this.#proposals.add(request, {
+    const proposal = this.#proposals.add(request, {
       waiter,
       deadlineTick: this.#deadline(waiter.timeoutMs ?? requestTimeoutMs),
     });
+    const stop = this.#writeTimer.start();
+    const { type } = request;
+    if (stop !== null) proposal.onEnd = () => this.#out.timed?.(type, stop());
     this.#out.wake();
   }
 
@@ -420,7 +427,9 @@ export class Group {
    */
   read(done: ReadCallback, timeoutMs: number): void {
     this.#admit();
-    this.#reads.add(done, this.#deadline(timeoutMs));
+    const read = this.#reads.add(done, this.#deadline(timeoutMs));
+    const stop = this.#readTimer.start();
+    if (stop !== null) read.onEnd = () => this.#out.timed?.("read", stop());
     this.#out.wake();
   }
 
@@ -461,6 +470,7 @@ export class Group {
       }
     }
     this.#submit();
+    if (this.#proposals.queued === 0) this.#writeTimer.submitted();
     this.#startReadRound();
     this.#flush();
     // Responses first: a leader's to its clients, a follower's acknowledgements to the leader.
@@ -774,6 +784,7 @@ export class Group {
   /** Requests one read index for all waiting reads. */
   #startReadRound(): void {
     if (this.#reads.waiting === 0 || this.#core.leader === null) return;
+    this.#readTimer.submitted();
     this.#step({ type: "read", id: this.#reads.start(this.#ticks) });
   }
 

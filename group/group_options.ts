@@ -9,6 +9,7 @@ import type { Priority, Step } from "../base/scheduler.ts";
 import type { Settings } from "../base/config.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import { LIMITS } from "../base/limits.ts";
+import type { Moment, RequestTimes } from "./request_timer.ts";
 import type { ChangeRefusal } from "./join.ts";
 import type { Input, ReplicaOptions } from "../replicate/effect.ts";
 import type {
@@ -34,6 +35,10 @@ export interface GroupOutputs {
   sinceTickMs?(): number;
   /** Unix time in whole milliseconds. Absent in tests without a clock. */
   wallMs?(): number;
+  /** Absent in tests without a clock. */
+  now?(): Moment;
+  /** Called with the times of some requests, among them the slowest. */
+  timed?(request: string, times: RequestTimes): void;
   /** The cluster version that the node knows. Default: the newest. */
   clusterVersion?(): number;
   /**

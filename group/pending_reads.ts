@@ -23,6 +23,8 @@ export type ReadCallback = (error: DkvError | null) => void;
 interface Read {
   readonly done: ReadCallback;
   readonly deadlineTick: number;
+  /** Set if the read is timed. */
+  onEnd: (() => void) | null;
 }
 
 /** The reads that share one request for a read index. */
@@ -59,11 +61,13 @@ export class PendingReads {
   }
 
   /** @throws {DkvError} OVERLOADED */
-  add(done: ReadCallback, deadlineTick: number): void {
+  add(done: ReadCallback, deadlineTick: number): Read {
     this.#budget.check(1, "reads are pending on this node");
     this.#size++;
     this.#budget.charge(1);
-    this.#waiting.push({ done, deadlineTick });
+    const read = { done, deadlineTick, onEnd: null };
+    this.#waiting.push(read);
+    return read;
   }
 
   /**
@@ -159,6 +163,7 @@ export class PendingReads {
   #end(read: Read, error: DkvError | null): void {
     this.#size--;
     this.#budget.release(1);
+    read.onEnd?.();
     read.done(error);
   }
 }

@@ -52,6 +52,8 @@ export interface Proposal {
   term: Term | null;
   /** When it was last sent to the leader. */
   sentTick: number;
+  /** Set if the proposal is timed. */
+  onEnd: (() => void) | null;
 }
 
 export interface ProposalsOptions {
@@ -103,7 +105,7 @@ export class Proposals {
   add(
     request: Request,
     { waiter, deadlineTick }: { waiter: WriteWaiter; deadlineTick: number },
-  ): void {
+  ): Proposal {
     const { origin, budgets, commandBytesMax } = this.#options;
     budgets.proposals.check(1, "writes are pending on this node");
     const id = this.#lastId + 1;
@@ -132,10 +134,12 @@ export class Proposals {
       deadlineTick,
       term: null,
       sentTick: 0,
+      onEnd: null,
     };
     this.#all.set(id, proposal);
     this.#queue.push(proposal);
     if (deadlineTick < this.#dueTick) this.#dueTick = deadlineTick;
+    return proposal;
   }
 
   /**
@@ -274,7 +278,8 @@ export class Proposals {
     }
   }
 
-  #forget({ id, data }: Proposal): void {
+  #forget({ id, data, onEnd }: Proposal): void {
+    onEnd?.();
     this.#all.delete(id);
     this.#bytes -= data.length;
     this.#options.budgets.proposals.release(1);

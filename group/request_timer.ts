@@ -43,7 +43,12 @@ export class RequestTimer {
       const diskMs = Math.round(end.diskMs - start.diskMs);
       const queueMs = withoutDiskMs(start, submitted);
       const replicationMs = withoutDiskMs(submitted, end);
-      return { totalMs: queueMs + diskMs + replicationMs, queueMs, diskMs, replicationMs };
+      return {
+        totalMs: queueMs + diskMs + replicationMs,
+        queueMs,
+        diskMs,
+        replicationMs,
+      };
     };
   }
 
@@ -55,5 +60,8 @@ export class RequestTimer {
 }
 
 function withoutDiskMs(from: Moment, to: Moment): number {
-  return Math.max(0, Math.round(to.nowMs - from.nowMs - (to.diskMs - from.diskMs)));
+  return Math.max(
+    0,
+    Math.round(to.nowMs - from.nowMs - (to.diskMs - from.diskMs)),
+  );
 }

@@ -9,6 +9,7 @@ import { parseHostPort } from "../base/host_port.ts";
 import type { PeerCredentials } from "../tls/peer_credentials.ts";
 import { type Config, type NodeConfig, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
+import { TokenBucket } from "../base/token_bucket.ts";
 import type { Logger } from "../base/log.ts";
 import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import {
@@ -434,13 +435,20 @@ export class NodeHost<N extends Network = Network> {
   // ---------------------------------------------------------------- group and peers
 
   #replicaContext(): ReplicaContext {
+    const { clock } = this.#environment;
+    const { sync, commit } = this.#options.metrics.diskTimes;
     return {
       environment: this.#environment,
       settings: this.#options.config.settings,
       cycles: this.#cycles,
       network: () => this.peers,
       logger: this.#options.logger,
+      slowLines: new TokenBucket(clock, { perSecond: 1, burst: 10 }),
       outputs: {
+        now: () => ({
+          nowMs: clock.nowMs(),
+          diskMs: 1000 * (sync.sum + commit.sum),
+        }),
         sinceTickMs: () => this.#sinceTickMs(),
         wallMs: () => this.#environment.clock.wallMs(),
         clusterVersion: () => this.version.current,

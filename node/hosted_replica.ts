@@ -8,6 +8,7 @@ import type { Cancel } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
+import type { TokenBucket } from "../base/token_bucket.ts";
 import type { Logger } from "../base/log.ts";
 import type {
   ReplicaStorage,
@@ -70,6 +71,8 @@ export interface ReplicaContext {
   readonly cycles: ReadyCycles<HostedReplica>;
   readonly network: () => Network;
   readonly logger: Logger;
+  /** Limits the log lines about slow requests. */
+  readonly slowLines: TokenBucket;
   /** The outputs that are the same for all groups. */
   readonly outputs: Pick<GroupOutputs, "writeRefusal"> & Partial<GroupOutputs>;
   /** Called for a message that no correct replica sends. */
@@ -171,6 +174,17 @@ export class HostedReplica {
           `Impossible message: ${reason}`,
         );
         network().refuse(nodeOfMember(from), error);
+      },
+      timed: (request, times) => {
+        const { settings, slowLines } = this.#context;
+        if (times.totalMs < settings.slowRequestMs || !slowLines.tryTake(1)) {
+          return;
+        }
+        logger.warn("slow request", {
+          request,
+          database: this.database,
+          ...times,
+        });
       },
       diskExhausted: () => disk.exhausted,
       log: (level, text, fields) => logger[level](text, fields),

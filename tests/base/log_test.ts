@@ -75,3 +75,20 @@ Deno.test("log: fields of the logger are added to each line", () => {
   });
   assertStringIncludes(lines[0] ?? "", "node1 up group=default peer=3");
 });
+
+Deno.test("log: a JSON line keeps numbers, and no field replaces its head", () => {
+  const lines: unknown[] = [];
+  const sink = (line: string) => lines.push(JSON.parse(line));
+  new Logger({ node: "n1", format: "json", sink, now: () => 0 }).with({
+    term: 3,
+  }).warn('a "b"', { node: "n2", id: 1n, no: undefined });
+  assertEquals(lines, [{
+    time: "1970-01-01T00:00:00.000Z",
+    level: "warn",
+    node: "n1",
+    message: 'a "b"',
+    term: 3,
+    _node: "n2",
+    id: "1",
+  }]);
+});

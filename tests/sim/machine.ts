@@ -249,7 +249,13 @@ export class Process implements Clock {
         this.#cluster.bootstrapped(decision.founders);
         this.#known.bootstrap(decision.founders);
       }
-      directory.identity = asMember(directory.identity, { isInitialMember });
+      // With odd seeds, the cluster begins as if the previous release had created it.
+      const isOld = isInitialMember && this.#cluster.plan.seed % 2 === 1;
+      const clusterVersion = isOld ? 1 : this.#bootstrap.clusterVersion;
+      directory.identity = asMember(directory.identity, {
+        isInitialMember,
+        clusterVersion,
+      });
       this.#bootstrap.announce();
       this.#open();
     }

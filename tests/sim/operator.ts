@@ -5,6 +5,7 @@
  * @module
  */
 
+import { hasCode } from "../../base/errors.ts";
 import { changeCatalogue } from "../../node/moves.ts";
 import { hasQuorum } from "../../replicate/members.ts";
 import {
@@ -22,6 +23,7 @@ const LOOK_MS = 300;
 export class Operator {
   readonly #cluster: Cluster;
   readonly #random: Random;
+  readonly #upgrades: Random;
   /** The machine whose disk the rollout has replaced last. */
   #replaced: Machine | null = null;
   /** The machines that run on a wrong directory. */
@@ -30,6 +32,7 @@ export class Operator {
   constructor(cluster: Cluster) {
     this.#cluster = cluster;
     this.#random = new Random(cluster.plan.seed, "operator");
+    this.#upgrades = new Random(cluster.plan.seed, "upgrades");
   }
 
   /** Describes what the operator still waits for; undefined if nothing. */
@@ -62,6 +65,7 @@ export class Operator {
     }
     for (const machine of this.#cluster.machines) {
       if (this.#random.chance(200)) this.#repair(machine);
+      this.#upgrade(machine);
     }
     this.#cluster.clock.after(LOOK_MS, () => this.start());
   }
@@ -82,6 +86,27 @@ export class Operator {
       changeCatalogue(main, change)
     );
     return JSON.stringify(change);
+  }
+
+  /** Sometimes finalizes the upgrade, whatever else is going on. */
+  #upgrade({ directory, host, name, process }: Machine): void {
+    if (host === undefined) return;
+    must(
+      host.replicas.all.every(({ group }) =>
+        group.store.clusterVersion <= directory.identity.format
+      ),
+      "a directory is marked before it holds newer data",
+      () => `${name} has format ${directory.identity.format}`,
+    );
+    if (host.version.current > 1 || !this.#upgrades.chance(15)) return;
+    process!.run(() => {
+      try {
+        host.version.finalize();
+        this.#cluster.count("upgrades");
+      } catch (error) {
+        if (!hasCode(error, "UPGRADE_REQUIRED")) throw error;
+      }
+    });
   }
 
   #repair(machine: Machine): void {

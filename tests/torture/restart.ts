@@ -12,6 +12,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
+import { setTimeout as delay } from "node:timers/promises";
 import { taskArgs } from "../../cli/launch.ts";
 import { Users } from "../../client/users.ts";
 import { lastLine, start } from "../denokv/process.ts";
@@ -24,6 +25,9 @@ import { createCertificate } from "../../tls/issuer.ts";
 
 /** The options of a cluster for {@linkcode underLoad}. */
 export const LOADED = { secure: true, kvConnect: {} } as const;
+
+/** Between the requests of a writer, so that a starting node gets some CPU time. */
+const PAUSE_MS = 20;
 
 interface Writer {
   readonly name: string;
@@ -69,6 +73,7 @@ async function write(
 ): Promise<string> {
   const keys = new Set<string>();
   for (let n = 0; !signal.aborted; n++) {
+    await delay(PAUSE_MS);
     const key = `${n}/${name}`;
     await put(key).then(
       () => keys.add(key),
@@ -119,8 +124,8 @@ export async function underLoad(
     action().finally(() => end.abort()),
     ...writers.map((one) => write(one, { signal: end.signal, failures })),
   ]);
+  await Promise.all(counters.map((one) => one.end()));
   for (const counter of counters) {
-    await counter.end();
     counts.push(`Deno.openKv ${lastLine(await counter.output)}`);
   }
   await cluster.agreed();

@@ -1,6 +1,6 @@
 /** Nodes of this checkout work with the running nodes and the data directories of the previous release. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertRejects } from "@std/assert";
 import { openLoop } from "../../cli/load.ts";
 import { Users } from "../../client/users.ts";
 import { EtcdClient, type WireMember } from "../etcd/client.ts";
@@ -10,48 +10,75 @@ import {
   createKinds,
   type TestDatabase,
 } from "../harness/kinds.ts";
-import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
-import { outcomeOf } from "../harness/outcome.ts";
-import { missingProgram } from "../harness/programs.ts";
+import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
+import { OperationsPage } from "../harness/operations.ts";
 import { nodeArgs } from "../../cli/launch.ts";
-
-/** The commit of the previous release. */
-const RELEASE = "13a1797add6479a984f601be0061c3bbc7cc2f3e";
+import { checkOutPrevious, PREVIOUS } from "./releases.ts";
 
 needs(
   CLUSTER_NEEDS,
   "upgrade: a mixed cluster serves all databases, and a rolling upgrade loses nothing",
   async (t) => {
     await using dir = await tempDir();
-    if (!await checkOut(dir.path)) {
-      const name = `(ignored: needs git, and commit ${RELEASE} in the history)`;
+    if (!await checkOutPrevious(dir.path)) {
+      const name =
+        `(ignored: needs git, and commit ${PREVIOUS.commit} in the history)`;
       await t.step({ name, ignore: true, fn: () => {} });
       return;
     }
-    const upgraded = new Set<string>();
+    // node1 bootstraps the cluster, and must choose a version that the old nodes support.
+    const upgraded = new Set(["node1"]);
     await using cluster = await TestCluster.start({
       checkout: (id) => upgraded.has(id) ? undefined : dir.path,
     });
-    const args = nodeArgs(cluster.node("node1").spec);
+    const args = nodeArgs(cluster.node("node2").spec);
     assert(args.includes(`${dir.path}/cli/main.ts`), "runs the old release");
-    await upgrade(cluster, upgraded).catch((cause) => {
-      const message = `After ${upgraded.size} upgrades: ${cause}`;
-      throw new Error(`${message}\n${cluster.output()}`, { cause });
-    });
+    await upgrade(cluster, upgraded).then(() => finalize(cluster, upgraded))
+      .catch((cause) => {
+        const message = `After ${upgraded.size} upgrades: ${cause}`;
+        throw new Error(`${message}\n${cluster.output()}`, { cause });
+      });
   },
   { sanitizeOps: false, sanitizeResources: false },
 );
 
-/** Returns false if the release isn't available, as in a shallow clone. */
-async function checkOut(path: string): Promise<boolean> {
-  const git = async (...args: string[]) =>
-    (await outcomeOf(args, { command: "git" })).success;
-  if (missingProgram("git") || !await git("cat-file", "-e", RELEASE)) {
-    return false;
-  }
-  assert(await git("clone", "--shared", "--no-checkout", ROOT, path));
-  assert(await git("-C", path, "checkout", RELEASE));
-  return true;
+/** Runs the page's commands, and each failure that it lists. */
+async function finalize(cluster: TestCluster, upgraded: Set<string>) {
+  const restart = async (id: string, { isNew }: { isNew: boolean }) => {
+    await cluster.stop(id);
+    upgraded[isNew ? "add" : "delete"](id);
+    await cluster.restart(id);
+    await cluster.ready(id);
+  };
+  const refused = (reason: string) =>
+    eventually(
+      reason,
+      () =>
+        assertRejects(
+          () => cluster.call("node1", "Cluster.FinalizeUpgrade", {}),
+          Error,
+          reason,
+        ),
+    );
+  const page = new OperationsPage(cluster);
+  for (const name of ["DKV_CA", "DKV_CERT", "DKV_KEY"]) page.env[name] = "";
+  const steps = page.section("Upgrade");
+  for (const id of ["node2", "node3"]) await restart(id, { isNew: false });
+  await steps.until("finalize");
+  await refused("node3 runs dkv 0.1.0");
+  await restart("node2", { isNew: true });
+  await cluster.stop("node3");
+  await refused("node3 is unreachable");
+  await restart("node3", { isNew: true });
+  await steps.next({ retry: true });
+  await cluster.agreed();
+  await assertRejects(
+    () => restart("node3", { isNew: false }),
+    Error,
+    "it has format 2",
+  );
+  await restart("node3", { isNew: true });
+  for (const part of ["plain", "sharded#0"]) await cluster.agreed(part);
 }
 
 async function upgrade(cluster: TestCluster, upgraded: Set<string>) {
