@@ -1,7 +1,7 @@
 /**
  * A small data directory of each release, in `fixtures/`. To add that of a new release:
  *
- *     deno run -P=test tests/versions/fixture.ts [CHECKOUT]
+ *     deno run -A tests/versions/fixture.ts [CHECKOUT]
  *
  * The node is stopped once and then killed, so some of its data is only in the journal.
  *
