@@ -267,7 +267,7 @@ const TABLES: Steps = {
     const longest = longKey.subarray(0, 5000);
     await rpc.call("KeyValue.Put", {
       key: longest,
-      value: longKey.subarray(5020),
+      value: longKey.subarray(5100),
     });
     await rpc.call("KeyValue.Delete", { key: longest });
     await rpc.call("KeyValue.Transact", {
