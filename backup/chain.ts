@@ -13,12 +13,11 @@ import {
   type SettingRow,
   type TimelineEvent,
 } from "../disk/timeline_block.ts";
-import { Block } from "../disk/version_block.ts";
+import { Block, packedBlocks } from "../disk/version_block.ts";
 import type { LeaseRow } from "../store/leases.ts";
 import { EMPTY_STATE, type VersionRow } from "../store/rows.ts";
 import type { UserState } from "../store/users.ts";
 import type { ArchivedSection } from "./archive.ts";
-import { readBlock } from "./frame.ts";
 import { FrameReader } from "./frame_reader.ts";
 import type { DataType } from "./scan.ts";
 
@@ -88,8 +87,8 @@ export class Chain {
     let last = 0;
     for await (const body of bodies(this.#through(stop), "versions")) {
       const page: VersionRow[] = [];
-      while (body.more) {
-        for (const row of new Block(readBlock(body), "The backup").versions()) {
+      for (const columns of packedBlocks(body)) {
+        for (const row of new Block(columns, "The backup").versions()) {
           // Sections overlap where blocks do, and where a base was written meanwhile.
           if (row.position <= last || row.position > stop.position) continue;
           last = row.position;
@@ -112,7 +111,7 @@ export class Chain {
       else rows.delete(id);
     };
     for await (const body of bodies(this.#sections, "settings")) {
-      decodeEvents(body).forEach(apply);
+      eventsOf(body).forEach(apply);
     }
     await this.#replay(stop, apply);
     return { userRevision, tokenSecret, rows: [...rows.values()] };
@@ -149,7 +148,7 @@ export class Chain {
 
   async *#firstLeases(): AsyncGenerator<LeaseRow[]> {
     for await (const body of bodies(this.#sections, "leases")) {
-      yield decodeEvents(body).filter((event) => event.type === "putLease")
+      yield eventsOf(body).filter((event) => event.type === "putLease")
         .map(({ row }) => row).toArray();
     }
   }
@@ -174,7 +173,7 @@ export class Chain {
     let last = this.start.appliedIndex;
     let effects: TimelineEvent[] = [];
     for await (const body of bodies(this.#through(stop), "timeline")) {
-      for (const event of decodeEvents(body)) {
+      for (const event of eventsOf(body)) {
         if (event.type !== "entry") {
           effects.push(event);
           continue;
@@ -194,7 +193,7 @@ export class Chain {
     let before = this.#sections[at - 1]?.end ?? this.start;
     const sections = at < 0 ? [] : [this.#sections[at]!];
     for await (const body of bodies(sections, "timeline")) {
-      for (const event of decodeEvents(body)) {
+      for (const event of eventsOf(body)) {
         if (event.type !== "entry") continue;
         if (event.point.appliedIndex <= before.appliedIndex) continue;
         if (isPast(event.point)) return [before, event.point];
@@ -216,15 +215,17 @@ export class Chain {
 async function* bodies(
   sections: readonly ArchivedSection[],
   wanted: DataType,
-): AsyncGenerator<Reader> {
+): AsyncGenerator<Uint8Array> {
   for (const { extents: { [wanted]: extent } } of sections) {
     if (extent === undefined) continue;
     await using reader = FrameReader.open(extent.path, extent);
     while (reader.offset < extent.end) {
       const { type, body } = await reader.frame();
-      if (type === wanted) {
-        yield new Reader(body, extent.path, "BACKUP_INVALID");
-      }
+      if (type === wanted) yield body;
     }
   }
+}
+
+function eventsOf(body: Uint8Array): Generator<TimelineEvent> {
+  return decodeEvents(new Reader(body, "The backup", "BACKUP_INVALID"));
 }

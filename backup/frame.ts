@@ -20,9 +20,8 @@ import { crc32 } from "node:zlib";
 import { toBuffer } from "../base/bytes.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { type Reader, Writer } from "../base/protobuf.ts";
+import { Writer } from "../base/protobuf.ts";
 import type { Point } from "../disk/timeline_block.ts";
-import type { BlockColumns } from "../disk/version_block.ts";
 import type { GroupId } from "../store/catalogue.ts";
 
 /** Every later format must keep the magic, the header frame and its `format`. */
@@ -105,8 +104,6 @@ export type FrameType = typeof TYPES[number];
 export type Frame = Uint8Array;
 
 const BLANK_PREFIX = new Uint8Array(PREFIX_BYTES);
-/** The maximum size of an encoded block besides its two blobs. */
-const BLOCK_OVERHEAD_BYTES = 40;
 const writer = new Writer();
 const encoder = new TextEncoder();
 
@@ -121,34 +118,6 @@ export function frameOf(type: FrameType, body: Uint8Array): Frame {
   writer.reset(PREFIX_BYTES + body.length);
   writer.raw(BLANK_PREFIX);
   writer.raw(body);
-  return seal(type);
-}
-
-export function versionsFrame(blocks: readonly BlockColumns[]): Frame {
-  let bytes = PREFIX_BYTES;
-  for (const [, , , meta, value] of blocks) {
-    bytes += BLOCK_OVERHEAD_BYTES + meta.length + value.length;
-  }
-  writer.reset(bytes);
-  writer.raw(BLANK_PREFIX);
-  for (const [position, crc, valueCrc, meta, value] of blocks) {
-    writer.packedInt64(position);
-    writer.packedInt64(crc);
-    writer.packedInt64(valueCrc);
-    writer.packedInt64(meta.length);
-    writer.raw(meta);
-    writer.packedInt64(value.length);
-    writer.raw(value);
-  }
-  return seal("versions");
-}
-
-/** Reads the next block from the body of a `versions` frame. */
-export function readBlock(body: Reader): BlockColumns {
-  return [body.int64(), body.int64(), body.int64(), body.bytes(), body.bytes()];
-}
-
-function seal(type: FrameType): Frame {
   const frame = toBuffer(writer.finish());
   frame.writeUInt8(TYPES.indexOf(type), AT.type);
   frame.writeUInt32BE(frame.length - PREFIX_BYTES, AT.length);

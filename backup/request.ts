@@ -5,6 +5,7 @@
  * @module
  */
 
+import type { Pieces } from "../base/bytes.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 import { ORIGIN } from "../disk/timeline_block.ts";
 import type { GroupId } from "../store/catalogue.ts";
@@ -50,6 +51,13 @@ export function encodeBackupRequest(request: BackupRequest): Uint8Array {
   writer.nonzero(3, request.round);
   writer.nonempty(4, request.group);
   return writer.finish();
+}
+
+/** In pieces, so that the data isn't copied. */
+export function encodeBackupResponse({ data }: { data: Uint8Array }): Pieces {
+  writer.reset();
+  writer.head(1, data.length);
+  return [writer.finish(), data];
 }
 
 /** The `data` of a BackupResponse, as a view. */

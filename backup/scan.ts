@@ -7,7 +7,7 @@
 import { createHash, type Hash } from "node:crypto";
 import { toBuffer } from "../base/bytes.ts";
 import { DkvError } from "../base/errors.ts";
-import { Reader } from "../base/protobuf.ts";
+import { packedBlocks } from "../disk/version_block.ts";
 import {
   type Descriptions,
   FORMAT,
@@ -17,7 +17,6 @@ import {
   type Missing,
   paddingBytes,
   prefixCrc,
-  readBlock,
   type Section,
 } from "./frame.ts";
 import type { DecodedFrame, Extent, FrameReader } from "./frame_reader.ts";
@@ -92,7 +91,7 @@ export async function scanNext(
       const start = open.extents[type]?.start ?? offset;
       open.extents[type] = { path, start, end: reader.offset };
       if (type !== "versions" || onProgress === undefined) continue;
-      const [position] = readBlock(new Reader(body, path, "BACKUP_INVALID"));
+      const [[position] = [0]] = packedBlocks(body);
       const share = position / open.end.position;
       const groups = found.sections.length + share;
       onProgress(keys + share * open.keys, groups / header.groups);

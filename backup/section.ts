@@ -18,13 +18,7 @@ import {
 } from "../disk/timeline_block.ts";
 import type { Store } from "../store.ts";
 import type { UserState } from "../store/users.ts";
-import {
-  describe,
-  type Frame,
-  frameOf,
-  type GroupName,
-  versionsFrame,
-} from "./frame.ts";
+import { describe, type Frame, frameOf, type GroupName } from "./frame.ts";
 
 /** A replica to read from. */
 export interface SectionSource extends GroupName {
@@ -35,8 +29,8 @@ export interface SectionSource extends GroupName {
 /** The end of an earlier section. It is valid on every replica of the group. */
 export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
 
-/** Each page takes about a millisecond. */
-const PAGE_BYTES = 256 * 1024;
+/** Each page takes about a millisecond. With its prefixes, it fits a receiver's buffer of 256 KiB. */
+const PAGE_BYTES = 240 * 1024;
 const PAGE_LEASES = 4096;
 const PAGE_SETTINGS = 64;
 
@@ -139,7 +133,7 @@ function* versionFrames(
     if (!isIntact()) return false;
     const page = rows.versionBlocks({ after, last, bytesMax: PAGE_BYTES });
     after = page.last;
-    if (page.blocks.length > 0) yield versionsFrame(page.blocks);
+    if (page.packed.length > 0) yield frameOf("versions", page.packed);
   }
   return true;
 }

@@ -198,6 +198,10 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
   };
 }
 
+/** The blocks with the versions from one position to another, up to a number of blocks. */
+const EVENT_RANGE = "FROM event WHERE position BETWEEN " +
+  "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) AND ? ORDER BY position LIMIT ?";
+
 function rowStatements({ write, rows }: {
   write(text: string): WriteStatement;
   rows(text: string): StatementSync;
@@ -213,10 +217,16 @@ function rowStatements({ write, rows }: {
       "SELECT position, crc, value_crc, meta FROM event WHERE position >= " +
         "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) ORDER BY position",
     ),
-    eventRange: rows(
-      "SELECT * FROM event WHERE position >= " +
-        "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) AND position <= ? ORDER BY position",
+    eventRangeSize: rows(
+      "SELECT count(*), total(bytes), max(position) FROM " +
+        `(SELECT position, length(meta) + length(value) AS bytes ${EVENT_RANGE})`,
     ),
+    // See `packedBlocks`. One blob for many rows takes half the time of reading them one by one.
+    eventRangePacked: rows(
+      "SELECT CAST(group_concat(unhex(printf('%016x%08x%08x%08x%08x', position, crc, value_crc, " +
+        `length(meta), length(value))) || meta || value, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
+    ),
+    eventNext: rows("SELECT min(position) FROM event WHERE position > ?"),
     eventAll: rows("SELECT position, crc, value_crc, meta, value FROM event"),
     eventRemove: write("DELETE FROM event WHERE position = ?"),
     eventClear: write("DELETE FROM event"),

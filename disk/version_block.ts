@@ -39,6 +39,7 @@ export type BlockColumns = [...BlockMetaColumns, value: Uint8Array];
 const BLOCK_BYTES = 2000;
 /** The usual maximum size of a version, besides its key and value. */
 const VERSION_OVERHEAD_BYTES = 20;
+const PACKED_PREFIX_BYTES = 24;
 
 // Tagged fields, which follow a version's untagged numbers.
 const LEASE = 1;
@@ -110,6 +111,36 @@ function seal(
   sealed.writeDoubleBE(position, 0);
   sealed.writeUInt32BE(valueCrc, 8);
   return crc32(meta, crc32(sealed));
+}
+
+/**
+ * Splits the blocks in a page of a backup. Each has big-endian numbers: its position (8 bytes), `crc`,
+ * `value_crc`, and the lengths of `meta` and `value` (4 bytes each). Those two columns follow.
+ */
+export function* packedBlocks(packed: Uint8Array): Generator<BlockColumns> {
+  const view = new DataView(packed.buffer, packed.byteOffset, packed.length);
+  for (let at = 0; at + PACKED_PREFIX_BYTES <= packed.length;) {
+    const position = view.getUint32(at) * 2 ** 32 + view.getUint32(at + 4);
+    const meta = at + PACKED_PREFIX_BYTES;
+    const value = meta + view.getUint32(at + 16);
+    const end = value + view.getUint32(at + 20);
+    yield [
+      position,
+      view.getUint32(at + 8),
+      view.getUint32(at + 12),
+      packed.subarray(meta, value),
+      packed.subarray(value, end),
+    ];
+    at = end;
+  }
+}
+
+/** Verifies both checksums of a block without decoding it. */
+export function isIntact(
+  [position, crc, valueCrc, meta, value]: BlockColumns,
+): boolean {
+  return seal(position, { valueCrc, meta }) === crc &&
+    crc32(value) === valueCrc;
 }
 
 /** A decoded block without its values. */

@@ -17,6 +17,8 @@ import {
   type BlockMetaColumns,
   blockOf,
   blocksOf,
+  isIntact,
+  packedBlocks,
 } from "./version_block.ts";
 import { assert } from "../base/errors.ts";
 import type { ScannedVersion, VersionRow } from "../store/rows.ts";
@@ -32,8 +34,9 @@ const BUFFER_BYTES_MAX = 1024 * 1024;
  */
 const FLUSH_VERSIONS = 16;
 const FLUSH_BYTES = 2000;
+const PAGE_BLOCKS_MAX = 128;
 
-/** The positions above `after`, up to `last`. A page ends once it has `bytesMax` bytes. */
+/** The positions above `after`, up to `last`. A page has at most `bytesMax` bytes, or one block. */
 export interface BlockRange {
   readonly after: number;
   readonly last: number;
@@ -42,7 +45,8 @@ export interface BlockRange {
 
 /** Verified blocks with all versions up to position `last`. The first may begin before the range. */
 export interface BlockPage {
-  readonly blocks: readonly BlockColumns[];
+  /** See {@linkcode packedBlocks}. */
+  readonly packed: Uint8Array;
   readonly last: number;
 }
 
@@ -164,18 +168,37 @@ export class VersionTable {
 
   /** Reads blocks without decoding their versions. It doesn't see the buffer. */
   blocks({ after, last, bytesMax }: BlockRange): BlockPage {
-    const blocks: BlockColumns[] = [];
-    let bytes = 0;
-    for (const row of this.#sql.eventRange.iterate(after + 1, last)) {
-      const columns = row as unknown as BlockColumns;
-      const block = new Block(columns, this.#path);
-      if (block.last <= after) continue;
-      blocks.push(columns);
-      const [, , , meta, value] = columns;
-      bytes += meta.length + value.length;
-      if (bytes >= bytesMax) return { blocks, last: block.last };
+    const { eventNext, eventRangePacked, eventRangeSize } = this.#sql;
+    const measure = (limit: number) =>
+      eventRangeSize.get(after + 1, last, limit) as unknown as [
+        number,
+        number,
+        number,
+      ];
+    let [count, bytes, end] = measure(PAGE_BLOCKS_MAX);
+    while (count > 1 && bytes > bytesMax) {
+      [count, bytes, end] = measure(Math.floor(count * bytesMax / bytes) || 1);
     }
-    return { blocks, last };
+    if (count === 0) return { packed: new Uint8Array(0), last };
+    const [packed] = eventRangePacked.get(
+      after + 1,
+      last,
+      count,
+    ) as unknown as [Uint8Array | null];
+    let intact = 0;
+    let position = 0;
+    for (const block of packed === null ? [] : packedBlocks(packed)) {
+      if (block[0] > position && isIntact(block)) intact++;
+      position = block[0];
+    }
+    if (packed === null || intact !== count) {
+      throw corruptError(
+        this.#path,
+        `a row of table event up to ${end} fails its checksum`,
+      );
+    }
+    const [next] = eventNext.get(end) as unknown as [number | null];
+    return { packed, last: Math.min(last, (next ?? Infinity) - 1) };
   }
 
   #shrink(block: Block, gone: ReadonlySet<number>): void {

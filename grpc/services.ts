@@ -52,6 +52,7 @@ import {
   unaryHandler,
   unaryHandlers,
 } from "./handler.ts";
+import { encodeBackupResponse } from "../backup/request.ts";
 import { serveBackup } from "./backup.ts";
 import { Health } from "./health.ts";
 import { servePipeline } from "./pipeline.ts";
@@ -369,6 +370,14 @@ function serveKeepAlive(
 function withFastCodecs(
   definition: grpc.ServiceDefinition,
 ): grpc.ServiceDefinition {
+  const { Backup } = definition;
+  if (Backup) {
+    // The server also takes pieces, which the types of grpc-js don't know.
+    const responseSerialize = encodeBackupResponse as unknown as grpc.serialize<
+      Wire
+    >;
+    return { ...definition, Backup: { ...Backup, responseSerialize } };
+  }
   const { Pipeline, Put, Get, List, Watch, ...others } = definition;
   if (!Pipeline || !Put || !Get || !List || !Watch) return definition;
   const pipeline = new PipelineCodec(codecOf(Pipeline));

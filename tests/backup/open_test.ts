@@ -1,6 +1,6 @@
 /** Backups of one real store, without a cluster: every point of its history, and every kind of damage. */
 
-import { assertEquals, assertRejects } from "@std/assert";
+import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { archivePath } from "../../backup/archive.ts";
 import {
@@ -13,7 +13,7 @@ import { FrameReader } from "../../backup/frame_reader.ts";
 import { openBackup } from "../../backup/open.ts";
 import { scan } from "../../backup/scan.ts";
 import { fullSection, incrementalSection } from "../../backup/section.ts";
-import { joinBytes } from "../../base/bytes.ts";
+import { joinBytes, toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { ALL_ROWS, RowRemoval } from "../../group/compaction.ts";
@@ -229,5 +229,22 @@ Deno.test("backup/section: a pin pauses a removal in progress, except on a full 
     });
     const { sections } = await scanned(await encoded(frames));
     assertEquals(sections.length, isDiskFull ? 0 : 1);
+  }
+});
+
+Deno.test("backup/section: damage in the replica's file doesn't reach a backup", () => {
+  using replica = new Replica();
+  replica.apply([put("some key", "some value")]);
+  replica.rows.commit();
+  for (const text of ["some key", "some value"]) {
+    const image = replica.rows.image();
+    image[toBuffer(image).indexOf(text)]! ^= 1;
+    const rows = new SqliteRows({ path: ":memory:", image });
+    assertThrows(
+      () => [...fullSection({ ...replica, rows })],
+      DkvError,
+      "checksum",
+    );
+    rows.close();
   }
 });
