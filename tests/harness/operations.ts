@@ -165,7 +165,7 @@ export class OperationsPage {
     return new Subprocess("bash", {
       id: line,
       args: ["-c", script],
-      env: { ...env, ...identity, ...this.env },
+      env: { ...env, ...cluster.authority && identity, ...this.env },
     });
   }
 }

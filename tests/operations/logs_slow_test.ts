@@ -18,7 +18,7 @@ operationsTest("operations: the log of a slow request blames the slow disk", {
   await eventually("a slow put in the log", async () => {
     await kv.put("a", "b");
     const line = cluster.node("node1").lines.findLast((one) =>
-      one.includes("request=put database=events")
+      /database=events .*request=put/.test(one)
     );
     assert(Number(line?.match(/diskMs=(\d+)/)?.[1]) >= 300, line);
     return true;

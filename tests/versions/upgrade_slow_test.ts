@@ -61,7 +61,6 @@ async function finalize(cluster: TestCluster, upgraded: Set<string>) {
         ),
     );
   const page = new OperationsPage(cluster);
-  for (const name of ["DKV_CA", "DKV_CERT", "DKV_KEY"]) page.env[name] = "";
   const steps = page.section("Upgrade");
   for (const id of ["node2", "node3"]) await restart(id, { isNew: false });
   await steps.until("finalize");
