@@ -132,7 +132,13 @@ export class SimPeers implements Network {
     const { to, hello } = connection;
     const position = this.#options.identity.position();
     const envelopes = [{ group, message }];
-    let frame = { type: "messages", envelopes, position } as const;
+    const clusterVersion = this.#options.identity.clusterVersion();
+    let frame = {
+      type: "messages",
+      envelopes,
+      position,
+      clusterVersion,
+    } as const;
     // Encoding all messages would take too long.
     if (machine.random.chance(100)) {
       frame = decodeFrame(encodeFrame(frame)) as typeof frame;
