@@ -23,6 +23,8 @@ import {
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { stamp } from "./denokv_model.ts";
 import { Model, type ModelEvent } from "./model.ts";
+import { applyEntry } from "./requests.ts";
+import { encodeVersions, type RestoreStep } from "../../store/restore_step.ts";
 import { shownCatalogue } from "./catalogue_model.ts";
 
 const ALL: KeyRange = { start: "", end: null };
@@ -631,4 +633,77 @@ Deno.test("store: a replica that reloads after every entry stays equal to one th
     },
   );
   fc.assert(property, runs(200));
+});
+
+/** The steps that copy the rows of a store, with one version in each block. */
+function restoreSteps({ rows, store }: Pair, id: string): RestoreStep[] {
+  const versions = rows.scanVersions(1, Infinity).map(({ position }) => ({
+    value: encodeVersions([rows.readVersion(position)]),
+    leases: [],
+  }));
+  const leases = rows.leases(null, Infinity).map((row) => ({
+    ...row,
+    remainingMs: row.deadlineMs - store.state.timeMs,
+  }));
+  const blocks = [...versions, { value: new Uint8Array(0), leases }];
+  return [
+    { type: "begin", id, revision: 2e14, databases: [] },
+    ...blocks.map((
+      one,
+      block,
+    ) => ({ type: "load", id, block, ...one } as const)),
+    {
+      type: "commit",
+      id,
+      blocks: blocks.length,
+      databases: [],
+      users: [],
+      secret: "",
+      quota: null,
+    },
+  ];
+}
+
+Deno.test("store: a restore yields the model, despite an interrupted one, retries and reloads", () => {
+  const source = fc.array(action, { minLength: 8, maxLength: 30 }).map(
+    (actions) => {
+      const pair = new Pair();
+      for (const action of actions) pair.perform(action);
+      return pair;
+    },
+  );
+  const property = fc.property(source, source, fc.nat(), (other, pair, cut) => {
+    const rows = new FakeRows();
+    let store = Store.load(rows, EMPTY_STATE, LIMITS);
+    const apply = (step: RestoreStep) =>
+      applyEntry(store, [{ type: "restore", step }]).results[0]!.result.type;
+    const late = restoreSteps(other, "interrupted");
+    late.splice(0, 1 + cut % (late.length - 1)).forEach(apply);
+    for (const [at, step] of restoreSteps(pair, "repeated").entries()) {
+      assertEquals(
+        store.refusalOf({ type: "read", range: ALL }, ANONYMOUS)?.code,
+        "DATABASE_RESTORING",
+      );
+      assertEquals([step, late[0]!, step].map(apply), [
+        "done",
+        "error",
+        "done",
+      ]);
+      store.removeCompacted(2);
+      if (at % 4 === cut % 5) store = Store.load(rows, store.state, LIMITS);
+    }
+    while (store.removeCompacted(3));
+    store.assertInvariants();
+    const { now, leases } = pair.model;
+    assertEquals([rows.size, store.leaseIds().length], [now.size, leases.size]);
+    for (const [key, entry] of now) {
+      assertEquals(plain(store.get(key, 0)), plain(entry));
+    }
+    for (const lease of leases.keys()) {
+      assertEquals(store.leaseInfo(lease), pair.store.leaseInfo(lease));
+      assertEquals(store.leaseKeys(lease), pair.store.leaseKeys(lease));
+    }
+    assertThrows(() => store.get("a", 2e14 - 1), DkvError, "compacted");
+  });
+  fc.assert(property, runs(100));
 });

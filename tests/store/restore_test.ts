@@ -1,0 +1,280 @@
+import { assert, assertEquals, assertNotEquals } from "@std/assert";
+import fc from "fast-check";
+import { RowRemoval } from "../../group/compaction.ts";
+import { Store } from "../../store.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import {
+  decodeCommand,
+  encodeCommand,
+  type Request,
+} from "../../store/command.ts";
+import { RECORDS } from "../../store/records.ts";
+import {
+  encodeVersions,
+  type RestoredVersion,
+  type RestoreStep,
+} from "../../store/restore_step.ts";
+import { runs } from "./arbitrary.ts";
+import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
+import { applyEntry, bytes, del, put, transact } from "./requests.ts";
+
+const REVISION = 2e14;
+const BEGIN = {
+  type: "begin",
+  id: "a",
+  revision: REVISION,
+  databases: [],
+} as const;
+const LOAD = {
+  type: "load",
+  id: "a",
+  block: 0,
+  value: bytes(""),
+  leases: [],
+} as const;
+const COMMIT = {
+  type: "commit",
+  id: "a",
+  blocks: 0,
+  databases: [],
+  users: [],
+  secret: "",
+  quota: null,
+} as const;
+
+function databaseOf(name: string) {
+  return {
+    name,
+    isSharded: false,
+    replicas: 1,
+    quota: null,
+    shards: [{ hosts: ["n1"] }],
+  };
+}
+
+function versionOf(key: string, revision: number, lease = 0n): RestoredVersion {
+  return {
+    type: "put",
+    key,
+    value: bytes("v"),
+    revision,
+    createRevision: 1,
+    version: 1,
+    lease,
+  };
+}
+
+function userOf(name: string, password: string) {
+  return {
+    kind: "user",
+    name,
+    data: RECORDS.encode("User", { password, credential: 99 }),
+  } as const;
+}
+
+/** Applies a request as it arrives from the log. Returns its error code, or the type of its result. */
+function outcomeOf(store: Store, request: Request, timeMs = 0): string {
+  const command = { origin: 1, id: 1, writeId: null, caller: TRUSTED, request };
+  const { result } = applyEntry(store, [
+    decodeCommand(encodeCommand(command)).request,
+  ], timeMs).results[0]!;
+  return result.type === "error" ? result.code : result.type;
+}
+
+function run(store: Store, ...steps: RestoreStep[]): string {
+  return steps.map((step) => outcomeOf(store, { type: "restore", step }))
+    .join();
+}
+
+Deno.test("restore: refuses keys and databases that exist, and then creates nothing", () => {
+  const { store } = emptyStore();
+  const begin = (id: string, ...names: string[]) => ({
+    ...BEGIN,
+    id,
+    databases: names.map(databaseOf),
+  });
+  applyEntry(store, [put("k")]);
+  assertEquals(run(store, begin("a", "x")), "RESTORE_REFUSED");
+  assert(store.has("k"));
+  applyEntry(store, [del("k")]);
+  assertEquals(
+    run(store, begin("a", "x"), { ...COMMIT, databases: ["x"] }),
+    "done,done",
+  );
+  assertEquals(
+    run(store, begin("b", "y", "x"), begin("b", ..."klmnop")),
+    "RESTORE_REFUSED,DATABASE_LIMIT",
+  );
+  assertEquals(run(store, { type: "cancel" }), "done");
+  assertEquals(store.catalogue.databases().map(({ name }) => name), [
+    "default",
+    "x",
+  ]);
+  assertEquals(outcomeOf(store, put("k")), "put");
+});
+
+Deno.test("restore: commits only with all blocks, leases and databases", () => {
+  const { store } = emptyStore();
+  const leases = [{ lease: 7n, ttlMs: 9, remainingMs: 5, isPrivate: true }];
+  const commit = { ...COMMIT, blocks: 2, databases: ["x"] };
+  run(store, { ...BEGIN, databases: [databaseOf("x")] });
+  assertEquals(
+    run(store, commit, { ...LOAD, block: 1 }),
+    "MALFORMED,SEQUENCE_STALE",
+  );
+  run(store, { ...LOAD, value: encodeVersions([versionOf("k", 2, 7n)]) });
+  assertEquals(
+    run(store, { ...commit, blocks: 1 }, { ...LOAD, block: 1, leases }),
+    "MALFORMED,done",
+  );
+  outcomeOf(store, {
+    type: "changeCatalogue",
+    change: { type: "deleteDatabase", name: "x" },
+  });
+  assertEquals(run(store, commit), "RESTORE_REFUSED");
+  assertEquals(outcomeOf(store, put("j")), "DATABASE_RESTORING");
+  run(store, { type: "cancel" });
+  assertEquals([store.has("k"), store.leaseIds(), outcomeOf(store, put("j"))], [
+    false,
+    [],
+    "put",
+  ]);
+});
+
+Deno.test("restore: keeps existing users, but gives root its first password", () => {
+  const { store } = emptyStore();
+  for (const [user, password] of [["root", ""], ["ann", "new"]] as const) {
+    outcomeOf(store, {
+      type: "changeUsers",
+      change: { type: "addUser", user, password },
+    });
+  }
+  const names = ["root", "ann", "bob"];
+  run(store, BEGIN, {
+    ...COMMIT,
+    users: names.map((name) => userOf(name, "old")),
+  });
+  assertEquals(names.map((name) => store.users.passwordOf(name)?.hash), [
+    "old",
+    "new",
+    "old",
+  ]);
+  assertEquals(store.users.passwordOf("bob")?.credential, store.users.revision);
+});
+
+Deno.test("restore: the ids of leases don't recur", () => {
+  const [first, second] = [REVISION, REVISION + 1000].map((revision) => {
+    const { store } = emptyStore();
+    run(store, { ...BEGIN, revision }, COMMIT);
+    outcomeOf(store, { type: "grant", lease: 0n, ttlMs: 9 });
+    return store.leaseIds();
+  });
+  assertNotEquals(first, second);
+});
+
+Deno.test("restore: replaced versions leave the disk during the load, and after the jump of the revision", () => {
+  const { store, rows } = emptyStore();
+  const removal = new RowRemoval();
+  const keys = [..."abcdefghij"];
+  const check = () => {
+    while (removal.isDue(store) && removal.step(store));
+    assert(rows.size <= 3 * keys.length, `${rows.size} rows`);
+  };
+  run(store, BEGIN);
+  for (let block = 0; block < 20; block++, check()) {
+    run(store, {
+      ...LOAD,
+      block,
+      value: encodeVersions(keys.map((key) => versionOf(key, block + 2))),
+    });
+  }
+  assertEquals(run(store, { ...COMMIT, blocks: 20 }), "done");
+  for (let round = 0; round < 20; round++, check()) {
+    applyEntry(store, [transact(...keys.map((key) => put(key))), {
+      type: "compact",
+      revision: store.revision + 1,
+    }]);
+  }
+});
+
+const lease = fc.constantFrom(0n, 0n, 1n, 2n);
+const small = fc.integer({ min: -1, max: 6 });
+const version = fc.tuple(fc.constantFrom("j", "k"), small, lease, fc.boolean())
+  .map(([key, revision, lease, isPut]): RestoredVersion =>
+    isPut
+      ? versionOf(key, revision, lease)
+      : { ...versionOf(key, revision), type: "delete" }
+  );
+const names = fc.array(fc.constantFrom("x", "default", "X"), { maxLength: 2 });
+const users = fc.array(
+  fc.record({
+    kind: fc.constantFrom("user", "role"),
+    name: fc.constantFrom("", "root"),
+    data: fc.uint8Array({ maxLength: 3 }),
+  }),
+  { maxLength: 1 },
+);
+const load = fc.record({
+  value: fc.oneof({
+    weight: 9,
+    arbitrary: fc.array(version, { maxLength: 2 }).map(encodeVersions),
+  }, fc.uint8Array()),
+  leases: fc.oneof(
+    fc.constant([]),
+    fc.array(
+      fc.record({
+        lease,
+        ttlMs: small,
+        remainingMs: small,
+        isPrivate: fc.boolean(),
+      }),
+      { maxLength: 2 },
+    ),
+  ),
+});
+const anyStep: fc.Arbitrary<RestoreStep> = fc.oneof(
+  fc.record({
+    id: fc.constantFrom("a", "b", ""),
+    revision: fc.oneof(small, fc.maxSafeInteger()),
+    databases: names.map((all) => all.map(databaseOf)),
+  })
+    .map((fields) => ({ ...BEGIN, ...fields })),
+  { weight: 20, arbitrary: load.map((fields) => ({ ...LOAD, ...fields })) },
+  {
+    weight: 3,
+    arbitrary: fc.record({ databases: names, users }).map((fields) => ({
+      ...COMMIT,
+      ...fields,
+    })),
+  },
+  fc.constant({ type: "cancel" } as const),
+);
+
+Deno.test("restore: invalid steps neither stop a replica nor make replicas differ", () => {
+  const property = fc.property(
+    fc.array(anyStep, { minLength: 10, maxLength: 30 }),
+    (steps) => {
+      const { store: twin } = emptyStore();
+      let { store, rows } = emptyStore();
+      for (const [timeMs, one] of [BEGIN, ...steps, COMMIT].entries()) {
+        const { blocks = 0 } = store.state.restore ?? {};
+        const step = { ...one, blocks, block: blocks };
+        for (const request of [{ type: "restore", step } as const, del("k")]) {
+          assertEquals(
+            outcomeOf(store, request, timeMs),
+            outcomeOf(twin, request, timeMs),
+          );
+        }
+        store.removeCompacted(3);
+        store = Store.load(rows, store.state, TEST_LIMITS);
+        store.assertInvariants();
+        assertEquals([store.state.hash, store.state.restore, store.metrics], [
+          twin.state.hash,
+          twin.state.restore,
+          twin.metrics,
+        ]);
+      }
+    },
+  );
+  fc.assert(property, runs(300));
+});
