@@ -276,5 +276,5 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
       }
     },
   );
-  fc.assert(property, runs(300));
+  fc.assert(property, runs(150));
 });

@@ -1,0 +1,212 @@
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { openBackup } from "../../backup/open.ts";
+import { restoreBackup, revisionAfter } from "../../backup/restore.ts";
+import { DkvError } from "../../base/errors.ts";
+import { Writer } from "../../base/protobuf.ts";
+import { connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
+import { RECORDS } from "../../store/records.ts";
+import { Wire } from "../denokv/wire.ts";
+import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
+import { endpoints, run, runOn } from "../harness/dkv.ts";
+import { createKinds, KINDS } from "../harness/kinds.ts";
+
+const ROOT = { user: "root", password: "correct horse battery staple" };
+const TOKEN = "a-token-of-the-configuration";
+const HTTP = { kvConnect: { databases: [{ name: "app", tokens: [TOKEN] }] } };
+const KEYS = 40;
+/** Each group gets several blocks. */
+const VALUE = new Uint8Array(50_000).fill(7);
+const READ = { ranges: [{ start: [0], end: [255], limit: 9 }] };
+const WRITE = {
+  mutations: [{
+    key: [2, 107, 0],
+    value: { data: [1], encoding: 3 },
+    mutationType: 1,
+  }],
+};
+
+function open(cluster: TestCluster, database = "default", login = {}) {
+  return connect(cluster.addresses, { database, timeoutMs: 30_000, ...login });
+}
+
+function asRoot(cluster: TestCluster, ...args: string[]) {
+  const login = { DKV_USER: ROOT.user, DKV_PASSWORD: ROOT.password };
+  return run(args, { env: { ...endpoints(cluster), ...login } });
+}
+
+async function codeOf(call: Promise<unknown>): Promise<string> {
+  return (await assertRejects(() => call, DkvError)).code;
+}
+
+/** Saves a cluster with databases of all kinds. Returns a session of Deno KV in `plain`, and its entries. */
+async function save(path: string) {
+  await using source = await TestCluster.start({ nodes: 1, ...HTTP });
+  await using root = await open(source);
+  // The other groups then have ids that they won't get again.
+  await root.databases.create("deleted");
+  await root.databases.delete("deleted");
+  for (const database of await createKinds(source)) {
+    await using kv = await database.connect();
+    await Promise.all(
+      Array.from({ length: KEYS }, (_, at) => kv.put(`k${at}`, VALUE)),
+    );
+  }
+  const users = new Users(root);
+  await users.add(ROOT.user, ROOT.password);
+  await users.add("ann", "the password in the backup");
+  await users.grantRole("root", "root");
+  await users.enableAuth();
+  await using admin = await open(source, "default", ROOT);
+  const token = await new Users(admin).addTokenUser("web", {
+    database: "plain",
+  });
+  const session = await Wire.open(source.httpUrl("node1"), token);
+  assertEquals((await session.call("atomic_write", WRITE)).text, "");
+  assertEquals((await asRoot(source, "backup", path)).code, 0);
+  return { token, session, entries: await session.call("snapshot_read", READ) };
+}
+
+/** Runs a restore, and calls `pause` before its last step. */
+async function restoreSlowly(
+  cluster: TestCluster,
+  { path, pause }: { path: string; pause: () => Promise<void> },
+): Promise<void> {
+  const backup = await openBackup(path);
+  await restoreBackup(backup, {
+    revision: revisionAfter(backup, Date.now()),
+    enablesAuthentication: false,
+    onProgress() {},
+    connect: (name) =>
+      Promise.resolve({
+        async send(step) {
+          const isLast = step.type === "commit" && name === "default";
+          if (isLast) await pause();
+          await using client = await open(cluster, name, isLast ? ROOT : {});
+          const writer = new Writer();
+          writer.bytes(1, RECORDS.encode("RestoreStep", step));
+          await client.request("KeyValue/Restore", {
+            request: writer.finish(),
+          });
+        },
+        async [Symbol.asyncDispose]() {},
+      }),
+  });
+}
+
+async function assertHidden(cluster: TestCluster): Promise<void> {
+  const key = btoa("k1");
+  for (const id of cluster.ids) {
+    for (const database of ["default", "plain", "sharded#1"]) {
+      for (const method of ["Get", "Put", "Count", "TimeToLive"]) {
+        const request = { key, range: {}, serializable: true };
+        const call = () =>
+          cluster.call(id, `KeyValue.${method}`, request, {
+            database,
+            timeoutMs: 20_000,
+          });
+        await assertRejects(call, Error, "being restored");
+      }
+    }
+    for (const path of ["kv/range", "kv/put", "lease/leases"]) {
+      const response = await fetch(`http://${cluster.address(id)}/v3/${path}`, {
+        method: "POST",
+        body: JSON.stringify({ key }),
+      });
+      assertMatch(await response.text(), /being restored/);
+    }
+    const wire = await Wire.open(cluster.httpUrl(id), TOKEN);
+    assertEquals((await wire.call("snapshot_read", READ)).status, 503);
+    assertEquals((await wire.call("atomic_write", WRITE)).status, 503);
+  }
+  await using kv = await open(cluster);
+  const { databases, restoring } = await kv.databases.list();
+  assertEquals([databases.length, restoring], [
+    1,
+    KINDS.map(({ name }) => name),
+  ]);
+}
+
+clusterTest(
+  "restore: no API shows an unfinished restore, and a second one takes over",
+  { nodes: 4, ...HTTP },
+  async (cluster) => {
+    const path = cluster.path("all.backup");
+    const { token, session, entries } = await save(path);
+    const merged = await runOn(
+      cluster,
+      "restore",
+      path,
+      "--database=sharded",
+      "--as=default",
+    );
+    assertMatch(merged.err, /DATABASE_INVALID/);
+    await using early = await open(cluster);
+    await new Users(early).add("ann", "the password in the new cluster");
+    // A client of the lost cluster has reconnected, and waits for a revision that it considers the next one.
+    await using watch = early.watch({ prefix: "", from: 500 });
+    await watch.started();
+    const pause = async () => {
+      assertEquals(await codeOf(watch.next()), "REVISION_COMPACTED");
+      await assertHidden(cluster);
+      await cluster.kill("node2");
+      await cluster.restart("node2");
+      const { code, err } = await runOn(cluster, "restore", path);
+      assertEquals(code, 0, err);
+      assertMatch(err, /user ann/);
+    };
+    assertEquals(
+      await codeOf(restoreSlowly(cluster, { path, pause })),
+      "RESTORE_REFUSED",
+    );
+    for (const { name } of KINDS) {
+      await using kv = await open(cluster, name, ROOT);
+      assertEquals(await kv.count({ prefix: "k" }), KEYS);
+      const { revision } = await kv.put("k1", "new");
+      const { modRevision, version } = (await kv.get("k1"))!;
+      assert(revision > 1e14);
+      assertEquals([modRevision, version], [revision, 2]);
+    }
+    // A running program keeps the id of the database from before the restore.
+    const wire = await Wire.open(cluster.httpUrl("node1"), token);
+    Object.assign(wire.headers, session.headers);
+    assertEquals(await wire.call("snapshot_read", READ), entries);
+
+    await asRoot(cluster, "restore", path, "--database=plain", "--as=copy");
+    const { out } = await asRoot(
+      cluster,
+      "user",
+      "add",
+      "old",
+      "--deno-kv=copy",
+    );
+    const copy = await Wire.open(cluster.httpUrl("node1"), out.trim());
+    assertEquals(await copy.call("snapshot_read", READ), entries);
+  },
+);
+
+clusterTest(
+  "restore: a node that has lost its disk doesn't report an empty database",
+  {},
+  async (cluster) => {
+    await runOn(cluster, "put", "k", "v");
+    await cluster.agreed();
+    await cluster.killAll();
+    for (const id of ["node2", "node3"]) {
+      await Deno.remove(
+        cluster.dataDir(id),
+        { recursive: true },
+      );
+    }
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    await eventually("the status of node3", () => cluster.status("node3"));
+    const options = [
+      "--serializable",
+      "--timeout=2s",
+      `--endpoints=${cluster.address("node3")}`,
+    ];
+    await Promise.all([["get", "k"], ["export"]].map(async (args) => {
+      assertMatch((await run([...args, ...options])).err, /NO_LEADER/);
+    }));
+  },
+);
