@@ -67,6 +67,8 @@ export function revisionAfter(backup: Backup, nowMs: number): number {
 /**
  * Reduces a backup to one of its databases, under the name `as`. Users and roles belong to the whole
  * cluster, so only the access tokens of the database remain, and only if it keeps its name.
+ *
+ * @throws {DkvError} DATABASE_INVALID
  */
 export function onlyDatabase(
   backup: Backup,

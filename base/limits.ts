@@ -73,6 +73,8 @@ export const LIMITS = {
   backupFrameBytesMax: 16 * MIB,
   /** An encoded command. */
   commandBytesMax: COMMAND_BYTES,
+  /** A step of a restore: the largest put of any cluster, with its revisions. */
+  restoreBytesMax: COMMAND_BYTES + KIB,
   /** The body of an HTTP request. */
   httpBodyBytesMax: 8 * MIB,
   /** Deno KV databases in one cluster. */

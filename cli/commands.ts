@@ -583,7 +583,6 @@ export const SYNONYMS: Readonly<Record<string, CommandName>> = {
   "endpoint-status": "status",
   "move-leader": "transfer-leader",
   dump: "export",
-  restore: "import",
   benchmark: "bench",
   completion: "completions",
   databases: "database",

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { Buffer } from "node:buffer";
 import type { Backup } from "../backup/backup.ts";
 import { formatTime } from "../backup/frame.ts";
 import { openBackup } from "../backup/open.ts";
@@ -41,15 +42,8 @@ export async function restore(invocation: Invocation): Promise<number> {
   const backup = as === undefined
     ? whole
     : onlyDatabase(whole, { database: whole.databases[0]!, as });
-  const warnings = [...backup.warnings];
-  const hadAuthentication = backup.tokenSecret !== "";
-  // Without a password, root can log in only to a cluster with certificates, which has authentication.
-  const enablesAuthentication = hadAuthentication && hasRootPassword(backup);
-  if (hadAuthentication && !enablesAuthentication && !await isProtected(args)) {
-    warnings.push(
-      "Authentication stays off, because root has no password: see dkv auth --help",
-    );
-  }
+  const { enablesAuthentication, ...users } = await planUsers(backup, args);
+  const warnings = [...backup.warnings, ...users.warnings];
   for (const warning of warnings) note(`warning: ${warning}`);
 
   const keys = backup.databases.flatMap(({ groups }) => groups).reduce(
@@ -128,9 +122,38 @@ function hasRootPassword({ users }: Backup): boolean {
   );
 }
 
-async function isProtected(args: Arguments): Promise<boolean> {
-  await using client = await connectClient(args, { shard: DEFAULT });
-  return (await new Users(client).list()).isAuthEnabled;
+/** Compares the users of the backup with those of the cluster. */
+async function planUsers(
+  backup: Backup,
+  args: Arguments,
+): Promise<{ enablesAuthentication: boolean; warnings: string[] }> {
+  await using client = await connectClient(args, {
+    shard: DEFAULT,
+    timeoutMs: TIMEOUT_MS,
+  });
+  const { isAuthEnabled, users, roles } = await new Users(client).list();
+  const existing = new Set([
+    // A new cluster with certificates has a root without a password, who gets that of the backup.
+    ...users.filter(({ name, hasPassword }) =>
+      name !== ROOT_USER || hasPassword
+    ).map(({ name }) => `user ${name}`),
+    ...roles.map(({ name }) => `role ${name}`),
+  ]);
+  const kept = backup.users.map(({ kind, name }) =>
+    `${kind} ${Buffer.from(name, "latin1")}`
+  ).filter((one) => existing.has(one));
+  const warnings = kept.length === 0
+    ? []
+    : [`These exist, and stay as they are: ${kept.join(", ")}`];
+  const isWanted = backup.tokenSecret !== "" && !isAuthEnabled;
+  // Without a password, root could log in only to a cluster with certificates, which has authentication.
+  const canLogIn = hasRootPassword(backup) || existing.has(`user ${ROOT_USER}`);
+  if (isWanted && !canLogIn) {
+    warnings.push(
+      "Authentication stays off, because root has no password: see dkv auth --help",
+    );
+  }
+  return { enablesAuthentication: isWanted && canLogIn, warnings };
 }
 
 async function connectGroup(

@@ -473,7 +473,9 @@ function checkHeaders(request: HttpRequest, { database }: Access): void {
       "The server supports versions 1 to 3 of KV Connect",
     );
   }
-  if (id?.toLowerCase() === database.id) return;
+  // A database of the catalogue gets a new id in a restore, which running programs don't know. Their token
+  // is enough, because it is deleted with its database.
+  if (database.home !== DEFAULT || id?.toLowerCase() === database.id) return;
   throw new RequestError(400, `The token is for database ${database.id}`);
 }
 

@@ -20,6 +20,7 @@ import type { GroupBudgets } from "../base/resources.ts";
 import type { Caller } from "../store/caller.ts";
 import { encodeCommand, type Request, type WriteId } from "../store/command.ts";
 import { assert, DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
 import type { Term } from "../replicate/message.ts";
 import type { Result } from "../store/result.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
@@ -106,7 +107,10 @@ export class Proposals {
     request: Request,
     { waiter, deadlineTick }: { waiter: WriteWaiter; deadlineTick: number },
   ): Proposal {
-    const { origin, budgets, commandBytesMax } = this.#options;
+    const { origin, budgets } = this.#options;
+    const commandBytesMax = request.type === "restore"
+      ? LIMITS.restoreBytesMax
+      : this.#options.commandBytesMax;
     budgets.proposals.check(1, "writes are pending on this node");
     const id = this.#lastId + 1;
     const { writeId, caller } = waiter;

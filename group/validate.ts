@@ -255,7 +255,10 @@ export function checkCommand(
   { writeId, request }: Command,
   bytes: number,
 ): void {
-  const { clientIdBytesMax, commandBytesMax } = LIMITS;
+  const { clientIdBytesMax } = LIMITS;
+  const commandBytesMax = request.type === "restore"
+    ? LIMITS.restoreBytesMax
+    : LIMITS.commandBytesMax;
   if (bytes > commandBytesMax) {
     throw new DkvError(
       "REQUEST_TOO_LARGE",

@@ -128,6 +128,8 @@ export class GrpcServices {
         (method) =>
           method === "Pipeline"
             ? LIMITS.pipelineInFlightBytesMax
+            : method === "Restore"
+            ? LIMITS.restoreBytesMax
             : requestBytesMax,
       );
       server.addService(checked, handlers);

@@ -2,12 +2,13 @@ import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { openBackup } from "../../backup/open.ts";
 import { restoreBackup, revisionAfter } from "../../backup/restore.ts";
 import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { Writer } from "../../base/protobuf.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { RECORDS } from "../../store/records.ts";
 import { Wire } from "../denokv/wire.ts";
-import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
+import { clusterTest, TestCluster } from "../harness/cluster.ts";
 import { endpoints, run, runOn } from "../harness/dkv.ts";
 import { createKinds, KINDS } from "../harness/kinds.ts";
 
@@ -17,6 +18,8 @@ const HTTP = { kvConnect: { databases: [{ name: "app", tokens: [TOKEN] }] } };
 const KEYS = 40;
 /** Each group gets several blocks. */
 const VALUE = new Uint8Array(50_000).fill(7);
+/** The largest put of any cluster, and far above the limit of the restored one. */
+const LARGE_BYTES = LIMITS.commandBytesMax - 32;
 const READ = { ranges: [{ start: [0], end: [255], limit: 9 }] };
 const WRITE = {
   mutations: [{
@@ -41,7 +44,11 @@ async function codeOf(call: Promise<unknown>): Promise<string> {
 
 /** Saves a cluster with databases of all kinds. Returns a session of Deno KV in `plain`, and its entries. */
 async function save(path: string) {
-  await using source = await TestCluster.start({ nodes: 1, ...HTTP });
+  await using source = await TestCluster.start({
+    nodes: 1,
+    ...HTTP,
+    settings: { requestBytesMax: LIMITS.commandBytesMax },
+  });
   await using root = await open(source);
   // The other groups then have ids that they won't get again.
   await root.databases.create("deleted");
@@ -52,6 +59,10 @@ async function save(path: string) {
       Array.from({ length: KEYS }, (_, at) => kv.put(`k${at}`, VALUE)),
     );
   }
+  await source.call("node1", "KeyValue.Put", {
+    key: btoa("large"),
+    value: new Uint8Array(LARGE_BYTES),
+  }, { timeoutMs: 30_000 });
   const users = new Users(root);
   await users.add(ROOT.user, ROOT.password);
   await users.add("ann", "the password in the backup");
@@ -167,6 +178,8 @@ clusterTest(
       assert(revision > 1e14);
       assertEquals([modRevision, version], [revision, 2]);
     }
+    await using kv = await open(cluster, "default", ROOT);
+    assertEquals((await kv.get("large"))?.value.length, LARGE_BYTES);
     // A running program keeps the id of the database from before the restore.
     const wire = await Wire.open(cluster.httpUrl("node1"), token);
     Object.assign(wire.headers, session.headers);
@@ -182,31 +195,13 @@ clusterTest(
     );
     const copy = await Wire.open(cluster.httpUrl("node1"), out.trim());
     assertEquals(await copy.call("snapshot_read", READ), entries);
-  },
-);
 
-clusterTest(
-  "restore: a node that has lost its disk doesn't report an empty database",
-  {},
-  async (cluster) => {
-    await runOn(cluster, "put", "k", "v");
-    await cluster.agreed();
-    await cluster.killAll();
-    for (const id of ["node2", "node3"]) {
-      await Deno.remove(
-        cluster.dataDir(id),
-        { recursive: true },
-      );
-    }
-    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    await eventually("the status of node3", () => cluster.status("node3"));
-    const options = [
-      "--serializable",
-      "--timeout=2s",
-      `--endpoints=${cluster.address("node3")}`,
-    ];
-    await Promise.all([["get", "k"], ["export"]].map(async (args) => {
-      assertMatch((await run([...args, ...options])).err, /NO_LEADER/);
-    }));
+    // The token is deleted with its database, and returns with it. Revisions don't.
+    await using before = await open(cluster, "plain", ROOT);
+    const { revision } = await before.put("lost", "");
+    await kv.databases.delete("plain");
+    await asRoot(cluster, "restore", path, "--database=plain");
+    assertEquals(await wire.call("snapshot_read", READ), entries);
+    assert((await before.put("next", "")).revision > revision + 1000);
   },
 );

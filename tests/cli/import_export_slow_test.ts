@@ -7,6 +7,7 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
+import { connect } from "../../client/client.ts";
 import {
   clusterTest,
   eventually,
@@ -132,6 +133,17 @@ async function sharded(cluster: TestCluster): Promise<void> {
   const ann = ["--prefix", "ann/", ...database];
   const lease = (await on("lease", "grant", "60s", ...ann)).trim();
   await on("put", "ann/online", "yes", "--lease", lease, ...database);
+  await on("put", "ann/code", "4711", "--ttl", "1h", ...database);
+  const exported = await runOn(cluster, "export", "--file", path, ...database);
+  assertStringIncludes(exported.err, "default, orders");
+  await on("import", path, "--database", "orders");
+  await using orders = await connect(cluster.addresses, { database: "orders" });
+  const minutes = async (key: string) =>
+    Math.ceil((await orders.ttl(key))! / 60_000);
+  assertEquals(
+    await Promise.all(["ann/online", "ann/code", "a"].map(minutes)),
+    [1, 60, Infinity],
+  );
   await on("lease", "revoke", lease, ...ann);
   assertEquals(
     (await runOn(cluster, "get", "ann/online", ...database)).code,

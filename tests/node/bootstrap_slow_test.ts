@@ -74,7 +74,7 @@ clusterTest(
       );
       assertStringIncludes((error as Error).message, said);
     }
-    // What docs/configuration.md says to save the data of the remaining node.
+    // The remaining node still serves serializable reads.
     const addresses = [cluster.address("node1")];
     const saved = await run(
       ["export", "--serializable", "--endpoints", addresses[0]!],

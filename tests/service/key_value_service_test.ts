@@ -10,7 +10,7 @@ import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { keyAfter } from "../../store/range.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
-import { startSingle } from "./single.ts";
+import { newReplica, servicesOf, startSingle } from "./single.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -410,4 +410,24 @@ Deno.test("service: more shards don't let more callers without a permission wait
   const inOne = await waitingIn(shards.slice(1));
   assert(inOne > 0);
   assertEquals(await waitingIn(shards), inOne);
+});
+
+Deno.test("service: a replica that never got the data refuses serializable reads", async () => {
+  const { service, group } = servicesOf(newReplica(["n1", "n2", "n3"]));
+  const stale = { ...NOW, serializable: true, timeoutMs: 100 };
+  const pages = service.list({
+    ...stale,
+    range: ALL,
+    limit: 0,
+    keysOnly: false,
+    reverse: false,
+  });
+  const refused = [service.get("a", stale), pages.next()].map((read) =>
+    assertRefuses(() => read, "NO_LEADER")
+  );
+  while (group.pending.reads > 0) {
+    group.tick();
+    group.runCycle();
+  }
+  await Promise.all(refused);
 });

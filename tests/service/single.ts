@@ -58,13 +58,30 @@ export function singleGroup(
   wake: () => void = () => {},
   budgets?: GroupBudgets,
 ): Group {
+  const group = newReplica(["n1"], { wake, budgets });
+  for (let at = 0; group.core.role !== "leader"; at++) {
+    assert(at < 100, "it is not elected");
+    group.tick();
+    group.runCycle();
+  }
+  return group;
+}
+
+/** Creates the empty replica n1 of a group with these voters. Its messages get lost. */
+export function newReplica(
+  voters: string[],
+  { wake = () => {}, budgets }: {
+    wake?: () => void;
+    budgets?: GroupBudgets | undefined;
+  } = {},
+): Group {
   const settings = defaultSettings();
-  const group: Group = new Group({
+  return new Group({
     id: "default",
     member: "n1",
     disk: new ReplicaStorage({
       path: ":memory:",
-      bootstrap: simpleConfiguration(["n1"]),
+      bootstrap: simpleConfiguration(voters),
     }),
     settings,
     budgets,
@@ -84,12 +101,6 @@ export function singleGroup(
       log: () => {},
     },
   });
-  for (let at = 0; group.core.role !== "leader"; at++) {
-    assert(at < 100, "it is not elected");
-    group.tick();
-    group.runCycle();
-  }
-  return group;
 }
 
 /** Starts a group with one replica, which leads and runs its Ready cycles by itself. */

@@ -396,6 +396,7 @@ const request: fc.Arbitrary<Request> = fc.oneof(
     revision: fc.oneof(revision, fc.maxSafeInteger()),
     raise: fc.constant(true as const),
   }, { requiredKeys: ["type", "revision"] }),
+  fc.constant({ type: "restore", step: { type: "cancel" } } as const),
   fc.record({ type: fc.constant("identify" as const), clusterId: latin1(20) }),
   fc.record({
     type: fc.constant("endSessions" as const),

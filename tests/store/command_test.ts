@@ -271,6 +271,8 @@ function requestMessage(request: Command["request"]): Record<string, unknown> {
       const { revision, raise } = request;
       return { compact: { ...nonzero({ revision }), ...(raise && { raise }) } };
     }
+    case "restore": // `restore_test.ts` sends the steps with fields through the codec.
+      return { restore: { [request.step.type]: {} } };
     case "identify":
       return {
         identify: nonzero({ clusterId: bytes(request.clusterId) }),
@@ -287,8 +289,6 @@ function requestMessage(request: Command["request"]): Record<string, unknown> {
           ? {}
           : { clients: request.clients.map(bytes) },
       };
-    case "restore":
-      throw new Error("The generator makes no steps of a restore");
     default:
       return unreachable(request);
   }

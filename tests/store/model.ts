@@ -192,6 +192,10 @@ export class Model {
         return { type: "done" };
       case "endSessions": // `tests/sim/oracle.ts` models sessions.
         return { type: "done" };
+      case "restore":
+        throw new Error(
+          "The model is the source of a restore, never its target",
+        );
       case "atomicWrite":
         return this.#atomicWrite(request);
       case "changeUsers":
@@ -201,8 +205,6 @@ export class Model {
         if (code !== null) throw new Failure(code);
         return { type: "done" };
       }
-      case "restore":
-        throw new Error("The generator makes no steps of a restore");
       default:
         return unreachable(request);
     }
