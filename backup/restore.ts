@@ -11,11 +11,8 @@ import { randomHex } from "../base/random.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import { swapDatabases } from "../store/denokv_keys.ts";
 import { decodeRow } from "../store/records.ts";
-import {
-  encodeVersions,
-  type RestoreStep,
-  type StepOf,
-} from "../store/restore_step.ts";
+import { encodeVersions } from "../store/restore_block.ts";
+import type { RestoreStep, StepOf } from "../store/restore_step.ts";
 import type { User, UserRow } from "../store/users.ts";
 import type { Backup, BackupDatabase, BackupGroup } from "./backup.ts";
 

@@ -304,6 +304,8 @@ function readRequestBody(reader: Reader, field: number): Request {
       const change = toCatalogueChange(RECORDS.read(reader, "ChangeCatalogue"));
       return { type: "changeCatalogue", change };
     }
+    case 17:
+      return { type: "restore", step: RECORDS.read(reader, "RestoreStep") };
     case 20:
       return readAtomicWriteRequest(reader);
     case 21: {
@@ -312,8 +314,6 @@ function readRequestBody(reader: Reader, field: number): Request {
     }
     case 22:
       return readRecord(reader, "EndSessions", "endSessions");
-    case 26:
-      return { type: "restore", step: RECORDS.read(reader, "RestoreStep") };
     default:
       throw reader.unexpected(field << 3 | 2);
   }

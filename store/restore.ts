@@ -19,30 +19,11 @@ import { type Catalogue, DEFAULT } from "./catalogue.ts";
 import type { Digest } from "./digest.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
-import {
-  decodeVersions,
-  type RestoreStep,
-  type StepOf,
-} from "./restore_step.ts";
+import { decodeVersions } from "./restore_block.ts";
+import type { RestoreStep, StepOf } from "./restore_step.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import type { Rows, VersionRow } from "./rows.ts";
+import type { RestoreState, Rows, VersionRow } from "./rows.ts";
 import type { Users } from "./users.ts";
-
-/** The last restore that loaded keys into a group. */
-export interface RestoreState {
-  /** Empty after it was discarded. */
-  readonly id: string;
-  readonly isLoading: boolean;
-  /** The revision from which the group continues. Those of the loaded versions are lower. */
-  readonly revision: number;
-  /** The number of loaded blocks. */
-  readonly blocks: number;
-  /** The revision and the position of the last loaded version. */
-  readonly lastRevision: number;
-  readonly lastPosition: number;
-  /** Rows that the next compaction makes removable. */
-  readonly obsoleteRows: number;
-}
 
 /** The parts of the store that a restore changes. */
 export interface RestoreTarget {

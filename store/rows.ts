@@ -7,7 +7,6 @@
 import type { CatalogueRows, CatalogueState } from "./catalogue.ts";
 import type { Key } from "./command.ts";
 import type { LeaseRows } from "./leases.ts";
-import type { RestoreState } from "./restore.ts";
 import type { SessionRows } from "./sessions.ts";
 import type { UserRows, UserState } from "./users.ts";
 
@@ -97,6 +96,22 @@ export interface StoreState extends UserState, CatalogueState {
   readonly clusterId: string;
   /** Absent unless a restore has loaded keys into this group. */
   readonly restore?: RestoreState;
+}
+
+/** The last restore that loaded keys into a group. */
+export interface RestoreState {
+  /** Empty after it was discarded. */
+  readonly id: string;
+  readonly isLoading: boolean;
+  /** The revision from which the group continues. Those of the loaded versions are lower. */
+  readonly revision: number;
+  /** The number of loaded blocks. */
+  readonly blocks: number;
+  /** The revision and the position of the last loaded version. */
+  readonly lastRevision: number;
+  readonly lastPosition: number;
+  /** Rows that the next compaction makes removable. */
+  readonly obsoleteRows: number;
 }
 
 export const EMPTY_STATE: StoreState = {

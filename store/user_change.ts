@@ -79,6 +79,14 @@ export interface DatabaseAccess {
   readonly isInCatalogue: boolean;
 }
 
+/** A user or a role on disk. */
+export interface UserRow {
+  readonly kind: "user" | "role";
+  readonly name: string;
+  /** Message User or Role of `proto/entry.proto`. */
+  readonly data: Uint8Array;
+}
+
 interface NewPassword {
   readonly user: string;
   /** Hashed by `service/passwords.ts`. Empty if the user has no password. */

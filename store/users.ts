@@ -14,7 +14,7 @@ import type { Digest } from "./digest.ts";
 import { DkvError, unreachable } from "../base/errors.ts";
 import { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import type { DatabaseAccess } from "./user_change.ts";
+import type { DatabaseAccess, UserRow } from "./user_change.ts";
 import { decodeRow, RECORDS } from "./records.ts";
 
 /** Message User of `proto/entry.proto`. */
@@ -35,13 +35,7 @@ interface Role {
   readonly permissions: readonly Permission[];
 }
 
-/** A user or a role on disk. */
-export interface UserRow {
-  readonly kind: "user" | "role";
-  readonly name: string;
-  /** Message User or Role of `proto/entry.proto`. */
-  readonly data: Uint8Array;
-}
+export type { UserRow };
 
 export interface UserRows {
   /** Inserts or replaces. */

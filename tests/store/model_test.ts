@@ -24,7 +24,8 @@ import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { stamp } from "./denokv_model.ts";
 import { Model, type ModelEvent } from "./model.ts";
 import { applyEntry } from "./requests.ts";
-import { encodeVersions, type RestoreStep } from "../../store/restore_step.ts";
+import { encodeVersions } from "../../store/restore_block.ts";
+import type { RestoreStep } from "../../store/restore_step.ts";
 import { shownCatalogue } from "./catalogue_model.ts";
 
 const ALL: KeyRange = { start: "", end: null };

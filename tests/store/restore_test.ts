@@ -12,8 +12,8 @@ import { RECORDS } from "../../store/records.ts";
 import {
   encodeVersions,
   type RestoredVersion,
-  type RestoreStep,
-} from "../../store/restore_step.ts";
+} from "../../store/restore_block.ts";
+import type { RestoreStep } from "../../store/restore_step.ts";
 import { runs } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
 import { applyEntry, bytes, del, put, transact } from "./requests.ts";
