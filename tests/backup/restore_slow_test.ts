@@ -64,8 +64,10 @@ async function save(path: string) {
     value: new Uint8Array(LARGE_BYTES),
   }, { timeoutMs: 30_000 });
   const users = new Users(root);
-  await users.add(ROOT.user, ROOT.password);
-  await users.add("ann", "the password in the backup");
+  await source.call("node1", "Users.ChangeUsers", { addUser: ROOT }, {
+    timeoutMs: 30_000,
+  });
+  await users.add("ann");
   await users.grantRole("root", "root");
   await users.enableAuth();
   await using admin = await open(source, "default", ROOT);
@@ -153,7 +155,7 @@ clusterTest(
     );
     assertMatch(merged.err, /DATABASE_INVALID/);
     await using early = await open(cluster);
-    await new Users(early).add("ann", "the password in the new cluster");
+    await new Users(early).add("ann");
     // A client of the lost cluster has reconnected, and waits for a revision that it considers the next one.
     await using watch = early.watch({ prefix: "", from: 500 });
     await watch.started();
