@@ -110,6 +110,8 @@ export function electionHandlers(
     Campaign: cancellableHandler(context, async (wire, own, call) => {
       const place = await acquire(wire, own, call);
       return {
+        // As in etcd, not the revision at which it has won.
+        header: own.header(place.revision),
         leader: {
           name: wire.name,
           key: fromKey(place.key),
@@ -251,12 +253,17 @@ interface Place extends Ticket {
   readonly createRevision: number;
 }
 
+/** A place, with the revision at which a call created or found its key. */
+interface EnteredPlace extends Place {
+  readonly revision: number;
+}
+
 /** Enters the queue, and resolves when the key is first in it. */
 async function acquire(
   wire: Wire,
   context: EtcdContext,
   call: StreamCall,
-): Promise<Place> {
+): Promise<EnteredPlace> {
   const client = clientOf(context, call);
   const { service, write } = client;
   const { signal } = call;
@@ -367,7 +374,7 @@ async function enqueue(
   ticket: Ticket,
   /** Null for a lock, which leaves the value of an existing key as it is. */
   value: Uint8Array | null,
-): Promise<Place> {
+): Promise<EnteredPlace> {
   const { service, write } = client;
   const { key, lease } = ticket;
   const put = putOf(key, { value: value ?? new Uint8Array(), lease });
@@ -380,7 +387,7 @@ async function enqueue(
   const [found] = result.results;
   if (found?.type !== "get" || found.entry === null) {
     const createRevision = result.revision;
-    return { ...ticket, createRevision };
+    return { ...ticket, createRevision, revision: result.revision };
   }
   const { createRevision } = found.entry;
   if (value !== null && compareBytes(found.entry.value, value) !== 0) {
@@ -391,7 +398,7 @@ async function enqueue(
     );
     if (!proclaimed.succeeded) throw new EtcdError("electionNotLeader");
   }
-  return { ...ticket, createRevision };
+  return { ...ticket, createRevision, revision: result.revision };
 }
 
 /** Resolves when the key is first in the queue. */
