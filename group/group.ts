@@ -470,8 +470,8 @@ export class Group {
       }
     }
     this.#submit();
-    if (this.#proposals.queued === 0) this.#writeTimer.submitted();
     this.#startReadRound();
+    if (this.#proposals.queued === 0) this.#writeTimer.submitted();
     this.#flush();
     // Responses first: a leader's to its clients, a follower's acknowledgements to the leader.
     const isLeader = this.#core.role === "leader";

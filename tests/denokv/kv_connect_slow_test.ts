@@ -612,12 +612,11 @@ clusterTest(
     const first = await cluster.leader();
     const done = await stuckWrite(cluster, first);
     cluster.node(first).kill("SIGTERM");
-    // The node refuses new requests and waits for the write.
-    await eventually("a refusal", async () => {
-      const { status, body } = await fetch(cluster.httpUrl(first));
-      await body?.cancel();
-      return status === 503;
-    });
+    // The node takes no more connections, and waits for the write.
+    await eventually(
+      "a refusal",
+      () => cluster.page(first, "/livez").then(() => false, () => true),
+    );
     thaw(first);
     const { status, message } = await done.response;
     assertEquals([status, message.status], [200, "WRITE_SUCCESS"]);

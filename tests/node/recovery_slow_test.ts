@@ -293,7 +293,7 @@ clusterTest(
 );
 
 clusterTest(
-  "cluster: a stopping node refuses late requests without an internal error",
+  "cluster: a stopping node finishes every request that it has received",
   { nodes: 1 },
   async (cluster) => {
     const { put, get } = callsTo(cluster);
@@ -330,9 +330,7 @@ clusterTest(
     // When the connection closes, grpc-js reports CANCELLED, UNAVAILABLE or, on Deno, INTERNAL. An
     // internal error of dkv would have its own code.
     const ofConnection = ["grpc 1", "grpc 13", "grpc 14"];
-    const expected = ["SHUTTING_DOWN", "OUTCOME_UNKNOWN", ...ofConnection];
-    assertEquals([...codes].filter((code) => !expected.includes(code)), []);
-    assert(codes.has("SHUTTING_DOWN"), [...codes].join());
+    assertEquals([...codes].filter((code) => !ofConnection.includes(code)), []);
     assertEquals(
       cluster.node("node1").lines.filter((line) => line.includes(" error ")),
       [],
