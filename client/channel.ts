@@ -13,7 +13,7 @@
  * @module
  */
 
-import { connect, type Socket } from "node:net";
+import { connect, isIP, type Socket } from "node:net";
 import { connect as connectTls } from "node:tls";
 import { clearImmediate, setImmediate } from "node:timers";
 import { splitHostPort } from "../base/host_port.ts";
@@ -36,8 +36,6 @@ const HTTP2_LIMITS = {
   /** How much a node may send without a WINDOW_UPDATE. The default, 64 KiB, stalls large responses. */
   windowBytes: KIB * KIB,
 };
-/** Calls until the node's first frame, which contains its own limit. */
-const FIRST_CALLS_MAX = 1000;
 
 const TICK_MS = 1000;
 /** During a call, a node that was silent for so many ticks is sent a PING… */
@@ -93,6 +91,28 @@ export interface Connecting {
   mustLogIn?: boolean;
 }
 
+/** The limits of the node or the proxy at an address, as earlier connections have shown them. */
+export class ServerLimits {
+  /** Calls on a new connection, until the server's first frame says how many it takes. RFC 9113, 6.5.2. */
+  callsMax = 100;
+  /** The total size of the requests of a call. */
+  callBytesMax = Infinity;
+
+  /**
+   * Recognizes a proxy by a response. Nodes have no limit on a call, but nginx applies its
+   * `client_max_body_size`, by default 1 MiB, to all messages together.
+   */
+  learnFrom(headers: Headers): void {
+    if (headerOf(headers, "server") !== undefined || isTooLarge(headers)) {
+      this.callBytesMax = KIB * KIB;
+    }
+  }
+}
+
+function isTooLarge(headers: Headers): boolean {
+  return headerOf(headers, ":status") === "413";
+}
+
 /** The error of a call that got no response from the node itself. */
 export function cannotReach(address: string, reason: string): DkvError {
   return new DkvError("UNREACHABLE", `Cannot reach ${address}: ${reason}`);
@@ -106,6 +126,7 @@ function noResponse(address: string): DkvError {
 export class Channel {
   readonly address: string;
   readonly #connecting: Connecting;
+  readonly #limits: ServerLimits;
   readonly #onClose: () => void;
   readonly #socket: Socket;
   readonly #http2 = new Http2Connection<ClientCall>("client", HTTP2_LIMITS);
@@ -122,15 +143,22 @@ export class Channel {
   /** `onClose` is called when the connection has ended, for any reason. */
   constructor(
     address: string,
-    { connecting, onClose }: { connecting: Connecting; onClose: () => void },
+    { connecting, limits, onClose }: {
+      connecting: Connecting;
+      limits: ServerLimits;
+      onClose: () => void;
+    },
   ) {
     this.address = address;
     this.#connecting = connecting;
+    this.#limits = limits;
     const target = splitHostPort(address);
     const { tls } = connecting;
+    // Proxies route by this name. Node sends none by itself, and RFC 6066 forbids addresses.
+    const name = isIP(target.host) ? {} : { servername: target.host };
     const socket = tls === null
       ? connect(target)
-      : connectTls({ ...target, ...tls, ALPNProtocols: ["h2"] });
+      : connectTls({ ...target, ...name, ...tls, ALPNProtocols: ["h2"] });
     this.#socket = socket;
     this.#onClose = onClose;
     socket.on(tls === null ? "connect" : "secureConnect", () => {
@@ -151,7 +179,7 @@ export class Channel {
     if (this.#isRetired || this.#isClosed) return false;
     return this.#hasReceived
       ? this.#http2.streamsLeft > 0
-      : this.#calls.size < FIRST_CALLS_MAX;
+      : this.#calls.size < this.#limits.callsMax;
   }
 
   /**
@@ -192,7 +220,12 @@ export class Channel {
     const token = isLogin ? "" : this.#connecting.token;
     http2.sendHeaders(stream, {
       constant: [
-        ...[":method", "POST", ":scheme", "http"],
+        ...[
+          ":method",
+          "POST",
+          ":scheme",
+          this.#connecting.tls ? "https" : "http",
+        ],
         ...[":path", `/kvstore.v1.${method}`, ":authority", this.address],
         ...["content-type", "application/grpc", "te", "trailers"],
         ...token === "" ? [] : ["token", token],
@@ -268,6 +301,8 @@ export class Channel {
     const { address } = this;
     switch (event.type) {
       case "headers":
+        this.#limits.learnFrom(event.headers);
+        this.#limits.callsMax = this.#http2.peerStreamsMax;
         event.stream.owner?.onHeaders(event.headers, event.isEnd);
         return;
       case "data":
@@ -324,6 +359,9 @@ export class ClientCall {
   #reader: MessageReader | null = null;
   /** True once the node has asked for a new connection. The call may go on. */
   isGoingAway = false;
+  sentMessages = 0;
+  /** With their prefixes. */
+  sentBytes = 0;
   #isClosed = false;
 
   constructor(handlers: CallHandlers, context: CallContext) {
@@ -361,6 +399,8 @@ export class ClientCall {
     }
     const { http2, stream } = this.#context;
     http2.sendData(stream, bytes);
+    this.sentMessages++;
+    this.sentBytes += bytes.length;
   }
 
   /** Sends no more messages. */
@@ -408,6 +448,11 @@ export class ClientCall {
 
   onHeaders(headers: Headers, isEnd: boolean): void {
     const { address } = this.#context;
+    if (isTooLarge(headers)) {
+      const text =
+        `The request is too large for the proxy at ${address}. In nginx, set client_max_body_size 0`;
+      return this.fail(new DkvError("REQUEST_TOO_LARGE", text));
+    }
     if (isEnd) return this.fail(statusError(address, headers));
     const status = headerOf(headers, ":status");
     const type = headerOf(headers, "content-type") ?? "";

@@ -9,7 +9,7 @@ import { decodeResponse, MESSAGES } from "./messages.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { Buffer } from "node:buffer";
 import { setImmediate } from "node:timers";
-import { Channel, type Connecting } from "./channel.ts";
+import { Channel, type Connecting, ServerLimits } from "./channel.ts";
 import type { TlsOptions } from "./operation.ts";
 
 /** A login that is more recent is not repeated. */
@@ -32,6 +32,7 @@ export interface Identity {
 export class NodeConnection {
   /** `host:port`. */
   readonly address: string;
+  readonly limits = new ServerLimits();
   readonly #connecting: Connecting;
   #channel: Channel | null = null;
   /** All connections that are not closed; those besides `#channel` only end their calls. */
@@ -50,6 +51,7 @@ export class NodeConnection {
     this.reset();
     const channel = new Channel(this.address, {
       connecting: this.#connecting,
+      limits: this.limits,
       onClose: () => this.#channels.delete(channel),
     });
     this.#channels.add(channel);

@@ -101,6 +101,11 @@ export class Endpoint {
     this.#database = database;
   }
 
+  /** The total size of the requests that a call may send. Only proxies limit it. */
+  get callBytesMax(): number {
+    return this.#connection.limits.callBytesMax;
+  }
+
   /** Starts a call, which can take any number of messages in both directions. */
   open(
     method: Method,

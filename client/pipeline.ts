@@ -64,8 +64,10 @@ const SEQUENCES_MAX = 4000;
 const WAITING_BYTES_MAX = 256 * 1024 * 1024;
 /** Approximate memory of a waiting operation, besides its encoded bytes. */
 const OPERATION_OVERHEAD_BYTES = 400;
-/** No operation is added to a message that has reached this size: see `LIMITS.requestElementsMax`. */
+/** Operations share a message up to this size: see `LIMITS.requestElementsMax`. */
 const MESSAGE_BYTES = 128 * 1024;
+/** More than a message needs besides its operations. */
+const HEAD_BYTES = 128;
 
 /**
  * Timeout of the first attempt; doubled with each attempt. With `GRACE_MS`, it is as long as that of
@@ -288,6 +290,7 @@ export class Pipeline {
     while (this.#head < this.#queue.length) {
       const { current } = this.#endpoints;
       if (current === null) return this.#search();
+      if (!this.#dropFullStreams()) return;
       const batch = this.#nextBatch();
       if (batch.length === 0) return;
       const reads = batch.every(({ sequence }) => sequence === 0);
@@ -296,6 +299,23 @@ export class Pipeline {
     }
     this.#queue = [];
     this.#head = 0;
+  }
+
+  /**
+   * Closes the streams on which a proxy would reject the next message. False if one of them still has
+   * operations in flight, which those on a new stream could overtake.
+   */
+  #dropFullStreams(): boolean {
+    const { length } = this.#queue[this.#head]!.encoded;
+    const bytes = HEAD_BYTES + Math.max(MESSAGE_BYTES, length);
+    for (const stream of this.#open.values()) {
+      const { call, endpoint, inFlight } = stream;
+      if (call.sentBytes + bytes <= endpoint.callBytesMax) continue;
+      if (inFlight.size > 0) return false;
+      this.#open.delete(endpoint);
+      this.#drop(stream);
+    }
+    return true;
   }
 
   /** Sets the deadlines of new operations, with one reading of the clock for all of them. */
@@ -313,11 +333,12 @@ export class Pipeline {
   #nextBatch(): PendingOperation[] {
     const batch: PendingOperation[] = [];
     let bytes = 0;
-    while (this.#head < this.#queue.length && bytes < MESSAGE_BYTES) {
+    while (this.#head < this.#queue.length) {
       const pending = this.#queue[this.#head] as PendingOperation;
       const { length } = pending.encoded;
       const count = this.#inFlight + batch.length;
       const full = count >= IN_FLIGHT_MAX ||
+        bytes > 0 && bytes + length > MESSAGE_BYTES ||
         count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX ||
         pending.sequence >= this.#doneBelow() + SEQUENCES_MAX;
       if (full && !pending.settled) break;
@@ -453,15 +474,20 @@ export class Pipeline {
     stream.inFlight.clear();
     this.#retire(stream, error);
     this.#drop(stream);
+    // A proxy has cut off the only message, so no node has decoded it, and a retry would end the same way.
+    const isRejected = error.code === "REQUEST_TOO_LARGE" &&
+      stream.call.sentMessages === 1;
     const again: PendingOperation[] = [];
     for (const pending of lost) {
       this.#landed(pending);
-      if (pending.sequence > 0) this.#mayApplyLater(pending);
+      if (pending.sequence > 0 && !isRejected) this.#mayApplyLater(pending);
       if (pending.settled) continue;
       pending.error = error;
-      again.push(pending);
+      if (isRejected) this.#fail(pending, error);
+      else again.push(pending);
     }
     this.#requeue(again);
+    this.#schedule(); // Other operations may have waited for these.
   }
 
   #mayApplyLater(pending: PendingOperation): void {

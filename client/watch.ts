@@ -361,8 +361,11 @@ export class StoreWatch implements Watch {
       }
       if (this.#ended !== null) return;
       const before = this.#next;
+      const openedMs = performance.now();
       const end = await this.#stream(endpoint);
-      if (this.#next > before) pauseMs = PAUSE_MS_MIN;
+      // A proxy ends a quiet stream at every idle timeout, which is no reason to back off.
+      const hasLasted = performance.now() - openedMs > OPEN_MS + PAUSE_MS_MAX;
+      if (this.#next > before || hasLasted) pauseMs = PAUSE_MS_MIN;
       switch (end.type) {
         case "stopped":
           return;

@@ -107,6 +107,11 @@ export class Http2Connection<Owner> {
     return isExhausted ? 0 : this.#peerStreamsMax - this.#streams.size;
   }
 
+  /** How many open streams the peer allows. */
+  get peerStreamsMax(): number {
+    return this.#peerStreamsMax;
+  }
+
   /** What has not been taken as output. */
   get queuedBytes(): number {
     return this.#queuedBytes + this.#output.length;

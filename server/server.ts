@@ -272,7 +272,7 @@ export class GrpcServer {
       refusalOfLogin: this.#refusalOfLogin,
       isSpare,
       hasPriority: (path) => this.#priorityPaths.includes(path),
-      isSecure: this.#tls !== null,
+      tls: this.#tls,
       notReady: () => this.notReady,
       onOverload: () => connectionToClose(this.#connections)?.destroy(),
       scheduleFlush: () => {

@@ -35,7 +35,8 @@ import {
   ServerCall,
   type ServerMethod,
 } from "./server_call.ts";
-import { NOBODY, type Subject, subjectOf } from "../tls/subject.ts";
+import type { NodeCertificate } from "../tls/node_certificate.ts";
+import { NOBODY, type Subject } from "../tls/subject.ts";
 import {
   type CallStream,
   DATABASE_HEADER,
@@ -62,8 +63,8 @@ export interface ServerConnectionOptions {
   /** True for a connection above the limits: it serves only priority calls. */
   readonly isSpare: boolean;
   readonly hasPriority: (path: string) => boolean;
-  /** True if clients have certificates. Then, only nodes may make priority calls. */
-  readonly isSecure: boolean;
+  /** Null without TLS. With it, only nodes may make priority calls. */
+  readonly tls: NodeCertificate | null;
   /** Why methods may be missing; null once there are all. */
   readonly notReady: () => string | null;
   /** Calls `flush` soon. */
@@ -178,7 +179,7 @@ export class ServerConnection implements CallSender, HttpSender {
   constructor(socket: Socket, options: ServerConnectionOptions) {
     this.#socket = socket;
     this.#options = options;
-    this.#subject = subjectOfPeer(socket);
+    this.#subject = subjectOfPeer(socket, options.tls);
     this.clock = options.clock;
     this.peer = `${socket.remoteAddress}:${socket.remotePort}`;
     this.#isUnauthenticated = this.#subject.nodeId === null;
@@ -556,7 +557,8 @@ export class ServerConnection implements CallSender, HttpSender {
   /** The call that a request makes, or the response if it is not a call of a known method. */
   #infoOf(headers: Headers): CallInfo | HeaderList {
     const path = headerOf(headers, ":path") ?? "";
-    const { methods, noGrpc, isSpare, hasPriority, isSecure } = this.#options;
+    const { methods, noGrpc, isSpare, hasPriority } = this.#options;
+    const isSecure = this.#options.tls !== null;
     if (isSecure && this.#subject.nodeId === null && hasPriority(path)) {
       return refusal(
         16,
@@ -820,10 +822,10 @@ function proxiedUser(headers: Headers): string | null {
   }
 }
 
-function subjectOfPeer(socket: Socket): Subject {
-  if (!(socket instanceof TLSSocket)) return NOBODY;
+function subjectOfPeer(socket: Socket, tls: NodeCertificate | null): Subject {
+  if (tls === null || !(socket instanceof TLSSocket)) return NOBODY;
   const certificate = socket.getPeerCertificate();
-  if (socket.authorized) return subjectOf(certificate);
+  if (socket.authorized) return tls.ownerOf(certificate);
   if (certificate?.subject === undefined) return NOBODY;
   // The error of `node:tls` is the same for both.
   const isExpired = Date.parse(certificate.valid_to) < Date.now();

@@ -109,7 +109,7 @@ class FakeClient extends EventEmitter {
             ? new DkvError("AUTH_REQUIRED", "")
             : null,
         resources: this.resources,
-        isSecure: false,
+        tls: null,
         isSpare: false,
         hasPriority: () => false,
         notReady: () => null,
