@@ -11,6 +11,7 @@ import { SYSTEM_CLOCK } from "./base/clock.ts";
 import { Scheduler } from "./base/scheduler.ts";
 import {
   type Config,
+  hostNamesOf,
   initialMembersOf,
   isLocal,
   nodeOf,
@@ -52,6 +53,7 @@ import {
 } from "./peer/identity.ts";
 import { askWith, serveQuestions } from "./peer/questions.ts";
 import { PEER_SERVICE, quietGrpc } from "./peer/rpc.ts";
+import type { CertificatePaths } from "./tls/certificate_files.ts";
 import { NodeCertificate } from "./tls/node_certificate.ts";
 import { PeerCredentials } from "./tls/peer_credentials.ts";
 import { DEFAULT } from "./store/catalogue.ts";
@@ -78,8 +80,8 @@ export interface NodeOptions {
   id: string;
   /** The data directory; created if it does not exist. */
   directory: string;
-  /** The folder with the certificate of this node; null for connections without TLS. */
-  certificates?: string | null;
+  /** The folder or the files with the certificate of this node; null for connections without TLS. */
+  certificates?: string | CertificatePaths | null;
   /**
    * Bootstrap a new cluster without these nodes, which are down. If one of them has data of this cluster,
    * that data is lost.
@@ -337,17 +339,19 @@ export class Node {
   #watchCertificate(): void {
     const certificate = this.#certificate;
     if (certificate === null) return;
-    const { logger } = this.#options;
-    let logged = "";
+    const { config, logger } = this.#options;
+    let logged: string[] = [];
     const check = () => {
-      if (certificate.refresh()) {
+      if (certificate.refresh(hostNamesOf(config))) {
         this.#server.renewCertificate();
         logger.info("using a new certificate");
       }
-      // Changes every day, since it names the remaining days.
-      const { warning } = certificate;
-      if (warning !== "" && warning !== logged) logger.warn(warning);
-      logged = warning;
+      // The first one changes every day, since it names the remaining days.
+      const warnings = [certificate.warning, certificate.trustWarning];
+      for (const text of warnings) {
+        if (text !== "" && !logged.includes(text)) logger.warn(text);
+      }
+      logged = warnings;
     };
     check();
     this.#certificateTimer = setInterval(check, CERTIFICATE_CHECK_MS);
@@ -417,7 +421,7 @@ export class Node {
       logger.warn(
         `${directory} has no data of ${id}, so the node joins as a new member and copies the data ` +
           "from the other nodes. If this is the wrong directory, or its disk isn't mounted: keep both " +
-          'directories, and see "Start nodes" in docs/configuration.md',
+          'directories, and see "A node has the wrong directory" in docs/operations.md',
       );
     } else logger.info("joining the cluster as a new member");
   }

@@ -92,6 +92,22 @@ export const OPTIONS = {
     value: "DIR",
     about: "folder with ca.crt, client.crt and client.key",
   },
+  "tls-ca": {
+    kind: "text",
+    value: "FILE",
+    about: "the trusted CAs, instead of --certs",
+  },
+  "tls-cert": {
+    kind: "text",
+    value: "FILE",
+    about: "the node's certificate and its intermediate CAs",
+  },
+  "tls-key": { kind: "text", value: "FILE", about: "the node's private key" },
+  kubeadm: {
+    kind: "text",
+    value: "DIR",
+    about: "init: use etcd's CA and clients in kubeadm's folder",
+  },
   "no-password": { kind: "flag", about: "the user has only a certificate" },
   role: { kind: "text", value: "ROLE", about: "role to grant to the new user" },
   "deno-kv": {

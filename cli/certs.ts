@@ -20,6 +20,12 @@ import {
 import { isIpAddress } from "../base/address.ts";
 import { parentDirectory } from "../base/files.ts";
 import { existsSync } from "node:fs";
+import {
+  certificatesIn,
+  certificateWithKey,
+  readIfExists,
+  ROOT_NAMES_FILE,
+} from "../tls/certificate_files.ts";
 import { subjectOf } from "../tls/subject.ts";
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
 import { DEFAULT_CERTIFICATES, identityOf } from "./identity.ts";
@@ -34,6 +40,15 @@ const DAY_MS = 24 * 3_600_000;
 const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
 /** The folder of the certificate for the user root. */
 const ADMIN = "admin";
+/** The certificates with which programs connect to the etcd of kubeadm, below its `--cert-dir`. */
+const KUBEADM_CLIENTS = [
+  "apiserver-etcd-client.crt",
+  "etcd/healthcheck-client.crt",
+  "etcd/peer.crt",
+  "etcd/server.crt",
+];
+/** The common name of the first one, which kubeadm may not have created yet. */
+const KUBEADM_API_SERVER = "kube-apiserver-etcd-client";
 
 /** `dkv certs init`, `node`, `client`, `renew`, `drop-old-ca` and `show`. */
 export async function certs(invocation: Invocation): Promise<number> {
@@ -87,7 +102,9 @@ function expectNames(given: readonly string[], names: readonly string[]): void {
 /** A CA, a certificate for each node in the configuration file, and one for the administrator. */
 async function init(folder: CertificateFolder, args: Arguments): Promise<void> {
   const config = configOf(args);
-  folder.createAuthority(await createAuthority(config.cluster));
+  const pki = args.text("kubeadm");
+  if (pki !== undefined) adoptKubeadm(folder, pki);
+  else folder.createAuthority(await createAuthority(config.cluster));
   for (const { id, host, http } of config.nodes) {
     const hosts = [host, ...http === null ? [] : [http.host]];
     await folder.add(nodeOwner(id, [...hosts, ...config.httpHosts]));
@@ -126,6 +143,29 @@ export async function provideCertificate(
     );
   if (!fits) await new CertificateFolder(path).add(nodeOwner(id, hosts));
   return `Its certificate is in ${path}/${id}. On another machine, pass a copy as --certs.`;
+}
+
+/** Uses kubeadm's CA for etcd, and gives its clients the full access that they have in etcd. */
+function adoptKubeadm(folder: CertificateFolder, pki: string): void {
+  const [ca, key] = ["crt", "key"].map((type) =>
+    readIfExists(`${pki}/etcd/ca.${type}`)
+  );
+  if (!ca || !key) {
+    throw new CommandError(
+      `${pki} lacks etcd/ca.crt or etcd/ca.key. Pass kubeadm's folder, usually /etc/kubernetes/pki, ` +
+        "or create them with: kubeadm init phase certs etcd-ca",
+    );
+  }
+  certificateWithKey(ca, key);
+  const found = KUBEADM_CLIENTS.flatMap((path) =>
+    readIfExists(`${pki}/${path}`) ?? []
+  )
+    .flatMap((file) => namesOf(certificatesIn(file)[0]!).user ?? []);
+  const names = [...new Set([KUBEADM_API_SERVER, ...found])];
+  folder.createAuthority({ certificate: ca.text, key: key.text }, {
+    [ROOT_NAMES_FILE]: `${names.join("\n")}\n`,
+  });
+  note(`certificates with these names count as root: ${names.join(", ")}`);
 }
 
 function nodeOwner(id: string, hosts: readonly string[]): Owner {
@@ -167,7 +207,10 @@ class CertificateFolder {
     this.path = path;
   }
 
-  createAuthority(authority: KeyPair): void {
+  createAuthority(
+    authority: KeyPair,
+    otherFiles: Readonly<Record<string, string>> = {},
+  ): void {
     try {
       Deno.statSync(`${this.path}/${CA}/ca.crt`);
     } catch (error) {
@@ -175,6 +218,7 @@ class CertificateFolder {
       this.#write(CA, {
         "ca.crt": authority.certificate,
         "ca.key": authority.key,
+        ...otherFiles,
       });
       return;
     }
@@ -194,7 +238,10 @@ class CertificateFolder {
     const authority = this.#authority();
     const { certificate, key } = await createCertificate(owner, authority);
     const kind = owner.type === "node" ? "node" : "client";
+    const rootNames = kind === "node" &&
+      readIfExists(`${this.path}/${CA}/${ROOT_NAMES_FILE}`);
     this.#write(name, {
+      ...rootNames && { [ROOT_NAMES_FILE]: rootNames.text },
       "ca.crt": this.#read(`${CA}/ca.crt`),
       [`${kind}.crt`]: certificate,
       [`${kind}.key`]: key,
@@ -217,7 +264,7 @@ class CertificateFolder {
   async renewAuthority(): Promise<void> {
     const [current = ""] = pemsIn(this.#read(`${CA}/ca.crt`));
     const cluster = new X509Certificate(current).subject.replace(
-      /^CN=dkv /,
+      /^CN=(dkv )?/,
       "",
     );
     const authority = await createAuthority(cluster);

@@ -52,6 +52,9 @@ const NODE = [
   "insecure",
   "data",
   "certs",
+  "tls-ca",
+  "tls-cert",
+  "tls-key",
 
   "log-level",
   "log-format",
@@ -401,7 +404,7 @@ export const COMMANDS = {
   },
   certs: {
     usage: [
-      "init",
+      "init [--kubeadm DIR]",
       "node ID --hosts HOST,…",
       "client NAME",
       "renew [--ca]",
@@ -414,7 +417,7 @@ export const COMMANDS = {
       "renew replaces the certificates, which are valid for a year. With --ca, it creates a new CA first; the old one stays valid until drop-old-ca.",
     ],
     actions: ["init", "node", "client", "renew", "drop-old-ca", "show"],
-    options: [...CLUSTER, "certs", "hosts", "ca", "json", "help"],
+    options: [...CLUSTER, "certs", "kubeadm", "hosts", "ca", "json", "help"],
     variables: CLUSTER,
     meanings: { certs: "folder with all certificates; default data/certs" },
     permissions: ["write"],

@@ -9,7 +9,10 @@ import type { ConnectOptions, TlsOptions } from "../client/client.ts";
 import {
   certificatesIn,
   certificateWithKey,
+  pathsIn,
   type PemFile,
+  privateKeyIn,
+  readIfExists,
 } from "../tls/certificate_files.ts";
 import { type Arguments, UsageError } from "./arguments.ts";
 import { note, readVariable } from "./terminal.ts";
@@ -54,44 +57,29 @@ function tlsOptions(folder: string | undefined): TlsOptions | null {
   if (folder === undefined) {
     const [ca, cert, key] = ["DKV_CA", "DKV_CERT", "DKV_KEY"].map((name) => {
       const path = readVariable(name);
-      return path === undefined ? undefined : Deno.readTextFileSync(path);
+      return path ? { path, text: Deno.readTextFileSync(path) } : null;
     });
-    if (ca !== undefined || cert !== undefined) {
-      return {
-        ...(ca !== undefined && { ca }),
-        ...(cert !== undefined && { cert }),
-        ...(key !== undefined && { key }),
-      };
-    }
+    if (ca || cert) return checked([ca, cert, key], "DKV_KEY");
   }
-  const path = folder ?? ROOT_CERTIFICATE;
-  const [ca, cert, key] = ["ca.crt", "client.crt", "client.key"].map((file) =>
-    readIfExists(`${path}/${file}`)
-  );
+  const paths = pathsIn(folder ?? ROOT_CERTIFICATE, "client");
+  const [ca, cert, key] = [paths.ca, paths.cert, paths.key].map(readIfExists);
   if (!ca && folder === undefined) return null;
-  if (!ca && !cert) {
-    throw new UsageError(`There is no certificate in ${path}`);
-  }
-  if (ca) certificatesIn(ca);
-  if (cert) {
-    certificateWithKey(cert, key ?? { path: `${path}/client.key`, text: "" });
-  }
-  return {
-    ...(ca && { ca: ca.text }),
-    ...(cert && { cert: cert.text }),
-    ...(key && { key: key.text }),
-  };
+  if (ca || cert) return checked([ca, cert, key], paths.key);
+  throw new UsageError(`There is no certificate in ${folder}`);
 }
 
-function readIfExists(path: string): PemFile | null {
-  try {
-    return { path, text: Deno.readTextFileSync(path) };
-  } catch (error) {
-    const isMissing = error instanceof Deno.errors.NotFound ||
-      error instanceof Deno.errors.NotCapable;
-    if (isMissing) return null;
-    throw error;
-  }
+/** @param keyPath Names the key in the error if it is missing. */
+function checked(
+  [ca, cert, key]: readonly (PemFile | null | undefined)[],
+  keyPath: string,
+): TlsOptions {
+  key ??= { path: keyPath, text: "" };
+  if (ca) certificatesIn(ca);
+  if (cert) certificateWithKey(cert, key);
+  return {
+    ...(ca && { ca: ca.text }),
+    ...(cert && { cert: cert.text, key: privateKeyIn(key) }),
+  };
 }
 
 // ------------------------------------------------------------------ passwords

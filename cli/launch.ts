@@ -17,6 +17,10 @@ import { parentDirectory } from "../base/files.ts";
 import { variableOf } from "./arguments.ts";
 import { COMMANDS } from "./commands.ts";
 import {
+  type CertificatePaths,
+  rootNamesPath,
+} from "../tls/certificate_files.ts";
+import {
   certificatesBeside,
   executable,
   programOf,
@@ -75,8 +79,8 @@ export interface NodeSpec {
   readonly id: string;
   /** The node creates it if it does not exist. */
   readonly dataDir: string;
-  /** The folder that `extraArgs` names as `--certs`. */
-  readonly certificates?: string | undefined;
+  /** The folder or the files of the certificate, if `extraArgs` names them. */
+  readonly certificates?: string | CertificatePaths | undefined;
   /** Additional arguments for `dkv node`. */
   readonly extraArgs?: readonly string[];
   /** Replaces `cli/main.ts` in tests of the launcher. */
@@ -89,11 +93,9 @@ export interface NodeSpec {
 export function nodeFlags(spec: NodeSpec): string[] {
   const { config } = spec;
   const dataDir = realPath(spec.dataDir);
-  const certificates = spec.certificates ??
-    certificatesBeside(spec.dataDir, spec.id);
   const readable = [
     dataDir,
-    ...certificates === null ? [] : [certificates, realPath(certificates)],
+    ...certificatePathsOf(spec),
     ...config.path === "" ? [] : [config.path],
     ...readableFolders(),
     ...spec.checkout === undefined ? [] : [spec.checkout],
@@ -106,6 +108,15 @@ export function nodeFlags(spec: NodeSpec): string[] {
     `--allow-env=${[...READABLE_VARIABLES, PARENT_VARIABLE].join(",")}`,
     "--allow-sys=statfs", // To measure free disk space.
   ];
+}
+
+/** Links stay unresolved, because Kubernetes renews a certificate by pointing them to another directory. */
+function certificatePathsOf({ certificates, dataDir, id }: NodeSpec): string[] {
+  if (typeof certificates === "object") {
+    return [...Object.values(certificates), rootNamesPath(certificates.ca)];
+  }
+  const folder = certificates ?? certificatesBeside(realPath(dataDir), id);
+  return folder === null ? [] : [folder];
 }
 
 /** The arguments with which `deno`, or the compiled binary, runs a node. */

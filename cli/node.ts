@@ -28,7 +28,7 @@ export async function node({ args }: Invocation): Promise<number> {
     id,
     config: configOf(args),
     dataDir: args.text("data") ?? `data/${id}`,
-    certificates: args.text("certs"),
+    certificates: certificatesOf(args),
     extraArgs: args.optionWords({ except: ["id", "config", "data"] }),
   };
   nodeOf(spec.config, id);
@@ -56,6 +56,20 @@ async function runInProcess(
   });
   stop.onSignal(() => void running.stop());
   return await running.ended === undefined ? 0 : 1;
+}
+
+/** Three files, or else a folder, if the options name any. */
+function certificatesOf(args: Arguments): NodeSpec["certificates"] {
+  const [ca, cert, key] = [
+    args.text("tls-ca"),
+    args.text("tls-cert"),
+    args.text("tls-key"),
+  ];
+  if (ca && cert && key) return { ca, cert, key };
+  if ((ca ?? cert ?? key) === undefined) return args.text("certs");
+  throw new UsageError(
+    "node needs all of --tls-ca, --tls-cert and --tls-key, or none",
+  );
 }
 
 function loggerOf(args: Arguments, id: string): Logger {

@@ -334,7 +334,7 @@ const OTHER_DATA =
   "aside, which may have writes that the others lack, and start it again: it copies their data";
 const UNDECIDED =
   "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
-  "the nodes that are down. If all are running, see docs/monitoring.md";
+  "the nodes that are down. If all are running, see docs/operations.md";
 
 /** Decides whether a node in this condition is ready. */
 export function readinessOf(condition: NodeCondition): Readiness {

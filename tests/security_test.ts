@@ -28,7 +28,6 @@ needs(
       users = "",
       etcdctl = "",
       oneDatabase = "",
-      renewal = "",
     ] = blocksOf(page, "sh");
 
     /** Runs `dkv` with these nodes and folders in place of the default ones. */
@@ -108,7 +107,5 @@ needs(
       );
       assertEquals(all.code, 0, all.stderr);
     }
-    await dkv(renewal.trim(), ["--certs", certs]);
-    await task.printed("using a new certificate");
   },
 );

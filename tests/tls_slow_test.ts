@@ -12,6 +12,7 @@ import {
   type TestCluster,
 } from "./harness/cluster.ts";
 import { run, type RunOptions } from "./harness/dkv.ts";
+import { operationsTest } from "./harness/operations.ts";
 import { connect, Users } from "../mod.ts";
 
 clusterTest(
@@ -97,10 +98,11 @@ clusterTest(
   },
 );
 
-clusterTest(
+operationsTest(
   "tls: replacing the certificates and the CA makes no request fail",
-  { secure: true },
-  async (cluster) => {
+  {},
+  async (page) => {
+    const { cluster } = page;
     const failures: unknown[] = [];
     let writes = 0;
     let isDone = false;
@@ -118,12 +120,10 @@ clusterTest(
         await kv.put("new", "x");
       }),
     ];
-    const certs = ["--certs", cluster.path("data/certs")];
     const first = cluster.tls;
-    const steps = [["renew", "--ca"], ["renew"], ["drop-old-ca"]];
-    for (const [at, args] of steps.entries()) {
-      const { code, err } = await run(["certs", ...args, ...certs]);
-      assertEquals(code, 0, err);
+    const steps = page.section("Replace the CA");
+    for (let at = 0; steps.commands.length > 0; at++) {
+      await steps.next();
       const replaced = (id: string) =>
         cluster.node(id).lines.filter((line) =>
           line.includes("using a new certificate")

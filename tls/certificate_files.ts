@@ -7,6 +7,7 @@
 
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { DkvError } from "../base/errors.ts";
+import { parentDirectory } from "../base/files.ts";
 
 /** A file that has been read. */
 export interface PemFile {
@@ -15,6 +16,51 @@ export interface PemFile {
 }
 
 const CERTIFICATE_START = "-----BEGIN CERTIFICATE-----";
+const KEY_REGEXP = /-----BEGIN ([A-Z ]*PRIVATE KEY)-----.*?-----END \1-----/s;
+
+/** The paths of three PEM files. Two of them may be the same file. */
+export interface CertificatePaths {
+  /** The trusted CAs. */
+  readonly ca: string;
+  /** The certificate, followed by its intermediate CAs. */
+  readonly cert: string;
+  readonly key: string;
+}
+
+/** An optional file beside the trusted CAs, with one common name per line. They count as the user root. */
+export const ROOT_NAMES_FILE = "root-names";
+
+/** @param ca The path of the trusted CAs. */
+export function rootNamesPath(ca: string): string {
+  return `${parentDirectory(ca)}/${ROOT_NAMES_FILE}`;
+}
+
+/** The files in a folder of `dkv certs`, or in a mounted TLS Secret of Kubernetes. */
+export function pathsIn(
+  folder: string,
+  kind: "node" | "client",
+): CertificatePaths {
+  const has = (name: string) => readIfExists(`${folder}/${name}.crt`) !== null;
+  const stem = `${folder}/${!has(kind) && has("tls") ? "tls" : kind}`;
+  return { ca: `${folder}/ca.crt`, cert: `${stem}.crt`, key: `${stem}.key` };
+}
+
+/** Null if the file doesn't exist, or if the program has no permission from Deno to read it. */
+export function readIfExists(path: string): PemFile | null {
+  try {
+    return { path, text: Deno.readTextFileSync(path) };
+  } catch (error) {
+    const isMissing = error instanceof Deno.errors.NotFound ||
+      error instanceof Deno.errors.NotCapable;
+    if (isMissing) return null;
+    throw error;
+  }
+}
+
+/** Only the private key in a file, because Deno 2.9.3 doesn't skip certificates before it. */
+export function privateKeyIn({ text }: PemFile): string {
+  return `${text.match(KEY_REGEXP)?.[0] ?? ""}\n`;
+}
 
 /**
  * Returns all certificates in a file, at least one.
@@ -42,7 +88,7 @@ export function certificateWithKey(
   if (/^-----BEGIN ENCRYPTED|^Proc-Type: 4,ENCRYPTED/m.test(key.text)) {
     throw unusable(key, "it has a password. Remove it with: openssl pkey");
   }
-  const privateKey = parsed(key, () => createPrivateKey(key.text));
+  const privateKey = parsed(key, () => createPrivateKey(privateKeyIn(key)));
   if (!certificate.checkPrivateKey(privateKey)) {
     throw unusable(key, `it doesn't belong to ${file.path}`);
   }
@@ -57,7 +103,12 @@ function parsed<T>(file: PemFile, parse: () => T): T {
   }
 }
 
-function unusable(file: PemFile, reason: string, cause?: unknown): DkvError {
+/** The error for a file. `reason` starts in lower case. */
+export function unusable(
+  file: PemFile,
+  reason: string,
+  cause?: unknown,
+): DkvError {
   const text = `Cannot use ${file.path}: ${reason}`;
   return new DkvError("CONFIG_INVALID", text, { cause });
 }

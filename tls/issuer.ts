@@ -16,7 +16,9 @@
 // `@peculiar/x509` needs it.
 import "reflect-metadata";
 import * as x509 from "@peculiar/x509";
+import { createPrivateKey } from "node:crypto";
 import { isIpAddress } from "../base/address.ts";
+import { subjectKeyIdOf } from "./extensions.ts";
 import { nodeUri } from "./subject.ts";
 
 const DAY_MS = 24 * 3_600_000;
@@ -69,20 +71,23 @@ export async function createCertificate(
 ): Promise<KeyPair> {
   const keys = await generateKeys();
   const issuer = new x509.X509Certificate(authority.certificate);
+  const signingAlgorithm = signingAlgorithmOf(issuer);
+  // CAs derive the identifier from their key in different ways.
+  const keyId = subjectKeyIdOf(new Uint8Array(issuer.rawData));
   const certificate = await x509.X509CertificateGenerator.create({
     serialNumber: serialNumber(),
     subject: [{ CN: [owner.type === "node" ? owner.id : owner.name] }],
-    issuer: issuer.subject,
+    issuer: issuer.subjectName,
     ...validFor(days),
-    signingAlgorithm: ALGORITHM,
-    signingKey: await readKey(authority.key),
+    signingAlgorithm,
+    signingKey: await readKey(authority.key, signingAlgorithm),
     publicKey: keys.publicKey,
     extensions: [
       new x509.BasicConstraintsExtension(false, undefined, true),
       new x509.KeyUsagesExtension(Usage.digitalSignature, true),
       ...extensionsOf(owner),
       await x509.SubjectKeyIdentifierExtension.create(keys.publicKey),
-      await x509.AuthorityKeyIdentifierExtension.create(issuer.publicKey),
+      ...keyId ? [new x509.AuthorityKeyIdentifierExtension(keyId)] : [],
     ],
   });
   return await toPem(certificate, keys);
@@ -136,7 +141,15 @@ async function toPem(
   };
 }
 
-function readKey(pem: string): Promise<CryptoKey> {
-  const [key] = x509.PemConverter.decode(pem);
-  return crypto.subtle.importKey("pkcs8", key!, ALGORITHM, false, ["sign"]);
+/** The CA of kubeadm has an RSA key by default, or one on the curve P-256 or P-384. */
+function signingAlgorithmOf({ publicKey }: x509.X509Certificate) {
+  const { name, namedCurve } = publicKey.algorithm as EcKeyAlgorithm;
+  const hash = namedCurve === "P-384" ? "SHA-384" : "SHA-256";
+  return { name, namedCurve, hash };
+}
+
+function readKey(pem: string, algorithm: Algorithm): Promise<CryptoKey> {
+  const der = createPrivateKey(pem).export({ type: "pkcs8", format: "der" });
+  const key = new Uint8Array(der);
+  return crypto.subtle.importKey("pkcs8", key, algorithm, false, ["sign"]);
 }

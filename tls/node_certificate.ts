@@ -1,13 +1,27 @@
 /**
- * The certificate with which a node serves clients and connects to other nodes: `ca.crt`, `node.crt`
- * and `node.key` in one folder. New files are used within seconds, without a restart.
+ * The certificate with which a node serves clients and connects to other nodes.
+ * New files are used within seconds, without a restart.
  *
  * @module
  */
 
+import type { X509Certificate } from "node:crypto";
+import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { DkvError } from "../base/errors.ts";
-import { certificatesIn, certificateWithKey } from "./certificate_files.ts";
-import { subjectOf } from "./subject.ts";
+import {
+  type CertificatePaths,
+  certificatesIn,
+  certificateWithKey,
+  pathsIn,
+  type PemFile,
+  privateKeyIn,
+  readIfExists,
+  rootNamesPath,
+  unusable,
+} from "./certificate_files.ts";
+import { type Chain, chainOf, nameOf } from "./chain.ts";
+import { allowsUsage } from "./extensions.ts";
+import { type CertificateNames, type Subject, subjectOf } from "./subject.ts";
 
 /** The options of `node:tls`, as PEM texts. */
 export interface TlsFiles {
@@ -17,36 +31,68 @@ export interface TlsFiles {
   readonly key: string;
 }
 
-const FILES = { ca: "ca.crt", cert: "node.crt", key: "node.key" } as const;
+/** The files as they are on the disk. */
+interface Contents extends Record<keyof TlsFiles, PemFile> {
+  readonly rootNames: readonly string[];
+}
+
+/** Files that have passed all checks. */
+interface Checked {
+  readonly contents: Contents;
+  readonly certificate: X509Certificate;
+  readonly chain: Chain;
+  readonly files: TlsFiles;
+}
+
 const DAY_SECONDS = 24 * 3600;
 const WARNING_DAYS = 30;
 const RENEW = "Renew it with: dkv certs renew";
-/** Permissions of others than the owner. */
-const OTHERS_MODE = 0o077;
+/** The group may read a key, because Kubernetes and systemd deliver keys with the mode 0440. */
+const FORBIDDEN_KEY_MODE = 0o027;
 
 export class NodeCertificate {
-  readonly #directory: string;
+  readonly #source: string | CertificatePaths;
   readonly #nodeId: string;
-  #files: TlsFiles;
-  #expiresMs: number;
+  #current: Checked;
   /** Why the newest files can't be used; empty if they are in use. */
   #refusal = "";
 
-  /** @throws {DkvError} CONFIG_INVALID */
-  constructor(directory: string, nodeId: string) {
-    this.#directory = directory;
+  /**
+   * @param source The files, or a folder for {@linkcode pathsIn}.
+   * @throws {DkvError} CONFIG_INVALID
+   */
+  constructor(source: string | CertificatePaths, nodeId: string) {
+    this.#source = source;
     this.#nodeId = nodeId;
-    this.#files = read(directory);
-    this.#expiresMs = check(this.#files, { directory, nodeId });
+    this.#current = check(read(source), nodeId);
   }
 
   get files(): TlsFiles {
-    return this.#files;
+    return this.#current.files;
   }
 
-  /** Seconds until the certificate expires; negative afterwards. */
+  /** Seconds until the certificate or one of its CAs expires; negative afterwards. */
   get remainingSeconds(): number {
-    return (this.#expiresMs - Date.now()) / 1000;
+    const { validTo } = this.#current.chain.firstToExpire;
+    return (Date.parse(validTo) - Date.now()) / 1000;
+  }
+
+  /** A warning if the node trusts a CA above its own issuer, such as a company's root. Otherwise empty. */
+  get trustWarning(): string {
+    const { certificate, chain: { anchor }, contents } = this.#current;
+    if (anchor.subject === certificate.issuer) return "";
+    return `Every CA under ${
+      nameOf(anchor.subject)
+    } can issue a certificate for the user root. ` +
+      `To prevent that, put only a CA that is reserved for this cluster into ${contents.ca.path}`;
+  }
+
+  /** The owner of a client's certificate, which must be verified. */
+  ownerOf(certificate: CertificateNames): Subject {
+    const subject = subjectOf(certificate);
+    const isRoot = subject.user !== null &&
+      this.#current.contents.rootNames.includes(subject.user);
+    return isRoot ? { ...subject, user: "root" } : subject;
   }
 
   /**
@@ -62,16 +108,21 @@ export class NodeCertificate {
       : days === 0
       ? "expires within a day"
       : `expires in ${days} day${days === 1 ? "" : "s"}`;
-    return `The certificate of ${this.#nodeId} ${when}. ${RENEW}`;
+    const { certificate, chain: { firstToExpire } } = this.#current;
+    return firstToExpire.raw.equals(certificate.raw)
+      ? `The certificate of ${this.#nodeId} ${when}. ${RENEW}`
+      : `${nameOf(firstToExpire.subject)}, a CA of ${this.#nodeId}, ${when}`;
   }
 
   /**
    * Reads the files again. Returns true if they have changed. If the new ones are invalid, perhaps
    * because they are still being copied, the old ones stay in use, and `warning` says why.
+   *
+   * @param hosts Clients connect to these, so a new certificate must not lose any of them.
    */
-  refresh(): boolean {
+  refresh(hosts: Iterable<string> = []): boolean {
     try {
-      const isNew = this.#replace();
+      const isNew = this.#replace(hosts);
       this.#refusal = "";
       return isNew;
     } catch (error) {
@@ -82,68 +133,87 @@ export class NodeCertificate {
   }
 
   /** @throws {DkvError} CONFIG_INVALID */
-  #replace(): boolean {
-    const files = read(this.#directory);
-    const isSame = Object.keys(FILES).every((name) =>
-      files[name as keyof TlsFiles] === this.#files[name as keyof TlsFiles]
-    );
-    if (isSame) return false;
-    const owner = { directory: this.#directory, nodeId: this.#nodeId };
-    this.#expiresMs = check(files, owner);
-    this.#files = files;
+  #replace(hosts: Iterable<string>): boolean {
+    const old = this.#current;
+    const contents = read(this.#source);
+    if (JSON.stringify(contents) === JSON.stringify(old.contents)) return false;
+    const next = check(contents, this.#nodeId);
+    for (const host of hosts) {
+      if (!isValidFor(old, host) || isValidFor(next, host)) continue;
+      throw unusable(
+        contents.cert,
+        `it is no longer valid for ${host}. If you intend that, restart the node`,
+      );
+    }
+    this.#current = next;
     return true;
   }
 }
 
-function read(directory: string): TlsFiles {
-  const path = `${directory}/${FILES.key}`;
+function isValidFor({ certificate }: Checked, host: string): boolean {
+  const names = { subject: {}, subjectaltname: certificate.subjectAltName };
+  return checkServerIdentity(host, names as PeerCertificate) === undefined;
+}
+
+function read(source: string | CertificatePaths): Contents {
   try {
-    const mode = Deno.statSync(path).mode ?? 0;
-    if ((mode & OTHERS_MODE) !== 0) {
+    const { ca, cert, key } = typeof source === "string"
+      ? pathsIn(source, "node")
+      : source;
+    if (((Deno.statSync(key).mode ?? 0) & FORBIDDEN_KEY_MODE) !== 0) {
       throw new DkvError(
         "CONFIG_INVALID",
-        `Other users can read the private key ${path}: run chmod 600 ${path}`,
+        `Other users can read or change the private key ${key}: run chmod 600 ${key}, ` +
+          "or in Kubernetes, give its volume the defaultMode 0440",
       );
     }
-    const text = (name: string) =>
-      Deno.readTextFileSync(`${directory}/${name}`);
-    return { ca: text(FILES.ca), cert: text(FILES.cert), key: text(FILES.key) };
+    const file = (path: string) => ({
+      path,
+      text: Deno.readTextFileSync(path),
+    });
+    const names = readIfExists(rootNamesPath(ca));
+    const rootNames = names?.text.match(/\S(.*\S)?/g) ?? [];
+    return { ca: file(ca), cert: file(cert), key: file(key), rootNames };
   } catch (error) {
     if (error instanceof DkvError) throw error;
-    const text = `Cannot read the certificate in ${directory}: ${error}`;
+    const text = `Cannot read the certificate of the node: ${error}`;
     throw new DkvError("CONFIG_INVALID", text, { cause: error });
   }
 }
 
-/** Returns when the certificate expires. Otherwise, every connection would fail later. */
-function check(
-  { ca, cert, key }: TlsFiles,
-  { directory, nodeId }: { directory: string; nodeId: string },
-): number {
-  const refuse = (reason: string) => {
-    const text = `Cannot use the certificate in ${directory}: ${reason}`;
-    throw new DkvError("CONFIG_INVALID", text);
+/** Refuses files with which the node would look healthy while every new connection fails. */
+function check(contents: Contents, nodeId: string): Checked {
+  const { ca, cert, key } = contents;
+  const trusted = certificatesIn(ca);
+  const certificate = certificateWithKey(cert, key);
+  const problem = problemOf(certificate, nodeId);
+  if (problem !== null) throw unusable(cert, problem);
+  const chain = chainOf(cert, ca);
+  const files = {
+    ca: trusted.join(""),
+    cert: chain.presented.join(""),
+    key: privateKeyIn(key),
   };
-  const file = (name: string, text: string) => ({
-    path: `${directory}/${name}`,
-    text,
-  });
-  certificatesIn(file(FILES.ca, ca));
-  const certificate = certificateWithKey(
-    file(FILES.cert, cert),
-    file(FILES.key, key),
-  );
-  const owner = subjectOf({ raw: certificate.raw }).nodeId;
-  if (owner !== nodeId) {
-    refuse(
-      owner === null
-        ? `it is not that of a node: it has no URI dkv:node:${nodeId}`
-        : `it belongs to ${owner}, and this is ${nodeId}`,
-    );
+  return { contents, certificate, chain, files };
+}
+
+function problemOf(
+  { raw, issuer, validTo }: X509Certificate,
+  nodeId: string,
+): string | null {
+  const owner = subjectOf({ raw }).nodeId;
+  if (owner === null) {
+    const advice = issuer === "CN=etcd-ca"
+      ? ". Create one from kubeadm's CA with: dkv certs init --kubeadm /etc/kubernetes/pki"
+      : "";
+    return `it is not that of a node: it has no URI dkv:node:${nodeId}${advice}`;
   }
-  const expiresMs = Date.parse(certificate.validTo);
-  if (expiresMs < Date.now()) {
-    refuse(`it expired on ${certificate.validTo}. ${RENEW}`);
+  if (owner !== nodeId) return `it belongs to ${owner}, and this is ${nodeId}`;
+  if (Date.parse(validTo) < Date.now()) {
+    return `it expired on ${validTo}. ${RENEW}`;
   }
-  return expiresMs;
+  if (allowsUsage(raw, "serverAuth") && allowsUsage(raw, "clientAuth")) {
+    return null;
+  }
+  return "its extended key usage must include serverAuth and clientAuth, because nodes connect to each other";
 }

@@ -15,7 +15,7 @@ needs(
     await Deno.writeTextFile(`${dir.path}/node.crt`, certificate);
     const path = `${dir.path}/node.key`;
     await Deno.writeTextFile(path, key);
-    for (const mode of [0o640, 0o604, 0o602]) {
+    for (const mode of [0o660, 0o604, 0o602]) {
       await Deno.chmod(path, mode);
       assertThrows(
         () => new NodeCertificate(dir.path, "n1"),
@@ -23,7 +23,7 @@ needs(
         `chmod 600 ${path}`,
       );
     }
-    await Deno.chmod(path, 0o600);
+    await Deno.chmod(path, 0o440);
     assertEquals(new NodeCertificate(dir.path, "n1").warning, "");
   },
 );

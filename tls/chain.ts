@@ -1,0 +1,97 @@
+/**
+ * Follows a node's own certificate through its intermediate CAs to a trusted one, to find mistakes in
+ * the files before clients do.
+ *
+ * Issuers are matched by name and key identifier. The signatures are left to the TLS handshake: Deno
+ * 2.9.3's `X509Certificate.verify` rejects valid ones (findings/deno-x509-verify.sh). So this module
+ * must never decide whether to trust a certificate.
+ *
+ * @module
+ */
+
+import type { X509Certificate } from "node:crypto";
+import { certificatesIn, type PemFile, unusable } from "./certificate_files.ts";
+import { authorityKeyIdOf, subjectKeyIdOf } from "./extensions.ts";
+
+export interface Chain {
+  /** The certificate and all known intermediate CAs, in order: a client may trust only the root. */
+  readonly presented: readonly X509Certificate[];
+  /** The highest trusted CA. */
+  readonly anchor: X509Certificate;
+  /** Among all certificates up to the anchor. */
+  readonly firstToExpire: X509Certificate;
+}
+
+/**
+ * The chain of the first certificate in `cert`. Intermediate CAs may be in either file, in any order.
+ *
+ * @throws {DkvError} CONFIG_INVALID if it reaches no CA in `ca`, or if a part of it is not valid now.
+ */
+export function chainOf(cert: PemFile, ca: PemFile): Chain {
+  const [own, ...others] = certificatesIn(cert);
+  const trusted = certificatesIn(ca);
+  const path = pathFrom(own!, [...trusted, ...others]);
+  const end = path.findLastIndex((one) => trusted.includes(one));
+  if (end < 0) {
+    throw unusable(
+      cert,
+      `its chain is incomplete: the issuer ${
+        nameOf(path.at(-1)!.issuer)
+      } is not in ${ca.path}. ` +
+        "Append all intermediate CAs to the certificate, and check that the CA file is the right one",
+    );
+  }
+  const needed = path.slice(0, end + 1);
+  const invalid = needed.find((one) => !isValidNow(one));
+  if (invalid !== undefined) {
+    const { subject, validFrom, validTo } = invalid;
+    const period = `from ${validFrom} to ${validTo}`;
+    throw unusable(cert, `${nameOf(subject)} is valid only ${period}`);
+  }
+  // The others may be cross-signed CAs, for clients that trust another root.
+  const intermediates = [...path.slice(1), ...others]
+    .filter((one) => isValidNow(one) && !isIssuedBy(one, one));
+  const byText = new Map(intermediates.map((one) => [String(one), one]));
+  return {
+    presented: [own!, ...byText.values()],
+    anchor: path[end]!,
+    firstToExpire: needed.sort(byExpiry)[0]!,
+  };
+}
+
+/** A subject or an issuer in one line: `"O=Example, CN=Root"`. */
+export function nameOf(name = ""): string {
+  return `"${name.replaceAll("\n", ", ")}"`;
+}
+
+/** The certificate and its issuers, as far as they are known. Earlier candidates are preferred. */
+function pathFrom(
+  certificate: X509Certificate,
+  candidates: readonly X509Certificate[],
+): X509Certificate[] {
+  const issuers = candidates.filter((one) => isIssuedBy(certificate, one));
+  // A renewed CA can have the name and the key of an expired one.
+  const issuer = issuers.find(isValidNow) ?? issuers[0];
+  if (issuer === undefined) return [certificate];
+  const rest = candidates.filter((one) => !issuers.includes(one));
+  return [certificate, ...pathFrom(issuer, rest)];
+}
+
+function isIssuedBy(
+  certificate: X509Certificate,
+  issuer: X509Certificate,
+): boolean {
+  const wanted = authorityKeyIdOf(certificate.raw);
+  const actual = subjectKeyIdOf(issuer.raw);
+  return certificate.issuer === issuer.subject &&
+    (wanted === undefined || actual === undefined || wanted === actual);
+}
+
+function isValidNow({ validFrom, validTo }: X509Certificate): boolean {
+  const nowMs = Date.now();
+  return Date.parse(validFrom) <= nowMs && nowMs <= Date.parse(validTo);
+}
+
+function byExpiry(a: X509Certificate, b: X509Certificate): number {
+  return Date.parse(a.validTo) - Date.parse(b.validTo);
+}
