@@ -22,6 +22,7 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
+import { parentDirectory } from "../../base/files.ts";
 import { Subprocess } from "../../cli/launch.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
@@ -65,7 +66,7 @@ export function operationsTest(
 }
 
 /** Adds {@linkcode ANN}, `orders`, `events` with two shards, and three keys to each database. */
-async function fill({ addresses, tls }: TestCluster): Promise<void> {
+export async function fill({ addresses, tls }: TestCluster): Promise<void> {
   const options = { tls, timeoutMs: COMMAND_MS_MAX };
   await using root = await connect(addresses, options);
   await root.databases.create("orders");
@@ -134,7 +135,10 @@ export class OperationsPage {
     }
     if (machine !== "") {
       pairs.push(["/var/lib/dkv/data", cluster.dataDir(machine)]);
-      pairs.push(["/etc/dkv/certs", cluster.path(`data/certs/${machine}`)]);
+      pairs.push([
+        "/etc/dkv/certs",
+        `${parentDirectory(cluster.dataDir(machine))}/certs/${machine}`,
+      ]);
     }
     return pairs.reduce((all, [from, to]) => all.replaceAll(from, to), text);
   }

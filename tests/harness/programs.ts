@@ -10,6 +10,7 @@ import { CLUSTER_NEEDS, needs } from "./needs.ts";
 export type Program =
   | "curl"
   | "bash"
+  | "docker-compose"
   | "etcd"
   | "etcdctl"
   | "etcdutl"
@@ -19,12 +20,25 @@ export type Program =
   | "kube-apiserver"
   | "kube-controller-manager"
   | "kubeadm"
+  | "haproxy"
   | "nghttp"
+  | "nginx"
   | "openssl"
   | "promtool"
   | "redis-server"
+  | "systemd-analyze"
   /** Python with the library grpcio. `.ci/run` makes it from Debian's package of this name. */
   | "python3-grpcio";
+
+/** How to ask the programs that don't know `--version`. */
+const VERSION_ARGS: Partial<Record<Program, string[]>> = {
+  etcdctl: ["version"],
+  etcdutl: ["version"],
+  kubeadm: ["version"],
+  haproxy: ["-v"],
+  nginx: ["-v"],
+  openssl: ["version"],
+};
 
 /** The reason why a program cannot be run; null if it can. */
 export function missingProgram(program: Program): string | null {
@@ -33,10 +47,7 @@ export function missingProgram(program: Program): string | null {
   // Deno ignores permissions for programs that are not on the PATH when it starts.
   if (Deno.permissions.querySync(descriptor).state !== "granted") return reason;
   try {
-    const hasCommand = ["etcdctl", "etcdutl", "kubeadm", "openssl"].includes(
-      program,
-    );
-    const args = [hasCommand ? "version" : "--version"];
+    const args = VERSION_ARGS[program] ?? ["--version"];
     const command = new Deno.Command(program, { args, stdin: "null" });
     const { success, stdout } = command.outputSync();
     if (!success) return reason;

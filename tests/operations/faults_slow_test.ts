@@ -1,12 +1,104 @@
 /** The sections of docs/operations.md about nodes, disks and certificates that fail. */
 
-import { operationsTest } from "../harness/operations.ts";
+import { assertEquals } from "@std/assert";
+import { hasCode } from "../../base/errors.ts";
+import { connect } from "../../client/client.ts";
+import { eventually, TestCluster } from "../harness/cluster.ts";
+import { diverge } from "../harness/diverge.ts";
+import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
+import { fill, OperationsPage, operationsTest } from "../harness/operations.ts";
+import { mayMount, SmallDisks } from "../harness/small_disks.ts";
 
-operationsTest("operations: nodes recover from faults", {}, async (page) => {
-  await page.section("Check the cluster").next({ retry: true });
+const MIB = 1024 * 1024;
 
+function connectToEvents({ addresses, tls }: TestCluster) {
+  return connect(addresses, { tls, database: "events", timeoutMs: 30_000 });
+}
+
+async function repairNodes(page: OperationsPage): Promise<void> {
+  const { cluster } = page;
   const down = page.section("A node is down");
-  await page.cluster.kill("node3");
+  await cluster.kill("node3");
   await down.next({ retry: true });
   await down.rest();
-});
+
+  await cluster.stop("node3");
+  Deno.truncateSync(`${cluster.dataDir("node3")}/default.db`, 20_000);
+  await cluster.launch("node3").exited;
+  await page.section("A disk is damaged or lost").rest();
+
+  const different = page.section("Nodes have different data");
+  await cluster.node(await diverge(cluster)).waitForLine("other data");
+  await different.next({ code: 5, retry: true });
+  await different.rest();
+  await cluster.agreed();
+}
+
+async function renewCertificates(page: OperationsPage): Promise<void> {
+  const { cluster } = page;
+  const { createAuthority } = await import("../../tls/issuer.ts");
+  const { certificate } = await createAuthority("other");
+  Deno.writeTextFileSync(cluster.path("data/certs/node3/ca.crt"), certificate);
+  await cluster.node("node3").waitForLine("incomplete");
+  await page.section("A node refuses a certificate").rest();
+
+  const renewal = page.section("Renew certificates");
+  await renewal.until("journalctl");
+  await cluster.node("node3").waitForLine("using a new certificate");
+  Deno.removeSync(cluster.path("data/certs/admin"), { recursive: true });
+  await renewal.rest();
+}
+
+operationsTest(
+  "operations: nodes recover from crashes, damage, different data and wrong certificates",
+  { program: `${ROOT}tests/harness/slow_disk_node.ts` },
+  async (page) => {
+    const { cluster } = page;
+    const check = page.section("Check the cluster");
+    await check.next({ retry: true });
+    await check.rest();
+    await repairNodes(page);
+    await renewCertificates(page);
+
+    await using kv = await connectToEvents(cluster);
+    assertEquals(await kv.count({ prefix: "" }), 3);
+    Deno.writeTextFileSync(`${cluster.dataDir("node3")}/slow`, "");
+    await eventually("node3 notices its slow disk", async () => {
+      await kv.put("a", "");
+      return cluster.node("node3").output.includes("is slow");
+    });
+    await page.section("A disk is slow").rest();
+  },
+);
+
+const isMountable = mayMount();
+needs(
+  [...CLUSTER_NEEDS, "mount"],
+  `operations: deleting keys frees a full disk${
+    isMountable ? "" : " (ignored: needs root to mount)"
+  }`,
+  async () => {
+    await using dir = await tempDir();
+    using disks = new SmallDisks(dir.path, {
+      ids: ["node1"],
+      bytes: 200 * MIB,
+    });
+    await using cluster = await TestCluster.start({
+      nodes: 1,
+      secure: true,
+      dataDir: (id) => disks.dataDir(id),
+    });
+    await fill(cluster);
+    await using kv = await connectToEvents(cluster);
+    const value = new Uint8Array(MIB / 2).fill(1);
+    const put = () => kv.put(`logs/${crypto.randomUUID()}`, value);
+    disks.addBallast("node1", 40 * MIB);
+    await eventually(
+      "the disk is full",
+      () => put().then(() => false, (error) => hasCode(error, "DISK_FULL")),
+    );
+    await new OperationsPage(cluster).section("A disk is full").rest();
+    await eventually("the node accepts writes", put);
+  },
+  { ignore: !isMountable, sanitizeOps: false, sanitizeResources: false },
+);

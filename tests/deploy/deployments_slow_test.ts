@@ -1,0 +1,204 @@
+/** The files in `deploy/` pass the checks of their tools, and their commands and probes run a cluster. */
+
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { Buffer } from "node:buffer";
+import { LISTENING, type Subprocess } from "../../cli/launch.ts";
+import { NODE_VARIABLES } from "../../cli/node_flags.ts";
+import { eventually } from "../harness/cluster.ts";
+import { shellWord } from "../harness/dkv.ts";
+import { blocksOf, sectionsOf } from "../harness/markdown.ts";
+import { needs, ROOT } from "../harness/needs.ts";
+import { type Container, type Machines, machinesTest } from "./machines.ts";
+import { writeSecretVolume } from "./secret_volume.ts";
+
+const IDS = ["node1", "node2", "node3"];
+
+function read(path: string): string {
+  return Deno.readTextFileSync(`${ROOT}${path}`);
+}
+
+/** The shell scripts in a section of a page. */
+function scriptsOf(page: string, heading: string): string[] {
+  return blocksOf(new Map(sectionsOf(read(page))).get(heading)!, "sh");
+}
+
+/** The rest of all lines that start with `start`, joined by spaces. */
+function valuesOf(path: string, start: string): string {
+  return read(path).split("\n").filter((line) => line.startsWith(start))
+    .map((line) => line.slice(start.length)).join(" ");
+}
+
+function variablesOf(text: string): Record<string, string> {
+  return Object.fromEntries(
+    text.matchAll(/(\w+)=(\S+)/g).map((match) => match.slice(1)),
+  );
+}
+
+function image() {
+  const value = (name: string) => valuesOf("deploy/Dockerfile", `${name} `);
+  return {
+    entrypoint: JSON.parse(value("ENTRYPOINT")) as string[],
+    command: JSON.parse(value("CMD")) as string[],
+    env: variablesOf(value("ENV")),
+    user: value("USER"),
+  };
+}
+
+function unit(name: string): string {
+  return valuesOf("deploy/dkv.service", `${name}=`);
+}
+
+/** Runs `dkv` as the administrator, with the certificate that the page has created. */
+function administer(machines: Machines, line: string): Promise<string> {
+  return machines.run("admin", {
+    command: ["dkv", ...line.split(" "), "--certs", "/certs"],
+    mounts: [`${machines.directory}/data/certs/admin:/certs:ro`],
+  });
+}
+
+async function listening(nodes: readonly Subprocess[]): Promise<void> {
+  for (const node of nodes) await node.waitForLine(LISTENING);
+}
+
+needs(
+  ["read"],
+  "deploy: the image and the unit set the variables of a node",
+  () => {
+    for (const env of [image().env, variablesOf(unit("Environment"))]) {
+      assertEquals(env, { ...env, ...NODE_VARIABLES });
+    }
+    const [, version] = read(".ci/run").match(/^version=(.*)$/m)!;
+    assertStringIncludes(read("deploy/Dockerfile"), `deno:${version} `);
+  },
+);
+
+machinesTest(
+  ["systemd-analyze"],
+  "systemd: the unit is valid and hardened, and runs a cluster that is installed as documented",
+  async (machines) => {
+    const [init = "", install = ""] = scriptsOf(
+      "docs/deployment.md",
+      "systemd",
+    );
+    await machines.shell(init);
+    const nodes = [];
+    for (const id of IDS) {
+      await machines.add(id);
+      const root = machines.rootOf(id);
+      await machines.shell(
+        `cp -r bin/dkv data/certs/${id} ${
+          shellWord(ROOT)
+        }deploy/dkv.service machines/${id}`,
+      );
+      const state = `/var/lib/${unit("StateDirectory")}`;
+      const script = `touch /etc/passwd /etc/group
+        ${install.replace(/node1(?!=)/g, id)}
+        install -d -o ${unit("User")} -m ${
+        unit("StateDirectoryMode")
+      } ${state}`;
+      await machines.run(id, { command: ["sh", "-ec", script] });
+      const file = Deno.readTextFileSync(root + unit("EnvironmentFile"));
+      nodes.push(machines.start(id, {
+        command: unit("ExecStart").split(" "),
+        user: unit("User"),
+        env: variablesOf(`${unit("Environment")} ${file}`),
+        mounts: [`${root}${state}:${state}:rw`],
+        isReadOnly: true,
+      }));
+    }
+    await listening(nodes);
+    const analyze = (line: string) =>
+      machines.run("node1", {
+        command: [
+          "sh",
+          "-c",
+          `mkdir -p /tmp; systemd-analyze ${line} /etc/systemd/system/dkv.service`,
+        ],
+      });
+    assertEquals(await analyze("verify"), "");
+    await analyze("security --offline=true --threshold=20");
+    await administer(
+      machines,
+      "status --wait 1m --endpoints 10.0.0.1,10.0.0.2,10.0.0.3",
+    );
+    // Otherwise, systemd would report the unit as failed.
+    assertEquals((await nodes[0]!.stop()).code, 0);
+  },
+);
+
+/** In the output of `docker-compose config`. */
+interface Service {
+  readonly entrypoint: string[] | null;
+  readonly command: string[] | null;
+  readonly user?: string;
+  readonly read_only?: boolean;
+  readonly environment: Record<string, string>;
+  readonly volumes: { source: string; target: string; read_only?: boolean }[];
+  readonly ports: { target: number }[];
+  readonly healthcheck: { test: ["CMD-SHELL", string] };
+}
+
+function containerOf(service: Service, directory: string): Container {
+  const { entrypoint, command, env, user } = image();
+  return {
+    command: [
+      ...service.entrypoint ?? entrypoint,
+      ...service.command ?? command,
+    ],
+    user: service.user ?? user,
+    env: { ...env, ...service.environment },
+    isReadOnly: service.read_only ?? false,
+    mounts: service.volumes.map((one) =>
+      `${directory}/${one.source.replace(ROOT, "")}:${one.target}:${
+        one.read_only ? "ro" : "rw"
+      }`
+    ),
+  };
+}
+
+machinesTest(
+  ["docker-compose"],
+  "compose: the file is valid, and its services become healthy",
+  async (machines) => {
+    const { services } = JSON.parse(
+      await machines.shell(
+        `docker-compose -f ${
+          shellWord(ROOT)
+        }deploy/compose.yaml --profile tools config --format json`,
+      ),
+    ) as { services: Record<string, Service> };
+    const container = (name: string, changes: Partial<Service> = {}) =>
+      containerOf({ ...services[name]!, ...changes }, machines.directory);
+    // Docker creates missing folders, and gives a new volume the owner of its path in the image.
+    const [owned] = read("deploy/Dockerfile").match(/install -d .* /)!;
+    await machines.shell(`mkdir -p data/compose/{${IDS}}; ${owned} {${IDS}}`);
+    await machines.run("admin", container("certs"));
+    assertEquals(await machines.run("admin", container("certs")), "");
+    const nodes = [];
+    for (const id of IDS) {
+      await machines.add(id);
+      nodes.push(machines.start(id, container(id)));
+    }
+    await listening(nodes);
+    await machines.run(
+      "admin",
+      container("dkv", { command: ["status", "--wait", "1m"] }),
+    );
+    for (const id of IDS) {
+      const { healthcheck, ports } = services[id]!;
+      const check = container(id, {
+        entrypoint: ["sh", "-c"],
+        command: [healthcheck.test[1]],
+      });
+      await eventually(`${id} is healthy`, () => machines.run(id, check));
+      for (const { target } of ports) {
+        assertEquals(
+          await machines.probe(
+            `https://${machines.addressOf(id)}:${target}/livez`,
+          ),
+          200,
+        );
+      }
+    }
+  },
+);

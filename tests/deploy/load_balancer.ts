@@ -1,0 +1,117 @@
+/**
+ * Runs HAProxy or nginx in front of a test cluster, with its configuration from `deploy/`.
+ *
+ * @module
+ */
+
+import { assert } from "@std/assert";
+import { Subprocess } from "../../cli/launch.ts";
+import {
+  eventually,
+  freeAddresses,
+  type TestCluster,
+} from "../harness/cluster.ts";
+import { ROOT } from "../harness/needs.ts";
+import { run } from "../harness/programs.ts";
+
+/** Replaces the idle timeouts of about a minute, so that a test reaches them. */
+const IDLE = "2s";
+
+export interface LoadBalancer extends AsyncDisposable {
+  /** The addresses for clients. */
+  readonly tcp: string;
+  readonly grpc: string;
+  readonly denoKv: string;
+  /** Its output reports timeouts and rejected requests. */
+  readonly process: Subprocess;
+  /** Reloads the configuration, and waits until the old worker has exited. */
+  reload(): Promise<void>;
+}
+
+const PROGRAMS = {
+  haproxy: {
+    file: "haproxy.cfg",
+    args: ["-W", "-db", "-f"],
+    reloadSignal: "SIGUSR2",
+    adapt: (text: string) =>
+      `global\n maxconn 1000\n hard-stop-after ${IDLE}\n log stderr format raw daemon\n` +
+      text.replaceAll("50s", IDLE)
+        .replace("mode tcp", "$&\n log global\n option tcplog")
+        .replace("mode http", "$&\n option httplog"),
+  },
+  nginx: {
+    file: "nginx.conf",
+    args: ["-e", "stderr", "-p", ".", "-c"],
+    reloadSignal: "SIGHUP",
+    adapt: async (text: string) =>
+      "daemon off; pid nginx.pid; error_log stderr info;\n" +
+      text.replace("60s", IDLE)
+        .replace("/usr/lib", `${await nginxRoot()}/usr/lib`)
+        // dkv's client must also work without it.
+        .replace("client_max_body_size 0;", "")
+        .replace("stream {", `$& proxy_timeout ${IDLE};`)
+        .replace(
+          "http {",
+          [
+            `$& access_log off; grpc_read_timeout ${IDLE}; client_body_timeout ${IDLE};`,
+            ...["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
+              .map((name) => `${name}_temp_path nginx;`),
+          ].join("\n"),
+        ),
+  },
+} as const;
+
+/** Empty if nginx is installed, or else the folder into which `.ci/run` has unpacked it. */
+async function nginxRoot(): Promise<string> {
+  const { stdout } = await run("bash", ["-c", "command -v nginx"]);
+  return new TextDecoder().decode(stdout).replace(
+    /(\/usr)?\/s?bin\/nginx\n/,
+    "",
+  );
+}
+
+/** The cluster needs the options `secure` and `kvConnect`. */
+export async function startLoadBalancer(
+  name: keyof typeof PROGRAMS,
+  cluster: TestCluster,
+): Promise<LoadBalancer> {
+  const { file, args, reloadSignal, adapt } = PROGRAMS[name];
+  const [tcp = "", grpc = "", denoKv = ""] = freeAddresses(3);
+  const { createCertificate } = await import("../../tls/issuer.ts");
+  const owner = { type: "node", id: "proxy", hosts: ["127.0.0.1"] } as const;
+  const own = await createCertificate(owner, cluster.authority!);
+  Deno.writeTextFileSync(cluster.path("proxy.pem"), own.certificate + own.key);
+  const text = Deno.readTextFileSync(`${ROOT}deploy/${file}`)
+    .replace("0.0.0.0:50051", tcp)
+    .replace("0.0.0.0:443", grpc)
+    .replace("0.0.0.0:8051", denoKv)
+    .replace(/10\.0\.0\.(\d):50051/g, (_, at) => cluster.address(`node${at}`))
+    .replace(
+      /10\.0\.0\.(\d):8051/g,
+      (_, at) => new URL(cluster.httpUrl(`node${at}`)).host,
+    )
+    .replaceAll("/etc/dkv/certs", cluster.path("data/certs/ca"))
+    .replaceAll("/etc/dkv/", cluster.path(""));
+  Deno.writeTextFileSync(cluster.path(file), await adapt(text));
+  const process = new Subprocess(name, {
+    args: [...args, cluster.path(file)],
+    cwd: cluster.path("."),
+  });
+  await eventually(`${name} listens`, async () => {
+    assert(process.exit === null, process.output);
+    (await Deno.connect({ port: Number(grpc.split(":")[1]) })).close();
+    return true;
+  });
+  return {
+    tcp,
+    grpc,
+    denoKv,
+    process,
+    async reload() {
+      process.kill(reloadSignal);
+      await process.waitForLine("exited with code");
+    },
+    // SIGKILL would leave the worker running.
+    [Symbol.asyncDispose]: async () => void await process.stop(),
+  };
+}

@@ -1,0 +1,198 @@
+/** Clients that know only the address of a real HAProxy or nginx, in TCP mode and in gRPC mode. */
+
+import { assert, assertEquals, assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { Subprocess } from "../../cli/launch.ts";
+import { type Client, connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
+import { start } from "../denokv/process.ts";
+import { eventually, TestCluster } from "../harness/cluster.ts";
+import { run } from "../harness/dkv.ts";
+import { programTest } from "../harness/programs.ts";
+import { type LoadBalancer, startLoadBalancer } from "./load_balancer.ts";
+
+const LOGIN = { user: "root", password: "correct horse battery staple" };
+const TOKEN = "a-token-of-the-database";
+const TIMEOUT_MS = 30_000;
+/** In the logs, when a quiet watch has reached the idle timeout. */
+const TIMED_OUT = { haproxy: / [cs]D-- .*Watch/, nginx: /timed out.*Watch/ };
+
+interface Setup {
+  readonly cluster: TestCluster;
+  readonly balancer: LoadBalancer;
+  readonly stack: AsyncDisposableStack;
+}
+
+function times<T>(count: number, fn: (at: number) => T): Promise<Awaited<T>[]> {
+  return Promise.all(Array.from({ length: count }, (_, at) => fn(at)));
+}
+
+/** By default, nginx allows 1 MiB for each stream. */
+async function exceedBodySize(kv: Client): Promise<void> {
+  const puts = await times(
+    24,
+    (at) => kv.put(`large/${at}`, new Uint8Array(at % 8 ? 100_000 : 1_000_000)),
+  );
+  assertEquals(puts.map(({ version }) => version), puts.map(() => 1));
+  const entries = await Array.fromAsync(kv.list({ prefix: "large/" }));
+  assertEquals(entries.length, puts.length);
+}
+
+/** By default, a connection takes 100 or 128 calls at a time, and with nginx, 1,000 in total. */
+async function exceedCallLimits(kv: Client): Promise<void> {
+  await times(16, async () => {
+    for (let calls = 0; calls < 65; calls++) await kv.count({ prefix: "a/" });
+  });
+  const watches = await times(
+    300,
+    () => kv.watch({ key: "many", signal: AbortSignal.timeout(60_000) }),
+  );
+  for (const watch of watches) await watch.started();
+  const { revision } = await kv.put("many", "");
+  for (await using watch of watches) {
+    assertEquals((await watch.next()).value?.revision, revision);
+  }
+}
+
+// Each of these functions opens long-lived calls, and returns the check to run after the disruptions.
+
+async function watchAndLock(kv: Client) {
+  const signal = AbortSignal.timeout(120_000);
+  const watch = kv.watch({ prefix: "counter", signal });
+  await watch.started();
+  const lock = await kv.lock("job", { ttlMs: TIMEOUT_MS });
+  const waiter = kv.lock("job", { ttlMs: TIMEOUT_MS, signal });
+  waiter.catch(() => {});
+  return async (increments: number) => {
+    assertEquals((await kv.get("counter"))?.version, increments);
+    for (let version = 1; version <= increments; version++) {
+      assertEquals((await watch.next()).value?.entry?.version, version);
+    }
+    assertEquals(lock.signal.reason, undefined);
+    assertEquals(await Promise.race([waiter, "waiting"]), "waiting");
+    await lock.release();
+    await (await waiter).release();
+  };
+}
+
+async function otherClients({ cluster, balancer, stack }: Setup) {
+  const ca = cluster.path("data/certs/ca/ca.crt");
+  const fronts = [balancer.tcp, balancer.grpc];
+  const watches = fronts.map((address) =>
+    stack.use(
+      new Subprocess("etcdctl", {
+        args: [
+          ...[
+            `--endpoints=https://${address}`,
+            `--cacert=${ca}`,
+            "--dial-timeout=30s",
+          ],
+          ...[`--user=root:${LOGIN.password}`, "watch", "go", "--rev=1"],
+        ],
+      }),
+    )
+  );
+  const options = { args: [`https://${balancer.denoKv}`], ca, token: TOKEN };
+  const watcher = stack.use(start("watcher.js", options));
+  await watcher.printed("[null,null]");
+  return async () => {
+    const { code, err } = await run(["put", "go", "after", "--user", "root"], {
+      env: {
+        DKV_ENDPOINTS: balancer.grpc,
+        DKV_CA: ca,
+        DKV_PASSWORD: LOGIN.password,
+      },
+    });
+    assertEquals(code, 0, err);
+    for (const watch of watches) await watch.waitForLine("after");
+    await stack.use(start("late_writer.js", options)).end();
+    await watcher.printed("end");
+  };
+}
+
+/** Increments a counter of each client until `disruption` has ended, and returns how often. */
+async function writeDuring(
+  clients: readonly Client[],
+  disruption: Promise<unknown>,
+): Promise<number> {
+  let isOver = false;
+  const over = disruption.finally(() => isOver = true);
+  let increments = 0;
+  for (; !isOver; increments++) {
+    await Promise.all(clients.map((kv) => kv.increment("counter")));
+  }
+  await over;
+  return increments;
+}
+
+async function check(name: "haproxy" | "nginx", setup: Setup): Promise<void> {
+  const { cluster, balancer, stack } = setup;
+  const { process } = balancer;
+  const options = { tls: cluster.tls, timeoutMs: TIMEOUT_MS };
+  const tcp = stack.use(await connect(balancer.tcp, options));
+  await new Users(tcp).setPassword(LOGIN.user, LOGIN.password);
+  await tcp.databases.create("events", { shards: 2 });
+  const grpc = stack.use(
+    await connect(balancer.grpc, {
+      ...options,
+      ...LOGIN,
+      tls: { ca: cluster.tls.ca },
+      database: "events",
+    }),
+  );
+  const clients = [tcp, grpc];
+
+  // Retries would hide these.
+  const rejections: string[] = [];
+  process.follow((line) => {
+    if (line?.match(/too large|streams exceeded|too many/)) {
+      rejections.push(line);
+    }
+  });
+  for (const kv of clients) await exceedBodySize(kv);
+  await exceedCallLimits(grpc);
+  assertEquals(rejections.slice(0, 3), []);
+  if (name === "nginx") {
+    await assertRejects(
+      () => grpc.put("huge", new Uint8Array(1024 * 1024)),
+      DkvError,
+      "client_max_body_size",
+    );
+  }
+
+  const checks = await Promise.all(clients.map(watchAndLock));
+  checks.push(await otherClients(setup));
+  let timeouts = 0;
+  process.follow((line) => timeouts += Number(TIMED_OUT[name].test(`${line}`)));
+  await eventually("quiet watches time out", () => timeouts >= 6);
+  const increments = await writeDuring(
+    clients,
+    (async () => {
+      await balancer.reload();
+      const leader = await cluster.leader();
+      await cluster.kill(leader);
+      await cluster.leader(leader);
+    })(),
+  );
+  assert(increments > 1);
+  for (const check of checks) await check(increments);
+}
+
+for (const name of ["haproxy", "nginx"] as const) {
+  programTest(
+    [name, "bash", "etcdctl"],
+    `${name}: clients outlast its limits, its timeouts, a reload and a killed leader`,
+    async () => {
+      await using cluster = await TestCluster.start({
+        secure: true,
+        kvConnect: { databases: [{ name: "shop", tokens: [TOKEN] }] },
+      });
+      await using balancer = await startLoadBalancer(name, cluster);
+      await using stack = new AsyncDisposableStack();
+      await check(name, { cluster, balancer, stack }).catch((cause) => {
+        const log = balancer.process.lines.slice(-15).join("\n");
+        throw new Error(`The log of ${name}:\n${log}`, { cause });
+      });
+    },
+  );
+}
