@@ -2,7 +2,7 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { cpSync } from "node:fs";
-import { clusterTest, eventually } from "./harness/cluster.ts";
+import { clusterTest } from "./harness/cluster.ts";
 import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
 import { run } from "./harness/dkv.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "./harness/needs.ts";

@@ -1,11 +1,12 @@
 /** The files in `deploy/` pass the checks of their tools, and their commands and probes run a cluster. */
 
-import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { LISTENING, type Subprocess } from "../../cli/launch.ts";
+import { freeAddresses, LISTENING, Subprocess } from "../../cli/launch.ts";
 import { NODE_VARIABLES } from "../../cli/node_flags.ts";
 import { eventually } from "../harness/cluster.ts";
-import { shellWord } from "../harness/dkv.ts";
+import { denoArgs, shellWord } from "../harness/dkv.ts";
+import { ControlPlane } from "../harness/kubernetes.ts";
 import { blocksOf, sectionsOf } from "../harness/markdown.ts";
 import { needs, ROOT } from "../harness/needs.ts";
 import { type Container, type Machines, machinesTest } from "./machines.ts";
@@ -200,5 +201,180 @@ machinesTest(
         );
       }
     }
+  },
+);
+
+type Probe = "startupProbe" | "livenessProbe" | "readinessProbe";
+
+/** As the API server has stored it. */
+interface PodSpec {
+  readonly securityContext: Record<
+    "runAsUser" | "runAsGroup" | "fsGroup",
+    number
+  >;
+  readonly containers: [
+    & Record<Probe, { httpGet: { scheme: string; port: number; path: string } }>
+    & {
+      env: { name: string; value?: string }[];
+      securityContext: { readOnlyRootFilesystem: boolean };
+      volumeMounts: { name: string; mountPath: string; readOnly?: boolean }[];
+    },
+  ];
+  readonly volumes: [{
+    name: string;
+    projected: {
+      defaultMode: number;
+      sources: {
+        secret: { name: string; items: { key: string; path: string }[] };
+      }[];
+    };
+  }];
+}
+
+/** Starts a node and an API server that use kubeadm's certificates, as docs/security.md describes. */
+async function startWithKubeadm(
+  machines: Machines,
+  stack: AsyncDisposableStack,
+): Promise<ControlPlane> {
+  const cwd = `${machines.directory}/kubeadm`;
+  const addresses = freeAddresses(1);
+  const nodes = `--nodes=store=${addresses}`;
+  const [init = ""] = scriptsOf("docs/security.md", "kubeadm");
+  await machines.shell(`mkdir kubeadm; cd kubeadm
+    for name in etcd-ca apiserver-etcd-client; do
+      kubeadm init phase certs $name --cert-dir "$PWD/pki" --kubernetes-version 1.34.3
+    done
+    ${init.trim().replace("/etc/kubernetes/", "")} ${nodes}`);
+  const args = denoArgs([
+    "node",
+    "--id=store",
+    nodes,
+    "--data=data/store",
+    "--certs=data/certs/store",
+  ]);
+  await listening([
+    stack.adopt(
+      new Subprocess("deno", { args, cwd }),
+      async (node) => void await node.stop(),
+    ),
+  ]);
+  return stack.use(
+    await ControlPlane.start(addresses, [
+      `--etcd-cafile=${cwd}/pki/etcd/ca.crt`,
+      `--etcd-certfile=${cwd}/pki/apiserver-etcd-client.crt`,
+      `--etcd-keyfile=${cwd}/pki/apiserver-etcd-client.key`,
+    ]),
+  );
+}
+
+/** Prepares the volumes of a pod as the kubelet would, and returns its container. */
+async function podOf(
+  id: string,
+  { pod, plane, machines }: {
+    pod: PodSpec;
+    plane: ControlPlane;
+    machines: Machines;
+  },
+): Promise<Container> {
+  const {
+    containers: [container],
+    volumes: [{ name, projected }],
+    securityContext: owner,
+  } = pod;
+  const files: Record<string, string> = {};
+  for (const { secret } of projected.sources) {
+    const { data } = await plane.request(
+      "GET",
+      `/api/v1/namespaces/default/secrets/${secret.name}`,
+    );
+    for (const { key, path } of secret.items) {
+      files[path] = Buffer.from(data![key]!, "base64").toString();
+    }
+  }
+  const volumes = `${machines.directory}/${id}`;
+  await writeSecretVolume(`${volumes}/${name}`, {
+    files,
+    mode: projected.defaultMode,
+  });
+  await machines.shell(
+    `mkdir -m 2775 ${id}/data; chgrp -R ${owner.fsGroup} ${id}`,
+  );
+  const { entrypoint, command, env } = image();
+  for (const { name, value = id } of container.env) {
+    env[name] = value.replace(/\$\((\w+)\)/, (_, other) => env[other]!);
+  }
+  return {
+    command: [...entrypoint, ...command],
+    env,
+    user: `${owner.runAsUser}:${owner.runAsGroup}`,
+    isReadOnly: container.securityContext.readOnlyRootFilesystem,
+    mounts: container.volumeMounts.map((one) =>
+      `${volumes}/${one.name}:${one.mountPath}:${one.readOnly ? "ro" : "rw"}`
+    ),
+  };
+}
+
+machinesTest(
+  ["kube-apiserver", "kubeadm"],
+  "kubernetes: an API server with kubeadm's certificates accepts the manifest, and its pods pass their probes",
+  async (machines) => {
+    await using stack = new AsyncDisposableStack();
+    const plane = await startWithKubeadm(machines, stack);
+    await machines.shell(`cp -r ${shellWord(ROOT)}deploy .
+    kubectl() { command kubectl --kubeconfig ${
+      shellWord(plane.kubeconfig)
+    } --cache-dir cache --warnings-as-errors "$@"; }
+    kubectl wait --for create namespace/default
+    kubectl label namespace default pod-security.kubernetes.io/warn=restricted
+    ${scriptsOf("docs/deployment.md", "Kubernetes")[0]}`);
+    const { spec: { serviceName, replicas, template: { spec: pod } } } =
+      await plane.request<
+        {
+          spec: {
+            serviceName: string;
+            replicas: number;
+            template: { spec: PodSpec };
+          };
+        }
+      >("GET", "/apis/apps/v1/namespaces/default/statefulsets/dkv");
+    const pods = new Map<string, Container>();
+    for (let at = 0; at < replicas; at++) {
+      pods.set(
+        `dkv-${at}.${serviceName}`,
+        await podOf(`dkv-${at}`, { pod, plane, machines }),
+      );
+    }
+    await stack.disposeAsync();
+    const probe = (host: string, name: Probe) => {
+      const { scheme, port, path } = pod.containers[0][name].httpGet;
+      return machines.probe(
+        `${scheme}://${machines.addressOf(host)}:${port}${path}`,
+      );
+    };
+    const passes = (host: string, name: Probe) =>
+      eventually(
+        `${name} of ${host}`,
+        async () => await probe(host, name) === 200,
+        90_000,
+      );
+    const start = async (host: string) => {
+      await machines.add(host);
+      const node = machines.start(host, pods.get(host)!);
+      await listening([node]);
+      await passes(host, "startupProbe");
+      return node;
+    };
+    const [first = "", ...others] = pods.keys();
+    const node = await start(first);
+    await passes(first, "livenessProbe");
+    assertEquals(await probe(first, "readinessProbe"), 503);
+    for (const host of others) {
+      await start(host);
+    }
+    for (const host of pods.keys()) await passes(host, "readinessProbe");
+    // A pod returns with another address.
+    await node.stop();
+    await start(first);
+    await passes(first, "readinessProbe");
   },
 );
