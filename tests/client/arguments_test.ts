@@ -157,8 +157,8 @@ Deno.test("arguments: every method is tested", () => {
     !(name in ARGUMENTS) && !WITHOUT.includes(name) &&
     !WRONG.some(([, call]) => call.toString().includes(`kv.${name}(`))
   );
-  // Only `client/users.ts` calls `request`.
-  assertEquals(missing, ["endpoints", "databases", "request"]);
+  // `request` and `retry` are internal.
+  assertEquals(missing, ["endpoints", "databases", "request", "retry"]);
 });
 
 Deno.test("arguments: an undefined option counts as absent", () => {
