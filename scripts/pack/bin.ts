@@ -18,7 +18,12 @@ import { constants } from "node:os";
 import { delimiter, dirname } from "node:path";
 import process from "node:process";
 import { fileURLToPath } from "node:url";
-import { NODE_V8_FLAGS, NODE_VARIABLES, PARENT_POLL_MS, PARENT_VARIABLE } from "../../cli/node_flags.ts";
+import {
+  NODE_V8_FLAGS,
+  NODE_VARIABLES,
+  PARENT_POLL_MS,
+  PARENT_VARIABLE,
+} from "../../cli/node_flags.ts";
 
 const ROOT = fileURLToPath(new URL("..", import.meta.url));
 
@@ -44,7 +49,8 @@ function parentOfShell(pid: number): string | null {
  * shell may end without forwarding a signal, or outlive npx.
  */
 function stopWithNpx(stop: () => void): void {
-  const { npm_lifecycle_event: event, npm_lifecycle_script: script = "" } = process.env;
+  const { npm_lifecycle_event: event, npm_lifecycle_script: script = "" } =
+    process.env;
   if (event !== "npx" || !/^["']?dkv["']?$/.test(script)) return;
   const { ppid } = process;
   const npx = parentOfShell(ppid);
@@ -79,7 +85,12 @@ function main(): void {
     ...args,
   ], {
     stdio: "inherit",
-    env: { ...process.env, ...NODE_VARIABLES, PATH: path, [PARENT_VARIABLE]: `${process.pid}` },
+    env: {
+      ...process.env,
+      ...NODE_VARIABLES,
+      PATH: path,
+      [PARENT_VARIABLE]: `${process.pid}`,
+    },
   });
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"] as const) {
     process.on(signal, () => child.kill(signal));
