@@ -39,12 +39,11 @@ export function mapErrors(
   return { ...encoded, next: () => encoded.next().catch(rethrow) };
 }
 
-/** Encodes a message, one piece per step. */
-export function* piecesOf(parts: Parts): Generator<Uint8Array, void> {
-  for (const part of parts) {
-    if (part instanceof Uint8Array) yield part;
-    else yield* part.pieces();
-  }
+/** Encodes a message, one piece per step. Unlike a generator, it keeps no piece that it has returned. */
+export function piecesOf(parts: Parts): IteratorObject<Uint8Array, undefined> {
+  return parts.values().flatMap((part) =>
+    part instanceof Uint8Array ? [part] : part.pieces()
+  );
 }
 
 export function lengthOf(parts: Parts): number {

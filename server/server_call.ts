@@ -440,13 +440,18 @@ export class ServerCall extends EventEmitter implements StreamOwner {
           details: text,
         });
       }
-      let piece: Uint8Array | null = prefixOf(message.bytes);
-      for (; piece !== null; piece = await message.next()) {
-        if (!this.writeEncoded(piece) && !this.#isDone) {
+      // A variable would keep the last piece in memory during the wait, and no budget would count it.
+      const send = (piece: Uint8Array | null) => {
+        if (piece !== null) this.writeEncoded(piece);
+        return piece !== null;
+      };
+      send(prefixOf(message.bytes));
+      do {
+        if (this.writableNeedDrain) {
           await new Promise<void>((resolve) => resume = resolve);
         }
         if (this.#isDone) return;
-      }
+      } while (await message.next().then(send));
       this.#info.method.statistics.sent++;
       this.end();
     } catch (status) {

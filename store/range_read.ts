@@ -186,22 +186,32 @@ export class RangeReader {
     return sorted.map(({ key }) => key);
   }
 
-  *#read(
+  /** Not a generator, which would keep its last values in memory while the response waits. */
+  #read(
     parts: Iterable<EntryMeta[]>,
     { at, operation: { keysOnly } }: RangeQuery,
-  ): Generator<StoredEntry[]> {
-    for (const metas of parts) {
-      let end = 0;
-      do {
-        const start = end;
-        for (let bytes = 0; end < metas.length && bytes < PAGE_BYTES; end++) {
-          const meta = metas[end]!;
-          bytes += sizeInMemory(meta, keysOnly ? 0 : meta.valueBytes);
-        }
-        const page = metas.slice(start, end);
-        yield entriesOf(page, keysOnly ? [] : this.#source().values(page, at));
-      } while (end < metas.length);
-    }
+  ): IteratorObject<StoredEntry[]> {
+    return paginate(parts, keysOnly).map((page) =>
+      entriesOf(page, keysOnly ? [] : this.#source().values(page, at))
+    );
+  }
+}
+
+/** Splits each part into one or more pages. */
+function* paginate(
+  parts: Iterable<EntryMeta[]>,
+  keysOnly: boolean,
+): Generator<EntryMeta[]> {
+  for (const metas of parts) {
+    let end = 0;
+    do {
+      const start = end;
+      for (let bytes = 0; end < metas.length && bytes < PAGE_BYTES; end++) {
+        const meta = metas[end]!;
+        bytes += sizeInMemory(meta, keysOnly ? 0 : meta.valueBytes);
+      }
+      yield metas.slice(start, end);
+    } while (end < metas.length);
   }
 }
 
