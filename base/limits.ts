@@ -149,6 +149,8 @@ export const LIMITS = {
   unsentBytesMax: 64 * MIB,
   /** A connection may leave this much unread before its next reads wait. */
   connectionUnsentBytesMax: 8 * MIB,
+  /** Large responses that a node sends at a time. One connection may have a quarter of them. */
+  largeResponsesMax: 128,
   /** Requests that a stream handles while its client reads no responses. */
   unreadRequestsMax: 100,
   /** Lease renewals and requests for watches that one stream handles at a time. */

@@ -17,6 +17,7 @@ const STREAMED_PART = 3 / 4;
 export interface OutputBudgets {
   readonly unsentBytes: Budget;
   readonly streamedBytes: Budget;
+  readonly largeResponses: Budget;
 }
 
 /**
@@ -41,6 +42,8 @@ export class NodeResources {
   readonly streamedBytes = this.unsentRangeBytes.child(
     STREAMED_PART * this.unsentRangeBytes.limit,
   );
+  /** Each keeps its place in the range, and up to a page. */
+  readonly largeResponses = new Budget(LIMITS.largeResponsesMax);
   /** One read at a time may sort many keys, or collect its result in memory over many steps. */
   readonly collectingReads = new Budget(1);
   /** The order of the keys in sorted responses that clients have not read yet. */
@@ -63,7 +66,10 @@ export class NodeResources {
   newOutput(bytesMax: number = LIMITS.connectionUnsentBytesMax): OutputBudgets {
     const unsentBytes = this.streamedBytes.child(bytesMax);
     const streamedBytes = unsentBytes.child(STREAMED_PART * bytesMax);
-    return { unsentBytes, streamedBytes };
+    const largeResponses = this.largeResponses.child(
+      bytesMax === Infinity ? Infinity : LIMITS.largeResponsesMax / 4,
+    );
+    return { unsentBytes, streamedBytes, largeResponses };
   }
 }
 

@@ -8,7 +8,7 @@
 
 import { sumBytes } from "../store/result.ts";
 import { rangeAfter, type RangeQuery, readOf } from "../store/range.ts";
-import { PAGE_BYTES, type RangeReader } from "../store/range_read.ts";
+import type { RangeReader } from "../store/range_read.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Encoded, Parts } from "../base/bytes.ts";
 import type { Caller } from "../store/caller.ts";
@@ -80,26 +80,37 @@ export function snapshotRead(
   });
 }
 
-function* layoutOf(reads: readonly (() => Generator<Page>)[]): Steps<Parts> {
+type Reads = readonly (() => Generator<Page>)[];
+
+function* layoutOf(reads: Reads): Steps<Parts> {
+  const small = readIfSmall(reads);
+  if (small !== null) return writeSnapshotRead(small);
+  yield;
   const lazy: Parts[] = [];
-  /** Null after the first step: no budget would count these pieces. */
-  let encoded: Uint8Array[][] | null = [];
-  let stepBytes = FIRST_STEP_BYTES;
   for (const pages of reads) {
     let length = 0;
-    encoded?.push([]);
-    for (const { piece, costBytes } of pages()) {
+    for (const { piece } of pages()) {
       length += piece.length;
-      encoded?.at(-1)?.push(piece);
-      stepBytes -= costBytes;
-      if (stepBytes > 0) continue;
-      encoded = null;
-      stepBytes = PAGE_BYTES;
       yield;
     }
     lazy.push([{ length, pieces: () => pages().map(({ piece }) => piece) }]);
   }
-  return writeSnapshotRead(encoded ?? lazy);
+  return writeSnapshotRead(lazy);
+}
+
+/** The pieces of each range; null if they take more than one step. */
+function readIfSmall(reads: Reads): Uint8Array[][] | null {
+  const all: Uint8Array[][] = [];
+  let bytes = 0;
+  for (const pages of reads) {
+    const pieces: Uint8Array[] = [];
+    for (const { piece, costBytes } of pages()) {
+      if ((bytes += costBytes) > FIRST_STEP_BYTES) return null;
+      pieces.push(piece);
+    }
+    all.push(pieces);
+  }
+  return all;
 }
 
 /** Expired entries don't count for the limit, so a range may need several reads. */

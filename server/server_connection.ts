@@ -342,7 +342,8 @@ export class ServerConnection implements CallSender, HttpSender {
     const isInTheWay = unsentRangeBytes.isExceeded ||
       unsentRangeBytes.waiting > 0 ||
       streamedBytes.waiting > 0 ||
-      sortedKeyBytes.waiting > 0;
+      sortedKeyBytes.waiting > 0 ||
+      this.#options.resources.largeResponses.waiting > 0;
     return isInTheWay ? STALLED_TICKS_MAX : Infinity;
   }
 

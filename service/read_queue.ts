@@ -164,7 +164,8 @@ export class ReadQueue {
 
   /** Runs the steps that lay out a response, and encodes it: at once if it is small. Rejects like `run`. */
   async respond(steps: Steps<Parts>, call: ResponseCall): Promise<Encoded> {
-    const { kind, reader, timeoutMs, onEnd } = call;
+    const { kind, reader, timeoutMs } = call;
+    let { onEnd } = call;
     let stream: ByteStream | undefined;
     try {
       let parts: Parts | undefined;
@@ -175,7 +176,14 @@ export class ReadQueue {
           : null;
       }, { kind, reader, timeoutMs, bytesOf: (all) => lengthOf(all ?? []) });
       if (whole !== null) return whole;
-      stream = this.#stream(parts ?? await this.#complete(steps, call), call);
+      const { largeResponses } = reader?.output ?? this.resources;
+      await this.#acquire(largeResponses, 1, { reader, endMs: Infinity });
+      onEnd = () => {
+        largeResponses.release(1);
+        call.onEnd();
+      };
+      parts ??= await this.#complete(steps, call);
+      stream = this.#stream(parts, { ...call, onEnd });
       return stream;
     } finally {
       if (stream === undefined) onEnd();

@@ -1,4 +1,5 @@
 import { assertEquals, assertLess, assertRejects } from "@std/assert";
+import type { ByteStream } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { NodeResources } from "../../base/resources.ts";
 import { Scheduler } from "../../base/scheduler.ts";
@@ -66,4 +67,28 @@ Deno.test("read queue: a slow client delays only itself, until its deadline or c
     for (const error of errors) assertEquals((await error).code, code);
     assertEquals(unsentBytes.waiting, 0);
   }
+});
+
+Deno.test("read queue: the large responses of a connection wait for each other, not those of others", async () => {
+  const { clock, queue, call } = start();
+  const started: ByteStream[] = [];
+  const respond = (own: ReturnType<typeof call>) => {
+    const steps = function* () {
+      yield;
+      return [Uint8Array.of(1)];
+    };
+    const ranges = { isSortingMany: false, sortedKeys: 0 };
+    void queue.respond(steps(), { ...own, ranges, onEnd() {} }).then((one) =>
+      started.push(one as ByteStream)
+    );
+  };
+  const busy = call();
+  const { limit } = busy.reader.output.largeResponses;
+  for (let at = 0; at <= limit; at++) respond(busy);
+  respond(call());
+  await clock.finish(100);
+  assertEquals(started.length, limit + 1);
+  started[0]!.stop();
+  await clock.finish();
+  assertEquals(started.length, limit + 2);
 });
