@@ -27,6 +27,8 @@ import { note, ProgressBar } from "./terminal.ts";
 
 /** For one step. Long enough for an election, or for a node that restarts. */
 const TIMEOUT_MS = 60_000;
+/** Sending blocks again sooner would add to the work of a cluster that is already slow. */
+const ATTEMPT_MS = 15_000;
 /** RFC 3339. Without a zone, a time would depend on the machine that runs the command. */
 const TIME_REGEXP =
   /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
@@ -169,7 +171,10 @@ async function connectGroup(
     async send(step) {
       writer.bytes(1, RECORDS.encode("RestoreStep", step));
       // Steps are idempotent, so the client may repeat them like reads.
-      await client.request("KeyValue/Restore", { request: writer.finish() });
+      await client.request("KeyValue/Restore", {
+        request: writer.finish(),
+        firstAttemptMs: ATTEMPT_MS,
+      });
     },
     [Symbol.asyncDispose]: () => client.close(),
   };

@@ -309,14 +309,15 @@ export class Client extends Keyspace implements AsyncDisposable {
    */
   request(
     method: Method,
-    { request, write = false, ...options }: CallOptions & {
+    { request, write = false, firstAttemptMs, ...options }: CallOptions & {
       readonly request: Uint8Array;
       readonly write?: boolean;
+      readonly firstAttemptMs?: number;
     },
   ): Promise<Uint8Array> {
     return this.#endpoints.call(
       { method, request },
-      { ...this.#callOptions(options), write },
+      { ...this.#callOptions(options), write, firstAttemptMs },
     );
   }
 

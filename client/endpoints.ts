@@ -77,6 +77,8 @@ export interface RetryOptions {
   readonly write?: boolean;
   /** Spreads the calls over all serving nodes, as {@linkcode Endpoints.nextReader} does. */
   readonly spread?: boolean;
+  /** Replaces the timeout of the first attempt, for calls that are expensive to repeat. */
+  readonly firstAttemptMs?: number | undefined;
 }
 
 /** One node, as a client of one database sees it. */
@@ -269,7 +271,10 @@ export class Endpoints {
         const reader = spread ? this.nextReader() : null;
         const endpoint = reader ?? await this.#findUntil(deadlineMs, signal);
         const leftMs = Math.max(1, deadlineMs - performance.now());
-        const attemptMs = Math.min(ATTEMPT_MS * 2 ** tries, leftMs);
+        const attemptMs = Math.min(
+          (options.firstAttemptMs ?? ATTEMPT_MS) * 2 ** tries,
+          leftMs,
+        );
         try {
           return await attempt(endpoint, { attemptMs, maybeApplied });
         } catch (error) {
