@@ -40,6 +40,18 @@ const FIRST_PUT_MS_MAX = 100;
  */
 const CLIENT_BYTES_MAX = 106_000;
 
+/** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
+const SERVER_NAME = `
+import { once } from "node:events";
+import { createServer } from "node:net";
+import { connect } from "@dkv/client";
+const server = createServer((socket) =>
+  socket.once("data", (hello) => process.exit(hello.includes("localhost") ? 0 : 1))
+).listen(0, "localhost");
+await once(server, "listening");
+await connect("localhost:" + server.address().port, { tls: true });
+`;
+
 const FIRST_PUT = `
 const start = performance.now();
 const cpu = process.cpuUsage();
@@ -235,6 +247,8 @@ needs(
     await project.run("node", "program.mjs", endpoints);
     project.write("example.mjs", readmeExample(endpoints));
     await project.run("node", "example.mjs");
+    project.write("server_name.mjs", SERVER_NAME);
+    await project.run("node", "server_name.mjs");
     project.write("first_put.mjs", FIRST_PUT);
     const first = await project.run("node", "first_put.mjs", endpoints);
     const { cpuMs } = JSON.parse(first);

@@ -113,7 +113,7 @@ machinesTest(
         command: [
           "sh",
           "-c",
-          `mkdir -p /tmp; systemd-analyze ${line} /etc/systemd/system/dkv.service`,
+          `mkdir -p /run /tmp; systemd-analyze ${line} /etc/systemd/system/dkv.service`,
         ],
       });
     assertEquals(await analyze("verify"), "");

@@ -53,7 +53,7 @@ const PROGRAMS = {
         .replace(
           "http {",
           [
-            `$& access_log off; grpc_read_timeout ${IDLE}; client_body_timeout ${IDLE};`,
+            `$& access_log /dev/stderr; grpc_read_timeout ${IDLE}; client_body_timeout ${IDLE};`,
             ...["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
               .map((name) => `${name}_temp_path nginx;`),
           ].join("\n"),

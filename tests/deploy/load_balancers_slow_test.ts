@@ -15,7 +15,7 @@ const LOGIN = { user: "root", password: "correct horse battery staple" };
 const TOKEN = "a-token-of-the-database";
 const TIMEOUT_MS = 30_000;
 /** In the logs, when a quiet watch has reached the idle timeout. */
-const TIMED_OUT = { haproxy: / [cs]D-- .*Watch/, nginx: /timed out.*Watch/ };
+const TIMED_OUT = { haproxy: / [cs]D-- .*Watch/, nginx: /Watch HTTP/ };
 
 interface Setup {
   readonly cluster: TestCluster;

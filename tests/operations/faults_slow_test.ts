@@ -81,7 +81,7 @@ needs(
     await using dir = await tempDir();
     using disks = new SmallDisks(dir.path, {
       ids: ["node1"],
-      bytes: 200 * MIB,
+      bytes: 400 * MIB,
     });
     await using cluster = await TestCluster.start({
       nodes: 1,
@@ -92,7 +92,8 @@ needs(
     await using kv = await connectToEvents(cluster);
     const value = new Uint8Array(MIB / 2).fill(1);
     const put = () => kv.put(`logs/${crypto.randomUUID()}`, value);
-    disks.addBallast("node1", 40 * MIB);
+    for (let puts = 0; puts < 80; puts++) await put();
+    disks.addBallast("node1", 0);
     await eventually(
       "the disk is full",
       () => put().then(() => false, (error) => hasCode(error, "DISK_FULL")),
