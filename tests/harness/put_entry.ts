@@ -4,7 +4,7 @@
  * @module
  */
 
-import { ANONYMOUS } from "../../store/caller.ts";
+import { TRUSTED } from "../../store/caller.ts";
 import type { Entry } from "../../replicate/message.ts";
 import {
   encodeCommand,
@@ -22,7 +22,7 @@ export function putEntry(
   key: string,
   { index, term }: { index: number; term: number },
 ): Entry {
-  const ids = { origin: 9, id: 1, writeId: null, caller: ANONYMOUS };
+  const ids = { origin: 9, id: 1, writeId: null, caller: TRUSTED };
   const command = { ...ids, request: put(key) };
   const data = encodeCommandBatch(1, [encodeCommand(command)]);
   return { type: "batch", index, term, data };
