@@ -3,12 +3,7 @@
  * nodes listen on free ports instead of the default ones.
  */
 
-import {
-  assert,
-  assertEquals,
-  assertMatch,
-  assertStringIncludes,
-} from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig, SETTINGS } from "../base/config.ts";
 import { freeAddresses } from "./harness/cluster.ts";
 import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
@@ -41,6 +36,15 @@ function comparable(text: string): string[] {
   );
 }
 
+/** Compares a command's output with that in README.md, where `…` stands for any text in a line. */
+function assertShown(printed: string, shown: string): void {
+  const pattern = shown.split("…").map(RegExp.escape).join(".*");
+  assert(
+    new RegExp(`^${pattern}$`).test(printed),
+    `README.md shows\n${shown}\nbut the command printed\n${printed}`,
+  );
+}
+
 /** The nodes that README.md talks to, and how its commands are run. */
 class Walkthrough {
   readonly #dir: TempDir;
@@ -54,7 +58,10 @@ class Walkthrough {
   }
 
   async run(): Promise<void> {
-    const others = this.#text.replace(projectSection(), "");
+    const others = this.#text.replace(projectSection(), "").replaceAll(
+      "all.backup",
+      `${this.#dir.path}/all.backup`,
+    );
     const [start, ...commands] = commandsOf(others);
     assertEquals(start?.words, ["deno", "task", "-q", "cluster"]);
     await using task = clusterTask(
@@ -74,7 +81,10 @@ class Walkthrough {
       }
       const lines = await this.#output(words, { leader });
       if (lines !== null) {
-        assertEquals(comparable(lines), comparable(output), words.join(" "));
+        assertShown(
+          comparable(lines).join("\n"),
+          comparable(output).join("\n"),
+        );
       }
     }
   }
@@ -126,7 +136,7 @@ class Walkthrough {
     }
   }
 
-  /** Runs curl on a node that hasn't been killed. In the output, `…` stands for any text. */
+  /** Runs curl on a node that hasn't been killed. */
   async #curl(args: readonly string[], output: string): Promise<void> {
     if (missingProgram("curl") !== null) return;
     const addresses = this.#nodes.map(({ address }) => address);
@@ -136,8 +146,7 @@ class Walkthrough {
       "curl",
       args.map((arg) => arg.replace("127.0.0.1:50051", address)),
     );
-    const pattern = output.split("…").map(RegExp.escape).join(".*");
-    assertMatch(new TextDecoder().decode(stdout), new RegExp(`^${pattern}$`));
+    assertShown(new TextDecoder().decode(stdout), output);
   }
 
   /** Runs the program for Deno KV on a node that hasn't been killed. */
