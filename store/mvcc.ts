@@ -134,6 +134,8 @@ export class Mvcc {
   #compactRevision: number;
   #physicalRevision: number;
   #physicalPosition: number;
+  /** A restore has replaced the rows of all earlier revisions. */
+  #restoredRevision: number;
 
   /** `loader` must have completed its steps. */
   constructor(rows: VersionRows, options: {
@@ -147,6 +149,7 @@ export class Mvcc {
     this.#compactRevision = state.compactRevision;
     this.#physicalRevision = state.physicalRevision;
     this.#physicalPosition = state.physicalPosition;
+    this.#restoredRevision = state.restore?.revision ?? 0;
     assert(
       loader.position <= this.#position,
       `Row ${loader.position} is after the last position ${this.#position}`,
@@ -272,7 +275,7 @@ export class Mvcc {
   /** Forgets all versions, whose rows must have been removed, and continues from a higher revision. */
   clear(revision: number): void {
     this.#keys = new KeyIndex();
-    this.#revision = revision;
+    this.#revision = this.#restoredRevision = revision;
     this.#compactRevision = this.#physicalRevision = this.#physicalPosition = 0;
   }
 
@@ -426,7 +429,9 @@ export class Mvcc {
 
   /** The client's request was valid when it began, so the error is one after which clients retry. */
   #checkKept({ revision }: ReadPoint): void {
-    if (revision >= this.#physicalRevision) return;
+    if (revision >= Math.max(this.#physicalRevision, this.#restoredRevision)) {
+      return;
+    }
     throw new DkvError(
       "UNREACHABLE",
       `Revision ${revision} was compacted and removed while the node read it. Read again`,

@@ -112,7 +112,10 @@ export class Restore {
       else if (mvcc.size > 0) used.unshift(`${DEFAULT} has keys`);
     }
     if (used.length > 0) return wouldOverwrite(used);
-    this.#discard((other) => earlier.has(other));
+    this.#discard(
+      (other) => earlier.has(other),
+      databases.map(({ name }) => name),
+    );
     for (const database of databases) {
       const result = catalogue.createHidden(database, id);
       if (result.type === "done") continue;
@@ -123,13 +126,16 @@ export class Restore {
     return DONE;
   }
 
-  /** Deletes the data of the unfinished restores whose id matches. */
-  #discard(matches: (id: string | undefined) => boolean): void {
+  /** Deletes the data of the unfinished restores whose id matches. Roles keep their permissions for `repeated` databases. */
+  #discard(
+    matches: (id: string | undefined) => boolean,
+    repeated: readonly string[] = [],
+  ): void {
     const { catalogue, users } = this.#target;
     for (const { name, isRestoring, restoreId } of catalogue.databases()) {
       if (!isRestoring || !matches(restoreId)) continue;
       catalogue.apply({ type: "deleteDatabase", name });
-      users.databaseDeleted(name);
+      if (!repeated.includes(name)) users.databaseDeleted(name);
     }
     if (this.isLoading && matches(this.#state?.id)) {
       this.#finish(this.#clear("", 0));

@@ -1,5 +1,11 @@
-import { assert, assertEquals, assertNotEquals } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertNotEquals,
+  assertThrows,
+} from "@std/assert";
 import fc from "fast-check";
+import { DkvError } from "../../base/errors.ts";
 import { RowRemoval } from "../../group/compaction.ts";
 import { Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
@@ -277,4 +283,44 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
     },
   );
   fc.assert(property, runs(150));
+});
+
+Deno.test("restore: roles of an interrupted restore keep their permissions when it is repeated", () => {
+  const { store } = emptyStore();
+  const permissions = [{
+    access: "read",
+    key: "k",
+    rangeEnd: "",
+    database: "x",
+  }];
+  const role = {
+    kind: "role",
+    name: "r",
+    data: RECORDS.encode("Role", { permissions }),
+  } as const;
+  for (const id of ["b", "a"]) {
+    run(store, { ...BEGIN, id, databases: [databaseOf("x")] }, {
+      type: "addUsers",
+      users: [role],
+    });
+  }
+  assertEquals(store.users.permissionsOf("r")?.length, 1);
+  run(store, { type: "cancel" });
+  assertEquals(store.users.permissionsOf("r"), []);
+});
+
+Deno.test("restore: a slow read from before it fails, and doesn't see restored keys", () => {
+  const { store, rows } = emptyStore();
+  applyEntry(store, [put("k")]);
+  const at = store.ranges.pointOf(0);
+  applyEntry(store, [del("k")]);
+  run(store, BEGIN, { ...LOAD, value: encodeVersions([versionOf("j", 2)]) });
+  for (
+    const { ranges } of [store, Store.load(rows, store.state, TEST_LIMITS)]
+  ) {
+    assertThrows(
+      () => ranges.scan({ start: "", end: null }, { at, keysMax: 9 }),
+      DkvError,
+    );
+  }
 });
