@@ -22,6 +22,9 @@ import {
   type StoredSection,
 } from "./scan.ts";
 
+/** A search for a time reads the whole timeline of one section, so rounds are merged only for this long. */
+const MERGED_MS = 5 * 60_000;
+
 export interface ArchiveFile {
   readonly path: string;
   readonly number: number;
@@ -29,7 +32,7 @@ export interface ArchiveFile {
 }
 
 export interface ArchivedSection extends StoredSection {
-  /** The Unix time at which its backup began. */
+  /** The Unix time at which its first backup began. */
   readonly beganMs: number;
   /** No later entry of the group had been acknowledged by this Unix time. */
   confirmedMs: number;
@@ -113,10 +116,10 @@ export class Archive {
     for (const stored of sections) {
       const beganMs = header.wallTimeMs;
       const section = { ...stored, beganMs, confirmedMs: beganMs };
-      const earlier = this.sections.get(section.group);
-      if (earlier === undefined) this.sections.set(section.group, [section]);
-      else earlier.push(section);
-      if (movesHeads) this.heads.set(section.group, section);
+      const own = this.sections.get(section.group) ?? [];
+      this.sections.set(section.group, own);
+      append(own, section);
+      if (movesHeads) this.heads.set(section.group, own.at(-1)!);
     }
     if (!header.isIncremental) return;
     for (const one of missing) if (one.isDeleted) this.heads.delete(one.group);
@@ -142,4 +145,22 @@ export class Archive {
       "does not continue the files before it: one of them is missing or truncated",
     );
   }
+}
+
+/**
+ * Adds a section to those of its group, as a part of the last one if possible. A day has 300,000 rounds,
+ * and a merged one takes only four numbers.
+ */
+function append(sections: ArchivedSection[], next: ArchivedSection): void {
+  const last = sections.at(-1);
+  const continues = last?.path === next.path && last.sinceIndex !== null &&
+    next.sinceIndex === last.end.appliedIndex &&
+    next.beganMs - last.beganMs < MERGED_MS;
+  if (!continues) return void sections.push(next);
+  for (const type of ["timeline", "versions"] as const) {
+    (last.extents[type] ??= []).push(...next.extents[type] ?? []);
+  }
+  const { end, keys } = next;
+  const confirmedMs = Math.max(last.confirmedMs, next.confirmedMs);
+  sections[sections.length - 1] = { ...last, end, keys, confirmedMs };
 }

@@ -7,19 +7,20 @@
 
 import type { Database, GroupId } from "../store/catalogue.ts";
 import type { VersionRow } from "../store/rows.ts";
-import type { UserRow, UserState } from "../store/users.ts";
+import type { UserRow } from "../store/users.ts";
 
 /**
  * A backup whose checksums have been verified. Its groups can be read in any order, concurrently and
  * repeatedly. Reading throws `DkvError` BACKUP_INVALID if the source has changed since.
  */
-export interface Backup extends UserState {
+export interface Backup {
   /** The cluster that the data comes from. */
   readonly clusterId: string;
   /** Unix time at which the backup began, or the requested point in time. */
   readonly wallTimeMs: number;
   /** Users, with their passwords or access tokens, and roles. */
   readonly users: readonly UserRow[];
+  readonly isAuthEnabled: boolean;
   /** Sorted by name. */
   readonly databases: readonly BackupDatabase[];
   /** Sentences for the operator about data that may be missing. */

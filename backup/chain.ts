@@ -15,8 +15,7 @@ import {
 } from "../disk/timeline_block.ts";
 import { Block, packedBlocks } from "../disk/version_block.ts";
 import type { LeaseRow } from "../store/leases.ts";
-import { EMPTY_STATE, type VersionRow } from "../store/rows.ts";
-import type { UserState } from "../store/users.ts";
+import type { VersionRow } from "../store/rows.ts";
 import type { ArchivedSection } from "./archive.ts";
 import { FrameReader } from "./frame_reader.ts";
 import type { DataType } from "./scan.ts";
@@ -100,11 +99,13 @@ export class Chain {
   }
 
   /** Users, roles and the catalogue. */
-  async settings(stop: Stop): Promise<UserState & { rows: SettingRow[] }> {
+  async settings(
+    stop: Stop,
+  ): Promise<{ isAuthEnabled: boolean; rows: SettingRow[] }> {
     const rows = new Map<string, SettingRow>();
-    let { userRevision, tokenSecret } = EMPTY_STATE;
+    let isAuthEnabled = false;
     const apply = (event: TimelineEvent) => {
-      if (event.type === "auth") ({ userRevision, tokenSecret } = event.state);
+      if (event.type === "auth") isAuthEnabled = event.isEnabled;
       if (event.type !== "putRow" && event.type !== "removeRow") return;
       const id = `${event.row.kind} ${event.row.name}`;
       if (event.type === "putRow") rows.set(id, event.row);
@@ -114,7 +115,7 @@ export class Chain {
       eventsOf(body).forEach(apply);
     }
     await this.#replay(stop, apply);
-    return { userRevision, tokenSecret, rows: [...rows.values()] };
+    return { isAuthEnabled, rows: [...rows.values()] };
   }
 
   /** Streams the leases of a full state. A replay keeps them in memory. */
@@ -216,12 +217,14 @@ async function* bodies(
   sections: readonly ArchivedSection[],
   wanted: DataType,
 ): AsyncGenerator<Uint8Array> {
-  for (const { extents: { [wanted]: extent } } of sections) {
-    if (extent === undefined) continue;
-    await using reader = FrameReader.open(extent.path, extent);
-    while (reader.offset < extent.end) {
-      const { type, body } = await reader.frame();
-      if (type === wanted) yield body;
+  for (const { path, extents: { [wanted]: bounds = [] } } of sections) {
+    for (let at = 0; at < bounds.length; at += 2) {
+      const extent = { start: bounds[at]!, end: bounds[at + 1]! };
+      await using reader = FrameReader.open(path, extent);
+      while (reader.offset < extent.end) {
+        const { type, body } = await reader.frame();
+        if (type === wanted) yield body;
+      }
     }
   }
 }

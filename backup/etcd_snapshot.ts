@@ -18,7 +18,6 @@ import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { ProtoCodec } from "../base/proto_codec.ts";
 import { Reader } from "../base/protobuf.ts";
-import { randomHex } from "../base/random.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import { UNLIMITED } from "../store/catalogue_change.ts";
 import { RECORDS } from "../store/records.ts";
@@ -70,7 +69,6 @@ export async function openEtcdSnapshot(path: string): Promise<Backup> {
   // A snapshot records no time. As in etcd, its leases count from the moment of the restore.
   const wallTimeMs = Date.now();
   const auth = settingsOf(path, "auth");
-  const userRevision = Math.max(1, numberOf(auth.get("authRevision")));
   const { revision, keys } = survey(path);
   const group: BackupGroup = {
     id: DEFAULT,
@@ -79,15 +77,17 @@ export async function openEtcdSnapshot(path: string): Promise<Backup> {
     keys,
     wallTimeMs,
     versions: () =>
-      pagesOf(versionsOf(path), ({ key, value }) => key.length + value.length),
+      pagesOf(
+        lastPerRevision(versionsOf(path)),
+        ({ key, value }) => key.length + value.length,
+      ),
     leases: () => pagesOf(leasesOf(path), () => 0),
   };
   return {
     clusterId: `etcd-${digest.slice(0, 16)}`,
     wallTimeMs,
-    userRevision,
-    tokenSecret: auth.get("authEnabled")?.[0] === 1 ? randomHex(32) : "",
-    users: [...usersOf(path, userRevision)],
+    isAuthEnabled: auth.get("authEnabled")?.[0] === 1,
+    users: [...usersOf(path)],
     databases: [{
       name: DEFAULT,
       isSharded: false,
@@ -170,6 +170,26 @@ function* versionsOf(path: string): Generator<BackupVersion> {
   }
 }
 
+/**
+ * Keeps the last change of each key in a revision, because the store allows only one. etcd 3.5.30 accepts a
+ * put and a delete of the same key if they are in two nested transactions.
+ */
+function* lastPerRevision(
+  versions: Iterable<BackupVersion>,
+): Generator<BackupVersion> {
+  const byKey = new Map<string, BackupVersion>();
+  let revision = 0;
+  for (const one of versions) {
+    if (one.revision !== revision) {
+      yield* byKey.values();
+      byKey.clear();
+      revision = one.revision;
+    }
+    byKey.set(one.key, one);
+  }
+  yield* byKey.values();
+}
+
 function* leasesOf(path: string): Generator<BackupLease> {
   type Stored = { lease: bigint; ttlSeconds: number; remainingSeconds: number };
   for (const { value } of readBucket(path, "lease")) {
@@ -183,11 +203,11 @@ function* leasesOf(path: string): Generator<BackupLease> {
   }
 }
 
-function* usersOf(path: string, credential: number): Generator<UserRow> {
+function* usersOf(path: string): Generator<UserRow> {
   for (const [kind, message] of [["role", "Role"], ["user", "User"]] as const) {
     for (const { key, value } of readBucket(path, `auth${message}s`)) {
       const fields = MESSAGES.read<object>(readerOf(path, value), message);
-      const data = RECORDS.encode(message, { ...fields, credential });
+      const data = RECORDS.encode(message, fields);
       yield { kind, name: key.toString("latin1"), data };
     }
   }

@@ -17,7 +17,7 @@ import {
 const CHUNK_BYTES = 1024 * 1024;
 
 /** A part of a file, in bytes. */
-export interface Extent {
+interface Extent {
   readonly path: string;
   readonly start: number;
   readonly end: number;

@@ -91,7 +91,7 @@ export async function backupOf(
     );
     return { chain, stop: chain.end };
   });
-  const { rows, ...auth } = await main.chain.settings(main.stop);
+  const { rows, isAuthEnabled } = await main.chain.settings(main.stop);
   const databases: BackupDatabase[] = [];
   for (const database of databasesIn(rows)) {
     if (only !== undefined && database.name !== only) continue;
@@ -117,7 +117,7 @@ export async function backupOf(
     throw new DkvError("DATABASE_NOT_FOUND", text);
   }
   return {
-    ...auth,
+    isAuthEnabled,
     clusterId: header.clusterId,
     wallTimeMs: atMs ?? header.wallTimeMs,
     users: rows.filter((row): row is UserRow => /^(user|role)$/.test(row.kind)),

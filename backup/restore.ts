@@ -89,7 +89,7 @@ export function onlyDatabase(
     ? database.groups
     : database.groups.map((group) => withSwappedKeys(group, [name, as]));
   const databases = [{ ...database, name: as, groups }];
-  return { ...backup, databases, users, tokenSecret: "" };
+  return { ...backup, databases, users, isAuthEnabled: false };
 }
 
 /** The keys of Deno KV contain the name of their database. */

@@ -9,7 +9,7 @@ import { randomHex } from "../base/random.ts";
 import { FrameReader } from "./frame_reader.ts";
 import { type Contents, type OnProgress, scan } from "./scan.ts";
 
-/** A backup contains password hashes and the secret that signs tokens. */
+/** A backup contains all data, and the hashes of passwords. */
 export const FILE_MODE = 0o600;
 
 export interface Saved extends Contents {

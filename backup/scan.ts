@@ -19,14 +19,15 @@ import {
   prefixCrc,
   type Section,
 } from "./frame.ts";
-import type { DecodedFrame, Extent, FrameReader } from "./frame_reader.ts";
+import type { DecodedFrame, FrameReader } from "./frame_reader.ts";
 
 const SHA256_BYTES = 32;
 
 /** A complete section, and where its data is. */
 export interface StoredSection extends Section {
-  /** For each type of frame, a part of the file that includes all frames of that type. */
-  readonly extents: Partial<Record<DataType, Extent>>;
+  readonly path: string;
+  /** For each type of frame, the parts of the file that include all such frames: start, end, start, … */
+  readonly extents: Partial<Record<DataType, number[]>>;
 }
 
 export type DataType = Exclude<DecodedFrame["type"], keyof Descriptions>;
@@ -80,7 +81,7 @@ export async function scanNext(
     if (type === "missing") found.missing.push(parse(body, reader));
     else if (type === "warning") found.warnings.push(parse(body, reader));
     else if (type === "section") {
-      open = { ...parse<Section>(body, reader), extents: {} };
+      open = { ...parse<Section>(body, reader), path, extents: {} };
     } else if (open === null || type === "header") {
       throw reader.damaged(`the frame at byte ${offset} is out of order`);
     } else if (type === "sectionEnd") {
@@ -88,8 +89,8 @@ export async function scanNext(
       keys += open.keys;
       open = null;
     } else {
-      const start = open.extents[type]?.start ?? offset;
-      open.extents[type] = { path, start, end: reader.offset };
+      const start = open.extents[type]?.[0] ?? offset;
+      open.extents[type] = [start, reader.offset];
       if (type !== "versions" || onProgress === undefined) continue;
       const [[position] = [0]] = packedBlocks(body);
       const share = position / open.end.position;

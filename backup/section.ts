@@ -32,7 +32,6 @@ export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
 /** Each page takes about a millisecond. With its prefixes, it fits a receiver's buffer of 256 KiB. */
 const PAGE_BYTES = 240 * 1024;
 const PAGE_LEASES = 4096;
-const PAGE_SETTINGS = 64;
 
 /**
  * The state of the replica at the first step. Returns false, and leaves the section void, if the replica
@@ -51,6 +50,7 @@ export function* fullSection(
   yield begin(source, null);
   yield* settingsFrames(settings, state);
   const isUnchanged = () =>
+    store.state.restore === state.restore &&
     store.state.physicalRevision === state.physicalRevision &&
     store.state.physicalPosition === state.physicalPosition;
   const range = { after: 0, last: state.position, isIntact: isUnchanged };
@@ -94,7 +94,9 @@ export function* incrementalSection(
   const isComplete = yield* versionFrames(rows, {
     after: since.position,
     last: state.position,
-    isIntact: () => store.state.physicalRevision <= since.revision,
+    isIntact: () =>
+      store.state.restore === state.restore &&
+      store.state.physicalRevision <= since.revision,
   });
   if (isComplete) yield describe("sectionEnd", null);
   return isComplete;
@@ -105,11 +107,17 @@ export function* settingsFrames(
   rows: readonly SettingRow[],
   state: UserState,
 ): Generator<Frame> {
-  const events = rows.map((row): TimelineEvent => ({ type: "putRow", row }));
-  events.push({ type: "auth", state });
-  while (events.length > 0) {
-    yield frameOf("settings", encodeEvents(events.splice(0, PAGE_SETTINGS)));
+  const page: TimelineEvent[] = [];
+  let bytes = 0;
+  for (const row of rows) {
+    page.push({ type: "putRow", row });
+    bytes += row.name.length + row.data.length;
+    if (bytes < PAGE_BYTES) continue;
+    yield frameOf("settings", encodeEvents(page.splice(0)));
+    bytes = 0;
   }
+  page.push({ type: "auth", isEnabled: state.tokenSecret !== "" });
+  yield frameOf("settings", encodeEvents(page));
 }
 
 function begin(

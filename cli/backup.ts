@@ -7,6 +7,7 @@
 import { format as formatBytes } from "@std/fmt/bytes";
 import { statSync } from "node:fs";
 import { Archive } from "../backup/archive.ts";
+import { isBolt } from "../backup/bbolt.ts";
 import { follow } from "../backup/follower.ts";
 import { formatTime } from "../backup/frame.ts";
 import {
@@ -161,15 +162,16 @@ async function followCluster(
 async function verify(invocation: Invocation): Promise<number> {
   using file = await seekable(invocation.args.expect("FILE")[0]);
   const { path } = file;
-  const { backupOf, describePeriods } = await import("../backup/open.ts");
+  const { backupOf, describePeriods, openBackup } = await import(
+    "../backup/open.ts"
+  );
   const bar = new ProgressBar("verifying");
-  const archive = await Archive.read(path, bar.update.bind(bar)).finally(() =>
-    bar.end()
-  );
-  const { clusterId, wallTimeMs, warnings, ...contents } = await backupOf(
-    archive,
-  );
-  const isFollowed = Deno.statSync(path).isDirectory;
+  const archive = isBolt(path)
+    ? null
+    : await Archive.read(path, bar.update.bind(bar)).finally(() => bar.end());
+  const { clusterId, wallTimeMs, warnings, ...contents } =
+    await (archive === null ? openBackup(path) : backupOf(archive));
+  const isFollowed = archive !== null && Deno.statSync(path).isDirectory;
   const groups = contents.databases.flatMap(({ name, isSharded, groups }) =>
     groups.map(({ id, keys, revision }, shard) => ({
       name: isSharded ? `${name}#${shard}` : name,

@@ -147,7 +147,7 @@ async function planUsers(
   const warnings = kept.length === 0
     ? []
     : [`These exist, and stay as they are: ${kept.join(", ")}`];
-  const isWanted = backup.tokenSecret !== "" && !isAuthEnabled;
+  const isWanted = backup.isAuthEnabled && !isAuthEnabled;
   // Without a password, root could log in only to a cluster with certificates, which has authentication.
   const canLogIn = hasRootPassword(backup) || existing.has(`user ${ROOT_USER}`);
   if (isWanted && !canLogIn) {

@@ -16,7 +16,7 @@ import { type Reader, Writer } from "../base/protobuf.ts";
 import type { CatalogueRow } from "../store/catalogue.ts";
 import type { LeaseRow } from "../store/leases.ts";
 import type { StoreState } from "../store/rows.ts";
-import type { UserRow, UserState } from "../store/users.ts";
+import type { UserRow } from "../store/users.ts";
 
 /** Each is encoded as the difference to the previous entry of the block. */
 const POINT_FIELDS = [
@@ -47,7 +47,8 @@ export type TimelineEvent =
   | { readonly type: "removeLease"; readonly lease: bigint }
   | { readonly type: "putRow"; readonly row: SettingRow }
   | { readonly type: "removeRow"; readonly row: Omit<SettingRow, "data"> }
-  | { readonly type: "auth"; readonly state: UserState };
+  /** Without the secret that signs tokens: a reader of a backup could use it to log in as root. */
+  | { readonly type: "auth"; readonly isEnabled: boolean };
 
 /** An event begins with its index in this list. */
 const TYPES = [
@@ -91,8 +92,7 @@ export function encodeEvents(events: readonly TimelineEvent[]): Uint8Array {
         if (event.type === "putRow") writer.bytes(FIELD, event.row.data);
         break;
       case "auth":
-        writer.packedInt64(event.state.userRevision);
-        writer.latin1(FIELD, event.state.tokenSecret);
+        writer.packedInt64(Number(event.isEnabled));
     }
   }
   return writer.finish();
@@ -129,11 +129,9 @@ export function* decodeEvents(reader: Reader): Generator<TimelineEvent> {
           : { type, row: { kind, name } };
         break;
       }
-      case "auth": {
-        const userRevision = reader.int64();
-        yield { type, state: { userRevision, tokenSecret: tagged().latin1() } };
+      case "auth":
+        yield { type, isEnabled: reader.bool() };
         break;
-      }
       default:
         throw reader.malformed("unknown event");
     }

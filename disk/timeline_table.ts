@@ -74,7 +74,7 @@ export class TimelineTable {
     if (state.restore?.isLoading) return this.flush();
     if (state.userRevision !== this.#userRevision) {
       this.#userRevision = state.userRevision;
-      this.add({ type: "auth", state });
+      this.add({ type: "auth", isEnabled: state.tokenSecret !== "" });
     }
     this.add({ type: "entry", point: state });
     if (this.#last === null) this.#afterIndex = state.appliedIndex - 1;

@@ -66,6 +66,12 @@ programTest(
     using source = await GrpcClient.open(etcd.address, ETCD_API);
     using target = await GrpcClient.open(address, ETCD_API);
     await fill(source);
+    // Two changes of one key in one revision.
+    const key = Buffer.from("twice");
+    await source.unary("KV.Txn", {
+      success: [{ request_put: { key } }, { request_delete_range: { key } }]
+        .map((one) => ({ request_txn: { success: [one] } })),
+    });
     const { kvs } = await source.unary<Got>("KV.Range", EVERYTHING);
     const path = cluster.path("etcd.db");
     for (
@@ -89,6 +95,7 @@ programTest(
 
     const { code, err } = await runOn(cluster, "restore", path);
     assertEquals(code, 0, err);
+    assertEquals((await runOn(cluster, "backup", "--verify", path)).code, 0);
     for (
       const line of ["user list", "role list", "user get ann", "role get app"]
     ) {

@@ -2,7 +2,7 @@
 
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import fc from "fast-check";
-import { archivePath } from "../../backup/archive.ts";
+import { Archive, archivePath } from "../../backup/archive.ts";
 import {
   encodeBackup,
   FORMAT,
@@ -21,6 +21,7 @@ import { SqliteRows } from "../../disk/sqlite.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
+import type { UserChange } from "../../store/user_change.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 import { del, put, transact } from "../store/requests.ts";
 import { keysIn, keysOf, savedKeys } from "./contents.ts";
@@ -248,3 +249,81 @@ Deno.test("backup/section: damage in the replica's file doesn't reach a backup",
     rows.close();
   }
 });
+
+const changeUsers = (change: UserChange): Request => ({
+  type: "changeUsers",
+  change,
+});
+
+Deno.test("backup/section: leaves out the secret, with which a reader could forge logins", async () => {
+  using replica = new Replica();
+  const secret = "signs all tokens";
+  replica.apply([changeUsers({ type: "enableAuth", secret, addRoot: true })]);
+  assertEquals(replica.store.users.tokenSecret, secret);
+  for (
+    const frames of [
+      fullSection(replica),
+      incrementalSection(replica, EMPTY_STATE),
+    ]
+  ) {
+    assertEquals(
+      toBuffer(joinBytes(await encoded(frames))).indexOf(secret),
+      -1,
+    );
+  }
+});
+
+Deno.test("backup/section: roles of the largest size fit into frames", async () => {
+  using replica = new Replica();
+  const data = new Uint8Array(LIMITS.userBytesMax);
+  const length = LIMITS.backupFrameBytesMax / data.length + 1;
+  const roles = Array.from(
+    { length },
+    (_, at) => ({ kind: "role", name: `r${at}`, data } as const),
+  );
+  const { sections } = await scanned(
+    await encoded(fullSection(replica, roles)),
+  );
+  assertEquals(sections.length, 1);
+});
+
+Deno.test("backup/section: is void if a restore replaces the rows meanwhile", async () => {
+  using replica = new Replica();
+  replica.apply([put("a"), del("a")]);
+  const frames = fullSection(replica).map((frame) => {
+    replica.apply([
+      {
+        type: "restore",
+        step: { type: "begin", id: "a", revision: 9, databases: [] },
+      },
+      { type: "restore", step: { type: "cancel" } },
+    ]);
+    return frame;
+  });
+  assertEquals((await scanned(await encoded(frames))).sections, []);
+});
+
+needs(
+  ["read", "write"],
+  "backup/archive: keeps many rounds as one section",
+  async () => {
+    await using dir = await tempDir();
+    using replica = new Replica();
+    const write = (kind: "base" | "changes", bytes: Uint8Array[]) =>
+      Deno.writeFileSync(
+        archivePath(dir.path, { number: 1, kind }),
+        joinBytes(bytes),
+        { append: true },
+      );
+    write("base", await encoded(fullSection(replica)));
+    for (let round = 1; round <= 50; round++) {
+      const frames = incrementalSection(replica, replica.store.state);
+      replica.apply([put("a")]);
+      write("changes", await encoded(frames, { round, isIncremental: true }));
+    }
+    assertEquals(
+      (await Archive.read(dir.path)).sections.get("default")?.length,
+      2,
+    );
+  },
+);
