@@ -220,6 +220,7 @@ export class Node {
     this.#host?.health.stop();
     this.#services?.denoKv.stop();
     if (wasRunning) await this.#host?.transferLeadership();
+    this.#services?.etcd.stop();
     await this.#server.drain(STOP_GRACE_MS);
     await this.#host?.disconnect();
     if (wasRunning) {
@@ -380,6 +381,8 @@ export class Node {
           return readiness();
         },
       },
+      alarms: () =>
+        this.#state === "running" ? this.#services?.etcd.alarms ?? [] : [],
       writeMetrics: (text) => this.#writeMetrics(text),
       onFatalError: (error) => this.#fail(error),
     });

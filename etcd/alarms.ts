@@ -48,6 +48,14 @@ export function alarmsOf(context: EtcdContext): Alarm[] {
   return [...alarms.values()];
 }
 
+/** Like {@linkcode alarmsOf}, without the full disks of other nodes. */
+export function ownAlarmsOf(context: EtcdContext): Alarm[] {
+  const own = context.memberId(context.nodeId);
+  return alarmsOf(context).filter(({ memberID, cause }) =>
+    cause === null || memberID === own
+  );
+}
+
 /** The data never quite reaches the quota, because the write that would exceed it fails. */
 function quotaProblem({ service, disk, config }: EtcdContext): string | null {
   const { bytesMax } = service.quota;

@@ -7,7 +7,7 @@
  */
 
 import type { Buffer } from "node:buffer";
-import { AssertionError } from "../base/errors.ts";
+import { AssertionError, DkvError } from "../base/errors.ts";
 import type {
   Compare,
   Key,
@@ -197,7 +197,13 @@ const RELATIONS: ReadonlyMap<unknown, Compare["relation"]> = new Map([
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 function toCompare(wire: WireCompare): Compare {
-  const relation = RELATIONS.get(wire.result) ?? "equal";
+  const relation = RELATIONS.get(wire.result);
+  if (relation === undefined) {
+    throw new DkvError(
+      "MALFORMED",
+      `Unknown result of a comparison: ${wire.result}`,
+    );
+  }
   const compare = { key: toKey(wire.key), relation, target: toTarget(wire) };
   const end = toEnd(wire.range_end);
   return end === undefined ? compare : { ...compare, end };
@@ -220,8 +226,13 @@ function toTarget(wire: WireCompare): Compare["target"] {
       return { type: "value", value: wire.value ?? EMPTY_VALUE };
     case "LEASE":
       return { type: "lease", lease: toLease(wire.lease ?? "0") };
-    default:
+    case "VERSION":
       return { type: "version", number: toClamped(wire.version ?? "0") };
+    default:
+      throw new DkvError(
+        "MALFORMED",
+        `Unknown target of a comparison: ${wire.target}`,
+      );
   }
 }
 

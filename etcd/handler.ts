@@ -54,6 +54,8 @@ export interface EtcdHeader {
 
 /** The context of every handler of the etcd v3 API. */
 export interface EtcdContext extends EtcdOptions, UnaryContext {
+  /** Aborted with SHUTTING_DOWN when the node begins to stop. Its groups still take writes then. */
+  readonly stopping: AbortSignal;
   /** The header of a response, by default with this node's current revision. */
   header(revision?: number): EtcdHeader;
   /**
@@ -67,7 +69,10 @@ export interface EtcdContext extends EtcdOptions, UnaryContext {
 export type EtcdHandler = Handler<Wire, EtcdContext>;
 
 /** Creates the context that all handlers of a node share. */
-export function makeEtcdContext(options: EtcdOptions): EtcdContext {
+export function makeEtcdContext(
+  options: EtcdOptions,
+  stopping: AbortSignal,
+): EtcdContext {
   const { admin, router, config, nodeId } = options;
   const main = router.serviceOf(DEFAULT);
   const clusterIds = new WeakMap<KeyValueService, string>();
@@ -93,6 +98,7 @@ export function makeEtcdContext(options: EtcdOptions): EtcdContext {
   };
   const make = (service: KeyValueService): EtcdContext => ({
     ...options,
+    stopping,
     service,
     inDatabase,
     memberId,

@@ -79,10 +79,19 @@ const RETRY_MS = 100;
 interface Client {
   readonly service: KeyValueService;
   readonly write: WriteOptions;
+  /** Ends the waits for changes with its reason. */
+  readonly stopping?: AbortSignal;
 }
 
-function clientOf({ service }: EtcdContext, { caller }: CallOptions): Client {
-  return { service, write: { caller, timeoutMs: null, writeId: null } };
+function clientOf(
+  { service, stopping }: EtcdContext,
+  { caller }: CallOptions,
+): Client {
+  return {
+    service,
+    stopping,
+    write: { caller, timeoutMs: null, writeId: null },
+  };
 }
 
 /** The handlers of `v3lockpb.Lock`. */
@@ -230,11 +239,11 @@ async function* leadersOf(
  */
 async function followReplica(
   error: unknown,
-  { proxy }: EtcdContext,
+  { proxy, stopping }: EtcdContext,
   { reader, signal }: StreamCall,
 ): Promise<boolean> {
   if (!hasCode(error, "SHUTTING_DOWN") || signal.aborted) return false;
-  if (!proxy.takeOver(reader as ServerCall)) return false;
+  if (stopping.aborted || !proxy.takeOver(reader as ServerCall)) return false;
   if (!signal.aborted) await once(signal, "abort");
   return true;
 }
@@ -485,7 +494,7 @@ function isBefore(one: Position, other: Position | null): boolean {
 
 /** The changes in some ranges, until the signal is aborted or the caller stops iterating. */
 async function* changesOf(
-  { service, write }: Client,
+  { service, write, stopping }: Client,
   options: {
     ranges: readonly KeyRange[];
     fromRevision: number;
@@ -499,6 +508,7 @@ async function* changesOf(
   let wake = () => {};
   const onAbort = () => wake();
   signal.addEventListener("abort", onAbort);
+  stopping?.addEventListener("abort", onAbort);
   const open = (range: KeyRange) =>
     service.watch({
       caller: write.caller,
@@ -534,6 +544,7 @@ async function* changesOf(
         continue;
       }
       if (failure !== null) throw failure;
+      stopping?.throwIfAborted();
       const { promise, resolve } = Promise.withResolvers<void>();
       wake = resolve;
       service.resumeWatches();
@@ -541,6 +552,7 @@ async function* changesOf(
     }
   } finally {
     signal.removeEventListener("abort", onAbort);
+    stopping?.removeEventListener("abort", onAbort);
     for (const watch of watches) watch.stop();
   }
 }

@@ -7,6 +7,8 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
+import { DkvError } from "../base/errors.ts";
+import { ownAlarmsOf } from "./alarms.ts";
 import { withFastCodecs } from "./codec.ts";
 import { loadProtos } from "../grpc/proto.ts";
 import type { Route } from "../server/http_routes.ts";
@@ -61,6 +63,7 @@ function lockContext(context: EtcdContext): EtcdContext {
 /** etcd's services on one node. */
 export class EtcdServices {
   readonly #context: EtcdContext;
+  readonly #stopping = new AbortController();
   readonly #protos = loadProtos(PROTOS, {
     keepCase: true,
     longs: String,
@@ -76,7 +79,19 @@ export class EtcdServices {
   );
 
   constructor(options: EtcdOptions) {
-    this.#context = makeEtcdContext(options);
+    this.#context = makeEtcdContext(options, this.#stopping.signal);
+  }
+
+  /** The types of the alarms that affect `default` on this node. */
+  get alarms(): string[] {
+    return ownAlarmsOf(this.#context).map(({ alarm }) => alarm);
+  }
+
+  /** Makes the calls that wait for a lock or an election leave their queues, and then fail. */
+  stop(): void {
+    this.#stopping.abort(
+      new DkvError("SHUTTING_DOWN", "The node is shutting down"),
+    );
   }
 
   addTo(server: Pick<grpc.Server, "addService">): void {

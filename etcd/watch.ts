@@ -190,6 +190,10 @@ class EtcdWatchStream {
     if (fromRevision < 0) {
       return this.#refuse(new EtcdError("compacted").message);
     }
+    const unknown = wire.filters.find((one) => typeof one === "number");
+    if (unknown !== undefined) {
+      return this.#refuse(`Unknown watch filter: ${unknown}`);
+    }
     const range = toWatchedRange(wire);
     await this.#context.service.authorize({ type: "read", range }, {
       caller: this.#caller,

@@ -13,6 +13,8 @@ import { isProxied } from "./proxy.ts";
 
 export interface MonitoringOptions {
   readonly health: { readonly readiness: Readiness };
+  /** The types of etcd's alarms that affect this node. Default: none. */
+  readonly alarms?: () => readonly string[];
   writeMetrics(text: MetricsText): void;
 }
 
@@ -45,7 +47,7 @@ export class NodeRoutes {
     const { config, isSecure, gateway, denoKv, onFatalError } = options;
     const shared = { hostNames: hostNamesOf(config), isSecure, onFatalError };
     const monitoring = monitoringRoute({
-      health: options.health,
+      ...options,
       writeMetrics: (text) => {
         options.writeMetrics(text);
         this.httpPort.writeMetrics(text);
@@ -71,9 +73,9 @@ export class NodeRoutes {
 
 /** Responds like etcd to `/health`, `/livez`, `/readyz`, `/metrics` and `/version`. */
 function monitoringRoute(options: MonitoringOptions): Route {
-  const pages: Readonly<Record<string, () => HttpResponse>> = {
-    "/health": () => {
-      const { isReady, reason } = options.health.readiness;
+  const pages: Readonly<Record<string, (query: string) => HttpResponse>> = {
+    "/health": (query) => {
+      const { isReady, reason } = healthOf(options, new URLSearchParams(query));
       return json(isReady ? 200 : 503, { health: String(isReady), reason });
     },
     // A restart helps with nothing that a node can report: after a fatal error, it exits by itself.
@@ -90,16 +92,30 @@ function monitoringRoute(options: MonitoringOptions): Route {
         etcdcluster: ETCD_CLUSTER_VERSION,
       }),
   };
-  return ({ method, path }) => {
+  return ({ method, path, header }) => {
     const respond = Object.hasOwn(pages, path) ? pages[path] : undefined;
     if (respond === undefined || method !== "GET") return null;
     return {
       name: path.slice(1),
       bytesMax: IGNORED_BODY_BYTES_MAX,
       hasPriority: true,
-      respond,
+      respond: () => respond(header(":path")?.slice(path.length) ?? ""),
     };
   };
+}
+
+/** With the parameters of etcd 3.5.30, whose liveness probes use `?exclude=NOSPACE&serializable=true`. */
+function healthOf(
+  { health: { readiness }, alarms }: MonitoringOptions,
+  query: URLSearchParams,
+): Readiness {
+  if (!readiness.isReady && !query.has("serializable", "true")) {
+    return readiness;
+  }
+  const alarm = alarms?.().find((type) => !query.has("exclude", type));
+  return alarm === undefined
+    ? { ...readiness, isReady: true }
+    : { isReady: false, reason: `ALARM ${alarm}` };
 }
 
 /** `ok` or `not ready`, and the reason in a second line if there is one. */

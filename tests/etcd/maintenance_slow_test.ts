@@ -111,6 +111,11 @@ clusterTest(
       alarm: "NOSPACE",
     });
     const id = await idOf(cluster);
+    const statusOf = async (path: string) =>
+      (await cluster.page("node1", path)).status;
+    await eventually("ready", async () => await statusOf("/readyz") === 200);
+    assertEquals(await statusOf("/health"), 503);
+    assertEquals(await statusOf("/health?exclude=NOSPACE"), 200);
     await cluster.stop("node1");
     await cluster.restart("node1");
     assertEquals(await idOf(cluster), id);

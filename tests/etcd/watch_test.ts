@@ -68,3 +68,26 @@ clusterTest(
     stream.cancel();
   },
 );
+
+clusterTest(
+  "etcd: unknown filters and comparisons are refused",
+  { nodes: 1 },
+  async (cluster) => {
+    using client = await EtcdClient.open(cluster.address("node1"));
+    const key = keyOf(0);
+    const refusals: unknown[] = [];
+    const stream = client.duplex("Watch.Watch", {
+      onMessage: ({ canceled }) => refusals.push(canceled),
+      onEnd: () => {},
+    });
+    stream.send({ create_request: { key, filters: [0, 2] } });
+    stream.send({ create_request: { key, filters: [0, 1] } });
+    await eventually("two responses", () => refusals.length === 2);
+    stream.cancel();
+    for (const unknown of [{ result: 4 }, { target: 5 }]) {
+      const compare = [{ key, ...unknown }];
+      refusals.push("error" in await client.tryCall("KV.Txn", { compare }));
+    }
+    assertEquals(refusals, [true, false, true, true]);
+  },
+);

@@ -347,6 +347,13 @@ clusterTest(
             ({ details }) => details === "etcdserver: no leader",
           ),
     );
+    const statusOf = async (path: string) =>
+      (await cluster.page(cutOff, path)).status;
+    await eventually(
+      "not ready",
+      async () => await statusOf("/health") === 503,
+    );
+    assertEquals(await statusOf("/health?serializable=true"), 200);
     abort.abort();
     await holder.release();
     const { key } = await elsewhere.unary<Wire>("Lock.Lock", {
@@ -390,5 +397,26 @@ clusterTest(
     for (const call of calls) {
       await call!.finish();
     }
+  },
+);
+
+clusterTest(
+  "events: a waiter leaves the queue before its node stops gracefully",
+  {},
+  async (cluster) => {
+    const stopping = await cluster.leader();
+    const [other = ""] = await cluster.followers();
+    await using root = await connect(cluster.address(other), {
+      timeoutMs: LONG_MS,
+    });
+    using etcd = await GrpcClient.open(cluster.address(stopping), ETCD_API);
+    const lease = await grant({ etcd, metadata: () => ({}) });
+    await root.lock("l", { ttlMs: LONG_MS });
+    const status = etcd.unary("Lock.Lock", { name: bytes("l"), lease })
+      .catch(({ code }) => code);
+    await queued({ root, name: "l" }, 2);
+    await cluster.stop(stopping);
+    assertEquals(await root.get(`l/${BigInt(lease).toString(16)}`), null);
+    assertEquals(await status, UNAVAILABLE);
   },
 );
