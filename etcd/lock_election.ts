@@ -471,7 +471,9 @@ async function aheadOf(
   let ahead: Position | null = null;
   let revision = 0;
   let isQueued = false;
-  for await (const page of pagesOf(client, { ...place, keysOnly: true })) {
+  for await (
+    const page of pagesOf(client, { name: place.name, keysOnly: true })
+  ) {
     ({ revision } = page);
     for (const { key, createRevision, lease } of page.entries) {
       const other = { key, createRevision, lease };
