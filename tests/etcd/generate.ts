@@ -371,6 +371,16 @@ class Generator {
   #watch(): Request {
     const random = this.#random;
     const request: Request = this.#keys();
+    const isWatched = (key: string) =>
+      covers(
+        String(request["key"] ?? ""),
+        String(request["range_end"] ?? ""),
+        key,
+      );
+    // The player waits for a watch by writing `KEYS`, so it could end this one before its last event.
+    if (LONG_KEYS.some(isWatched) && !KEYS.some(isWatched)) {
+      return this.#watch();
+    }
     const isSilent = random.chance(30);
     if (isSilent) {
       // This watch never delivers, so the player cannot wait until it has caught up with history.
