@@ -201,6 +201,8 @@ export class Users {
       ...this.#options,
       request: MESSAGES.encode("ChangeUsersRequest", change),
       write: true,
+      // A password may wait to be hashed, and a repeated change would fail.
+      firstAttemptMs: 15_000,
     });
   }
 }
