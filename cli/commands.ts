@@ -274,6 +274,7 @@ export const COMMANDS = {
     ],
     options: ["database", "as", "at", "at-revision", "cancel", ...CLIENT],
     meanings: { database: "restore only this database" },
+    permissions: ["write"],
     examples: [
       "dkv backup - | dkv restore - --database default --as copy",
       "dkv restore --cancel",

@@ -32,7 +32,10 @@ export async function node({ args }: Invocation): Promise<number> {
     extraArgs: args.optionWords({ except: ["id", "config", "data"] }),
   };
   nodeOf(spec.config, id);
-  return mayRunDeno()
+  // No task grants this permission. A user who runs `deno run -A` has chosen the flags of this process.
+  const isUnrestricted =
+    Deno.permissions.querySync({ name: "ffi" }).state === "granted";
+  return mayRunDeno() && !isUnrestricted
     ? await runInForeground(nodeArgs(spec), NODE_VARIABLES)
     : await runInProcess(spec, { args, logger });
 }
