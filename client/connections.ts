@@ -32,7 +32,7 @@ export interface Identity {
 export class NodeConnection {
   /** `host:port`. */
   readonly address: string;
-  readonly limits = new ServerLimits();
+  readonly limits: ServerLimits = new ServerLimits();
   readonly #connecting: Connecting;
   #channel: Channel | null = null;
   /** All connections that are not closed; those besides `#channel` only end their calls. */

@@ -204,7 +204,15 @@ if (mayMount()) {
     const load = { id: "node1", count: 20, valueBytes: MIB };
     await write(cluster, load);
     const fill = () => write(cluster, load);
-    await assertAlerts(cluster, "a disk that fills up", fill);
+    const available = () => cluster.metric("node1", "dkv_disk_available_bytes");
+    await assertAlerts(cluster, "a disk that fills up", async () => {
+      // The node reuses space of its journal, so not every write takes new space.
+      const wanted = await available() - 20 * MIB;
+      await eventually("the free space shrinks", async () => {
+        await write(cluster, { ...load, count: 2 });
+        return await available() < wanted;
+      });
+    });
     disks.addBallast("node1", 0);
     await eventually("the disk is full", async () => {
       await fill();

@@ -125,7 +125,11 @@ async function allFull(small: SmallCluster): Promise<void> {
     const { alarms } = await gateway.call("Maintenance.Alarm");
     return (alarms as unknown[]).length === count;
   };
-  await eventually("an alarm for each node", () => hasAlarms(3));
+  await eventually("an alarm for each node", async () => {
+    // A commit can free enough space for a few more writes.
+    await fill(rpc, 10);
+    return await hasAlarms(3);
+  });
   // Reads, deletes and elections still work on every node.
   for (const id of cluster.ids) {
     assert(await isThere(small.rpc(id), "kept"));

@@ -1,6 +1,7 @@
 /** etcd's `Auth` service on real nodes: users and roles, restarts, snapshots, and errors. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { LIMITS } from "../../base/limits.ts";
 import {
   clusterTest,
   eventually,
@@ -206,12 +207,14 @@ programTest(
       `--endpoints=${dkv.address("node1")}`,
       "role",
       "add",
-      "r".repeat(257),
+      "r".repeat(LIMITS.userNameBytesMax + 1),
     ]);
     assertEquals(code, 1);
     assertStringIncludes(
       new TextDecoder().decode(stderr),
-      "too long: 257 bytes, at most 256",
+      `too long: ${
+        LIMITS.userNameBytesMax + 1
+      } bytes, at most ${LIMITS.userNameBytesMax}`,
     );
   },
 );

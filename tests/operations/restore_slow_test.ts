@@ -83,7 +83,7 @@ async function prepare(
       "REVISION_COMPACTED",
     );
     using client = Deno.createHttpClient({ caCerts: [ca] });
-    const response = await fetch(`https://${target.addresses[0]}/orders`, {
+    const response = await fetch(`${target.httpUrl("node1")}/orders`, {
       client,
       method: "POST",
       headers: { authorization: `Bearer ${token}` },
@@ -130,7 +130,11 @@ operationsTest(
     assert(notes.includes("orders-old"), notes);
     assert((await events.ttl("bob/1"))! < HOUR_MS);
 
-    await using target = await TestCluster.start({ nodes: 1, secure: true });
+    await using target = await TestCluster.start({
+      nodes: 1,
+      secure: true,
+      kvConnect: {},
+    });
     page.cluster = target;
     await shell(page, "head -c -40 all.backup | dkv restore -", {
       succeeds: false,
@@ -142,7 +146,7 @@ operationsTest(
 
 operationsTest(
   "operations: two commands bring everything back after two of three disks are lost",
-  {},
+  { kvConnect: {} },
   async (page) => {
     const { cluster } = page;
     const check = await prepare(cluster);
