@@ -80,18 +80,18 @@ async function keys(cluster: TestCluster): Promise<void> {
 
 async function changes(cluster: TestCluster): Promise<void> {
   const on = (...args: string[]) => runOn(cluster, ...args);
-  const [visits, word, noKey, absent, deleted] = await Promise.all([
+  const [visits, word, future, absent, deleted] = await Promise.all([
     on("incr", "visits", "41", "--json"),
     on("incr", "user/3"),
-    on("put", "", "x"),
+    on("get", "k", "--revision", "999999"),
     on("put", "k", "--file", "no/such/file"),
     on("del", "user/1"),
   ]);
   assertEquals(JSON.parse(visits.out).value, "41");
   assertEquals([word.code, word.out], [4, ""]);
   assertStringIncludes(word.err, "VALUE_INVALID");
-  assertEquals([noKey.code, noKey.out], [4, ""]);
-  assertMatch(noKey.err, /^dkv: .*\(KEY_EMPTY\)\n$/);
+  assertEquals([future.code, future.out], [4, ""]);
+  assertMatch(future.err, /^dkv: .*\(REVISION_FUTURE\)\n$/);
   assertEquals(absent.err, "dkv: File not found: no/such/file\n");
   assertEquals(absent.code, 4);
   assertStringIncludes(deleted.out, "1 key deleted");

@@ -360,7 +360,6 @@ machinesTest(
     const start = async (host: string) => {
       await machines.add(host);
       const node = machines.start(host, pods.get(host)!);
-      await listening([node]);
       await passes(host, "startupProbe");
       return node;
     };

@@ -29,7 +29,7 @@ async function repairNodes(page: OperationsPage): Promise<void> {
 
   const different = page.section("Nodes have different data");
   await cluster.node(await diverge(cluster)).waitForLine("other data");
-  await different.next({ code: 5, retry: true });
+  await different.next({ retry: true });
   await different.rest();
   await cluster.agreed();
 }

@@ -83,7 +83,7 @@ async function prepare(
       "REVISION_COMPACTED",
     );
     using client = Deno.createHttpClient({ caCerts: [ca] });
-    const response = await fetch(`${target.httpUrl("node1")}/orders`, {
+    const response = await fetch(target.httpUrl("node1"), {
       client,
       method: "POST",
       headers: { authorization: `Bearer ${token}` },

@@ -90,7 +90,7 @@ needs(
     );
     assertEquals([founders, incarnation], [nodes, first.incarnation]);
     const member = bootstrap(directory);
-    assertEquals(member, { ...first, memberId: "node1" });
+    assertEquals(member, { ...first, memberId: "node1", format: 2 });
     assertEquals(openIdentity(options(directory)), member);
     const other = openIdentity(options(`${dir.path}/c`));
     assertNotEquals(other.incarnation, first.incarnation);
