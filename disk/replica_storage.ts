@@ -45,6 +45,8 @@ interface LogStart {
   readonly frame: number;
   /** The frames up to this one are void, because a snapshot replaced them. */
   readonly voidFrame: number;
+  /** See {@linkcode ReplicaStorage.wasOutvoted}. It is here because a snapshot replaces this record. */
+  readonly wasOutvoted?: boolean;
 }
 
 /**
@@ -258,6 +260,19 @@ export class ReplicaStorage implements LogStorage {
     }
     this.#storeState = state;
     this.rows.save("store", state);
+  }
+
+  /** True if the last comparison found that a majority has other data. */
+  get wasOutvoted(): boolean {
+    return this.#start.wasOutvoted ?? false;
+  }
+
+  /** Saves the result of a comparison, and makes a commit due. */
+  saveOutvoted(wasOutvoted: boolean): void {
+    if (wasOutvoted === this.wasOutvoted) return;
+    this.#start = { ...this.#start, wasOutvoted };
+    this.rows.save("start", this.#start);
+    this.#isCommitWanted = true;
   }
 
   /** The last applied configuration. The log may contain later ones. */

@@ -99,7 +99,7 @@ export class Group {
   /** Shared with the other shards of the database. */
   readonly budgets: GroupBudgets;
   readonly rowRemoval = new RowRemoval();
-  readonly stateCheck: StateCheck = new StateCheck(() => this.#onVerdict());
+  readonly stateCheck: StateCheck;
   readonly #options: GroupOptions;
   readonly #out: GroupOutputs;
   readonly #disk: ReplicaStorage;
@@ -173,6 +173,7 @@ export class Group {
     this.#options = options;
     this.#out = options.outputs;
     this.#disk = disk;
+    this.stateCheck = new StateCheck(() => this.#onVerdict(), disk);
     this.#compaction = new CompactionPolicy(settings);
     this.#clock = new LogClock({
       tickMs: settings.tickMs,
@@ -293,7 +294,7 @@ export class Group {
     this.leadership.received(message);
     const isRequest = message.type === "forward" ||
       message.type === "readIndex";
-    // A follower forgets on a restart that its data is wrong, until the next comparison.
+    // The follower may not know yet that its data is wrong.
     if (isRequest && this.stateCheck.isOutvoted(message.from)) return;
     const clientsWait = isRequest ||
       "awaitsCommit" in message;
@@ -544,6 +545,7 @@ export class Group {
   #onVerdict(): void {
     const { verdict } = this.stateCheck;
     this.quiescence.disturb();
+    this.#disk.saveOutvoted(verdict === "minority");
     if (verdict === "same") {
       return this.#out.log(
         "info",

@@ -19,6 +19,7 @@ export interface LedGroup {
     "role" | "configuration" | "lastIndex" | "progress"
   >;
   readonly ticks: number;
+  readonly stateCheck: { isOutvoted(member: MemberId): boolean };
   transferLeadership(target: MemberId): void;
 }
 
@@ -31,7 +32,7 @@ const PAUSE_TICKS_MIN = 40;
 const BACKOFF_FACTOR = 8;
 const PAUSE_TICKS_MAX = 6000;
 /** The pause between the attempts of a node that stops. */
-const HAND_OVER_TICKS = 10;
+const RESIGN_TICKS = 10;
 
 export class Leadership {
   readonly #group: LedGroup;
@@ -59,7 +60,9 @@ export class Leadership {
   received(message: Message): void {
     if (message.type !== "heartbeatReply") return;
     const { from, unfit, diskFull } = message;
-    if (unfit || diskFull) this.#fit.delete(from);
+    // A follower that has just restarted may not know yet that its data is wrong.
+    const isWrong = this.#group.stateCheck.isOutvoted(from);
+    if (unfit || diskFull || isWrong) this.#fit.delete(from);
     else if (this.#group.core.configuration.voters.includes(from)) {
       this.#fit.add(from);
     }
@@ -85,11 +88,25 @@ export class Leadership {
     if (this.#mayTransferTo(target)) this.#transfer(target);
   }
 
-  /** Call regularly on the leader while its node stops. A second target would compete with the first. */
-  handOver(target: MemberId): void {
-    if (this.#group.ticks - this.#last.tick >= HAND_OVER_TICKS) {
-      this.#transfer(target);
-    }
+  /**
+   * Call regularly on the leader while its node stops. Chooses a fit voter if there is one, and then the
+   * longest log. False if no voter can take over.
+   */
+  resign(isConnected: (member: MemberId) => boolean): boolean {
+    const { core, stateCheck, ticks } = this.#group;
+    const fitness = (id: MemberId) => Number(this.#fit.has(id));
+    const [best] = [...core.progress()]
+      .filter(([id, { isActive }]) =>
+        isActive && core.configuration.voters.includes(id) &&
+        isConnected(id) && !stateCheck.isOutvoted(id)
+      )
+      .sort(([a, one], [b, other]) =>
+        fitness(b) - fitness(a) || other.match - one.match
+      );
+    if (best === undefined) return false;
+    // A second target would compete with the first.
+    if (ticks - this.#last.tick >= RESIGN_TICKS) this.#transfer(best[0]);
+    return true;
   }
 
   #mayTransferTo(target: MemberId): boolean {

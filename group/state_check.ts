@@ -90,14 +90,16 @@ export class StateCheck {
   #own: StateHash | null = null;
   /** What each voter has sent last. */
   readonly #others = new Map<MemberId, StateHash>();
-  #verdict: StateVerdict = "same";
-  #isDiverged = false;
+  #verdict: StateVerdict;
+  #isDiverged: boolean;
   /** The voters whose hash has differed from that of a majority, and hasn't been the same since. */
   readonly #outvoted = new Set<MemberId>();
   readonly #onChange: () => void;
 
   /** `onChange` is called when {@linkcode verdict} or {@linkcode isDiverged} has changed. */
-  constructor(onChange: () => void = () => {}) {
+  constructor(onChange: () => void = () => {}, { wasOutvoted = false } = {}) {
+    this.#verdict = wasOutvoted ? "minority" : "same";
+    this.#isDiverged = wasOutvoted;
     this.#onChange = onChange;
   }
 

@@ -276,7 +276,7 @@ export class NodeHost<N extends Network = Network> {
   async transferLeadership(): Promise<void> {
     this.#isStopping = true;
     const endMs = this.#environment.clock.nowMs() + TRANSFER_MS_MAX;
-    while (this.#handOver() && this.#environment.clock.nowMs() < endMs) {
+    while (this.#resign() && this.#environment.clock.nowMs() < endMs) {
       await new Promise<void>((resolve) =>
         this.#environment.clock.after(
           this.#options.config.settings.tickMs,
@@ -287,20 +287,14 @@ export class NodeHost<N extends Network = Network> {
   }
 
   /** Offers each group that this node leads to a connected voter. False if there is nothing to wait for. */
-  #handOver(): boolean {
+  #resign(): boolean {
+    const isConnected = (id: MemberId) =>
+      this.peers.connected(nodeOfMember(id));
     let isWaiting = false;
     for (const { group } of this.replicas.all) {
-      const { role, configuration: { voters } } = group.core;
-      if (role !== "leader") continue;
-      const [best] = [...group.core.progress()]
-        .filter(([id, { isActive }]) =>
-          isActive && voters.includes(id) &&
-          this.peers.connected(nodeOfMember(id))
-        )
-        .sort(([, a], [, b]) => b.match - a.match);
-      if (best === undefined) continue;
+      if (group.core.role !== "leader") continue;
+      if (!group.leadership.resign(isConnected)) continue;
       group.quiescence.disturb();
-      group.leadership.handOver(best[0]);
       isWaiting = true;
     }
     return isWaiting && !this.#isHalted;
@@ -416,7 +410,7 @@ export class NodeHost<N extends Network = Network> {
       this.version.save();
     }
     this.#options.metrics.tick(this.group.core);
-    if (this.#isStopping) this.#handOver();
+    if (this.#isStopping) this.#resign();
     this.slowDisk.tick();
     this.health.tick();
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);

@@ -35,6 +35,7 @@ interface Call {
 /** The replicas and their network, which delivers every message that is not `lost`. */
 class World {
   readonly groups: ReadonlyMap<MemberId, Group>;
+  readonly disks: ReadonlyMap<MemberId, ReplicaStorage>;
   readonly full = new Set<MemberId>();
   /** Members that do not run. */
   readonly dead = new Set<MemberId>();
@@ -58,14 +59,18 @@ class World {
   constructor(
     settings: Partial<Settings> = {},
     first: readonly string[] = [],
-    { mayQuiesce = false } = {},
+    {
+      mayQuiesce = false,
+      disks = MEMBERS.map((_, at) => diskWith(first[at])),
+    } = {},
   ) {
+    this.disks = new Map(MEMBERS.map((member, at) => [member, disks[at]!]));
     this.groups = new Map(MEMBERS.map((member, at) => [
       member,
       new Group({
         id: "default",
         member,
-        disk: diskWith(first[at]),
+        disk: disks[at]!,
         settings: { ...defaultSettings(), ...settings },
         seed: at + 1,
         origin: at + 1,
@@ -928,6 +933,52 @@ Deno.test("group: a replica with other data than the majority notices it, and do
   world.tick(100);
   for (const group of [first, second]) {
     assertEquals(group.stateCheck.verdict, "same");
+  }
+});
+
+Deno.test("group: a replica still knows after a restart that its data is wrong", () => {
+  const world = new World({}, ["a", "a", "b"]);
+  world.tickUntil(() => world.group("n3").stateCheck.isDiverged);
+  for (const group of world.groups.values()) group.close();
+  const { groups } = new World({}, [], { disks: [...world.disks.values()] });
+  assertEquals(
+    [...groups.values()].map(({ divergence }) => divergence?.code),
+    [undefined, undefined, "NO_LEADER"],
+  );
+});
+
+Deno.test("group: a leader doesn't hand over to a replica that is unaware of its wrong data", () => {
+  const world = new World({}, ["a", "a", "b"]);
+  world.dead.add("n3");
+  const leader = world.elect();
+  world.dead.clear();
+  world.lost = ({ type, from, to }) =>
+    type === "stateHash" && to === "n3" && from !== leader.member;
+  world.tickUntil(() => leader.stateCheck.isOutvoted("n3"));
+  const { term } = leader.core;
+  world.tick(1);
+  leader.receive({
+    type: "heartbeatReply",
+    from: "n3",
+    to: leader.member,
+    term,
+    readRound: 0,
+  });
+  leader.leadership.prefer("n3");
+  assertEquals(leader.leadership.resign((id) => id === "n3"), false);
+  world.run();
+  assertEquals([leader.core.role, leader.core.term], ["leader", term]);
+});
+
+Deno.test("group: a leader that stops prefers a fit successor", () => {
+  for (const unfit of [0, 1]) {
+    const { world, leader } = elected();
+    const { followers } = world;
+    world.full.add(followers[unfit]!.member);
+    world.tick(5);
+    assert(leader.leadership.resign(() => true));
+    world.run();
+    assertEquals(world.leader.member, followers[1 - unfit]!.member);
   }
 });
 
