@@ -22,14 +22,13 @@ const SALT_BYTES = 16;
 /** The length of the secret that signs tokens. */
 const SECRET_BYTES = 32;
 const HASH_BYTES = 32;
-const HASH_REGEXP = /^\$scrypt\$ln=(\d+),r=(\d+),p=(\d+)\$([^$]+)\$([^$]+)$/;
+const PREFIX = `$scrypt$ln=${COST_LOG2},r=${BLOCK_SIZE},p=1$`;
 const BCRYPT_REGEXP = /^\$2[aby]\$\d\d\$[./A-Za-z0-9]{53}$/;
 /** Compared with the passwords of unknown users. */
-const UNKNOWN = format(
-  { log2: COST_LOG2, blockSize: BLOCK_SIZE, parallel: 1 },
-  Buffer.alloc(SALT_BYTES),
-  Buffer.alloc(HASH_BYTES),
-);
+const UNKNOWN = {
+  salt: Buffer.alloc(SALT_BYTES),
+  key: Buffer.alloc(HASH_BYTES),
+};
 
 /** Hashes one password at a time, outside the event loop, so that other requests aren't blocked. */
 export class PasswordHasher {
@@ -44,25 +43,26 @@ export class PasswordHasher {
   hash(password: string): Promise<string> {
     return this.#enqueue(async () => {
       const salt = randomBytes(SALT_BYTES);
-      const cost = { log2: COST_LOG2, blockSize: BLOCK_SIZE, parallel: 1 };
-      return format(cost, salt, await derive(password, salt, cost));
+      return format(salt, await derive(password, salt));
     });
   }
 
   /**
-   * True if the hash is that of the password. Without a hash, it takes as long and returns false.
+   * True if the hash is that of the password. Without a hash, it takes as long and returns false. So it
+   * does with one in an unknown format: a backup may have any text in its place.
    *
    * @throws {DkvError} OVERLOADED
    */
   verify(
     password: string,
-    hash = UNKNOWN,
+    hash = "",
   ): Promise<boolean> {
     return this.#enqueue(async () => {
       if (BCRYPT_REGEXP.test(hash)) return await matchesBcrypt(password, hash);
-      const { cost, salt, key } = parse(hash);
-      return timingSafeEqual(await derive(password, salt, cost), key) &&
-        hash !== UNKNOWN;
+      const known = parse(hash);
+      const { salt, key } = known ?? UNKNOWN;
+      return timingSafeEqual(await derive(password, salt), key) &&
+        known !== null;
     });
   }
 
@@ -98,46 +98,24 @@ export async function withSecrets(
   return { ...change, password: hash };
 }
 
-interface Cost {
-  readonly log2: number;
-  readonly blockSize: number;
-  readonly parallel: number;
+function format(salt: Buffer, key: Buffer): string {
+  return `${PREFIX}${salt.toString("base64")}$${key.toString("base64")}`;
 }
 
-function format(cost: Cost, salt: Buffer, key: Buffer): string {
-  const { log2, blockSize, parallel } = cost;
-  const texts = [salt, key].map((bytes) => bytes.toString("base64"));
-  return `$scrypt$ln=${log2},r=${blockSize},p=${parallel}$${texts.join("$")}`;
+/** Null unless {@linkcode format} could have made the hash. */
+function parse(hash: string): typeof UNKNOWN | null {
+  if (!hash.startsWith(PREFIX)) return null;
+  const [salt, key] = hash.slice(PREFIX.length).split("$")
+    .map((text) => Buffer.from(text, "base64"));
+  return salt && key?.length === HASH_BYTES ? { salt, key } : null;
 }
 
-/** @throws {DkvError} DATA_CORRUPT */
-function parse(hash: string): { cost: Cost; salt: Buffer; key: Buffer } {
-  const found = HASH_REGEXP.exec(hash);
-  if (found === null) {
-    throw new DkvError("DATA_CORRUPT", "The hash of a password is malformed");
-  }
-  const [, log2, blockSize, parallel, salt = "", key = ""] = found;
-  return {
-    cost: {
-      log2: Number(log2),
-      blockSize: Number(blockSize),
-      parallel: Number(parallel),
-    },
-    salt: Buffer.from(salt, "base64"),
-    key: Buffer.from(key, "base64"),
-  };
-}
-
-function derive(
-  password: string,
-  salt: Buffer,
-  { log2, blockSize, parallel }: Cost,
-): Promise<Buffer> {
+function derive(password: string, salt: Buffer): Promise<Buffer> {
   const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
   const options = {
-    N: 2 ** log2,
-    r: blockSize,
-    p: parallel,
+    N: 2 ** COST_LOG2,
+    r: BLOCK_SIZE,
+    p: 1,
     maxmem: MEMORY_BYTES_MAX,
   };
   scrypt(password, salt, HASH_BYTES, options, (error, key) => {

@@ -37,6 +37,15 @@ Deno.test("passwords: hashes are salted and verify only their own password", asy
   for (const hash of hashes) assertMatch(hash, /^[\x20-\x7e]+$/);
 });
 
+Deno.test("passwords: no password matches a hash in an unknown format", async () => {
+  const passwords = new PasswordHasher();
+  const hash = await passwords.hash("x");
+  for (const other of ["x", hash.slice(0, -8), hash.replace("=15", "=40")]) {
+    assertEquals(await passwords.verify("x", other), false, other);
+  }
+  assert(await passwords.verify("x", hash));
+});
+
 Deno.test("passwords: limits how many wait", async () => {
   const passwords = new PasswordHasher(2);
   const asked = Array.from(
