@@ -35,6 +35,8 @@ const REVISION_BYTES = 17;
 const PAGE_BYTES = 256 * 1024;
 /** Counted for each version or lease of a page, besides its key and value. */
 const ITEM_BYTES = 32;
+/** In place of a hash. No password matches it. */
+const NO_MATCH = "!";
 
 /** etcd's messages, with the names that dkv's records have. */
 const MESSAGES = new ProtoCodec({
@@ -50,7 +52,12 @@ const MESSAGES = new ProtoCodec({
     "remainingSeconds",
     "int64",
   ]],
-  User: [[2, "password", "latin1"], [3, "roles", "latin1", "repeated"]],
+  User: [
+    [2, "password", "latin1"],
+    [3, "roles", "latin1", "repeated"],
+    [4, "options", "UserOptions"],
+  ],
+  UserOptions: [[1, "noPassword", "bool"]],
   Role: [[2, "permissions", "Permission", "repeated"]],
   Permission: [[1, "access", ["read", "write", "readWrite"]], [
     2,
@@ -69,6 +76,7 @@ export async function openEtcdSnapshot(path: string): Promise<Backup> {
   // A snapshot records no time. As in etcd, its leases count from the moment of the restore.
   const wallTimeMs = Date.now();
   const auth = settingsOf(path, "auth");
+  const leases = new Set(leasesOf(path).map(({ lease }) => lease)).add(0n);
   const { revision, keys } = survey(path);
   const group: BackupGroup = {
     id: DEFAULT,
@@ -78,7 +86,10 @@ export async function openEtcdSnapshot(path: string): Promise<Backup> {
     wallTimeMs,
     versions: () =>
       pagesOf(
-        lastPerRevision(versionsOf(path)),
+        // etcd keeps a key whose lease is missing, and it never expires.
+        lastPerRevision(versionsOf(path)).map((one) =>
+          leases.has(one.lease) ? one : { ...one, lease: 0n }
+        ),
         ({ key, value }) => key.length + value.length,
       ),
     leases: () => pagesOf(leasesOf(path), () => 0),
@@ -147,7 +158,6 @@ function survey(path: string): { revision: number; keys: number } {
     if (one.type === "delete") keys -= Number(revision > compacted);
     else if (revision <= compacted || one.version === 1) keys++;
   }
-  for (const _lease of leasesOf(path));
   // Compaction may have removed the newest revision, if that was a delete.
   revision = Math.max(
     revision,
@@ -204,10 +214,23 @@ function* leasesOf(path: string): Generator<BackupLease> {
 }
 
 function* usersOf(path: string): Generator<UserRow> {
+  type Stored = { password?: string; options?: { noPassword: boolean } | null };
   for (const [kind, message] of [["role", "Role"], ["user", "User"]] as const) {
     for (const { key, value } of readBucket(path, `auth${message}s`)) {
-      const fields = MESSAGES.read<object>(readerOf(path, value), message);
+      const fields = MESSAGES.read<Stored>(readerOf(path, value), message);
+      // In dkv, a user without a hash can never get a password. In etcd, only one with this option.
+      if (!fields.options?.noPassword) fields.password ||= NO_MATCH;
       const data = RECORDS.encode(message, fields);
+      if (
+        key.length > LIMITS.userNameBytesMax ||
+        data.length > LIMITS.userBytesMax
+      ) {
+        throw new DkvError(
+          "REQUEST_TOO_LARGE",
+          `${path} has a ${kind} with ${key.length} bytes in its name and ${data.length} in its record, ` +
+            `at most ${LIMITS.userNameBytesMax} and ${LIMITS.userBytesMax}: delete it in etcd`,
+        );
+      }
       yield { kind, name: key.toString("latin1"), data };
     }
   }

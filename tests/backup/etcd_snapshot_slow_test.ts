@@ -74,6 +74,12 @@ programTest(
     });
     const { kvs } = await source.unary<Got>("KV.Range", EVERYTHING);
     const path = cluster.path("etcd.db");
+    // etcd stores any text as a hash, or none.
+    const hashes = { odd: btoa("not a hash"), locked: "" };
+    for (const [name, hashedPassword] of Object.entries(hashes)) {
+      await source.unary("Auth.UserAdd", { name, password: "old" });
+      await source.unary("Auth.UserChangePassword", { name, hashedPassword });
+    }
     for (
       const line of [
         `user add ann:${PASSWORD}`,
@@ -102,12 +108,22 @@ programTest(
       const ask = (at: string) => etcdctl(at, `--user=root:secret ${line}`);
       assertEquals(await ask(address), await ask(etcd.address));
     }
+    const logIn = (name: string, password: string) =>
+      target.unary<{ token: string }>("Auth.Authenticate", { name, password });
     const mayPut = async (line: string) =>
       await etcdctl(address, line) === "OK\n";
     assert(!await mayPut("put app/a 1"));
     assert(!await mayPut("--user=ann:wrong put app/a 1"));
     assert(!await mayPut(`--user=ann:${PASSWORD} put y 1`));
     assert(await mayPut(`--user=ann:${PASSWORD} put app/a 1`));
+    const { token } = await logIn("root", "secret");
+    for (const name of Object.keys(hashes)) {
+      await assertRejects(() => logIn(name, "old"), Error, "invalid user ID");
+      await target.unary("Auth.UserChangePassword", { name, password: "new" }, {
+        metadata: { token },
+      });
+      await logIn(name, "new");
+    }
     await etcdctl(address, "--user=root:secret auth disable");
     await etcdctl(etcd.address, "--user=root:secret auth disable");
     await etcdctl(address, "del app/a");
