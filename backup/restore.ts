@@ -132,21 +132,27 @@ export async function restoreBackup(
   }));
   await cluster.send({ type: "begin", id, databases, ...own && { revision } });
   onProgress(0);
-  // The workers share this iterator.
   const shards = others.flatMap(({ name, groups }) =>
-    groups.map((group, at) => ({ name: `${name}#${at}`, group }))
-  ).values();
-  await Promise.all(Array.from({ length: GROUPS_IN_FLIGHT }, async () => {
-    for (const { name, group } of shards) {
-      await using to = await connect(name);
-      await to.send({ type: "begin", id, revision, databases: [] });
-      const blocks = await loadGroup(group, { to, id, onProgress });
-      await to.send({ ...BARE_COMMIT, id, blocks });
-    }
-  }));
-  // Last, because its leases run from the moment at which they are loaded.
-  const blocks = own &&
-    await loadGroup(own.groups[0]!, { to: cluster, id, onProgress });
+    groups.map((group, at) => ({ name: `${name}#${at}`, group, blocks: 0 }))
+  );
+  const main = own && { group: own.groups[0]!, blocks: 0 };
+  await forEachShard(shards, async (shard) => {
+    await using to = await connect(shard.name);
+    await to.send({ type: "begin", id, revision, databases: [] });
+    await load(shard, { to, id, onProgress, contents: versionBlocks });
+  });
+  if (main) {
+    await load(main, { to: cluster, id, onProgress, contents: versionBlocks });
+  }
+  // Leases come last: they run once they are loaded, and nobody can renew them until the end.
+  await forEachShard(shards, async (shard) => {
+    await using to = await connect(shard.name);
+    await load(shard, { to, id, onProgress, contents: leaseBlocks });
+    await to.send({ ...BARE_COMMIT, id, blocks: shard.blocks });
+  });
+  if (main) {
+    await load(main, { to: cluster, id, onProgress, contents: leaseBlocks });
+  }
   const users = [
     ...divide(backup.users, {
       bytesMax: USER_BYTES_PER_STEP,
@@ -159,7 +165,7 @@ export async function restoreBackup(
   await cluster.send({
     type: "commit",
     id,
-    ...blocks !== undefined && { blocks },
+    ...main && { blocks: main.blocks },
     databases: others.map(({ name }) => name),
     users: users.at(-1) ?? [],
     secret: options.enablesAuthentication ? randomHex(32) : "",
@@ -175,17 +181,32 @@ const BARE_COMMIT = {
   quota: null,
 } as const;
 
-/** Sends the blocks of a group, a few at a time. Returns their number. */
-async function loadGroup(
-  group: BackupGroup,
-  { to, id, onProgress }:
-    & { to: GroupConnection; id: string }
+async function forEachShard<Shard>(
+  shards: readonly Shard[],
+  visit: (shard: Shard) => Promise<void>,
+): Promise<void> {
+  const shared = shards.values();
+  await Promise.all(Array.from({ length: GROUPS_IN_FLIGHT }, async () => {
+    for (const shard of shared) await visit(shard);
+  }));
+}
+
+/** The contents of blocks, each with its number of versions. */
+type Blocks = AsyncGenerator<
+  Pick<StepOf<"load">, "value" | "leases"> & { versions: number }
+>;
+
+/** Sends the next blocks of a group, a few at a time, and counts them in `target`. */
+async function load(
+  target: { readonly group: BackupGroup; blocks: number },
+  { to, id, onProgress, contents }:
+    & { to: GroupConnection; id: string; contents(group: BackupGroup): Blocks }
     & Pick<RestoreOptions, "onProgress">,
-): Promise<number> {
+): Promise<void> {
   const inFlight: Promise<void>[] = [];
-  let block = 0;
-  for await (const { versions, ...content } of blocksOf(group)) {
-    const step = { type: "load", id, block: block++, ...content } as const;
+  for await (const { versions, ...content } of contents(target.group)) {
+    const block = target.blocks++;
+    const step = { type: "load", id, block, ...content } as const;
     const previous = inFlight.at(-1);
     const loaded = to.send(step).catch(async (error) => {
       if (!hasCode(error, "SEQUENCE_STALE")) throw error;
@@ -196,14 +217,9 @@ async function loadGroup(
     if (inFlight.push(loaded) === BLOCKS_IN_FLIGHT) await inFlight.shift();
   }
   for (const loaded of inFlight) await loaded;
-  return block;
 }
 
-async function* blocksOf(
-  group: BackupGroup,
-): AsyncGenerator<
-  Pick<StepOf<"load">, "value" | "leases"> & { versions: number }
-> {
+async function* versionBlocks(group: BackupGroup): Blocks {
   const bytesOf = ({ key, value }: { key: string; value: Uint8Array }) =>
     key.length + value.length;
   for await (const page of group.versions()) {
@@ -211,6 +227,9 @@ async function* blocksOf(
       yield { value: encodeVersions(some), leases: [], versions: some.length };
     }
   }
+}
+
+async function* leaseBlocks(group: BackupGroup): Blocks {
   for await (const page of group.leases()) {
     // A key's TTL ends at its original time. Other leases wait, so that their holders can renew them.
     const ageMs = Math.max(0, Date.now() - group.wallTimeMs);

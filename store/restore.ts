@@ -38,7 +38,7 @@ export interface RestoreTarget {
 /** Some encodings double revisions, so the store can't go beyond 2^52. This leaves half for later changes. */
 const REVISION_MAX = 2 ** 51;
 const ID_BYTES_MAX = 32;
-/** Marks steps in the digest, above the numbers of the other modules. */
+/** Marks steps in the digest. */
 const DIGEST_KIND = { clear: 20, load: 21, finish: 22 } as const;
 const DONE: Result = { type: "done" };
 
