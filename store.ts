@@ -337,10 +337,13 @@ export class Store {
     return { results, events };
   }
 
-  /** Follows the clocks and the cluster version of an entry. None of them goes back. */
+  /**
+   * Follows the clocks and the cluster version of an entry. Only the wall-clock time can go back: otherwise,
+   * one leader whose clock is years ahead would stop it for years.
+   */
   #advance({ timeMs, clusterVersion = 1, wallTimeMs = 0 }: CommandBatch): void {
     if (timeMs > this.#timeMs) this.#timeMs = timeMs;
-    if (wallTimeMs > this.#wallTimeMs) this.#wallTimeMs = wallTimeMs;
+    if (wallTimeMs > 0) this.#wallTimeMs = wallTimeMs;
     if (clusterVersion <= this.#clusterVersion) return;
     this.#clusterVersion = clusterVersion;
     this.#digest.number(clusterVersion);

@@ -64,16 +64,35 @@ export class Chain {
     return this.#sections.at(-1)!.end;
   }
 
-  /** The last entry that the leader stamped at or before a time. */
+  /**
+   * The last entry that the leader stamped at or before a time. A wrong clock must spoil only its own
+   * period, so the search goes backwards, and skips the sections that are known to begin later.
+   */
   async stopAtTime(wallTimeMs: number): Promise<Stop> {
-    const [before] = await this.#around((at) => at.wallTimeMs > wallTimeMs);
-    return before;
+    const isEarly = (point: Point) => point.wallTimeMs <= wallTimeMs;
+    const sections = this.#sections.filter((_, at, all) =>
+      at === 0 || all[at - 1]!.confirmedMs <= wallTimeMs
+    );
+    const at = sections.findLastIndex(({ end }) => isEarly(end));
+    let stop = sections[at]?.end ?? this.start;
+    for await (const point of pointsOf(sections.slice(at + 1))) {
+      if (point.appliedIndex > stop.appliedIndex && isEarly(point)) {
+        stop = point;
+      }
+    }
+    return stop;
   }
 
   /** The moment in which the group reached a revision. */
   async stopAtRevision(revision: number): Promise<Stop> {
     if (revision === this.start.revision) return this.start;
-    const [, entry] = await this.#around((at) => at.revision >= revision);
+    const section = this.#sections.find(({ end }) => end.revision >= revision);
+    let entry = this.end;
+    for await (const point of pointsOf(section ? [section] : [])) {
+      if (point.revision < revision) continue;
+      entry = point;
+      break;
+    }
     return { ...entry, revision, isInsideEntry: entry.revision > revision };
   }
 
@@ -188,27 +207,22 @@ export class Chain {
     }
   }
 
-  /** The last point before a condition becomes true, and the next one; the end if it never does. */
-  async #around(isPast: (point: Point) => boolean): Promise<[Point, Point]> {
-    const at = this.#sections.findIndex(({ end }) => isPast(end));
-    let before = this.#sections[at - 1]?.end ?? this.start;
-    const sections = at < 0 ? [] : [this.#sections[at]!];
-    for await (const body of bodies(sections, "timeline")) {
-      for (const event of eventsOf(body)) {
-        if (event.type !== "entry") continue;
-        if (event.point.appliedIndex <= before.appliedIndex) continue;
-        if (isPast(event.point)) return [before, event.point];
-        before = event.point;
-      }
-    }
-    return [this.end, this.end];
-  }
-
   #through({ appliedIndex }: Stop): ArchivedSection[] {
     const at = this.#sections.findIndex(({ end }) =>
       end.appliedIndex >= appliedIndex
     );
     return this.#sections.slice(0, at + 1);
+  }
+}
+
+/** The points after the entries of some sections. Sections may overlap. */
+async function* pointsOf(
+  sections: readonly ArchivedSection[],
+): AsyncGenerator<Point> {
+  for await (const body of bodies(sections, "timeline")) {
+    for (const event of eventsOf(body)) {
+      if (event.type === "entry") yield event.point;
+    }
   }
 }
 

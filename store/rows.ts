@@ -88,7 +88,7 @@ export interface StoreState extends UserState, CatalogueState {
   readonly timeMs: number;
   /** The highest cluster version in the applied entries; see `base/version.ts`. */
   readonly clusterVersion: number;
-  /** The latest wall-clock time in the applied entries, as Unix time in milliseconds; 0 under version 1. */
+  /** The wall-clock time of the last entry that has one, as Unix time in milliseconds; 0 under version 1. */
   readonly wallTimeMs: number;
   /** The digest of all changes. Equal on all replicas with the same `appliedIndex`. */
   readonly hash: number;

@@ -35,7 +35,10 @@ class Replica implements Disposable {
   readonly rows = new SqliteRows({ path: ":memory:" });
   readonly store = Store.load(this.rows, EMPTY_STATE, LIMITS);
 
-  apply(requests: readonly Request[], { hasTimeline = true } = {}): void {
+  apply(
+    requests: readonly Request[],
+    { hasTimeline = true, skewMs = 0 } = {},
+  ): void {
     const index = this.store.appliedIndex + 1;
     const timeMs = index * ENTRY_MS;
     const commands = requests.map((request, id) => ({
@@ -45,7 +48,8 @@ class Replica implements Disposable {
       writeId: null,
       request,
     }));
-    const batch = { timeMs, wallTimeMs: timeMs, clusterVersion: 2, commands };
+    const wallTimeMs = timeMs + skewMs;
+    const batch = { timeMs, wallTimeMs, clusterVersion: 2, commands };
     this.store.apply({ index, term: 1, batch });
     if (hasTimeline) this.rows.endEntry(this.store.state);
   }
@@ -149,6 +153,35 @@ needs(
       }),
       { numRuns: 12 },
     ),
+);
+
+needs(
+  ["read", "write"],
+  "backup/open: a leader whose clock was ahead doesn't hide the writes after it",
+  async () => {
+    await using dir = await tempDir();
+    using replica = new Replica();
+    const write = async (kind: "base" | "changes", bytes: Uint8Array[]) =>
+      await Deno.writeFile(
+        archivePath(dir.path, { number: 1, kind }),
+        joinBytes(bytes),
+      );
+    replica.apply([put("a")]);
+    await write("base", await encoded(fullSection(replica)));
+    const since = replica.store.state;
+    replica.apply([put("b")], { skewMs: 86_400_000 });
+    replica.apply([put("c")]);
+    const expected = replica.keysAt(0);
+    replica.apply([put("d")]);
+    const header = { round: 1, isIncremental: true };
+    await write(
+      "changes",
+      await encoded(incrementalSection(replica, since), header),
+    );
+    assertEquals(await savedKeys(dir.path, { atMs: 3 * ENTRY_MS }), {
+      default: expected,
+    });
+  },
 );
 
 needs(
