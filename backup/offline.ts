@@ -72,10 +72,14 @@ export async function* offlineBackup(
 
 class Salvage {
   readonly #nodes: readonly StoppedNode[];
+  readonly #outdated: ReadonlySet<StoppedNode>;
   readonly #warnings: Set<string>;
 
   constructor(nodes: readonly StoppedNode[], warnings: Set<string>) {
     this.#nodes = nodes;
+    this.#outdated = new Set(
+      nodes.filter((one) => nodes.some((other) => one.isOutdatedFor(other))),
+    );
     this.#warnings = warnings;
   }
 
@@ -135,7 +139,7 @@ class Salvage {
     for (const node of this.#nodes) {
       const copy = node.open(group);
       if (copy === null) continue;
-      if (copy.hasLog) witnesses.push(node.host);
+      if (copy.hasLog && !this.#outdated.has(node)) witnesses.push(node.host);
       const isNewer = best === null ||
         (copy.last.term - best.last.term || copy.last.index - best.last.index) >
           0;

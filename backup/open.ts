@@ -113,7 +113,11 @@ export async function backupOf(
   }
   if (databases.length === 0) {
     const time = atMs === undefined ? "" : ` at ${formatTime(atMs)}`;
-    const text = `${path} has no database ${only}${time}`;
+    const periods = [...archive.sections]
+      .filter(([, [first]]) => first?.name.replace(/#0$/, "") === only)
+      .map(([group]) => describePeriods(archive, group)).join(" and ");
+    const advice = periods && `, only ${periods}. Choose a moment with --at`;
+    const text = `${path} has no database ${only}${time}${advice}`;
     throw new DkvError("DATABASE_NOT_FOUND", text);
   }
   return {

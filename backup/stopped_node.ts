@@ -102,6 +102,14 @@ export class StoppedNode implements Disposable {
     });
   }
 
+  /** True if another node has seen a later state of this directory: it is an older copy. */
+  isOutdatedFor(other: StoppedNode): boolean {
+    const peers = other.#unlessDamaged(() =>
+      readJson(`${other.path}/peers.json`)
+    ) as Record<string, { position?: number }> | null | undefined;
+    return (peers?.[this.host]?.position ?? 0) > (this.#journal?.frame ?? 0);
+  }
+
   /** The intact tables of a damaged `default.db`. They are small, so most damage misses them. */
   salvageSettings(): Settings {
     using cleanup = new DisposableStack();

@@ -213,8 +213,8 @@ export class Redundancy {
       reason:
         `${names} would have no majority without the data directory that ${nodes} has had so far. ` +
         `Keep that directory. Start the nodes that are down, or run ${nodes} with it until ` +
-        "`dkv status --wait` returns or the node is drained. If the data is lost for good, save " +
-        "what is left on a stopped node with `dkv backup FILE --data DIR`. Only then run " +
+        "`dkv status --wait` returns or the node is drained. If that directory is damaged or lost, save " +
+        "what is left in it, or on a stopped node, with `dkv backup FILE --data DIR`. Only then run " +
         `\`dkv database del ${first.database}\` and \`dkv restore FILE --database ${first.database}\``,
       // The replicas run, so their reports or the end of a move may change the answer.
       isBusy: endangered.every(({ replicas }) =>

@@ -3,6 +3,8 @@ import { crc32 } from "node:zlib";
 import { offlineBackup } from "../../backup/offline.ts";
 import { openBackup } from "../../backup/open.ts";
 import { saveBackup } from "../../backup/save.ts";
+import { connect } from "../../client/client.ts";
+import { clusterTest } from "../harness/cluster.ts";
 import { KINDS } from "../harness/kinds.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 import { unpack } from "../versions/fixture.ts";
@@ -28,5 +30,28 @@ needs(
     for (const { name } of KINDS) {
       assertEquals(parseInt(keys[name]!["d/1"]!), crc32("SIGKILL"), name);
     }
+  },
+);
+
+clusterTest(
+  "backup/offline: an older copy of a directory doesn't prove that nothing is missing",
+  {},
+  async (cluster) => {
+    const [copy, path] = [cluster.path("copy"), cluster.path("file")];
+    await cluster.stop("node2");
+    await cluster.copyData("node2", copy);
+    await cluster.restart("node2");
+    await cluster.stop("node3");
+    await using kv = await connect([cluster.address("node1")]);
+    for (const key of "abc") await kv.put(key, "");
+    await kv.close();
+    for (const id of ["node1", "node2"]) await cluster.stop(id);
+    const warningsWith = async (second: string) => {
+      const directories = [cluster.dataDir("node1"), second];
+      const bytes = offlineBackup(directories, cluster.path("."));
+      return (await saveBackup(bytes, { path })).warnings.length;
+    };
+    assertEquals(await warningsWith(cluster.dataDir("node2")), 0);
+    assertEquals(await warningsWith(copy), 1);
   },
 );

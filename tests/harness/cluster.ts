@@ -243,6 +243,14 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     return this.#options.dataDir?.(id) ?? this.path(`data/${id}`);
   }
 
+  /** Copies the data directory of a stopped node to a new directory. */
+  async copyData(id: string, to: string): Promise<void> {
+    await Deno.mkdir(to);
+    for await (const { name } of Deno.readDir(this.dataDir(id))) {
+      await Deno.copyFile(`${this.dataDir(id)}/${name}`, `${to}/${name}`);
+    }
+  }
+
   /** The address of a node for clients, as `host:port`. */
   address(id: string): string {
     const address = this.#addresses.get(id);

@@ -20,13 +20,6 @@ async function refusal(cluster: TestCluster, id: string): Promise<string> {
   return cluster.node(id).lines.join("\n");
 }
 
-async function copy(from: string, to: string): Promise<void> {
-  await Deno.mkdir(to);
-  for await (const { name } of Deno.readDir(from)) {
-    await Deno.copyFile(`${from}/${name}`, `${to}/${name}`);
-  }
-}
-
 async function remove(cluster: TestCluster, id: string): Promise<void> {
   const client = await EtcdClient.open(cluster.address("node1"));
   try {
@@ -153,7 +146,7 @@ clusterTest(
     // The older copy. The others have received acknowledgements since.
     const directory = cluster.dataDir("node4");
     await cluster.stop("node4");
-    await copy(directory, `${directory}-old`);
+    await cluster.copyData("node4", `${directory}-old`);
     await cluster.restart("node4");
     await cluster.call("node4", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });
     await cluster.agreed();
@@ -185,7 +178,7 @@ clusterTest(
     const directory = cluster.dataDir("node3");
     await cluster.leader();
     await cluster.stop("node3");
-    await copy(directory, `${directory}-old`);
+    await cluster.copyData("node3", `${directory}-old`);
     await cluster.restart("node3");
     await cluster.stop("node2");
     await cluster.call("node1", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });
