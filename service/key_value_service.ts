@@ -566,12 +566,13 @@ export class KeyValueService {
     });
   }
 
-  /** Reads a range in pages, in key order and all at one revision. */
+  /** Reads a range in pages, in key order and all at one revision. Compactions count only at the start. */
   async *list(options: ListOptions): AsyncGenerator<Page> {
     checkRevision(options.revision);
     checkCount("limit", options.limit);
     const { range, caller } = options;
     await this.#admission.readyFor({ type: "read", range }, options);
+    using _pin = { [Symbol.dispose]: this.#pin() };
     let rest = range;
     let revision = options.revision;
     let left = options.limit === 0 ? Infinity : options.limit;
@@ -585,6 +586,7 @@ export class KeyValueService {
           keysOnly: options.keysOnly,
           reverse: options.reverse,
           bytesMax: LIMITS.listPageBytes,
+          isPinned: rest !== range,
         });
       const page = await this.reads.run(read, {
         kind: rest === range ? "range" : "nextPage",
@@ -766,18 +768,21 @@ export class KeyValueService {
       return physicalPosition === 0 && physicalRevision === compactRevision;
     };
     this.#group.rowRemoval.force();
-    if (await this.#waitFor(isDone, options)) return;
+    // As in etcd, only the client's deadline ends the wait: a large history can take minutes.
+    const timeoutMs = options.timeoutMs ?? Infinity;
+    if (await this.#waitFor(isDone, { ...options, timeoutMs })) return;
     throw new DkvError(
       "DEADLINE_EXCEEDED",
       "The history was compacted, but its rows were not deleted before the deadline",
     );
   }
 
-  /** Checks a condition on every tick. False if the deadline passes first. */
+  /** Checks a condition on every tick. False if the call or the replica ends first. */
   async #waitFor(isMet: () => boolean, options: CallOptions): Promise<boolean> {
     const { tickMs } = this.#settings;
     const endMs = performance.now() + this.#admission.timeoutOf(options);
     while (!isMet() && performance.now() < endMs) {
+      if (options.reader?.cancelled || this.#group.isClosed) break;
       await new Promise((resolve) => setTimeout(resolve, tickMs));
     }
     return isMet();

@@ -147,18 +147,30 @@ export class ReadQueue {
     if (first.done) return first.value;
     const { scheduler, collectingReads, unsentRangeBytes } = this.resources;
     const own = reader?.output?.unsentBytes ?? unsentRangeBytes;
-    while (true) {
-      await this.#acquire(collectingReads, 1, deadline);
-      const full = own.isExceeded ? own : unsentRangeBytes.lacking(0);
-      if (full === null) break;
-      collectingReads.release(1);
-      await this.#acquire(full, 0, deadline);
-    }
+    await this.#beginCollecting(
+      () => own.isExceeded ? own : unsentRangeBytes.lacking(0),
+      deadline,
+    );
     try {
       const steps = begin();
       return await scheduler.complete({ next: () => advance(steps) }, BULK);
     } finally {
       this.#releaseSoon(collectingReads, 1);
+    }
+  }
+
+  /** Takes the slot of `collectingReads` once no budget is `lacking`. Others may use it during the wait. */
+  async #beginCollecting(
+    lacking: () => Budget | null,
+    deadline: Deadline,
+  ): Promise<void> {
+    const { collectingReads } = this.resources;
+    while (true) {
+      await this.#acquire(collectingReads, 1, deadline);
+      const full = lacking();
+      if (full === null) return;
+      collectingReads.release(1);
+      await this.#acquire(full, 0, deadline);
     }
   }
 
@@ -203,9 +215,8 @@ export class ReadQueue {
     const parts = await runUntil(() => call.ranges.isSortingMany);
     if (parts !== null) return parts;
     const deadline = { reader: call.reader, endMs: Infinity };
-    await this.#acquire(collectingReads, 1, deadline);
+    await this.#beginCollecting(() => sortedKeyBytes.lacking(0), deadline);
     try {
-      await this.#acquire(sortedKeyBytes, 0, deadline);
       return (await runUntil(() => false))!;
     } finally {
       this.#releaseSoon(collectingReads, 1);

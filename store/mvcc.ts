@@ -47,6 +47,8 @@ export interface ListOptions {
   readonly reverse: boolean;
   /** The maximum size of a page. The first entry is returned even if it is larger. */
   readonly bytesMax: number;
+  /** True for a later page of a list. It may read a compacted state, as `scan` does. */
+  readonly isPinned?: boolean;
 }
 
 /** One page of a range. The next page begins after its last key and must use its revision. */
@@ -347,7 +349,10 @@ export class Mvcc {
   /** Reads one page of a range. */
   list(range: KeyRange, options: ListOptions): ListPage {
     const { limit, keysOnly, reverse, bytesMax } = options;
-    const revision = this.#readable(options.revision);
+    const revision = options.isPinned
+      ? options.revision
+      : this.#readable(options.revision);
+    if (options.isPinned) this.#checkKept({ revision });
     const entries: StoredEntry[] = [];
     let bytes = 0;
     let more = false;

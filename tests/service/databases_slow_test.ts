@@ -4,22 +4,22 @@ import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../../base/shard_key.ts";
 import { connect } from "../../client/client.ts";
-import { clusterTest, type TestCluster } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { assertRefused, Rpc } from "../harness/rpc.ts";
 
 const bytes = (text: string) => Buffer.from(text);
 
 /** Calls a method until it succeeds: a new group needs a moment to elect its leader. */
-async function eventually<T>(run: () => Promise<T>): Promise<T> {
-  const endMs = performance.now() + 20_000;
-  while (true) {
-    try {
-      return await run();
-    } catch (error) {
-      if (performance.now() > endMs) throw error;
-      await new Promise((resolve) => setTimeout(resolve, 100));
-    }
-  }
+async function succeeds<T>(run: () => Promise<T>): Promise<T> {
+  const [result] = await eventually(
+    "a call succeeds",
+    async () => [await run()],
+  );
+  return result!;
 }
 
 async function valueAt(cluster: TestCluster, node: string, database: string) {
@@ -47,20 +47,20 @@ clusterTest(
       });
       await put("default", "first");
       await put("default", "second");
-      const { revision } = await eventually(() => put("orders", "third"));
+      const { revision } = await succeeds(() => put("orders", "third"));
       assertEquals(Number(revision), 2, "a revision of its own");
     }
     for (const node of cluster.ids) {
       assertEquals(await valueAt(cluster, node, "default"), "second", node);
       assertEquals(
-        await eventually(() => valueAt(cluster, node, "orders")),
+        await succeeds(() => valueAt(cluster, node, "orders")),
         "third",
         node,
       );
     }
     using rpc = await Rpc.open(cluster.address("node2"));
     await rpc.call("Databases.ChangeDatabases", { delete: "orders" });
-    await eventually(async () => {
+    await succeeds(async () => {
       const names = [...Deno.readDirSync(cluster.dataDir("node1"))]
         .map(({ name }) => name);
       assert(!names.includes("g1.db"), names.join(" "));
@@ -78,9 +78,7 @@ clusterTest(
     const create = { create: { name: database } };
     await cluster.call(main, "Databases.ChangeDatabases", create);
     const put = { key: bytes("a"), value: bytes("1") };
-    await eventually(() =>
-      cluster.call(main, "KeyValue.Put", put, { database })
-    );
+    await succeeds(() => cluster.call(main, "KeyValue.Put", put, { database }));
     const states = await cluster.agreed(database);
     assertEquals(states.map(({ keys }) => keys), [1, 1, 1]);
     assertEquals((await cluster.agreed()).map(({ keys }) => keys), [0, 0, 0]);
@@ -130,22 +128,22 @@ clusterTest(
       rpc.call("KeyValue.Put", { key: bytes("a"), value: bytes(value) }, {
         metadata,
       });
-    await eventually(() => put("0"));
+    await succeeds(() => put("0"));
     const node = before[0]!;
     await rpc.call("Databases.ChangeDatabases", {
       drain: { node, isDraining: true },
     });
     let writes = 0;
-    await eventually(async () => {
+    await succeeds(async () => {
       await put(String(++writes));
       const { replicas, isMoving } = await shard();
       assert(!replicas.includes(node) && !isMoving, `still on ${replicas}`);
     });
     for (const each of ["node1", "node2", "node3", "node4"]) {
-      const value = await eventually(() => valueAt(cluster, each, "orders"));
+      const value = await succeeds(() => valueAt(cluster, each, "orders"));
       assertEquals(value, String(writes), each);
     }
-    await eventually(() => {
+    await succeeds(() => {
       const files = [...Deno.readDirSync(cluster.dataDir(node))];
       const isDeleted = files.every(({ name }) => name !== "g1.db");
       return isDeleted ? Promise.resolve() : Promise.reject(new Error("g1.db"));
@@ -162,7 +160,7 @@ clusterTest(
     const create = { create: { name: database } };
     await cluster.call(leader, "Databases.ChangeDatabases", create);
     const put = { key: bytes("a"), value: bytes("1") };
-    await eventually(() =>
+    await succeeds(() =>
       cluster.call(leader, "KeyValue.Put", put, { database })
     );
     await cluster.agreed(database);
@@ -175,7 +173,7 @@ clusterTest(
     await node.exited;
     await Deno.remove(directory, { recursive: true });
     cluster.launch("node1");
-    await eventually(() => cluster.agreed(database));
+    await succeeds(() => cluster.agreed(database));
   },
 );
 
@@ -185,7 +183,7 @@ clusterTest(
   async (cluster) => {
     const leader = await cluster.leader();
     const [behind = ""] = await cluster.followers();
-    await eventually(async () =>
+    await succeeds(async () =>
       assertEquals((await cluster.status(behind)).notReady, "")
     );
     cluster.isolate(behind);
@@ -199,7 +197,7 @@ clusterTest(
       "UNAVAILABLE",
     );
     cluster.reconnect(behind);
-    await eventually(() => cluster.status(behind, { database }));
+    await succeeds(() => cluster.status(behind, { database }));
   },
 );
 
@@ -213,7 +211,7 @@ clusterTest(
     await cluster.stop("node3");
     const keys = Array.from({ length: 100 }, (_, at) => bytes(String(at)));
     await Promise.all(shards.map((database, at) =>
-      eventually(async () => {
+      succeeds(async () => {
         const key = keys.find((key) => shardOf(key, shards.length) === at);
         const put = { key, value: Buffer.alloc(100_000) };
         await cluster.call("node1", "KeyValue.Put", put, { database });
@@ -243,7 +241,7 @@ clusterTest(
     await Deno.writeTextFile(`${cluster.dataDir("node1")}/groups.json`, "{}");
     await cluster.restart("node1");
     assertEquals(
-      await eventually(() => valueAt(cluster, "node1", "orders")),
+      await succeeds(() => valueAt(cluster, "node1", "orders")),
       "1",
     );
   },

@@ -4,6 +4,7 @@ import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import type { AtomicOperation, RangeOperation } from "../../store/command.ts";
 import { GroupBudgets } from "../../base/resources.ts";
+import { defaultSettings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { PlainUserChange } from "../../store/user_change.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
@@ -98,6 +99,43 @@ Deno.test("service: the only node cannot transfer its leadership", async () => {
       }),
     "MEMBERSHIP_REFUSED",
   );
+});
+
+Deno.test("service: a list goes on after its revision is compacted", async () => {
+  const { service, group } = startSingle();
+  const keys = Array.from(
+    { length: LIMITS.listPageEntries + 1 },
+    (_, at) => String(at).padStart(6, "0"),
+  );
+  await Promise.all(keys.map((key) => put(service, key)));
+  const options = { ...NOW, range: ALL, limit: 0, keysOnly: false };
+  const pages = service.list({ ...options, reverse: false });
+  await pages.next();
+  const { revision } = await put(service, keys.at(-1)!, 2);
+  await service.compact({ revision }, WRITE);
+  const removeRows = () => {
+    while (group.rowRemoval.step(group.store));
+    return group.store.state.physicalRevision;
+  };
+  removeRows();
+  const rest = (await Array.fromAsync(pages)).flatMap(({ entries }) => entries);
+  assertEquals(rest.map(({ value }) => value.length), [1]);
+  group.rowRemoval.force();
+  assertEquals(removeRows(), revision);
+});
+
+Deno.test("service: a physical compaction without a deadline outlasts the timeout of requests", async () => {
+  const settings = { ...defaultSettings(), requestTimeoutMs: 1, tickMs: 5 };
+  const { service, group } = startSingle({ settings });
+  const { revision } = await put(service, "a");
+  await service.compact({ revision }, WRITE);
+  const compacted = service.waitForCompaction(WRITE);
+  await assertRefuses(
+    () => service.waitForCompaction({ ...WRITE, timeoutMs: 20 }),
+    "DEADLINE_EXCEEDED",
+  );
+  while (group.rowRemoval.step(group.store));
+  await compacted;
 });
 
 Deno.test("service: a list returns every key up to its limit, in both directions", async () => {
