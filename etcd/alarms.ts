@@ -86,7 +86,8 @@ export async function alarm(
     .filter((one) => type === "NONE" || one.alarm === type);
   // As in etcd, the list has the alarms of all members.
   if (action === "GET") return { alarms };
-  if (type === "NONE") return { alarms: [] };
+  const isKnown = action === "ACTIVATE" || action === "DEACTIVATE";
+  if (isKnown && type === "NONE") return { alarms: [] };
   if (action === "ACTIVATE" && type === "NOSPACE") {
     await admin.setAlarm({ name: memberID, isRaised: true }, options);
     return { alarms: [{ memberID, alarm: type, cause: null }] };

@@ -70,7 +70,7 @@ function changing<W>(toChange: (wire: W) => PlainUserChange): EtcdHandler {
   };
 }
 
-/** @throws {DkvError} MALFORMED if the request has only a hash, which dkv could not verify. */
+/** @throws {DkvError} MALFORMED if the request has only a hash: its cost would be up to the client. */
 function plainPassword({ password, hashedPassword }: WireUser): string {
   if (password !== "" || hashedPassword === "") return password;
   throw new DkvError(

@@ -44,14 +44,13 @@ import {
   unaryHandlers,
 } from "../grpc/handler.ts";
 import { EtcdError } from "./errors.ts";
-import { fromEntry } from "./convert.ts";
+import { fromEntry, toPutOperation } from "./convert.ts";
 import { compareBytes, rangeOf } from "../store/range.ts";
 import type { CallOptions } from "../service/admission.ts";
 import type {
   KeyValueService,
   WriteOptions,
 } from "../service/key_value_service.ts";
-import { checkKey } from "../group/validate.ts";
 import type { Watch } from "../store/watch.ts";
 import type { WatchEvent } from "../store.ts";
 
@@ -62,8 +61,6 @@ const RENEW_MS = 20_000;
 /** How much is buffered for a slow client. Each event counts with the overhead. */
 const EVENT_BYTES_MAX = 256 * 1024;
 const EVENT_OVERHEAD_BYTES = 256;
-/** The hexadecimal digits of the largest lease id. */
-const LEASE_DIGITS = 16;
 /** The errors that a waiting call outlasts, and its pause after each. */
 const TRANSIENT: readonly ErrorCode[] = [
   "NO_LEADER",
@@ -153,11 +150,16 @@ const ELECTION: Handlers<EtcdContext> = {
   async Proclaim(wire, context, options) {
     const client = clientOf(context, options);
     const { key, rev, lease } = leaderKey(wire);
-    const result = await writeIf(
-      client,
-      createdAt(key, rev),
-      putOf(key, { value: wire.value, lease }),
-    );
+    // Without its lease, the key would leave the queue, and a second leader would be elected.
+    const put = toPutOperation({
+      key: wire.leader.key,
+      value: wire.value,
+      lease: String(lease),
+      ignore_lease: lease === 0n,
+      ignore_value: false,
+      prev_kv: false,
+    });
+    const result = await writeIf(client, createdAt(key, rev), put);
     if (!result.succeeded) throw new EtcdError("electionNotLeader");
     return {};
   },
@@ -239,11 +241,13 @@ async function* leadersOf(
  */
 async function followReplica(
   error: unknown,
-  { proxy, stopping }: EtcdContext,
-  { reader, signal }: StreamCall,
+  { admin, proxy, stopping }: EtcdContext,
+  { caller, reader, signal }: StreamCall,
 ): Promise<boolean> {
   if (!hasCode(error, "SHUTTING_DOWN") || signal.aborted) return false;
-  if (stopping.aborted || !proxy.takeOver(reader as ServerCall)) return false;
+  if (stopping.aborted) return false;
+  const login = admin.authentication.credentialsOf(caller);
+  if (!proxy.takeOver(reader as ServerCall, login)) return false;
   if (!signal.aborted) await once(signal, "abort");
   return true;
 }
@@ -277,8 +281,6 @@ async function acquire(
   const { service, write } = client;
   const { signal } = call;
   const name = toKey(wire.name);
-  // Before a lease is granted for it.
-  checkKey(`${name}/${"f".repeat(LEASE_DIGITS)}`);
   await service.authorize({ type: "read", range: queueRange(name) }, write);
   const isOwnLease = BigInt(wire.lease) === 0n;
   const lease = isOwnLease
@@ -386,7 +388,13 @@ async function enqueue(
 ): Promise<EnteredPlace> {
   const { service, write } = client;
   const { key, lease } = ticket;
-  const put = putOf(key, { value: value ?? new Uint8Array(), lease });
+  const put = {
+    type: "put",
+    key,
+    value: value ?? new Uint8Array(),
+    lease,
+    returnPrevious: false,
+  } as const;
   const result = await service.transact({
     type: "transact",
     compares: [createdAt(key, 0)],
@@ -577,13 +585,6 @@ function writeIf(client: Client, compare: Compare, then: Operation) {
 function createdAt(key: Key, revision: number) {
   const target = { type: "createRevision", number: revision } as const;
   return { key, relation: "equal", target } as const;
-}
-
-function putOf(
-  key: Key,
-  { value, lease }: { value: Uint8Array; lease: bigint },
-) {
-  return { type: "put", key, value, lease, returnPrevious: false } as const;
 }
 
 function leaderKey(wire: Wire): { key: Key; rev: number; lease: bigint } {

@@ -124,9 +124,15 @@ export class CallProxy {
   /**
    * Passes on a running call with a single request, which must be safe to repeat. Its handler must not
    * respond any more. False if this node is the one to serve it.
+   *
+   * @param login Replaces the token of the call, which may have expired while the call was waiting.
    */
-  takeOver(call: ServerCall): boolean {
-    const { original, method } = this.route(call.info);
+  takeOver(
+    call: ServerCall,
+    login: Pick<Credentials, "token" | "user">,
+  ): boolean {
+    const credentials = { ...call.credentials, ...login };
+    const { original, method } = this.route({ ...call.info, credentials });
     if (original === undefined) return false;
     (method.handler as unknown as (call: ServerCall) => void)(call);
     call.emit(
@@ -213,9 +219,6 @@ export class CallProxy {
   stream(path: string, call: OwnCall): ReadableStream<Uint8Array> {
     const target = { ...call, via: [], epoch: 0 };
     const upstream = this.#sharedTo(target);
-    if (upstream === null) {
-      throw new DkvError("OVERLOADED", `Too many calls to ${call.address}`);
-    }
     const reader = new MessageReader(2 * LIMITS.backupFrameBytesMax);
     let trailers: Headers = [];
     let other: UpstreamCall;
@@ -331,7 +334,6 @@ export class CallProxy {
     };
     const open = () => {
       upstream = this.#sharedTo(target);
-      if (upstream === null) return refuse(TOO_MANY_CALLS);
       try {
         other = upstream.call(call.getPath(), grpcHeadersOf(info, target), {
           ...responseTo(call),

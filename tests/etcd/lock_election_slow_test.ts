@@ -1,7 +1,10 @@
-/** Elections of etcd with far more keys than they are meant for. */
+/** Unusual uses of etcd's elections. */
 
+import { assertEquals } from "@std/assert";
+import type { Wire } from "../../server/call.ts";
 import { connect } from "../../client/client.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
+import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
 import { EtcdClient } from "./client.ts";
 
@@ -24,5 +27,24 @@ clusterTest(
     await kv.put("e/b", "second", { ttlMs: 600_000 });
     await eventually("the next", () => observed.join() === "first,second");
     observer.cancel();
+  },
+);
+
+clusterTest(
+  "etcd: a leader that proclaims without naming its lease stays the leader",
+  { nodes: 1 },
+  async (cluster) => {
+    using etcd = await GrpcClient.open(cluster.address("node1"), ETCD_API);
+    const call = (method: string, request: object) =>
+      etcd.unary<Wire>(method, request);
+    const name = bytes("e");
+    await call("Lease.LeaseGrant", { ID: 7, TTL: 600 });
+    const { leader } = await call("Election.Campaign", { name, lease: 7 });
+    await call("Election.Proclaim", {
+      leader: { ...leader, lease: 0 },
+      value: bytes("new"),
+    });
+    const { kv } = await call("Election.Leader", { name });
+    assertEquals([String(kv.value), kv.lease], ["new", "7"]);
   },
 );

@@ -43,8 +43,6 @@ interface Event {
   cause(world: World): Promise<unknown>;
   /** The calls that may end with UNAVAILABLE, and then must be resumable. */
   readonly interrupts?: RegExp;
-  /** A list fails, because it needs the old revision. */
-  readonly compacts?: true;
   /** All calls must fail. */
   readonly refuses?: true;
 }
@@ -59,7 +57,6 @@ const EVENTS: Record<string, Event> = {
   "no leader for some seconds": { cause: (world) => outage(world) },
   "a compaction, then no leader": {
     cause: (world) => compact(world).then(() => outage(world)),
-    compacts: true,
   },
   "another role comes and goes": {
     async cause({ users }) {
@@ -67,12 +64,7 @@ const EVENTS: Record<string, Event> = {
       await users.revokeRole("app", "root");
     },
   },
-  "the tokens expire": {
-    async cause({ cluster, entry }) {
-      cluster.node(entry).kill("SIGUSR2");
-      await cluster.node(entry).waitForLine("the clock has jumped", LONG_MS);
-    },
-  },
+  "the tokens expire": { cause: expireTokens },
   "the node is killed": {
     cause: (world) => restart(world, "kill"),
     interrupts: /etcd/,
@@ -81,8 +73,10 @@ const EVENTS: Record<string, Event> = {
     cause: (world) => restart(world, "stop"),
     interrupts: /etcd/,
   },
-  "the replicas move away": {
-    async cause({ admin, entry }) {
+  "the tokens expire, and the replicas move away": {
+    async cause(world) {
+      const { admin, entry } = world;
+      await expireTokens(world);
       await admin.databases.drain(entry);
       await eventually("the node has no replicas", async () => {
         const { databases } = await admin.databases.list();
@@ -93,7 +87,6 @@ const EVENTS: Record<string, Event> = {
   },
   "a compaction and an election behind a proxy": {
     cause: (world) => compact(world).then(() => elect(world)),
-    compacts: true,
   },
   "the permissions end": {
     async cause({ users }) {
@@ -137,6 +130,11 @@ async function inEachGroup(
       client.unary(method, request, { metadata })
     );
   }
+}
+
+async function expireTokens({ cluster, entry }: World): Promise<void> {
+  cluster.node(entry).kill("SIGUSR2");
+  await cluster.node(entry).waitForLine("the clock has jumped", LONG_MS);
 }
 
 function elect(world: World): Promise<void> {
@@ -240,8 +238,6 @@ async function verify(
   if (event.refuses) {
     assertMatch(String(error), /permission|token is not valid/);
     await call.checkGone?.();
-  } else if (event.compacts && label.startsWith("dkv list")) {
-    assertEquals(error?.code, "REVISION_COMPACTED");
   } else if (error !== null) {
     const isResumable = (error.status ?? error.code) === UNAVAILABLE ||
       /invalid auth token/.test(error.message);
