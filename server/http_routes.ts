@@ -92,8 +92,6 @@ interface RouteStatistics {
 
 export class HttpRoutes {
   readonly #options: HttpRoutesOptions;
-  /** Complete requests without a response. */
-  #open = 0;
   readonly #statistics = new Map<string, RouteStatistics>();
 
   constructor(options: HttpRoutesOptions) {
@@ -119,7 +117,6 @@ export class HttpRoutes {
     { name, respond }: AcceptedRequest,
     { body, client }: { body: Uint8Array; client: CallHandle },
   ): Promise<HttpResponse> {
-    this.#open++;
     const startedMs = performance.now();
     let response: HttpResponse;
     try {
@@ -130,7 +127,6 @@ export class HttpRoutes {
       const text = "Internal error: the request may have taken effect";
       response = textResponse(409, text);
     }
-    this.#open--;
     this.#count(name, response.status, performance.now() - startedMs);
     return response;
   }

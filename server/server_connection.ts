@@ -21,7 +21,7 @@ import { DkvError } from "../base/errors.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import type { Http2Event } from "../http2/stream.ts";
 import { Http1Connection } from "./http1_connection.ts";
-import { CANCEL, ENHANCE_YOUR_CALM, PREFACE, uint32 } from "../http2/frame.ts";
+import { CANCEL, INTERNAL_ERROR, PREFACE, uint32 } from "../http2/frame.ts";
 import { headerOf } from "../http2/headers.ts";
 import type { HeaderList, Headers } from "../http2/hpack.ts";
 import { PREFIX_BYTES, prefixOf } from "../http2/message_reader.ts";
@@ -82,9 +82,7 @@ const PING_TICKS = 30;
 const SILENT_TICKS_MAX = 40;
 /** How long a frame or its headers may be incomplete, however many bytes arrive meanwhile. */
 const PARTIAL_TICKS_MAX = 60;
-/** How long a client may leave what the node writes unread. */
-const BLOCKED_TICKS_MAX = 30;
-/** The same, while others wait for that. */
+/** How long a client may leave what the node writes unread, while others wait for that memory. */
 const STALLED_TICKS_MAX = 2;
 /** How long a spare connection may go without a priority call. */
 const SPARE_TICKS_MAX = 3;
@@ -320,7 +318,7 @@ export class ServerConnection implements CallSender, HttpSender {
       (this.#silentTicks > SILENT_TICKS_MAX ||
         this.#partialTicks > PARTIAL_TICKS_MAX);
     const isDead = isSilent ||
-      this.#blockedTicks > Math.min(BLOCKED_TICKS_MAX, stalledMax) ||
+      this.#blockedTicks > stalledMax ||
       this.#http === null && this.#ticks > HANDSHAKE_TICKS_MAX ||
       this.#options.isSpare && !this.hasPriority &&
         this.#ticks > SPARE_TICKS_MAX;
@@ -354,7 +352,8 @@ export class ServerConnection implements CallSender, HttpSender {
     });
     for (const stream of stalled) {
       stream.owner?.cancel();
-      this.#http?.reset(stream, ENHANCE_YOUR_CALM);
+      // etcd's client for Go resumes a watch after this code, but not after ENHANCE_YOUR_CALM.
+      this.#http?.reset(stream, INTERNAL_ERROR);
     }
   }
 
@@ -469,6 +468,8 @@ export class ServerConnection implements CallSender, HttpSender {
     const info = isKnown ? this.#info : this.#infoOf(headers);
     if (info === null) return;
     if ("constant" in info) {
+      // A node may wait for an operator, so a load balancer must get the chance to choose another one.
+      if (this.#options.notReady() !== null) this.askToReconnect();
       this.#http?.sendHeaders(stream, info, { isEnd: true });
       return;
     }

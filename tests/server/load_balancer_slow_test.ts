@@ -3,10 +3,10 @@
  * sends new connections to another node. It leaves the existing connections alone.
  */
 
-import { assertEquals } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import { Subprocess } from "../../cli/launch.ts";
 import { start } from "../denokv/process.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import {
   createDatabase,
@@ -122,6 +122,23 @@ async function denoKvClient({ address, stack }: Front) {
     await watcher.printed("end");
   };
 }
+
+clusterTest(
+  "load balancer: a client leaves a node that waits with an empty data directory",
+  { nodes: 1 },
+  async (healthy) => {
+    await using broken = await TestCluster.start();
+    await broken.killAll();
+    await Deno.remove(broken.dataDir("node1"), { recursive: true });
+    await broken.launch("node1").waitForLine("waiting");
+    await using front = new Proxy(broken.address("node1"));
+    using etcd = await GrpcClient.open(front.address, ETCD_API);
+    const put = () => etcd.unary("KV.Put", { key: bytes("a") });
+    await assertRejects(put);
+    front.target = healthy.address("node1");
+    await eventually("the client reaches the healthy node", put);
+  },
+);
 
 clusterTest(
   "load balancer: the clients of all APIs leave a node that is cut off",

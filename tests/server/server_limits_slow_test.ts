@@ -7,7 +7,7 @@
 
 import { assert, assertEquals, assertLess } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
-import { ENHANCE_YOUR_CALM } from "../../http2/frame.ts";
+import { INTERNAL_ERROR } from "../../http2/frame.ts";
 import { bytes } from "../harness/load.ts";
 import { memoryOf } from "../harness/memory.ts";
 import { openSocket, prefixed, RawClient } from "../harness/raw_http2.ts";
@@ -246,7 +246,7 @@ const RESPONSES: Steps = {
     }
     const first = clients[0]!.responses.get(1)!;
     while (first.resetCode === null) assert(await clients[0]!.read());
-    assertEquals(first.resetCode, ENHANCE_YOUR_CALM);
+    assertEquals(first.resetCode, INTERNAL_ERROR);
     for (const client of clients) client[Symbol.dispose]();
   },
 
