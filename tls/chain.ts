@@ -16,9 +16,7 @@ import { authorityKeyIdOf, subjectKeyIdOf } from "./extensions.ts";
 export interface Chain {
   /** The certificate and all known intermediate CAs, in order: a client may trust only the root. */
   readonly presented: readonly X509Certificate[];
-  /** The highest trusted CA. */
-  readonly anchor: X509Certificate;
-  /** Among all certificates up to the anchor. */
+  /** Among all certificates up to the highest trusted CA. */
   readonly firstToExpire: X509Certificate;
 }
 
@@ -54,7 +52,6 @@ export function chainOf(cert: PemFile, ca: PemFile): Chain {
   const byText = new Map(intermediates.map((one) => [String(one), one]));
   return {
     presented: [own!, ...byText.values()],
-    anchor: path[end]!,
     firstToExpire: needed.sort(byExpiry)[0]!,
   };
 }

@@ -17,12 +17,14 @@ interface Element {
 }
 
 const EXTENSIONS_TAG = 0xa3;
+const INTEGER_TAG = 0x02;
 const URI_TAG = 0x86;
 const KEY_ID_TAG = 0x80;
 /** Object identifiers, as hexadecimal DER. */
 const OID = {
   subjectKeyId: "551d0e",
   subjectAltName: "551d11",
+  basicConstraints: "551d13",
   authorityKeyId: "551d23",
   extendedKeyUsage: "551d25",
   serverAuth: "2b06010505070301",
@@ -55,6 +57,12 @@ export function allowsUsage(
   const usages = extensionOf(certificate, OID.extendedKeyUsage);
   return usages === undefined ||
     inside(usages).some(({ value }) => value.toHex() === OID[usage]);
+}
+
+/** False for a CA whose path length is 0: no other CA can be under it. */
+export function allowsSubordinates(certificate: Uint8Array): boolean {
+  return !inside(extensionOf(certificate, OID.basicConstraints))
+    .some(({ tag, value }) => tag === INTEGER_TAG && value.toHex() === "00");
 }
 
 function extensionOf(

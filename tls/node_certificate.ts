@@ -20,7 +20,7 @@ import {
   unusable,
 } from "./certificate_files.ts";
 import { type Chain, chainOf, nameOf } from "./chain.ts";
-import { allowsUsage } from "./extensions.ts";
+import { allowsSubordinates, allowsUsage } from "./extensions.ts";
 import { type CertificateNames, type Subject, subjectOf } from "./subject.ts";
 
 /** The options of `node:tls`, as PEM texts. */
@@ -41,6 +41,7 @@ interface Checked {
   readonly contents: Contents;
   readonly certificate: X509Certificate;
   readonly chain: Chain;
+  readonly trusted: readonly X509Certificate[];
   readonly files: TlsFiles;
 }
 
@@ -77,12 +78,15 @@ export class NodeCertificate {
     return (Date.parse(validTo) - Date.now()) / 1000;
   }
 
-  /** A warning if the node trusts a CA above its own issuer, such as a company's root. Otherwise empty. */
+  /** A warning if the node trusts a CA above or beside its own issuer, such as a company's root. Otherwise empty. */
   get trustWarning(): string {
-    const { certificate, chain: { anchor }, contents } = this.#current;
-    if (anchor.subject === certificate.issuer) return "";
+    const { certificate, trusted, contents } = this.#current;
+    const other = trusted.find(({ subject, raw }) =>
+      subject !== certificate.issuer && allowsSubordinates(raw)
+    );
+    if (other === undefined) return "";
     return `Every CA under ${
-      nameOf(anchor.subject)
+      nameOf(other.subject)
     } can issue a certificate for the user root. ` +
       `To prevent that, put only a CA that is reserved for this cluster into ${contents.ca.path}`;
   }
@@ -194,7 +198,7 @@ function check(contents: Contents, nodeId: string): Checked {
     cert: chain.presented.join(""),
     key: privateKeyIn(key),
   };
-  return { contents, certificate, chain, files };
+  return { contents, certificate, chain, trusted, files };
 }
 
 function problemOf(

@@ -41,6 +41,9 @@ programTest(
       assertEquals(node.files.cert, own.certificate + issuer);
     }
     assertEquals(node.trustWarning, "");
+    write(own, { ca: issuer + root });
+    node.refresh();
+    assertStringIncludes(node.trustWarning, "CN=Root");
 
     write(own, { chain: "" });
     refused('incomplete: the issuer "O=Example, CN=Issuer"');

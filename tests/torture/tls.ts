@@ -6,9 +6,7 @@
  *     deno task torture tls -- --seconds 600 --seed 7
  *
  * A node fails the test if it exits by itself, or not as it should. Versions of Deno differ in their
- * implementation of TLS, and those before 2.9.5 have a bug that can end a process.
- * So before the project supports another version, run
- * this test on it.
+ * implementation of TLS, so run this test on a version before the project supports it.
  *
  * @module
  */
