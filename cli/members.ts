@@ -139,7 +139,8 @@ class Members {
   }
 
   async add(nodeId: string, address: string): Promise<void> {
-    const known = (await this.#members()).find((one) => one.nodeId === nodeId);
+    const members = await this.#members();
+    const known = members.find((one) => one.nodeId === nodeId);
     if (known?.isStarted && isSameAddress(known.address, address)) {
       return await this.#print(
         { nodeId, address },
@@ -150,6 +151,12 @@ class Members {
     await this.#printStart(
       `${nodeId} was added. Start it with an empty data directory:`,
       { nodeId, address, setup },
+    );
+    const [first, ...others] = members.filter((one) => one !== known);
+    if (first === undefined || others.length > 0) return;
+    note(
+      `warning: add ${nodeId} to the nodes that ${first.nodeId} starts with. ` +
+        "Otherwise, it starts a second cluster if it loses its disk",
     );
   }
 

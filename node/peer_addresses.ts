@@ -171,7 +171,28 @@ export class PeerAddresses {
     const hasApplied = applied !== group.configuration;
     if (!hasApplied && inForce === group.core.configuration) return;
     peers.setAddresses(this.current());
-    if (hasApplied) this.#warnIfMoved();
+    if (!hasApplied) return;
+    this.#warnIfMoved();
+    this.#warnIfOutgrown();
+  }
+
+  /** A node with an empty directory asks only the nodes in its file, so it can overlook their cluster. */
+  #warnIfOutgrown(): void {
+    const { config, group, identity, logger } = this.#options;
+    const { voters, votersOutgoing } = group.configuration;
+    if (!voters.includes(identity.memberId) || votersOutgoing.length > 0) {
+      return;
+    }
+    const unlisted = voters.map(nodeOfMember).filter((id) =>
+      !this.#file.has(id)
+    );
+    if (2 * unlisted.length <= voters.length) return;
+    logger.warn(
+      `add ${unlisted.join(", ")} to ${
+        config.path || "--nodes"
+      } before the next start: ` +
+        "if the nodes listed there lose their disks, they start a second cluster",
+    );
   }
 
   #warnIfMoved(): void {

@@ -188,6 +188,17 @@ Deno.test("peer addresses: a node without permission to connect keeps the previo
   );
 });
 
+Deno.test("peer addresses: a node warns if its file lacks a majority of the voters", () => {
+  const warningsWith = (voters: string[]) => {
+    const fixture = new Fixture();
+    fixture.change(simpleConfiguration(voters));
+    fixture.addresses.update({ setAddresses() {} });
+    return fixture.logged.length;
+  };
+  assertEquals(warningsWith(["node1", "node2", "node5"]), 0);
+  assertEquals(warningsWith(["node1", "node4", "node5"]), 1);
+});
+
 Deno.test("peer addresses: a node that was invited by address is found under its own name", () => {
   const fixture = new Fixture(INVITING);
   assertEquals(fixture.ports(), FROM_FILE, "it has not connected yet");
