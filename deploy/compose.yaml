@@ -43,7 +43,8 @@ services:
       DKV_CA: /certs/admin/ca.crt
       DKV_CERT: /certs/admin/client.crt
       DKV_KEY: /certs/admin/client.key
-    volumes: ["../data/compose:/certs"]
+    volumes: ["../data/compose:/certs", "../data/backups:/backups"]
+    working_dir: /backups
 
   node1:
     <<: *node

@@ -132,6 +132,7 @@ interface Service {
   readonly entrypoint: string[] | null;
   readonly command: string[] | null;
   readonly user?: string;
+  readonly working_dir?: string;
   readonly read_only?: boolean;
   readonly environment: Record<string, string>;
   readonly volumes: { source: string; target: string; read_only?: boolean }[];
@@ -172,7 +173,9 @@ machinesTest(
       containerOf({ ...services[name]!, ...changes }, machines.directory);
     // Docker creates missing folders, and gives a new volume the owner of its path in the image.
     const [owned] = read("deploy/Dockerfile").match(/install -d .* /)!;
-    await machines.shell(`mkdir -p data/compose/{${IDS}}; ${owned} {${IDS}}`);
+    await machines.shell(
+      `mkdir -p data/backups data/compose/{${IDS}}; ${owned} {${IDS}}`,
+    );
     await machines.run("admin", container("certs"));
     assertEquals(await machines.run("admin", container("certs")), "");
     const nodes = [];
@@ -185,6 +188,12 @@ machinesTest(
       "admin",
       container("dkv", { command: ["status", "--wait", "1m"] }),
     );
+    const backup = `${services["dkv"]!.working_dir}/all.backup`;
+    await machines.run(
+      "admin",
+      container("dkv", { command: ["backup", backup] }),
+    );
+    await machines.shell("test -s data/backups/all.backup");
     for (const id of IDS) {
       const { healthcheck, ports } = services[id]!;
       const check = container(id, {

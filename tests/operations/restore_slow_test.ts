@@ -162,8 +162,10 @@ operationsTest(
         { recursive: true },
       );
     }
+    const section = page.section("Recover from a lost majority");
+    await section.until("restore");
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    await page.section("Recover from a lost majority").rest();
+    await section.rest();
     await check(cluster);
   },
 );
