@@ -25,6 +25,7 @@ import { type Endpoint, isTransient } from "../client/endpoints.ts";
 import { CommandError, EXIT, UsageError } from "./arguments.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
 import {
+  counted,
   formatCount,
   note,
   ProgressBar,
@@ -276,9 +277,4 @@ function scratchDirectory(options: Deno.MakeTempOptions) {
     path,
     [Symbol.dispose]: () => Deno.removeSync(path, { recursive: true }),
   };
-}
-
-/** "1 key", "2,000 keys". */
-export function counted(count: number, noun: string): string {
-  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
 }

@@ -6,6 +6,7 @@
  */
 
 import type { MemberStatus, NodeStatus } from "../client/result.ts";
+import { counted } from "./terminal.ts";
 
 /** The status of one node, or the reason why it is unknown. */
 export interface Row {
@@ -79,7 +80,7 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     one.isReplicated || one.notReady !== ""
   );
   if (complete <= majority) {
-    const only = `only ${count(voters.length, "node")} can vote`;
+    const only = `only ${counted(voters.length, "node")} can vote`;
     const text = `cannot lose another node: ${problems || only}`;
     const isFinal = isReplicated && problems === "" && members.length < 3;
     return { acceptsWrites, text, ...isFinal && { mayStopNode: true } };
@@ -95,7 +96,7 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
   const spare = weakestShard === ""
     ? complete - majority
     : Math.min(complete - majority, spareReplicas);
-  const text = `survives the loss of ${count(spare, "node")}${more}`;
+  const text = `survives the loss of ${counted(spare, "node")}${more}`;
   return { acceptsWrites, text, mayStopNode: true };
 }
 
@@ -233,10 +234,6 @@ function problemText(members: readonly MemberCondition[]): string {
       ? `${last} is ${problem}`
       : `${nodes.slice(0, -1).join(", ")} and ${last} are ${problem}`;
   }).join(", ");
-}
-
-function count(number: number, noun: string): string {
-  return `${number} ${noun}${number === 1 ? "" : "s"}`;
 }
 
 /** How far an upgrade has come. */

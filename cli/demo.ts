@@ -9,7 +9,8 @@ import { parseAddresses } from "../client/addresses.ts";
 import { DkvError } from "../base/errors.ts";
 import { defaultConfig, typed } from "./installation.ts";
 import { onStop } from "./launch.ts";
-import { count, Report, seconds, VerificationError } from "./demo_report.ts";
+import { counted } from "./terminal.ts";
+import { Report, seconds, VerificationError } from "./demo_report.ts";
 import { DemoCluster, runningNodes } from "./demo_cluster.ts";
 import * as steps from "./demo_steps.ts";
 
@@ -66,7 +67,7 @@ async function run(
     report.failed("interrupted; everything was deleted");
     return code;
   }
-  const summary = `${count(report.steps, "step")}, all results verified`;
+  const summary = `${counted(report.steps, "step")}, all results verified`;
   report.done(summary, ` in ${seconds(performance.now() - startedMs)}`);
   return code;
 }

@@ -108,11 +108,6 @@ export class Report {
   }
 }
 
-/** `1 write`, `1,204 writes`. */
-export function count(number: number, noun: string): string {
-  return `${number.toLocaleString("en-US")} ${noun}${number === 1 ? "" : "s"}`;
-}
-
 /** `0.84 s`. */
 export function seconds(ms: number): string {
   return `${(ms / 1000).toFixed(2)} s`;

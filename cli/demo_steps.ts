@@ -15,7 +15,8 @@ import type {
 } from "../client/client.ts";
 import { assert } from "../base/errors.ts";
 import { Load } from "./demo_load.ts";
-import { type Cell, count, type Report, seconds, tick } from "./demo_report.ts";
+import { counted } from "./terminal.ts";
+import { type Cell, type Report, seconds, tick } from "./demo_report.ts";
 import {
   type DemoCluster,
   type DemoNode,
@@ -270,13 +271,13 @@ export async function crash(context: DemoContext): Promise<void> {
   for (const { id, client } of others) {
     report.verify(
       missingWrites(load, await entriesOf(client, prefix)).length === 0,
-      `${id} has all ${count(load.acknowledged.size, "acknowledged write")}`,
+      `${id} has all ${counted(load.acknowledged.size, "acknowledged write")}`,
       "some are missing",
     );
   }
   if (load.unknown > 0) {
     report.note(
-      `${count(load.unknown, "write")} had an unknown outcome, so ` +
+      `${counted(load.unknown, "write")} had an unknown outcome, so ` +
         "dkv guarantees nothing about them",
     );
   }

@@ -21,9 +21,9 @@ import { decodeRow, RECORDS } from "../store/records.ts";
 import { Writer } from "../base/protobuf.ts";
 import { ROOT_USER, type User } from "../store/users.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { counted, seekable } from "./backup.ts";
+import { seekable } from "./backup.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
-import { note, ProgressBar } from "./terminal.ts";
+import { counted, note, ProgressBar } from "./terminal.ts";
 
 /** For one step. Long enough for an election, or for a node that restarts. */
 const TIMEOUT_MS = 60_000;

@@ -170,6 +170,11 @@ export function formatCount(count: number): string {
   return Math.round(count).toLocaleString("en-US");
 }
 
+/** `1 key`, `2,000 keys`. */
+export function counted(count: number, noun: string): string {
+  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
+}
+
 /** `0:07`, `12:40`, `2:05:00`. */
 export function formatDuration(seconds: number): string {
   const whole = Math.ceil(seconds);

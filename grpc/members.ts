@@ -11,7 +11,7 @@ import {
   SETTINGS,
 } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { LIMITS, NAME_REGEXP } from "../base/limits.ts";
+import { isName, LIMITS } from "../base/limits.ts";
 import { printable } from "../group/validate.ts";
 import type { CallOptions } from "../service/admission.ts";
 import type { Context } from "./handler.ts";
@@ -43,7 +43,7 @@ export async function changeMembers(
   const members = await admin.members({ ...options, serializable: true });
   // A node that etcd's API has invited by its address has no id yet.
   const nodes = members.filter((one) =>
-    one.address !== null && NAME_REGEXP.test(one.nodeId)
+    one.address !== null && isName(one.nodeId)
   )
     .map((one) => `${one.nodeId}=${one.address}`);
   return {
@@ -55,7 +55,7 @@ export async function changeMembers(
 
 function checkId(nodeId: string): void {
   const max = LIMITS.nameCharactersMax;
-  if (nodeId.length <= max && NAME_REGEXP.test(nodeId)) return;
+  if (isName(nodeId)) return;
   throw new DkvError(
     "MEMBERSHIP_REFUSED",
     `${
