@@ -6,6 +6,7 @@ import { LISTENING, Subprocess } from "../../cli/launch.ts";
 import { eventually, freeAddresses } from "../harness/cluster.ts";
 import { freeNodes, portsClosed } from "../harness/cluster_task.ts";
 import { denoArgs, run, shellWord } from "../harness/dkv.ts";
+import { usageOf } from "../harness/memory.ts";
 import { ROOT, tempDir } from "../harness/needs.ts";
 import { programTest } from "../harness/programs.ts";
 import { Proxy } from "../harness/proxy.ts";
@@ -59,7 +60,7 @@ programTest(
     const line = DKV.replace("cli/main.ts", "tests/harness/standalone.ts");
     Deno.writeTextFileSync(
       binary,
-      `#!/bin/sh\necho "dkv $*"\nexec ${line} "$@"\n`,
+      `#!/bin/sh\necho "dkv $* (process $$)"\nexec ${line} "$@"\n`,
       { mode: 0o755 },
     );
     const nodes = freeNodes().slice(0, 2);
@@ -74,8 +75,12 @@ programTest(
     });
     await cluster.waitForLine("│ dkv node --id node2");
     await cluster.waitForLine("│   dkv put greeting hello");
+    const pids = cluster.output.matchAll(/dkv node .*\(process (\d+)\)/g)
+      .map(([, pid]) => Number(pid)).toArray();
+    assertEquals(pids.length, nodes.length);
     cluster.kill("SIGKILL");
-    await portsClosed(nodes.map(({ address }) => address));
+    // A node closes its port before it has stopped writing to its directory.
+    await eventually("the nodes exit", async () => !(await usageOf(pids))[0]);
   },
 );
 
