@@ -430,19 +430,36 @@ function addReflection(
   server: Pick<grpc.Server, "addService">,
   packages: PackageDefinition,
 ): void {
-  const addService: grpc.Server["addService"] = (definition, handlers) => {
-    const serve = handlers.ServerReflectionInfo as (call: DuplexStream) => void;
+  // Indexing the packages would take a sixth of a node's start, so it waits for the first call.
+  let services: ReflectionVersion[] | undefined;
+  reflectionOf({}).forEach(({ definition }, at) =>
     server.addService(
       checkedDefinition(definition, () => LIMITS.reflectionRequestBytesMax),
       {
         ServerReflectionInfo: (call: DuplexStream) => {
           refuseInvalid(call);
-          serve(call);
+          (services ??= reflectionOf(packages))[at]!.serve(call);
         },
       },
-    );
-  };
-  new ReflectionService(packages).addToServer({ addService });
+    )
+  );
+}
+
+/** One version of the reflection service. */
+interface ReflectionVersion {
+  readonly definition: grpc.ServiceDefinition;
+  readonly serve: (call: DuplexStream) => void;
+}
+
+function reflectionOf(packages: PackageDefinition): ReflectionVersion[] {
+  const versions: ReflectionVersion[] = [];
+  new ReflectionService(packages).addToServer({
+    addService(definition, handlers) {
+      const serve = handlers.ServerReflectionInfo as ReflectionVersion["serve"];
+      versions.push({ definition, serve });
+    },
+  });
+  return versions;
 }
 
 function refuseInvalid(call: DuplexStream): void {
