@@ -22,6 +22,7 @@ import {
 } from "../base/files.ts";
 import { LIMITS } from "../base/limits.ts";
 import type { Logger } from "../base/log.ts";
+import type { Histogram } from "../base/metrics.ts";
 import type { MemberId } from "../replicate/message.ts";
 import { DEFAULT, type GroupId } from "../store/catalogue.ts";
 import { CheckpointThread } from "./checkpointer.ts";
@@ -30,7 +31,6 @@ import { availableBytes, fileBytes, removeIfPresent } from "./free_space.ts";
 import { Journal } from "./journal.ts";
 import { SegmentFiles } from "./journal_segments.ts";
 import {
-  type DiskTimes,
   ReplicaStorage,
   type ReplicaStorageOptions,
 } from "./replica_storage.ts";
@@ -73,6 +73,14 @@ export interface ReplicaFiles {
   remove(id: GroupId): void;
   /** Call when all replicas are closed. It writes nothing. */
   close(): void;
+}
+
+/** How long writes to the disk take, in seconds. */
+export interface DiskTimes {
+  /** Log entries, with one fsync. */
+  readonly sync: Histogram;
+  /** SQLite's commits. */
+  readonly commit: Histogram;
 }
 
 export interface DataDirectoryOptions {
@@ -156,7 +164,7 @@ export class DataDirectory implements ReplicaFiles {
         journal: this.journal,
         reserve: this.#reserve,
         checkpointer: this.#checkpoints.forFile(),
-        times: this.#options.times,
+        commitTimes: this.#options.times.commit,
       });
     const storage = options.ifEmpty === "new"
       ? open()
@@ -226,9 +234,10 @@ export class DataDirectory implements ReplicaFiles {
     try {
       const segments = new SegmentFiles(path);
       const reserveBytes = LIMITS.journalReserveBytes;
+      const syncTimes = this.#options.times.sync;
       return translateErrors(
         path,
-        () => new Journal({ path, segments, reserveBytes }),
+        () => new Journal({ path, segments, reserveBytes, syncTimes }),
       );
     } finally {
       lock.abandon();

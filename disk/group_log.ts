@@ -165,10 +165,10 @@ export class GroupLog {
   }
 
   /** Records where an entry was written, and drops it from memory. */
-  written(index: Index, location: EntryLocation): void {
-    const slot = this.#slots[index - this.#first];
-    // A truncated or dropped entry has no slot, or its slot belongs to a later entry of this frame.
-    if (slot === undefined) return;
+  written(entry: Entry, location: EntryLocation): void {
+    const slot = this.#slots[entry.index - this.#first];
+    // A truncated or dropped entry has no slot, or its slot belongs to a later entry.
+    if (slot?.entry !== entry) return;
     slot.location = location;
     slot.entry = null;
   }

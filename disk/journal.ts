@@ -14,6 +14,8 @@
  * system metadata, and succeeds even when the disk is full, which terms, votes and deletes depend
  * on.
  *
+ * The fsync runs in the background. Records that arrive meanwhile share the next frame.
+ *
  * A frame is written only after the frame before it has been synced. So a broken frame at the end
  * was interrupted by a crash and never acknowledged, while a broken frame before an intact one is
  * damage.
@@ -25,6 +27,7 @@
  */
 
 import { type DkvError, hasCode } from "../base/errors.ts";
+import type { Histogram } from "../base/metrics.ts";
 import {
   decodeFrame,
   encodeFrame,
@@ -54,7 +57,12 @@ export interface JournalOptions {
   readonly segmentBytes?: number | undefined;
   /** How much space to allocate in advance. Default: none. */
   readonly reserveBytes?: number | undefined;
+  /** Gets the duration of each sync, in seconds. */
+  readonly syncTimes?: Histogram | undefined;
 }
+
+/** Gets null once records are durable, or the error of the disk. */
+export type OnDurable = (error: unknown) => void;
 
 /** A segment that holds frames. */
 interface LiveSegment {
@@ -86,8 +94,10 @@ export class Journal {
   readonly #live: LiveSegment[] = [];
   /** The segments after those, in ascending order. */
   #spares: { readonly number: number; readonly segment: Segment }[] = [];
-  /** The number of the last frame. */
+  /** The number of the last frame that was written. */
   #lastFrame = 0;
+  /** At most one less than `#lastFrame`. */
+  #durableFrame = 0;
   readonly #logs = new Map<string, GroupLog>();
   /** The records of groups that have not been opened yet. */
   readonly #unopened = new Map<string, ReplayedRecord[]>();
@@ -96,7 +106,15 @@ export class Journal {
   /** The same for the segments that had been released when the journal was opened. */
   readonly #releasedUses = new Map<string, SegmentUse>();
   #unwritten: JournalRecord[] = [];
+  /** Callers that wait for `#unwritten`, and earlier ones that wait for the sync in the background. */
+  #waitingForWrite: OnDurable[] = [];
+  #waitingForSync: OnDurable[] = [];
+  #isSyncing = false;
+  /** After a failed fsync, the next one may succeed although data is lost. So none may follow. */
+  #failure: { readonly error: unknown } | null = null;
   #isFull = false;
+  #isClosed = false;
+  readonly #syncTimes: Histogram | undefined;
 
   /** @throws {DkvError} DATA_CORRUPT if frames are damaged or missing; FORMAT_UNSUPPORTED */
   constructor(options: JournalOptions) {
@@ -105,7 +123,10 @@ export class Journal {
     this.#segments = segments;
     this.#segmentBytes = segmentBytes ?? SEGMENT_BYTES;
     this.#reserveBytes = reserveBytes ?? 0;
+    this.#syncTimes = options.syncTimes;
     this.#load();
+    // A killed process may have left its last frame in the cache of the operating system.
+    this.#syncWritten();
     while (this.reserve());
   }
 
@@ -152,15 +173,10 @@ export class Journal {
 
   /** Like {@linkcode remove}, but {@linkcode open} later refuses a file that needs the records. */
   giveUp(group: string): void {
-    this.discard(group);
+    this.#unwritten = this.#unwritten.filter((one) => one.group !== group);
     this.#logs.delete(group);
     this.#unopened.delete(group);
     for (const { uses } of this.#live) uses.delete(group);
-  }
-
-  /** Discards what a group has written since the last sync. */
-  discard(group: string): void {
-    this.#unwritten = this.#unwritten.filter((one) => one.group !== group);
   }
 
   /** The groups with records in the journal that have not been opened. */
@@ -168,57 +184,118 @@ export class Journal {
     return [...this.#unopened.keys()];
   }
 
-  /** The number of the last frame. */
+  /** The number of the last durable frame. */
   get frame(): number {
-    return this.#lastFrame;
+    return this.#durableFrame;
   }
 
   // ---------------------------------------------------------------- durability
 
   /** True if something is waiting for a sync. */
   get dirty(): boolean {
-    return this.#unwritten.length > 0;
+    return this.#unwritten.length > 0 || this.#durableFrame < this.#lastFrame;
   }
 
   /**
-   * Writes everything and syncs it, usually as one frame. Several megabytes are split, because a
-   * frame must fit into the space that is allocated in one segment.
+   * Calls `done` when all records so far are durable, at once or later, in the order of the calls. After
+   * an error, the journal must not be used.
+   */
+  afterSync(done: OnDurable): void {
+    const isWritten = this.#unwritten.length + this.#waitingForWrite.length ===
+      0;
+    (isWritten ? this.#waitingForSync : this.#waitingForWrite).push(done);
+    this.#continueSyncing();
+  }
+
+  /**
+   * Makes all records durable before it returns.
    *
    * @throws {DkvError} DISK_FULL, or any error of the file system. The journal must not be used
    * afterwards.
    */
   sync(): void {
+    if (this.#failure !== null) throw this.#failure.error;
+    this.#syncWritten();
     while (this.#unwritten.length > 0) {
-      let bytes = 0;
-      const last = this.#unwritten.findIndex((record) => {
-        if (record.type === "entry") bytes += entryBytes(record.entry);
-        return bytes >= FRAME_BYTES_MAX;
-      });
-      const later = last < 0 ? [] : this.#unwritten.splice(last + 1);
       this.#writeFrame();
-      this.#unwritten = later;
+      this.#syncWritten();
     }
   }
 
+  /** Makes the last frame durable without waiting for the sync in the background. */
+  #syncWritten(): void {
+    if (this.#durableFrame === this.#lastFrame) return;
+    const beganMs = performance.now();
+    this.#current.segment.sync();
+    this.#syncTimes?.observe((performance.now() - beganMs) / 1000);
+    this.#durableFrame = this.#lastFrame;
+  }
+
+  /**
+   * Notifies the callers whose records are durable, and starts the next sync. Even after a blocking sync,
+   * they wait for the one in the background: only one of two concurrent fsyncs gets an error.
+   */
+  #continueSyncing(): void {
+    if (this.#isSyncing || this.#isClosed) return;
+    const finished = this.#waitingForSync.splice(0);
+    if (this.#unwritten.length === 0 || this.#failure !== null) {
+      finished.push(...this.#waitingForWrite.splice(0));
+    }
+    for (const done of finished) done(this.#failure?.error ?? null);
+    if (this.#waitingForWrite.length === 0) return;
+    try {
+      this.#startSync();
+    } catch (error) {
+      this.#endSync(error);
+    }
+  }
+
+  #startSync(): void {
+    this.#isSyncing = true;
+    this.#writeFrame();
+    if (this.#unwritten.length === 0) {
+      this.#waitingForSync = this.#waitingForWrite.splice(0);
+    }
+    const frame = this.#lastFrame;
+    this.#current.segment.syncInBackground((error, durationMs) => {
+      if (error === null && this.#durableFrame < frame) {
+        this.#durableFrame = frame;
+        this.#syncTimes?.observe(durationMs / 1000);
+      }
+      this.#endSync(error);
+    });
+  }
+
+  #endSync(error: unknown): void {
+    if (error !== null) this.#failure ??= { error };
+    this.#isSyncing = false;
+    this.#continueSyncing();
+  }
+
+  /**
+   * Writes the next records, usually all. Several megabytes are split, because a frame must fit into the
+   * space that is allocated in one segment.
+   */
   #writeFrame(): void {
+    let bytes = 0;
+    const last = this.#unwritten.findIndex((record) => {
+      if (record.type === "entry") bytes += entryBytes(record.entry);
+      return bytes >= FRAME_BYTES_MAX;
+    });
+    const records = this.#unwritten.splice(0, last < 0 ? Infinity : last + 1);
     const number = this.#lastFrame + 1;
-    let frame = encodeFrame(number, this.#unwritten, this.format);
+    let frame = encodeFrame(number, records, this.format);
     const live = this.#segmentFor(frame.length);
     const { segment, end } = live;
     if (end === 0) {
       const lastUses = [...this.#lastUses]
         .map(([group, use]) => ({ group, type: "lastUse", use } as const));
-      frame = encodeFrame(
-        number,
-        [...lastUses, ...this.#unwritten],
-        this.format,
-      );
+      frame = encodeFrame(number, [...lastUses, ...records], this.format);
     }
     segment.write(end, frame);
-    segment.sync();
     live.end += frame.length;
     this.#lastFrame++;
-    this.#noteLocations(live, locateEntries(frame, { segment, start: end }));
+    this.#noteLocations(records, locateEntries(frame, { segment, start: end }));
     // While clients are always waiting, nobody calls `reserve`.
     const lowBytes = this.#reserveBytes * 3 / 4;
     while (!this.#isFull && this.#allocatedBytes < lowBytes) this.reserve();
@@ -230,6 +307,7 @@ export class Journal {
    */
   release(): void {
     while (this.#live.length > 1 && !this.#isNeeded(this.#live[0]!)) {
+      this.#syncWritten(); // The last frame may be the only one that remains.
       this.#recycle(this.#live.shift()!);
     }
   }
@@ -313,7 +391,9 @@ export class Journal {
     }
   }
 
+  /** Callers that still wait for a sync are not called. */
   close(): void {
+    this.#isClosed = true;
     for (const { segment } of [...this.#live, ...this.#spares]) segment.close();
   }
 
@@ -352,17 +432,19 @@ export class Journal {
   }
 
   /** Records where the entries of the last frame were written. */
-  #noteLocations(live: LiveSegment, locations: readonly EntryLocation[]): void {
+  #noteLocations(
+    records: readonly JournalRecord[],
+    locations: readonly EntryLocation[],
+  ): void {
     let next = 0;
-    for (const record of this.#unwritten) {
-      const use = this.#noteUse(live, record.group);
+    for (const record of records) {
+      const use = this.#noteUse(this.#current, record.group);
       if (record.type !== "entry") continue;
       const { index } = record.entry;
       const location = locations[next++]!;
-      this.#logs.get(record.group)?.written(index, location);
+      this.#logs.get(record.group)?.written(record.entry, location);
       use.index = Math.max(use.index, index);
     }
-    this.#unwritten = [];
   }
 
   /** Records that a group has written to the last frame. */

@@ -8,6 +8,9 @@
 import { assert, DkvError } from "../base/errors.ts";
 import { isNoSpace, parentDirectory, syncDirectory } from "../base/files.ts";
 
+/** A sync in the background is timed with this precision while the event loop is busy. */
+const TIMING_STEP_MS = 10;
+
 /** One file of a journal. */
 export interface Segment {
   /** The size of the file. Writes below it need no new space. */
@@ -18,6 +21,8 @@ export interface Segment {
   write(at: number, bytes: Uint8Array): void;
   /** Makes everything written durable. */
   sync(): void;
+  /** Like `sync`, without blocking. Calls `done` at once or later, with the error or null. */
+  syncInBackground(done: (error: unknown, durationMs: number) => void): void;
   close(): void;
 }
 
@@ -130,6 +135,18 @@ class SegmentFile implements Segment {
     this.#file.syncDataSync();
   }
 
+  syncInBackground(done: (error: unknown, durationMs: number) => void): void {
+    // A busy event loop notices the end late, which must not look like a slow disk. It skips timers, too.
+    let boundMs = TIMING_STEP_MS;
+    const timer = setInterval(() => boundMs += TIMING_STEP_MS, TIMING_STEP_MS);
+    const beganMs = performance.now();
+    const end = (error: unknown) => {
+      clearInterval(timer);
+      done(error, Math.min(performance.now() - beganMs, boundMs));
+    };
+    this.#file.syncData().then(() => end(null), end);
+  }
+
   close(): void {
     this.#file.close();
   }
@@ -219,6 +236,11 @@ class SegmentInMemory implements Segment {
 
   sync(): void {
     this.#undo = [];
+  }
+
+  syncInBackground(done: (error: unknown, durationMs: number) => void): void {
+    this.sync();
+    done(null, 0);
   }
 
   close(): void {}

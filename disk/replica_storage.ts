@@ -19,7 +19,7 @@
 import { assert, DkvError } from "../base/errors.ts";
 import type { Histogram } from "../base/metrics.ts";
 import type { GroupLog, JournalMark } from "./group_log.ts";
-import { Journal } from "./journal.ts";
+import { Journal, type OnDurable } from "./journal.ts";
 import { entryBytes, type LogStorage } from "../replicate/log.ts";
 import type {
   Configuration,
@@ -32,7 +32,7 @@ import type {
 import { SqliteRows, type SqliteRowsOptions } from "./sqlite.ts";
 import { SegmentsInMemory } from "./journal_segments.ts";
 import { EMPTY_STATE, type StoreState } from "../store/rows.ts";
-import { corruptError, translateErrors } from "./errors.ts";
+import { corruptError, translateError, translateErrors } from "./errors.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 
 /**
@@ -58,14 +58,6 @@ interface AppliedConfiguration {
   readonly configuration: Configuration;
 }
 
-/** How long writes to the disk take, in seconds. */
-export interface DiskTimes {
-  /** Log entries, with one fsync. */
-  readonly sync: Histogram;
-  /** SQLite's commits. */
-  readonly commit: Histogram;
-}
-
 /** How to open a {@linkcode ReplicaStorage}. */
 export interface ReplicaStorageOptions extends SqliteRowsOptions {
   /** The configuration of a new replica. */
@@ -88,8 +80,8 @@ export interface ReplicaStorageOptions extends SqliteRowsOptions {
   readonly commitBytes?: number;
   /** How many calls of {@linkcode ReplicaStorage.commitSoon} it takes to commit. Default: 1. */
   readonly commitCalls?: number;
-  /** Default: not measured. */
-  readonly times?: DiskTimes;
+  /** Gets the duration of each commit, in seconds. */
+  readonly commitTimes?: Histogram;
 }
 
 const EMPTY_HARD_STATE: HardState = { term: 0, vote: null, commit: 0 };
@@ -298,16 +290,23 @@ export class ReplicaStorage implements LogStorage {
   }
 
   /**
-   * Makes log, term and vote durable, with one fsync.
+   * Makes log, term and vote durable in the background. `done` gets null, or the error that
+   * {@linkcode ReplicaStorage.sync} would throw.
+   */
+  afterSync(done: OnDurable): void {
+    this.#journal.afterSync((error) =>
+      done(error === null ? null : translateError(this.#path, error))
+    );
+  }
+
+  /**
+   * Makes log, term and vote durable before it returns.
    *
    * @throws {DkvError} if the disk fails. The disk must not be used afterwards: after a failed
    * fsync, the operating system may report success even though the data is lost.
    */
   sync(): void {
-    if (!this.#journal.dirty) return;
-    const end = this.#measure("sync");
     this.#run(() => this.#journal.sync());
-    end?.();
   }
 
   /**
@@ -320,9 +319,9 @@ export class ReplicaStorage implements LogStorage {
     this.sync();
     if (!this.rows.dirty) return;
     this.#markFrame();
-    const end = this.#measure("commit");
+    const beganMs = performance.now();
     this.rows.commit();
-    end?.();
+    this.#options.commitTimes?.observe((performance.now() - beganMs) / 1000);
     this.#afterCommit();
   }
 
@@ -447,14 +446,6 @@ export class ReplicaStorage implements LogStorage {
 
   // ---------------------------------------------------------------- private
 
-  /** Starts to measure a write. Call the result at its end. */
-  #measure(write: keyof DiskTimes): (() => void) | undefined {
-    const histogram = this.#options.times?.[write];
-    if (histogram === undefined) return undefined;
-    const beganMs = performance.now();
-    return () => histogram.observe((performance.now() - beganMs) / 1000);
-  }
-
   #run<T>(run: () => T): T {
     return translateErrors(this.#path, run);
   }
@@ -498,6 +489,7 @@ export class ReplicaStorage implements LogStorage {
           `but index ${index} of term ${term} was announced`,
       );
     }
+    own.sync(); // Every frame with the old log must be void, and a void frame must exist.
     const { frame } = own.#journal;
     this.rows.save("start", { index, term, frame, voidFrame: frame });
     this.rows.save("hard", { ...own.#hardState, commit: index });
@@ -508,7 +500,6 @@ export class ReplicaStorage implements LogStorage {
   /** Loads the new rows after a snapshot, and discards the old log. */
   #loadInstalled(): void {
     this.#loadRows();
-    this.#journal.discard(this.#group);
     this.#log.reset(this.#mark);
   }
 
@@ -539,6 +530,7 @@ export class ReplicaStorage implements LogStorage {
     if (ifEmpty === "damaged") {
       throw corruptError(this.#path, "it has lost its contents");
     }
+    this.sync(); // The last frame may have records of an earlier replica.
     const { frame } = this.#journal;
     this.#start = { ...EMPTY_START, frame, voidFrame: frame };
     this.rows.save("start", this.#start);

@@ -2,7 +2,8 @@
  * This node's part in one Raft group: connects the Raft core (`Replica` in `replicate.ts`) to the
  * store, the watchers and the disk. It is synchronous, so that it can be simulated.
  *
- * It works in Ready cycles. What arrives during one shares a log entry and an fsync in the next:
+ * It works in Ready cycles. The fsync runs in the background, as with `AsyncStorageWrites` in
+ * etcd-io/raft, so reads and heartbeats go on. Writes that arrive meanwhile share the next log entry:
  *
  * ```text
  *   messages ──▶ core ──▶ the leader's appends are sent
@@ -61,6 +62,7 @@ import type {
   Configuration,
   ConfigurationChange,
   Entry,
+  HardState,
   Index,
   MemberId,
   Message,
@@ -92,6 +94,17 @@ const APPLY_STEP_BYTES = 64 * 1024;
 type Job = "apply" | "deliverHistory" | "removeRows";
 const DIVERGED = "The replica on this node has other data than the others";
 
+/** What waits for one fsync. */
+interface PendingSync {
+  readonly messages: readonly Message[];
+  /** The last entry and the hard state that it makes durable. */
+  readonly written: { term: Term; index: Index };
+  readonly hardState: HardState;
+  readonly beganTick: number;
+  isDone: boolean;
+  error: unknown;
+}
+
 /** This node's part in one Raft group. Each member has one such object. */
 export class Group {
   readonly id: string;
@@ -120,15 +133,17 @@ export class Group {
   #inbox: GroupInput[] = [];
   #ticks = 0;
   #leaderlessMs = 0;
-  #hasSentEntries = false;
+  #hasUrgentMessages = false;
   #isFilled = false;
   isClosed = false;
   /** Messages to send after the next fsync. */
-  #afterSync: Message[] = [];
+  readonly #afterSync: Message[] = [];
   /** True if the core has returned entries or a hard state that must be synced. */
   #mustSync = false;
   /** The last entry written to the disk, which the next fsync makes durable. */
   #written: { term: Term; index: Index };
+  /** The oldest one first. */
+  readonly #syncs: PendingSync[] = [];
   /** Committed entries that the store has not applied yet. */
   #committed: Entry[] = [];
   #appliedTerm: Term;
@@ -144,8 +159,6 @@ export class Group {
 
   readonly #clock: LogClock;
   readonly quiescence: Quiescence;
-  /** The remaining parts of the cycle. */
-  #parts: ("apply" | "persist")[] = [];
 
   // ---- leader only; reset when the role changes
   readonly #forwarded: ForwardedProposals;
@@ -449,15 +462,16 @@ export class Group {
   /** Runs a whole cycle. */
   runCycle(): void {
     this.beginCycle();
-    while (this.continueCycle());
+    this.endCycle();
   }
 
   /**
-   * Runs the first part of a cycle, up to the fsync. Returns true if it sent entries as the leader:
-   * if they leave before {@linkcode continueCycle}, the followers sync while the leader does.
+   * Handles the inputs of a cycle. Returns true if it has sent entries or their acknowledgements. Other
+   * nodes wait for those, so they should leave before {@linkcode endCycle}.
    */
   beginCycle(): boolean {
-    this.#hasSentEntries = false;
+    this.#hasUrgentMessages = false;
+    this.#finishSyncs();
     const inbox = this.#inbox;
     this.#inbox = [];
     for (const input of inbox) {
@@ -474,28 +488,20 @@ export class Group {
     this.#startReadRound();
     if (this.#proposals.queued === 0) this.#writeTimer.submitted();
     this.#flush();
-    // Responses first: a leader's to its clients, a follower's acknowledgements to the leader.
-    const isLeader = this.#core.role === "leader";
-    this.#parts = isLeader ? ["apply", "persist"] : ["persist", "apply"];
-    return this.#hasSentEntries;
+    return this.#hasUrgentMessages;
   }
 
   /**
-   * Runs the next part of the cycle. Returns true if there is another one; messages and responses
-   * should be sent before it. Inputs that arrive between two parts are handled in the next cycle.
+   * Starts the fsync, and applies committed entries while it runs. Inputs that have arrived since
+   * {@linkcode beginCycle} are handled in the next cycle.
    */
-  continueCycle(): boolean {
-    if (this.#parts.shift() === "persist") this.#persist();
-    else this.#apply();
-    const [next] = this.#parts;
-    if (next === "persist" && this.#hasToPersist) return true;
-    if (next === "apply" && this.#committed.length > 0) return true;
-    if (next !== undefined) return this.continueCycle();
+  endCycle(): void {
+    this.#persist();
+    this.#apply();
     const isMore = this.#hasToPersist ||
       this.#committed.length > 0 && !this.#jobs.has("apply") ||
       this.#inbox.length > 0;
     if (isMore) this.#out.wake();
-    return false;
   }
 
   /**
@@ -602,7 +608,7 @@ export class Group {
       case "send": {
         const { message } = effect;
         if (message.type === "append" && message.entries.length > 0) {
-          this.#hasSentEntries = true;
+          this.#hasUrgentMessages = true;
         }
         return this.#send(message);
       }
@@ -659,24 +665,46 @@ export class Group {
     return this.#mustSync || this.#afterSync.length > 0;
   }
 
-  /** Syncs what the cycle has written, then sends the messages that depend on it. */
+  /** Starts to sync what the cycle has written. */
   #persist(): void {
     while (this.#hasToPersist) {
-      if (this.#mustSync) {
-        this.#mustSync = false;
-        this.#disk.sync();
-      }
-      const messages = this.#afterSync;
-      this.#afterSync = [];
-      for (const message of messages) {
-        if (this.#isOutdatedAck(message)) continue;
-        this.#send(message);
-      }
-      const { term, index } = this.#written;
-      this.#step({ type: "persisted", term, index });
-      this.#flush();
+      this.#mustSync = false;
+      const sync: PendingSync = {
+        messages: this.#afterSync.splice(0),
+        written: this.#written,
+        hardState: this.#disk.hardState,
+        beganTick: this.#ticks,
+        isDone: false,
+        error: null,
+      };
+      this.#syncs.push(sync);
+      this.#disk.afterSync((error) => {
+        sync.isDone = true;
+        sync.error = error;
+        this.#out.wake();
+      });
+      if (this.#finishSyncs()) this.#flush();
     }
     if (this.#disk.isCommitOverdue) this.#disk.commit();
+  }
+
+  /** Sends the messages that have waited for the disk, and tells the core. False if no sync has ended. */
+  #finishSyncs(): boolean {
+    const before = this.#syncs.length;
+    while (this.#syncs[0]?.isDone) {
+      const { messages, written, hardState, error } = this.#syncs.shift()!;
+      if (error !== null) throw error;
+      for (const message of messages) {
+        if (this.#isOutdatedAck(message)) continue;
+        this.#hasUrgentMessages = true;
+        this.#send(message);
+      }
+      // The core would count a newer vote as durable. The sync of that vote covers these entries, too.
+      const { term, vote } = this.#disk.hardState;
+      if (term !== hardState.term || vote !== hardState.vote) continue;
+      this.#step({ type: "persisted", ...written });
+    }
+    return this.#syncs.length < before;
   }
 
   /** If this follower has watchers, its acknowledgements also request the next commit index. */
@@ -687,8 +715,8 @@ export class Group {
   }
 
   /**
-   * True for an acknowledgement to the leader of an earlier term: the term has changed within this
-   * cycle, and the acknowledged entries may have been truncated.
+   * True for an acknowledgement to the leader of an earlier term: the term has changed during the
+   * sync, and the acknowledged entries may have been truncated.
    */
   #isOutdatedAck(message: Message): boolean {
     return message.type === "appendReply" && message.term < this.#core.term;
@@ -736,7 +764,9 @@ export class Group {
   }
 
   #proposeBatches(): void {
-    if (!this.#core.canPropose) return;
+    // Fewer, larger entries cost less. But if this disk hangs, those of the followers are enough.
+    const isSyncing = this.#ticks <= (this.#syncs[0]?.beganTick ?? -1);
+    if (!this.#core.canPropose || isSyncing) return;
     this.#refuseGrowth();
     while (this.#proposals.queued > 0 || this.#forwarded.size > 0) {
       const { own, forwarded } = this.#batches.next();
@@ -803,11 +833,8 @@ export class Group {
   }
 
   #applyStep(): boolean {
-    if (this.#jobs.has("apply")) {
-      // Outside the Ready cycle, keep its order. The next cycle sends the messages and serves the reads.
-      if (this.#core.role !== "leader") this.#persist();
-      this.#out.wake();
-    }
+    // Outside the Ready cycle, the next one sends the messages and serves the reads.
+    if (this.#jobs.has("apply")) this.#out.wake();
     let bytes = 0;
     const end = this.#committed.findIndex((entry) =>
       entry.type === "batch" && (bytes += entry.data.length) >= APPLY_STEP_BYTES
@@ -1016,12 +1043,13 @@ export class Group {
   #dropLog(): void {
     this.#disk.saveStoreState(this.#store.state);
     this.#disk.commitSoon();
-    const target = this.#logRetention.target(this.#disk, {
+    const unneeded = this.#logRetention.target(this.#disk, {
       progress: this.#core.progress(),
       entriesMax: this.#options.settings.catchUpEntries,
       isFull: this.#out.writeRefusal() !== null,
       tick: this.#ticks,
     });
+    const target = Math.min(unneeded, this.#core.stableIndex);
     if (target < this.#core.firstIndex) return;
     this.#disk.dropEntries(target);
     this.#step({ type: "compacted", index: target });

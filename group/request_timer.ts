@@ -40,7 +40,8 @@ export class RequestTimer {
       if (this.#queued === request) this.#queued = null;
       const end = this.#now();
       const { submitted = end } = request;
-      const diskMs = Math.round(end.diskMs - start.diskMs);
+      const diskMs = diskMsBetween(start, submitted) +
+        diskMsBetween(submitted, end);
       const queueMs = withoutDiskMs(start, submitted);
       const replicationMs = withoutDiskMs(submitted, end);
       return {
@@ -59,9 +60,11 @@ export class RequestTimer {
   }
 }
 
+/** A sync counts when it ends, so a part of it may have been before `from`. */
+function diskMsBetween(from: Moment, to: Moment): number {
+  return Math.round(Math.min(to.diskMs - from.diskMs, to.nowMs - from.nowMs));
+}
+
 function withoutDiskMs(from: Moment, to: Moment): number {
-  return Math.max(
-    0,
-    Math.round(to.nowMs - from.nowMs - (to.diskMs - from.diskMs)),
-  );
+  return Math.round(to.nowMs - from.nowMs) - diskMsBetween(from, to);
 }

@@ -13,7 +13,8 @@ import {
   type MetricsText,
   REQUEST_BOUNDS_S,
 } from "../base/metrics.ts";
-import type { DiskTimes, ReplicaStorage } from "../disk/replica_storage.ts";
+import type { DiskTimes } from "../disk/data_directory.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
 import type { Peers } from "../peer/peers.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import { CLUSTER_VERSION_MAX } from "../base/version.ts";

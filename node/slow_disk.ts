@@ -1,6 +1,6 @@
 /**
- * Notices a disk that is too slow for a leader. A node does nothing else while it syncs, so its heartbeats
- * are late, and its followers start elections.
+ * Notices a disk that is too slow for a leader. A node does nothing else while SQLite commits, so its
+ * heartbeats are late, and its followers start elections.
  *
  * @module
  */

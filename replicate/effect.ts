@@ -4,9 +4,9 @@
  *
  * ```text
  *   step(input) … step(input) step(flush)   persist: write to the journal; send: send right away
- *   sync the journal, once, if anything was written
- *   send the sendAfterPersist messages, in order
- *   step(persisted)                         before any other input
+ *   start to sync the journal               other cycles may run meanwhile
+ *   send the sendAfterPersist messages, in order, when the sync has ended
+ *   step(persisted)                         unless the term or the vote has changed meanwhile
  * ```
  *
  * @module
@@ -116,8 +116,8 @@ export type Input =
   }
   | {
     /**
-     * Everything emitted in persist effects is durable: the last hard state, and the log up to the
-     * last emitted entry, which has this index and term.
+     * The last term and vote that were emitted are durable, and so is the log up to the entry with this
+     * index and term.
      */
     readonly type: "persisted";
     readonly term: Term;

@@ -145,6 +145,60 @@ Deno.test("journal: entries of every type, the term and the vote survive a resta
   assertThrows(() => again.log.term(5), AssertionError, "the log holds 1 to 4");
 });
 
+/** Files whose syncs in the background last until the test ends them. */
+class SlowSegments extends SegmentsInMemory {
+  /** Ends a sync, with an error or null. */
+  readonly running: ((error: unknown) => void)[] = [];
+
+  override open(number: number) {
+    const segment = super.open(number);
+    segment.syncInBackground = (done) =>
+      this.running.push((error) => {
+        if (error === null) segment.sync();
+        done(error, 0);
+      });
+    return segment;
+  }
+}
+
+/** A journal whose `append` adds an entry, and records in `ended` when it is durable. */
+function syncingInBackground() {
+  const segments = new SlowSegments();
+  const { journal, log } = open(segments);
+  const ended: unknown[] = [];
+  const append = () => {
+    const index = log.lastIndex + 1;
+    log.append(batch(index));
+    journal.afterSync((error) => ended.push(error ?? index));
+  };
+  const afterCrash = () => open(segments.copy()).log.lastIndex;
+  return { running: segments.running, journal, append, ended, afterCrash };
+}
+
+Deno.test("journal: records that arrive during a sync share the next frame", () => {
+  const { running, journal, append, ended, afterCrash } = syncingInBackground();
+  for (let i = 0; i < 3; i++) append();
+  assertEquals([ended, journal.frame, afterCrash()], [[], 0, 0]);
+  running.shift()!(null);
+  assertEquals([ended, journal.frame, afterCrash()], [[1], 1, 1]);
+  running.shift()!(null);
+  assertEquals([ended, journal.frame, afterCrash()], [[1, 2, 3], 2, 3]);
+  assertEquals([running, journal.dirty], [[], false]);
+});
+
+Deno.test("journal: a blocking sync doesn't hide the failure of one in the background", () => {
+  const { running, journal, append, ended, afterCrash } = syncingInBackground();
+  append();
+  append();
+  journal.sync();
+  assertEquals([ended, afterCrash()], [[], 2]);
+  const error = new Error("The disk has failed");
+  running.shift()!(error);
+  append();
+  assertEquals([ended, running], [[error, error, error], []]);
+  assertThrows(() => journal.sync(), Error, error.message);
+});
+
 const GROUPS = ["default", "g1", "g20"] as const;
 
 /** What one group of the next test has written. */
@@ -362,10 +416,10 @@ Deno.test("journal: after a snapshot, no old entry comes back", () => {
   const { journal, log } = framesOf(segments, [4, 4]);
   log.saveHardState({ term: 3, vote: "a", commit: 0 });
   log.append(batch(9));
+  journal.sync();
   const mark = { start: 20, frame: journal.frame, voidFrame: journal.frame };
   // The mark decides, whether the crash comes before or after the reset.
   assertEquals(open(segments, { mark }).log.lastIndex, 20);
-  journal.discard("default");
   log.reset(mark);
   assert(!journal.dirty);
   assertEquals([log.lastIndex, log.bytes], [20, 0]);
@@ -495,6 +549,7 @@ class SmallDisk implements Segments {
         segment.write(at, bytes);
       },
       sync: () => segment.sync(),
+      syncInBackground: (done) => segment.syncInBackground(done),
       close: () => segment.close(),
     };
   }

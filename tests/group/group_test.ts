@@ -624,7 +624,7 @@ Deno.test("group: leases expire in time although the leader changes", () => {
 Deno.test("group: a leader sends entries before it has synced them", () => {
   const { world, leader } = elected();
   assertEquals(leader.beginCycle(), false);
-  while (leader.continueCycle());
+  leader.endCycle();
   const write = world.put(leader, "a");
   const before = world.sent.length;
   assertEquals(leader.beginCycle(), true);
@@ -640,49 +640,48 @@ Deno.test("group: a leader sends entries before it has synced them", () => {
     world.group(message.to).runCycle();
   }
   assertEquals(write.outcome, null);
-  while (leader.continueCycle());
+  leader.endCycle();
   world.run();
   assertEquals(write.outcome, "done");
 });
 
-Deno.test("group: a leader first responds to clients, a follower first acknowledges entries", () => {
-  const { world, leader, follower } = elected();
-  const deliver = (from: Group, to: Group) => {
-    for (const message of world.sent) {
-      if (message.from === from.member && message.to === to.member) {
-        to.receive(message);
-      }
-    }
-    world.sent.length = 0;
-  };
-  world.sent.length = 0;
-  const first = world.put(leader, "first");
-  leader.runCycle();
-  deliver(leader, follower);
-  follower.runCycle();
-  deliver(follower, leader);
-  // The first write is committed when the leader begins a turn with the second.
-  const second = world.put(leader, "second");
-  assertEquals(leader.beginCycle(), true);
-  assertEquals(first.outcome, null);
-  assertEquals(leader.continueCycle(), true, "it has not synced yet");
-  assertEquals(first.outcome, "done");
-  assertEquals(leader.continueCycle(), false);
+/** From now on, the syncs of a disk last until the returned function is called. */
+function holdSyncs(disk: ReplicaStorage): () => void {
+  const waiting: (() => void)[] = [];
+  const afterSync = disk.afterSync.bind(disk);
+  disk.afterSync = (done) => waiting.push(() => afterSync(done));
+  return () => waiting.splice(0).forEach((end) => end());
+}
 
-  deliver(leader, follower);
-  follower.beginCycle();
-  assertEquals(world.sent, []);
-  assertEquals(
-    follower.continueCycle(),
-    true,
-    "it has not applied the committed entry yet",
-  );
-  assertEquals(world.sent.map(({ type }) => type), ["appendReply"]);
-  assertEquals(follower.store.get("first", 0), null);
-  assertEquals(follower.continueCycle(), false);
-  assert(follower.store.get("first", 0) !== null);
+Deno.test("group: reads go on while all disks sync, and the write waits for a majority of them", () => {
+  const { world, leader, follower } = elected();
+  const [endLeader, endFollower] = [leader, ...world.followers]
+    .map(({ member }) => holdSyncs(world.disks.get(member)!));
+  const write = world.put(leader, "a");
   world.run();
-  assertEquals(second.outcome, "done");
+  const reads: unknown[] = [];
+  for (const group of [leader, follower]) {
+    group.read((error) => reads.push(error ?? group.store.get("a", 0)), 1000);
+  }
+  world.run();
+  assertEquals(reads, [null, null]);
+  endFollower!();
+  world.run();
+  assertEquals(write.outcome, null);
+  endLeader!();
+  world.run();
+  assertEquals(write.outcome, "done");
+});
+
+Deno.test("group: writes go on while the leader's disk hangs", () => {
+  const { world, leader } = elected();
+  holdSyncs(world.disks.get(leader.member)!);
+  for (const key of ["a", "b", "c"]) {
+    const write = world.put(leader, key);
+    world.run();
+    world.tick();
+    assertEquals(write.outcome, "done");
+  }
 });
 
 Deno.test("group: a follower with watchers gets the commit index at once", () => {

@@ -8,19 +8,20 @@ import { StatementSync } from "node:sqlite";
 
 /** Makes every fsync and every commit of this process fail until the result is disposed of. */
 export function breakDisks(): Disposable {
-  const { syncDataSync } = Deno.FsFile.prototype;
+  const { syncData, syncDataSync } = Deno.FsFile.prototype;
   const { run } = StatementSync.prototype;
   const fail = () => {
     throw new Error("Input/output error (os error 5)");
   };
   Deno.FsFile.prototype.syncDataSync = fail;
+  Deno.FsFile.prototype.syncData = () => Promise.try(fail);
   StatementSync.prototype.run = function (...values: unknown[]) {
     if (/^commit/i.test(this.sourceSQL)) fail();
     return Reflect.apply(run, this, values);
   };
   return {
     [Symbol.dispose]() {
-      Deno.FsFile.prototype.syncDataSync = syncDataSync;
+      Object.assign(Deno.FsFile.prototype, { syncData, syncDataSync });
       StatementSync.prototype.run = run;
     },
   };

@@ -7,6 +7,7 @@
 
 import { existsSync } from "node:fs";
 import { StatementSync } from "node:sqlite";
+import { setTimeout as delay } from "node:timers/promises";
 import { main } from "../../cli/main.ts";
 
 const DELAY_MS = 350;
@@ -19,7 +20,12 @@ function pause(): void {
   while (existsSync(`${DIRECTORY}/stalled`)) sleep();
 }
 
-const { syncDataSync } = Deno.FsFile.prototype;
+const { syncData, syncDataSync } = Deno.FsFile.prototype;
+Deno.FsFile.prototype.syncData = async function () {
+  if (existsSync(`${DIRECTORY}/slow`)) await delay(DELAY_MS);
+  while (existsSync(`${DIRECTORY}/stalled`)) await delay(DELAY_MS);
+  await syncData.call(this);
+};
 Deno.FsFile.prototype.syncDataSync = function () {
   pause();
   syncDataSync.call(this);

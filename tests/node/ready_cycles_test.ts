@@ -21,11 +21,12 @@ Deno.test("cycles: a group that is closed in the middle of a cycle doesn't conti
   const steps: string[] = [];
   const newGroup = (name: string) => ({
     isHalted: false,
-    fail() {},
+    guard(run: () => void) {
+      if (!this.isHalted) run();
+    },
     group: {
-      core: { role: "leader" as const },
       beginCycle: () => steps.push(`${name} begins`) > 0,
-      continueCycle: () => steps.push(`${name} continues`) < 0,
+      endCycle: () => void steps.push(`${name} continues`),
     },
   });
   const [deleted, other] = [newGroup("deleted"), newGroup("other")];

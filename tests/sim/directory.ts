@@ -7,11 +7,11 @@
 
 import type { OpenOptions, ReplicaFiles } from "../../disk/data_directory.ts";
 import { Journal } from "../../disk/journal.ts";
-import { SegmentsInMemory } from "../../disk/journal_segments.ts";
+import { type Segment, SegmentsInMemory } from "../../disk/journal_segments.ts";
 import type { Identity } from "../../peer/identity.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import type { GroupId } from "../../store/catalogue.ts";
-import { damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
+import { Crashed, damageIn, type ReplicaFile, SimDisk } from "./disk.ts";
 import type { Process } from "./machine.ts";
 
 /** Everything that survives a crash. */
@@ -43,13 +43,58 @@ export class SimFiles implements ReplicaFiles {
   readonly directory: Directory;
   /** The open files. */
   readonly disks = new Map<GroupId, SimDisk>();
+  /** Tell the disks that the last frame of the journal is durable. */
+  #onSynced: (() => void)[] = [];
 
   constructor(process: Process) {
     const { cluster: { plan: { segmentBytes } }, directory, name: path } =
       process.machine;
     this.process = process;
     this.directory = directory;
-    this.journal = new Journal({ ...directory, path, segmentBytes });
+    const { segments } = directory;
+    this.journal = new Journal({
+      path,
+      segmentBytes,
+      segments: {
+        list: () => segments.list(),
+        open: (number) => this.#observed(segments.open(number)),
+        renumber: (from, to) => segments.renumber(from, to),
+        remove: (number) => segments.remove(number),
+      },
+    });
+  }
+
+  /** The same file with syncs that take time and can fail. The node goes on during those in the background. */
+  #observed(segment: Segment): Segment {
+    const { process } = this;
+    const sync = () => {
+      segment.sync();
+      for (const tell of this.#onSynced.splice(0)) tell();
+    };
+    return {
+      get bytes() {
+        return segment.bytes;
+      },
+      read: (at, length) => segment.read(at, length),
+      write: (at, bytes) => {
+        segment.write(at, bytes);
+        this.#onSynced = [...this.disks.values()].map((one) => one.onFrame());
+      },
+      sync: () => this.#onSynced.length === 0 ? sync() : this.write(sync),
+      syncInBackground: (done) => {
+        const durationMs = process.machine.random.below(3) + process.writeMs();
+        process.after(durationMs, () => {
+          try {
+            process.mayFail(sync);
+          } catch (error) {
+            if (!(error instanceof Crashed)) throw error;
+            return done(error, durationMs);
+          }
+          done(null, durationMs);
+        });
+      },
+      close: () => segment.close(),
+    };
   }
 
   loadList(): Map<GroupId, MemberId> | null {
@@ -93,9 +138,8 @@ export class SimFiles implements ReplicaFiles {
 
   /** Makes a change that is atomic and durable at once. */
   write(change: () => void): void {
-    this.process.onWrite("before");
-    change();
-    this.process.onWrite("after");
+    this.process.spentMs += this.process.writeMs();
+    this.process.mayFail(change);
   }
 
   /** Reverts everything that isn't durable. */

@@ -45,7 +45,8 @@ export class Crashed extends Error {}
 /** A closed SQLite file, and what it must contain together with the journal. */
 export interface ReplicaFile {
   readonly rows: Uint8Array;
-  readonly held: DiskContents;
+  /** The journal may still be syncing when the file is closed. */
+  readonly held: () => DiskContents;
 }
 
 /** Small, so that crashes find the rows behind the log by varying amounts. */
@@ -84,7 +85,7 @@ export class SimDisk extends ReplicaStorage {
     this.#files = files;
     this.#id = id;
     this.written = this.durable = this.#read();
-    if (file !== undefined) this.#mustContain(file.held);
+    if (file !== undefined) this.#mustContain(file.held());
   }
 
   override get full(): boolean {
@@ -127,25 +128,19 @@ export class SimDisk extends ReplicaStorage {
     };
   }
 
-  override sync(): void {
-    if (this.isSynced) return;
-    this.#files.write(() => {
-      super.sync();
-      for (const disk of this.#files.disks.values()) disk.#logIsDurable();
-    });
-  }
-
-  #logIsDurable(): void {
-    const { base, entries } = this.durable;
-    this.#becomeDurable({
-      ...this.durable,
-      hardState: this.hardState,
+  /** Call when the journal writes a frame, and call the result when that frame is durable. */
+  onFrame(): () => void {
+    const { written, hardState } = this;
+    return () => {
+      const { base, entries } = this.durable;
       // The log begins where the last commit put it.
-      entries: [
-        ...entries.slice(0, this.written.base.index - base.index),
-        ...this.written.entries,
-      ],
-    });
+      const dropped = entries.slice(0, written.base.index - base.index);
+      this.#becomeDurable({
+        ...this.durable,
+        hardState,
+        entries: [...dropped, ...written.entries],
+      });
+    };
   }
 
   override commit(): void {
@@ -187,7 +182,10 @@ export class SimDisk extends ReplicaStorage {
     const { disks, directory } = this.#files;
     if (!disks.delete(this.#id)) return;
     this.rows.rollback();
-    directory.files.set(this.#id, { rows: this.copy(), held: this.durable });
+    directory.files.set(this.#id, {
+      rows: this.copy(),
+      held: () => this.durable,
+    });
     super.abandon();
   }
 

@@ -218,10 +218,10 @@ export class SimGroup {
   }
 
   /** Runs a part of a Ready cycle, with all checks. */
-  cycle(replica: SimReplica, part: () => boolean): boolean {
+  cycle<T>(replica: SimReplica, part: () => T): T {
     const { core } = replica.group!;
     this.#durability.beforeCycle(replica);
-    let result: boolean;
+    let result: T;
     try {
       result = part();
     } catch (error) {

@@ -205,16 +205,19 @@ export class Process implements Clock {
     }
   }
 
-  /** Called before and after each write to the disk. Throws if the machine loses power. */
-  onWrite(phase: Phase): void {
+  /** Writes to the disk. Throws before or after the write if the machine loses power, or the disk fails. */
+  mayFail(write: () => void): void {
     const death = this.writesUntilCrash;
-    if (death?.phase === phase && --death.count < 0) {
-      throw new Crashed(`${phase} a write`);
-    }
-    if (phase === "after") return;
+    const failing = death !== null && --death.count < 0 ? death.phase : null;
+    if (failing !== "before") write();
+    if (failing !== null) throw new Crashed(`${failing} a write`);
+  }
+
+  /** Draws the duration of a write. */
+  writeMs(): number {
     const ms = this.machine.random.between(0, this.machine.writeMsMax);
-    this.spentMs += ms;
     this.#metrics.diskTimes.sync.observe(ms / 1000);
+    return ms;
   }
 
   /** Rethrows the error, unless a fault explains it. */
@@ -224,7 +227,7 @@ export class Process implements Clock {
     const isUnusable = hasCode(error, "MEMBERSHIP_REFUSED") ||
       hasCode(error, "DATA_CORRUPT") && (isDamaged || isOutdated);
     if (isUnusable) return machine.replaceDirectory(error.message);
-    if (!(error instanceof Crashed)) throw error;
+    if (!((error.cause ?? error) instanceof Crashed)) throw error;
     machine.crash(error.message);
   }
 

@@ -111,9 +111,23 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 4,
     what: "a failed sync is ignored",
     file: "group/group.ts",
-    find: "this.#mustSync = false;\n        this.#disk.sync();",
-    replace:
-      "this.#mustSync = false;\n        try { this.#disk.sync(); } catch { /* ignored */ }",
+    find: "if (error !== null) throw error;",
+    replace: "void error;",
+  },
+  {
+    name: "sync-not-awaited",
+    what: "a sync counts as finished when it has begun",
+    file: "group/group.ts",
+    find: "while (this.#syncs[0]?.isDone) {",
+    replace: "while (this.#syncs.length > 0) {",
+  },
+  {
+    name: "frame-counted-early",
+    options: "--groups 1 --only crash",
+    what: "a node reports a frame of its journal before it is durable",
+    file: "disk/journal.ts",
+    find: "return this.#durableFrame;",
+    replace: "return this.#lastFrame;",
   },
   {
     name: "applied-index-apart",

@@ -39,10 +39,9 @@ export class SimReplica {
     this.group = group;
     this.member = group.member;
     this.disk = disk as SimDisk;
-    for (const name of ["beginCycle", "continueCycle"] as const) {
-      const part = group[name].bind(group);
-      group[name] = () => this.#checks.cycle(this, part);
-    }
+    const [begin, end] = [group.beginCycle, group.endCycle];
+    group.beginCycle = () => this.#checks.cycle(this, () => begin.call(group));
+    group.endCycle = () => this.#checks.cycle(this, () => end.call(group));
     this.#checks.opened(this);
   }
 
