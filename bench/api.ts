@@ -6,12 +6,16 @@
  */
 
 import { Buffer } from "node:buffer";
+import { randomBytes } from "node:crypto";
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError } from "../base/errors.ts";
+import { randomHex } from "../base/random.ts";
+import { RELEASE } from "../base/version.ts";
 import { ETCD_API, GrpcClient } from "../tests/harness/grpc_client.ts";
 import { cpuMsDuring } from "../tests/harness/memory.ts";
 import { tempDir } from "../tests/harness/needs.ts";
 import { outcomeOf } from "../tests/harness/outcome.ts";
+import type { Program } from "../tests/harness/programs.ts";
 import { QUIET_MS, rotated } from "./compare.ts";
 import { deployDkv } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
@@ -21,70 +25,155 @@ import { type EtcdApi, versionOf } from "./system.ts";
 import { VALUE } from "./workloads.ts";
 
 const key = Buffer.from("bench/00000000");
-/** The puts create the key that the others read. */
-const CALLS = [
-  ["put", "KV.Put", { key, value: VALUE }],
-  ["get", "KV.Range", { key }],
-  ["get serializable", "KV.Range", { key, serializable: true }],
-] as const;
-/** Connections, calls in flight on each, and the target for the rate of puts, relative to etcd. */
-const LOADS = [[1, 1, 0.9], [4, 16, 1.8], [16, 16, 2.5]] as const;
+const PUT = { method: "KV.Put", request: { key, value: VALUE } };
+const GET = { method: "KV.Range", request: { key } };
+const STALE_GET = { method: "KV.Range", request: { key, serializable: true } };
+const LARGE_PUT = {
+  method: "KV.Put",
+  request: { key: Buffer.from("bench/large"), value: randomBytes(10_000) },
+};
+const LIST = {
+  method: "KV.Range",
+  request: { key: Buffer.from("list/"), range_end: Buffer.from("list0") },
+};
+const LISTED = { keys: 500, valueBytes: 2000 };
+/** Every sync returns 5 ms late, as on a cloud volume. With `-D`, the server keeps its process id. */
+const SLOW_DISK = [
+  ...["strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null"],
+  ...["-e", "trace=fsync,fdatasync"],
+  ...["-e", "inject=fsync,fdatasync:delay_exit=5000"],
+];
+const CONNECTION_STREAMS_MAX = 16;
+const IDLE_MS = 5000;
 
-export const API_WORKLOADS = CALLS.flatMap(([name, method, request]) =>
-  LOADS.map(([connections, streams, atLeast]) => ({
-    name: `${name} ${connections * streams}`,
-    method,
-    request,
-    flags: [`-c${connections}`, `-m${streams}`],
-    atLeast: name === "put" ? atLeast : undefined,
-  }))
-);
+interface Load {
+  readonly method: string;
+  readonly request: object;
+  readonly inFlight: number;
+}
 
-type ApiWorkload = typeof API_WORKLOADS[number];
-/** `cpuMs` is that of the leader; NaN on systems without `/proc`. */
+interface ApiWorkload extends Load {
+  readonly name: string;
+  /** The target for the rate, relative to etcd. */
+  readonly atLeast?: number;
+  readonly isDiskSlow?: boolean;
+  /** How many puts are in flight besides the measured calls. */
+  readonly writers?: number;
+}
+
+const UNDER_WRITES = { isDiskSlow: true, writers: 8, inFlight: 1 };
+
+export const API_WORKLOADS: readonly ApiWorkload[] = [
+  { name: "put 1", ...PUT, inFlight: 1, atLeast: 1 },
+  { name: "put 256", ...PUT, inFlight: 256, atLeast: 3 },
+  { name: "put 10 KB 32", ...LARGE_PUT, inFlight: 32, atLeast: 1.5 },
+  { name: "get 1", ...GET, inFlight: 1, atLeast: 1 },
+  { name: "get 64", ...GET, inFlight: 64, atLeast: 2 },
+  { name: "list 500 of 2 KB 4", ...LIST, inFlight: 4, atLeast: 1.2 },
+  {
+    name: "slow disk: put 256",
+    ...PUT,
+    inFlight: 256,
+    isDiskSlow: true,
+    atLeast: 2.5,
+  },
+  { name: "slow disk: get 1", ...GET, ...UNDER_WRITES, atLeast: 2 },
+  {
+    name: "slow disk: get serializable 1",
+    ...STALE_GET,
+    ...UNDER_WRITES,
+    atLeast: 1,
+  },
+];
+
+/** `cpuMs` is that of all nodes; NaN on systems without `/proc`. */
 type ApiSample = Record<"calls" | "perSecond" | "cpuMs", number>;
 /** A workload with its samples by round. */
 type ApiRow = ApiWorkload & Record<"dkv" | "etcd", ApiSample[]>;
+type Pair = Record<"dkv" | "etcd", EtcdApi>;
 
 export const api: Benchmark = {
-  usage: `dkv next to etcd, both called by h2load (about 4 minutes)
+  usage: `dkv next to etcd, both called by h2load (about 6 minutes)
   --seconds S      duration of each measurement (1.25)
-  --rounds N       number of rounds (7)
-  --workloads A,B  only these workloads: "put 1,get 64"
+  --rounds N       number of rounds (9)
+  --workloads A,B  only these workloads: "put 1,slow disk*"
   --out DIR        directory whose README.md gets the table (bench)`,
   async run(options, cleanup) {
     const seconds = options.number("seconds", 1.25);
-    const rounds = options.number("rounds", 7);
+    const rounds = options.number("rounds", 9);
     const rows = options.select("workloads", API_WORKLOADS)
       .map((workload): ApiRow => ({ ...workload, dkv: [], etcd: [] }));
-    const client = await versionOf("h2load");
-    const etcd = client && await cleanup.own(deployEtcd);
-    if (!etcd) return console.log("Skipped: needs h2load and etcd");
-    const conditions = await report.describeConditions();
-    const dkv = await cleanup.own(deployDkv);
-    const body = `${(await cleanup.own(tempDir)).path}/body`;
-    // Round 0 is a warm-up and isn't counted, because V8 first has to optimize dkv's code.
-    for (let round = 0; round <= rounds; round++) {
-      for (const row of rows) {
-        for (const name of rotated(["dkv", "etcd"] as const, round)) {
-          const load = { ...row, body, seconds };
-          const sample = await measure({ dkv, etcd }[name], load);
-          if (round > 0) row[name].push(sample);
-          console.log(
-            `${round}/${rounds} ${row.name}, ${name}: ${sample.perSecond}/s`,
-          );
-        }
-      }
+    const isSlow = ({ isDiskSlow = false }: ApiWorkload) => isDiskSlow;
+    const needed: Program[] = ["etcd", "h2load"];
+    if (rows.some(isSlow)) needed.push("strace");
+    const versions = await Promise.all(needed.map(versionOf));
+    if (versions.includes(null)) {
+      return console.log(`Skipped: needs ${needed.join(", ")}`);
+    }
+    const notes = [
+      await report.describeConditions(),
+      `dkv ${RELEASE}, ${versions.join(", ")}.`,
+      `${rounds} rounds of ${seconds} s.`,
+    ];
+    const folder = (await cleanup.own(tempDir)).path;
+    for (const [isDiskSlow, some] of Map.groupBy(rows, isSlow)) {
+      await cleanup.within(async (own) => {
+        const wrapper = isDiskSlow ? SLOW_DISK : [];
+        const etcd = (await own.own(() => deployEtcd(wrapper)))!;
+        const pair = { etcd, dkv: await own.own(() => deployDkv(wrapper)) };
+        for (const system of Object.values(pair)) await fill(system);
+        await measureRows(some, { pair, rounds, seconds, folder });
+        if (!isDiskSlow) notes.push(await describeIdle(pair));
+      });
     }
     const tables = { "etcd's API, a client in C (h2load)": rows.map(apiCells) };
+    console.log(notes.join("\n"));
     report.printTables(tables);
-    const paragraphs = [
-      `${conditions} ${dkv.version}, ${etcd.version}, ${client}. ${rounds} rounds of ${seconds} s.`,
-      ...report.markdownTables(tables),
-    ];
+    const paragraphs = [notes.join(" "), ...report.markdownTables(tables)];
     await report.saveSection(options.out, { name: "api", paragraphs });
   },
 };
+
+/** Writes the keys that the workloads read, the listed ones in random order. */
+async function fill({ addresses }: EtcdApi): Promise<void> {
+  using client = await GrpcClient.open(addresses[0]!, ETCD_API);
+  const listed = Array.from({ length: LISTED.keys }, () => ({
+    key: Buffer.from(`list/${randomHex(8)}`),
+    value: randomBytes(LISTED.valueBytes),
+  }));
+  await Promise.all(
+    [PUT.request, ...listed].map((put) => client.unary("KV.Put", put)),
+  );
+}
+
+async function measureRows(
+  rows: readonly ApiRow[],
+  { pair, rounds, ...options }: Measurement & { pair: Pair; rounds: number },
+): Promise<void> {
+  // Round 0 is a warm-up and isn't counted, because V8 first has to optimize dkv's code.
+  for (let round = 0; round <= rounds; round++) {
+    for (const row of rows) {
+      for (const name of rotated(["dkv", "etcd"] as const, round)) {
+        const sample = await measure(pair[name], { ...row, ...options });
+        if (round > 0) row[name].push(sample);
+        console.log(
+          `${round}/${rounds} ${row.name}, ${name}: ${sample.perSecond}/s`,
+        );
+      }
+    }
+  }
+}
+
+async function describeIdle({ dkv, etcd }: Pair): Promise<string> {
+  await delay(IDLE_MS); // Until the work that the load has left is done.
+  const shares = await Promise.all([dkv, etcd].map(async ({ pids }) => {
+    const { cpuMs, elapsedMs } = await cpuMsDuring(pids, () => delay(IDLE_MS));
+    return (100 * cpuMs / elapsedMs).toFixed(1);
+  }));
+  return `Three idle nodes use ${shares[0]}% of a core, and etcd's ${
+    shares[1]
+  }%.`;
+}
 
 export function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
   const rates = (all: ApiSample[]) => all.map(({ perSecond }) => perSecond);
@@ -104,38 +193,43 @@ export function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
   };
 }
 
-/** Measures the leader of a system. `body` is the path of a file for the request. */
+interface Measurement {
+  readonly seconds: number;
+  /** For the files with the requests. */
+  readonly folder: string;
+}
+
+/** Sends a workload to the leader of a system. */
 async function measure(
   { addresses, pids, findLeader }: EtcdApi,
-  load: ApiWorkload & { body: string; seconds: number },
+  { folder, seconds, writers = 0, ...load }: ApiWorkload & Measurement,
 ): Promise<ApiSample> {
-  const leader = await findLeader();
-  using client = await GrpcClient.open(addresses[leader]!, ETCD_API);
-  const [path, encode] = client.method(load.method);
-  await Deno.writeFile(load.body, framed(encode(load.request)));
-  const run = async (...flags: string[]) => {
+  const address = addresses[await findLeader()]!;
+  using client = await GrpcClient.open(address, ETCD_API);
+  const run = async ({ method, request, inFlight }: Load, end: string) => {
+    const [path, encode] = client.method(method);
+    const body = `${folder}/${method}`;
+    await Deno.writeFile(body, framed(encode(request)));
+    const streams = Math.min(inFlight, CONNECTION_STREAMS_MAX);
     const { stdout } = await outcomeOf([
       ...["-H", "content-type: application/grpc", "-H", "te: trailers"],
-      ...[
-        "-t1",
-        ...flags,
-        "-d",
-        load.body,
-        `http://${addresses[leader]}${path}`,
-      ],
+      ...["-t1", `-c${inFlight / streams}`, `-m${streams}`, end],
+      ...["-d", body, `http://${address}${path}`],
     ], { command: "h2load" });
     return resultOf(stdout);
   };
   await delay(QUIET_MS);
-  const one = await run("-n1");
-  const { cpuMs, result: all } = await cpuMsDuring(
-    [pids[leader]!],
-    () => run(...load.flags, `-D${Math.ceil(1000 * load.seconds)}ms`),
-  );
+  const one = await run({ ...load, inFlight: 1 }, "-n1");
+  const end = `-D${Math.ceil(1000 * seconds)}ms`;
+  const { cpuMs, result: [all] } = await cpuMsDuring(pids, () =>
+    Promise.all([
+      run(load, end),
+      writers > 0 && run({ ...PUT, inFlight: writers }, end),
+    ]));
   // h2load doesn't read the gRPC status. A failed call has no response message, so failures show
   // as missing bytes. The responses don't shrink, because revisions only grow.
   if (one.bytes === 0 || all.bytes < all.calls * one.bytes) {
-    throw new DkvError("INTERNAL", `Some calls of ${path} failed`);
+    throw new DkvError("INTERNAL", `Some calls of ${load.name} failed`);
   }
   return { ...all, cpuMs };
 }

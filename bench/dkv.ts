@@ -84,9 +84,9 @@ export function connectTo(cluster: TestCluster, database = "default") {
 }
 
 /** Default settings, with the client library and with unary calls. */
-export const deployDkv = () =>
+export const deployDkv = (wrapper: readonly string[] = []) =>
   deploy(async (stack) => {
-    const cluster = stack.use(await TestCluster.start());
+    const cluster = stack.use(await TestCluster.start({ wrapper }));
     const kv = stack.use(await connectTo(cluster));
     const { addresses, ids } = cluster;
     const all: GrpcClient[] = [];

@@ -69,11 +69,17 @@ function transactionSystem(findLeader: () => Promise<GrpcClient>): System {
 }
 
 /** Returns null if etcd isn't installed. */
-export async function deployEtcd(): Promise<EtcdApi | null> {
+export async function deployEtcd(
+  wrapper: readonly string[] = [],
+): Promise<EtcdApi | null> {
   const version = await versionOf("etcd");
   return version === null ? null : await deploy(async (stack) => {
     const { addresses, processes } = stack.use(
-      await startEtcd({ names: ["etcd1", "etcd2", "etcd3"], args: [QUOTA] }),
+      await startEtcd({
+        names: ["etcd1", "etcd2", "etcd3"],
+        args: [QUOTA],
+        wrapper,
+      }),
     );
     const all: GrpcClient[] = [];
     for (const address of addresses) {

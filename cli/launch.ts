@@ -87,6 +87,8 @@ export interface NodeSpec {
   readonly program?: string | undefined;
   /** The absolute path of another checkout of dkv, whose code the node runs. */
   readonly checkout?: string | undefined;
+  /** A command that runs the node in its own process, such as `strace -D`. */
+  readonly wrapper?: readonly string[] | undefined;
 }
 
 /** The permission flags of a node. */
@@ -302,7 +304,8 @@ export class NodeProcess extends Subprocess {
       ...NODE_VARIABLES,
       ...AS_PARENT,
     };
-    super(executable(), { id: spec.id, args: nodeArgs(spec), env });
+    const [command, ...args] = [...spec.wrapper ?? [], executable()];
+    super(command, { id: spec.id, args: [...args, ...nodeArgs(spec)], env });
     this.spec = spec;
   }
 }

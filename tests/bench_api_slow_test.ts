@@ -32,7 +32,9 @@ Deno.test("bench api: a message has a prefix with its length", () => {
 Deno.test("bench api: the table compares rates within each round", () => {
   const samples = (rates: readonly number[], cpuMs: number) =>
     rates.map((perSecond) => ({ calls: 1000, perSecond, cpuMs }));
-  const rows = API_WORKLOADS.filter(({ name }) => /^(put|get) 256$/.test(name))
+  const rows = API_WORKLOADS.filter(({ name }) =>
+    /^(put 256|get 64)$/.test(name)
+  )
     .map((workload) => ({
       ...workload,
       dkv: samples([400, 100, 900], 20),
@@ -40,8 +42,8 @@ Deno.test("bench api: the table compares rates within each round", () => {
     }));
   const cells = [400, 200, "2 (1 to 3)"];
   assertEquals(rows.map(apiCells).map(Object.values), [
-    ["put 256", ...cells, "at least 2.5", "NO", 20, NaN],
-    ["get 256", ...cells, "-", "-", 20, NaN],
+    ["put 256", ...cells, "at least 3", "NO", 20, NaN],
+    ["get 64", ...cells, "at least 2", "yes", 20, NaN],
   ]);
 });
 

@@ -24,10 +24,12 @@ export interface Etcd extends AsyncDisposable {
 
 /** Starts a member for each name, from the file `snapshot` if there is one, and waits until the cluster is healthy. */
 export async function startEtcd(
-  { names = ["default"], args = [], snapshot }: {
+  { names = ["default"], args = [], snapshot, wrapper = [] }: {
     names?: string[];
     args?: string[];
     snapshot?: string;
+    /** A command that runs each member in its own process. */
+    wrapper?: readonly string[];
   } = {},
 ): Promise<Etcd> {
   await using stack = new AsyncDisposableStack();
@@ -56,7 +58,8 @@ export async function startEtcd(
       "--logger=zap",
       "--log-level=warn",
     ];
-    return new Subprocess("etcd", { args: [...own, ...args] });
+    const [command, ...rest] = [...wrapper, "etcd"];
+    return new Subprocess(command, { args: [...rest, ...own, ...args] });
   };
   const processes = identities.map((one, at) => stack.use(launch(one, at)));
   const address = addresses[0]!;

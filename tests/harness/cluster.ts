@@ -61,6 +61,8 @@ export interface TestClusterOptions {
   readonly dataDir?: (id: string) => string;
   /** The program to run instead of `cli/main.ts`. */
   readonly program?: string;
+  /** See {@linkcode NodeSpec.wrapper}. */
+  readonly wrapper?: readonly string[];
   /** Returns the absolute path of another checkout for a node to run. Called at each of its starts. */
   readonly checkout?: (id: string) => string | undefined;
 }
@@ -529,13 +531,14 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
   }
 
   #specOf(id: string): NodeSpec {
-    const { program, checkout, extraArgs = [] } = this.#options;
+    const { program, wrapper, checkout, extraArgs = [] } = this.#options;
     return {
       config: readConfig(this.#configOf(id)),
       id,
       dataDir: this.dataDir(id),
       extraArgs,
       program,
+      wrapper,
       checkout: checkout?.(id),
     };
   }

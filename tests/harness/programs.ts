@@ -26,6 +26,7 @@ export type Program =
   | "openssl"
   | "promtool"
   | "redis-server"
+  | "strace"
   | "systemd-analyze"
   /** Python with the library grpcio. `.ci/run` makes it from Debian's package of this name. */
   | "python3-grpcio";
