@@ -211,6 +211,8 @@ export const LIMITS = {
   commitReserveBytes: 32 * MIB,
   /** The same for the journal. */
   journalReserveBytes: 24 * MIB,
+  /** Values that range reads have needed repeatedly, of all databases on a node. */
+  valueCacheBytes: 16 * MIB,
   /** What SQLite caches of each shard or database besides `default`: a node can have hundreds. */
   groupCacheBytes: 2 * MIB,
   /** Their applied entries in memory. Each keeps the whole frame alive in which it arrived. */

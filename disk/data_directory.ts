@@ -1,5 +1,5 @@
 /**
- * The files of a node's replicas, and what they share: the journal, the reserve and the checkpointer.
+ * The files of a node's replicas, and what they share: the journal, the reserve, the checkpointer and a cache.
  *
  * ```text
  *   default.db, g1.db, …     one SQLite file per replica
@@ -38,6 +38,7 @@ import { DiskReserve } from "./reserve.ts";
 import { checkFileFormat } from "./schema.ts";
 import { Snapshots, SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
+import { ValueCache } from "./value_cache.ts";
 
 /** Verifying this much takes a few milliseconds. A worker verifies larger files. */
 const VERIFY_AT_ONCE_BYTES = 2 * 1024 * 1024;
@@ -95,6 +96,7 @@ export class DataDirectory implements ReplicaFiles {
   readonly #options: DataDirectoryOptions;
   readonly #reserve: DiskReserve;
   readonly #checkpoints: CheckpointThread;
+  readonly #valueCache = new ValueCache(LIMITS.valueCacheBytes);
   /** By the path of the file. */
   readonly #onFailure = new Map<string, OpenOptions["onFailure"]>();
   /** Resolves when the worker has verified all files so far. */
@@ -163,6 +165,7 @@ export class DataDirectory implements ReplicaFiles {
         group: id,
         journal: this.journal,
         reserve: this.#reserve,
+        valueCache: this.#valueCache,
         checkpointer: this.#checkpoints.forFile(),
         commitTimes: this.#options.times.commit,
       });

@@ -61,6 +61,7 @@ import {
   prepareStatements,
   type Statements,
 } from "./schema.ts";
+import type { ValueCache } from "./value_cache.ts";
 import { type Checkpointer, WriteAheadLog } from "./wal.ts";
 
 /** How to open a {@linkcode SqliteRows}. */
@@ -75,6 +76,8 @@ export interface SqliteRowsOptions {
   readonly walBytes?: number | undefined;
   /** How much of the file SQLite caches. Default: 16 MiB. */
   readonly cacheBytes?: number | undefined;
+  /** That of the node. Default: none. */
+  readonly valueCache?: ValueCache | undefined;
   /** Makes the checkpoints. It is closed with the file. Default: commits make them. */
   readonly checkpointer?: Checkpointer | undefined;
 }
@@ -117,7 +120,7 @@ export class SqliteRows implements Rows {
     this.#db = db;
     this.#sql = sql;
     this.#wal = wal;
-    this.#versions = new VersionTable(sql, this.#path);
+    this.#versions = new VersionTable(sql, options);
     this.#timeline = new TimelineTable(sql, this.#path);
   }
 
@@ -158,7 +161,7 @@ export class SqliteRows implements Rows {
   }
 
   clearKeys(): void {
-    this.#versions = new VersionTable(this.#sql, this.#path);
+    this.#versions = new VersionTable(this.#sql, this.#options);
     this.#write(() => {
       this.#sql.eventClear.run();
       this.#sql.leaseClear.run();
@@ -465,7 +468,7 @@ export class SqliteRows implements Rows {
 
   #forget(): void {
     this.#timeline = new TimelineTable(this.#sql, this.#path);
-    this.#versions = new VersionTable(this.#sql, this.#path);
+    this.#versions = new VersionTable(this.#sql, this.#options);
     this.#sessions.clear();
     this.#unsaved.clear();
     this.#redo.clear();

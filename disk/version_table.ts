@@ -24,6 +24,7 @@ import { assert } from "../base/errors.ts";
 import type { ScannedVersion, VersionRow } from "../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import type { Statements } from "./schema.ts";
+import type { CachedValues, ValueCache } from "./value_cache.ts";
 
 /** The buffer is flushed when it holds this many versions, or this many bytes of values. */
 const BUFFER_VERSIONS_MAX = 256;
@@ -60,10 +61,16 @@ export class VersionTable {
   #bufferBytes = 0;
   /** The block that was read last. Most reads go through versions in order. */
   #block: Block | null = null;
+  readonly #cache: ValueCache | undefined;
+  readonly #cached: CachedValues = new Map();
 
-  constructor(sql: Statements, path: string) {
+  constructor(
+    sql: Statements,
+    { path, valueCache }: { path: string; valueCache?: ValueCache | undefined },
+  ) {
     this.#sql = sql;
     this.#path = path;
+    this.#cache = valueCache;
   }
 
   /** Adds a version to the buffer. The caller flushes it when {@linkcode VersionTable.mustFlush}. */
@@ -123,14 +130,20 @@ export class VersionTable {
   values(positions: readonly number[]): Uint8Array[] {
     const buffered = this.#buffer[0]?.position ?? Infinity;
     const values = new Array<Uint8Array>(positions.length);
+    const missing: number[] = [];
+    positions.forEach((position, at) => {
+      const value = this.#cached.get(position);
+      if (value === undefined) missing.push(at);
+      else values[at] = value;
+    });
     // In the order of the file, so that each block is read and verified once.
-    const order = [...positions.keys()].sort((a, b) =>
-      positions[a]! - positions[b]!
-    );
-    for (const at of order) {
+    missing.sort((a, b) => positions[a]! - positions[b]!);
+    for (const at of missing) {
       const position = positions[at]!;
       const block = position < buffered ? this.#blockOf(position) : null;
-      values[at] = block?.value(position) ?? this.read(position).value;
+      const value = block?.value(position) ?? this.read(position).value;
+      this.#cache?.offer(this.#cached, { position, value });
+      values[at] = value;
     }
     return values;
   }
