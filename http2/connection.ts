@@ -553,15 +553,16 @@ export class Http2Connection<Owner> {
     while (this.#sendWindow > 0 && this.#output.length < OUTPUT_BYTES) {
       const stream = this.#sendable.get(this.#sendable.first ?? 0);
       if (stream === undefined) return;
-      if (this.#output.length < frame.FRAME_BYTES_MAX) {
-        this.#output.reserve(
-          Math.min(
-            stream.queuedBytes,
-            stream.sendWindow,
-            this.#sendWindow,
-            OUTPUT_BYTES,
-          ),
+      const isLarge = Math.min(stream.queuedBytes, stream.sendWindow) >=
+        frame.FRAME_BYTES_MAX;
+      if (isLarge && this.#output.length < frame.FRAME_BYTES_MAX) {
+        // With room for the heads, and for the frame that passes `OUTPUT_BYTES`. Growing would copy it all.
+        const bytes = Math.min(
+          this.#queuedBytes,
+          this.#sendWindow,
+          OUTPUT_BYTES,
         );
+        this.#output.reserve(bytes + Math.ceil(bytes / 14));
       }
       this.#unschedule(stream);
       this.#writeData(stream);
