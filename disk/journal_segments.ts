@@ -8,6 +8,11 @@
 import { assert, DkvError } from "../base/errors.ts";
 import { isNoSpace, parentDirectory, syncDirectory } from "../base/files.ts";
 
+/**
+ * Handing a sync to another thread makes a single write an eighth slower on a disk that syncs in 0.5 ms. So
+ * syncs block until so many in a row have taken this long.
+ */
+const SLOW_SYNCS = { count: 4, durationMs: 1 } as const;
 /** A sync in the background is timed with this precision while the event loop is busy. */
 const TIMING_STEP_MS = 10;
 
@@ -21,7 +26,7 @@ export interface Segment {
   write(at: number, bytes: Uint8Array): void;
   /** Makes everything written durable. */
   sync(): void;
-  /** Like `sync`, without blocking. Calls `done` at once or later, with the error or null. */
+  /** Like `sync`, but blocks only if that is cheaper. Calls `done` at once or later, with the error or null. */
   syncInBackground(done: (error: unknown, durationMs: number) => void): void;
   close(): void;
 }
@@ -87,6 +92,7 @@ class SegmentFile implements Segment {
   #bytes: number;
   /** The position in the file. Frames follow each other, so most writes need no seek. */
   #at = 0;
+  #slowSyncs = 0;
 
   constructor(path: string, access: Deno.OpenOptions) {
     this.#path = path;
@@ -136,15 +142,28 @@ class SegmentFile implements Segment {
   }
 
   syncInBackground(done: (error: unknown, durationMs: number) => void): void {
+    const beganMs = performance.now();
+    const end = (error: unknown, boundMs = Infinity) => {
+      const durationMs = Math.min(performance.now() - beganMs, boundMs);
+      const isSlow = durationMs >= SLOW_SYNCS.durationMs;
+      this.#slowSyncs = isSlow ? this.#slowSyncs + 1 : 0;
+      done(error, durationMs);
+    };
+    if (this.#slowSyncs < SLOW_SYNCS.count) {
+      try {
+        this.sync();
+      } catch (error) {
+        return end(error);
+      }
+      return end(null);
+    }
     // A busy event loop notices the end late, which must not look like a slow disk. It skips timers, too.
     let boundMs = TIMING_STEP_MS;
     const timer = setInterval(() => boundMs += TIMING_STEP_MS, TIMING_STEP_MS);
-    const beganMs = performance.now();
-    const end = (error: unknown) => {
+    this.#file.syncData().then(() => null, (error) => error).then((error) => {
       clearInterval(timer);
-      done(error, Math.min(performance.now() - beganMs, boundMs));
-    };
-    this.#file.syncData().then(() => end(null), end);
+      end(error, boundMs);
+    });
   }
 
   close(): void {

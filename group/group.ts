@@ -677,12 +677,12 @@ export class Group {
         isDone: false,
         error: null,
       };
-      this.#syncs.push(sync);
       this.#disk.afterSync((error) => {
         sync.isDone = true;
         sync.error = error;
-        this.#out.wake();
+        if (this.#syncs.includes(sync)) this.#out.wake();
       });
+      this.#syncs.push(sync);
       if (this.#finishSyncs()) this.#flush();
     }
     if (this.#disk.isCommitOverdue) this.#disk.commit();

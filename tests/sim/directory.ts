@@ -83,7 +83,7 @@ export class SimFiles implements ReplicaFiles {
       sync: () => this.#onSynced.length === 0 ? sync() : this.write(sync),
       syncInBackground: (done) => {
         const durationMs = process.machine.random.below(3) + process.writeMs();
-        process.after(durationMs, () => {
+        const end = () => {
           try {
             process.mayFail(sync);
           } catch (error) {
@@ -91,7 +91,9 @@ export class SimFiles implements ReplicaFiles {
             return done(error, durationMs);
           }
           done(null, durationMs);
-        });
+        };
+        if (durationMs === 0) end();
+        else process.after(durationMs, end);
       },
       close: () => segment.close(),
     };
