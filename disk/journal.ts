@@ -258,7 +258,7 @@ export class Journal {
       this.#waitingForSync = this.#waitingForWrite.splice(0);
     }
     const frame = this.#lastFrame;
-    this.#current.segment.syncInBackground((error, durationMs) => {
+    this.#current.segment.startSync((error, durationMs) => {
       if (error === null && this.#durableFrame < frame) {
         this.#durableFrame = frame;
         this.#syncTimes?.observe(durationMs / 1000);

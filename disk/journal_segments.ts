@@ -27,7 +27,7 @@ export interface Segment {
   /** Makes everything written durable. */
   sync(): void;
   /** Like `sync`, but blocks only if that is cheaper. Calls `done` at once or later, with the error or null. */
-  syncInBackground(done: (error: unknown, durationMs: number) => void): void;
+  startSync(done: (error: unknown, durationMs: number) => void): void;
   close(): void;
 }
 
@@ -141,7 +141,7 @@ class SegmentFile implements Segment {
     this.#file.syncDataSync();
   }
 
-  syncInBackground(done: (error: unknown, durationMs: number) => void): void {
+  startSync(done: (error: unknown, durationMs: number) => void): void {
     const beganMs = performance.now();
     const end = (error: unknown, boundMs = Infinity) => {
       const durationMs = Math.min(performance.now() - beganMs, boundMs);
@@ -257,7 +257,7 @@ class SegmentInMemory implements Segment {
     this.#undo = [];
   }
 
-  syncInBackground(done: (error: unknown, durationMs: number) => void): void {
+  startSync(done: (error: unknown, durationMs: number) => void): void {
     this.sync();
     done(null, 0);
   }

@@ -2,7 +2,7 @@
  * This node's part in one Raft group: connects the Raft core (`Replica` in `replicate.ts`) to the
  * store, the watchers and the disk. It is synchronous, so that it can be simulated.
  *
- * It works in Ready cycles. The fsync runs in the background, as with `AsyncStorageWrites` in
+ * It works in Ready cycles. A slow fsync runs in the background, as with `AsyncStorageWrites` in
  * etcd-io/raft, so reads and heartbeats go on. Writes that arrive meanwhile share the next log entry:
  *
  * ```text

@@ -152,7 +152,7 @@ class SlowSegments extends SegmentsInMemory {
 
   override open(number: number) {
     const segment = super.open(number);
-    segment.syncInBackground = (done) =>
+    segment.startSync = (done) =>
       this.running.push((error) => {
         if (error === null) segment.sync();
         done(error, 0);
@@ -198,6 +198,32 @@ Deno.test("journal: a blocking sync doesn't hide the failure of one in the backg
   assertEquals([ended, running], [[error, error, error], []]);
   assertThrows(() => journal.sync(), Error, error.message);
 });
+
+needs(
+  ["read", "write"],
+  "journal: stops blocking once its disk turns out to be slow",
+  async () => {
+    await using dir = await tempDir();
+    const { journal, log } = open(new SegmentFiles(`${dir.path}/group.db`));
+    using stack = new DisposableStack();
+    stack.defer(() => journal.close());
+    const { prototype } = Deno.FsFile;
+    const { syncDataSync } = prototype;
+    stack.defer(() => prototype.syncDataSync = syncDataSync);
+    prototype.syncDataSync = function () {
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 5);
+      syncDataSync.call(this);
+    };
+    const blocked: boolean[] = [];
+    for (let index = 1; index <= 5; index++) {
+      log.append(batch(index));
+      const synced = new Promise((resolve) => journal.afterSync(resolve));
+      blocked.push(journal.frame === index);
+      assertEquals([await synced, journal.frame], [null, index]);
+    }
+    assertEquals([blocked[0], blocked.at(-1)], [true, false]);
+  },
+);
 
 const GROUPS = ["default", "g1", "g20"] as const;
 
@@ -549,7 +575,7 @@ class SmallDisk implements Segments {
         segment.write(at, bytes);
       },
       sync: () => segment.sync(),
-      syncInBackground: (done) => segment.syncInBackground(done),
+      startSync: (done) => segment.startSync(done),
       close: () => segment.close(),
     };
   }

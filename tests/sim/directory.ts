@@ -81,7 +81,7 @@ export class SimFiles implements ReplicaFiles {
         this.#onSynced = [...this.disks.values()].map((one) => one.onFrame());
       },
       sync: () => this.#onSynced.length === 0 ? sync() : this.write(sync),
-      syncInBackground: (done) => {
+      startSync: (done) => {
         const durationMs = process.machine.random.below(3) + process.writeMs();
         const end = () => {
           try {
