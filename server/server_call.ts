@@ -595,7 +595,7 @@ function deadlineOf(timeout: string): number {
  * Percent-encodes everything but printable ASCII, as the gRPC protocol requires. Punctuation must
  * stay, because grpc-js doesn't decode it.
  */
-function encodeMessage(text: string): string {
+export function encodeMessage(text: string): string {
   const short = text.slice(0, MESSAGE_CHARACTERS_MAX).toWellFormed();
   return /^[ -$&-~]*$/.test(short)
     ? short

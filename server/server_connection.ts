@@ -32,6 +32,7 @@ import type { Credentials } from "../service/authentication.ts";
 import {
   type CallInfo,
   type CallSender,
+  encodeMessage,
   ServerCall,
   type ServerMethod,
 } from "./server_call.ts";
@@ -806,7 +807,8 @@ function isGrpcCall(headers: Headers): boolean {
 }
 
 function refusal(status: number, message: string, code = ""): HeaderList {
-  const variable = ["grpc-status", String(status), "grpc-message", message];
+  const text = encodeMessage(message);
+  const variable = ["grpc-status", String(status), "grpc-message", text];
   if (code !== "") variable.push("dkv-code", code);
   return {
     constant: [":status", "200", "content-type", "application/grpc"],

@@ -66,6 +66,7 @@ clusterTest(
         cluster.call(id, "KeyValue.Put", PUT)
       );
       assertStringIncludes((error as Error).message, said);
+      assertStringIncludes((error as Error).message, "--data DIR…");
     }
     // The remaining node still serves serializable reads.
     const addresses = [cluster.address("node1")];
