@@ -44,6 +44,10 @@ let typedPassword: string | undefined;
 
 /** Asks in the terminal. Anything else on standard input is the input of the command. */
 async function askPassword(user: string): Promise<string> {
+  if (user.includes(":")) {
+    // etcdctl takes NAME:PASSWORD, and the prompt must not show a password.
+    throw new UsageError("--user takes only a name. Set DKV_PASSWORD instead");
+  }
   const advice = `Set DKV_PASSWORD to the password of ${user}`;
   if (Deno.stdin.isTerminal()) {
     return await readPassword(`Password of ${user}: `, advice);

@@ -30,3 +30,12 @@ needs(
     }));
   },
 );
+
+needs(
+  ["run"],
+  "identity: no message repeats a password in --user",
+  async () => {
+    const { code, err } = await run(["get", "key", "--user", "ann:hunter2"]);
+    assertEquals([code, err.includes("hunter2")], [2, false], err);
+  },
+);
