@@ -73,8 +73,8 @@ const MESSAGES = new ProtoCodec({
  */
 export async function openEtcdSnapshot(path: string): Promise<Backup> {
   const digest = await verifiedDigest(path);
-  // A snapshot records no time. As in etcd, its leases count from the moment of the restore.
-  const wallTimeMs = Date.now();
+  // A snapshot records no time.
+  const wallTimeMs = (await Deno.stat(path)).mtime?.getTime() ?? Date.now();
   const auth = settingsOf(path, "auth");
   const leases = new Set(leasesOf(path).map(({ lease }) => lease)).add(0n);
   const { revision, keys } = survey(path);

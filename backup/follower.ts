@@ -73,6 +73,8 @@ class Follower implements AsyncDisposable {
   readonly #options: FollowOptions;
   readonly #clusterId: string;
   readonly #cursors = new Map<GroupId, Cursor>();
+  /** The cluster forgets the name of a deleted group. */
+  readonly #names = new Map<GroupId, string>();
   readonly #disposed = new AbortController();
   #round: number;
   /** The file that gets the changes, its number, and the size of its complete backups. */
@@ -87,7 +89,10 @@ class Follower implements AsyncDisposable {
     this.#directory = archive.path;
     this.#options = options;
     ({ clusterId: this.#clusterId, round: this.#round } = archive.header!);
-    for (const [group, { end }] of archive.heads) this.#cursors.set(group, end);
+    for (const [group, { name, end }] of archive.heads) {
+      this.#cursors.set(group, end);
+      this.#names.set(group, name);
+    }
     const files = archiveFiles(archive.path);
     const last = files.at(-1)!;
     this.#number = last.number;
@@ -156,9 +161,17 @@ class Follower implements AsyncDisposable {
         );
       }
       this.#cursors.set(group, end);
+      this.#names.set(group, name);
     }
-    for (const one of missing) {
-      if (one.isDeleted) this.#cursors.delete(one.group);
+    for (const { group, isDeleted } of missing) {
+      const cursor = this.#cursors.get(group);
+      if (!isDeleted || cursor === undefined) continue;
+      const name = this.#names.get(group);
+      this.#options.log(
+        `${name} was deleted. It is saved up to revision ${cursor.revision}`,
+      );
+      this.#cursors.delete(group);
+      this.#names.delete(group);
     }
   }
 

@@ -95,7 +95,7 @@ class Salvage {
       format: FORMAT,
       release: RELEASE,
       clusterId: settings.state.clusterId,
-      wallTimeMs: Date.now(),
+      wallTimeMs: Math.max(...this.#nodes.map(({ writtenMs }) => writtenMs)),
       groups: groups.length,
       isIncremental: false,
       round: 0,

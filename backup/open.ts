@@ -111,14 +111,20 @@ export async function backupOf(
     }
     databases.push({ ...database, groups });
   }
+  const namesakes = [...archive.sections]
+    .filter(([, [first]]) => first?.name.replace(/#0$/, "") === only)
+    .map(([group]) => describePeriods(archive, group));
+  const periods = namesakes.join(", and another one ");
   if (databases.length === 0) {
     const time = atMs === undefined ? "" : ` at ${formatTime(atMs)}`;
-    const periods = [...archive.sections]
-      .filter(([, [first]]) => first?.name.replace(/#0$/, "") === only)
-      .map(([group]) => describePeriods(archive, group)).join(" and ");
     const advice = periods && `, only ${periods}. Choose a moment with --at`;
     const text = `${path} has no database ${only}${time}${advice}`;
     throw new DkvError("DATABASE_NOT_FOUND", text);
+  }
+  if (namesakes.length > 1 && options.atMs === undefined) {
+    warnings.push(
+      `Several databases had the name ${only}: one ${periods}. To choose one, use --at`,
+    );
   }
   return {
     isAuthEnabled,
@@ -177,7 +183,7 @@ async function findTime(
       ? `${archive.path} does not have ${name}`
       : `${archive.path} does not have ${name} at ${
         formatTime(atMs)
-      }, only ${periods}`,
+      }, only ${periods}. Choose another moment, or another database with --database`,
   );
 }
 

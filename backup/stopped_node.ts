@@ -102,6 +102,14 @@ export class StoppedNode implements Disposable {
     });
   }
 
+  /** Unix time of the last write to a file with data. */
+  get writtenMs(): number {
+    return dataFilesOf(this.path).reduce(
+      (max, { timeMs }) => Math.max(max, timeMs),
+      0,
+    );
+  }
+
   /** True if another node has seen a later state of this directory: it is an older copy. */
   isOutdatedFor(other: StoppedNode): boolean {
     const peers = other.#unlessDamaged(() =>
@@ -243,11 +251,16 @@ export class ReplicaCopy implements Disposable {
   }
 }
 
-/** The names, sizes and times of the SQLite files and the journal. */
-function listingOf(directory: string): string {
+/** The SQLite files and the journal. */
+function dataFilesOf(directory: string) {
   return [...Deno.readDirSync(directory)]
     .filter(({ name }) => /^(default|g\d+)\.db/.test(name)).map(({ name }) => {
       const { size, mtime } = Deno.statSync(`${directory}/${name}`);
-      return `${name} ${size} ${mtime?.getTime()}`;
-    }).sort().join();
+      return { name, size, timeMs: mtime?.getTime() ?? 0 };
+    });
+}
+
+function listingOf(directory: string): string {
+  return dataFilesOf(directory).map((file) => JSON.stringify(file)).sort()
+    .join();
 }

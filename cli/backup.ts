@@ -5,7 +5,7 @@
  */
 
 import { format as formatBytes } from "@std/fmt/bytes";
-import { statSync } from "node:fs";
+import { existsSync, statSync } from "node:fs";
 import { Archive } from "../backup/archive.ts";
 import { isBolt } from "../backup/bbolt.ts";
 import { follow } from "../backup/follower.ts";
@@ -66,6 +66,12 @@ export async function backup(invocation: Invocation): Promise<number> {
 function checkTarget(path: string, { out }: Invocation): void {
   if (path === "-" && out.isTerminal) {
     throw new UsageError("A backup is binary: name a FILE, or use a pipe");
+  }
+  const folder = parentDirectory(path);
+  if (path !== "-" && !existsSync(folder)) {
+    throw new UsageError(
+      `Cannot write ${path}: there is no directory ${folder}`,
+    );
   }
   // Renaming would replace a device or a named pipe.
   if (
@@ -181,6 +187,15 @@ async function verify(invocation: Invocation): Promise<number> {
       ...isFollowed && { restorable: describePeriods(archive, id) },
     }))
   );
+  const current = contents.databases.flatMap(({ groups }) =>
+    groups.map(({ id }) => id)
+  );
+  for (const [id, sections] of isFollowed ? archive.sections : []) {
+    if (current.includes(id)) continue;
+    const { name, keys, end: { revision } } = sections.at(-1)!;
+    const restorable = `${describePeriods(archive!, id)}, then deleted`;
+    groups.push({ name, keys, revision, restorable });
+  }
   const users = contents.users.filter(({ kind }) => kind === "user").length;
   const roles = contents.users.length - users;
   const time = formatTime(wallTimeMs);

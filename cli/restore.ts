@@ -72,6 +72,9 @@ export async function restore(invocation: Invocation): Promise<number> {
     }
     throw error;
   });
+  if (enablesAuthentication) {
+    note("Authentication is on now, as in the backup: see dkv auth --help");
+  }
   const databases = backup.databases.map(({ name }) => name);
   const time = formatTime(backup.wallTimeMs);
   const text =

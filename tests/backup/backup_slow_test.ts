@@ -278,6 +278,16 @@ clusterTest(
     await covered();
     await main.databases.delete("lonely");
     clients.delete("lonely");
+    await first.log.until(/lonely was deleted/);
+    assertMatch(
+      (await runOn(cluster, "backup", "--verify", path)).out,
+      /lonely .* deleted/,
+    );
+    await assertRejects(
+      () => openBackup(path, { database: "lonely" }),
+      DkvError,
+      "--at",
+    );
 
     first.kill("SIGKILL");
     await first.status;

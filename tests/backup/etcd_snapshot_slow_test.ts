@@ -160,7 +160,10 @@ programTest(
     ]);
     await using second = await startEtcd({ args: [data] });
     await etcdctl(second.address, `snapshot save ${path}`);
-    const group = (await openBackup(path)).databases[0]!.groups[0]!;
+    await Deno.utime(path, 1e9, 1e9);
+    const { wallTimeMs, databases } = await openBackup(path);
+    assertEquals(wallTimeMs, 1e12);
+    const group = databases[0]!.groups[0]!;
     assertEquals(group.revision, 1002);
     assertEquals(
       (await Array.fromAsync(group.versions())).flat().map(({ key }) => key),

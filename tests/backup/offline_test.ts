@@ -17,9 +17,12 @@ needs(
     await using dir = await tempDir();
     const [data, path] = [`${dir.path}/data`, `${dir.path}/file`];
     unpack("0.1.0", data);
+    for (const { name } of Deno.readDirSync(data)) {
+      Deno.utimeSync(`${data}/${name}`, 1e9, 1e9);
+    }
     await saveBackup(offlineBackup([data], dir.path), { path });
-    const { users, warnings } = await openBackup(path);
-    assertEquals(warnings, []);
+    const { users, warnings, wallTimeMs } = await openBackup(path);
+    assertEquals([warnings, wallTimeMs], [[], 1e12]);
     assertEquals(users.map(({ name }) => name).sort(), [
       "ann",
       "app",
