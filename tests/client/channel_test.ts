@@ -244,7 +244,8 @@ needs(
       () => server.connections[1]?.paths.length === 1,
     );
     server.connections[1]?.destroy();
-    assertMatch((await lost).message, /closed the connection$/);
+    // Closing a socket with unread bytes resets the connection.
+    assertMatch((await lost).message, /(closed the connection|ECONNRESET)$/);
     // The next call opens a new connection.
     const closed = rejectsWith("UNREACHABLE", server.call());
     await eventually("a connection", () => server.connections.length === 3);

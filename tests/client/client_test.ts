@@ -340,24 +340,45 @@ clusterTest(
     const stale = await kv.get("a", { serializable: true });
     assertEquals(stale?.text(), "1");
 
-    const reason = new Error("enough");
-    const write = one.put("a", "4", { signal: AbortSignal.timeout(300) });
-    const unknown = await assertRejects(() => write, OutcomeUnknownError);
-    assertEquals((unknown.cause as Error).name, "TimeoutError");
-    const read = one.get("a", { signal: AbortSignal.timeout(300) });
-    await assertRejects(() => read, DOMException);
-    const never = one.put("a", "5", { signal: AbortSignal.abort(reason) });
-    await assertRejects(() => never, Error, "enough");
-    const closing = one.put("a", "6");
-    await new Promise((resolve) => setTimeout(resolve, 50));
-    await one.close();
-    await rejectsWith("OUTCOME_UNKNOWN", closing);
-
     await cluster.killAll();
     const { code } = await assertRejects(
       () => kv.get("a", { timeoutMs: 1000 }),
       DkvError,
     );
     assertEquals(code, "UNREACHABLE");
+  },
+);
+
+clusterTest(
+  "client: a write that is aborted or closed after it was sent has an unknown outcome",
+  { nodes: 1 },
+  async (cluster) => {
+    await using aborted = await open(cluster);
+    await using closed = await open(cluster);
+    for (const kv of [aborted, closed]) await kv.put("a", "1");
+    cluster.freeze("node1");
+    const closing = closed.put("a", "2");
+    const [unknown] = await Promise.all([
+      assertRejects(
+        () => aborted.put("a", "3", { signal: AbortSignal.timeout(300) }),
+        OutcomeUnknownError,
+      ),
+      assertRejects(
+        () => aborted.get("a", { signal: AbortSignal.timeout(300) }),
+        DOMException,
+      ),
+    ]);
+    assertEquals((unknown.cause as Error).name, "TimeoutError");
+    const signal = AbortSignal.abort(new Error("enough"));
+    await assertRejects(
+      () => aborted.put("a", "4", { signal }),
+      Error,
+      "enough",
+    );
+    await Promise.all([
+      rejectsWith("OUTCOME_UNKNOWN", closing),
+      closed.close(),
+    ]);
+    cluster.thaw("node1");
   },
 );

@@ -227,7 +227,7 @@ needs(
 
 needs(
   ["env"],
-  "server connection: a client that reads nothing is disconnected after 30 ticks",
+  "server connection: a client that reads nothing is disconnected only while others need the memory",
   () => {
     const client = new FakeClient();
     client.isReading = false;
@@ -236,7 +236,10 @@ needs(
       client.frames.ping(new Uint8Array(8), false);
       client.flush();
     };
-    assertEquals(client.ticksUntilClosed(100, ping), 31);
+    assertEquals(client.ticksUntilClosed(100, ping), 100);
+    assertEquals(client.isClosed, false);
+    client.resources.unsentBytes.charge(LIMITS.unsentBytesMax + 1);
+    assertEquals(client.ticksUntilClosed(100, ping), 1);
   },
 );
 
