@@ -112,22 +112,17 @@ async function allFull(small: SmallCluster): Promise<void> {
   assertStringIncludes(refusal.message, "disk");
   assertStringIncludes(refusal.message, "Nothing was changed");
 
-  // The node with the most space leads now, and accepts writes until its disk is full, too.
-  await eventually("every node refuses writes", async () => {
-    await fill(rpc, 10);
-    const states = await Promise.all(
-      cluster.ids.map((id) => cluster.status(id)),
-    );
-    return states.every(({ writeRefusal }) => writeRefusal !== "");
-  });
   const hasAlarms = async (count: number) => {
     const gateway = new GatewayClient(`http://${cluster.address("node1")}`);
     const { alarms } = await gateway.call("Maintenance.Alarm");
     return (alarms as unknown[]).length === count;
   };
   await eventually("an alarm for each node", async () => {
-    // A commit can free enough space for a few more writes.
-    await fill(rpc, 10);
+    // Writes stop when two disks are full, so they may never fill the third. A commit can also free space.
+    for (const id of cluster.ids) {
+      if ((await cluster.status(id)).writeRefusal !== "") continue;
+      disks.addBallast(id, 0);
+    }
     return await hasAlarms(3);
   });
   // Reads, deletes and elections still work on every node.

@@ -43,6 +43,8 @@ interface Event {
   cause(world: World): Promise<unknown>;
   /** The calls that may end with UNAVAILABLE, and then must be resumable. */
   readonly interrupts?: RegExp;
+  /** A list of the client library fails: it makes a call for each page, and needs the old revision. */
+  readonly compacts?: true;
   /** All calls must fail. */
   readonly refuses?: true;
 }
@@ -57,6 +59,7 @@ const EVENTS: Record<string, Event> = {
   "no leader for some seconds": { cause: (world) => outage(world) },
   "a compaction, then no leader": {
     cause: (world) => compact(world).then(() => outage(world)),
+    compacts: true,
   },
   "another role comes and goes": {
     async cause({ users }) {
@@ -87,6 +90,7 @@ const EVENTS: Record<string, Event> = {
   },
   "a compaction and an election behind a proxy": {
     cause: (world) => compact(world).then(() => elect(world)),
+    compacts: true,
   },
   "the permissions end": {
     async cause({ users }) {
@@ -238,6 +242,8 @@ async function verify(
   if (event.refuses) {
     assertMatch(String(error), /permission|token is not valid/);
     await call.checkGone?.();
+  } else if (event.compacts && label.startsWith("dkv list")) {
+    assertEquals(error?.code, "REVISION_COMPACTED");
   } else if (error !== null) {
     const isResumable = (error.status ?? error.code) === UNAVAILABLE ||
       /invalid auth token/.test(error.message);

@@ -9,6 +9,7 @@ import {
 import { diverge } from "../harness/diverge.ts";
 import { run, runOn } from "../harness/dkv.ts";
 import { Rpc } from "../harness/rpc.ts";
+import { savedKeys } from "../backup/contents.ts";
 
 /** What a node reports, after checking that its interfaces agree. */
 async function healthOf(
@@ -138,8 +139,12 @@ clusterTest(
     await cluster.killAll();
     await cluster.restart(victim);
     const endpoints = ["--endpoints", cluster.address(victim)];
-    const saved = await run(["export", "--serializable", ...endpoints]);
-    assertMatch(saved.out, /"lost"/);
+    const read = await run(["get", "lost", "--serializable", ...endpoints]);
+    assertMatch(read.err, /NO_LEADER/);
+    await cluster.stop(victim);
+    const path = cluster.path("rescued");
+    await run(["backup", path, "--data", cluster.dataDir(victim)]);
+    assert("lost" in (await savedKeys(path))["default"]!);
   },
 );
 

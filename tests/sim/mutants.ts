@@ -124,6 +124,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "frame-counted-early",
     options: "--groups 1 --only crash",
+    seed: 69,
     what: "a node reports a frame of its journal before it is durable",
     file: "disk/journal.ts",
     find: "return this.#durableFrame;",
