@@ -198,7 +198,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "requeue-too-early",
     options: "--groups 1 --only partition,crash,transfer",
-    seed: 8,
+    seed: 23,
     what:
       "a proposal is submitted again while the first copy can still be committed",
     file: "group/proposals.ts",
@@ -257,7 +257,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "unchecked-frames",
     options: "--groups 1 --only damage",
-    seed: 14,
+    seed: 23,
     what: "checksums of the journal are not verified",
     file: "disk/journal_frame.ts",
     find: "if (crc !== buffer.readUInt32LE(at)) return null;",
@@ -266,7 +266,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "damage-treated-as-crash",
     options: "--groups 1 --only damage",
-    seed: 14,
+    seed: 32,
     what: "a damaged journal is cut off before the damage",
     file: "disk/journal.ts",
     find: "if (!hasLaterFrame(bytes, { from, number })) return;",
@@ -302,7 +302,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "snapshot-in-later-term",
     options: "--groups 1 --only wipe,transfer,suspend --clients 6",
-    seed: 11,
+    seed: 37,
     what:
       "a leader sends a snapshot in a later term than the one that requested it",
     file: "group/group.ts",
@@ -435,7 +435,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "diverged-replica-serves",
     options: "--groups 3 --only diverge",
-    seed: 7,
+    seed: 25,
     what: "a replica that is known to differ serves reads",
     file: "group/group.ts",
     find: "if (this.stateCheck.isDiverged) throw this.divergence;",
