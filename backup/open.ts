@@ -111,9 +111,7 @@ export async function backupOf(
     }
     databases.push({ ...database, groups });
   }
-  const namesakes = [...archive.sections]
-    .filter(([, [first]]) => first?.name.replace(/#0$/, "") === only)
-    .map(([group]) => describePeriods(archive, group));
+  const namesakes = periodsNamed(archive, only);
   const periods = namesakes.join(", and another one ");
   if (databases.length === 0) {
     const time = atMs === undefined ? "" : ` at ${formatTime(atMs)}`;
@@ -166,6 +164,13 @@ export function describePeriods(archive: Archive, group: string): string {
     const from = fromMs === 0 ? "its creation" : formatTime(fromMs);
     return `from ${from} to ${formatTime(throughMs)}`;
   }).join(" and ");
+}
+
+/** The periods of each database that has had a name. */
+function periodsNamed(archive: Archive, name: string | undefined): string[] {
+  return [...archive.sections]
+    .filter(([, [first]]) => first?.name.replace(/#0$/, "") === name)
+    .map(([group]) => describePeriods(archive, group));
 }
 
 async function findTime(
