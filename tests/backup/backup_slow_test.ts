@@ -278,10 +278,10 @@ clusterTest(
     await covered();
     await main.databases.delete("lonely");
     clients.delete("lonely");
-    await first.log.until(/lonely was deleted/);
+    await first.log.until(/lonely#0 was deleted/);
     assertMatch(
       (await runOn(cluster, "backup", "--verify", path)).out,
-      /lonely .* deleted/,
+      /lonely#0 .* deleted/,
     );
     await assertRejects(
       () => openBackup(path, { database: "lonely" }),
