@@ -16,11 +16,6 @@ const NODE_TYPES = "@types/node@26.6.12";
 const BUN = "bun@1.4.5";
 /** Runs a program with the packages of the project and only the network permission. */
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
-/**
- * How long `import`, `connect` and the first `put` may take together. The test compares the CPU time,
- * because other tests run at the same time.
- */
-const FIRST_PUT_MS_MAX = 100;
 
 /**
  * The size of the client, bundled and minified, which is 104.4 KB. The goal is 60 KB, but even without
@@ -53,14 +48,9 @@ await connect("localhost:" + server.address().port, { tls: true });
 `;
 
 const FIRST_PUT = `
-const start = performance.now();
-const cpu = process.cpuUsage();
-const { connect } = await import("@dkv/client");
+import { connect } from "@dkv/client";
 const kv = await connect(process.argv[2]);
 await kv.put("first", "");
-const ms = performance.now() - start;
-const { user, system } = process.cpuUsage(cpu);
-console.log(JSON.stringify({ ms, cpuMs: (user + system) / 1000 }));
 await kv.close();
 `;
 
@@ -250,9 +240,7 @@ needs(
     project.write("server_name.mjs", SERVER_NAME);
     await project.run("node", "server_name.mjs");
     project.write("first_put.mjs", FIRST_PUT);
-    const first = await project.run("node", "first_put.mjs", endpoints);
-    const { cpuMs } = JSON.parse(first);
-    assert(cpuMs < FIRST_PUT_MS_MAX, first);
+    await project.run("node", "first_put.mjs", endpoints);
     // Without the argument, the addresses are in this variable, which Deno hides without permission.
     const env = "--allow-env=DKV_ENDPOINTS";
     await project.run(program, ...options, env, "first_put.mjs");

@@ -253,10 +253,12 @@ async function fullWithUsers(directory: string): Promise<void> {
   await users.grantPermission("all", "readWrite", { prefix: "" });
   await users.add("ann", "secret");
   await users.grantRole("ann", "all");
+  const value = new Uint8Array(512 * 1024);
+  // The node may notice the ballast before the first put that follows it.
+  await root.put("big", value);
   disks.addBallast("node1", FREE_BYTES);
   const codeOf = (call: Promise<unknown>) =>
     call.then(() => "", (error) => (error as { code?: string }).code);
-  const value = new Uint8Array(512 * 1024);
   await eventually(
     "the disk is full",
     async () => await codeOf(root.put("big", value)) === "DISK_FULL",
