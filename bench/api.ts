@@ -16,12 +16,13 @@ import { cpuMsDuring } from "../tests/harness/memory.ts";
 import { tempDir } from "../tests/harness/needs.ts";
 import { outcomeOf } from "../tests/harness/outcome.ts";
 import type { Program } from "../tests/harness/programs.ts";
+import { ratioChart } from "./charts.ts";
 import { QUIET_MS, rotated } from "./compare.ts";
 import { deployDkv } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
 import type { Benchmark } from "./options.ts";
 import * as report from "./report.ts";
-import { type EtcdApi, versionOf } from "./system.ts";
+import { type EtcdApi, SLOW_DISK, versionOf } from "./system.ts";
 import { VALUE } from "./workloads.ts";
 
 const key = Buffer.from("bench/00000000");
@@ -37,12 +38,6 @@ const LIST = {
   request: { key: Buffer.from("list/"), range_end: Buffer.from("list0") },
 };
 const LISTED = { keys: 500, valueBytes: 2000 };
-/** Every sync returns 5 ms late, as on a cloud volume. With `-D`, the server keeps its process id. */
-const SLOW_DISK = [
-  ...["strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null"],
-  ...["-e", "trace=fsync,fdatasync"],
-  ...["-e", "inject=fsync,fdatasync:delay_exit=5000"],
-];
 const CONNECTION_STREAMS_MAX = 16;
 const IDLE_MS = 5000;
 
@@ -97,7 +92,7 @@ export const api: Benchmark = {
   --seconds S      duration of each measurement (1.25)
   --rounds N       number of rounds (9)
   --workloads A,B  only these workloads: "put 1,slow disk*"
-  --out DIR        directory whose README.md gets the table (bench)`,
+  --out DIR        directory whose README.md gets the table, and for api.svg (bench)`,
   async run(options, cleanup) {
     const seconds = options.number("seconds", 1.25);
     const rounds = options.number("rounds", 9);
@@ -111,7 +106,6 @@ export const api: Benchmark = {
       return console.log(`Skipped: needs ${needed.join(", ")}`);
     }
     const notes = [
-      await report.describeConditions(),
       `dkv ${RELEASE}, ${versions.join(", ")}.`,
       `${rounds} rounds of ${seconds} s.`,
     ];
@@ -127,10 +121,12 @@ export const api: Benchmark = {
       });
     }
     const tables = { "etcd's API, a client in C (h2load)": rows.map(apiCells) };
-    console.log(notes.join("\n"));
-    report.printTables(tables);
-    const paragraphs = [notes.join(" "), ...report.markdownTables(tables)];
-    await report.saveSection(options.out, { name: "api", paragraphs });
+    await report.publish(options.out, { name: "api", notes, tables });
+    const bars = rows.map(({ name, dkv, etcd }) => ({
+      workload: name,
+      ratio: report.median(report.pairRatios(ratesOf(dkv), ratesOf(etcd))),
+    }));
+    await report.save(options.out, await ratioChart(bars, notes.slice(0, 2)));
   },
 };
 
@@ -175,17 +171,20 @@ async function describeIdle({ dkv, etcd }: Pair): Promise<string> {
   }%.`;
 }
 
+function ratesOf(samples: readonly ApiSample[]): number[] {
+  return samples.map(({ perSecond }) => perSecond);
+}
+
 export function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
-  const rates = (all: ApiSample[]) => all.map(({ perSecond }) => perSecond);
   // The mean over all rounds, because the CPU time of a single one is only known to 10 ms.
   const cpuUs = (all: ApiSample[]) =>
     1000 * report.sum(all.map(({ cpuMs }) => cpuMs)) /
     report.sum(all.map(({ calls }) => calls));
-  const ratios = report.pairRatios(rates(dkv), rates(etcd));
+  const ratios = report.pairRatios(ratesOf(dkv), ratesOf(etcd));
   return {
     "Workload": name,
-    "dkv, calls/s": report.median(rates(dkv)),
-    "etcd, calls/s": report.median(rates(etcd)),
+    "dkv, calls/s": report.median(ratesOf(dkv)),
+    "etcd, calls/s": report.median(ratesOf(etcd)),
     "dkv / etcd": report.spreadText(ratios),
     ...report.targetCells(ratios, { atLeast }),
     "dkv, CPU µs/call": cpuUs(dkv),

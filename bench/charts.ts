@@ -20,7 +20,7 @@ const LABEL = { text: { field: "text" } };
 /** The title, the metric and the workloads of each panel. */
 const PANELS = [
   ["Puts per second", "perSecond", /^put (64|256|1024)$/],
-  ["Linearizable gets per second (Redis: gets)", "perSecond", /^get \d\d+$/],
+  ["Linearizable gets per second (Valkey: gets)", "perSecond", /^get \d\d+$/],
   ["Median latency in ms (lower is better)", "p50Ms", /^put 1$/],
   ["p99 latency in ms (lower is better)", "p99Ms", /^put 256$/],
 ] as const;
@@ -88,12 +88,59 @@ export async function comparisonChart({ conditions, rows }: Results) {
   }).filter(({ data }) => data.values.length > 0);
   const text = "Three nodes, 100-byte values, every put synced to disk";
   const subtitle = [
-    "A put is acknowledged when it is on the disks of a majority (dkv, etcd) or of the primary (Redis).",
+    "A put is acknowledged when it is on the disks of a majority (dkv, etcd) or of the primary (Valkey).",
     "Medians of all rounds. The number after put or get is that of the operations in flight.",
     ...conditions,
   ];
   const title = { text, subtitle };
   return { "chart.svg": await draw({ title, columns: 2, concat }) };
+}
+
+/** Returns the chart of `bench api` by file name: dkv's rate divided by etcd's, in wins and losses. */
+export async function ratioChart(
+  bars: readonly { workload: string; ratio: number }[],
+  conditions: readonly string[],
+) {
+  const values = bars.map((bar) => ({
+    ...bar,
+    even: 1,
+    end: Math.max(1, bar.ratio),
+    text: `${numberText(bar.ratio)} ×`,
+    winner: bar.ratio >= 1 ? "dkv is faster" : "etcd is faster",
+  }));
+  const type = "quantitative";
+  const x = { type, scale: { type: "log", padding: 30 }, axis: null };
+  const scale = {
+    domain: ["dkv is faster", "etcd is faster"],
+    range: [COLORS[0], COLORS[2]],
+  };
+  const svg = await draw({
+    title: {
+      text: "Calls per second of dkv, divided by those of etcd",
+      subtitle: [
+        "Three nodes each, the same client in C. The last number is that of the calls in flight.",
+        conditions.join(" "),
+      ],
+    },
+    width: 480,
+    data: { values },
+    encoding: { y: { field: "workload", sort: null, title: null } },
+    layer: [
+      {
+        mark: "bar",
+        encoding: {
+          x: { ...x, field: "ratio" },
+          x2: { field: "even" },
+          color: { field: "winner", scale, title: null },
+        },
+      },
+      {
+        mark: { type: "text", align: "left", dx: 4 },
+        encoding: { x: { ...x, field: "end" }, ...LABEL },
+      },
+    ],
+  });
+  return { "api.svg": svg };
 }
 
 /** Returns a chart of everything that was measured, by file name. Proportional growth is a straight line. */

@@ -1,10 +1,10 @@
 /**
- * Compares dkv with etcd and Redis, with another checkout, or with itself under TLS. Within a round, all
+ * Compares dkv with etcd and Valkey, with another checkout, or with itself under TLS. Within a round, all
  * systems run one workload before the next workload starts. Each round starts with a different system.
  *
  * ```text
- *   round 1   put 64: dkv etcd redis     put 256: dkv etcd redis   …
- *   round 2   put 64: etcd redis dkv     put 256: etcd redis dkv   …
+ *   round 1   put 64: dkv etcd valkey     put 256: dkv etcd valkey   …
+ *   round 2   put 64: etcd valkey dkv     put 256: etcd valkey dkv   …
  * ```
  *
  * @module
@@ -18,7 +18,7 @@ import type { Cleanup } from "./cleanup.ts";
 import { deployCheckout, deployDkv, deploySecure } from "./dkv.ts";
 import { deployEtcd } from "./etcd.ts";
 import type { Benchmark, Options } from "./options.ts";
-import { deployRedis } from "./redis.ts";
+import { deployValkey } from "./valkey.ts";
 import * as report from "./report.ts";
 import {
   addRound,
@@ -26,7 +26,12 @@ import {
   type Results,
   tablesOf,
 } from "./results.ts";
-import type { Deployment, System, SystemName } from "./system.ts";
+import {
+  type Deployment,
+  SLOW_DISK,
+  type System,
+  type SystemName,
+} from "./system.ts";
 import { preload, supports, warmMsOf, WORKLOADS } from "./workloads.ts";
 
 /** A pause between two measurements, for background work of the previous one to finish. */
@@ -37,18 +42,18 @@ const ERROR_CHARACTERS_MAX = 160;
 /** The clients of a store, and how to start it. `start` returns null if it isn't installed. */
 interface Store {
   readonly names: readonly SystemName[];
-  readonly start: () => Promise<Deployment | null>;
+  readonly start: (wrapper: readonly string[]) => Promise<Deployment | null>;
 }
 
 const STORES: readonly Store[] = [
   { names: ["dkv", "dkv-unary"], start: deployDkv },
   { names: ["etcd", "etcd-txn"], start: deployEtcd },
-  { names: ["redis", "redis-wait"], start: deployRedis },
+  { names: ["valkey", "valkey-wait"], start: deployValkey },
 ];
 
 export const compare: Benchmark = {
   usage:
-    `dkv next to etcd and Redis, where installed (default; about 15 minutes)
+    `dkv next to etcd and Valkey, where installed (default; about 15 minutes)
   --against DIR    next to another checkout instead (about 3 minutes)
   --seconds S      duration of each measurement (1.25)
   --rounds N       number of rounds (5; 7 with --against)
@@ -57,15 +62,19 @@ export const compare: Benchmark = {
   --keys N         number of keys (100000)
   --out DIR        output directory (bench, or .tmp/bench for a partial run)
   --apart          run one system at a time and restart it in each round
+  --slow           delay every sync by 5 ms, with strace
   --quick          one short round with fewer keys, under 90 s`,
   async run(options, cleanup) {
     const dir = options.text("against");
     const plan = dir === undefined ? planOf(options) : planOf(options, {
       stores: [
-        { names: ["dkv", "dkv-shards"], start: () => deployCheckout() },
+        {
+          names: ["dkv", "dkv-shards"],
+          start: (wrapper) => deployCheckout(wrapper),
+        },
         {
           names: ["other", "other-shards"],
-          start: () => deployCheckout(resolve(dir)),
+          start: (wrapper) => deployCheckout(wrapper, resolve(dir)),
         },
       ],
       workloads: CHECKOUT_WORKLOADS.join(),
@@ -115,6 +124,7 @@ export function planOf(
     rounds: options.number("rounds", isQuick ? 1 : rounds),
     keys: options.number("keys", isQuick ? 10_000 : 100_000),
     isApart: options.flag("apart"),
+    wrapper: options.flag("slow") ? SLOW_DISK : [],
   };
 }
 
@@ -137,11 +147,12 @@ export function stepsOf(
 }
 
 async function measureAll(plan: Plan, cleanup: Cleanup): Promise<Results> {
-  const { stores, forMs, keys, isApart } = plan;
+  const { stores, forMs, keys, isApart, wrapper } = plan;
   const conditions = [
     await report.describeConditions(),
     `${plan.rounds} rounds of ${forMs / 1000} s, ${keys} keys.`,
     ...isApart ? ["One running system at a time."] : [],
+    ...wrapper.length > 0 ? ["Every sync is delayed by 5 ms."] : [],
   ];
   const results: Results = { conditions, rows: [] };
   const rounds = Array.from({ length: plan.rounds }, (_, round) => round);
@@ -152,19 +163,23 @@ async function measureAll(plan: Plan, cleanup: Cleanup): Promise<Results> {
   for (const session of isApart ? apart : [{ stores, rounds }]) {
     await cleanup.within(async (inner) => {
       const systems: System[] = [];
+      const pids = new Map<System, readonly number[]>();
       for (const { names, start } of session.stores) {
-        const deployment = await inner.own(start);
+        const deployment = await inner.own(() => start(wrapper));
         const about = deployment === null
           ? `${names[0]} is not installed.`
           : await describe(deployment, session.stores.length > 1);
         if (!conditions.includes(about)) conditions.push(about);
         for (const one of deployment?.bulk ?? []) await preload(one, keys);
-        systems.push(...deployment?.systems ?? []);
+        for (const one of deployment?.systems ?? []) {
+          systems.push(one);
+          pids.set(one, deployment!.pids);
+        }
       }
       const selected = systems.filter(({ name }) => plan.only.includes(name));
       const steps = session.rounds
         .flatMap((round) => stepsOf(selected, { ...plan, round }));
-      await measureSteps(steps, { ...plan, ...results });
+      await measureSteps(steps, { ...plan, ...results, pids });
     });
   }
   console.log(`\n${conditions.join("\n")}`);
@@ -183,16 +198,23 @@ async function describe({ version, pids }: Deployment, hasOthers: boolean) {
 /** Records errors instead of throwing them, so that the run continues. */
 async function measureSteps(
   steps: ReturnType<typeof stepsOf>,
-  { forMs, keys, rounds, rows }: Plan & Results,
+  { forMs, keys, rounds, rows, pids }: Plan & Results & {
+    pids: ReadonlyMap<System, readonly number[]>;
+  },
 ): Promise<void> {
   const minutes = steps.length * (QUIET_MS + warmMsOf(forMs) + forMs) / 60_000;
   console.log(`${steps.length} measurements, about ${Math.ceil(minutes)} min`);
   for (const { round, workload: { name, paced, measure }, system } of steps) {
     await delay(QUIET_MS);
+    const run = () =>
+      measure(system as Required<System>, { keys, forMs, seed: round });
     const outcome = await Promise.resolve(system.prepare?.())
-      .then(() =>
-        measure(system as Required<System>, { keys, forMs, seed: round })
-      )
+      .then(() => cpuMsDuring(pids.get(system)!, run))
+      // The CPU time includes the warm-up, which has about the same rate.
+      .then(({ result, cpuMs, elapsedMs }) => ({
+        ...result,
+        cpuUs: 1e6 * cpuMs / elapsedMs / result.perSecond,
+      }))
       .catch((error) =>
         `${error}`.split("\n")[0]!.slice(0, ERROR_CHARACTERS_MAX)
       );

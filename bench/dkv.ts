@@ -14,7 +14,7 @@ import { deploy, type System, type SystemName } from "./system.ts";
 import { type Dialect, unarySystem, type WireEntry } from "./unary.ts";
 
 /** Long enough for an operation that waits under load. */
-const timeoutMs = 60_000;
+export const timeoutMs = 60_000;
 export const SHARDS = 64;
 
 type Got = { entry: WireEntry | null };
@@ -99,14 +99,20 @@ export const deployDkv = (wrapper: readonly string[] = []) =>
     return { ...await about(cluster), systems, bulk, addresses, findLeader };
   });
 
+/** The client library of a checkout. Default: this one. */
+export async function connectOf(dir?: string): Promise<typeof connect> {
+  if (dir === undefined) return connect;
+  return (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
+}
+
 /** `default` and a sharded database, with the nodes and the client of a checkout. Default: this one. */
-export const deployCheckout = (dir?: string) =>
+export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
   deploy(async (stack) => {
     const name = dir === undefined ? "dkv" : "other";
-    const open: typeof connect = dir === undefined
-      ? connect
-      : (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
-    const cluster = stack.use(await TestCluster.start({ checkout: () => dir }));
+    const open = await connectOf(dir);
+    const cluster = stack.use(
+      await TestCluster.start({ wrapper, checkout: () => dir }),
+    );
     const kv = stack.use(await open(cluster.addresses, { timeoutMs }));
     await kv.databases.create("events", { shards: SHARDS });
     const options = { database: "events", timeoutMs };
@@ -121,9 +127,11 @@ export const deployCheckout = (dir?: string) =>
   });
 
 /** TLS, for a client without authentication and for a user with a password. */
-export const deploySecure = () =>
+export const deploySecure = (wrapper: readonly string[]) =>
   deploy(async (stack) => {
-    const cluster = stack.use(await TestCluster.start({ secure: true }));
+    const cluster = stack.use(
+      await TestCluster.start({ wrapper, secure: true }),
+    );
     const open = async (options: object) => {
       const tls = { ca: cluster.tls.ca };
       return stack.use(await connect(cluster.addresses, { tls, ...options }));

@@ -173,7 +173,7 @@ async function ratesOf(
 }
 
 /** Restarts a follower, and returns how many ms it took to apply what it had applied before. */
-async function restart(
+export async function restart(
   cluster: TestCluster,
   { isWiped }: { isWiped: boolean },
 ) {
@@ -195,6 +195,6 @@ async function restart(
   return elapsedMs;
 }
 
-function caughtUp(cluster: TestCluster) {
+export function caughtUp(cluster: TestCluster) {
   return eventually("equal replicas", () => cluster.agreed(), CATCH_UP_MS_MAX);
 }

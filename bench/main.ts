@@ -11,6 +11,8 @@ import { backup } from "./backup.ts";
 import { charts } from "./charts.ts";
 import { withCleanup } from "./cleanup.ts";
 import { compare, tls } from "./compare.ts";
+import { compaction } from "./compaction.ts";
+import { large } from "./large.ts";
 import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
 import { shards } from "./shards.ts";
@@ -22,6 +24,8 @@ const BENCHMARKS = new Map(
     compare,
     api,
     growth,
+    large,
+    compaction,
     tls,
     shards,
     stall,

@@ -28,7 +28,15 @@ const RANGES = {
 } as const;
 
 /** With these options, a run doesn't measure everything. */
-const PARTIAL = ["quick", "only", "against", "workloads", "sizes", "parts"];
+const PARTIAL = [
+  "quick",
+  "only",
+  "against",
+  "workloads",
+  "sizes",
+  "parts",
+  "slow",
+];
 
 /** The options that a user has given. The constructor and all methods throw {@linkcode BadOption}. */
 export class Options {

@@ -120,6 +120,24 @@ export async function save(out: string, files: Record<string, string>) {
   }
 }
 
+/** Prints tables with the conditions of the run, and saves them as a section of README.md. */
+export async function publish(
+  out: string,
+  { name, notes, tables }: {
+    name: string;
+    notes: readonly string[];
+    tables: Tables;
+  },
+): Promise<void> {
+  const text = [await describeConditions(), ...notes].join(" ");
+  console.log(text);
+  printTables(tables);
+  await saveSection(out, {
+    name,
+    paragraphs: [text, ...markdownTables(tables)],
+  });
+}
+
 /** Replaces the text between `<!-- name -->` and `<!-- end of name -->`, if `out` has such a README.md. */
 export async function saveSection(
   out: string,

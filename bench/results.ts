@@ -17,7 +17,13 @@ import {
 import { type SystemName, TITLES } from "./system.ts";
 
 /** Each metric with its name in tables. */
-const METRICS = { perSecond: "rate", p50Ms: "p50", p99Ms: "p99", maxMs: "max" };
+const METRICS = {
+  perSecond: "rate",
+  p50Ms: "p50",
+  p99Ms: "p99",
+  maxMs: "max",
+  cpuUs: "CPU",
+};
 export type Metric = keyof typeof METRICS;
 
 /** The results of one system in one workload: for each metric a number per round, null if it failed. */
@@ -62,7 +68,9 @@ const TARGETS: readonly (Ratio & Bounds)[] = [
   { workload: "put 256", system: "dkv-unary", atLeast: 1 },
   { workload: "get 64", system: "dkv-unary", atLeast: 1 },
   { workload: "get 256", system: "dkv-unary", atLeast: 1 },
-  { workload: "put 256", other: "redis", atLeast: 0.5 },
+  { workload: "put 256", other: "valkey", atLeast: 0.5 },
+  { workload: "put 64", other: "valkey-wait", atLeast: 1.2 },
+  { workload: "get 256", other: "valkey", atLeast: 1 },
   { workload: "put 256", system: "dkv-tls", other: "dkv" },
   { workload: "put 256", system: "dkv-user", other: "dkv-tls" },
   ...CHECKOUT_WORKLOADS.flatMap((workload): (Ratio & Bounds)[] => [
@@ -74,7 +82,7 @@ const TARGETS: readonly (Ratio & Bounds)[] = [
 /** Adds the next round of a row: a sample, or the text of an error. */
 export function addRound(
   rows: Row[],
-  { outcome, ...key }: Row & { outcome: Sample | string },
+  { outcome, ...key }: Row & { outcome: Sample & { cpuUs?: number } | string },
 ): void {
   const row = rowOf(rows, key) ?? key;
   if (row === key) rows.push(row);
@@ -82,7 +90,7 @@ export function addRound(
   if (hasFailed) row.error = outcome;
   for (const metric of Object.keys(METRICS) as Metric[]) {
     // Four digits are more than the accuracy of any measurement.
-    const value = hasFailed ? null : Number(outcome[metric].toPrecision(4));
+    const value = hasFailed ? null : Number(outcome[metric]?.toPrecision(4));
     (row[metric] ??= []).push(value);
   }
 }
@@ -118,6 +126,10 @@ export function tablesOf(rows: readonly Row[]): Tables {
     "Latency in ms: p50 / p99 (median)": bySystem(
       rows,
       (row) => `${text(row, "p50Ms")} / ${text(row, "p99Ms")}`,
+    ),
+    "CPU time of all servers per operation, in µs (median)": bySystem(
+      unpaced,
+      (row) => text(row, "cpuUs"),
     ),
     [`Throughput ${divided}`]: ratios(unpaced, "perSecond"),
     [`p99 latency ${divided}`]: ratios(rows, "p99Ms"),

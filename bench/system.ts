@@ -1,5 +1,5 @@
 /**
- * The interface between workloads and the systems they measure. `dkv.ts`, `etcd.ts` and `redis.ts`
+ * The interface between workloads and the systems they measure. `dkv.ts`, `etcd.ts` and `valkey.ts`
  * implement it.
  *
  * @module
@@ -14,8 +14,8 @@ export const TITLES = {
   "dkv-unary": "dkv, unary calls",
   "etcd": "etcd, unary calls",
   "etcd-txn": "etcd, 64 puts a transaction",
-  "redis": "Redis, no WAIT",
-  "redis-wait": "Redis, WAIT 1",
+  "valkey": "Valkey, no WAIT",
+  "valkey-wait": "Valkey, WAIT 1",
   "dkv-tls": "dkv, TLS",
   "dkv-user": "dkv, TLS and a user",
   "dkv-shards": "dkv, shards",
@@ -24,6 +24,13 @@ export const TITLES = {
 };
 
 export type SystemName = keyof typeof TITLES;
+
+/** Every sync returns 5 ms late, as on a cloud volume. With `-D`, the server keeps its process id. */
+export const SLOW_DISK = [
+  ...["strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null"],
+  ...["-e", "trace=fsync,fdatasync"],
+  ...["-e", "inject=fsync,fdatasync:delay_exit=5000"],
+];
 
 /**
  * A client of a running system. If a method is missing, the workloads that need it are skipped.
@@ -36,7 +43,7 @@ export interface System {
   status?(): Promise<unknown>;
   /** README.md describes when each system acknowledges a put. */
   put(key: string, value: Uint8Array): Promise<unknown>;
-  /** Linearizable, except in Redis. */
+  /** Linearizable, except in Valkey. */
   get?(key: string): Promise<unknown>;
   /** Reads from any node. The value may be stale. */
   getSerializable?(key: string): Promise<unknown>;

@@ -71,7 +71,7 @@ const mixed: Operation = (system, { keys, seed }) => {
 const updates: Operation = (system, { seed }) => {
   const random = randomOf(seed);
   return (n) => {
-    // Redis detects conflicts by comparing values, so each value must be unique.
+    // Valkey detects conflicts by comparing values, so each value must be unique.
     const value = VALUE.slice();
     new Float64Array(value.buffer, 0, 2).set([n, performance.now()]);
     return system.update(`hot/${Math.floor(CONTENDED_KEYS * random())}`, value);

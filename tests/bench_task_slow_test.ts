@@ -85,7 +85,7 @@ Deno.test("bench: Zipf follows its distribution and is reproducible", () => {
 });
 
 Deno.test("bench: systems take turns, and each round starts with a different one", () => {
-  const systems = ["dkv", "etcd", "redis"].map((name): System => ({
+  const systems = ["dkv", "etcd", "valkey"].map((name): System => ({
     name: name as System["name"],
     put: () => Promise.resolve(),
   }));
@@ -98,10 +98,10 @@ Deno.test("bench: systems take turns, and each round starts with a different one
       `${round} ${workload.name} ${system.name}`
     ),
     [
-      ...["dkv", "etcd", "redis"].map((name) => `0 put 64 ${name}`),
-      ...["dkv", "etcd", "redis"].map((name) => `0 put 256 ${name}`),
-      ...["etcd", "redis", "dkv"].map((name) => `1 put 64 ${name}`),
-      ...["etcd", "redis", "dkv"].map((name) => `1 put 256 ${name}`),
+      ...["dkv", "etcd", "valkey"].map((name) => `0 put 64 ${name}`),
+      ...["dkv", "etcd", "valkey"].map((name) => `0 put 256 ${name}`),
+      ...["etcd", "valkey", "dkv"].map((name) => `1 put 64 ${name}`),
+      ...["etcd", "valkey", "dkv"].map((name) => `1 put 256 ${name}`),
     ],
   );
 });
@@ -309,6 +309,15 @@ needs(CLUSTER_NEEDS, "bench: stall reports on each kind of work", async () => {
   );
   assertEquals(await run.code(), 0, run.output);
   assertEquals(run.output.match(/(once|opens) +dkv( +[\d.,]+){6}/g)?.length, 4);
+});
+
+needs(CLUSTER_NEEDS, "bench: compaction compares both phases", async () => {
+  await using dir = await tempDir();
+  const short = ["--keys=1024", "--rounds=1", "--seconds=0.2"];
+  const out = dir.path.slice(ROOT.length);
+  await using run = bench("compaction", ...short, "--out", out);
+  assertEquals(await run.code(), 0, run.output);
+  assertEquals(run.output.match(/( +[\d.,]+){3} +at (least|most)/g)?.length, 2);
 });
 
 /** Runs the command of the task itself, so that the nodes are children of the returned process. */

@@ -25,7 +25,7 @@ export type Program =
   | "nginx"
   | "openssl"
   | "promtool"
-  | "redis-server"
+  | "valkey-server"
   | "strace"
   | "systemd-analyze"
   /** Python with the library grpcio. `.ci/run` makes it from Debian's package of this name. */

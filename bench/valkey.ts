@@ -1,8 +1,8 @@
 /**
- * Runs Redis for the benchmark: a primary and two replicas that sync an append-only file before
+ * Runs Valkey for the benchmark: a primary and two replicas that sync an append-only file before
  * they respond, called through ioredis with automatic pipelining.
  *
- * ioredis isn't a dependency of dkv. It is imported dynamically, only if Redis is installed, and is
+ * ioredis isn't a dependency of dkv. It is imported dynamically, only if Valkey is installed, and is
  * listed only in `bench/deno.lock`, so that other tasks don't download it.
  *
  * @module
@@ -20,7 +20,7 @@ import { toBuffer } from "../base/bytes.ts";
 const WAIT_MS_MAX = 10_000;
 const IOREDIS = "npm:ioredis@5.11.1";
 
-/** Redis publishes the changes of a key on the channel with this prefix and the key. */
+/** Valkey publishes the changes of a key on the channel with this prefix and the key. */
 const CHANNEL_PREFIX = "__keyspace@0__:";
 
 /** Compare-and-set. Returns nil on success, otherwise the current value. */
@@ -31,7 +31,7 @@ redis.call("SET", KEYS[1], ARGV[2])
 return nil`;
 
 /** The parts of the ioredis API that are used here. */
-interface Redis {
+interface Valkey {
   info(section: string): Promise<string>;
   set(key: string, value: Buffer): Promise<unknown>;
   getBuffer(key: string): Promise<Buffer | null>;
@@ -48,12 +48,12 @@ interface Redis {
 }
 
 /** Puts are acknowledged when the primary, the first of `all`, has them on disk. */
-function plainSystem(all: readonly Redis[], subscribe: () => Redis): System {
+function plainSystem(all: readonly Valkey[], subscribe: () => Valkey): System {
   const primary = all[0]!;
   primary.defineCommand("replace", { numberOfKeys: 1, lua: REPLACE });
   let next = 0;
   return {
-    name: "redis",
+    name: "valkey",
     put: (key, value) => primary.set(key, toBuffer(value)),
     get: (key) => primary.getBuffer(key),
     getSerializable: (key) => all[next++ % all.length]!.getBuffer(key),
@@ -79,7 +79,7 @@ function plainSystem(all: readonly Redis[], subscribe: () => Redis): System {
  * Puts are acknowledged when a replica has received them, too. WAIT covers all earlier writes of
  * its connection, so one WAIT is enough for all puts of one iteration of the event loop.
  */
-function waitSystem(primary: Redis): System {
+function waitSystem(primary: Valkey): System {
   let received: Promise<void> | null = null;
   const wait = async () => {
     // Send WAIT after the pipeline that ioredis sends at the end of this iteration.
@@ -89,30 +89,33 @@ function waitSystem(primary: Redis): System {
     throw new Error("WAIT timed out: no replica has received the write");
   };
   return {
-    name: "redis-wait",
+    name: "valkey-wait",
     put: (key, value) =>
       Promise.all([primary.set(key, toBuffer(value)), received ??= wait()]),
   };
 }
 
-/** Starts a primary and two replicas. Returns null if Redis isn't installed. */
-export async function deployRedis(): Promise<Deployment | null> {
-  const version = await versionOf("redis-server");
+/** Starts a primary and two replicas. Returns null if Valkey isn't installed. */
+export async function deployValkey(
+  wrapper: readonly string[] = [],
+): Promise<Deployment | null> {
+  const version = await versionOf("valkey-server");
   if (version === null) return null;
-  const { Redis } = await import(IOREDIS);
-  const connect = (port: number, enableAutoPipelining: boolean): Redis => {
+  const { Redis: Valkey } = await import(IOREDIS);
+  const connect = (port: number, enableAutoPipelining: boolean): Valkey => {
     const options = { enableAutoPipelining, maxRetriesPerRequest: 3 };
     // Failed operations reject their promises. Without a listener, ioredis would also print errors.
-    return new Redis(port, "127.0.0.1", options).on("error", () => {});
+    return new Valkey(port, "127.0.0.1", options).on("error", () => {});
   };
   return await deploy(async (stack) => {
     const ports = freeAddresses(3).map((one) => Number(one.split(":")[1]));
-    const nodes: Redis[] = [];
+    const nodes: Valkey[] = [];
     const pids: number[] = [];
     for (const [at, port] of ports.entries()) {
       const args = argsOf({ port, dir: stack.use(await tempDir()).path });
       if (at > 0) args.push("--replicaof", `127.0.0.1 ${ports[0]}`);
-      const process = stack.use(new Subprocess("redis-server", { args }));
+      const [command, ...rest] = [...wrapper, "valkey-server", ...args];
+      const process = stack.use(new Subprocess(command!, { args: rest }));
       pids.push(process.pid);
       await process.waitForLine("Ready to accept connections");
       nodes.push(stack.adopt(connect(port, true), (one) => one.disconnect()));
@@ -133,7 +136,7 @@ function argsOf({ port, dir }: { port: number; dir: string }): string[] {
     ...["--dir", dir],
     ...["--appendonly", "yes"],
     ...["--appendfsync", "always"],
-    // No RDB snapshots: the append-only file is enough, and snapshots would slow Redis down.
+    // No RDB snapshots: the append-only file is enough, and snapshots would slow Valkey down.
     ...["--save", ""],
     // Replicas sync immediately instead of after five seconds.
     ...["--repl-diskless-sync-delay", "0"],
