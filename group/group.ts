@@ -87,6 +87,8 @@ const HOUSEKEEPING_TICKS = 10;
 const ANNOUNCE_COMMIT_MS = 5;
 /** After a request from a follower, its clients are assumed to be waiting for this many ticks. */
 const CLIENTS_WAIT_TICKS = 2;
+/** While the disk hangs, so many syncs wait for it, and so many further messages. Older ones are lost. */
+const WAITING_FOR_DISK_MAX = 2 * LIMITS.inflightMessagesMax;
 /** Entries that are applied in one step. An entry is never divided. */
 const APPLY_STEP_BYTES = 64 * 1024;
 
@@ -614,6 +616,9 @@ export class Group {
       }
       case "sendAfterPersist":
         this.#afterSync.push(this.#requestCommit(effect.message));
+        if (this.#afterSync.length > WAITING_FOR_DISK_MAX) {
+          this.#afterSync.shift();
+        }
         return;
       case "apply":
         this.#committed = [...this.#committed, ...effect.entries];
@@ -662,7 +667,8 @@ export class Group {
   }
 
   get #hasToPersist(): boolean {
-    return this.#mustSync || this.#afterSync.length > 0;
+    return (this.#mustSync || this.#afterSync.length > 0) &&
+      this.#syncs.length < WAITING_FOR_DISK_MAX;
   }
 
   /** Starts to sync what the cycle has written. */

@@ -562,7 +562,11 @@ export class Http2Connection<Owner> {
           this.#sendWindow,
           OUTPUT_BYTES,
         );
-        this.#output.reserve(bytes + Math.ceil(bytes / 14));
+        const frames = Math.ceil(bytes / frame.FRAME_BYTES_MAX) + 1;
+        const lastBytes = bytes < OUTPUT_BYTES ? 0 : frame.FRAME_BYTES_MAX;
+        this.#output.reserve(
+          bytes + frames * frame.FRAME_HEADER_BYTES + lastBytes,
+        );
       }
       this.#unschedule(stream);
       this.#writeData(stream);

@@ -645,12 +645,12 @@ Deno.test("group: a leader sends entries before it has synced them", () => {
   assertEquals(write.outcome, "done");
 });
 
-/** From now on, the syncs of a disk last until the returned function is called. */
-function holdSyncs(disk: ReplicaStorage): () => void {
+/** From now on, the syncs of a disk last until the returned function ends and counts them. */
+function holdSyncs(disk: ReplicaStorage): () => number {
   const waiting: (() => void)[] = [];
   const afterSync = disk.afterSync.bind(disk);
   disk.afterSync = (done) => waiting.push(() => afterSync(done));
-  return () => waiting.splice(0).forEach((end) => end());
+  return () => waiting.splice(0).map((end) => end()).length;
 }
 
 Deno.test("group: reads go on while all disks sync, and the write waits for a majority of them", () => {
@@ -682,6 +682,22 @@ Deno.test("group: writes go on while the leader's disk hangs", () => {
     world.tick();
     assertEquals(write.outcome, "done");
   }
+});
+
+Deno.test("group: a follower whose disk hangs keeps a bounded number of syncs, and catches up", () => {
+  const { world, leader, follower } = elected();
+  const endSyncs = holdSyncs(world.disks.get(follower.member)!);
+  const writes = 6 * LIMITS.inflightMessagesMax;
+  for (let at = 0; at < writes; at++) {
+    world.put(leader, "a");
+    world.run();
+    world.tick(2);
+  }
+  const waiting = endSyncs();
+  assert(waiting <= 2 * LIMITS.inflightMessagesMax, `${waiting} syncs`);
+  do world.tick(2); while (endSyncs() > 0);
+  const { match } = leader.core.progress().get(follower.member)!;
+  assertEquals(match, leader.core.lastIndex);
 });
 
 Deno.test("group: a follower with watchers gets the commit index at once", () => {
