@@ -122,6 +122,8 @@ export const LIMITS = {
   connectionRequestBytesMax: 64 * MIB,
   /** The same for a node, which then closes the connection that has the most. */
   requestBytesMax: 128 * MIB,
+  /** Streams and waits for locks on a node whose first 4 KiB don't count as requests. Further ones count in full. */
+  longLivedCallsMax: 250_000,
   /** Compressed requests of all clients of a node, after decompression. */
   inflatedBytesPerSecond: 128 * MIB,
   /** A larger message on a connection without a valid login is refused without decoding it. */

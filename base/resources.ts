@@ -32,6 +32,8 @@ export class NodeResources {
   readonly scheduler: Scheduler;
   /** The requests of open calls. */
   readonly requestBytes = new Budget(LIMITS.requestBytesMax);
+  /** Watches and the like, which would otherwise leave no room for requests. */
+  readonly longLivedCalls = new Budget(LIMITS.longLivedCallsMax);
   /** The announced sizes of the large requests that clients may send now. */
   readonly uploadBytes = new Budget(LIMITS.uploadBytesMax);
   /** Responses that clients have not read yet, and results that wait for them. */

@@ -106,6 +106,8 @@ const WAITING_PATHS: readonly string[] = [
 ];
 /** The announced limit of streams follows the number of long-lived calls in such steps. */
 const STREAMS_STEP = 256;
+/** The memory that a slot of `NodeResources.longLivedCalls` covers: an idle call with ordinary headers. */
+const LONG_LIVED_BYTES = 4096;
 
 /** Unauthenticated input is handled in pieces of this size, because a few bytes can start a call. */
 const INPUT_PIECE_BYTES = 1024;
@@ -130,8 +132,11 @@ export class ServerConnection implements CallSender, HttpSender {
   /** The first bytes, if they are too few to recognize the protocol. */
   #first: Uint8Array = new Uint8Array(0);
   readonly #calls = new Set<StreamOwner>();
-  /** Watches and the like. If they counted for the limit of streams, other calls would wait forever. */
-  readonly #longLived = new Set<StreamOwner>();
+  /**
+   * Watches and the like. If they counted for the limit of streams, other calls would wait forever. The
+   * value is true if the call has a slot of `NodeResources.longLivedCalls`.
+   */
+  readonly #longLived = new Map<StreamOwner, boolean>();
   /** By how much the announced limit of streams has been raised for them. */
   #extraStreams = 0;
   readonly #uploads: Uploads;
@@ -491,7 +496,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#calls.add(call);
     const { requestStream, responseStream, path } = info.method.definition;
     if (responseStream || WAITING_PATHS.includes(path)) {
-      this.#longLived.add(call);
+      this.#addLongLived(call);
     }
     if (requestStream) this.#admitUpload(stream, null);
     else if (json !== undefined) {
@@ -500,6 +505,14 @@ export class ServerConnection implements CallSender, HttpSender {
     call.start();
     this.#limitRequests(stream);
     this.#admit(stream, 0);
+  }
+
+  #addLongLived(call: StreamOwner): void {
+    if (this.#longLived.has(call)) return;
+    const { longLivedCalls } = this.#options.resources;
+    const hasSlot = !this.#isUnauthenticated && longLivedCalls.tryAcquire(1);
+    this.#longLived.set(call, hasSlot);
+    this.#countRequest(call);
   }
 
   /** Opens a request that isn't a gRPC call. */
@@ -617,7 +630,7 @@ export class ServerConnection implements CallSender, HttpSender {
   sendBody(stream: CallStream, data: Uint8Array | Pieces): void {
     // Whether a plain request is a watch is known only with its response.
     const { owner } = stream;
-    if (owner instanceof HttpCall && owner.isStream) this.#longLived.add(owner);
+    if (owner instanceof HttpCall && owner.isStream) this.#addLongLived(owner);
     if (data instanceof Uint8Array) this.#http?.sendData(stream, data);
     else for (const piece of data) this.#http?.sendData(stream, piece);
     this.#countUnsent();
@@ -645,6 +658,9 @@ export class ServerConnection implements CallSender, HttpSender {
 
   onDone(call: StreamOwner): void {
     this.#calls.delete(call);
+    if (this.#longLived.get(call)) {
+      this.#options.resources.longLivedCalls.release(1);
+    }
     this.#longLived.delete(call);
     this.#uploads.remove(call);
     this.#countRequest(call);
@@ -701,7 +717,10 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   #countRequest(call: StreamOwner): void {
-    const bytes = this.#calls.has(call) ? call.requestBytes : 0;
+    const coveredBytes = this.#longLived.get(call) ? LONG_LIVED_BYTES : 0;
+    const bytes = this.#calls.has(call)
+      ? Math.max(0, call.requestBytes - coveredBytes)
+      : 0;
     const more = bytes - call.countedBytes;
     call.countedBytes = bytes;
     this.#requestBytes.charge(more);

@@ -8,6 +8,7 @@ import { assert, assertEquals } from "@std/assert";
 import type { Client } from "../../client/client.ts";
 import type { Wire } from "../../server/call.ts";
 import { lastLine, start } from "../denokv/process.ts";
+import { GatewayClient } from "../etcd/gateway_client.ts";
 import { eventually } from "../harness/cluster.ts";
 import type { GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
@@ -15,6 +16,8 @@ import { Duplex, ResponseStream } from "../harness/rpc.ts";
 
 /** Longer than any event, for timeouts and leases. */
 export const LONG_MS = 60_000;
+/** The status of gRPC after which clients repeat a call on another node. */
+export const UNAVAILABLE = 14;
 
 /** The clients of one database. All but `root` are those of an ordinary user, and know only one node. */
 export interface Scene {
@@ -23,6 +26,8 @@ export interface Scene {
   readonly root: Client;
   readonly kv: Client;
   readonly etcd: GrpcClient;
+  /** That of the one node. */
+  readonly address: string;
   /** For calls of `etcd`, with the latest token. */
   readonly metadata: () => Record<string, string>;
   /** Null in a sharded database. */
@@ -54,6 +59,40 @@ export const CALLS: Record<string, (scene: Scene) => Promise<OpenCall | null>> =
       const check = async ({ stream }: { stream: Duplex<Wire> }) => {
         const { events, canceled, cancel_reason } = await stream.expect();
         stream.cancel();
+        assert(!canceled, cancel_reason);
+        assertEquals(String(events[0].kv.value), "new");
+      };
+      const first = await open(0);
+      return {
+        finish: () => root.put(name, "new").then(() => check(first)),
+        resume: () => open(first.revision + 1).then(check),
+      };
+    },
+
+    async "etcd Watch over the gateway"(scene) {
+      const { name, root, address, metadata, stack } = scene;
+      const abort = stack.adopt(new AbortController(), (one) => one.abort());
+      const open = async (start_revision: number) => {
+        const { token = "", ...others } = metadata();
+        const headers = { ...others, authorization: token };
+        const outcomes = new GatewayClient(`http://${address}`, { headers })
+          .outcomes("Watch.Watch", {
+            create_request: { key: bytes(name), start_revision },
+          }, abort);
+        const next = async (): Promise<Wire> => {
+          // A broken connection has no status, and clients treat it like this one.
+          const { value } = await outcomes.next().catch(() => ({
+            value: { error: { code: `503 ${UNAVAILABLE}`, message: "broken" } },
+          }));
+          assert(value, "the stream has ended");
+          if ("response" in value) return value.response;
+          const code = Number(value.error.code.split(" ")[1]);
+          throw Object.assign(new Error(value.error.message), { code });
+        };
+        return { next, revision: Number((await next()).header.revision) };
+      };
+      const check = async ({ next }: { next: () => Promise<Wire> }) => {
+        const { events, canceled, cancel_reason } = await next();
         assert(!canceled, cancel_reason);
         assertEquals(String(events[0].kv.value), "new");
       };

@@ -21,12 +21,12 @@ import {
   type OpenCall,
   queued,
   type Scene,
+  UNAVAILABLE,
 } from "./calls.ts";
 
 const password = "secret";
 /** The shard key of all keys. */
 const TAG = "{t}";
-const UNAVAILABLE = 14;
 
 interface World {
   readonly cluster: TestCluster;
@@ -268,6 +268,7 @@ async function failuresAcross(event: Event, world: World): Promise<string[]> {
           name: TAG + crypto.randomUUID(),
           metadata: () => ({ token, "dkv-database": database.partOf(TAG) }),
           etcd,
+          address: world.cluster.address(world.entry),
           stack,
         }),
       }))
@@ -382,7 +383,16 @@ clusterTest(
       timeoutMs: LONG_MS,
     });
     using etcd = await GrpcClient.open(cluster.address(cutOff), ETCD_API);
-    const scene = { root, kv, etcd, stack, metadata: () => ({}), denoKv: null };
+    const address = cluster.address(cutOff);
+    const scene = {
+      root,
+      kv,
+      etcd,
+      address,
+      stack,
+      metadata: () => ({}),
+      denoKv: null,
+    };
     const calls = await Promise.all(
       ["dkv observe", "etcd Observe", "etcd Lock"].map((name) =>
         CALLS[name]!({ ...scene, name })

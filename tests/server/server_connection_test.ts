@@ -42,6 +42,13 @@ const METHOD: ServerMethod = {
   ) => respond(null, call.request),
 } as unknown as ServerMethod;
 
+const WATCH = "/test/Watch";
+const IDLE_STREAM = {
+  ...METHOD,
+  definition: { ...DEFINITION, requestStream: true, responseStream: true },
+  handler: () => {},
+};
+
 /** What the connections of a node share. */
 function newNode() {
   const clock = new ManualClock();
@@ -83,7 +90,7 @@ class FakeClient extends EventEmitter {
       this as unknown as Socket,
       {
         proxy: (info) => info,
-        methods: new Map([[ECHO, METHOD]]),
+        methods: new Map([[ECHO, METHOD], [WATCH, IDLE_STREAM]]),
         noGrpc: null,
         routes: new HttpRoutes({
           routes: [
@@ -132,8 +139,8 @@ class FakeClient extends EventEmitter {
   }
 
   /** Sends the headers of a call without its message. */
-  call(streamId = 1, encoding = "identity"): void {
-    const variable = [":method", "POST", ":scheme", "http", ":path", ECHO];
+  call(streamId = 1, encoding = "identity", path = ECHO): void {
+    const variable = [":method", "POST", ":scheme", "http", ":path", path];
     variable.push("content-type", "application/grpc");
     variable.push("grpc-encoding", encoding);
     const headers = { constant: [], variable };
@@ -559,5 +566,29 @@ needs(
     while (free() > frameBytes) send(id += 2, 0, false);
     send(id += 2, frameBytes, true);
     assertEquals(client.bodies.length, 0);
+  },
+);
+
+needs(
+  ["env"],
+  "server connection: idle streams leave the memory for requests to other calls, unless nobody has logged in",
+  async () => {
+    const open = async (client: FakeClient) => {
+      client.greet();
+      for (let id = 1; id < 200; id += 2) client.call(id, "identity", WATCH);
+      await client.clock.finish();
+      return client.resources;
+    };
+    const stranger = await open(new FakeClient({ needsLogin: true }));
+    assert(stranger.requestBytes.used > 0);
+    const user = new FakeClient();
+    const { requestBytes, longLivedCalls } = await open(user);
+    assertEquals([requestBytes.used, longLivedCalls.used], [0, 100]);
+    longLivedCalls.charge(LIMITS.longLivedCallsMax - 100);
+    user.call(201, "identity", WATCH);
+    assert(requestBytes.used > 0, "a stream without a slot is free");
+    user.destroy();
+    assertEquals(requestBytes.used, 0);
+    assertEquals(longLivedCalls.used, LIMITS.longLivedCallsMax - 100);
   },
 );
