@@ -275,6 +275,7 @@ export class Node {
         peers: host.peers,
         health: host.health,
         redundancy: host.redundancy,
+        indexMemory: host.indexMemory,
         isDiskFull: host.writeRefusal !== null,
         isDiskSlow: host.slowDisk.isSlow,
         directory: this.#options.directory,
@@ -505,6 +506,7 @@ export class Node {
         database,
         users: group.id === DEFAULT ? null : host.users,
         bytes: () => storage.rows.usedBytes,
+        indexRefusal: () => host.indexMemory.refusal,
         isDiskExhausted: () => storage.exhausted,
         reads,
       });

@@ -300,6 +300,11 @@ export class Store {
     };
   }
 
+  /** About how much memory the keys and their history take. It differs between replicas. */
+  get indexBytes(): number {
+    return this.#mvcc.indexBytes;
+  }
+
   /**
    * Applies the next log entry: advances log time, ends expired leases and sessions, then runs the
    * commands in order. The result must depend only on the state and the entry, or the replicas

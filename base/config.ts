@@ -19,7 +19,7 @@ import {
 import { assert, DkvError } from "./errors.ts";
 import { type HostPort, splitHostPort } from "./host_port.ts";
 import { checkedString, checkJson, integer, show } from "./json_schema.ts";
-import { KIB, LIMITS, NAME_REGEXP } from "./limits.ts";
+import { KIB, LIMITS, MIB, NAME_REGEXP } from "./limits.ts";
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -47,6 +47,8 @@ export interface Settings {
   readonly historyRevisionsMax: number;
   /** Applied entries kept in the log, so that followers that were down need no snapshot. */
   readonly catchUpEntries: number;
+  /** The memory for the keys and their history on a node. Above it, the node refuses writes that add to them. */
+  readonly indexBytesMax: number;
 }
 
 /** The default and the bounds of every setting. All are integers. */
@@ -75,6 +77,7 @@ export const SETTINGS: {
   historyMs: { default: 1 * HOUR_MS, min: 1000, max: 365 * DAY_MS },
   historyRevisionsMax: { default: 1_000_000, min: 100, max: 1_000_000_000 },
   catchUpEntries: { default: 5000, min: 10, max: 1_000_000 },
+  indexBytesMax: { default: 2048 * MIB, min: MIB, max: 1024 * 1024 * MIB },
 };
 
 /** A node in the configuration file. Its `address` is the advertised one, which others connect to. */

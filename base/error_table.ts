@@ -250,7 +250,7 @@ export const ERROR_TABLE = {
     grpc: 8,
     http: 429,
     means:
-      "the database has reached its quota of bytes, keys or requests per second",
+      "the database has reached its quota of bytes, keys or requests per second, or the node its memory for keys",
   },
   CONFIG_INVALID: {
     grpc: 9,

@@ -6,6 +6,7 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
+import { getHeapStatistics } from "node:v8";
 import { Budget } from "../base/budget.ts";
 import type { Clock } from "../base/clock.ts";
 import { hasCode } from "../base/errors.ts";
@@ -65,6 +66,8 @@ export interface Environment<N extends Network = Network> {
   readonly clock: Clock;
   readonly scheduler: Scheduler;
   readonly files: ReplicaFiles;
+  /** The process ends when its heap reaches this size. Default: no limit. */
+  readonly heapBytesMax?: number;
   /** Twice as many hexadecimal digits as `bytes`. */
   randomHex(bytes: number): string;
   /** Whether the process is permitted to connect to an address. */
@@ -94,6 +97,7 @@ export function processEnvironment(
     clock: scheduler.clock,
     scheduler,
     files,
+    heapBytesMax: getHeapStatistics().heap_size_limit,
     randomHex,
     mayReach,
     connect: (options) => peers = new Peers(options),

@@ -42,14 +42,15 @@ import { DEFAULT } from "../store/catalogue.ts";
 import { DiskMaintenance } from "./disk_maintenance.ts";
 import type { Environment, Network } from "./environment.ts";
 import type { HostedReplica, ReplicaContext } from "./hosted_replica.ts";
+import { IndexMemory } from "./index_memory.ts";
 import { changeCatalogue } from "./moves.ts";
 import { Replicas } from "./replicas.ts";
 import { ReadyCycles } from "./ready_cycles.ts";
 
 /** Ticks to catch up on after a pause; with more, the node would assume that its leader is dead. */
 const CATCH_UP_TICKS_MAX = 2;
-/** How often the leader lets connected nodes join. */
-const JOIN_RETRY_TICKS = 10;
+/** How often the leader lets connected nodes join, and every node looks for problems. */
+const CHECK_TICKS = 10;
 /** How often new positions of the other members' journals are saved. */
 const SAVE_TICKS = 200;
 /** A node that isn't a member, and has had no leader for this long, has been removed. */
@@ -85,6 +86,7 @@ export class NodeHost<N extends Network = Network> {
   readonly peers: N;
   readonly health: NodeHealth;
   readonly slowDisk: SlowDisk;
+  readonly indexMemory: IndexMemory;
   readonly version: ClusterVersion;
   /** For the other databases than `default`. */
   readonly users: KnownUsers;
@@ -154,6 +156,11 @@ export class NodeHost<N extends Network = Network> {
     this.peers = this.#makePeers(nodeOf(config, identity.nodeId));
     const { sync: syncs } = options.metrics.diskTimes;
     this.slowDisk = new SlowDisk({ ...options, ...config, syncs });
+    this.indexMemory = new IndexMemory({
+      bytesMax: config.settings.indexBytesMax,
+      heapBytesMax: environment.heapBytesMax ?? Infinity,
+      logger,
+    });
     this.health = this.#makeHealth();
   }
 
@@ -401,8 +408,9 @@ export class NodeHost<N extends Network = Network> {
       if (this.#isHalted) return;
       this.#balancing.tick();
     }
-    if (this.group.ticks % JOIN_RETRY_TICKS === 0) {
+    if (this.group.ticks % CHECK_TICKS === 0) {
       this.#addresses.joinConnected(this.peers);
+      this.indexMemory.measure(this.replicas.all);
       this.health.obstacle = this.#options.problem();
     }
     if (this.group.ticks % SAVE_TICKS === 0 && this.writeRefusal === null) {

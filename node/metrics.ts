@@ -32,6 +32,7 @@ export interface MeasuredNode {
   readonly peers: Peers;
   readonly health: NodeHealth;
   readonly redundancy: Redundancy;
+  readonly indexMemory: { readonly bytes: number; readonly bytesMax: number };
   readonly isDiskSlow: boolean;
   readonly isDiskFull: boolean;
   /** The data directory. */
@@ -313,11 +314,24 @@ function writeGroups(
   ]);
 }
 
-function writeStore(text: MetricsText, { group }: MeasuredNode): void {
+function writeStore(
+  text: MetricsText,
+  { group, indexMemory }: MeasuredNode,
+): void {
   const { store, watchers } = group;
   const { keys, sessions, leases } = store.metrics;
   text.gauges([
     ["dkv_keys", "Keys.", keys],
+    [
+      "dkv_index_bytes",
+      "Memory for the keys of all databases and their history.",
+      indexMemory.bytes,
+    ],
+    [
+      "dkv_index_limit_bytes",
+      "At this size, the node refuses writes.",
+      indexMemory.bytesMax,
+    ],
     ["dkv_revision", "The current revision.", store.revision],
     ["dkv_leases", "Leases.", leases],
     ["dkv_sessions", "Clients whose writes are recognized.", sessions],

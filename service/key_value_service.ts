@@ -96,6 +96,8 @@ export interface KeyValueServiceOptions
   readonly settings: Settings;
   /** The size of the data on disk. */
   readonly bytes: () => number;
+  /** Why the node has no memory for more keys or versions; null if it has. */
+  readonly indexRefusal?: () => string | null;
   /** True while the disk takes no more log entries. */
   readonly isDiskExhausted: () => boolean;
   /** That of the node. */

@@ -1,7 +1,7 @@
 /**
  * Keeps a database within its quota. Each node checks what its own clients send, with the data that it
  * has applied and their writes in flight. So writes through several nodes at once can exceed the quota.
- * Each shard of a database gets the same part of it.
+ * Each shard of a database gets the same part of it. The memory for the keys of all databases is a quota, too.
  *
  * @module
  */
@@ -27,12 +27,17 @@ const EXEMPT: ReadonlySet<Request["type"]> = new Set([
   "restore",
 ]);
 
+const ALARM =
+  "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm";
+
 export interface QuotaCheckOptions {
   readonly database: string;
   readonly catalogue: () => CatalogueReader;
   readonly store: () => Pick<Store, "has" | "metrics">;
   /** The size of the data on disk. */
   readonly bytes: () => number;
+  /** Why the node has no memory for more keys or versions; null if it has. */
+  readonly indexRefusal?: () => string | null;
   /** Default: the real time. */
   readonly nowMs?: () => number;
 }
@@ -80,13 +85,16 @@ export class QuotaCheck {
    */
   checkWrite(request: Request): (() => void) | null {
     this.#update();
-    if (this.#hasAlarm) checkAlarm(request);
+    const refusal = this.#hasAlarm ? ALARM : this.#options.indexRefusal?.();
+    if (refusal && needsRoom(request)) {
+      throw new DkvError("QUOTA_EXCEEDED", refusal);
+    }
     const { bytes, keys, requestsPerSecond } = this.#limits;
     if (bytes + keys + requestsPerSecond === 0) return null;
     if (EXEMPT.has(request.type)) return null;
     this.#takeToken();
+    if (!needsRoom(request)) return null;
     const entries = writtenEntries(request);
-    if (entries.length === 0 && request.type !== "grant") return null;
     const newKeys = keys === 0 ? 0 : this.#checkKeys(entries);
     const newBytes = bytes === 0 ? 0 : this.#checkBytes(entries);
     this.#pendingKeys += newKeys;
@@ -169,12 +177,8 @@ export class QuotaCheck {
   }
 }
 
-function checkAlarm(request: Request): void {
-  if (request.type !== "grant" && writtenEntries(request).length === 0) return;
-  throw new DkvError(
-    "QUOTA_EXCEEDED",
-    "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm",
-  );
+function needsRoom(request: Request): boolean {
+  return request.type === "grant" || writtenEntries(request).length > 0;
 }
 
 interface WrittenEntry {

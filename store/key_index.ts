@@ -56,6 +56,11 @@ const CREATE_REVISION = 2;
 const VERSION = 3;
 const RECORD_NUMBERS = 4;
 
+/** Approximate memory: of a key besides its characters, of a list of older versions, and of each one in it. */
+const KEY_BYTES = 96;
+const OLDER_LIST_BYTES = 48;
+const OLDER_VERSION_BYTES = 24;
+
 class Chunk {
   readonly numbers = new Float64Array(CHUNK_RECORDS * RECORD_NUMBERS);
   readonly valueBytes = new Uint32Array(CHUNK_RECORDS);
@@ -79,6 +84,8 @@ class Records {
   /** The head of the free list, or 0. */
   #free = 0;
   #size = 0;
+  /** See {@linkcode KeyIndex.bytes}. */
+  bytes = 0;
 
   get size(): number {
     return this.#size;
@@ -95,6 +102,7 @@ class Records {
       this.#end++;
     } else this.#free = this.revision(id);
     this.#size++;
+    this.bytes += KEY_BYTES + row.key.length;
     this.#chunkOf(id).keys[id % CHUNK_RECORDS] = row.key;
     this.#write(id, row);
     return id;
@@ -118,6 +126,7 @@ class Records {
     const before = older?.[at] ?? null;
     if (before === null) this.#setOlder(id, [revision, place]);
     else before.push(revision, place);
+    this.bytes += OLDER_VERSION_BYTES + (before ? 0 : OLDER_LIST_BYTES);
     this.#write(id, row);
   }
 
@@ -125,6 +134,7 @@ class Records {
   remove(id: number): void {
     const { keys, numbers, leases } = this.#chunkOf(id);
     const at = id % CHUNK_RECORDS;
+    this.bytes -= KEY_BYTES + keys[at]!.length;
     keys[at] = "";
     numbers[at * RECORD_NUMBERS + REVISION] = this.#free;
     if (leases !== null) leases[at] = 0n;
@@ -189,7 +199,10 @@ class Records {
   /** Removes the first `end` numbers of `older`. */
   dropOlder(id: number, end: number): void {
     const older = this.older(id)!;
-    this.#setOlder(id, end === older.length ? null : older.slice(end));
+    const isAll = end === older.length;
+    this.#setOlder(id, isAll ? null : older.slice(end));
+    this.bytes -= end / 2 * OLDER_VERSION_BYTES +
+      (isAll ? OLDER_LIST_BYTES : 0);
   }
 
   /** Negative for a delete, and 0 if the key had no version yet. */
@@ -329,6 +342,11 @@ export class KeyIndex {
   /** The number of keys with any version, including deleted keys. */
   get size(): number {
     return this.#order.size;
+  }
+
+  /** About how much memory the keys and their versions take. That of removed ones is reused. */
+  get bytes(): number {
+    return this.#records.bytes;
   }
 
   get(key: Key): KeyRecord | undefined {
@@ -505,6 +523,7 @@ export class KeyIndex {
   assertInvariants(): void {
     const records = this.#records;
     let live = 0;
+    let bytes = 0;
     this.#order.assertInvariants();
     this.#hashIndex.assertInvariants();
     records.assertInvariants();
@@ -520,8 +539,12 @@ export class KeyIndex {
         );
       }
       assert(records.older(id)?.length !== 0, `Empty list of versions: ${key}`);
+      const versions = older.length >> 1;
+      bytes += KEY_BYTES + key.length +
+        (versions && OLDER_LIST_BYTES + versions * OLDER_VERSION_BYTES);
       return true;
     });
+    assert(bytes === this.bytes, `${this.bytes} bytes counted, ${bytes} found`);
     assert(
       live === this.#live,
       `${this.#live} existing keys counted, ${live} found`,

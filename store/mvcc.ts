@@ -178,6 +178,11 @@ export class Mvcc {
     return this.#keys.live;
   }
 
+  /** See {@linkcode KeyIndex.bytes}. */
+  get indexBytes(): number {
+    return this.#keys.bytes;
+  }
+
   get state(): Pick<
     StoreState,
     | "revision"

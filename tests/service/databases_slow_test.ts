@@ -12,6 +12,8 @@ import {
 import { assertRefused, Rpc } from "../harness/rpc.ts";
 
 const bytes = (text: string) => Buffer.from(text);
+/** Long enough for an election on a busy machine. */
+const PATIENT = { timeoutMs: 20_000 };
 
 /** Calls a method until it succeeds: a new group needs a moment to elect its leader. */
 async function succeeds<T>(run: () => Promise<T>): Promise<T> {
@@ -76,21 +78,24 @@ clusterTest(
     const main = await cluster.leader();
     const database = "orders";
     const create = { create: { name: database } };
-    await cluster.call(main, "Databases.ChangeDatabases", create);
+    await cluster.call(main, "Databases.ChangeDatabases", create, PATIENT);
     const put = { key: bytes("a"), value: bytes("1") };
     await succeeds(() => cluster.call(main, "KeyValue.Put", put, { database }));
     const states = await cluster.agreed(database);
     assertEquals(states.map(({ keys }) => keys), [1, 1, 1]);
     assertEquals((await cluster.agreed()).map(({ keys }) => keys), [0, 0, 0]);
-    const [from, to] = ["leader", "follower"].map((role) =>
-      states.find((state) => state.role === role)!.header.nodeId
-    );
+    const [from, to] = await succeeds(async () => {
+      const now = await cluster.agreed(database);
+      return ["leader", "follower"].map((role) =>
+        now.find((state) => state.role === role)!.header.nodeId
+      );
+    });
     const { term } = await cluster.status(main);
     const { leader } = await cluster.call<{ leader: string }>(
       from!,
       "Cluster.TransferLeadership",
       { nodeId: to },
-      { database },
+      { ...PATIENT, database },
     );
     assertEquals(leader, to);
     assertEquals((await cluster.status(main)).term, term);
@@ -158,7 +163,7 @@ clusterTest(
     const leader = await cluster.leader();
     const database = "orders";
     const create = { create: { name: database } };
-    await cluster.call(leader, "Databases.ChangeDatabases", create);
+    await cluster.call(leader, "Databases.ChangeDatabases", create, PATIENT);
     const put = { key: bytes("a"), value: bytes("1") };
     await succeeds(() =>
       cluster.call(leader, "KeyValue.Put", put, { database })
@@ -182,7 +187,7 @@ clusterTest(
   { proxied: true },
   async (cluster) => {
     const leader = await cluster.leader();
-    const [behind = ""] = await cluster.followers();
+    const behind = cluster.ids.find((id) => id !== leader)!;
     await succeeds(async () =>
       assertEquals((await cluster.status(behind)).notReady, "")
     );
@@ -190,9 +195,9 @@ clusterTest(
     const database = "orders";
     await cluster.call(leader, "Databases.ChangeDatabases", {
       create: { name: database },
-    });
+    }, PATIENT);
     await assertRejects(
-      () => cluster.status(behind, { database }),
+      () => cluster.status(behind, { ...PATIENT, database }),
       Error,
       "UNAVAILABLE",
     );
@@ -233,10 +238,13 @@ clusterTest(
   "databases: a node with an older groups.json keeps its data",
   { nodes: 1 },
   async (cluster) => {
-    await using admin = await connect(cluster.addresses);
+    await using admin = await connect(cluster.addresses, PATIENT);
     await admin.databases.create("orders");
     const put = { key: bytes("a"), value: bytes("1") };
-    await cluster.call("node1", "KeyValue.Put", put, { database: "orders" });
+    await cluster.call("node1", "KeyValue.Put", put, {
+      ...PATIENT,
+      database: "orders",
+    });
     await cluster.kill("node1");
     await Deno.writeTextFile(`${cluster.dataDir("node1")}/groups.json`, "{}");
     await cluster.restart("node1");
@@ -244,5 +252,34 @@ clusterTest(
       await succeeds(() => valueAt(cluster, "node1", "orders")),
       "1",
     );
+  },
+);
+
+clusterTest(
+  "databases: their keys share the memory of a node, and deleting some makes room",
+  { nodes: 1, settings: { indexBytesMax: 2 ** 20 } },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, PATIENT);
+    await kv.databases.create("other");
+    const options = { ...PATIENT, database: "other" };
+    await using other = await connect(cluster.addresses, options);
+    const putOf = (client: typeof kv, key: string) =>
+      client.put(key.padEnd(60_000, "."), "");
+    // Together, and only with the last key, they exceed the limit.
+    for (let at = 0; at < 17; at++) await putOf(kv, `${at}/`);
+    await putOf(other, "last");
+    const refusal = await eventually(
+      "puts are refused",
+      () => kv.put("small", "").then(() => false, (error) => error),
+    );
+    assertEquals(refusal.code, "QUOTA_EXCEEDED");
+    await assertRejects(() => other.put("a", ""), Error, "at most 1048576");
+    assertEquals(await other.count(), 1);
+    assert(await cluster.metric("node1", "dkv_index_bytes") >= 2 ** 20);
+
+    // Too few for the node to remove their rows without need.
+    await kv.delete({ prefix: "0/" });
+    await kv.compact((await kv.delete({ prefix: "2/" })).revision);
+    await succeeds(() => other.put("a", ""));
   },
 );
