@@ -94,10 +94,16 @@ programTest(
     await using cluster = await TestCluster.start({ proxied: true });
     const [id = ""] = cluster.ids;
     await write(cluster, { id, count: 10 });
-    const healthy = await alertsOf(
-      cluster,
-      () => write(cluster, { id, count: 100 }),
-    );
+    // A busy machine may cause an election, and then the cluster isn't healthy.
+    const healthy = await eventually("a time without an election", async () => {
+      const { term } = await cluster.status(id);
+      for (const one of cluster.ids) await cluster.ready(one);
+      const fired = await alertsOf(
+        cluster,
+        () => write(cluster, { id, count: 100 }),
+      );
+      return (await cluster.status(id)).term === term && fired;
+    }, 90_000);
     assertEquals(healthy.filter((one) => !SLOWNESS.includes(one)), []);
 
     await assertAlerts(cluster, "many elections", async () => {
@@ -106,19 +112,29 @@ programTest(
           await cluster.leader(),
           "Cluster.TransferLeadership",
           {},
+          { timeoutMs: 30_000 },
         );
         assertEquals(await cluster.leader(), leader);
       }
     });
 
     const leader = await cluster.leader();
-    const [slow = "", lost = ""] = await cluster.followers();
+    const [slow = "", lost = ""] = cluster.ids.filter((one) => one !== leader);
     cluster.proxy(leader, slow).delay(150);
     // Nodes send a ping every second.
     await assertAlerts(cluster, "a slow network", () => pause(3000));
     cluster.proxy(leader, slow).delay(0);
 
     await cluster.kill(lost);
+    await cluster.ready(await cluster.leader());
+    await eventually("a node notices the loss", async () => {
+      const tolerated = await Promise.all(
+        [leader, slow].map((one) =>
+          cluster.metric(one, "dkv_failures_tolerated")
+        ),
+      );
+      return tolerated.includes(0);
+    });
     await assertAlerts(
       cluster,
       "a lost node",
@@ -129,12 +145,21 @@ programTest(
       "the last node isn't ready",
       async () => (await cluster.status(leader)).notReady !== "",
     );
-    await assertAlerts(
-      cluster,
-      "no majority",
-      () =>
-        write(cluster, { id: leader, count: 1, parallel: 100, timeoutMs: 300 }),
-    );
+    await assertAlerts(cluster, "no majority", async () => {
+      const failed = () =>
+        cluster.metric(leader, "etcd_server_proposals_failed_total");
+      const wanted = await failed() + 100;
+      // The client may give up before the node has counted a write, or even received it.
+      await eventually("the node counts the failed writes", async () => {
+        await write(cluster, {
+          id: leader,
+          count: 1,
+          parallel: 100,
+          timeoutMs: 300,
+        });
+        return await failed() >= wanted;
+      });
+    });
   },
 );
 

@@ -62,7 +62,9 @@ clusterTest(
   {},
   async (cluster) => {
     const bytes = new TextEncoder().encode("kept");
-    await cluster.call("node1", "KeyValue.Put", { key: bytes, value: bytes });
+    await cluster.call("node1", "KeyValue.Put", { key: bytes, value: bytes }, {
+      timeoutMs: 30_000,
+    });
     const { code, stdout, stderr } = await demo(
       "--endpoints",
       cluster.addresses.join(","),

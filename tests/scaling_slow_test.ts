@@ -23,6 +23,13 @@ terminalTest(
       (await runOn(cluster, ...args)).out;
     assertMatch(await dkv("database"), /node4 is drained/);
     await loseNode(cluster, "node4");
+    // Two nodes are a majority only once they know that three are left.
+    for (const id of cluster.ids) {
+      await eventually(
+        `${id} knows of the removal`,
+        async () => (await cluster.status(id)).members.length === 3,
+      );
+    }
     await cluster.kill("node1");
     await eventually(
       "the data survives the loss of another node",
@@ -38,7 +45,7 @@ clusterTest(
   async (cluster) => {
     const database = "orders";
     await using admin = await connect(cluster.addresses);
-    await admin.databases.create(database);
+    await admin.databases.create(database, { timeoutMs: 60_000 });
     const { nodes } = (await admin.databases.list()).databases[1]!.shards[0]!;
     const other = cluster.ids.find((id) => !nodes.includes(id))!;
     await using kv = await connect(cluster.addresses, { database });

@@ -2,7 +2,7 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { cpSync } from "node:fs";
-import { clusterTest } from "./harness/cluster.ts";
+import { clusterTest, eventually } from "./harness/cluster.ts";
 import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
 import { run } from "./harness/dkv.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "./harness/needs.ts";
@@ -18,13 +18,14 @@ clusterTest(
       return out;
     };
     const admin = ["--certs", `${certs}/admin`];
-    admin.push("--endpoints", cluster.addresses.join());
+    admin.push("--endpoints", cluster.addresses.join(), "--timeout", "30s");
     /** Waits until a node has refused to start, and returns its output. */
     const refusal = async (id: string) => {
-      cluster.launch(id);
-      const { code } = await cluster.node(id).exited;
+      const node = cluster.launch(id);
+      await eventually(`${id} exits`, () => node.exit !== null, 60_000);
+      const { code } = await node.exited;
       assertEquals(code, 1);
-      return cluster.node(id).lines.join("\n");
+      return node.lines.join("\n");
     };
 
     await Deno.remove(`${certs}/admin`, { recursive: true });
@@ -42,6 +43,7 @@ clusterTest(
     assertStringIncludes(await refusal("node2"), "dkv certs renew");
     await succeeds("certs", "renew", "--certs", certs);
     await cluster.restart("node2");
+    await cluster.agreed();
 
     await cluster.stop("node3");
     const data = cluster.dataDir("node3");

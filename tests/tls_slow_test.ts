@@ -21,7 +21,9 @@ clusterTest(
   async (cluster) => {
     const { tls } = cluster;
     const { ca } = tls;
-    await using root = await connect(cluster.addresses, { tls });
+    // Hashing a password takes long on a busy machine.
+    const timeoutMs = 30_000;
+    await using root = await connect(cluster.addresses, { tls, timeoutMs });
     await root.put("orders/1", "a");
     await root.put("secret", "b");
     const users = new Users(root);
@@ -30,7 +32,7 @@ clusterTest(
     await users.add("ann", "secret");
     await users.grantRole("ann", "orders");
 
-    const login = { tls: { ca }, user: "ann", password: "secret" };
+    const login = { tls: { ca }, user: "ann", password: "secret", timeoutMs };
     await using ann = await connect(cluster.addresses, login);
     assertEquals((await ann.get("orders/1"))?.text(), "a");
     await ann.put("orders/2", "c");
@@ -64,7 +66,7 @@ clusterTest(
       "bob was added without a password",
     );
     await users.setPassword("root", "new");
-    const admin = { tls: { ca }, user: "root", password: "new" };
+    const admin = { tls: { ca }, user: "root", password: "new", timeoutMs };
     await using rootWithPassword = await connect(cluster.addresses, admin);
     assertEquals((await rootWithPassword.get("secret"))?.text(), "b");
     await using anonymous = await connect(cluster.addresses, { tls: { ca } });
@@ -80,6 +82,7 @@ clusterTest(
     const endpoints = ["--endpoints", cluster.addresses.join()];
     const ca = ["--certs", cluster.path("data/certs/ca")];
     const admin = ["--certs", cluster.path("data/certs/admin")];
+    admin.push("--timeout", "30s");
     const unknown = ["--certs", cluster.path("data/certs/nobody")];
     const wrong = { env: { DKV_PASSWORD: "wrong" } };
     const get = ["get", "key", "--timeout", "2s"];
@@ -92,8 +95,13 @@ clusterTest(
       [["user", "add", "ann", ...admin], { input: "x" }, "dkv auth enable"],
     ];
     for (const [args, options, expected] of cases) {
-      const { out, err } = await run([...args, ...endpoints], options);
-      assertStringIncludes(out + err, expected, args.join(" "));
+      const check = async () => {
+        const { out, err } = await run([...args, ...endpoints], options);
+        assertStringIncludes(out + err, expected, args.join(" "));
+        return true;
+      };
+      // `status` gives the nodes two seconds at most, and may happen to see an election.
+      await (args[0] === "status" ? eventually(expected, check) : check());
     }
   },
 );
@@ -107,6 +115,10 @@ operationsTest(
     let writes = 0;
     let isDone = false;
     await using old = await connect(cluster.addresses, { tls: cluster.tls });
+    // Ends the load if the test fails, too.
+    using _ = { [Symbol.dispose]: () => void (isDone = true) };
+    // A copy, because a certificate and its key don't match while a command replaces them.
+    let current = cluster.tls;
     const load = async (write: () => Promise<void>) => {
       while (!isDone) {
         await write().then(() => writes++, (error) => failures.push(error));
@@ -116,18 +128,21 @@ operationsTest(
       load(async () => void await old.put("old", "x")),
       // Each needs a new connection, with the current certificates.
       load(async () => {
-        await using kv = await connect(cluster.addresses, { tls: cluster.tls });
+        await using kv = await connect(cluster.addresses, { tls: current });
         await kv.put("new", "x");
       }),
     ];
     const first = cluster.tls;
     const steps = page.section("Replace the CA");
-    for (let at = 0; steps.commands.length > 0; at++) {
+    const renewals = (id: string) =>
+      cluster.node(id).lines.filter((line) =>
+        line.includes("using a new certificate")
+      ).length;
+    while (steps.commands.length > 0) {
+      const earlier = cluster.ids.map(renewals);
       await steps.next();
-      const replaced = (id: string) =>
-        cluster.node(id).lines.filter((line) =>
-          line.includes("using a new certificate")
-        ).length > at;
+      current = cluster.tls;
+      const replaced = (id: string, at: number) => renewals(id) > earlier[at]!;
       await eventually(
         "all nodes use the new files",
         () => cluster.ids.every(replaced),

@@ -70,7 +70,7 @@ async function saveInterrupted(
   cluster: TestCluster,
   { node, meanwhile }: { node: string; meanwhile(): Promise<unknown> },
 ) {
-  await using kv = await connect(cluster.address(node));
+  await using kv = await connect(cluster.address(node), { timeoutMs: 30_000 });
   async function* chunks() {
     let large = 0;
     for await (const chunk of fetchBackup(kv, { request: FULL_BACKUP })) {
@@ -136,7 +136,11 @@ clusterTest(
     assertEquals((await piped.status).code, 4);
     await new Users(
       stack.use(
-        await connect(cluster.addresses, { user: "root", password: "secret" }),
+        await connect(cluster.addresses, {
+          user: "root",
+          password: "secret",
+          timeoutMs: 30_000,
+        }),
       ),
     ).disableAuth();
     await cluster.agreed();
@@ -164,6 +168,7 @@ clusterTest(
       },
     });
     assertEquals(survived, compacted);
+    await cluster.ready(nodes[0]!);
 
     await cluster.kill(
       databases.find(({ name }) => name === "lonely")!.shards[0]!.nodes[0]!,

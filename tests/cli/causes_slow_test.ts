@@ -14,9 +14,9 @@ clusterTest(
   { proxied: true, program: `${ROOT}tests/harness/slow_disk_node.ts` },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
-    const [one = "", other = ""] = await cluster.followers();
-    await breakLink(cluster, { leader: await cluster.leader(), follower: one });
+    await breakLink(cluster);
 
+    const [, other = ""] = await cluster.followers();
     const stall = `${cluster.dataDir(other)}/stalled`;
     Deno.writeTextFileSync(stall, "");
     await kv.put("a", "1");
@@ -84,18 +84,27 @@ clusterTest(
   },
 );
 
-async function breakLink(
-  cluster: TestCluster,
-  { leader, follower }: { leader: string; follower: string },
-): Promise<void> {
-  await cluster.ready(follower);
-  cluster.proxy(leader, follower).pause();
-  cluster.proxy(follower, leader).pause();
-  await prints(
-    cluster,
-    "status",
-    new RegExp(`^cannot lose.*${follower} .*link to the leader ${leader}`),
-  );
+async function breakLink(cluster: TestCluster): Promise<void> {
+  let leader = "";
+  let follower = "";
+  await eventually("dkv status names the broken link", async () => {
+    // After an election on a busy machine, a link of the new leader must break instead.
+    const current = await cluster.leader();
+    if (current !== leader) {
+      if (follower !== "") cluster.reconnect(follower);
+      leader = current;
+      follower = cluster.ids.find((id) => id !== current)!;
+      await cluster.ready(follower);
+      cluster.proxy(leader, follower).pause();
+      cluster.proxy(follower, leader).pause();
+    }
+    const { out, err } = await runOn(cluster, "status");
+    assertMatch(
+      out + err,
+      new RegExp(`^cannot lose.*${follower} .*link to the leader ${leader}`),
+    );
+    return true;
+  }, 60_000);
   const { text } = await cluster.page(follower, "/readyz");
   assert(
     text.includes(`cannot reach ${leader}`) && !text.includes("election"),

@@ -213,6 +213,17 @@ terminalTest("cli: transfer-leader in a terminal", async () => {
 // deno-lint-ignore no-control-regex -- bold on and off
 const BOLD_REGEXP = /\x1b\[(1|22)m/g;
 
+/** Runs `dkv status --watch` until it has cleared the screen twice. */
+async function watchStatus(
+  cluster: TestCluster,
+): Promise<{ code: number; screen: string }> {
+  const line = "dkv status --watch --interval 100ms";
+  const terminal = openTerminal(cluster, "watch", line);
+  await terminal.screen.until(/\[H.\[J[^]*\[H.\[J/);
+  await terminal.interrupt();
+  return await terminal.end();
+}
+
 /** Colors, escaped control characters, a table that refreshes, a progress bar, completion. */
 async function checkFormatting(cluster: TestCluster): Promise<void> {
   const env = endpoints(cluster);
@@ -244,7 +255,7 @@ async function checkFormatting(cluster: TestCluster): Promise<void> {
   assertEquals((await runOn(cluster, "list", "long")).out, `long\t${long}\n`);
   const [colored, live, ...plain] = await Promise.all([
     show("dkv status"),
-    show("timeout -s INT 3 dkv status --watch --interval 100ms"),
+    watchStatus(cluster),
     show("dkv status", { NO_COLOR: "1" }),
     show("dkv status", { TERM: "dumb" }),
   ]);

@@ -136,8 +136,8 @@ const FAULTS: readonly Fault[] = [
   {
     name: "the connection to a follower is slow",
     async inflict(cluster) {
-      const [follower = ""] = await cluster.followers();
       const leader = await cluster.leader();
+      const [follower = ""] = cluster.ids.filter((id) => id !== leader);
       const proxies = [
         cluster.proxy(leader, follower),
         cluster.proxy(follower, leader),

@@ -12,7 +12,7 @@ clusterTest(
   "sharded: no key gets into the wrong shard, also if the database is created again",
   { nodes: 1 },
   async (cluster) => {
-    await using admin = await connect(cluster.addresses);
+    await using admin = await connect(cluster.addresses, { timeoutMs: 60_000 });
     await admin.databases.create("events", { shards: 2 });
     await using old = await connect(cluster.addresses, { database: "events" });
     await old.put("a", "");
@@ -41,7 +41,7 @@ clusterTest(
   async (cluster) => {
     await using kv = await open(cluster);
     await kv.databases.create("events", { shards: 32, timeoutMs: 60_000 });
-    await kv.databases.create("other");
+    await kv.databases.create("other", { timeoutMs: 60_000 });
     await using events = await connect(cluster.addresses, {
       database: "events",
       timeoutMs: 60_000,
@@ -90,7 +90,10 @@ clusterTest(
     for (const layout of [{}, { shards: 3 }]) {
       const database = "events";
       await admin.databases.create(database, layout);
-      await using kv = await connect(cluster.addresses, { database });
+      await using kv = await connect(cluster.addresses, {
+        database,
+        timeoutMs,
+      });
       const keys = Array.from({ length: 10 }, (_, at) => `user${at}`);
       for (const key of keys) await kv.put(key, "");
       const seen: string[] = [];

@@ -13,7 +13,7 @@ function dkv(
 ): Promise<Result> {
   const certs = cluster.path("data/certs/admin");
   const options = ["--certs", certs, "--endpoints", cluster.addresses.join()];
-  return runDkv([...args, ...options]);
+  return runDkv([...args, ...options, "--timeout", "30s"]);
 }
 
 clusterTest(

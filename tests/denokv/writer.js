@@ -39,11 +39,17 @@ for (const [what, key, value, ms] of JSON.parse(json)) {
       break;
     }
     case "gone": {
-      // Measures how long an entry that expires can be read.
+      // Measures how long an entry that expires can be read. Slow calls widen the bounds.
       const started = performance.now();
       await kv.set(key, value, { expireIn: ms });
-      while ((await kv.get(key)).value !== null);
-      last = performance.now() - started;
+      const written = performance.now();
+      let atLeastMs = 0;
+      while (true) {
+        const asked = performance.now();
+        if ((await kv.get(key)).value === null) break;
+        atLeastMs = asked - written;
+      }
+      last = { atLeastMs, atMostMs: performance.now() - started };
       break;
     }
     case "versionstamp":

@@ -96,7 +96,8 @@ async function otherClients({ cluster, balancer, stack }: Setup) {
   const watcher = stack.use(start("watcher.js", options));
   await watcher.printed("[null,null]");
   return async () => {
-    const { code, err } = await run(["put", "go", "after", "--user", "root"], {
+    const put = ["put", "go", "after", "--user", "root", "--timeout", "30s"];
+    const { code, err } = await run(put, {
       env: {
         DKV_ENDPOINTS: balancer.grpc,
         DKV_CA: ca,
@@ -129,9 +130,11 @@ async function check(name: "haproxy" | "nginx", setup: Setup): Promise<void> {
   const { cluster, balancer, stack } = setup;
   const { process } = balancer;
   const options = { tls: cluster.tls, timeoutMs: TIMEOUT_MS };
+  // Not through the load balancer, because these calls can outlast its short idle timeout.
+  const admin = stack.use(await connect(cluster.addresses, options));
+  await new Users(admin).setPassword(LOGIN.user, LOGIN.password);
+  await admin.databases.create("events", { shards: 2 });
   const tcp = stack.use(await connect(balancer.tcp, options));
-  await new Users(tcp).setPassword(LOGIN.user, LOGIN.password);
-  await tcp.databases.create("events", { shards: 2 });
   const grpc = stack.use(
     await connect(balancer.grpc, {
       ...options,

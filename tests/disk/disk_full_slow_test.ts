@@ -88,7 +88,7 @@ async function fill(rpc: Rpc, countMax = 120): Promise<Refusal | null> {
 
 async function put(rpc: Rpc, key: string): Promise<void> {
   const request = { key: bytes(key), value: bytes("value") };
-  await rpc.call("KeyValue.Put", request, { timeoutMs: 3000 });
+  await rpc.call("KeyValue.Put", request);
 }
 
 async function isThere(rpc: Rpc, key: string): Promise<boolean> {
@@ -133,8 +133,12 @@ async function allFull(small: SmallCluster): Promise<void> {
   }
   const leader = await cluster.leader();
   const [follower = ""] = cluster.ids.filter((id) => id !== leader);
-  await small.rpc(follower).call("Cluster.TransferLeadership", {
-    nodeId: follower,
+  // A leader gives up a transfer that takes longer than an election timeout.
+  await eventually(`${follower} takes over`, async () => {
+    await small.rpc(follower).call("Cluster.TransferLeadership", {
+      nodeId: follower,
+    });
+    return true;
   });
   assert(!(await isThere(small.rpc(leader), "fill/0")));
 
@@ -247,7 +251,8 @@ async function fullWithUsers(directory: string): Promise<void> {
     dataDir: (id) => disks.dataDir(id),
   });
   const { tls } = cluster;
-  await using root = await connect(cluster.addresses, { tls });
+  const timeoutMs = 30_000; // Hashing passwords is slow on a busy machine.
+  await using root = await connect(cluster.addresses, { tls, timeoutMs });
   const users = new Users(root);
   await users.addRole("all");
   await users.grantPermission("all", "readWrite", { prefix: "" });
@@ -265,7 +270,7 @@ async function fullWithUsers(directory: string): Promise<void> {
   );
 
   const login = { tls: { ca: tls.ca }, user: "ann", password: "secret" };
-  await using ann = await connect(cluster.addresses, login);
+  await using ann = await connect(cluster.addresses, { ...login, timeoutMs });
   assert(await ann.get("big") !== null);
   await ann.delete("big");
   assertEquals(await codeOf(users.add("bob", "secret")), "DISK_FULL");

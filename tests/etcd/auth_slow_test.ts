@@ -90,6 +90,8 @@ clusterTest(
     await catchUpBySnapshot(cluster, follower);
     await cluster.agreed();
     assertEquals(await authStateOf(cluster.address(follower)), EXPECTED);
+    // A running node may delete a file between its listing and its reading.
+    await cluster.killAll();
     for (const id of cluster.ids) {
       await assertInNoFile(cluster.dataDir(id), PASSWORD);
     }
@@ -106,6 +108,7 @@ async function put(
     id,
     "KeyValue.Put",
     request,
+    { timeoutMs: 20_000 },
   );
   return revision;
 }

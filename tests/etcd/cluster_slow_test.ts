@@ -13,9 +13,12 @@ import { EtcdClient, type WireMember } from "./client.ts";
 import { bytes } from "../harness/load.ts";
 import { tempDir } from "../harness/needs.ts";
 
+const PATIENT = { timeoutMs: 20_000 };
+
 clusterTest(
   "etcd: maintenance, locks, elections and changes of members",
-  {},
+  // The leader must stay the same, also if a node stalls on a busy machine.
+  { settings: { electionTicksMin: 50, requestTimeoutMs: 10_000 } },
   async (cluster) => {
     const [leader, other] = [await cluster.leader(), ""];
     const follower = cluster.ids.find((id) => id !== leader) ?? other;
@@ -64,11 +67,12 @@ async function snapshot(
   cluster: TestCluster,
   { node, client }: { node: string; client: EtcdClient },
 ): Promise<void> {
-  await cluster.call(node, "KeyValue.Put", { key: name, value: name });
+  await cluster.call(node, "KeyValue.Put", { key: name, value: name }, PATIENT);
   const { header } = await cluster.call<{ header: { revision: number } }>(
     node,
     "KeyValue.Delete",
     { key: name },
+    PATIENT,
   );
   const blobs: Uint8Array[] = [];
   for await (const { blob } of client.stream("Maintenance.Snapshot")) {
@@ -90,6 +94,7 @@ async function grant(cluster: TestCluster, node: string): Promise<string> {
     node,
     "KeyValue.Grant",
     { lease: ++leases, ttlMs: 60_000 },
+    PATIENT,
   );
   return String(lease);
 }

@@ -3,7 +3,11 @@
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../base/host_port.ts";
 import { Users } from "../../mod.ts";
-import { clusterTest, type TestCluster } from "../harness/cluster.ts";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
 import { createDatabase } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
 import { usageOf } from "../harness/memory.ts";
@@ -11,6 +15,8 @@ import type { Message, Outcome } from "./client.ts";
 import { GatewayClient, PATHS } from "./gateway_client.ts";
 
 const key = bytes("k");
+/** For large values on a busy machine. */
+const PATIENT = { timeoutMs: 30_000 };
 
 /** A request of HTTP/1.1 whose response is read only on demand, with its framing. */
 async function post(
@@ -91,7 +97,7 @@ async function checkLargeRange(cluster: TestCluster): Promise<void> {
     await cluster.call("node1", "KeyValue.Put", {
       key: bytes(`l${at}`),
       value,
-    });
+    }, PATIENT);
   }
   const body = JSON.stringify({ key: btoa("l"), range_end: btoa("m") });
   const memory = async () =>
@@ -137,7 +143,7 @@ clusterTest(
     });
     await watch.until(/"watch_id":"-1"/);
     const value = new Uint8Array(300_000);
-    await cluster.call("node1", "KeyValue.Put", { key, value });
+    await cluster.call("node1", "KeyValue.Put", { key, value }, PATIENT);
     await watch.until(/\]\}\}\n/);
     await cluster.stop("node1");
     const [, , canceled, , changed, { error }] = chunksOf(
@@ -191,7 +197,10 @@ clusterTest(
     await Promise.all([orders.leaderOf("k"), events.leaderOf("k")]);
     // The groups must have different terms.
     for (const nodeId of cluster.ids) {
-      await cluster.call(nodeId, "Cluster.TransferLeadership", { nodeId });
+      await eventually(
+        `${nodeId} leads`,
+        () => cluster.call(nodeId, "Cluster.TransferLeadership", { nodeId }),
+      );
     }
     const headers: Message[] = [];
     for (const [at, address] of cluster.addresses.entries()) {

@@ -112,7 +112,10 @@ needs(
       .matchAll(/Selected new etcd server http:\/\/(\S+)/g)].at(-1)!;
     const nodeId = cluster.ids.find((id) => cluster.address(id) === address);
     assert(nodeId !== undefined);
-    await cluster.call(nodeId, "Cluster.TransferLeadership", { nodeId });
+    await eventually(
+      `${nodeId} leads`,
+      () => cluster.call(nodeId, "Cluster.TransferLeadership", { nodeId }),
+    );
     await Promise.all([first.kill(), cluster.kill(nodeId)]);
 
     await second.patroni.waitForLine("promoted self to leader", STEP_MS);

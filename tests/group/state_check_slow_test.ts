@@ -82,10 +82,14 @@ kindsTest(
       "the status names it",
       async () => (await runOn(cluster, "status")).out.includes("other data"),
     );
-    assertEquals(
-      (await cluster.page(id, "/readyz")).status,
-      group === "default" ? 503 : 200,
-    );
+    if (group === "default") {
+      assertEquals((await cluster.page(id, "/readyz")).status, 503);
+    } else {
+      await eventually(
+        `${id} is ready`,
+        async () => (await cluster.page(id, "/readyz")).status === 200,
+      );
+    }
 
     // Also if there is no other node to pass the requests on to.
     for (const other of others) await cluster.kill(other);

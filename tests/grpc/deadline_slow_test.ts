@@ -90,8 +90,10 @@ clusterSteps("grpc: deadlines", {}, {
   "a write that a follower forwarded to a frozen leader has an unknown outcome":
     async ({ cluster, rpcs }) => {
       const leader = await cluster.leader();
-      const [follower = ""] = await cluster.followers();
+      const follower = cluster.ids.find((id) => id !== leader)!;
       const rpc = rpcs[cluster.ids.indexOf(follower)]!;
+      // After this read, the connection is open and the follower knows the new leader.
+      await rpc.call("KeyValue.Get", { key });
       cluster.freeze(leader);
       try {
         const refusal = await inTime(rpc, {

@@ -62,11 +62,15 @@ clusterTest(
         `${id} waits`,
         () => cluster.node(id).lines.some((line) => line.includes(said)),
       );
-      const error = await assertRejects(() =>
-        cluster.call(id, "KeyValue.Put", PUT)
-      );
-      assertStringIncludes((error as Error).message, said);
-      assertStringIncludes((error as Error).message, "--data DIR…");
+      // It gives another reason while one of the others is slow to answer.
+      await eventually(`${id} tells clients why`, async () => {
+        const error = await assertRejects(() =>
+          cluster.call(id, "KeyValue.Put", PUT)
+        );
+        assertStringIncludes((error as Error).message, said);
+        assertStringIncludes((error as Error).message, "--data DIR…");
+        return true;
+      });
     }
     // The remaining node still serves serializable reads.
     const addresses = [cluster.address("node1")];
@@ -90,8 +94,11 @@ clusterTest(
     );
     await cluster.restart("node2");
     await hasValue(cluster, "node3");
-    const { members } = await cluster.status("node1");
-    assertEquals(members.map(({ nodeId }) => nodeId).sort(), cluster.ids);
+    await eventually("node1 lists each node once", async () => {
+      const { members } = await cluster.status("node1");
+      assertEquals(members.map(({ nodeId }) => nodeId).sort(), cluster.ids);
+      return true;
+    });
   },
 );
 
@@ -129,6 +136,7 @@ clusterTest(
       WAIT_MS,
     );
     await hasValue(cluster, "node3");
+    await cluster.ready("node3"); // It serves reads before it votes.
     await cluster.stop("node3");
     await Deno.rename(directory, `${directory}-wrong`);
     await Deno.rename(`${directory}-right`, directory);

@@ -42,6 +42,18 @@ async function becomes(
   });
 }
 
+/** Waits until `dkv status` succeeds and begins with `start`. An election may change it for a moment. */
+async function statusBecomes(
+  cluster: TestCluster,
+  start: string,
+): Promise<void> {
+  await eventually(`the status begins with ${start}`, async () => {
+    const { code, out } = await runOn(cluster, "status");
+    assertEquals([code, out.startsWith(start)], [0, true], out);
+    return true;
+  });
+}
+
 const READY = /^$/;
 
 clusterTest(
@@ -49,15 +61,14 @@ clusterTest(
   {},
   async (cluster) => {
     for (const id of cluster.ids) await becomes(cluster, { id, reason: READY });
-    const status = await runOn(cluster, "status");
-    assertEquals(status.code, 0);
-    assertMatch(status.out, /^survives the loss of 1 node\n/);
+    await statusBecomes(cluster, "survives the loss of 1 node\n");
 
     await cluster.kill("node2");
     await cluster.leader("node2");
-    const weak = await runOn(cluster, "status");
-    assertEquals(weak.code, 0);
-    assertMatch(weak.out, /^cannot lose another node: node2 is unreachable\n/);
+    await statusBecomes(
+      cluster,
+      "cannot lose another node: node2 is unreachable\n",
+    );
 
     await cluster.kill("node3");
     const [node2, node3] = ["node2", "node3"].map((id) =>
@@ -131,9 +142,10 @@ clusterTest(
     for (const id of cluster.ids.filter((id) => id !== victim)) {
       await becomes(cluster, { id, reason: READY });
     }
-    const status = await runOn(cluster, "status");
-    const expected = `cannot lose another node: ${victim} is not ready`;
-    assertEquals([status.code, status.out.startsWith(expected)], [0, true]);
+    await statusBecomes(
+      cluster,
+      `cannot lose another node: ${victim} is not ready`,
+    );
     // Alone, the node has nothing to compare its data with.
     await cluster.stop(victim);
     await cluster.killAll();

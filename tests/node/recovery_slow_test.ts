@@ -16,9 +16,13 @@ import { bytes, Writers } from "../harness/load.ts";
 import { kindsTest } from "../harness/kinds.ts";
 
 /** Calls to chosen nodes, without the retries of the client library. */
-function callsTo(cluster: TestCluster, database = "default") {
+function callsTo(
+  cluster: TestCluster,
+  database = "default",
+  timeoutMs = 10_000,
+) {
   const call = <T>(id: string, method: string, request: object) =>
-    cluster.call<T>(id, `KeyValue.${method}`, request, { database });
+    cluster.call<T>(id, `KeyValue.${method}`, request, { database, timeoutMs });
   return {
     async put(id: string, key: string, value: string): Promise<number> {
       const request = { key: bytes(key), value: bytes(value) };
@@ -187,7 +191,9 @@ kindsTest(
     const successor = await database.leaderOf("x", leader);
     assert(successor !== leader);
     await put(successor, "x", "after");
-    const response = await get(leader, "x").catch((error) => String(error));
+    // This read waits for its deadline.
+    const response = await callsTo(cluster, part, 2000).get(leader, "x")
+      .catch((error) => String(error));
     assert(response !== "before", "a stale read");
     assertEquals(
       await get(leader, "x", { serializable: true }),
@@ -205,9 +211,15 @@ kindsTest(
   },
 );
 
+/** So that a pause of a busy machine neither causes an election nor looks like one. */
+const PATIENT_TICKS = 3 * SETTINGS.electionTicksMin.default;
+
 clusterTest(
   "cluster: a connection that fails in one direction doesn't stop the cluster",
-  { proxied: true },
+  {
+    proxied: true,
+    settings: { electionTicksMin: PATIENT_TICKS, requestTimeoutMs: 10_000 },
+  },
   async (cluster) => {
     const { put } = callsTo(cluster);
     const leader = await cluster.leader();
@@ -217,8 +229,7 @@ clusterTest(
     // The follower gets no messages from its leader. The other two continue as if it were down.
     const through = cluster.ids.filter((id) => id !== follower);
     await using writers = new Writers(cluster, { through });
-    const { electionTicksMin, tickMs } = SETTINGS;
-    const electionMs = 2 * electionTicksMin.default * tickMs.default;
+    const electionMs = 2 * PATIENT_TICKS * SETTINGS.tickMs.default;
     const startMs = performance.now();
     do await writers.more(100); while (
       performance.now() - startMs < 3 * electionMs

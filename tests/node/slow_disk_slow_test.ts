@@ -1,6 +1,6 @@
 /** One of three real nodes has a slow disk. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { createKinds } from "../harness/kinds.ts";
 
@@ -35,8 +35,10 @@ clusterTest(
           await metric("dkv_groups_led") +
                 await metric("etcd_server_is_leader") === 0;
       }, 60_000);
-      assert(
-        logged(cluster.dataDir(slow)).some((line) => line.includes("slow")),
+      await eventually(
+        `${slow} logs that its disk is slow`,
+        () =>
+          logged(cluster.dataDir(slow)).some((line) => line.includes("slow")),
       );
 
       const before = logged("became leader");

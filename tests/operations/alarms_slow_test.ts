@@ -17,6 +17,8 @@ operationsTest("operations: writes work again after an alarm", {
     alarm: "NOSPACE",
     memberID: 1,
   });
+  page.env["ETCDCTL_DIAL_TIMEOUT"] = "30s";
+  page.env["ETCDCTL_COMMAND_TIMEOUT"] = "30s";
   await page.section("etcd clients report an alarm").rest();
   await etcd.unary("KV.Put", { key: bytes("k") });
 });

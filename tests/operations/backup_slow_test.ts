@@ -10,6 +10,7 @@ operationsTest("operations: backups, also by etcdctl", {
   programs: ["etcdctl"],
 }, async (page) => {
   const path = (name: string) => page.cluster.path(name);
+  page.env["ETCDCTL_DIAL_TIMEOUT"] = "30s";
   await page.section("Save the cluster").rest();
   await page.section("Keep the backup jobs of etcd").rest();
   const following = page.section("Save every change");

@@ -40,7 +40,7 @@ async function renewCertificates(page: OperationsPage): Promise<void> {
   const { certificate } = await createAuthority("other");
   Deno.writeTextFileSync(cluster.path("data/certs/node3/ca.crt"), certificate);
   await cluster.node("node3").waitForLine("incomplete");
-  await page.section("A node refuses a certificate").rest();
+  await page.section("A node refuses a certificate").next({ retry: true });
 
   const renewal = page.section("Renew certificates");
   await renewal.until("journalctl");
@@ -55,8 +55,7 @@ operationsTest(
   async (page) => {
     const { cluster } = page;
     const check = page.section("Check the cluster");
-    await check.next({ retry: true });
-    await check.rest();
+    while (check.commands.length > 0) await check.next({ retry: true });
     await repairNodes(page);
     await renewCertificates(page);
 

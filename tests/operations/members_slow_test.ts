@@ -3,6 +3,7 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../base/host_port.ts";
 import { LISTENING } from "../../cli/launch.ts";
+import { eventually } from "../harness/cluster.ts";
 import {
   ANN,
   type OperationsPage,
@@ -54,10 +55,7 @@ operationsTest(
 
     // The node that leaves is the leader, and the only endpoint.
     page.env["DKV_ENDPOINTS"] = `127.0.0.4:${port}`;
-    assertMatch(
-      await outputOf(page, "dkv transfer-leader node4"),
-      /node4 is the leader/,
-    );
+    await prints(page, "dkv transfer-leader node4", /node4 is the leader/);
     await page.section("Remove a node").rest();
     await node4.exited;
 
@@ -76,8 +74,9 @@ operationsTest(
       await outputOf(page, "dkv member remove node3"),
       /MEMBERSHIP_REFUSED/,
     );
-    assertMatch(
-      await outputOf(page, "dkv member list"),
+    await prints(
+      page,
+      "dkv member list",
       /^node1 .* unreachable\nnode3 .* ready$/m,
     );
     assertMatch(
@@ -103,6 +102,18 @@ async function checkRefusals(page: OperationsPage): Promise<void> {
       ],
     ] as const
   ) assertMatch(await outputOf(page, line), expected);
+}
+
+/** Repeats a command whose output depends on how quickly the nodes respond. */
+async function prints(
+  page: OperationsPage,
+  line: string,
+  expected: RegExp,
+): Promise<void> {
+  await eventually(line, async () => {
+    assertMatch(await outputOf(page, line), expected);
+    return true;
+  });
 }
 
 async function outputOf(page: OperationsPage, line: string): Promise<string> {

@@ -21,7 +21,7 @@ async function createOrders(
   cluster: TestCluster,
   replicas: number,
 ): Promise<readonly string[]> {
-  await using admin = await connect(cluster.addresses);
+  await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
   await admin.databases.create("orders", { replicas });
   await using kv = await orders(cluster);
   await kv.put("kept", "yes");
@@ -142,7 +142,7 @@ clusterTest(
     await assertKept(cluster);
 
     await startRefused(cluster, only);
-    await using admin = await connect(cluster.addresses);
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
     await admin.databases.delete("orders");
     await cluster.ready(only);
   },

@@ -16,7 +16,8 @@ const PASSWORD = "secret";
 /** Creates the database orders, and ann, who may use the keys in it that begin with `a`. */
 async function setUp(cluster: TestCluster) {
   const { tls } = cluster;
-  const root = await connect(cluster.addresses, { tls });
+  const timeoutMs = 30_000; // Hashing passwords is slow on a busy machine.
+  const root = await connect(cluster.addresses, { tls, timeoutMs });
   await root.databases.create("orders");
   const users = new Users(root);
   const orders = { database: "orders" };
@@ -26,7 +27,12 @@ async function setUp(cluster: TestCluster) {
   const added = await outcomeOf(() => users.add("ann", PASSWORD, orders));
   assert(added === "ok" || added === "OUTCOME_UNKNOWN", added);
   await users.grantRole("ann", "r");
-  const login = { tls: { ca: tls.ca }, user: "ann", password: PASSWORD };
+  const login = {
+    tls: { ca: tls.ca },
+    user: "ann",
+    password: PASSWORD,
+    timeoutMs,
+  };
   return { root, users, login, connect };
 }
 
@@ -79,6 +85,8 @@ clusterTest(
         `--endpoints=https://${cluster.address("node2")}`,
         `--cacert=${cluster.path("data/certs/ca/ca.crt")}`,
         `--user=ann:${PASSWORD}`,
+        "--dial-timeout=30s", // It includes the login.
+        "--command-timeout=30s",
         ...args,
       ]);
       const text = new TextDecoder();
@@ -119,7 +127,7 @@ clusterTest(
       database: "orders",
     });
     const read = (client: typeof ann) =>
-      outcomeOf(() => client.get("a", { serializable: true }));
+      outcomeOf(() => client.get("a", { serializable: true, timeoutMs: 5000 }));
     assertEquals(await read(ann), "ok");
     await cluster.kill("node2");
     await cluster.kill("node3");

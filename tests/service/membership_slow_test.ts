@@ -17,7 +17,9 @@ clusterTest(
   { settings: { catchUpEntries: 10 }, spares: 2 },
   async (cluster) => {
     const leader = await cluster.leader();
-    const [follower = "", moved = ""] = await cluster.followers();
+    const [follower = "", moved = ""] = cluster.ids.filter((id) =>
+      id !== leader
+    );
     const client = await EtcdClient.open(cluster.address(follower));
     try {
       // The configuration file of node4 still has the old address of the moved node.

@@ -82,7 +82,7 @@ programTest(
 
     await deliver({ ca: issuer });
     await logged("using a new certificate");
-    assertEquals((await dkv("get", "key")).out, "value");
+    assertEquals((await dkv("get", "key", "--timeout", "20s")).out, "value");
     const tls = { ca: issuer, cert: chainOfAnn, key: ann.key };
     await assertRejects(
       async () =>

@@ -28,6 +28,10 @@ export const LOADED = { secure: true, kvConnect: {} } as const;
 
 /** Between the requests of a writer, so that a starting node gets some CPU time. */
 const PAUSE_MS = 20;
+/** Under this load, a node takes longer to catch up. */
+const READY_MS_MAX = 90_000;
+/** The same as for the client library. The defaults, 2 and 5 seconds, are too short for a busy machine. */
+const ETCDCTL_TIMEOUTS = ["--dial-timeout=20s", "--command-timeout=20s"];
 
 interface Writer {
   readonly name: string;
@@ -57,7 +61,8 @@ async function etcdctlWriter(
   await Deno.writeTextFile(env.ETCDCTL_CERT, pair.certificate);
   await Deno.writeTextFile(env.ETCDCTL_KEY, pair.key);
   const put = async (key: string) => {
-    const { success, stderr } = await outcomeOf(["put", key, "x"], {
+    const args = ["put", key, "x", ...ETCDCTL_TIMEOUTS];
+    const { success, stderr } = await outcomeOf(args, {
       command: "etcdctl",
       env,
     });
@@ -140,6 +145,7 @@ export async function rollingRestart(cluster: TestCluster): Promise<void> {
     await eventually(
       `${id} is ready`,
       async () => (await cluster.status(id)).notReady === "",
+      READY_MS_MAX,
     );
   }
 }

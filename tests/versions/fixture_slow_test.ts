@@ -22,7 +22,9 @@ for (
       });
       await checkFixture(cluster, token);
       assertEquals((await cluster.status("node1")).clusterVersion, version);
-      await cluster.call("node1", "Cluster.FinalizeUpgrade", {});
+      await cluster.call("node1", "Cluster.FinalizeUpgrade", {}, {
+        timeoutMs: 20_000,
+      });
       await cluster.stop("node1");
       const header = new DataView(
         Deno.readFileSync(`${directory}/default.db`).buffer,

@@ -18,6 +18,8 @@ import { Writers } from "../harness/load.ts";
 
 export const CANNOT_INSTALL = 9;
 const INSTALL_MS_MAX = 20_000;
+/** Long enough for an election on a busy machine. */
+const CALL_MS = 20_000;
 
 /** Runs this module on the version of Deno. */
 async function runOn(version: string): Promise<number> {
@@ -48,7 +50,10 @@ async function install(version: string): Promise<string | null> {
 async function testCluster(secure: boolean): Promise<void> {
   await using cluster = await TestCluster.start({ secure });
   const options = secure ? { tls: cluster.tls } : {};
-  await using client = await connect(cluster.addresses, options);
+  await using client = await connect(cluster.addresses, {
+    ...options,
+    timeoutMs: CALL_MS,
+  });
   await using writers = new Writers(cluster, { writers: 4 });
   await writers.more(20);
   for (const isKilled of [false, true]) {
