@@ -34,7 +34,7 @@ import type { OperationStatistics } from "../server/call_statistics.ts";
 export type ServerStream = grpc.ServerWritableStream<Wire, Wire>;
 
 /** The node gives up this long before the client's deadline, so that its error still arrives. */
-const DEADLINE_MARGIN_MS = 30;
+const DEADLINE_MARGIN_MS = 100;
 
 /** What the handlers of every API need from the node. */
 export interface ApiOptions {

@@ -8,6 +8,7 @@
  */
 
 import { generateKeyPairSync } from "node:crypto";
+import { setTimeout as delay } from "node:timers/promises";
 import { freeAddresses, Subprocess } from "../../cli/launch.ts";
 import { eventually } from "./cluster.ts";
 import { type TempDir, tempDir } from "./needs.ts";
@@ -145,7 +146,7 @@ export class ControlPlane implements AsyncDisposable {
     await this.#dir[Symbol.asyncDispose]();
   }
 
-  async #fetch(path: string, init: RequestInit): Promise<Response> {
+  async #fetch(path: string, init: RequestInit, retries = 10): Promise<Response> {
     const response = await fetch(`https://${this.#address}${path}`, {
       ...init,
       client: this.#client!,
@@ -157,6 +158,12 @@ export class ControlPlane implements AsyncDisposable {
       },
     });
     if (response.ok) return response;
+    // As Kubernetes' clients do. The apiserver fills the cache of a custom resource at its first use.
+    if (response.status === 429 && retries > 0) {
+      await response.body?.cancel();
+      await delay(1000 * Number(response.headers.get("retry-after") ?? 1));
+      return await this.#fetch(path, init, retries - 1);
+    }
     const error = new KubeError(`${path}: ${await response.text()}`);
     error.status = response.status;
     throw error;
