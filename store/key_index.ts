@@ -20,6 +20,8 @@
  * @module
  */
 import { assert } from "../base/errors.ts";
+import type { Steps } from "../base/scheduler.ts";
+import { sortByKey } from "./key_sort.ts";
 import { HashIndex } from "./hash_index.ts";
 import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
 import type { Key, KeyRange } from "./command.ts";
@@ -48,6 +50,9 @@ const CHUNK_BITS = 10;
 const CHUNK_RECORDS = 1 << CHUNK_BITS;
 /** Ids are positive 32-bit integers. Memory runs out long before. */
 const RECORDS_MAX = 2 ** 31 - 1;
+
+/** Takes about a millisecond. */
+const SORT_STEP_IDS = 4096;
 
 /** The four numbers of a record are adjacent: together they fill half a cache line. */
 const REVISION = 0;
@@ -333,6 +338,35 @@ export class KeyIndex {
   });
   /** The number of keys whose newest version is a put. */
   #live = 0;
+  /** While it is false, `#order` is empty. */
+  #isSorted: boolean;
+
+  /** With `isLoading`, only `get` and `append` may be called until {@linkcode sort} has run. */
+  constructor({ isLoading = false } = {}) {
+    this.#isSorted = !isLoading;
+  }
+
+  /** True if `get` needs the order already, because the hash index had no room for a key. */
+  get mustSort(): boolean {
+    return !this.#isSorted && this.#hashIndex.overflow > 0;
+  }
+
+  /** Orders the keys that were loaded, which is faster than adding each to the order. */
+  *sort(): Steps<void> {
+    if (this.#isSorted) return;
+    const records = this.#records;
+    // No record has been removed yet, so the ids have no gaps.
+    const ids = new Int32Array(records.size);
+    for (let at = 0; at < ids.length; at++) ids[at] = at + 1;
+    yield* sortByKey(ids, (id) => records.key(id));
+    for (let at = 0; at < ids.length; at++) {
+      const id = ids[at]!;
+      this.#order.push(id);
+      this.#order.markChanged(id, records.revision(id));
+      if ((at + 1) % SORT_STEP_IDS === 0) yield;
+    }
+    this.#isSorted = true;
+  }
 
   /** The number of keys that exist now. */
   get live(): number {
@@ -387,19 +421,19 @@ export class KeyIndex {
     if (found === undefined) {
       const id = records.add(row);
       this.#hashIndex.add(row.key, id);
+      if (row.version > 0) this.#live++;
+      if (!this.#isSorted) return;
       this.#order.add(id);
       this.#order.markChanged(id, row.revision);
-      if (row.version > 0) this.#live++;
       return;
     }
     const { id } = found;
-    const wasLive = this.isLive(id);
+    const change = Number(row.version > 0) - Number(this.isLive(id));
     records.append(id, row);
-    this.#order.markChanged(id, row.revision);
-    if (row.version > 0 === wasLive) return;
-    const change = wasLive ? -1 : 1;
     this.#live += change;
-    this.#order.addLive(id, change);
+    if (!this.#isSorted) return;
+    this.#order.markChanged(id, row.revision);
+    if (change !== 0) this.#order.addLive(id, change as 1 | -1);
   }
 
   /** The position of the version that was current at `revision`; 0 if the key did not exist. */

@@ -13,7 +13,7 @@ import type { Rows } from "./rows.ts";
 const STEP_ROWS = 512;
 
 export class KeyLoader {
-  readonly keys = new KeyIndex();
+  readonly keys = new KeyIndex({ isLoading: true });
   readonly leases = new LeaseIndex();
   readonly #steps = this.#load();
   #rows!: Pick<Rows, "scanVersions" | "leases">;
@@ -33,10 +33,14 @@ export class KeyLoader {
   *#load(): Generator<void> {
     for (;; yield) {
       const page = this.#rows.scanVersions(this.#position + 1, STEP_ROWS);
-      for (const row of page) this.keys.append(row, this.keys.get(row.key));
+      for (const row of page) {
+        this.keys.append(row, this.keys.get(row.key));
+        if (this.keys.mustSort) yield* this.keys.sort();
+      }
       this.#position = page.at(-1)?.position ?? this.#position;
       if (page.length < STEP_ROWS) break;
     }
+    yield* this.keys.sort();
     for (let last: bigint | null = null;; yield) {
       const page = this.#rows.leases(last, STEP_ROWS);
       for (const row of page) this.leases.insert(row);

@@ -19,6 +19,7 @@ import type { Key, KeyRange } from "./command.ts";
 
 /** A full leaf is divided into two halves. */
 const LEAF_IDS_MAX = 512;
+const PUSHED_IDS_MAX = 3 / 4 * LEAF_IDS_MAX;
 /** The references from ids to leaves are allocated in chunks, so that they never have to be copied. */
 const CHUNK_BITS = 13;
 const CHUNK_IDS = 1 << CHUNK_BITS;
@@ -84,6 +85,16 @@ export class KeyOrder {
     leaf.ids.copyWithin(at + 1, at, leaf.size);
     leaf.ids[at] = id;
     leaf.size++;
+    if (this.#options.isLive(id)) leaf.live++;
+    this.#setLeaf(id, leaf);
+    this.#size++;
+  }
+
+  /** Like {@linkcode add}, for a key after all others. It leaves room in each leaf for later ones. */
+  push(id: number): void {
+    let leaf = this.#leaves.at(-1)!;
+    if (leaf.size >= PUSHED_IDS_MAX) this.#leaves.push(leaf = new Leaf());
+    leaf.ids[leaf.size++] = id;
     if (this.#options.isLive(id)) leaf.live++;
     this.#setLeaf(id, leaf);
     this.#size++;

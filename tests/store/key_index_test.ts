@@ -2,6 +2,7 @@ import { assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { AssertionError } from "../../base/errors.ts";
 import { KeyIndex } from "../../store/key_index.ts";
+import { KeyLoader } from "../../store/key_loader.ts";
 import type { ScannedVersion } from "../../store/rows.ts";
 import { latin1, runs } from "./arbitrary.ts";
 import { collidingKeys } from "./collisions.ts";
@@ -291,4 +292,48 @@ Deno.test("key index: reuses the ids of removed keys", () => {
   for (let at = 30_000; at < 40_000; at++) pair.append(name(at), { lease: 1n });
   pair.compare(asked);
   assertEquals(new Set(ids()), first);
+});
+
+Deno.test("key index: loading gives the same index as adding the versions one by one", () => {
+  const prefix = fc.constantFrom("", "a", "a/", "x".repeat(150));
+  const key = fc.tuple(prefix, latin1(3)).map((parts) => parts.join(""));
+  const ALL = { start: "", end: null };
+  const contentsOf = (keys: KeyIndex, changedFrom: number) => {
+    keys.assertInvariants();
+    const records: unknown[] = [];
+    keys.visit(ALL, (id) => records.push(keys.record(id)) > 0);
+    const from = { revision: changedFrom, position: 0, count: 10_000 };
+    return [records, keys.count(ALL), keys.positionsFrom(ALL, from)];
+  };
+  fc.assert(
+    fc.property(
+      fc.array(key, { maxLength: 2000, size: "max" }),
+      fc.boolean(),
+      (names, hasCollisions) => {
+        const middle = hasCollisions ? COLLIDING : [];
+        const rows = [...names, ...middle, ...middle, ...names.slice(0, 50)]
+          .map((key, at): ScannedVersion => ({
+            key,
+            position: at + 1,
+            revision: at + 2,
+            ...at % 5 === 0
+              ? { type: "delete", version: 0, createRevision: 0 }
+              : { type: "put", version: 1, createRevision: at + 2 },
+            lease: 0n,
+            valueBytes: 0,
+          }));
+        const added = new KeyIndex();
+        for (const row of rows) added.append(row, added.get(row.key));
+        const loader = new KeyLoader();
+        const scanVersions = (from: number, limit: number) =>
+          rows.slice(from - 1, from - 1 + limit);
+        while (loader.step({ scanVersions, leases: () => [] }));
+        assertEquals(
+          contentsOf(loader.keys, rows.length - 3),
+          contentsOf(added, rows.length - 3),
+        );
+      },
+    ),
+    runs(20),
+  );
 });
