@@ -6,23 +6,27 @@
  */
 
 /**
- * Additional environment variables of a node. Without them, the C library keeps memory that the threads
- * of V8 and SQLite have freed: 50 of 350 MB with a million keys.
+ * Additional environment variables of a node. Without the first, the C library keeps memory that the threads
+ * of V8 and SQLite have freed: 50 of 350 MB with a million keys. The others bound what it keeps, and let it
+ * reuse the buffers of large messages instead of mapping new pages for each (see mallopt(3)).
  */
 export const NODE_VARIABLES: Readonly<Record<string, string>> = {
   MALLOC_ARENA_MAX: "2",
-  MALLOC_TRIM_THRESHOLD_: "1048576",
+  MALLOC_TRIM_THRESHOLD_: "16777216",
+  MALLOC_MMAP_THRESHOLD_: "4194304",
 };
 
 /**
  * The first two flags limit how far V8 lets the heap grow before it collects garbage: 100 MB less
  * with a million keys, at the same speed. The third keeps V8 from creating objects in the old
- * generation; docs/decisions.md explains why. The task `compile` and the npm package set the same flags.
+ * generation, and the fourth from marking a small heap several times a second while large buffers come and
+ * go; docs/decisions.md explains both. The task `compile` and the npm package set the same flags.
  */
 export const NODE_V8_FLAGS = [
   "--heap-growing-percent=80",
   "--max-semi-space-size=8",
   "--no-allocation-site-pretenuring",
+  "--initial-old-space-size=80",
 ].join();
 
 /** A wrapper sets this variable to its process id, or to 0 if it doesn't know it. See `parent.ts`. */

@@ -11,7 +11,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends curl \
 COPY --from=build /src/dist/dkv /usr/local/bin/dkv
 ENV DKV_DATA=/var/lib/dkv/data DKV_LISTEN=0.0.0.0:50051
 # Without these, the C library keeps memory that the node has freed.
-ENV MALLOC_ARENA_MAX=2 MALLOC_TRIM_THRESHOLD_=1048576
+ENV MALLOC_ARENA_MAX=2 MALLOC_TRIM_THRESHOLD_=16777216 MALLOC_MMAP_THRESHOLD_=4194304
 USER 10001:10001
 EXPOSE 50051 8051
 ENTRYPOINT ["dkv"]
