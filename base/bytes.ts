@@ -46,6 +46,16 @@ export function piecesOf(parts: Parts): IteratorObject<Uint8Array, undefined> {
   );
 }
 
+/** Encodes a whole message at once, which is faster than {@linkcode piecesOf}. */
+export function allPieces(parts: Parts): Pieces {
+  const pieces: Uint8Array[] = [];
+  for (const part of parts) {
+    if (part instanceof Uint8Array) pieces.push(part);
+    else for (const piece of part.pieces()) pieces.push(piece);
+  }
+  return pieces;
+}
+
 export function lengthOf(parts: Parts): number {
   return parts.reduce((sum, { length }) => sum + length, 0);
 }

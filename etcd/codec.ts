@@ -1,7 +1,7 @@
 /**
- * Hand-written codecs for etcd's most frequent and its largest messages: puts, and all responses
+ * Hand-written codecs for etcd's most frequent and its largest messages: puts, ranges, and all responses
  * with many entries. They write the types of the store directly, whereas proto-loader's codecs create
- * several objects for each entry. proto-loader's codec, here called the fallback, handles puts with
+ * several objects for each entry. proto-loader's codec, here called the fallback, handles requests with
  * options and all malformed messages.
  *
  * @module
@@ -36,17 +36,20 @@ import {
   sumBytes,
 } from "../store/result.ts";
 import type { WatchEvent } from "../store.ts";
-import type { WirePut } from "./convert.ts";
+import type { WirePut, WireRange } from "./convert.ts";
 import type { EtcdHeader } from "./handler.ts";
 
 // Tags: the number of a field × 8 + its wire type.
 const KEY = 1 << 3 | 2;
 const VALUE = 2 << 3 | 2;
+const RANGE_END = 2 << 3 | 2;
+const SERIALIZABLE = 7 << 3;
 
 const EMPTY: Buffer = Buffer.alloc(0);
 const writer = new Writer();
 /** Separate, so that small responses don't keep the buffers of large ones in memory. */
 const largeWriter = new Writer();
+const idWriter = new Writer();
 
 /** The response of a handler that has encoded its message. */
 export type EncodedResponse = { readonly encoded: Encoded };
@@ -69,7 +72,7 @@ type Method = grpc.MethodDefinition<unknown, unknown>;
 export function withFastCodecs(
   service: grpc.ServiceDefinition,
 ): grpc.ServiceDefinition {
-  const { Put, Watch } = service;
+  const { Put, Range, Watch } = service;
   const fast: Record<string, Method> = {};
   if (Put) fast["Put"] = withPutCodec(Put);
   // Unlike that of grpc-js, dkv's server takes pieces and streams.
@@ -77,6 +80,10 @@ export function withFastCodecs(
     (response as EncodedResponse).encoded as unknown as Buffer;
   for (const name of ["Range", "RangeStream", "Txn", "DeleteRange"]) {
     if (service[name]) fast[name] = { ...service[name], responseSerialize };
+  }
+  if (Range) {
+    fast["Range"]!.requestDeserialize = (bytes) =>
+      readOrNull(readRange, bytes) ?? Range.requestDeserialize(bytes);
   }
   for (const name of ["LeaseLeases", "LeaseTimeToLive"]) {
     const method = service[name];
@@ -117,8 +124,7 @@ function withPutCodec(method: Method): Method {
 
 function writeHeader(writer: Writer, header: EtcdHeader): void {
   const opened = writer.open(1);
-  writer.bigint(1, signed(header.cluster_id));
-  writer.bigint(2, signed(header.member_id));
+  writer.raw(idFields(header));
   writer.int64(3, Number(header.revision));
   writer.int64(4, Number(header.raft_term));
   writer.close(opened);
@@ -403,15 +409,44 @@ function readPut(bytes: Buffer): WirePut | null {
   };
 }
 
-/** The last ids, which are the same in all responses of a node, as numbers. */
-const ids = new Map<string, bigint>();
-
-/** An unsigned 64-bit number as the signed one with the same bits. */
-function signed(text: string): bigint {
-  let id = ids.get(text);
-  if (id === undefined) {
-    if (ids.size >= 16) ids.clear();
-    ids.set(text, id = BigInt.asIntN(64, BigInt(text)));
+/** Creates the same object as proto-loader; null if the range has other options than `serializable`. */
+function readRange(bytes: Buffer): WireRange | null {
+  const reader = new Reader(bytes);
+  let key: Buffer = EMPTY;
+  let end: Buffer = EMPTY;
+  let serializable = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag === KEY) key = toBuffer(reader.bytes());
+    else if (tag === RANGE_END) end = toBuffer(reader.bytes());
+    else if (tag === SERIALIZABLE) serializable = reader.bool();
+    else return null;
   }
-  return id;
+  return {
+    key,
+    range_end: end,
+    limit: "0",
+    revision: "0",
+    sort_order: "NONE",
+    sort_target: "KEY",
+    serializable,
+    keys_only: false,
+    count_only: false,
+    min_mod_revision: "0",
+    max_mod_revision: "0",
+    min_create_revision: "0",
+    max_create_revision: "0",
+  };
+}
+
+/** The last ids, encoded. They are the same in all responses of a group, and take long to encode. */
+let lastIds = { cluster_id: "", member_id: "", fields: EMPTY as Uint8Array };
+
+function idFields({ cluster_id, member_id }: EtcdHeader): Uint8Array {
+  if (cluster_id !== lastIds.cluster_id || member_id !== lastIds.member_id) {
+    idWriter.reset();
+    idWriter.bigint(1, BigInt(cluster_id));
+    idWriter.bigint(2, BigInt(member_id));
+    lastIds = { cluster_id, member_id, fields: idWriter.finish() };
+  }
+  return lastIds.fields;
 }

@@ -13,7 +13,10 @@ export const PREFIX_BYTES = 5;
 
 /** What precedes an uncompressed message of so many bytes. */
 export function prefixOf(length: number): Uint8Array {
-  return Uint8Array.of(0, length >> 24, length >> 16, length >> 8, length);
+  // `Uint8Array.of` is slow enough to show in profiles.
+  const prefix = new Uint8Array(PREFIX_BYTES);
+  for (let at = 1; at < PREFIX_BYTES; at++) prefix[at] = length >> 32 - 8 * at;
+  return prefix;
 }
 
 /** Decompresses one message after the other. */

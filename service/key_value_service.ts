@@ -7,10 +7,10 @@
  */
 
 import {
+  allPieces,
   type Encoded,
   mapErrors,
   type Parts,
-  piecesOf,
 } from "../base/bytes.ts";
 import { allSteps, type Steps } from "../base/scheduler.ts";
 import {
@@ -365,7 +365,7 @@ export class KeyValueService {
     const steps = options.layout(result, ranges);
     if (!hasDeferred(result)) {
       unpin();
-      return [...piecesOf(allSteps(steps))];
+      return allPieces(allSteps(steps));
     }
     const kind = reservedBytes(request) > KEY_BYTES ? "range" : "key";
     const response = this.reads.respond(steps, {

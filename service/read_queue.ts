@@ -14,6 +14,7 @@
 
 import type { Budget } from "../base/budget.ts";
 import {
+  allPieces,
   type ByteStream,
   type Encoded,
   lengthOf,
@@ -184,7 +185,7 @@ export class ReadQueue {
       const whole = await this.run(() => {
         parts = steps.next().value ?? undefined;
         return parts && lengthOf(parts) <= WHOLE_RESPONSE_BYTES_MAX
-          ? [...piecesOf(parts)]
+          ? allPieces(parts)
           : null;
       }, { kind, reader, timeoutMs, bytesOf: (all) => lengthOf(all ?? []) });
       if (whole !== null) return whole;

@@ -58,11 +58,16 @@ function sourceOf(entries: readonly StoredEntry[]): RangeSource {
 
 needs(
   ["read", "env"],
-  "etcd/codec: responses mean the same as those of proto-loader",
+  "etcd/codec: messages mean the same as those of proto-loader",
   async () => {
     const { loadSync } = await import("@grpc/proto-loader");
     const path = `${import.meta.dirname}/../../proto/etcd/rpc.proto`;
-    const options = { keepCase: true, longs: String, defaults: true };
+    const options = {
+      keepCase: true,
+      longs: String,
+      enums: String,
+      defaults: true,
+    };
     const definition = loadSync(path, options);
     const compare = (
       name: string,
@@ -81,6 +86,23 @@ needs(
         theirs.responseDeserialize(theirs.responseSerialize(slow)),
       );
     };
+    const { Range } = definition["etcdserverpb.KV"] as grpc.ServiceDefinition;
+    const request = fc.record({
+      key: fc.uint8Array({ minLength: 1 }),
+      range_end: fc.uint8Array({ minLength: 1 }),
+      serializable: fc.boolean(),
+      limit: number,
+    }, { requiredKeys: [] });
+    fc.assert(
+      fc.property(request, (request) => {
+        const bytes = Range!.requestSerialize(request);
+        assertEquals(
+          withFastCodecs({ Range: Range! })["Range"]!.requestDeserialize(bytes),
+          Range!.requestDeserialize(bytes),
+        );
+      }),
+      runs(200),
+    );
     const existing = entry.filter((one) =>
       one.createRevision * one.modRevision * one.version > 0
     );
