@@ -146,7 +146,11 @@ export class ControlPlane implements AsyncDisposable {
     await this.#dir[Symbol.asyncDispose]();
   }
 
-  async #fetch(path: string, init: RequestInit, retries = 10): Promise<Response> {
+  async #fetch(
+    path: string,
+    init: RequestInit,
+    retries = 10,
+  ): Promise<Response> {
     const response = await fetch(`https://${this.#address}${path}`, {
       ...init,
       client: this.#client!,
