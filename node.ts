@@ -255,7 +255,7 @@ export class Node {
       isConnected: (nodeId) => host.peers.connected(nodeId),
       version: RELEASE,
       uptimeMs: Math.round(performance.now() - this.#startedMs),
-      writeRefusal: host.writeRefusal,
+      writeRefusal: host.writeRefusal ?? host.indexMemory.refusal,
       readiness: host.health.readiness,
       certificateWarning: this.#certificate?.warning ?? "",
       isReplicated: host.redundancy.isReplicated,
@@ -568,7 +568,7 @@ export class Node {
         sizeOf: (group) =>
           host.replicas.get(group)?.disk.rows ?? { bytes: 0, usedBytes: 0 },
         defragment: () => host.defragment(),
-        writeRefusal: () => host.writeRefusal,
+        writeRefusal: () => host.writeRefusal ?? host.indexMemory.refusal,
       },
       proxy: this.#server.proxy,
     });

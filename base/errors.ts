@@ -160,7 +160,7 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
   DATABASE_RESTORING: "wait for `dkv restore`, or run it again",
   RESTORE_REFUSED: "restore into a new cluster, or with `--as`",
   QUOTA_EXCEEDED:
-    "delete keys, send fewer requests, or raise the quota with: dkv database quota",
+    "delete keys, send fewer requests, or raise the limit that the message names; for a quota: dkv database quota",
   CONFIG_INVALID: "correct the field that the message names",
   IDENTITY_MISMATCH:
     "use the data directory of this node, or a new one if that was lost; keep this one",

@@ -122,7 +122,7 @@ export const LIMITS = {
   connectionRequestBytesMax: 64 * MIB,
   /** The same for a node, which then closes the connection that has the most. */
   requestBytesMax: 128 * MIB,
-  /** Streams and waits for locks on a node whose first 4 KiB don't count as requests. Further ones count in full. */
+  /** Streams and waits for locks on a node whose first 4 KiB don't count as requests. One connection may have a quarter of them. */
   longLivedCallsMax: 250_000,
   /** Compressed requests of all clients of a node, after decompression. */
   inflatedBytesPerSecond: 128 * MIB,

@@ -54,10 +54,6 @@ const MEASUREMENTS: readonly Measurement[] = [
       )),
   },
   {
-    name: "puts/s",
-    ...rate(256, ({ kv, randomKey }) => kv.put(randomKey(), VALUE)),
-  },
-  {
     name: "memory, MiB",
     isLong: true,
     atMost: 0.6,
@@ -72,6 +68,11 @@ const MEASUREMENTS: readonly Measurement[] = [
     atMost: isWiped ? 0.5 : 0.33,
     measure: async ({ cluster }) => await restart(cluster, { isWiped }) / 1000,
   })),
+  // Last, because the faster checkout then has more history.
+  {
+    name: "puts/s",
+    ...rate(256, ({ kv, randomKey }) => kv.put(randomKey(), VALUE)),
+  },
 ];
 
 export const large: Benchmark = {
@@ -123,7 +124,7 @@ export const large: Benchmark = {
     for (const { cluster } of scenes) {
       versions.push(`dkv ${(await cluster.status("node1")).version}`);
     }
-    await report.publish(options.out, {
+    await report.publish(options.text("out") ?? ".tmp/bench", {
       name: "large",
       notes: [`${versions.join(" against ")}, ${rounds} rounds.`],
       tables: { [`${keys} keys with 100-byte values`]: rows },

@@ -68,7 +68,8 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
   const acceptsWrites = view.writeRefusal === "" &&
     statuses.some(({ notReady }) => notReady === "");
   if (!acceptsWrites) {
-    return { acceptsWrites, text: `cannot accept writes: ${problems}` };
+    const text = `cannot accept writes: ${problems || view.writeRefusal}`;
+    return { acceptsWrites, text };
   }
   if (weakestShard !== "" && spareReplicas < 0) {
     const cause = problems || "its nodes have lost their data";

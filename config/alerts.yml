@@ -114,6 +114,13 @@ groups:
         annotations:
           summary: "The disk of {{ $labels.instance }} will be full in less than 4 hours"
 
+      - alert: DkvKeysFillMemory
+        expr: dkv_index_bytes > 0.8 * dkv_index_limit_bytes
+        for: 10m
+        labels: { severity: warning }
+        annotations:
+          summary: "The keys on {{ $labels.instance }} take over 80% of their memory: at 100%, it refuses puts"
+
       - alert: DkvDiskSlow
         expr: >
           rate(etcd_disk_wal_fsync_duration_seconds_sum{job=~".*dkv.*"}[5m])

@@ -92,6 +92,8 @@ export const ALL_ROWS = -1;
  * keys.
  */
 export class RowRemoval {
+  /** A removal begins at so many compacted rows per key. A node that is short of memory lowers it. */
+  rowsPerKeyMin = 1;
   #isForced = false;
   #isRunning = false;
   /** The time is log time. */
@@ -128,7 +130,8 @@ export class RowRemoval {
   isDue({ state, metrics }: CompactableStore): boolean {
     const rowsPerKey = compactedRows(state) / Math.max(metrics.keys, 1);
     const hasBegun = state.physicalPosition > 0;
-    this.#isRunning = hasBegun || rowsPerKey >= 1 || this.#isForced;
+    this.#isRunning = hasBegun ||
+      rowsPerKey > 0 && rowsPerKey >= this.rowsPerKeyMin || this.#isForced;
     return this.#isRunning;
   }
 

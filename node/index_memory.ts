@@ -10,6 +10,9 @@ import type { Group } from "../group/group.ts";
 
 /** About half of an index is in the heap, which V8 lets grow to 1.8 times its contents. */
 const HEAP_PART = 3 / 4;
+/** From this part of the limit on, compacted versions are removed sooner, so that they cause no refusals. */
+const TIGHT_PART = 3 / 4;
+const TIGHT_ROWS_PER_KEY = 1 / 8;
 
 export interface IndexMemoryOptions {
   /** The setting `indexBytesMax`. */
@@ -34,7 +37,7 @@ export class IndexMemory {
   get refusal(): string | null {
     if (this.bytes < this.bytesMax) return null;
     const remedy = this.bytesMax < this.#options.bytesMax
-      ? "give the node more memory"
+      ? "raise the heap limit of V8"
       : "raise the setting indexBytesMax";
     return `The keys and their history take ${this.bytes} bytes of memory on this node, at most ` +
       `${this.bytesMax}. Delete keys and compact the history, or ${remedy}`;
@@ -47,17 +50,15 @@ export class IndexMemory {
     for (const { group } of replicas) this.bytes += group.store.indexBytes;
     const { refusal } = this;
     const { logger } = this.#options;
-    if (refusal === null) {
-      if (wasFull) {
-        logger.info("the keys fit in memory again: accepting writes");
-      }
-      return;
+    if (refusal !== null && !wasFull) {
+      logger.warn("refusing writes", { reason: refusal });
+    } else if (refusal === null && wasFull) {
+      logger.info("the keys fit in memory again: accepting writes");
     }
-    if (!wasFull) logger.warn("refusing writes", { reason: refusal });
-    for (const { group: { store, rowRemoval } } of replicas) {
-      // Usually, compacted versions stay until there are enough of them to be worth a scan.
-      const { compactRevision, physicalRevision } = store.state;
-      if (physicalRevision < compactRevision) rowRemoval.force();
+    const isTight = this.bytes >= TIGHT_PART * this.bytesMax;
+    const rowsPerKey = refusal !== null ? 0 : isTight ? TIGHT_ROWS_PER_KEY : 1;
+    for (const { group } of replicas) {
+      group.rowRemoval.rowsPerKeyMin = rowsPerKey;
     }
   }
 }

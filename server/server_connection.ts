@@ -137,6 +137,7 @@ export class ServerConnection implements CallSender, HttpSender {
    * value is true if the call has a slot of `NodeResources.longLivedCalls`.
    */
   readonly #longLived = new Map<StreamOwner, boolean>();
+  readonly #slots: Budget;
   /** By how much the announced limit of streams has been raised for them. */
   #extraStreams = 0;
   readonly #uploads: Uploads;
@@ -192,6 +193,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#requestBytes = resources.requestBytes.child(
       LIMITS.connectionRequestBytesMax,
     );
+    this.#slots = resources.longLivedCalls.child(LIMITS.longLivedCallsMax / 4);
     this.output = resources.newOutput();
     this.#uploads = new Uploads(
       resources.uploadBytes.child(LIMITS.connectionUploadBytesMax),
@@ -509,8 +511,7 @@ export class ServerConnection implements CallSender, HttpSender {
 
   #addLongLived(call: StreamOwner): void {
     if (this.#longLived.has(call)) return;
-    const { longLivedCalls } = this.#options.resources;
-    const hasSlot = !this.#isUnauthenticated && longLivedCalls.tryAcquire(1);
+    const hasSlot = !this.#isUnauthenticated && this.#slots.tryAcquire(1);
     this.#longLived.set(call, hasSlot);
     this.#countRequest(call);
   }
@@ -658,9 +659,7 @@ export class ServerConnection implements CallSender, HttpSender {
 
   onDone(call: StreamOwner): void {
     this.#calls.delete(call);
-    if (this.#longLived.get(call)) {
-      this.#options.resources.longLivedCalls.release(1);
-    }
+    if (this.#longLived.get(call)) this.#slots.release(1);
     this.#longLived.delete(call);
     this.#uploads.remove(call);
     this.#countRequest(call);

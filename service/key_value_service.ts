@@ -62,7 +62,7 @@ import type { Audit } from "./audit.ts";
 import type { Group } from "../group/group.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { CallLimits } from "../base/call.ts";
-import { QuotaCheck, writtenEntries } from "./quota.ts";
+import { QuotaCheck, type QuotaCheckOptions, writtenEntries } from "./quota.ts";
 import type { WriteWaiter } from "../group/proposals.ts";
 import {
   entryBytes,
@@ -92,12 +92,12 @@ interface Shard {
 }
 
 export interface KeyValueServiceOptions
-  extends Omit<AdmissionOptions, "requestTimeoutMs"> {
+  extends
+    Omit<AdmissionOptions, "requestTimeoutMs">,
+    Pick<QuotaCheckOptions, "indexRefusal"> {
   readonly settings: Settings;
   /** The size of the data on disk. */
   readonly bytes: () => number;
-  /** Why the node has no memory for more keys or versions; null if it has. */
-  readonly indexRefusal?: () => string | null;
   /** True while the disk takes no more log entries. */
   readonly isDiskExhausted: () => boolean;
   /** That of the node. */

@@ -107,9 +107,9 @@ class Records {
       this.#end++;
     } else this.#free = this.revision(id);
     this.#size++;
-    this.bytes += KEY_BYTES + row.key.length;
     this.#chunkOf(id).keys[id % CHUNK_RECORDS] = row.key;
     this.#write(id, row);
+    this.bytes += this.bytesOf(id);
     return id;
   }
 
@@ -129,17 +129,28 @@ class Records {
     const position = numbers[from + POSITION]!;
     const place = numbers[from + VERSION] === 0 ? -position : position;
     const before = older?.[at] ?? null;
+    this.bytes -= this.bytesOf(id);
     if (before === null) this.#setOlder(id, [revision, place]);
     else before.push(revision, place);
-    this.bytes += OLDER_VERSION_BYTES + (before ? 0 : OLDER_LIST_BYTES);
     this.#write(id, row);
+    this.bytes += this.bytesOf(id);
+  }
+
+  /**
+   * A key whose only version is a delete is about to be removed, and doesn't count. A compaction keeps the
+   * deletes of its own revision, and must still make room: a full node has no later revisions.
+   */
+  bytesOf(id: number): number {
+    const older = this.older(id);
+    const keyBytes = KEY_BYTES + this.key(id).length;
+    if (older === null) return this.version(id) === 0 ? 0 : keyBytes;
+    return keyBytes + OLDER_LIST_BYTES + older.length / 2 * OLDER_VERSION_BYTES;
   }
 
   /** Removes a key that has no older versions. */
   remove(id: number): void {
     const { keys, numbers, leases } = this.#chunkOf(id);
     const at = id % CHUNK_RECORDS;
-    this.bytes -= KEY_BYTES + keys[at]!.length;
     keys[at] = "";
     numbers[at * RECORD_NUMBERS + REVISION] = this.#free;
     if (leases !== null) leases[at] = 0n;
@@ -204,10 +215,9 @@ class Records {
   /** Removes the first `end` numbers of `older`. */
   dropOlder(id: number, end: number): void {
     const older = this.older(id)!;
-    const isAll = end === older.length;
-    this.#setOlder(id, isAll ? null : older.slice(end));
-    this.bytes -= end / 2 * OLDER_VERSION_BYTES +
-      (isAll ? OLDER_LIST_BYTES : 0);
+    this.bytes -= this.bytesOf(id);
+    this.#setOlder(id, end === older.length ? null : older.slice(end));
+    this.bytes += this.bytesOf(id);
   }
 
   /** Negative for a delete, and 0 if the key had no version yet. */
@@ -573,9 +583,7 @@ export class KeyIndex {
         );
       }
       assert(records.older(id)?.length !== 0, `Empty list of versions: ${key}`);
-      const versions = older.length >> 1;
-      bytes += KEY_BYTES + key.length +
-        (versions && OLDER_LIST_BYTES + versions * OLDER_VERSION_BYTES);
+      bytes += records.bytesOf(id);
       return true;
     });
     assert(bytes === this.bytes, `${this.bytes} bytes counted, ${bytes} found`);

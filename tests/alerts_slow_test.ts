@@ -33,6 +33,7 @@ const EXPECTED = {
   "no majority": ["DkvNoMajority", "DkvRequestsFail", "DkvWritesFail"],
   "a slow disk": ["DkvDiskSlow", "DkvOverloaded", "DkvRequestsSlow"],
   "a disk that fills up": ["DkvDiskFillsUp"],
+  "many keys": ["DkvKeysFillMemory"],
   "a full disk": ["DkvDiskFull"],
 } as const;
 /** A busy machine may cause these, too. */
@@ -204,6 +205,22 @@ programTest(
       const alerts = await firing(RULES, { before: scraped, after: scraped });
       assertEquals(alerts, [...fired]);
     }
+  },
+);
+
+programTest(
+  ["promtool"],
+  "alerts: fire if the keys fill their memory",
+  async () => {
+    const settings = { indexBytesMax: MIB };
+    await using cluster = await TestCluster.start({ nodes: 1, settings });
+    const key = new Uint8Array(MIB - 1000);
+    await cluster.call("node1", "KeyValue.Put", { key }, { timeoutMs: 30_000 });
+    await eventually(
+      "the node has measured the key",
+      async () => await cluster.metric("node1", "dkv_index_bytes") > key.length,
+    );
+    await assertAlerts(cluster, "many keys", () => Promise.resolve());
   },
 );
 

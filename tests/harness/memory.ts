@@ -78,8 +78,8 @@ export async function cpuMsDuring<T>(
   const before = await total();
   const startMs = performance.now();
   const result = await run();
-  const cpuMs = await total() - before;
-  return { result, cpuMs, elapsedMs: performance.now() - startMs };
+  const elapsedMs = performance.now() - startMs;
+  return { result, cpuMs: await total() - before, elapsedMs };
 }
 
 /** Tracks the highest resident memory of any process. */

@@ -1,6 +1,6 @@
 /** Databases on real nodes: their data is separate, on disk, and reachable through every node. */
 
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../../base/shard_key.ts";
 import { connect } from "../../client/client.ts";
@@ -9,6 +9,7 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
+import { runOn } from "../harness/dkv.ts";
 import { assertRefused, Rpc } from "../harness/rpc.ts";
 
 const bytes = (text: string) => Buffer.from(text);
@@ -275,10 +276,13 @@ clusterTest(
     assertEquals(refusal.code, "QUOTA_EXCEEDED");
     await assertRejects(() => other.put("a", ""), Error, "at most 1048576");
     assertEquals(await other.count(), 1);
-    assert(await cluster.metric("node1", "dkv_index_bytes") >= 2 ** 20);
+    assertMatch(
+      (await runOn(cluster, "status")).out,
+      /^cannot .*indexBytesMax/,
+    );
+    assertMatch((await cluster.page("node1", "/health")).text, /NOSPACE/);
 
     // Too few for the node to remove their rows without need.
-    await kv.delete({ prefix: "0/" });
     await kv.compact((await kv.delete({ prefix: "2/" })).revision);
     await succeeds(() => other.put("a", ""));
   },
