@@ -10,7 +10,8 @@
 
 import { Buffer } from "node:buffer";
 import { setImmediate } from "node:timers/promises";
-import { freeAddresses, Subprocess } from "../cli/launch.ts";
+import { Subprocess } from "../cli/launch.ts";
+import { freeAddresses } from "../tests/harness/ports.ts";
 import { eventually } from "../tests/harness/cluster.ts";
 import { tempDir } from "../tests/harness/needs.ts";
 import { deploy, type Deployment, type System, versionOf } from "./system.ts";

@@ -6,7 +6,8 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { clusterTest, freeAddresses } from "./harness/cluster.ts";
+import { clusterTest } from "./harness/cluster.ts";
+import { freeAddresses } from "./harness/ports.ts";
 import { CLUSTER_NEEDS, needs, ROOT } from "./harness/needs.ts";
 import { type Outcome, outcomeOf } from "./harness/outcome.ts";
 

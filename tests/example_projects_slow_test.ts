@@ -1,7 +1,8 @@
 /** The projects in `examples/`, installed and run as a user does. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { eventually, freeAddresses, TestCluster } from "./harness/cluster.ts";
+import { eventually, TestCluster } from "./harness/cluster.ts";
+import { freeAddresses } from "./harness/ports.ts";
 import { ClusterTask as Program } from "./harness/cluster_task.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";

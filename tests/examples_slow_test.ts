@@ -10,11 +10,8 @@ import { assert, assertEquals } from "@std/assert";
 import { ERROR_TABLE } from "../base/error_table.ts";
 import { DkvError, type ErrorCode } from "../base/errors.ts";
 import { READABLE_VARIABLES } from "../cli/launch.ts";
-import {
-  clusterTest,
-  freeAddresses,
-  type TestCluster,
-} from "./harness/cluster.ts";
+import { clusterTest, type TestCluster } from "./harness/cluster.ts";
+import { freeAddresses } from "./harness/ports.ts";
 import { isRewriting } from "./harness/golden.ts";
 import { resolved } from "./harness/imports.ts";
 import { needs, ROOT } from "./harness/needs.ts";

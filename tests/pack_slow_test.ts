@@ -6,7 +6,8 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { freeAddresses, LISTENING, Subprocess } from "../cli/launch.ts";
+import { LISTENING, Subprocess } from "../cli/launch.ts";
+import { freeAddresses } from "./harness/ports.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { cannotFetch, type Outcome, outcomeOf } from "./harness/outcome.ts";
 import { BUNDLER, PackedProject } from "./harness/packed.ts";

@@ -5,7 +5,7 @@
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig, SETTINGS } from "../base/config.ts";
-import { freeAddresses } from "./harness/cluster.ts";
+import { freeAddresses } from "./harness/ports.ts";
 import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
 import {
   CLUSTER_NEEDS,

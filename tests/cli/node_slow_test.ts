@@ -3,7 +3,8 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../base/host_port.ts";
 import { LISTENING, Subprocess } from "../../cli/launch.ts";
-import { eventually, freeAddresses } from "../harness/cluster.ts";
+import { eventually } from "../harness/cluster.ts";
+import { freeAddresses } from "../harness/ports.ts";
 import { freeNodes, portsClosed } from "../harness/cluster_task.ts";
 import { denoArgs, run, shellWord } from "../harness/dkv.ts";
 import { usageOf } from "../harness/memory.ts";

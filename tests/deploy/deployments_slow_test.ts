@@ -2,7 +2,8 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { freeAddresses, LISTENING, Subprocess } from "../../cli/launch.ts";
+import { LISTENING, Subprocess } from "../../cli/launch.ts";
+import { freeAddresses } from "../harness/ports.ts";
 import { NODE_VARIABLES } from "../../cli/node_flags.ts";
 import { eventually } from "../harness/cluster.ts";
 import { denoArgs, shellWord } from "../harness/dkv.ts";

@@ -6,11 +6,8 @@
 
 import { assert } from "@std/assert";
 import { Subprocess } from "../../cli/launch.ts";
-import {
-  eventually,
-  freeAddresses,
-  type TestCluster,
-} from "../harness/cluster.ts";
+import { eventually, type TestCluster } from "../harness/cluster.ts";
+import { freeAddresses } from "../harness/ports.ts";
 import { ROOT } from "../harness/needs.ts";
 import { run } from "../harness/programs.ts";
 

@@ -26,16 +26,14 @@ import {
   ClusterLauncher,
   type Exit,
   exitText,
-  freeAddresses,
   type NodeSpec,
 } from "../../cli/launch.ts";
 import { CLUSTER_NEEDS, needs, type TempDir, tempDir } from "./needs.ts";
+import { freeAddresses, listenAnywhere } from "./ports.ts";
 import { type Direction, Proxy } from "./proxy.ts";
 import { GrpcClient } from "./grpc_client.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import type { NodeStatus } from "../../client/result.ts";
-
-export { freeAddresses };
 
 /** Options of {@linkcode TestCluster.start}. */
 export interface TestClusterOptions {
@@ -567,10 +565,6 @@ class Diverged extends Error {
 
 /** Resolves when the packages that nodes need are in Deno's cache. */
 let packages: Promise<void> | undefined;
-
-function listenAnywhere(): Deno.TcpListener {
-  return Deno.listen({ hostname: "127.0.0.1", port: 0 });
-}
 
 function addressOf({ addr }: Deno.TcpListener): string {
   return `127.0.0.1:${addr.port}`;

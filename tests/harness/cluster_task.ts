@@ -4,7 +4,8 @@
  * @module
  */
 
-import { eventually, freeAddresses } from "./cluster.ts";
+import { eventually } from "./cluster.ts";
+import { freeAddresses } from "./ports.ts";
 import { acceptsConnections } from "../../cli/invocation.ts";
 import { Subprocess } from "../../cli/launch.ts";
 import { ROOT } from "./needs.ts";

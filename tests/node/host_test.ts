@@ -8,7 +8,8 @@ import { Logger } from "../../base/log.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { TRUSTED } from "../../store/caller.ts";
-import { eventually, freeAddresses } from "../harness/cluster.ts";
+import { eventually } from "../harness/cluster.ts";
+import { freeAddresses } from "../harness/ports.ts";
 import { CLUSTER_NEEDS, needs, NODE_NEEDS, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 

@@ -6,7 +6,8 @@ import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
 import { encodeHello, PROTOCOL_VERSION } from "../../peer/frame.ts";
-import { eventually, freeAddresses } from "../harness/cluster.ts";
+import { eventually } from "../harness/cluster.ts";
+import { freeAddresses } from "../harness/ports.ts";
 import { needs, NODE_NEEDS, type TempDir, tempDir } from "../harness/needs.ts";
 
 const IDS = ["node1", "node2", "node3"];

@@ -278,10 +278,6 @@ const RESPONSES: Steps = {
 
   "fifty clients read 8 MiB each at the same time": async (shared) => {
     let isDone = false;
-    let served = 0;
-    const others = async () => {
-      for (; !isDone; served++) await assertServes(shared.rpcs[0]);
-    };
     const read = async () => {
       using client = await connect(shared, { windowBytes: MIB });
       const id = client.call(RANGE, RANGE_BIG);
@@ -290,11 +286,16 @@ const RESPONSES: Steps = {
       assertEquals(status, "0");
       assertLess(BIG_VALUES * BIG_VALUE_BYTES, bytes);
     };
-    const serving = others();
-    await Promise.all(Array.from({ length: 50 }, read))
-      .finally(() => isDone = true);
-    await serving;
-    assertLess(20, served, "writes by another client meanwhile");
+    // The reads go on until another client has made its writes, each within its timeout.
+    const write = async () => {
+      for (let i = 0; i < 20; i++) await assertServes(shared.rpcs[0]);
+    };
+    await Promise.all([
+      write().finally(() => isDone = true),
+      ...Array.from({ length: 50 }, async () => {
+        while (!isDone) await read();
+      }),
+    ]);
   },
 
   "cancelled reads": async (shared) => {

@@ -1,7 +1,8 @@
 /** Real nodes, with their scoped permissions, on certificates as other CAs deliver them. */
 
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
-import { freeAddresses, LISTENING, Subprocess } from "../../cli/launch.ts";
+import { LISTENING, Subprocess } from "../../cli/launch.ts";
+import { freeAddresses } from "../harness/ports.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { writeSecretVolume } from "../deploy/secret_volume.ts";
