@@ -35,8 +35,9 @@ import {
 import { decodeStatus } from "./decode.ts";
 import type { NodeStatus } from "./result.ts";
 
-/** Timeout of a status query. */
+/** Timeout of a status query, which includes connecting; doubled while a node doesn't respond in time. */
 const PROBE_MS = 1000;
+const PROBE_MS_MAX = 4000;
 /** How long `find` waits for the leader to respond once another node has. */
 const PREFER_LEADER_MS = 150;
 /** How long an endpoint is avoided if there is another. */
@@ -95,6 +96,7 @@ export class Endpoint {
   avoidedMs = -Infinity;
   readonly #connection: NodeConnection;
   readonly #database: string;
+  #probeMs = PROBE_MS;
 
   /** Without a database, calls are for `default`. */
   constructor(connection: NodeConnection, database = "") {
@@ -158,6 +160,17 @@ export class Endpoint {
     const request = new Uint8Array(0);
     const call = { method: "Cluster/Status", request, ...options } as const;
     return decodeStatus(await this.call(call));
+  }
+
+  /** Like {@linkcode status}, with a timeout that adapts to a slow network or node. */
+  async probe(): Promise<NodeStatus> {
+    const startMs = performance.now();
+    try {
+      return await this.status({ timeoutMs: this.#probeMs });
+    } finally {
+      const twiceMs = 2 * (performance.now() - startMs);
+      this.#probeMs = Math.min(Math.max(twiceMs, PROBE_MS), PROBE_MS_MAX);
+    }
   }
 
   /** The next call opens a new connection. Calls on the current one may still end. */
@@ -416,11 +429,11 @@ export class Endpoints {
     /** The response of a running node explains more than the silence of the others. */
     let response: DkvError | undefined;
     const finish = () => {
-      clearTimeout(timer);
+      for (const timer of timers) clearTimeout(timer);
       if (best === null && final !== null) reject(final);
       resolve(best?.endpoint ?? null);
     };
-    let timer: ReturnType<typeof setTimeout> | undefined;
+    const timers: ReturnType<typeof setTimeout>[] = [];
     const query = async (endpoint: Endpoint) => {
       try {
         const { leads, serves, notReady } = await this.#query(endpoint);
@@ -434,7 +447,8 @@ export class Endpoints {
         const rank = (leads ? 2 : serves ? 1 : 0) - (avoided ? 3 : 0);
         if (best === null || rank > best.rank) best = { endpoint, rank };
         if (rank === 2) return finish();
-        if (!avoided) timer ??= setTimeout(finish, PREFER_LEADER_MS);
+        const leftMs = now + PROBE_MS - performance.now();
+        timers.push(setTimeout(finish, avoided ? leftMs : PREFER_LEADER_MS));
       } catch (error) {
         if (!(error instanceof DkvError)) throw error;
         this.avoid(endpoint, error);
@@ -464,7 +478,7 @@ export class Endpoints {
   async #query(
     endpoint: Endpoint,
   ): Promise<{ leads: boolean; serves: boolean; notReady: string }> {
-    const status = await endpoint.status({ timeoutMs: PROBE_MS });
+    const status = await endpoint.probe();
     endpoint.nodeId = status.nodeId;
     endpoint.proxies = status.proxies;
     if (status.shards > 0) {

@@ -72,8 +72,12 @@ export const WATCH_OPTIONS = {
   signal: "signal",
 } as const satisfies OptionKinds<Target & WatchOptions>;
 
-/** Timeout for a node to open the watch. */
+/**
+ * Timeout for a node to open the watch; doubled while that fails. With a fixed one, many watches would keep
+ * a busy node or proxy too slow for any of them.
+ */
 const OPEN_MS = 1500;
+const OPEN_MS_MAX = 12_000;
 const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 1000;
 const BUFFER_BYTES_MAX = 4 * 1024 * 1024;
@@ -154,6 +158,7 @@ export class StoreWatch implements Watch {
   #current: AsyncGenerator<Entry, void> | null = null;
   /** True until all of them are consumed. Meanwhile, `#consumed` counts them. */
   #isInCurrent: boolean;
+  #openMs = OPEN_MS;
   /** Ends the current stream, or the pause before the next one. */
   #interrupt: () => void = () => {};
 
@@ -394,11 +399,12 @@ export class StoreWatch implements Watch {
       resolve({ type: "failed", error });
     };
     const { address } = endpoint;
-    const late = new DkvError(
-      "UNREACHABLE",
-      `${address} did not open the watch within ${OPEN_MS} ms`,
-    );
-    const timer = setTimeout(() => failed(late), OPEN_MS);
+    const timer = setTimeout(() => {
+      const text =
+        `${address} did not open the watch within ${this.#openMs} ms`;
+      this.#openMs = Math.min(2 * this.#openMs, OPEN_MS_MAX);
+      failed(new DkvError("UNREACHABLE", text));
+    }, this.#openMs);
     const call = endpoint.open("KeyValue/Watch", {
       onMessage: (bytes) => {
         try {
@@ -431,6 +437,7 @@ export class StoreWatch implements Watch {
     switch (response.type) {
       case "created":
         opened();
+        this.#openMs = OPEN_MS;
         if (this.#isOtherCluster(response)) {
           return { type: "failed", error: replaced() };
         }

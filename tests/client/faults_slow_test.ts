@@ -3,17 +3,15 @@
  * writes are applied once, watches are complete, leases and locks are kept.
  */
 
-import { assert, assertEquals, assertLess } from "@std/assert";
-import type { Change, Client } from "../../client/client.ts";
+import { assert, assertEquals } from "@std/assert";
+import { type Change, type Client, connect } from "../../client/client.ts";
 import {
   clusterTest,
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
 import { createKinds } from "../harness/kinds.ts";
-
-/** How long a few writes of each loop may take while a majority of the nodes works. */
-const GAP_MS_MAX = 8000;
+import { Proxy } from "../harness/proxy.ts";
 
 /**
  * Loops that each put to a key of their own. The version of the key shows whether a put was lost or
@@ -209,9 +207,9 @@ clusterTest(
     await progress();
     for (const { name, inflict } of FAULTS) {
       const undo = await inflict(cluster);
-      const startMs = performance.now();
-      await progress();
-      assertLess(performance.now() - startMs, GAP_MS_MAX, name);
+      await progress().catch((cause) => {
+        throw new Error(`No progress: ${name}`, { cause });
+      });
       await undo();
       await progress();
     }
@@ -219,5 +217,20 @@ clusterTest(
     for (const part of databases.flatMap(({ parts }) => parts)) {
       await cluster.agreed(part);
     }
+  },
+);
+
+clusterTest(
+  "client faults: a connection and a watch open although every attempt takes seconds",
+  { nodes: 1 },
+  async (cluster) => {
+    await using proxy = new Proxy(cluster.addresses[0]!);
+    proxy.delay(1600, "forward");
+    await using kv = await connect(proxy.address, { timeoutMs: 60_000 });
+    await using watch = kv.watch({ key: "k" });
+    await watch.started({ timeoutMs: 60_000 });
+    await using near = await connect(cluster.addresses);
+    const { revision } = await near.put("k", "");
+    assertEquals((await watch.next()).value?.revision, revision);
   },
 );
