@@ -205,6 +205,7 @@ export class Http1Connection<Owner> {
     this.#chunks = head.bodyBytes === Infinity ? new ChunkReader() : null;
     this.#isClosing ||= !head.isKeptAlive;
     stream.hasHeaders = true;
+    if (this.#chunks === null) stream.expectedBytes = head.bodyBytes;
     stream.isRemoteClosed = head.bodyBytes === 0;
     const { headers } = head;
     const isEnd = stream.isRemoteClosed;

@@ -146,10 +146,12 @@ export class ServerConnection implements CallSender, HttpSender {
   /** True until the first valid login, and never again: streams outlive their tokens. */
   #isUnauthenticated: boolean;
   /**
-   * Waits for a time slice while the client is unauthenticated, and counts as requests. A paused socket
-   * would not bound the memory in Deno 2.9.3.
+   * Waits for a time slice while the client is unauthenticated, or until `#heldCall` may go on. It counts as
+   * requests.
    */
   #input = new ByteQueue();
+  /** HTTP/1.1 has no windows, so the whole connection waits while this upload does. */
+  #heldCall: StreamOwner | null = null;
   #handledBytes = 0;
   #cancelInput: Cancel | null = null;
   #cancelWrite: Cancel | null = null;
@@ -384,14 +386,15 @@ export class ServerConnection implements CallSender, HttpSender {
 
   #handle(bytes: Uint8Array): void {
     const input = this.#input;
-    if (!this.#isUnauthenticated && input.length === 0) {
-      return this.#handleNow(bytes);
-    }
+    const mustWait = this.#isUnauthenticated || this.#heldCall !== null;
+    if (!mustWait && input.length === 0) return this.#handleNow(bytes);
     if (this.#isClosed) return;
     input.push(bytes);
     this.#countPartial((this.#http?.partialBytes ?? 0) + input.memoryBytes);
+    if (this.#heldCall !== null) return;
     this.#scheduleInput();
-    if (input.length > LIMITS.unauthenticatedInputBytesMax) this.destroy();
+    const isFlood = input.length > LIMITS.unauthenticatedInputBytesMax;
+    if (isFlood && this.#isUnauthenticated) this.destroy();
   }
 
   /** Each piece is a job of its own, so that it waits for the calls that the last one has started. */
@@ -412,7 +415,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.clock.expire();
     this.#checkLogin({ token: undefined, ...this.#subject }); // Authentication may have been disabled.
     do {
-      if (this.#isHungUp) return false;
+      if (this.#isHungUp || this.#heldCall !== null) return false;
       const piece = this.#input.take(
         this.#isUnauthenticated ? INPUT_PIECE_BYTES : Infinity,
       );
@@ -502,7 +505,7 @@ export class ServerConnection implements CallSender, HttpSender {
     }
     if (requestStream) this.#admitUpload(stream, null);
     else if (json !== undefined) {
-      this.#admitUpload(stream, contentLengthOf(stream));
+      this.#admitUpload(stream, this.#contentLengthOf(stream));
     }
     call.start();
     this.#limitRequests(stream);
@@ -542,10 +545,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#calls.add(call);
     call.start(accepted);
     this.#isUnauthenticated &&= !call.hasLogin;
-    this.#admitUpload(
-      stream,
-      contentLengthOf(stream),
-    );
+    this.#admitUpload(stream, this.#contentLengthOf(stream));
     this.#limitRequests(stream);
     this.#admit(stream, 0);
   }
@@ -554,16 +554,36 @@ export class ServerConnection implements CallSender, HttpSender {
   #admitUpload(stream: CallStream, bytes: number | null): void {
     const { owner, isPaused, isRemoteClosed } = stream;
     stream.isAdmitted = true;
-    if (!isPaused || isRemoteClosed || owner === null) return;
+    if (!isPaused && !this.#http1 || isRemoteClosed || owner === null) return;
     if (bytes !== null && bytes <= LIMITS.initialWindowBytes / 2) return;
     // Users must not wait for the reservations of unauthenticated clients.
     if (bytes === null || this.#isUnauthenticated || !this.#calls.has(owner)) {
+      return this.#resume(stream);
+    }
+    const reservedBytes = Math.min(bytes, LIMITS.commandBytesMax);
+    this.#uploads.add(owner, reservedBytes, () => {
+      this.#endHold(owner);
       this.#resume(stream);
-    } else {this.#uploads.add(
-        owner,
-        Math.min(bytes, LIMITS.commandBytesMax),
-        () => this.#resume(stream),
-      );}
+    });
+    if (!this.#http1 || !this.#uploads.isWaiting(owner)) return;
+    this.#heldCall = owner;
+    // In Deno 2.9.3, a paused TLS socket goes on reading, into memory that no budget counts.
+    if (!(this.#socket instanceof TLSSocket)) this.#socket.pause();
+  }
+
+  #endHold(call: StreamOwner): void {
+    if (this.#heldCall !== call) return;
+    this.#heldCall = null;
+    this.#socket.resume();
+    if (this.#input.length > 0) this.#scheduleInput();
+  }
+
+  /** Null if it is unknown. A part of the body may have arrived together with the headers. */
+  #contentLengthOf(stream: CallStream): number | null {
+    const { expectedBytes, receiveWindow } = stream;
+    if (expectedBytes < 0) return null;
+    if (this.#http1) return expectedBytes;
+    return expectedBytes + LIMITS.initialWindowBytes - receiveWindow;
   }
 
   #resume(stream: CallStream): void {
@@ -662,6 +682,7 @@ export class ServerConnection implements CallSender, HttpSender {
     if (this.#longLived.get(call)) this.#slots.release(1);
     this.#longLived.delete(call);
     this.#uploads.remove(call);
+    this.#endHold(call);
     this.#countRequest(call);
   }
 
@@ -801,15 +822,6 @@ function newHttp2(): Http2Connection<StreamOwner> {
 /** The size of the gRPC message that begins with this data; null if its prefix is incomplete. */
 function messageBytesOf(data: Uint8Array): number | null {
   return data.length < PREFIX_BYTES ? null : uint32(data, 1);
-}
-
-/** Null if it is unknown. A part of the body may have arrived together with the headers. */
-function contentLengthOf(
-  { expectedBytes, receiveWindow }: CallStream,
-): number | null {
-  return expectedBytes < 0
-    ? null
-    : expectedBytes + LIMITS.initialWindowBytes - receiveWindow;
 }
 
 /** True for clients that a stopping node notifies at once. The others learn it with their next response. */

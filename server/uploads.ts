@@ -1,8 +1,8 @@
 /**
- * Backpressure for the large requests of one HTTP/2 connection. A call begins with a small window, and
+ * Backpressure for the large requests of one connection. With HTTP/2, a call begins with a small window, and
  * gets the rest once the node has memory for its whole request. So a client can start a thousand large
  * writes at once, and they wait in the client. Pausing the whole connection would deadlock, because
- * clients interleave their requests.
+ * clients interleave their requests. With HTTP/1.1, a connection has one request at a time, and pauses.
  *
  * @module
  */

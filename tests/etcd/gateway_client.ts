@@ -88,7 +88,7 @@ export class GatewayClient {
   }
 
   /** Resolves with the response; rejects if the call fails. */
-  async call(name: string, request: object = {}): Promise<Message> {
+  async call(name: string, request: object | string = {}): Promise<Message> {
     const outcome = await this.tryCall(name, request);
     assert("response" in outcome, `${name}: ${Deno.inspect(outcome)}`);
     return outcome.response;

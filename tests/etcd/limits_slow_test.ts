@@ -5,6 +5,7 @@ import { Buffer } from "node:buffer";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { createDatabase } from "../harness/kinds.ts";
+import { GatewayClient } from "./gateway_client.ts";
 
 interface KeyValue {
   key: Buffer;
@@ -110,7 +111,16 @@ clusterTest("etcd limits: sizes and counts", { nodes: 1 }, async (cluster) => {
   await checkSizes(client);
   await checkRangeStream(client);
   await checkStreams(client);
+  await checkGatewayBurst(cluster.addresses[0]!);
 });
+
+/** Together, the bodies exceed the memory that a node has for requests. */
+async function checkGatewayBurst(address: string): Promise<void> {
+  const value = Buffer.alloc(1_000_000).toString("base64");
+  const body = JSON.stringify({ key: btoa("burst"), value });
+  const gateway = new GatewayClient(`http://${address}`);
+  await Promise.all(times(150, () => gateway.call("KV.Put", body)));
+}
 
 async function checkSizes(client: GrpcClient): Promise<void> {
   const call = callerOf(client);
