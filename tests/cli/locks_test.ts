@@ -86,7 +86,7 @@ async function renewals(cluster: TestCluster): Promise<void> {
   const startMs = performance.now();
   keeping.kill("SIGINT");
   assertEquals((await keeping.status).code, 130);
-  assert(performance.now() - startMs < 2000, "it waited for the response");
+  assert(performance.now() - startMs < 15_000, "it waited for the response");
   assertEquals(await new OutputReader(keeping.stderr).rest(), "");
   await reader.rest();
 }

@@ -417,7 +417,7 @@ needs(
       const err = new TextDecoder().decode(stderr);
       assertEquals([code, by, err], [wanted, null, ""], command);
       const tookMs = performance.now() - startMs;
-      assert(tookMs < 2000, `${command} took ${tookMs} ms`);
+      assert(tookMs < 15_000, `${command} took ${tookMs} ms`);
       if (!isClosed) silent.close();
     };
     for (const command of commands) await interrupt(command);

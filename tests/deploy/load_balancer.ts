@@ -21,7 +21,10 @@ export interface LoadBalancer extends AsyncDisposable {
   readonly denoKv: string;
   /** Its output reports timeouts and rejected requests. */
   readonly process: Subprocess;
-  /** Reloads the configuration, and waits until the old worker has exited. */
+  /**
+   * Reloads the configuration, and waits until the old worker has exited. From the first reload on, idle
+   * timeouts are short. Before, nginx would take a node for dead that needs as long for a burst of calls.
+   */
   reload(): Promise<void>;
 }
 
@@ -30,9 +33,9 @@ const PROGRAMS = {
     file: "haproxy.cfg",
     args: ["-W", "-db", "-f"],
     reloadSignal: "SIGUSR2",
-    adapt: (text: string) =>
+    adapt: (text: string, idle: string) =>
       `global\n maxconn 1000\n hard-stop-after ${IDLE}\n log stderr format raw daemon\n` +
-      text.replaceAll("50s", IDLE)
+      text.replaceAll("50s", idle)
         .replace("mode tcp", "$&\n log global\n option tcplog")
         .replace("mode http", "$&\n option httplog"),
   },
@@ -40,17 +43,17 @@ const PROGRAMS = {
     file: "nginx.conf",
     args: ["-e", "stderr", "-p", ".", "-c"],
     reloadSignal: "SIGHUP",
-    adapt: async (text: string) =>
+    adapt: async (text: string, idle: string) =>
       "daemon off; pid nginx.pid; error_log stderr info;\n" +
       text.replace("60s", IDLE)
         .replace("/usr/lib", `${await nginxRoot()}/usr/lib`)
         // dkv's client must also work without it.
         .replace("client_max_body_size 0;", "")
-        .replace("stream {", `$& proxy_timeout ${IDLE};`)
+        .replace("stream {", `$& proxy_timeout ${idle};`)
         .replace(
           "http {",
           [
-            `$& access_log /dev/stderr; grpc_read_timeout ${IDLE}; client_body_timeout ${IDLE};`,
+            `$& access_log /dev/stderr; grpc_read_timeout ${idle}; client_body_timeout ${idle};`,
             ...["client_body", "proxy", "fastcgi", "uwsgi", "scgi"]
               .map((name) => `${name}_temp_path nginx;`),
           ].join("\n"),
@@ -89,11 +92,13 @@ export async function startLoadBalancer(
     )
     .replaceAll("/etc/dkv/certs", cluster.path("data/certs/ca"))
     .replaceAll("/etc/dkv/", cluster.path(""));
-  Deno.writeTextFileSync(cluster.path(file), await adapt(text));
+  Deno.writeTextFileSync(cluster.path(file), await adapt(text, "50s"));
   const process = new Subprocess(name, {
     args: [...args, cluster.path(file)],
     cwd: cluster.path("."),
   });
+  let exits = 0;
+  process.follow((line) => exits += Number(/exited with code/.test(`${line}`)));
   await eventually(`${name} listens`, async () => {
     assert(process.exit === null, process.output);
     (await Deno.connect({ port: Number(grpc.split(":")[1]) })).close();
@@ -105,8 +110,10 @@ export async function startLoadBalancer(
     denoKv,
     process,
     async reload() {
+      Deno.writeTextFileSync(cluster.path(file), await adapt(text, IDLE));
+      const before = exits;
       process.kill(reloadSignal);
-      await process.waitForLine("exited with code");
+      await eventually("the old worker exits", () => exits > before);
     },
     // SIGKILL would leave the worker running.
     [Symbol.asyncDispose]: async () => void await process.stop(),

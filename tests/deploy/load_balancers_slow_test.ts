@@ -57,7 +57,7 @@ async function exceedCallLimits(kv: Client): Promise<void> {
 // Each of these functions opens long-lived calls, and returns the check to run after the disruptions.
 
 async function watchAndLock(kv: Client) {
-  const signal = AbortSignal.timeout(120_000);
+  const signal = AbortSignal.timeout(300_000);
   const watch = kv.watch({ prefix: "counter", signal });
   await watch.started();
   const lock = await kv.lock("job", { ttlMs: TIMEOUT_MS });
@@ -164,6 +164,7 @@ async function check(name: "haproxy" | "nginx", setup: Setup): Promise<void> {
   }
 
   const checks = await Promise.all(clients.map(watchAndLock));
+  await balancer.reload();
   checks.push(await otherClients(setup));
   let timeouts = 0;
   process.follow((line) => timeouts += Number(TIMED_OUT[name].test(`${line}`)));

@@ -4,10 +4,10 @@ import {
   assert,
   assertEquals,
   assertGreater,
-  assertLess,
   assertStringIncludes,
 } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
+import { withTimeout } from "../../base/timer.ts";
 import { eventually } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { type Refusal, refused, type Rpc } from "../harness/rpc.ts";
@@ -16,19 +16,26 @@ import { clusterSteps } from "../harness/steps.ts";
 const key = bytes("deadline/key");
 const value = bytes("value");
 
-/** The error of a call, which must arrive before the client's own deadline. */
-async function inTime(
+/** Longer than the test, so that only the deadline of a call can end it. */
+const settings = { requestTimeoutMs: 60_000 };
+
+/** The error with which the node ends a call. The client announces a deadline, but waits beyond it. */
+function inTime(
   rpc: Rpc,
   call: { method: string; request: object; timeoutMs: number },
 ): Promise<Refusal> {
-  const start = performance.now();
   const { method, request, timeoutMs } = call;
-  const refusal = await refused(rpc.call(method, request, { timeoutMs }));
-  assertLess(performance.now() - start, timeoutMs, refusal.message);
-  return refusal;
+  const metadata = { "grpc-timeout": `${timeoutMs}m` };
+  return refused(
+    withTimeout(rpc.call(method, request, { metadata, timeoutMs: Infinity }), {
+      timeoutMs: settings.requestTimeoutMs / 2,
+      signal: undefined,
+      late: () => new Error("The node has ignored the deadline"),
+    }),
+  );
 }
 
-clusterSteps("grpc: deadlines", {}, {
+clusterSteps("grpc: deadlines", { settings }, {
   "a write that was proposed but cannot commit has an unknown outcome": async (
     { cluster, rpcs },
   ) => {

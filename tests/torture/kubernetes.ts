@@ -230,6 +230,16 @@ async function deployment(plane: ControlPlane): Promise<void> {
     },
   });
   await count("pods", 10);
+  // A controller that still updates the status of a deleted ReplicaSet logs an error, with any store.
+  await eventually(
+    "the status has all Pods",
+    async () => {
+      type Deployment = { status: { replicas?: number } };
+      const { status } = await plane.request<Deployment>("GET", `${path}/web`);
+      return status.replicas === 10;
+    },
+    WAIT_MS_MAX,
+  );
   await plane.request("DELETE", `${path}/web`);
   await count("pods", 0);
   await count("events", 0);
