@@ -36,7 +36,7 @@ interface Valkey {
   info(section: string): Promise<string>;
   set(key: string, value: Buffer): Promise<unknown>;
   getBuffer(key: string): Promise<Buffer | null>;
-  wait(replicas: number, timeoutMs: number): Promise<number>;
+  pipeline(): Pipeline;
   defineCommand(name: string, script: object): void;
   replaceBuffer(
     key: string,
@@ -46,6 +46,12 @@ interface Valkey {
   psubscribe(pattern: string): Promise<unknown>;
   on(event: string, listener: (...args: string[]) => void): void;
   disconnect(): void;
+}
+
+interface Pipeline {
+  set(key: string, value: Buffer): Pipeline;
+  wait(replicas: number, timeoutMs: number): Pipeline;
+  exec(): Promise<[error: Error | null, result: unknown][]>;
 }
 
 /** Puts are acknowledged when the primary, the first of `all`, has them on disk. */
@@ -77,22 +83,28 @@ function plainSystem(all: readonly Valkey[], subscribe: () => Valkey): System {
 }
 
 /**
- * Puts are acknowledged when a replica has received them, too. WAIT covers all earlier writes of
- * its connection, so one WAIT is enough for all puts of one iteration of the event loop.
+ * Puts are acknowledged when a replica has received them, too. As with automatic pipelining, one batch is in
+ * flight at a time. WAIT covers all earlier writes of its connection, so each batch needs only one.
  */
 function waitSystem(primary: Valkey): System {
-  let received: Promise<void> | null = null;
-  const wait = async () => {
-    // Send WAIT after the pipeline that ioredis sends at the end of this iteration.
+  let next: Pipeline | null = null;
+  let received = Promise.resolve();
+  const send = async (batch: Pipeline, previous: Promise<void>) => {
+    await Promise.allSettled([previous]);
     await setImmediate();
-    received = null;
-    if (await primary.wait(1, WAIT_MS_MAX) >= 1) return;
+    next = null;
+    const results = await batch.wait(1, WAIT_MS_MAX).exec();
+    for (const [error] of results) if (error !== null) throw error;
+    if (results.at(-1)![1] !== 0) return;
     throw new Error("WAIT timed out: no replica has received the write");
   };
   return {
     name: "valkey-wait",
-    put: (key, value) =>
-      Promise.all([primary.set(key, toBuffer(value)), received ??= wait()]),
+    put(key, value) {
+      if (next === null) received = send(next = primary.pipeline(), received);
+      next.set(key, toBuffer(value));
+      return received;
+    },
   };
 }
 
