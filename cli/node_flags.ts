@@ -6,9 +6,9 @@
  */
 
 /**
- * Additional environment variables of a node. Without the first, the C library keeps memory that the threads
- * of V8 and SQLite have freed: 50 of 350 MB with a million keys. The others bound what it keeps, and let it
- * reuse the buffers of large messages instead of mapping new pages for each (see mallopt(3)).
+ * Settings of glibc's allocator for a node: see mallopt(3). With more arenas, it keeps memory that the threads
+ * of V8 and SQLite have freed: 50 of 350 MB with a million keys. With the two thresholds, it reuses the buffers
+ * of large messages instead of mapping new pages for each.
  */
 export const NODE_VARIABLES: Readonly<Record<string, string>> = {
   MALLOC_ARENA_MAX: "2",
