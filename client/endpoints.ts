@@ -94,6 +94,8 @@ export class Endpoint {
   proxies = false;
   /** When it was last avoided, by `performance.now()`. */
   avoidedMs = -Infinity;
+  /** The number of its status queries in flight. */
+  probes = 0;
   readonly #connection: NodeConnection;
   readonly #database: string;
   #probeMs = PROBE_MS;
@@ -165,9 +167,11 @@ export class Endpoint {
   /** Like {@linkcode status}, with a timeout that adapts to a slow network or node. */
   async probe(): Promise<NodeStatus> {
     const startMs = performance.now();
+    this.probes++;
     try {
       return await this.status({ timeoutMs: this.#probeMs });
     } finally {
+      this.probes--;
       const twiceMs = 2 * (performance.now() - startMs);
       this.#probeMs = Math.min(Math.max(twiceMs, PROBE_MS), PROBE_MS_MAX);
     }
@@ -425,10 +429,12 @@ export class Endpoints {
     let best: { endpoint: Endpoint; rank: number } | null = null;
     /** An error that no retry can fix. */
     let final: DkvError | null = null;
-    let open = this.all.length;
+    let open = 0;
     /** The response of a running node explains more than the silence of the others. */
     let response: DkvError | undefined;
+    let isFinished = false;
     const finish = () => {
+      isFinished = true;
       for (const timer of timers) clearTimeout(timer);
       if (best === null && final !== null) reject(final);
       resolve(best?.endpoint ?? null);
@@ -447,7 +453,7 @@ export class Endpoints {
         const rank = (leads ? 2 : serves ? 1 : 0) - (avoided ? 3 : 0);
         if (best === null || rank > best.rank) best = { endpoint, rank };
         if (rank === 2) return finish();
-        const leftMs = now + PROBE_MS - performance.now();
+        const leftMs = Math.max(0, now + PROBE_MS - performance.now());
         timers.push(setTimeout(finish, avoided ? leftMs : PREFER_LEADER_MS));
       } catch (error) {
         if (!(error instanceof DkvError)) throw error;
@@ -459,11 +465,19 @@ export class Endpoints {
         else final = error;
         if (error.code !== "UNREACHABLE") response = error;
         this.#reason = response ?? this.#unreachable(error);
+        // This node may come back long before a silent one has timed out.
+        if (!isFinished && performance.now() - now < PROBE_MS_MAX) {
+          timers.push(setTimeout(() => start(endpoint), PROBE_MS));
+        }
       } finally {
         if (--open === 0) finish();
       }
     };
-    for (const endpoint of this.all) void query(endpoint);
+    const start = (endpoint: Endpoint) => {
+      open++;
+      void query(endpoint);
+    };
+    for (const endpoint of this.all) start(endpoint);
     return promise;
   }
 
@@ -510,7 +524,8 @@ export class Endpoints {
       this.#recheck = undefined;
     }
     for (const endpoint of this.all) {
-      if (endpoint.serving && !endpoint.proxies) continue;
+      const hasData = endpoint.serving && !endpoint.proxies;
+      if (hasData || endpoint.probes > 0) continue;
       this.#query(endpoint).catch((error) => {
         this.avoid(endpoint, error);
         endpoint.reset();

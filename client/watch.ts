@@ -366,10 +366,10 @@ export class StoreWatch implements Watch {
       }
       if (this.#ended !== null) return;
       const before = this.#next;
-      const openedMs = performance.now();
+      const lastedAtMs = performance.now() + this.#openMs + PAUSE_MS_MAX;
       const end = await this.#stream(endpoint);
       // A proxy ends a quiet stream at every idle timeout, which is no reason to back off.
-      const hasLasted = performance.now() - openedMs > OPEN_MS + PAUSE_MS_MAX;
+      const hasLasted = performance.now() > lastedAtMs;
       if (this.#next > before || hasLasted) pauseMs = PAUSE_MS_MIN;
       switch (end.type) {
         case "stopped":

@@ -402,7 +402,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#cancelInput ??= this.#options.resources.scheduler.schedule(
       () => this.#handleInput(),
       {
-        priority: "unauthenticated",
+        priority: this.#isUnauthenticated ? "unauthenticated" : "request",
         owner: this,
         // The start of a connection doesn't wait for floods: it is enough to log in and make a call.
         isUrgent: this.#handledBytes < INPUT_PIECE_BYTES,
