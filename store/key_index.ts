@@ -370,10 +370,14 @@ export class KeyIndex {
     for (let at = 0; at < ids.length; at++) ids[at] = at + 1;
     yield* sortByKey(ids, (id) => records.key(id));
     for (let at = 0; at < ids.length; at++) {
-      const id = ids[at]!;
-      this.#order.push(id);
-      this.#order.markChanged(id, records.revision(id));
+      this.#order.push(ids[at]!);
       if ((at + 1) % SORT_STEP_IDS === 0) yield;
+    }
+    // In the order of ids, the records are read without cache misses.
+    for (let id = 1; id <= ids.length; id++) {
+      this.#order.markChanged(id, records.revision(id));
+      if (this.isLive(id)) this.#order.addLive(id, 1);
+      if (id % SORT_STEP_IDS === 0) yield;
     }
     this.#isSorted = true;
   }

@@ -90,12 +90,14 @@ export class KeyOrder {
     this.#size++;
   }
 
-  /** Like {@linkcode add}, for a key after all others. It leaves room in each leaf for later ones. */
+  /**
+   * Like {@linkcode add}, for a key after all others. It leaves room in each leaf for later ones. Call
+   * {@linkcode addLive} if the key exists now.
+   */
   push(id: number): void {
     let leaf = this.#leaves.at(-1)!;
     if (leaf.size >= PUSHED_IDS_MAX) this.#leaves.push(leaf = new Leaf());
     leaf.ids[leaf.size++] = id;
-    if (this.#options.isLive(id)) leaf.live++;
     this.#setLeaf(id, leaf);
     this.#size++;
   }
