@@ -76,7 +76,10 @@ export interface CompactableStore {
 }
 
 /** Takes about a millisecond. */
-const STEP_ROWS = 500;
+const STEP_ROWS = 125;
+/** A removal scans up to two rows for each that it deletes, and must be faster than the writes. */
+const SCANNED_PER_NEW_ROW = 3;
+const TICK_STEPS_MIN = 4;
 
 /**
  * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a waiting client
@@ -89,13 +92,16 @@ export const ALL_ROWS = -1;
  *
  * A removal scans all rows up to the compact revision. One removal per compaction would cost more
  * than the writes themselves, so it waits until there may be as many rows to delete as there are
- * keys.
+ * keys. It then keeps pace with the writes: all replicas begin at the same time, and at full speed, they
+ * would slow a busy cluster to a quarter for seconds.
  */
 export class RowRemoval {
   /** A removal begins at so many compacted rows per key. A node that is short of memory lowers it. */
   rowsPerKeyMin = 1;
   #isForced = false;
   #isRunning = false;
+  /** The store's position at the last call of {@linkcode stepsInTick}. */
+  #position = 0;
   /** The time is log time. */
   readonly #pins = new Set<{ revision: number; timeMs: number }>();
 
@@ -133,6 +139,16 @@ export class RowRemoval {
     this.#isRunning = hasBegun ||
       rowsPerKey > 0 && rowsPerKey >= this.rowsPerKeyMin || this.#isForced;
     return this.#isRunning;
+  }
+
+  /** Call in each tick of a removal. Infinity if a client waits, or if the next removal is due already. */
+  stepsInTick({ state, metrics }: CompactableStore): number {
+    const hasBegun = state.physicalPosition > 0;
+    const newRows = hasBegun ? Math.max(0, state.position - this.#position) : 0;
+    this.#position = state.position;
+    const isBehind = hasBegun && compactedRows(state) > metrics.keys;
+    if (isBehind || this.#isForced || this.rowsPerKeyMin < 1) return Infinity;
+    return Math.max(TICK_STEPS_MIN, SCANNED_PER_NEW_ROW * newRows / STEP_ROWS);
   }
 
   /** Deletes the next rows. Returns true if more are due. */

@@ -968,12 +968,13 @@ export class Group {
       timeMs: this.#clock.timeMs - this.#options.settings.historyMs,
     });
     if (!this.rowRemoval.isDue(this.#store)) return;
+    let stepsLeft = this.rowRemoval.stepsInTick(this.#store);
     this.#runJob("removeRows", () => {
       if (this.#disk.rows.isCommitOverdue) return false; // A later tick continues.
       const isDiskFull = this.#out.writeRefusal() !== null;
       const hasMore = this.rowRemoval.step(this.#store, { isDiskFull });
       this.#disk.saveStoreState(this.#store.state);
-      return hasMore;
+      return hasMore && (--stepsLeft > 0 || isDiskFull);
     });
   }
 

@@ -1,4 +1,4 @@
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { CompactionPolicy, RowRemoval } from "../../group/compaction.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 
@@ -57,7 +57,7 @@ Deno.test("row removal: waits for as many rows as there are keys", () => {
     store.compact(revision);
     tick(removal, store);
   }
-  assertEquals(store.slices, [500, 500, 500]);
+  assertEquals(store.slices, [125, 125, 125]);
 });
 
 Deno.test("row removal: counts the rows that transactions wrote, not the transactions", () => {
@@ -68,7 +68,7 @@ Deno.test("row removal: counts the rows that transactions wrote, not the transac
     store.compact(revision);
     tick(removal, store);
   }
-  assertEquals(store.slices, [500]);
+  assertEquals(store.slices, [125]);
 });
 
 Deno.test("row removal: continues when no key is left", () => {
@@ -76,7 +76,7 @@ Deno.test("row removal: continues when no key is left", () => {
   store.metrics.keys = 0;
   store.state = { ...store.state, physicalPosition: 7 };
   tick(new RowRemoval(), store);
-  assertEquals(store.slices, [500]);
+  assertEquals(store.slices, [125]);
 });
 
 Deno.test("row removal: finishes what it has begun, and can be forced to begin", () => {
@@ -84,15 +84,37 @@ Deno.test("row removal: finishes what it has begun, and can be forced to begin",
   const removal = new RowRemoval();
   store.state = { ...store.state, physicalPosition: 7 };
   tick(removal, store);
-  assertEquals(store.slices, [500]);
+  assertEquals(store.slices, [125]);
   store.state = new FakeStore().state;
   store.compact(1);
   tick(removal, store);
-  assertEquals(store.slices, [500]);
+  assertEquals(store.slices, [125]);
   removal.force();
   tick(removal, store);
   tick(removal, store);
-  assertEquals(store.slices, [500, 500]);
+  assertEquals(store.slices, [125, 125]);
+});
+
+Deno.test("row removal: keeps pace with the writes, and hurries if it is behind or forced", () => {
+  const store = new FakeStore();
+  const removal = new RowRemoval();
+  const rowsAfter = (change: Partial<FakeStore["state"]>) => {
+    store.state = { ...store.state, ...change };
+    return removal.stepsInTick(store) * 125;
+  };
+  const idleRows = rowsAfter({});
+  assert(idleRows > 0 && idleRows < 1000, `${idleRows} rows`);
+  const position = store.state.position + 5000;
+  const busyRows = rowsAfter({ position, physicalPosition: 7 });
+  assert(busyRows > 2 * 5000 && busyRows < Infinity, `${busyRows} rows`);
+  assertEquals(rowsAfter({}), idleRows);
+  assertEquals(
+    rowsAfter({ compactRevision: 2 * store.metrics.keys }),
+    Infinity,
+  );
+  assertEquals(rowsAfter({ compactRevision: 0 }), idleRows);
+  removal.force();
+  assertEquals(rowsAfter({}), Infinity);
 });
 
 function tick(removal: RowRemoval, store: FakeStore): void {
