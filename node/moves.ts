@@ -22,6 +22,9 @@ export class Moves {
   /** The term of a group in which this node has brought its catalogue up to date. */
   readonly #informedTerm = new WeakMap<Group, Term>();
 
+  /** Groups whose last read or report has no result yet. More of them would use up the budgets of `default`. */
+  readonly #waiting = new WeakSet<Group>();
+
   constructor(main: Group) {
     this.#main = main;
   }
@@ -52,14 +55,15 @@ export class Moves {
     const { epoch } = this.#main.store.catalogue;
     const { term } = group.core;
     // Nodes delete their data after this report, so it must not come from a deposed leader.
-    afterRead(group, () => {
+    this.#afterRead({ group, from: group }, () => {
       if (group.core.role !== "leader" || group.core.term !== term) return;
+      this.#waiting.add(group);
       changeCatalogue(this.#main, {
         type: "settleGroup",
         group: group.id,
         members,
         epoch,
-      });
+      }, () => this.#waiting.delete(group));
     });
   }
 
@@ -70,31 +74,45 @@ export class Moves {
   #configure(group: Group, change: ConfigurationChange): void {
     const { term } = group.core;
     if (this.#informedTerm.get(group) === term) return group.configure(change);
-    afterRead(
-      this.#main,
+    this.#afterRead(
+      { group, from: this.#main },
       () => this.#informedTerm.set(group, term),
     );
+  }
+
+  /** Calls `done` if a linearizable read for `group` succeeds. Otherwise, the next attempt follows soon. */
+  #afterRead(
+    { group, from }: { group: Group; from: Group },
+    done: () => void,
+  ): void {
+    if (this.#waiting.has(group)) return;
+    this.#waiting.add(group);
+    try {
+      from.read((error) => {
+        this.#waiting.delete(group);
+        if (error === null) done();
+      }, READ_TIMEOUT_MS);
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      this.#waiting.delete(group);
+    }
   }
 }
 
 /** Proposes a change of the catalogue. If it fails, the next attempt follows soon. */
-export function changeCatalogue(main: Group, change: CatalogueChange): void {
+export function changeCatalogue(
+  main: Group,
+  change: CatalogueChange,
+  onEnd: () => void = () => {},
+): void {
   const options = { caller: TRUSTED, writeId: null, timeoutMs: null };
   try {
     main.propose({ type: "changeCatalogue", change }, {
       ...options,
-      settle: () => {},
+      settle: onEnd,
     });
   } catch (error) {
     if (!(error instanceof DkvError)) throw error;
-  }
-}
-
-/** Calls `done` if a linearizable read succeeds. Otherwise, the next attempt follows soon. */
-function afterRead(group: Group, done: () => void): void {
-  try {
-    group.read((error) => error === null && done(), READ_TIMEOUT_MS);
-  } catch (error) {
-    if (!(error instanceof DkvError)) throw error;
+    onEnd();
   }
 }
