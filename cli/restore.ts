@@ -44,7 +44,10 @@ export async function restore(invocation: Invocation): Promise<number> {
   const backup = as === undefined
     ? whole
     : onlyDatabase(whole, { database: whole.databases[0]!, as });
-  const { enablesAuthentication, ...users } = await planUsers(backup, args);
+  const { enablesAuthentication, ...users } = await planUsers(backup, {
+    args,
+    wasProtected: whole.isAuthEnabled,
+  });
   const warnings = [...backup.warnings, ...users.warnings];
   for (const warning of warnings) note(`warning: ${warning}`);
 
@@ -73,7 +76,9 @@ export async function restore(invocation: Invocation): Promise<number> {
     throw error;
   });
   if (enablesAuthentication) {
-    note("Authentication is on now, as in the backup: see dkv auth --help");
+    note(
+      "Authentication is on now, as in the backup. Log in with --user and DKV_PASSWORD",
+    );
   }
   const databases = backup.databases.map(({ name }) => name);
   const time = formatTime(backup.wallTimeMs);
@@ -130,7 +135,7 @@ function hasRootPassword({ users }: Backup): boolean {
 /** Compares the users of the backup with those of the cluster. */
 async function planUsers(
   backup: Backup,
-  args: Arguments,
+  { args, wasProtected }: { args: Arguments; wasProtected: boolean },
 ): Promise<{ enablesAuthentication: boolean; warnings: string[] }> {
   await using client = await connectClient(args, {
     shard: DEFAULT,
@@ -156,6 +161,11 @@ async function planUsers(
   if (isWanted && !canLogIn) {
     warnings.push(
       "Authentication stays off, because root has no password: see dkv auth --help",
+    );
+  }
+  if (wasProtected && !isWanted && !isAuthEnabled) {
+    warnings.push(
+      "The backup had authentication, but this cluster has none: anyone can read the restored database",
     );
   }
   return { enablesAuthentication: isWanted && canLogIn, warnings };
