@@ -184,7 +184,6 @@ class PipelineStream {
   receive(request: WirePipelineRequest): void {
     if (this.#hasFailed) return;
     const { clock } = this.#context.operations;
-    clock.expire();
     const { client, endsSession } = request;
     let sender: Sender;
     try {
@@ -430,7 +429,6 @@ class PipelineStream {
 
   #flush(): void {
     this.#isFlushScheduled = false;
-    this.#context.operations.clock.expire();
     if (this.#hasFailed || this.#isClosed) return;
     const results = this.#results;
     let start = 0;

@@ -113,19 +113,16 @@ export class CallStatistics {
 export class BatchClock {
   #nowMs = 0;
   #isCurrent = false;
+  readonly #expire = () => this.#isCurrent = false;
 
   /** As `performance.now()`. */
   get nowMs(): number {
     if (!this.#isCurrent) {
       this.#isCurrent = true;
       this.#nowMs = performance.now();
+      Promise.resolve().then(this.#expire);
     }
     return this.#nowMs;
-  }
-
-  /** Call at the start of each callback of the event loop that begins or ends calls. */
-  expire(): void {
-    this.#isCurrent = false;
   }
 }
 

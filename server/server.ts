@@ -327,7 +327,6 @@ export class GrpcServer {
   /** Responses that are ready at the same time leave each connection in one write. */
   #flushAll(): void {
     this.#flush = undefined;
-    this.#clock.expire();
     const connections = this.#unsent;
     this.#unsent = [];
     for (const connection of connections) connection.flush();

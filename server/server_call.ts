@@ -259,7 +259,6 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   /** Handles at most one message. Returns true if there is more input. */
   #step(queue: RequestQueue): boolean {
     const hasWaited = this.#cancelJob !== null;
-    if (hasWaited) this.#sender.clock.expire();
     try {
       const message = queue.shift();
       this.#limitInflated();

@@ -244,7 +244,6 @@ export class ServerConnection implements CallSender, HttpSender {
   #flushLater(): void {
     this.#cancelWrite ??= this.#options.resources.scheduler.schedule(() => {
       this.#cancelWrite = null;
-      this.clock.expire();
       this.flush();
       return false;
     }, { priority: "request" });
@@ -369,7 +368,6 @@ export class ServerConnection implements CallSender, HttpSender {
 
   #receive(chunk: Uint8Array): void {
     if (this.#isHungUp) return;
-    this.clock.expire();
     this.#silentTicks = 0;
     // Not a Buffer, whose views take longer to make.
     const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
@@ -412,7 +410,6 @@ export class ServerConnection implements CallSender, HttpSender {
 
   #handleInput(): false {
     this.#cancelInput = null;
-    this.clock.expire();
     this.#checkLogin({ token: undefined, ...this.#subject }); // Authentication may have been disabled.
     do {
       if (this.#isHungUp || this.#heldCall !== null) return false;

@@ -31,7 +31,8 @@ const EXPECTED = {
   "different data": ["DkvDataDiffers"],
   "an old certificate": ["DkvCertificateExpires"],
   "no majority": ["DkvNoMajority", "DkvRequestsFail", "DkvWritesFail"],
-  "a slow disk": ["DkvDiskSlow", "DkvOverloaded", "DkvRequestsSlow"],
+  "a slow disk": ["DkvDiskSlow", "DkvRequestsSlow"],
+  "too little CPU time": ["DkvOverloaded"],
   "a disk that fills up": ["DkvDiskFillsUp"],
   "many keys": ["DkvKeysFillMemory"],
   "a full disk": ["DkvDiskFull"],
@@ -40,6 +41,7 @@ const EXPECTED = {
 const SLOWNESS: readonly string[] = [
   ...EXPECTED["a slow network"],
   ...EXPECTED["a slow disk"],
+  ...EXPECTED["too little CPU time"],
   // Other programs write to the same disk.
   ...EXPECTED["a disk that fills up"],
 ];
@@ -224,10 +226,19 @@ programTest(
   },
 );
 
-programTest(["promtool"], "alerts: fire if a disk is slow", async () => {
+programTest(["promtool"], "alerts: fire if a node is slow", async () => {
   await using cluster = await TestCluster.start({
     nodes: 1,
     program: `${ROOT}tests/harness/slow_disk_node.ts`,
+  });
+  await assertAlerts(cluster, "too little CPU time", async () => {
+    const delayS = () =>
+      cluster.metric("node1", "dkv_event_loop_delay_seconds_sum");
+    const beforeS = await delayS();
+    cluster.freeze("node1");
+    await pause(3000);
+    cluster.thaw("node1");
+    await eventually("a late tick", async () => await delayS() > beforeS + 2);
   });
   await Deno.writeTextFile(`${cluster.dataDir("node1")}/slow`, "");
   const load = { id: "node1", count: 5 };
