@@ -107,6 +107,11 @@ export class Endpoint {
     this.#database = database;
   }
 
+  /** True if it serves reads from a replica of its own. */
+  get hasData(): boolean {
+    return this.serving && !this.proxies;
+  }
+
   /** The total size of the requests that a call may send. Only proxies limit it. */
   get callBytesMax(): number {
     return this.#connection.limits.callBytesMax;
@@ -221,8 +226,7 @@ export class Endpoints {
     for (let tries = 0; tries < this.all.length; tries++) {
       this.#readerAt = (this.#readerAt + 1) % this.all.length;
       const endpoint = this.all[this.#readerAt] as Endpoint;
-      const hasData = endpoint.serving && !endpoint.proxies;
-      if (hasData && endpoint !== this.#current) return endpoint;
+      if (endpoint.hasData && endpoint !== this.#current) return endpoint;
     }
     return this.#current;
   }
@@ -524,8 +528,7 @@ export class Endpoints {
       this.#recheck = undefined;
     }
     for (const endpoint of this.all) {
-      const hasData = endpoint.serving && !endpoint.proxies;
-      if (hasData || endpoint.probes > 0) continue;
+      if (endpoint.hasData || endpoint.probes > 0) continue;
       this.#query(endpoint).catch((error) => {
         this.avoid(endpoint, error);
         endpoint.reset();
