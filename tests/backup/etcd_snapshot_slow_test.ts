@@ -1,11 +1,11 @@
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { createHash, randomBytes } from "node:crypto";
 import { openBackup } from "../../backup/open.ts";
 import { DkvError } from "../../base/errors.ts";
 import { startEtcd } from "../etcd/real_etcd.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
-import { runOn } from "../harness/dkv.ts";
+import { endpoints, run as dkv, runOn } from "../harness/dkv.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { tempDir } from "../harness/needs.ts";
 import { programTest, run } from "../harness/programs.ts";
@@ -102,6 +102,12 @@ programTest(
     const { code, err } = await runOn(cluster, "restore", path);
     assertEquals(code, 0, err);
     assertEquals((await runOn(cluster, "backup", "--verify", path)).code, 0);
+    const list = ["user", "list"];
+    assertMatch((await runOn(cluster, ...list)).err, /AUTH_REQUIRED/);
+    const asRoot = await dkv([...list, "--user", "root"], {
+      env: { ...endpoints(cluster), DKV_PASSWORD: "secret" },
+    });
+    assertEquals(asRoot.code, 0, asRoot.err);
     for (
       const line of ["user list", "role list", "user get ann", "role get app"]
     ) {
@@ -137,6 +143,18 @@ programTest(
       );
     }
     assert(await contents(target) === await contents(source));
+    // One database comes without the users that protected it.
+    const copy = await runOn(
+      cluster,
+      "restore",
+      path,
+      "--database",
+      "default",
+      "--as",
+      "copy",
+    );
+    assertEquals(copy.code, 0, copy.err);
+    assertMatch(copy.err, /warning: .*authentication/);
   },
 );
 
