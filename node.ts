@@ -176,7 +176,7 @@ export class Node {
           ? new DkvError("NO_LEADER", `${id} is starting`)
           : this.#services.admin.refusalOfLogin(credentials),
     });
-    this.#server.notReady = `${id} is starting`;
+    this.#server.setNotReady(`${id} is starting`, { isBrief: true });
     this.#metrics = new NodeMetrics(config.settings);
     this.#http = this.#makeRoutes();
     if (isMember(this.#identity)) this.#host = this.#open(this.#identity);
@@ -193,7 +193,7 @@ export class Node {
         this.#identity = noteData(directory, this.#identity);
       },
       onWaiting: (reason) => {
-        this.#server.notReady = `${id} is ${reason}`;
+        this.#server.setNotReady(`${id} is ${reason}`);
         onWaiting();
       },
       log: (reason) => logger.info(reason),
@@ -328,6 +328,7 @@ export class Node {
             logger.warn(`waiting: ${error.message}`);
           }
           logged = error.message;
+          this.#server.setNotReady(`${id} is starting`);
           onWaiting();
           await new Promise((resolve) => setTimeout(resolve, LISTEN_RETRY_MS));
         }
@@ -459,9 +460,9 @@ export class Node {
     host.start();
     this.#services = this.#makeServices(host, identity);
     host.peers.addTo(this.#server);
-    this.#server.notReady = null;
     this.#services.denoKv.start();
     this.#state = "running";
+    this.#server.setNotReady(null);
     for (const notice of config.notices) logger.info(notice);
     const { memberId, cluster } = identity;
     logger.info(`listening on ${listen.address}`, {

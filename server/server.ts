@@ -87,8 +87,8 @@ export class GrpcServer {
   readonly resources: NodeResources;
   readonly #clock = new BatchClock();
   readonly #behind = new Set<ServerConnection>();
-  /** The response to unknown methods while some services are still to be added; null afterwards. */
-  notReady: string | null = null;
+  #notReady: string | null = null;
+  #isStarting = false;
   readonly #methods = new Map<string, ServerMethod>();
   readonly #connections = new Set<ServerConnection>();
   readonly #connectionsByAddress = new Map<string, number>();
@@ -128,6 +128,19 @@ export class GrpcServer {
     this.#refusalOfLogin = refusalOfLogin;
     this.#priorityPaths = Object.values(priority).map(({ path }) => path);
     this.#readable = readable;
+  }
+
+  /** The response to unknown methods while some services are still to be added; null afterwards. */
+  get notReady(): string | null {
+    return this.#notReady;
+  }
+
+  /** With `isBrief`, calls of unknown methods wait for the next change instead of being refused. */
+  setNotReady(reason: string | null, { isBrief = false } = {}): void {
+    this.#notReady = reason;
+    this.#isStarting = isBrief;
+    if (isBrief) return;
+    for (const connection of this.#connections) connection.handleEarlyCalls();
   }
 
   /** Like the method of grpc-js's server. */
@@ -228,6 +241,7 @@ export class GrpcServer {
     includes: (connection: ServerConnection) => boolean,
   ): Promise<void> {
     for (const listener of this.#listeners) listener.close();
+    this.setNotReady(this.#notReady);
     const endMs = performance.now() + graceMs;
     while (true) {
       const nowMs = performance.now();
@@ -273,7 +287,8 @@ export class GrpcServer {
       isSpare,
       hasPriority: (path) => this.#priorityPaths.includes(path),
       tls: this.#tls,
-      notReady: () => this.notReady,
+      notReady: () => this.#notReady,
+      isStarting: () => this.#isStarting,
       onOverload: () => connectionToClose(this.#connections)?.destroy(),
       scheduleFlush: () => {
         this.#unsent.push(connection);

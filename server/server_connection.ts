@@ -68,6 +68,8 @@ export interface ServerConnectionOptions {
   readonly tls: NodeCertificate | null;
   /** Why methods may be missing; null once there are all. */
   readonly notReady: () => string | null;
+  /** True while calls of missing methods should wait for {@linkcode ServerConnection.handleEarlyCalls}. */
+  readonly isStarting: () => boolean;
   /** Calls `flush` soon. */
   readonly scheduleFlush: () => void;
   /** Called when the requests of all connections take too much memory. */
@@ -152,6 +154,8 @@ export class ServerConnection implements CallSender, HttpSender {
   #input = new ByteQueue();
   /** HTTP/1.1 has no windows, so the whole connection waits while this upload does. */
   #heldCall: StreamOwner | null = null;
+  /** The first call that came before its method, and what was read with it. Later input waits, too. */
+  #earlyEvents: Http2Event<StreamOwner>[] = [];
   #handledBytes = 0;
   #cancelInput: Cancel | null = null;
   #cancelWrite: Cancel | null = null;
@@ -384,13 +388,13 @@ export class ServerConnection implements CallSender, HttpSender {
 
   #handle(bytes: Uint8Array): void {
     const input = this.#input;
-    const mustWait = this.#isUnauthenticated || this.#heldCall !== null;
+    const mustWait = this.#isUnauthenticated || this.#isHeld;
     if (!mustWait && input.length === 0) return this.#handleNow(bytes);
     if (this.#isClosed) return;
     input.push(bytes);
     this.#countPartial((this.#http?.partialBytes ?? 0) + input.memoryBytes);
     if (this.#heldCall !== null) return;
-    this.#scheduleInput();
+    if (!this.#isHeld) this.#scheduleInput();
     const isFlood = input.length > LIMITS.unauthenticatedInputBytesMax;
     if (isFlood && this.#isUnauthenticated) this.destroy();
   }
@@ -412,7 +416,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#cancelInput = null;
     this.#checkLogin({ token: undefined, ...this.#subject }); // Authentication may have been disabled.
     do {
-      if (this.#isHungUp || this.#heldCall !== null) return false;
+      if (this.#isHungUp || this.#isHeld) return false;
       const piece = this.#input.take(
         this.#isUnauthenticated ? INPUT_PIECE_BYTES : Infinity,
       );
@@ -442,7 +446,32 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#schedule();
   }
 
+  get #isHeld(): boolean {
+    return this.#heldCall !== null || this.#earlyEvents.length > 0;
+  }
+
+  /** Call when the server has added its methods, or knows that they won't come soon. */
+  handleEarlyCalls(): void {
+    const events = this.#earlyEvents.splice(0);
+    if (this.#isClosed || events.length === 0) return;
+    for (const event of events) this.#onEvent(event);
+    if (this.#input.length > 0) this.#scheduleInput();
+    this.#schedule();
+  }
+
+  /** etcd's clients don't repeat a refused write, and connect as soon as the port is open. */
+  #isEarly(event: Http2Event<StreamOwner>): boolean {
+    if (this.#earlyEvents.length > 0) return true;
+    const { isStarting, methods, hasPriority } = this.#options;
+    if (event.type !== "headers" || !isStarting()) return false;
+    const path = headerOf(event.headers, ":path") ?? "";
+    // Other nodes must get their answers: they may be starting, too.
+    return this.#http1 === null && isGrpcCall(event.headers) &&
+      !methods.has(path) && !hasPriority(path);
+  }
+
   #onEvent(event: Http2Event<StreamOwner>): void {
+    if (this.#isEarly(event)) return void this.#earlyEvents.push(event);
     switch (event.type) {
       case "headers": {
         const { stream, headers, isEnd } = event;

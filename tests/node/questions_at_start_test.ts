@@ -6,7 +6,8 @@ import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
 import { encodeHello, PROTOCOL_VERSION } from "../../peer/frame.ts";
-import { eventually } from "../harness/cluster.ts";
+import { clusterTest, eventually } from "../harness/cluster.ts";
+import { Rpc } from "../harness/rpc.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { needs, NODE_NEEDS, type TempDir, tempDir } from "../harness/needs.ts";
 
@@ -131,4 +132,26 @@ needs(
     }
   },
   { sanitizeOps: false, sanitizeResources: false },
+);
+
+clusterTest(
+  "bootstrap: a call waits while a restarted node asks the others",
+  {},
+  async (cluster) => {
+    await cluster.leader();
+    await cluster.stop("node2");
+    // node2 waits a second for this node's answer, with its port open.
+    cluster.freeze("node3");
+    cluster.launch("node2");
+    const [hostname = "", port] = cluster.address("node2").split(":");
+    const socket = await eventually(
+      "the port is open",
+      () => Deno.connect({ hostname, port: Number(port) }),
+    );
+    socket.close();
+    using rpc = await Rpc.open(cluster.address("node2"));
+    const status = await rpc.call<{ nodeId: string }>("Cluster.Status", {});
+    assertEquals(status.nodeId, "node2");
+    cluster.thaw("node3");
+  },
 );

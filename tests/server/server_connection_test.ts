@@ -120,6 +120,7 @@ class FakeClient extends EventEmitter {
         isSpare: false,
         hasPriority: () => false,
         notReady: () => null,
+        isStarting: () => false,
         scheduleFlush: () => this.connection.flush(),
         onOverload: () => {},
         onClose: () => {},
