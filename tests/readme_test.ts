@@ -6,6 +6,7 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig, SETTINGS } from "../base/config.ts";
 import { freeAddresses } from "./harness/ports.ts";
+import { eventually } from "./harness/cluster.ts";
 import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
 import {
   CLUSTER_NEEDS,
@@ -79,13 +80,17 @@ class Walkthrough {
         await this.#curl(words.slice(1), output);
         continue;
       }
-      const lines = await this.#output(words, { leader });
-      if (lines !== null) {
+      const compare = async () => {
+        const lines = await this.#output(words, { leader });
+        if (lines === null) return true;
         assertShown(
           comparable(lines).join("\n"),
           comparable(output).join("\n"),
         );
-      }
+        return true;
+      };
+      // A follower may lag behind for a moment.
+      await (words[1] === "status" ? eventually("status", compare) : compare());
     }
   }
 

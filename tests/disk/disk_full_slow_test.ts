@@ -334,7 +334,11 @@ needs(
     await admin.databases.create("old", { shards: 4 });
     await cluster.agreed("old#3");
     disks.addBallast("node3", 10 * MIB);
-    await admin.databases.create("new", { shards: 12 });
+    // If node3 leads `default`, writes are refused until another node has taken over.
+    await eventually("the database is created", async () => {
+      await admin.databases.create("new", { shards: 12 });
+      return true;
+    });
     const useNode3 = async (database: string) => {
       await using kv = await connect(cluster.address("node3"), {
         ...options,

@@ -35,7 +35,8 @@ function mount(path: string, sizeBytes: number): boolean {
 export function mayMount(): boolean {
   if (!has(["read", "write", "mount"])) return false;
   const path = decodeURIComponent(
-    new URL("../../.tmp/may-mount", import.meta.url).pathname,
+    new URL(`../../.tmp/may-mount-${crypto.randomUUID()}`, import.meta.url)
+      .pathname,
   );
   try {
     return mount(path, MIB) && run("umount", [path]);
