@@ -150,8 +150,8 @@ clusterTest(
     );
     socket.close();
     using rpc = await Rpc.open(cluster.address("node2"));
-    const status = await rpc.call<{ nodeId: string }>("Cluster.Status", {});
-    assertEquals(status.nodeId, "node2");
+    const status = await rpc.call<{ cluster: string }>("Cluster.Status", {});
+    assertEquals(status.cluster, "test");
     cluster.thaw("node3");
   },
 );
