@@ -48,6 +48,13 @@ import { assert, unreachable } from "./base/errors.ts";
 import type { KeyRecord } from "./store/key_index.ts";
 import { type LeaseRow, Leases, unknownLease } from "./store/leases.ts";
 import { applyAtomicWrite } from "./store/denokv_atomic_write_apply.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  isLease,
+  leaseOfDeadline,
+} from "./base/deadline.ts";
+import { Renewals } from "./store/renewals.ts";
 import { readOf } from "./store/range.ts";
 import type { RangeSource } from "./store/range_read.ts";
 import { Restore, restoringError } from "./store/restore.ts";
@@ -83,6 +90,11 @@ export type { Rows, StoreState } from "./store/rows.ts";
 
 /** How many leases can expire with one log entry; the others expire with the next entries. */
 const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
+/**
+ * How many expired keys an entry without commands deletes. No command may see one, so an entry with
+ * commands deletes all of them, and the leader holds it back while there are more.
+ */
+export const KEY_EXPIRIES_PER_ENTRY_MAX = 4000;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -134,6 +146,7 @@ export class Store {
   readonly #newestLimits: StoreLimits;
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
+  readonly #renewals: Renewals;
   readonly #sessions: Sessions;
   readonly #administration: Administration;
   readonly #restore: Restore;
@@ -175,6 +188,10 @@ export class Store {
       digest: this.#digest,
       limits,
     });
+    this.#renewals = new Renewals(rows, {
+      index: loader.renewals,
+      digest: this.#digest,
+    });
     this.#sessions = new Sessions(rows, { limits, digest: this.#digest });
     const shared = { limits, digest: this.#digest, state };
     this.#administration = {
@@ -187,25 +204,14 @@ export class Store {
       rows,
       mvcc: this.#mvcc,
       leases: this.#leases,
+      renewals: this.#renewals,
       digest: this.#digest,
     }, state.restore);
     assert(
       this.isRestoring || this.#leases.missing === 0,
       "Keys are attached to unknown leases",
     );
-    this.#transactionStore = {
-      mvcc: this.#mvcc,
-      limits,
-      get responseBytesMax() {
-        return limits.responseBytesMax;
-      },
-      get valueBytesMax() {
-        return limits.valueBytesMax;
-      },
-      checkPut: (put) => this.#checkPut(put),
-      put: (put, revision) => this.#applyPut(put, revision),
-      delete: (operation, revision) => this.#applyDelete(operation, revision),
-    };
+    this.#transactionStore = this.#makeTransactionStore();
     this.#appliedIndex = state.appliedIndex;
     this.#appliedTerm = state.appliedTerm;
     this.#timeMs = state.timeMs;
@@ -215,6 +221,33 @@ export class Store {
     const { appliedIndex: index, hash } = state;
     this.#recentHashes = new RecentHashes({ index, hash });
     this.#clusterId = state.clusterId;
+  }
+
+  #makeTransactionStore(): TransactionStore {
+    const limits = this.#limits;
+    const hasDeadlines = () => this.#hasDeadlines;
+    return {
+      mvcc: this.#mvcc,
+      limits,
+      get responseBytesMax() {
+        return limits.responseBytesMax;
+      },
+      get valueBytesMax() {
+        return limits.valueBytesMax;
+      },
+      get hasDeadlines() {
+        return hasDeadlines();
+      },
+      checkPut: (put) => this.#checkPut(put),
+      put: (put, revision) => this.#applyPut(put, revision),
+      renew: (put) => this.#renew(put),
+      delete: (operation, revision) => this.#applyDelete(operation, revision),
+    };
+  }
+
+  /** Entries have a time of day from cluster version 2 on. */
+  get #hasDeadlines(): boolean {
+    return this.#wallTimeMs > 0;
   }
 
   /** Must be committed together with the rows, after each `apply` and each `removeCompacted`. */
@@ -272,6 +305,11 @@ export class Store {
     return this.#wallTimeMs;
   }
 
+  /** See {@linkcode StoreState.timeMs}. */
+  get timeMs(): number {
+    return this.#timeMs;
+  }
+
   get appliedIndex(): number {
     return this.#appliedIndex;
   }
@@ -306,8 +344,8 @@ export class Store {
   }
 
   /**
-   * Applies the next log entry: advances log time, ends expired leases and sessions, then runs the
-   * commands in order. The result must depend only on the state and the entry, or the replicas
+   * Applies the next log entry: advances the clocks, ends expired leases, keys and sessions, then runs
+   * the commands in order. The result must depend only on the state and the entry, or the replicas
    * would diverge. An exception is fatal to the node, because part of the entry may have been
    * applied.
    */
@@ -325,8 +363,12 @@ export class Store {
     if (!this.isRestoring) this.#expireLeases();
     this.#sessions.expire(this.#timeMs);
     if (batch !== null) this.#mvcc.prefetch(keysToPut(batch));
+    if (batch?.commands.length === 0) {
+      this.#expireKeys(KEY_EXPIRIES_PER_ENTRY_MAX);
+    }
     const results: AppliedResult[] = [];
     for (const command of batch?.commands ?? []) {
+      this.#expireKeys(Infinity);
       const at = { index, offset: results.length, timeMs: this.#timeMs };
       results.push({
         origin: command.origin,
@@ -344,7 +386,7 @@ export class Store {
 
   /**
    * Follows the clocks and the cluster version of an entry. Only the wall-clock time can go back: otherwise,
-   * one leader whose clock is years ahead would stop it for years.
+   * clocks that were once years ahead would stop it for years.
    */
   #advance({ timeMs, clusterVersion = 1, wallTimeMs = 0 }: CommandBatch): void {
     if (timeMs > this.#timeMs) this.#timeMs = timeMs;
@@ -361,6 +403,17 @@ export class Store {
       const next = this.#leases.next;
       if (next === undefined || next.deadlineMs > this.#timeMs) return;
       this.#endLease(next.lease);
+    }
+  }
+
+  /** Deletes expired keys in the order of their deadlines, in one revision. */
+  #expireKeys(countMax: number): void {
+    const revision = this.#mvcc.revision + 1;
+    for (let count = 0; count < countMax; count++) {
+      if (this.nextKeyDeadlineMs > this.#wallTimeMs) return;
+      const record = this.#mvcc.nextToExpire;
+      this.#detach(record);
+      this.#deleteKey(record, revision);
     }
   }
 
@@ -476,25 +529,46 @@ export class Store {
 
   #checkPut(put: PutOperation): ErrorResult | null {
     if (put.key === "") return errorResult("KEY_EMPTY", "Key is empty");
+    if (this.#hasDeadlines && isDeadline(put.lease)) return null;
     return this.#leases.checkPut(put, this.#timeMs);
+  }
+
+  /** The lease or the deadline that a key has after a put. Under cluster version 1, it may create the lease. */
+  #leaseAfter({ lease, ttlMs }: PutOperation): bigint {
+    if (ttlMs === undefined) return lease;
+    if (this.#hasDeadlines) return leaseOfDeadline(this.#wallTimeMs + ttlMs);
+    const position = this.#mvcc.nextPosition;
+    return this.#leases.addPrivate({ ttlMs, timeMs: this.#timeMs, position });
+  }
+
+  #renew(put: PutOperation): StoredEntry {
+    const record = this.#mvcc.record(put.key)!;
+    const lease = this.#leaseAfter(put);
+    this.#mvcc.renew(record, lease);
+    this.#renewals.add(record, lease);
+    const { key, createRevision, revision: modRevision, version } = record;
+    const { value } = put;
+    return { key, value, createRevision, modRevision, version, lease };
+  }
+
+  /** Separates the newest version of a key from its lease or its renewal. */
+  #detach(record: KeyRecord): void {
+    const { key, lease } = record;
+    if (isLease(lease)) this.#leases.detach(key, lease);
+    else if (lease !== 0n) this.#renewals.end(record);
   }
 
   #applyPut(
     put: PutOperation,
     revision: number,
   ): { event: WatchEvent; previous: StoredEntry | null } {
-    const { key, value, ttlMs } = put;
+    const { key, value } = put;
     const record = this.#mvcc.record(key);
     const previous =
       put.returnPrevious && record !== undefined && record.version !== 0
         ? this.#mvcc.read(record.position)
         : null;
-    const oldLease = record?.lease ?? 0n;
-    const lease = ttlMs === undefined ? put.lease : this.#leases.addPrivate({
-      ttlMs,
-      timeMs: this.#timeMs,
-      position: this.#mvcc.nextPosition,
-    });
+    const lease = this.#leaseAfter(put);
     const event = this.#mvcc.change({
       type: "put",
       key,
@@ -503,9 +577,10 @@ export class Store {
       lease,
       revision,
     });
-    if (oldLease !== lease) {
-      if (oldLease !== 0n) this.#leases.detach(key, oldLease);
-      if (lease !== 0n) this.#leases.attach(key, lease);
+    const isAttached = isLease(lease);
+    if (!isAttached || lease !== record?.lease) {
+      if (record !== undefined) this.#detach(record);
+      if (isAttached) this.#leases.attach(key, lease);
     }
     this.#recordEvent(event);
     return { event, previous };
@@ -518,9 +593,10 @@ export class Store {
     let deleted = 0;
     const previous: StoredEntry[] = [];
     this.#mvcc.visit(operation.range, (record) => {
-      const { key, lease, position } = record;
-      if (lease !== 0n) this.#leases.detach(key, lease);
-      if (operation.returnPrevious) previous.push(this.#mvcc.read(position));
+      this.#detach(record);
+      if (operation.returnPrevious) {
+        previous.push(this.#mvcc.read(record.position));
+      }
       this.#deleteKey(record, revision);
       deleted++;
       return true;
@@ -637,18 +713,31 @@ export class Store {
     return { lease, ttlMs: row.ttlMs, remainingMs };
   }
 
-  /** The lease that a key is attached to, 0n for none; null if the key doesn't exist. */
-  keyLeaseInfo(key: Key, timeMs: number): LeaseInfo | null {
-    const record = this.#mvcc.find(key);
-    if (record === undefined) return null;
-    const { lease } = record;
-    const none = { lease, ttlMs: 0, remainingMs: 0 };
-    return this.leaseInfo(lease, timeMs) ?? none;
+  /** The lease or the deadline of a key, 0n for none; null if the key doesn't exist. */
+  leaseOfKey(key: Key): bigint | null {
+    return this.#mvcc.find(key)?.lease ?? null;
   }
 
-  /** See {@linkcode Leases.rows}. */
+  /** The current rows of leases and renewals. Later changes don't affect the result. */
   leaseRows(): Iterable<LeaseRow> {
-    return this.#leases.rows();
+    return [this.#leases.rows(), this.#renewals.rows()].values()
+      .flatMap((rows) => rows);
+  }
+
+  /** The Unix time at which the next key expires; Infinity if none does. */
+  get nextKeyDeadlineMs(): number {
+    return this.isRestoring ? Infinity : this.#mvcc.deadlines.firstDeadlineMs;
+  }
+
+  /** The number of keys that have expired at a Unix time and aren't deleted yet, but at most `countMax`. */
+  countExpired(wallMs: number, countMax: number): number {
+    if (this.nextKeyDeadlineMs > wallMs) return 0;
+    return this.#mvcc.deadlines.countDue(wallMs, countMax);
+  }
+
+  /** True if a key has expired at a Unix time, and isn't deleted yet. */
+  isExpired(key: Key, wallMs: number): boolean {
+    return deadlineOf(this.leaseOfKey(key) ?? 0n) <= wallMs;
   }
 
   /** All lease ids, in the order of their deadlines. */

@@ -46,7 +46,8 @@ export interface BackupGroup {
   /**
    * The retained versions in the order of their revisions, in pages of about 256 KiB or one value. The
    * last version of a key is its state. Because of compaction, a key's first version can be a delete or
-   * have any version number. Replaced versions may name leases that have ended.
+   * have any version number. Replaced versions may name leases that have ended. The lease of a key with a
+   * TTL is its deadline (`base/deadline.ts`).
    */
   versions(): AsyncIterable<readonly BackupVersion[]>;
   /** All leases, in pages. Each private lease belongs to exactly one existing key. */
@@ -61,6 +62,6 @@ export interface BackupLease {
   readonly ttlMs: number;
   /** Time until the lease expires; 0 if it is due. */
   readonly remainingMs: number;
-  /** True if a write with a TTL created the lease for its key. */
+  /** True if a write with a TTL under cluster version 1 created the lease for its key. */
   readonly isPrivate: boolean;
 }

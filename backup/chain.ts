@@ -5,6 +5,7 @@
  * @module
  */
 
+import { isLease } from "../base/deadline.ts";
 import { Reader } from "../base/protobuf.ts";
 import {
   decodeEvents,
@@ -137,7 +138,7 @@ export class Chain {
     return { isAuthEnabled, rows: [...rows.values()] };
   }
 
-  /** Streams the leases of a full state. A replay keeps them in memory. */
+  /** Streams the leases and renewals of a full state. A replay keeps them in memory. */
   async *leases(stop: Stop): AsyncGenerator<LeaseRow[]> {
     if (stop.appliedIndex === this.start.appliedIndex) {
       return yield* this.#firstLeases();
@@ -152,11 +153,13 @@ export class Chain {
       const isDivided = stop.isInsideEntry && index === stop.appliedIndex;
       if (event.type === "putLease") {
         const { lease } = event.row;
-        if (isDivided && !leases.has(lease)) uncertain.add(lease);
+        const isNew = isLease(lease) && !leases.has(lease);
+        if (isDivided && isNew) uncertain.add(lease);
         leases.set(lease, event.row);
       } else if (event.type === "removeLease") {
-        if (isDivided) uncertain.add(event.lease);
-        else leases.delete(event.lease);
+        // A renewal whose version was replaced does no harm.
+        if (!isDivided) leases.delete(event.lease);
+        else if (isLease(event.lease)) uncertain.add(event.lease);
       }
     });
     for (const id of await this.#withoutKeys(uncertain, stop)) {

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { isLease, leaseOfDeadline, renewedPosition } from "../base/deadline.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
 import { type Database, DEFAULT } from "../store/catalogue.ts";
@@ -11,7 +12,12 @@ import { UNLIMITED } from "../store/catalogue_change.ts";
 import { decodeRow } from "../store/records.ts";
 import type { UserRow } from "../store/users.ts";
 import { Archive } from "./archive.ts";
-import type { Backup, BackupDatabase, BackupGroup } from "./backup.ts";
+import type {
+  Backup,
+  BackupDatabase,
+  BackupGroup,
+  BackupVersion,
+} from "./backup.ts";
 import { isBolt } from "./bbolt.ts";
 import { openEtcdSnapshot } from "./etcd_snapshot.ts";
 import { type Chain, chainsOf, type Stop } from "./chain.ts";
@@ -241,14 +247,38 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
     newestRevision: archive.sections.get(id)!
       .reduce((newest, { end }) => Math.max(newest, end.revision), 0),
     wallTimeMs: stop.wallTimeMs || beganMs,
-    versions: () => chain.versions(stop),
+    versions: () => renewedVersions(chain, stop),
     async *leases() {
       for await (const page of chain.leases(stop)) {
-        yield page.map(({ lease, ttlMs, deadlineMs, isPrivate }) => {
-          const remainingMs = Math.max(0, deadlineMs - stop.timeMs);
-          return { lease, ttlMs, remainingMs, isPrivate };
-        });
+        yield page.filter(({ lease }) => isLease(lease)).map(
+          ({ lease, ttlMs, deadlineMs, isPrivate }) => {
+            const remainingMs = Math.max(0, deadlineMs - stop.timeMs);
+            return { lease, ttlMs, remainingMs, isPrivate };
+          },
+        );
       }
     },
   };
+}
+
+/** The versions of a replay, each with its last deadline. A restore gives them new positions. */
+async function* renewedVersions(
+  chain: Chain,
+  stop: Stop,
+): AsyncGenerator<BackupVersion[]> {
+  const renewals = new Map<number, number>();
+  for await (const page of chain.leases(stop)) {
+    for (const { lease, deadlineMs } of page) {
+      const position = renewedPosition(lease);
+      if (position !== null) renewals.set(position, deadlineMs);
+    }
+  }
+  for await (const page of chain.versions(stop)) {
+    yield page.map((row) => {
+      const deadlineMs = renewals.get(row.position);
+      return deadlineMs === undefined
+        ? row
+        : { ...row, lease: leaseOfDeadline(deadlineMs) };
+    });
+  }
 }

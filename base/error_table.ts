@@ -98,6 +98,11 @@ export const ERROR_TABLE = {
     http: 409,
     means: "a write has a sequence number that its client has used before",
   },
+  OUT_OF_ORDER: {
+    grpc: 10,
+    http: 409,
+    means: "a write has overtaken an earlier one of its client on the same key",
+  },
   MALFORMED: {
     grpc: 3,
     http: 400,

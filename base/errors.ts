@@ -49,6 +49,7 @@ export type ErrorCode =
   | "DUPLICATE_KEY"
   | "CROSS_SHARD"
   | "SEQUENCE_STALE"
+  | "OUT_OF_ORDER"
   | "MALFORMED"
   | "CANCELLED"
   | "DEADLINE_EXCEEDED"
@@ -117,6 +118,8 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
   CROSS_SHARD: "use keys with the same first part, or one operation for each",
   SEQUENCE_STALE:
     "check whether the write was applied, and use a new number for each write",
+  OUT_OF_ORDER:
+    "send it again after the earlier write, as the client library does",
   MALFORMED:
     "correct the request, or use a client and a node of the same version",
   CANCELLED: "connect again, unless you closed the client yourself",

@@ -1,6 +1,7 @@
 /**
- * Deletes expired entries of Deno KV: the leader of their group proposes commands, each of which deletes
- * a limited number. This only frees space, because reads skip expired entries anyway.
+ * Deletes the expired entries of Deno KV that were written under cluster version 1. Later ones expire
+ * like all keys. The leader of their group proposes commands, each of which deletes a limited number.
+ * This only frees space, because reads skip such entries anyway.
  *
  * @module
  */

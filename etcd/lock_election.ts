@@ -19,6 +19,7 @@
  * @module
  */
 
+import { isLease } from "../base/deadline.ts";
 import type * as grpc from "@grpc/grpc-js";
 import type { Wire } from "../server/call.ts";
 import type {
@@ -224,7 +225,7 @@ async function* leadersOf(
   for await (const event of changes) {
     if (event.modRevision <= revision) continue;
     const isOfFirst = event.key === first?.key;
-    if (event.type === "put" && event.lease !== 0n) {
+    if (event.type === "put" && isLease(event.lease)) {
       if (!isOfFirst && !isBefore(event, first)) continue;
       first = event;
     } else if (isOfFirst) {
@@ -498,7 +499,7 @@ type Position = Pick<Place, "key" | "createRevision" | "lease">;
 
 /** Keys without a lease are not in the queue. Null is its end. */
 function isBefore(one: Position, other: Position | null): boolean {
-  return one.lease !== 0n &&
+  return isLease(one.lease) &&
     one.createRevision < (other?.createRevision ?? Infinity);
 }
 

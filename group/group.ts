@@ -23,6 +23,7 @@ import { TRUSTED } from "../store/caller.ts";
 import {
   decodeCommandBatch,
   encodeCommandBatch,
+  type Key,
   type Request,
 } from "../store/command.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -76,7 +77,8 @@ import { Replica } from "../replicate.ts";
 import type { Result } from "../store/result.ts";
 import { StateCheck } from "./state_check.ts";
 import { Leadership } from "./leadership.ts";
-import { Store } from "../store.ts";
+import { KEY_EXPIRIES_PER_ENTRY_MAX, Store } from "../store.ts";
+import { majorityWallMs } from "./wall_clock.ts";
 import { Watchers } from "../store/watch.ts";
 
 /** Read rounds and forwarded proposals are sent again after this many ticks without a response. */
@@ -166,6 +168,8 @@ export class Group {
   readonly #forwarded: ForwardedProposals;
   readonly fullDisks = new FullDisks(() => this.#out.writeRefusal() !== null);
   readonly #batches: Batches;
+  /** True while writes wait for the deletion of expired keys. */
+  #isHoldingWrites = false;
   /** True if this leader has proposed the id of the cluster. */
   #hasIdentified = false;
   /** The cluster version in the last entry of this leader; 0 before its first one. */
@@ -254,6 +258,32 @@ export class Group {
   /** The current log time; on a follower, an estimate. */
   get logTimeMs(): number {
     return this.#clock.timeMs;
+  }
+
+  /** The Unix time by which keys expire. Without readings of a majority, it is that of this node. */
+  get wallMs(): number {
+    return this.#majorityWallMs() ?? this.#out.wallMsOf?.(this.member) ?? 0;
+  }
+
+  /** Null if it is unknown; 0 if the group has no time of day. */
+  #majorityWallMs(): number | null {
+    const { wallMsOf } = this.#out;
+    if (wallMsOf === undefined || this.clusterVersion < 2) return 0;
+    const { wallTimeMs, timeMs } = this.#store;
+    return majorityWallMs(this.#core.configuration, {
+      own: this.member,
+      wallMsOf,
+      reachedMs: wallTimeMs + this.#clock.timeMs - timeMs,
+    });
+  }
+
+  /** True if keys have expired and aren't deleted yet: any, or some of these. */
+  hasExpired(keys?: readonly Key[]): boolean {
+    const store = this.#store;
+    if (store.nextKeyDeadlineMs === Infinity) return false;
+    const { wallMs } = this;
+    return store.nextKeyDeadlineMs <= wallMs &&
+      (keys?.some((key) => store.isExpired(key, wallMs)) ?? true);
   }
 
   /** The number of ticks since the start. */
@@ -447,6 +477,24 @@ export class Group {
     const stop = this.#readTimer.start();
     if (stop !== null) read.onEnd = () => this.#out.timed?.("read", stop());
     this.#out.wake();
+  }
+
+  /**
+   * Calls `done(null)` when this replica has deleted the keys that have expired by now. Only the log deletes
+   * keys, so a key that one read has missed never comes back, whatever the clocks show.
+   *
+   * @throws {DkvError} OVERLOADED, SHUTTING_DOWN
+   */
+  deleteExpired(done: ReadCallback, timeoutMs: number): void {
+    const settle = (outcome: Result | Error) => {
+      if (!(outcome instanceof DkvError)) return done(null);
+      const text =
+        "The read has waited in vain for the deletion of expired keys";
+      done(new DkvError("NO_LEADER", text, { cause: outcome }));
+    };
+    // The store deletes them before any command. This one has no effect of its own.
+    const options = { caller: TRUSTED, writeId: null, timeoutMs, settle };
+    this.propose({ type: "endSessions", clients: [] }, options);
   }
 
   /** Ends the session of a client that has closed: soon, with other writes. */
@@ -774,21 +822,37 @@ export class Group {
     const isSyncing = this.#ticks <= (this.#syncs[0]?.beganTick ?? -1);
     if (!this.#core.canPropose || isSyncing) return;
     this.#refuseGrowth();
+    if (this.#proposals.queued + this.#forwarded.size === 0) return;
+    // With a wrong time, a write could see an expired key, or get a wrong deadline.
+    const wallMs = this.#majorityWallMs();
+    if (wallMs === null) return;
+    const max = KEY_EXPIRIES_PER_ENTRY_MAX;
+    this.#isHoldingWrites = this.#store.countExpired(wallMs, max + 1) > max;
+    if (this.#isHoldingWrites) return this.#proposeExpiry();
     while (this.#proposals.queued > 0 || this.#forwarded.size > 0) {
       const { own, forwarded } = this.#batches.next();
       const commands = [...own, ...forwarded].map(({ data }) => data);
-      if (!this.#proposeBatch(commands)) return;
+      if (!this.#proposeBatch(commands, wallMs)) return;
       const { term } = this.#core;
       this.#proposals.submitted(own, { term, tick: this.#ticks });
       this.#forwarded.appended(forwarded);
     }
   }
 
+  /** Proposes an entry that deletes expired keys, unless an entry that isn't applied yet may do that. */
+  #proposeExpiry(): void {
+    const { applied, lastIndex } = this.#core;
+    if (applied === lastIndex && this.#majorityWallMs()) this.#proposeBatch([]);
+  }
+
   /** False if the core refused: too much is uncommitted, or leadership is being transferred. */
-  #proposeBatch(commands: readonly Uint8Array[]): boolean {
+  #proposeBatch(
+    commands: readonly Uint8Array[],
+    wallTimeMs = this.#majorityWallMs() ?? 0,
+  ): boolean {
     const timeMs = this.#clock.nextEntryMs;
     const { clusterVersion } = this;
-    const stamp = { clusterVersion, wallTimeMs: this.#out.wallMs?.() ?? 0 };
+    const stamp = { clusterVersion, wallTimeMs };
     const data = encodeCommandBatch(timeMs, commands, stamp);
     const effects = this.#step({ type: "propose", data });
     if (effects.some(({ type }) => type === "refused")) return false;
@@ -840,7 +904,7 @@ export class Group {
 
   #applyStep(): boolean {
     // Outside the Ready cycle, the next one sends the messages and serves the reads.
-    if (this.#jobs.has("apply")) this.#out.wake();
+    if (this.#jobs.has("apply") || this.#isHoldingWrites) this.#out.wake();
     let bytes = 0;
     const end = this.#committed.findIndex((entry) =>
       entry.type === "batch" && (bytes += entry.data.length) >= APPLY_STEP_BYTES
@@ -954,6 +1018,9 @@ export class Group {
   #onQuiescentTick(): void {
     this.#clock.tick({ hasLeader: true });
     if (this.watchers.size > 0) this.watchers.tick(true);
+    if (this.#core.role === "leader" && this.hasExpired()) {
+      this.quiescence.disturb();
+    }
     if (!this.quiescence.isHousekeepingDue && !this.rowRemoval.isRunning) {
       return;
     }
@@ -1002,7 +1069,7 @@ export class Group {
     this.#forward(leader, again);
   }
 
-  /** Proposes the id of a new cluster, a new cluster version, and log time, which makes leases expire. */
+  /** Proposes the id of a new cluster, a new cluster version, and the times at which leases and keys expire. */
   #onLeaderTick(): void {
     if (!this.#core.canPropose || !this.#core.hasCommittedInTerm) return;
     if (!this.#hasIdentified && this.#store.state.clusterId === "") {
@@ -1015,6 +1082,7 @@ export class Group {
     }
     const deadlineMs = this.#store.nextLeaseDeadlineMs;
     if (this.#clock.isEntryDue(deadlineMs)) this.#proposeBatch([]);
+    if (this.hasExpired()) this.#proposeExpiry();
     const written = Math.max(this.#writtenVersion, this.#store.clusterVersion);
     if (written < this.clusterVersion && this.#proposals.queued === 0) {
       this.#proposeBatch([]);
@@ -1068,7 +1136,7 @@ export class Group {
     this.leadership.roleChanged();
     this.#compaction.reset();
     this.#logRetention.clear();
-    this.#hasIdentified = false;
+    this.#hasIdentified = this.#isHoldingWrites = false;
     this.#writtenVersion = 0;
     if (role === "leader") this.#out.log("info", "became leader", { term });
     else if (leader !== null) {

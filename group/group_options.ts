@@ -33,8 +33,8 @@ export interface GroupOutputs {
   runJob?(step: Step, priority: Priority): boolean;
   /** Whole milliseconds since the last tick. Absent in tests without a clock. */
   sinceTickMs?(): number;
-  /** Unix time in whole milliseconds. Absent in tests without a clock. */
-  wallMs?(): number;
+  /** See `ClockReadings` in `wall_clock.ts`. Absent in tests without a clock. */
+  wallMsOf?(member: MemberId): number | null;
   /** Absent in tests without a clock. */
   now?(): Moment;
   /** Called with the times of some requests, among them the slowest. */

@@ -7,6 +7,7 @@
 
 import type {
   AtomicOperation,
+  AtomicWriteRequest,
   Command,
   Key,
   Operation,
@@ -184,6 +185,30 @@ export function checkOperation(
       return checkRangeOperation(operation);
     default:
       unreachable(operation);
+  }
+}
+
+/** Checks a write of Deno KV from the client library. Its size is limited only by that of a request. */
+export function checkAtomicWrite(request: AtomicWriteRequest): void {
+  const { database, checks, mutations } = request;
+  const refuse = (text: string) => new DkvError("MALFORMED", text);
+  if (!/^[^/]{1,255}$/.test(database)) {
+    throw refuse(`No database of Deno KV has the name ${printable(database)}`);
+  }
+  for (const { key } of [...checks, ...mutations]) checkKey(key);
+  for (const { versionstamp: { length } } of checks) {
+    if (length === 0 || length === 10) continue;
+    throw refuse(`A versionstamp has ${length} bytes, not 10`);
+  }
+  for (const mutation of mutations) {
+    if (!("value" in mutation)) continue;
+    const { encoding, data } = mutation.value;
+    if (encoding === "u64" && data.length !== 8) {
+      throw refuse(`A KvU64 has ${data.length} bytes, not 8`);
+    }
+    if ("expireAtMs" in mutation) {
+      checkCount("expiry time", mutation.expireAtMs);
+    }
   }
 }
 

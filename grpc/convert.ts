@@ -13,6 +13,7 @@ import { createHmac } from "node:crypto";
 import type { Caller } from "../store/caller.ts";
 import type {
   AtomicOperation,
+  AtomicWriteRequest,
   Compare,
   DeleteOperation,
   Key,
@@ -23,6 +24,7 @@ import type {
   TransactRequest,
   WriteId,
 } from "../store/command.ts";
+import type { Mutation } from "../store/denokv_atomic_write.ts";
 import { printable } from "../group/validate.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
@@ -115,6 +117,20 @@ export interface WireTransact {
   then: WireOperation[];
   else: WireOperation[];
   writeId: WireWriteId | null;
+}
+
+export interface WireAtomicWrite {
+  database: string;
+  checks: { key: Buffer; versionstamp: Buffer }[];
+  mutations: WireMutation[];
+}
+
+interface WireMutation {
+  key: Buffer;
+  kind: string;
+  value: Uint8Array;
+  encoding: string;
+  ttlMs?: WireInteger;
 }
 
 // ------------------------------------------------------------------ requests
@@ -275,6 +291,55 @@ export function toTransact(wire: WireTransact): TransactRequest {
   };
 }
 
+/** `nowMs` is the Unix time from which TTLs count. */
+export function toAtomicWrite(
+  wire: WireAtomicWrite,
+  nowMs: number,
+): AtomicWriteRequest {
+  return {
+    type: "atomicWrite",
+    database: toName(wire.database),
+    nowMs,
+    checks: wire.checks.map(({ key, versionstamp }) => ({
+      key: toKey(key),
+      versionstamp: toKey(versionstamp),
+    })),
+    mutations: wire.mutations.map((one) => toMutation(one, nowMs)),
+  };
+}
+
+function toMutation(wire: WireMutation, nowMs: number): Mutation {
+  const { kind: type, encoding } = wire;
+  const key = toKey(wire.key);
+  if (type === "delete") return { type, key };
+  if (encoding !== "v8" && encoding !== "u64" && encoding !== "bytes") {
+    const text = `A mutation has an unknown encoding: ${printable(encoding)}`;
+    throw new DkvError("MALFORMED", text);
+  }
+  const value = { encoding, data: wire.value } as const;
+  switch (type) {
+    case "set":
+    case "setSuffixed": {
+      const { ttlMs } = toTtl(wire);
+      const expireAtMs = ttlMs === undefined
+        ? 0
+        : Math.max(1, Math.min(nowMs + ttlMs, Number.MAX_SAFE_INTEGER));
+      return { type, key, value, expireAtMs };
+    }
+    case "sum": {
+      const none = new Uint8Array(0);
+      return { type, key, value, min: none, max: none, clamp: false };
+    }
+    case "min":
+    case "max":
+      return { type, key, value };
+    default: {
+      const text = `A mutation has an unknown kind: ${printable(type)}`;
+      throw new DkvError("MALFORMED", text);
+    }
+  }
+}
+
 const RELATIONS: ReadonlyMap<string, Compare["relation"]> = new Map([
   ["EQUAL", "equal"],
   ["NOT_EQUAL", "notEqual"],
@@ -323,6 +388,7 @@ const FUNCTIONS: ReadonlyMap<string, AtomicOperation["function"]> = new Map([
   ["MAX", "max"],
   ["APPEND", "append"],
   ["KEEP", "keep"],
+  ["SET", "set"],
 ]);
 
 const ENCODINGS: ReadonlyMap<string, AtomicOperation["encoding"]> = new Map([

@@ -17,6 +17,7 @@
 import type { NodeResources } from "../base/resources.ts";
 import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
 import type {
+  AtomicWriteRequest,
   DeleteOperation,
   Key,
   PutOperation,
@@ -30,6 +31,7 @@ import {
   checkWriteId,
   refuseWriteId,
   sessionOf,
+  toAtomicWrite,
   toDelete,
   toInteger,
   toKey,
@@ -69,6 +71,8 @@ interface Sender {
   /** {@linkcode sessionOf} the client. */
   readonly session: string;
   readonly doneBelow: number;
+  /** False under cluster version 1, whose commands can't name an earlier write. */
+  readonly keepsOrder: boolean;
   /** When the request arrived. */
   readonly startedMs: number;
 }
@@ -110,7 +114,7 @@ interface PendingOperation {
 
 /** An operation that has been accepted. */
 interface RunningOperation extends PendingOperation {
-  readonly type: OperationType;
+  readonly type: OperationType | "atomicWrite";
   readonly startedMs: number;
 }
 
@@ -118,9 +122,14 @@ interface PendingGet extends RunningOperation {
   readonly type: "get";
   readonly key: Key;
   readonly revision: number;
+  readonly serializable: boolean;
 }
 
-type WriteRequest = PutOperation | DeleteOperation | TransactRequest;
+type WriteRequest =
+  | PutOperation
+  | DeleteOperation
+  | TransactRequest
+  | AtomicWriteRequest;
 
 /** There may be thousands of these, so each is a single object without a promise. */
 class PendingWrite implements RunningOperation, WriteWaiter {
@@ -192,6 +201,7 @@ class PipelineStream {
         client: endsSession ? checkClient(client) : client,
         session: sessionOf(client, this.caller),
         doneBelow: toInteger(request.doneBelow, "done_below"),
+        keepsOrder: this.#context.service.clusterVersion >= 2,
         startedMs: clock.nowMs,
       };
     } catch (error) {
@@ -287,7 +297,7 @@ class PipelineStream {
 
   #write(operation: WirePipelineOperation, sender: Sender): void {
     try {
-      const request = toWrite(operation);
+      const request = toWrite(operation, this.#context.service);
       this.#context.service.startWrite(
         request,
         new PendingWrite(operation, sender),
@@ -308,7 +318,15 @@ class PipelineStream {
         const { revision, serializable } = toReadOptions(get);
         const key = toKey(get.key);
         const type = "get" as const;
-        const read = { type, id, bytes, startedMs, key, revision };
+        const read = {
+          type,
+          id,
+          bytes,
+          startedMs,
+          key,
+          revision,
+          serializable,
+        };
         this.#context.service.checkGet(read.key, revision);
         const timeoutMs = toTimeoutMs(operation);
         const others = byTimeout.get(timeoutMs);
@@ -330,7 +348,7 @@ class PipelineStream {
     }
     this.#runGets();
     for (const [timeoutMs, reads] of byTimeout) {
-      this.#runWhen(this.#whenReady(timeoutMs), reads);
+      this.#runWhen(this.#whenReady(timeoutMs, reads), reads);
     }
   }
 
@@ -358,8 +376,12 @@ class PipelineStream {
     this.#gets.splice(0, next);
   }
 
-  async #whenReady(timeoutMs: number | null): Promise<void> {
-    await this.#context.service.ready({ timeoutMs, serializable: false });
+  async #whenReady(
+    timeoutMs: number | null,
+    reads: readonly PendingGet[],
+  ): Promise<void> {
+    const keys = reads.map(({ key }) => key);
+    await this.#context.service.ready({ timeoutMs, serializable: false }, keys);
   }
 
   /** Counts each result before the next one is read, because many reads become ready together. */
@@ -367,9 +389,10 @@ class PipelineStream {
     try {
       const refusal = this.#bytesRefusal() ?? this.#nodeRefusal();
       if (refusal !== null) throw refusal;
-      const { id, key, revision } = read;
+      const { id, key, revision, serializable } = read;
       const entry = this.#context.service.getNow(key, {
         revision,
+        serializable,
         caller: this.caller,
       });
       let bytes = OPERATION_OVERHEAD_BYTES;
@@ -383,7 +406,8 @@ class PipelineStream {
   #succeed(operation: RunningOperation, result: PendingResult): void {
     this.#inFlightBytes -= operation.bytes;
     const { type, startedMs } = operation;
-    this.#context.operations.succeeded(type, startedMs);
+    const counted = type === "atomicWrite" ? "transact" : type;
+    this.#context.operations.succeeded(counted, startedMs);
     this.#addResult(result);
   }
 
@@ -483,20 +507,27 @@ function toTimeoutMs({ timeoutMs }: WirePipelineOperation): number | null {
 }
 
 function typeOf(
-  { put, delete: remove }: WirePipelineOperation,
+  { put, delete: remove, transact }: WirePipelineOperation,
 ): WriteRequest["type"] {
-  return put ? "put" : remove ? "delete" : "transact";
+  if (put) return "put";
+  return remove ? "delete" : transact ? "transact" : "atomicWrite";
 }
 
 /** @throws {DkvError} if the operation is invalid. */
-function toWrite(operation: WirePipelineOperation): WriteRequest {
-  const { put, delete: remove, transact } = operation;
+function toWrite(
+  operation: WirePipelineOperation,
+  clock: { readonly wallMs: number },
+): WriteRequest {
+  const { put, delete: remove, transact, atomicWrite } = operation;
   if (put && "type" in put) return put;
   const request = put ?? remove ?? transact;
   if (request) refuseWriteId(request, "pipeline");
   if (put) return toPut(put);
   if (remove) return toDelete(remove);
   if (transact) return toTransact(transact);
+  if (atomicWrite) {
+    return toAtomicWrite(atomicWrite, clock.wallMs || Date.now());
+  }
   throw new DkvError("MALFORMED", `The operation ${operation.id} is empty`);
 }
 
@@ -512,6 +543,8 @@ function toResult(
       return { id, delete: result, bytes };
     case "transact":
       return { id, transact: result, bytes };
+    case "atomicWrite":
+      return { id, atomicWrite: result, bytes };
     default:
       return unreachable(result);
   }
@@ -520,8 +553,14 @@ function toResult(
 /** Approximate memory of an operation until it has a result. */
 function requestBytes(operation: WirePipelineOperation): number {
   let bytes = OPERATION_OVERHEAD_BYTES;
-  const { put, transact } = operation;
+  const { put, transact, atomicWrite } = operation;
   if (put) bytes += put.key.length + put.value.length;
+  if (atomicWrite) {
+    for (const { key } of atomicWrite.checks) bytes += key.length;
+    for (const { key, value } of atomicWrite.mutations) {
+      bytes += OPERATION_OVERHEAD_BYTES + key.length + value.length;
+    }
+  }
   if (!transact) return bytes;
   for (const { value } of transact.compares) bytes += value?.length ?? 0;
   for (const step of [...transact.then, ...transact.else]) {
@@ -541,5 +580,10 @@ function toPipelineWriteId(
   if (sequence === 0) return null;
   const { client, session, doneBelow } = sender;
   checkWriteId({ client, sequence, doneBelow });
-  return { client: session, sequence, doneBelow };
+  const after = sender.keepsOrder
+    ? toInteger(operation.after ?? 0, "after")
+    : 0;
+  return after > 0 && after < sequence
+    ? { client: session, sequence, doneBelow, after }
+    : { client: session, sequence, doneBelow };
 }

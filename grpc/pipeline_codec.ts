@@ -20,6 +20,7 @@ import { joinBytes, toBuffer } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   toKey,
+  type WireAtomicWrite,
   type WireDelete,
   type WireGet,
   type WireInteger,
@@ -53,10 +54,12 @@ export interface WirePipelineOperation {
   id: WireInteger;
   sequence: WireInteger;
   timeoutMs: WireInteger;
+  after?: WireInteger;
   put?: WirePut | PutOperation | null;
   get?: WireGet | null;
   delete?: WireDelete | null;
   transact?: WireTransact | null;
+  atomicWrite?: WireAtomicWrite | null;
 }
 
 /** A `PipelineResult` message, with an error or one result. */
@@ -67,6 +70,7 @@ export interface WirePipelineResult {
   get?: { entry: StoredEntry | null };
   delete?: ResultOf<"delete">;
   transact?: ResultOf<"transact">;
+  atomicWrite?: ResultOf<"atomicWrite">;
 }
 
 /** A `PipelineResponse` message. */
@@ -92,12 +96,19 @@ const OPERATION_SEQUENCE = 2 << 3;
 const OPERATION_TIMEOUT_MS = 3 << 3;
 const OPERATION_PUT = 4 << 3 | 2;
 const OPERATION_GET = 5 << 3 | 2;
+const OPERATION_AFTER = 8 << 3;
 
 // Numbers of fields.
 const RESPONSE_RESULTS = 2;
 const RESULT_ID = 1;
 const RESULT_ERROR = 2;
-const RESULT_FIELDS = { put: 3, get: 4, delete: 5, transact: 6 } as const;
+const RESULT_FIELDS = {
+  put: 3,
+  get: 4,
+  delete: 5,
+  transact: 6,
+  atomicWrite: 7,
+} as const;
 
 /** Decodes requests and encodes responses. */
 export class PipelineCodec {
@@ -199,6 +210,7 @@ function readPlain(reader: Reader): WirePipelineOperation | null {
   let id = 0;
   let sequence = 0;
   let timeoutMs = 0;
+  let after = 0;
   let put: PutOperation | null = null;
   let get: WireGet | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -206,6 +218,7 @@ function readPlain(reader: Reader): WirePipelineOperation | null {
     if (tag === OPERATION_ID) id = reader.int64();
     else if (tag === OPERATION_SEQUENCE) sequence = reader.int64();
     else if (tag === OPERATION_TIMEOUT_MS) timeoutMs = reader.int64();
+    else if (tag === OPERATION_AFTER) after = reader.int64();
     else if (tag === OPERATION_PUT && isFirst) {
       const outer = reader.enter();
       put = readPlainPut(reader);
@@ -218,13 +231,14 @@ function readPlain(reader: Reader): WirePipelineOperation | null {
       reader.leave(outer);
     } else return null;
   }
-  if (put !== null) return { id, sequence, timeoutMs, put };
+  if (put !== null) return { id, sequence, timeoutMs, after, put };
   return { id, sequence, timeoutMs, get };
 }
 
 function writePipelineResult(writer: Writer, result: WirePipelineResult): void {
   const { id, error, get } = result;
-  const write = result.put ?? result.delete ?? result.transact;
+  const write = result.put ?? result.delete ?? result.transact ??
+    result.atomicWrite;
   const outer = writer.open(RESPONSE_RESULTS);
   if (typeof id === "number") writer.int64(RESULT_ID, id);
   else writer.bigint(RESULT_ID, BigInt(id));
@@ -234,6 +248,9 @@ function writePipelineResult(writer: Writer, result: WirePipelineResult): void {
   if (error) {
     writer.string(1, error.code);
     writer.string(2, error.message);
+  } else if (write?.type === "atomicWrite") {
+    writer.int64(2, write.revision);
+    writer.bool(3, write.failedChecks.length === 0);
   } else if (write) writeResult(writer, write, write.revision);
   else if (get) writeResult(writer, { type: "get", entry: get.entry }, 0);
   writer.close(inner);

@@ -104,7 +104,9 @@ export class Balancing {
     const hasNewPeer = this.redundancy.tick();
     // A node with an older version, without databases, doesn't understand the report.
     this.#wasDiskFull ||= isDiskFull();
-    const isUseful = main.store.catalogue.epoch > 0 || this.#wasDiskFull;
+    // Since version 2, followers also learn each other's clocks from it (`peer_clocks.ts`).
+    const isUseful = main.clusterVersion >= 2 ||
+      main.store.catalogue.epoch > 0 || this.#wasDiskFull;
     if (isUseful && (hasNewPeer || this.#ticks % NEWS_TICKS === 0)) {
       this.#report({ hasNewPeer });
     }

@@ -33,6 +33,7 @@ import type {
   NodeLocation,
 } from "../placement/planned_cluster.ts";
 import { PeerAddresses } from "./peer_addresses.ts";
+import { PeerClocks } from "./peer_clocks.ts";
 import { removed } from "./start_decision.ts";
 import type { Redundancy } from "../placement/redundancy.ts";
 import { SlowDisk } from "./slow_disk.ts";
@@ -96,6 +97,7 @@ export class NodeHost<N extends Network = Network> {
   readonly #maintenance: DiskMaintenance;
   readonly #balancing: Balancing;
   readonly #addresses: PeerAddresses;
+  readonly #clocks: PeerClocks;
   #cancelTimer: Cancel = () => {};
   /** True once no more cycles may run. */
   #isHalted = false;
@@ -113,6 +115,7 @@ export class NodeHost<N extends Network = Network> {
     this.#options = options;
     this.#environment = environment;
     this.#lastTickMs = clock.nowMs();
+    this.#clocks = new PeerClocks(clock, { ...identity, ...config.settings });
     const onFailure = (error: unknown) => this.#fail(error);
     this.version = this.#makeVersion();
     this.#cycles = new ReadyCycles({
@@ -452,7 +455,7 @@ export class NodeHost<N extends Network = Network> {
           diskMs: 1000 * (sync.sum + commit.sum),
         }),
         sinceTickMs: () => this.#sinceTickMs(),
-        wallMs: () => this.#environment.clock.wallMs(),
+        wallMsOf: (member) => this.#clocks.wallMsOf(member),
         clusterVersion: () => this.version.current,
         writeRefusal: () => this.writeRefusal,
         isUnfit: () => this.slowDisk.isSlow || this.#isStopping,
@@ -505,8 +508,9 @@ export class NodeHost<N extends Network = Network> {
       invites: (hello) => this.#addresses.mayJoin(hello),
       mayReach: this.#environment.mayReach,
       log: (level, text, fields) => logger[level](text, fields),
-      onMessages: (hello, { envelopes, position, clusterVersion }) => {
+      onMessages: (hello, { envelopes, position, clusterVersion, wallMs }) => {
         const { memberId } = hello;
+        if (wallMs) this.#clocks.received(hello.nodeId, wallMs);
         this.#try(() =>
           this.version.observe(
             clusterVersion ?? clusterVersionsOf(hello).current,

@@ -81,6 +81,8 @@ export type Frame =
     readonly position: number;
     /** The cluster version that the sender knows. Default: 1. */
     readonly clusterVersion?: number;
+    /** The sender's clock, as Unix time in milliseconds. Absent under cluster version 1. */
+    readonly wallMs?: number;
   }
   | { readonly type: "ping"; readonly id: number }
   | { readonly type: "goodbye"; readonly reason: string };
@@ -156,6 +158,7 @@ export function encodeFrame(frame: Frame): Uint8Array {
       writer.nonzero(5, frame.position);
       if (frame.clusterVersion !== 1) {
         writer.nonzero(6, frame.clusterVersion ?? 0);
+        writer.nonzero(7, frame.wallMs ?? 0);
       }
       break;
     case "ping":
@@ -178,6 +181,7 @@ export function decodeFrame(bytes: Uint8Array): Frame {
   const others: Frame[] = [];
   let position = 0;
   let clusterVersion = 1;
+  let wallMs = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === (1 << 3 | 2)) {
       others.push({ type: "hello", hello: reader.message(readHello) });
@@ -189,7 +193,8 @@ export function decodeFrame(bytes: Uint8Array): Frame {
       others.push({ type: "goodbye", reason: reader.string() });
     } else if (tag === 5 << 3) position = reader.uint64();
     else if (tag === 6 << 3) clusterVersion = reader.uint64();
-    else reader.skip(tag, 6);
+    else if (tag === 7 << 3) wallMs = reader.uint64();
+    else reader.skip(tag, 7);
   }
   if (clusterVersion > CLUSTER_VERSION_MAX) {
     throw reader.malformed(
@@ -199,7 +204,7 @@ export function decodeFrame(bytes: Uint8Array): Frame {
   if (envelopes.length > 0) {
     others.push(
       clusterVersion > 1
-        ? { type: "messages", envelopes, position, clusterVersion }
+        ? { type: "messages", envelopes, position, clusterVersion, wallMs }
         : { type: "messages", envelopes, position },
     );
   }

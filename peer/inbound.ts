@@ -23,6 +23,8 @@ export interface PeerMessages {
   readonly position: number;
   /** The cluster version that the sender knows. Default: the one in its hello. */
   readonly clusterVersion?: number;
+  /** The sender's clock, as Unix time in milliseconds; absent or 0 if unknown. */
+  readonly wallMs?: number;
 }
 
 /** How to make an {@linkcode Inbound}. */

@@ -291,6 +291,7 @@ export class Outbound {
       envelopes,
       position: this.#options.position(),
       clusterVersion: this.#options.clusterVersion(),
+      wallMs: Date.now(),
     });
     this.#inFlightMessages += envelopes.length;
   }

@@ -10,7 +10,13 @@ import {
   isRootCertificate,
   isUnverified,
 } from "../store/caller.ts";
-import type { Operation, Request, TransactRequest } from "../store/command.ts";
+import type {
+  Key,
+  Operation,
+  Request,
+  TransactRequest,
+} from "../store/command.ts";
+import { keyAfter } from "../store/range.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { type Access, usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
@@ -163,14 +169,27 @@ export class Admission {
     this.check(access, options.caller);
   }
 
-  /** Resolves when the state can be read. Reads that arrived before this call can then run, too. */
-  ready(options: CallLimits & { serializable: boolean }): Promise<void> | void {
+  /**
+   * Resolves when the state can be read, and has none of `keys` that have expired; by default, no expired
+   * key at all. Reads that arrived before this call can then run, too.
+   */
+  ready(
+    options: CallLimits & { serializable: boolean },
+    keys?: readonly Key[],
+  ): Promise<void> | void {
     if (options.serializable) return;
+    const group = this.#group;
+    const timeoutMs = this.timeoutOf(options);
     const { promise, resolve, reject } = Promise.withResolvers<void>();
-    this.#group.read(
-      (error) => error === null ? resolve() : reject(error),
-      this.timeoutOf(options),
-    );
+    const done = (error: unknown) => error === null ? resolve() : reject(error);
+    group.read((error) => {
+      if (error !== null || !group.hasExpired(keys)) return done(error);
+      try {
+        group.deleteExpired(done, timeoutMs);
+      } catch (error) {
+        reject(error);
+      }
+    }, timeoutMs);
     return promise;
   }
 
@@ -186,7 +205,7 @@ export class Admission {
       const isEmpty = options.serializable && !this.#group.isFilled;
       return isEmpty && usesData(access)
         ? this.#filled(options)
-        : this.ready(options);
+        : this.ready(options, keysOf(access));
     }
     const isUnauthenticated =
       this.refusalOfUnauthenticated(options.caller) !== null;
@@ -224,6 +243,13 @@ export class Admission {
   }
 }
 
+/** The keys that an access reads; undefined if they are too many to name. */
+function keysOf(access: Access): readonly Key[] | undefined {
+  if (access.type !== "read") return usesData(access) ? undefined : [];
+  const { start, end } = access.range;
+  return end === keyAfter(start) ? [start] : undefined;
+}
+
 /** The transaction for replicas of dkv 0.1.0, which know only `keep`. */
 function withoutTouch(request: TransactRequest): TransactRequest {
   const convert = (one: Operation): Operation => {
@@ -250,7 +276,7 @@ export function sharedCatchUp(
 ): () => Promise<void> {
   let running: Promise<void> | null = null;
   const read = async () =>
-    await replica().ready({ timeoutMs: CATCH_UP_MS, serializable: false });
+    await replica().ready({ timeoutMs: CATCH_UP_MS, serializable: false }, []);
   return async () => {
     // A read that has already begun is too old.
     await running;

@@ -37,6 +37,7 @@ import type {
   WriteId,
 } from "../store/command.ts";
 import {
+  checkAtomicWrite,
   checkCount,
   checkKey,
   checkLease,
@@ -80,6 +81,7 @@ import type {
 } from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
 import { changesCluster, type RestoreStep } from "../store/restore_step.ts";
+import { deadlineOf, isDeadline } from "../base/deadline.ts";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../base/shard_key.ts";
 
@@ -215,6 +217,16 @@ export class KeyValueService {
     return this.#group.store.revision;
   }
 
+  /** See {@linkcode Group.wallMs}. */
+  get wallMs(): number {
+    return this.#group.wallMs;
+  }
+
+  /** See {@linkcode Group.clusterVersion}. */
+  get clusterVersion(): number {
+    return this.#group.clusterVersion;
+  }
+
   get term(): number {
     return this.#group.core.term;
   }
@@ -241,16 +253,29 @@ export class KeyValueService {
    * @throws {DkvError} if the request is invalid or cannot be accepted
    */
   startWrite(
-    request: PutOperation | DeleteOperation | TransactRequest,
+    request:
+      | PutOperation
+      | DeleteOperation
+      | TransactRequest
+      | AtomicWriteRequest,
     waiter: WriteWaiter,
   ): void {
-    if (request.type !== "transact") checkOperation(request);
+    if (request.type === "atomicWrite") this.#checkAtomicWrite(request);
+    else if (request.type !== "transact") checkOperation(request);
     else if (this.#changesNothing(request)) {
       const settle = (outcome: Result | Error) => waiter.settle(outcome);
       return void this.#query(request, waiter).then(settle, settle);
     }
     this.#admission.timeoutOf(waiter);
     this.#propose(request, waiter);
+  }
+
+  #checkAtomicWrite(request: AtomicWriteRequest): void {
+    if (this.#shard !== null) {
+      const text = `Deno KV can't use the sharded database ${this.database}`;
+      throw new DkvError("DATABASE_INVALID", text);
+    }
+    checkAtomicWrite(request);
   }
 
   /** Proposes a write. In `default`, every replica checks the permissions again. */
@@ -465,11 +490,22 @@ export class KeyValueService {
   /** Reads a key. Await {@linkcode ready} first. */
   getNow(
     key: Key,
-    { revision, caller }: { revision: number; caller: Caller },
+    options: { revision: number; caller: Caller; serializable?: boolean },
   ): StoredEntry | null {
+    const { revision, caller } = options;
     this.#admission.check({ type: "read", range: rangeOf(key) }, caller);
     this.quota.checkRead();
-    return this.#group.store.get(key, revision);
+    const entry = this.#group.store.get(key, revision);
+    return entry !== null && this.#isHidden(entry, options) ? null : entry;
+  }
+
+  /** A serializable read can't wait for the deletion of an expired key, which needs a majority. */
+  #isHidden(
+    { lease }: StoredEntry,
+    { revision, serializable }: { revision: number; serializable?: boolean },
+  ): boolean {
+    return serializable === true && revision === 0 && isDeadline(lease) &&
+      deadlineOf(lease) <= this.#group.wallMs;
   }
 
   /** Reads a page of a range. Await {@linkcode ready} first. */
@@ -597,9 +633,12 @@ export class KeyValueService {
         bytesOf: ({ entries }) => sumBytes(entries),
       });
       revision = page.revision;
-      left -= page.entries.length;
+      const entries = page.entries.filter((one) =>
+        !this.#isHidden(one, options)
+      );
+      left -= entries.length;
       const done = !page.more || left === 0 || page.entries.length === 0;
-      yield { entries: page.entries, revision, more: done && page.more };
+      yield { entries, revision, more: done && page.more };
       if (done) return;
       rest = rangeAfter(rest, { ...page, reverse: options.reverse });
     }
@@ -619,8 +658,11 @@ export class KeyValueService {
   }
 
   /** See {@linkcode Admission.ready}. */
-  ready(options: CallLimits & { serializable: boolean }): Promise<void> | void {
-    return this.#admission.ready(options);
+  ready(
+    options: CallLimits & { serializable: boolean },
+    keys?: readonly Key[],
+  ): Promise<void> | void {
+    return this.#admission.ready(options, keys);
   }
 
   // ---------------------------------------------------------------- watches
@@ -709,8 +751,8 @@ export class KeyValueService {
   ): Promise<LeaseInfo & { keys: () => readonly Key[] }> {
     checkLease(lease);
     await this.#admission.checkNow({ type: "inspectLease" }, options);
-    const { store, logTimeMs } = this.#group;
-    const info = store.leaseInfo(lease, logTimeMs);
+    const { store } = this.#group;
+    const info = this.#leaseInfo(lease);
     if (info === null) {
       throw new DkvError("LEASE_NOT_FOUND", `Lease ${lease} does not exist`);
     }
@@ -726,10 +768,19 @@ export class KeyValueService {
     checkKey(key);
     const range = rangeOf(key);
     await this.#admission.checkNow({ type: "read", range }, options);
-    const { store, logTimeMs } = this.#group;
-    const info = store.keyLeaseInfo(key, logTimeMs);
-    if (info !== null) return info;
-    throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
+    const lease = this.#group.store.leaseOfKey(key);
+    if (lease === null) {
+      throw new DkvError("KEY_NOT_FOUND", `Key not found: ${printable(key)}`);
+    }
+    return this.#leaseInfo(lease) ?? { lease, ttlMs: 0, remainingMs: 0 };
+  }
+
+  /** A deadline doesn't say how long the TTL was, so it counts as one that begins now. */
+  #leaseInfo(lease: bigint): LeaseInfo | null {
+    const { store, logTimeMs, wallMs } = this.#group;
+    if (!isDeadline(lease)) return store.leaseInfo(lease, logTimeMs);
+    const remainingMs = Math.max(0, deadlineOf(lease) - wallMs);
+    return { lease, ttlMs: Math.max(1, remainingMs), remainingMs };
   }
 
   /** Resolves with a function that lists all leases, the next one to expire first. */

@@ -113,6 +113,8 @@ export interface WriteId {
   readonly sequence: number;
   /** The client has received the results of all writes with lower sequence numbers. */
   readonly doneBelow: number;
+  /** The write must not take effect before the one with this sequence number. Cluster version 2. */
+  readonly after?: number;
 }
 
 export interface Command {
@@ -156,6 +158,7 @@ export function encodeCommand(command: Command): Uint8Array {
     writer.latin1(3, writeId.client);
     writer.int64(4, writeId.sequence);
     if (writeId.doneBelow !== 0) writer.int64(5, writeId.doneBelow);
+    if (writeId.after) writer.int64(26, writeId.after);
   }
   writeRequest(command.request);
   writeCaller(command.caller);
@@ -226,6 +229,7 @@ function readCommand(reader: Reader): Command {
   let client: string | null = null;
   let sequence = 0;
   let doneBelow = 0;
+  let after = 0;
   let user: string | null = null;
   let credential = 0;
   let caller = ANONYMOUS;
@@ -256,12 +260,19 @@ function readCommand(reader: Reader): Command {
       case 25 << 3:
         if (reader.int64() !== 0) caller = TRUSTED;
         break;
+      case 26 << 3:
+        after = reader.int64();
+        break;
       default:
         request = readRequest(reader, tag);
     }
   }
   if (request === null) throw reader.malformed("no request");
-  const writeId = client === null ? null : { client, sequence, doneBelow };
+  const writeId = client === null
+    ? null
+    : after === 0
+    ? { client, sequence, doneBelow }
+    : { client, sequence, doneBelow, after };
   if (user !== null) caller = toUser(user, credential);
   return { origin, id, writeId, caller, request };
 }

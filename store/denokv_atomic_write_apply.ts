@@ -12,6 +12,7 @@
  * @module
  */
 
+import { leaseOfDeadline } from "../base/deadline.ts";
 import type { Key, StoredEntry } from "./command.ts";
 import { commitKey, entryKey, expiryKey } from "./denokv_keys.ts";
 import {
@@ -39,12 +40,19 @@ export interface AtomicWriteState {
   read(key: Key): StoredEntry | null;
   /** For values that the store computes. */
   readonly valueBytesMax: number;
+  /**
+   * True if entries expire like all keys. Under cluster version 1, their expiry time is part of the value
+   * and of an index instead, and `denokv/expiry.ts` deletes them.
+   */
+  readonly hasDeadlines?: boolean;
 }
 
 /** A change to a key of the store. A null value deletes the key, which must exist. */
 export interface KeyChange {
   readonly key: Key;
   readonly value: Uint8Array | null;
+  /** The deadline of the key, if it has one. */
+  readonly lease?: bigint;
 }
 
 export type AtomicWriteOutcome =
@@ -79,25 +87,26 @@ export function applyAtomicWrite(
   request: AtomicWriteRequest,
   state: TransactionStore,
 ): Result {
-  const { mvcc, valueBytesMax } = state;
+  const { mvcc, valueBytesMax, hasDeadlines } = state;
   const revision = mvcc.revision + 1;
   const read = (key: Key) => mvcc.get(key, 0);
   const outcome = evaluateAtomicWrite(request, {
     revision,
     read,
     valueBytesMax,
+    hasDeadlines,
   });
   if (outcome.type === "error") return outcome;
   if (outcome.type === "failed") {
     const failedChecks = outcome.checks;
     return { type: "atomicWrite", revision: mvcc.revision, failedChecks };
   }
-  for (const { key, value } of outcome.changes) {
+  for (const { key, value, lease = 0n } of outcome.changes) {
     if (value === null) {
       const range = rangeOf(key);
       state.delete({ type: "delete", range, returnPrevious: false }, revision);
     } else {
-      const put = { type: "put", key, value, lease: 0n } as const;
+      const put = { type: "put", key, value, lease } as const;
       state.put({ ...put, returnPrevious: false }, revision);
     }
   }
@@ -219,16 +228,18 @@ class Overlay {
     const changes: KeyChange[] = [];
     for (const [key, { stored, current, isChanged }] of this.#slots) {
       if (!isChanged) continue;
+      const expireAtMs = current?.expireAtMs ?? 0;
+      const after = this.#state.hasDeadlines ? 0 : expireAtMs;
       if (current !== null) {
         changes.push({
           key: entryKey(database, key),
-          value: encodeStoredValue(current),
+          value: encodeStoredValue({ ...current, expireAtMs: after }),
+          ...after !== expireAtMs && { lease: leaseOfDeadline(expireAtMs) },
         });
       } else if (stored !== null) {
         changes.push({ key: entryKey(database, key), value: null });
       }
       const before = stored?.expireAtMs ?? 0;
-      const after = current?.expireAtMs ?? 0;
       if (before === after) continue;
       if (before !== 0) {
         this.#expiries.add(expiryKey(database, { key, expireAtMs: before }));

@@ -21,6 +21,8 @@
  */
 import { assert } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
+import { deadlineOf, isLease } from "../base/deadline.ts";
+import { DeadlineHeap } from "./deadline_heap.ts";
 import { sortByKey } from "./key_sort.ts";
 import { HashIndex } from "./hash_index.ts";
 import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
@@ -42,6 +44,7 @@ export interface KeyRecord {
   /** 0 after a delete, like `version` and `lease`. */
   readonly createRevision: number;
   readonly version: number;
+  /** The id of a lease, or the current deadline: see `base/deadline.ts`. */
   readonly lease: bigint;
 }
 
@@ -65,6 +68,7 @@ const RECORD_NUMBERS = 4;
 const KEY_BYTES = 96;
 const OLDER_LIST_BYTES = 48;
 const OLDER_VERSION_BYTES = 24;
+const DEADLINE_BYTES = 24;
 
 class Chunk {
   readonly numbers = new Float64Array(CHUNK_RECORDS * RECORD_NUMBERS);
@@ -73,6 +77,8 @@ class Chunk {
   /** For each record the pairs of revision and position of its older versions, ascending. */
   older: (number[] | null)[] | null = null;
   leases: BigInt64Array | null = null;
+  /** False if no key has had a lease. `leases` also has deadlines. */
+  hasLeases = false;
 }
 
 /**
@@ -208,6 +214,20 @@ class Records {
     return this.#number(id, VERSION);
   }
 
+  position(id: number): number {
+    return this.#number(id, POSITION);
+  }
+
+  setLease(id: number, lease: bigint): void {
+    const chunk = this.#chunkOf(id);
+    if (chunk.leases === null) {
+      if (lease === 0n) return;
+      chunk.leases = new BigInt64Array(CHUNK_RECORDS);
+    }
+    chunk.leases[id % CHUNK_RECORDS] = lease;
+    chunk.hasLeases ||= isLease(lease);
+  }
+
   older(id: number): readonly number[] | null {
     return this.#chunkOf(id).older?.[id % CHUNK_RECORDS] ?? null;
   }
@@ -251,10 +271,10 @@ class Records {
   }
 
   *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    for (const { keys, leases } of this.#chunks) {
-      if (leases === null) continue;
+    for (const { keys, leases, hasLeases } of this.#chunks) {
+      if (leases === null || !hasLeases) continue;
       for (const [at, lease] of leases.entries()) {
-        if (lease !== 0n) visit(keys[at]!, lease);
+        if (isLease(lease)) visit(keys[at]!, lease);
       }
       yield;
     }
@@ -297,11 +317,7 @@ class Records {
     numbers[from + CREATE_REVISION] = row.createRevision;
     numbers[from + VERSION] = row.version;
     chunk.valueBytes[at] = "value" in row ? row.value.length : row.valueBytes;
-    if (chunk.leases === null) {
-      if (row.lease === 0n) return;
-      chunk.leases = new BigInt64Array(CHUNK_RECORDS);
-    }
-    chunk.leases[at] = row.lease;
+    this.setLease(id, row.lease);
   }
 }
 
@@ -346,6 +362,7 @@ export class KeyIndex {
     keyOf: (id) => this.#records.key(id),
     isLive: (id) => this.isLive(id),
   });
+  readonly deadlines = new DeadlineHeap((id) => this.#records.position(id));
   /** The number of keys whose newest version is a put. */
   #live = 0;
   /** While it is false, `#order` is empty. */
@@ -394,7 +411,7 @@ export class KeyIndex {
 
   /** About how much memory the keys and their versions take. That of removed ones is reused. */
   get bytes(): number {
-    return this.#records.bytes;
+    return this.#records.bytes + DEADLINE_BYTES * this.deadlines.size;
   }
 
   get(key: Key): KeyRecord | undefined {
@@ -435,6 +452,7 @@ export class KeyIndex {
     if (found === undefined) {
       const id = records.add(row);
       this.#hashIndex.add(row.key, id);
+      if (row.lease !== 0n) this.deadlines.set(id, deadlineOf(row.lease));
       if (row.version > 0) this.#live++;
       if (!this.#isSorted) return;
       this.#order.add(id);
@@ -445,9 +463,18 @@ export class KeyIndex {
     const change = Number(row.version > 0) - Number(this.isLive(id));
     records.append(id, row);
     this.#live += change;
+    if (row.lease !== 0n || found.lease !== 0n) {
+      this.deadlines.set(id, deadlineOf(row.lease));
+    }
     if (!this.#isSorted) return;
     this.#order.markChanged(id, row.revision);
     if (change !== 0) this.#order.addLive(id, change as 1 | -1);
+  }
+
+  /** Gives the newest version of a key another deadline. */
+  renew(id: number, lease: bigint): void {
+    this.#records.setLease(id, lease);
+    this.deadlines.set(id, deadlineOf(lease));
   }
 
   /** The position of the version that was current at `revision`; 0 if the key did not exist. */
@@ -574,6 +601,7 @@ export class KeyIndex {
     let bytes = 0;
     this.#order.assertInvariants();
     this.#hashIndex.assertInvariants();
+    this.deadlines.assertInvariants();
     records.assertInvariants();
     this.visit({ start: "", end: null }, (id) => {
       const key = records.key(id);
@@ -590,7 +618,10 @@ export class KeyIndex {
       bytes += records.bytesOf(id);
       return true;
     });
-    assert(bytes === this.bytes, `${this.bytes} bytes counted, ${bytes} found`);
+    assert(
+      bytes === records.bytes,
+      `${records.bytes} bytes counted, ${bytes} found`,
+    );
     assert(
       live === this.#live,
       `${this.#live} existing keys counted, ${live} found`,

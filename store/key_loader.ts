@@ -5,8 +5,10 @@
  * @module
  */
 
+import { leaseOfDeadline, renewedPosition } from "../base/deadline.ts";
 import { KeyIndex } from "./key_index.ts";
 import { LeaseIndex } from "./leases.ts";
+import { newRenewalIndex } from "./renewals.ts";
 import type { Rows } from "./rows.ts";
 
 /** Takes about a millisecond. */
@@ -15,6 +17,7 @@ const STEP_ROWS = 512;
 export class KeyLoader {
   readonly keys = new KeyIndex({ isLoading: true });
   readonly leases = new LeaseIndex();
+  readonly renewals = newRenewalIndex();
   readonly #steps = this.#load();
   #rows!: Pick<Rows, "scanVersions" | "leases">;
   #position = 0;
@@ -31,26 +34,42 @@ export class KeyLoader {
   }
 
   *#load(): Generator<void> {
+    yield* this.#loadLeases();
     for (;; yield) {
       const page = this.#rows.scanVersions(this.#position + 1, STEP_ROWS);
       for (const row of page) {
-        this.keys.append(row, this.keys.get(row.key));
+        const renewedMs = row.lease === 0n
+          ? undefined
+          : this.renewals.get(row.position);
+        this.keys.append(
+          renewedMs === undefined
+            ? row
+            : { ...row, lease: leaseOfDeadline(renewedMs) },
+          this.keys.get(row.key),
+        );
         if (this.keys.mustSort) yield* this.keys.sort();
       }
       this.#position = page.at(-1)?.position ?? this.#position;
       if (page.length < STEP_ROWS) break;
     }
     yield* this.keys.sort();
-    for (let last: bigint | null = null;; yield) {
-      const page = this.#rows.leases(last, STEP_ROWS);
-      for (const row of page) this.leases.insert(row);
-      if (page.length < STEP_ROWS) break;
-      last = page.at(-1)!.lease;
-    }
     yield* this.keys.visitLeased((key, lease) =>
       this.leases.byId.has(lease)
         ? this.leases.attach(key, lease)
         : this.leases.addOrphan(key, lease)
     );
+  }
+
+  *#loadLeases(): Generator<void> {
+    for (let last: bigint | null = null;; yield) {
+      const page = this.#rows.leases(last, STEP_ROWS);
+      for (const row of page) {
+        const position = renewedPosition(row.lease);
+        if (position === null) this.leases.insert(row);
+        else this.renewals.set(position, row.deadlineMs);
+      }
+      if (page.length < STEP_ROWS) return;
+      last = page.at(-1)!.lease;
+    }
   }
 }

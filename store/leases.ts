@@ -2,12 +2,14 @@
  * Leases: keys that expire unless kept alive. This module keeps the deadlines, in log time, and the
  * keys attached to each lease; `store.ts` deletes the keys when a lease ends.
  *
- * A write with a TTL attaches its key to a _private_ lease, which the store creates for it. No other
- * key can be attached to that lease, and it ends when its key is deleted or written without it.
+ * Under cluster version 1, a write with a TTL attaches its key to a _private_ lease, which the store
+ * creates for it. No other key can be attached to that lease, and it ends when its key is deleted or
+ * written without it. Since version 2, such a key has a deadline instead (`base/deadline.ts`).
  *
  * @module
  */
 import sortedBtree from "sorted-btree";
+import { isLease } from "../base/deadline.ts";
 import { assert } from "../base/errors.ts";
 import type { Key, PutOperation } from "./command.ts";
 import type { Digest } from "./digest.ts";
@@ -184,7 +186,8 @@ export class Leases {
     const { ttlMs } = request;
     const error = checkTtl(ttlMs, at.timeMs);
     if (error !== null) return error;
-    if (this.#index.byId.has(request.lease)) {
+    const isReserved = request.lease !== 0n && !isLease(request.lease);
+    if (isReserved || this.#index.byId.has(request.lease)) {
       return errorResult(
         "LEASE_EXISTS",
         `Lease already exists: ${request.lease}`,
@@ -231,8 +234,8 @@ export class Leases {
 
   /** Moves a restored key between two leases that aren't loaded yet; 0n stands for no lease. */
   moveOrphan(key: Key, { from, to }: { from: bigint; to: bigint }): void {
-    if (from !== 0n) this.#index.removeOrphan(key, from);
-    if (to !== 0n) this.#index.addOrphan(key, to);
+    if (isLease(from)) this.#index.removeOrphan(key, from);
+    if (isLease(to)) this.#index.addOrphan(key, to);
   }
 
   /** Adds a lease of a backup, and attaches its keys. Returns an error if the lease is invalid. */
@@ -242,7 +245,7 @@ export class Leases {
     const keys = typeof orphans === "string" ? [orphans] : [...orphans];
     const error = checkTtl(ttlMs, timeMs);
     if (error !== null) return error;
-    if (lease === 0n || this.#index.byId.has(lease)) {
+    if (!isLease(lease) || this.#index.byId.has(lease)) {
       return errorResult("LEASE_EXISTS", `Lease id is in use: ${lease}`);
     }
     if (isPrivate && keys.length !== 1) {

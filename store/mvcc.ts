@@ -6,6 +6,8 @@
  * @module
  */
 import { assert, DkvError } from "../base/errors.ts";
+import { isDeadline } from "../base/deadline.ts";
+import type { DeadlineHeap } from "./deadline_heap.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
 import { KeyIndex, type KeyRecord } from "./key_index.ts";
 import type { KeyLoader } from "./key_loader.ts";
@@ -220,7 +222,28 @@ export class Mvcc {
   read(position: number): StoredEntry {
     const row = this.#rows.readVersion(position);
     assert(row.type === "put", `Row ${position} is not a put`);
-    return toEntry(row);
+    const entry = toEntry(row);
+    if (!isDeadline(row.lease)) return entry;
+    // Only the index knows whether the deadline has been renewed.
+    const newest = this.#keys.get(row.key);
+    return newest?.position === position
+      ? { ...entry, lease: newest.lease }
+      : entry;
+  }
+
+  /** The keys with a TTL. */
+  get deadlines(): Pick<DeadlineHeap, "firstDeadlineMs" | "countDue"> {
+    return this.#keys.deadlines;
+  }
+
+  /** The key that expires next. There must be one. */
+  get nextToExpire(): KeyRecord {
+    return this.#keys.record(this.#keys.deadlines.firstId);
+  }
+
+  /** Changes the deadline of a key in memory. `store/renewals.ts` stores it. */
+  renew({ id }: KeyRecord, lease: bigint): void {
+    this.#keys.renew(id, lease);
   }
 
   /**

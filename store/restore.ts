@@ -19,6 +19,7 @@ import { type Catalogue, DEFAULT } from "./catalogue.ts";
 import type { Digest } from "./digest.ts";
 import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
+import type { Renewals } from "./renewals.ts";
 import { decodeVersions } from "./restore_block.ts";
 import type { RestoreStep, StepOf } from "./restore_step.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -30,6 +31,7 @@ export interface RestoreTarget {
   readonly rows: Pick<Rows, "clearKeys">;
   readonly mvcc: Mvcc;
   readonly leases: Leases;
+  readonly renewals: Renewals;
   readonly catalogue: Catalogue;
   readonly users: Users;
   readonly digest: Digest;
@@ -144,11 +146,12 @@ export class Restore {
 
   /** Starts over without versions and leases: those of the backup must be the first ones. */
   #clear(id: string, revisionMin: number): RestoreState {
-    const { rows, mvcc, leases, digest } = this.#target;
+    const { rows, mvcc, leases, renewals, digest } = this.#target;
     const revision = Math.max(revisionMin, mvcc.revision + 1);
     rows.clearKeys();
     mvcc.clear(revision);
     leases.clear();
+    renewals.clear();
     digest.number(DIGEST_KIND.clear);
     digest.number(revision);
     return this.#state = {

@@ -151,6 +151,13 @@ export class Sessions {
         `Sequence ${sequence} is stale: the client has confirmed all results below ${floor}`,
       );
     }
+    const { after = -1 } = writeId;
+    if (after >= floor && session?.results.get(after) === undefined) {
+      return errorResult(
+        "OUT_OF_ORDER",
+        `Write ${sequence} of the client arrived before write ${after}, which it must follow`,
+      );
+    }
     const { sessionBytesMax } = this.#limits;
     // The oldest write of a client is never refused: only then can it confirm the later ones.
     while (this.#bytes >= sessionBytesMax && sequence > floor) {

@@ -22,6 +22,7 @@ import type {
   TransactRequest,
 } from "./command.ts";
 import { DkvError, unreachable } from "../base/errors.ts";
+import { isDeadline } from "../base/deadline.ts";
 import { applyAtomicOperation } from "./atomic_op.ts";
 import type { KeyRecord } from "./key_index.ts";
 import {
@@ -53,12 +54,16 @@ export interface TransactionStore {
   readonly responseBytesMax: number;
   /** For values that the store computes. */
   readonly valueBytesMax: number;
+  /** False under cluster version 1, where keys can't have the deadlines of `base/deadline.ts`. */
+  readonly hasDeadlines: boolean;
   /** Returns the error with which a put would fail; null if it would succeed. */
   checkPut(put: PutOperation): ErrorResult | null;
   put(
     put: PutOperation,
     revision: number,
   ): { event: WatchEvent; previous: StoredEntry | null };
+  /** Gives a key with a deadline that of the put, without a new version. Returns its entry. */
+  renew(put: PutOperation): StoredEntry;
   delete(
     operation: DeleteOperation,
     revision: number,
@@ -78,6 +83,8 @@ interface PreparedAtomic {
   readonly type: "atomic";
   /** Stores the new value. */
   readonly put: PutOperation;
+  /** True if only the deadline of the key changes. */
+  readonly isRenewal: boolean;
 }
 
 /** An operation that cannot fail. */
@@ -319,7 +326,10 @@ class Preparation {
       ...ttl,
       returnPrevious,
     } as const;
-    return this.#store.checkPut(put) ?? { type: "atomic", put };
+    const isRenewal = operation.lease !== null && !returnPrevious &&
+      (operation.function === "keep" || operation.function === "touch") &&
+      isDeadline(record?.lease ?? 0n) && ("ttlMs" in ttl || isDeadline(lease));
+    return this.#store.checkPut(put) ?? { type: "atomic", put, isRenewal };
   }
 
   /** Returns an error if the entries to return exceed `responseBytesMax` or cannot be read. */
@@ -452,7 +462,7 @@ function run(operation: Prepared, at: Execution): OperationResult {
   const range = write.type === "put" ? rangeOf(write.key) : write.range;
   const deferred = queryOf(readOf(range), at);
   const plain: Prepared = operation.type === "atomic"
-    ? { type: "atomic", put: { ...operation.put, returnPrevious: false } }
+    ? { ...operation, put: { ...operation.put, returnPrevious: false } }
     : { ...write, returnPrevious: false };
   return { ...runNow(plain, at), deferred };
 }
@@ -492,6 +502,10 @@ function runNow(operation: Prepared, at: Execution): OperationResult {
       return { type: "put", version: event.version, previous };
     }
     case "atomic": {
+      if (operation.isRenewal) {
+        const entry = store.renew(operation.put);
+        return { type: "atomic", entry, previous: null };
+      }
       const { event, previous } = store.put(operation.put, revision);
       return { type: "atomic", entry: entryAfter(event), previous };
     }

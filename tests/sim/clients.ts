@@ -6,6 +6,7 @@
  * @module
  */
 
+import { trueWallMs } from "./clock.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import type {
   AtomicOperation,
@@ -126,7 +127,7 @@ export class Client {
 
   #requestDenoKv(): void {
     const random = this.#random;
-    const nowMs = this.#host.clock.nowMs + random.below(WALL_CLOCK_MS);
+    const nowMs = trueWallMs(this.#host.clock) + random.below(WALL_CLOCK_MS);
     const linearizable = { revision: 0, isLinearizable: true };
     switch (random.below(8)) {
       case 0:

@@ -83,3 +83,8 @@ export class Clock {
 function isBefore(a: Event, b: Event): boolean {
   return a.atMs < b.atMs || (a.atMs === b.atMs && a.sequence < b.sequence);
 }
+
+/** The true Unix time. Runs begin late enough that a clock can be hours behind. */
+export function trueWallMs({ nowMs }: Pick<Clock, "nowMs">): number {
+  return 1e8 + Math.floor(nowMs);
+}

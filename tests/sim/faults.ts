@@ -86,7 +86,11 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
       ms + random.below(1000),
     );
   },
-  clockJump({ cluster, process, random }) {
+  clockJump({ cluster, machine, process, random }) {
+    // Only one machine has the wrong time of day.
+    if (machine === cluster.machines[0]) {
+      machine.wallErrorMs = random.between(0, 7_200_000) - 3_600_000;
+    }
     for (const { leaseTimes } of cluster.groups.values()) leaseTimes.jumped();
     return process.jumpedMs += random.between(100, 3_600_000);
   },

@@ -66,6 +66,8 @@ export class SimGroup {
   /** Members that have sent messages, and so perhaps votes. */
   readonly #active = new Set<MemberId>();
   #parts = 0;
+  /** A single voter has no other clock than its own. */
+  #wasAlone = false;
 
   constructor(
     { id, members }: { id: GroupId; members: readonly MemberId[] },
@@ -82,6 +84,10 @@ export class SimGroup {
     this.leaseTimes = new LeaseTimes(this, { fastestPerMille, tickMs });
     this.oracle.onApplied = (applied) => this.leaseTimes.applied(applied);
     this.oracle.onExpiry = (expiry) => this.leaseTimes.expired(expiry);
+    this.oracle.onWallTime = (wallMs) => {
+      this.#wasAlone ||= this.configuration.voters.length === 1;
+      if (!this.#wasAlone) this.leaseTimes.stamped(wallMs);
+    };
     const names = (prefix: string, length: number) =>
       Array.from({ length }, (_, i) => `${prefix}${i + 1}`);
     this.clients = [

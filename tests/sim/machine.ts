@@ -5,6 +5,7 @@
  * @module
  */
 
+import { trueWallMs } from "./clock.ts";
 import type { Cancel, Clock } from "../../base/clock.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { Logger } from "../../base/log.ts";
@@ -33,6 +34,8 @@ export class Machine {
   process: Process | null = null;
   /** Each write to the disk takes a random time up to this. */
   writeMsMax = 0;
+  /** How far the time of day is ahead. */
+  wallErrorMs = 0;
   space: "enough" | "full" | "exhausted" = "enough";
 
   constructor(name: string, cluster: Cluster) {
@@ -151,9 +154,10 @@ export class Process implements Clock {
     return Math.floor(this.#cluster.clock.nowMs * this.#rate) + this.jumpedMs;
   }
 
-  /** The machines disagree by minutes, and a restart sets the clock back. */
+  /** The machines disagree by up to a few hundred milliseconds, unless a fault has set the clock of one. */
   wallMs(): number {
-    return Math.floor(1e7 * this.#rate) + this.nowMs();
+    const skewMs = Math.floor(1000 * (this.#rate - 1));
+    return trueWallMs(this.#cluster.clock) + skewMs + this.machine.wallErrorMs;
   }
 
   after(delayMs: number, callback: () => void): Cancel {

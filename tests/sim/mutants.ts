@@ -255,6 +255,15 @@ export const MUTANTS: readonly Mutant[] = [
     replace: "this.#renew(old, old.deadlineMs);",
   },
   {
+    name: "own-clock-expires",
+    options: "--only clockJump",
+    seed: 1,
+    what: "keys expire by the leader's clock, even if it is wrong",
+    file: "group/wall_clock.ts",
+    find: "<= OWN_CLOCK_ERROR_MS_MAX ?",
+    replace: "<= OWN_CLOCK_ERROR_MS_MAX * 1e6 ?",
+  },
+  {
     name: "unchecked-frames",
     options: "--groups 1 --only damage",
     seed: 23,

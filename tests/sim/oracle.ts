@@ -66,6 +66,7 @@ export class Oracle {
   /** The expected result of each write, by client and sequence number. */
   readonly writes = new Map<string, Applied>();
   onApplied: (applied: Applied) => void = () => {};
+  onWallTime: (wallTimeMs: number) => void = () => {};
   onExpiry: (expiry: Expiry) => void = () => {};
 
   /** The last committed index. */
@@ -95,7 +96,13 @@ export class Oracle {
         this.onExpiry({ lease, revisionBefore: model.revision });
       }
     }
+    if (batch?.wallTimeMs) {
+      model.wallTimeMs = batch.wallTimeMs;
+      this.onWallTime(batch.wallTimeMs);
+    }
+    if (batch?.commands.length === 0) model.expireKeys();
     for (const command of batch?.commands ?? []) {
+      model.expireKeys();
       const applied = this.#apply(command, entry.index);
       this.onApplied(applied);
     }

@@ -138,6 +138,7 @@ export class SimPeers implements Network {
       envelopes,
       position,
       clusterVersion,
+      wallMs: this.#process.wallMs(),
     } as const;
     // Encoding all messages would take too long.
     if (machine.random.chance(100)) {

@@ -6,6 +6,7 @@
  */
 
 import { deserialize, serialize } from "node:v8";
+import { leaseOfDeadline } from "../../base/deadline.ts";
 import type { StoredEntry } from "../../store/command.ts";
 import type { DenoKvEncoding } from "../../store/denokv_value.ts";
 import type {
@@ -17,7 +18,9 @@ import type {
 export type ModelOutcome =
   | { readonly error: "VALUE_INVALID" | "VALUE_TOO_LARGE" }
   | { readonly failedChecks: readonly number[] }
-  | { readonly changes: readonly (readonly [string, Uint8Array | null])[] };
+  | { readonly changes: readonly Change[] };
+
+type Change = readonly [key: string, value: Uint8Array | null, lease?: bigint];
 
 interface Value {
   readonly encoding: DenoKvEncoding;
@@ -32,7 +35,8 @@ const CODES: readonly DenoKvEncoding[] = ["v8", "u64", "bytes"];
 /** Computes the changes of an atomic write; `revision` is its own. */
 export function modelAtomicWrite(
   { database, nowMs, checks, mutations }: AtomicWriteRequest,
-  { entries, revision, valueBytesMax }: {
+  { entries, revision, valueBytesMax, hasDeadlines = false }: {
+    hasDeadlines?: boolean;
     entries: ReadonlyMap<string, StoredEntry>;
     revision: number;
     valueBytesMax: number;
@@ -86,6 +90,7 @@ export function modelAtomicWrite(
     after,
     stored,
     over: [...over],
+    hasDeadlines,
   }).filter(([key, value]) => value !== null || entries.has(key));
   const isSweep = mutations.some(({ type }) => type === "expire");
   if (changes.length === 0 && !isSweep) {
@@ -97,19 +102,25 @@ export function modelAtomicWrite(
 /** The changes to make. May include deletes of expiries that don't exist. */
 function differences(
   keys: Iterable<string>,
-  { database, after, stored, over }: {
+  { database, after, stored, over, hasDeadlines }: {
+    hasDeadlines: boolean;
     database: string;
     after: Values;
     stored: (key: string) => Value | null;
     over: readonly string[];
   },
-): [string, Uint8Array | null][] {
-  const changes: [string, Uint8Array | null][] = [];
+): Change[] {
+  const changes: Change[] = [];
   const gone = new Set(over);
   for (const key of keys) {
     if (!after.has(key)) continue;
-    const [before, next] = [stored(key), after.get(key)!];
-    if (next !== null || before !== null) {
+    const before = stored(key);
+    let next = after.get(key)!;
+    if (hasDeadlines && next?.expireAtMs) {
+      const lease = leaseOfDeadline(next.expireAtMs);
+      next = { ...next, expireAtMs: 0 };
+      changes.push([`denokv/${database}/${key}`, unparse(next), lease]);
+    } else if (next !== null || before !== null) {
       changes.push([`denokv/${database}/${key}`, next && unparse(next)]);
     }
     if ((before?.expireAtMs ?? 0) === (next?.expireAtMs ?? 0)) continue;

@@ -21,6 +21,11 @@ import { type Caller, TRUSTED } from "../../store/caller.ts";
 import { CatalogueModel } from "./catalogue_model.ts";
 import type { CatalogueLimits } from "../../store/catalogue.ts";
 import { PermissionModel } from "./permission_model.ts";
+import {
+  deadlineOf,
+  isDeadline,
+  leaseOfDeadline,
+} from "../../base/deadline.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { unreachable } from "../../base/errors.ts";
 import type { RangeResult } from "../../store/range.ts";
@@ -63,6 +68,8 @@ export class Model {
   readonly #valueBytesMax: number;
   compactRevision = 0;
   timeMs = 0;
+  /** 0 under cluster version 1. */
+  wallTimeMs = 0;
   readonly #permissions = new PermissionModel();
 
   readonly catalogue: CatalogueModel;
@@ -105,6 +112,20 @@ export class Model {
       x.deadlineMs - y.deadlineMs || (a < b ? -1 : 1)
     );
     for (const [lease] of due) this.#endLease(lease);
+  }
+
+  /** Call before each command, and for a batch without commands. */
+  expireKeys(): void {
+    const due = [...this.now.values()].filter(({ lease }) =>
+      deadlineOf(lease) <= this.wallTimeMs
+    );
+    if (due.length === 0) return;
+    const written = (key: string) =>
+      this.events.findLastIndex((event) => event.key === key);
+    due.sort((a, b) =>
+      Number(a.lease - b.lease) || written(a.key) - written(b.key)
+    );
+    this.#deleteAll(due);
   }
 
   /** Returns the expected result. Errors only have a code. */
@@ -222,18 +243,21 @@ export class Model {
       entries: this.now,
       revision: this.revision + 1,
       valueBytesMax: this.#valueBytesMax,
+      hasDeadlines: this.wallTimeMs > 0,
     });
     if ("error" in outcome) throw new Failure(outcome.error);
     if ("changes" in outcome) {
-      this.#run(outcome.changes.map(([key, value]) =>
-        value === null
-          ? {
-            type: "delete",
-            range: { start: key, end: `${key}\0` },
-            returnPrevious: false,
-          }
-          : { type: "put", key, value, lease: 0n, returnPrevious: false }
-      ));
+      this.#run(
+        outcome.changes.map(([key, value, lease = 0n]) =>
+          value === null
+            ? {
+              type: "delete",
+              range: { start: key, end: `${key}\0` },
+              returnPrevious: false,
+            }
+            : { type: "put", key, value, lease, returnPrevious: false }
+        ),
+      );
     }
     const { failedChecks = [] } = "failedChecks" in outcome ? outcome : {};
     return { type: "atomicWrite", revision: this.revision, failedChecks };
@@ -325,7 +349,7 @@ export class Model {
       ? operation.value
       : this.#atomicValue(operation, previous?.value);
     let lease = operation.lease ?? previous?.lease ?? 0n;
-    if (lease !== 0n) {
+    if (lease !== 0n && !isDeadline(lease)) {
       const held = this.leases.get(lease);
       if (held === undefined || (held.key ?? key) !== key) {
         throw new Failure("LEASE_NOT_FOUND");
@@ -335,6 +359,9 @@ export class Model {
     const { ttlMs } = operation;
     if (ttlMs !== undefined && lease === 0n) {
       if (ttlMs <= 0) throw new Failure("LEASE_INVALID");
+      if (this.wallTimeMs > 0) lease = leaseOfDeadline(this.wallTimeMs + ttlMs);
+    }
+    if (ttlMs !== undefined && lease === 0n) {
       // The ids continue with the changes; see `PRIVATE_ID_MIN` in store/leases.ts.
       lease = 2n ** 62n + BigInt(this.events.length + events.length + 1);
       const { leases } = this;
@@ -403,12 +430,16 @@ export class Model {
       entry.lease === lease
     );
     keys.sort((a, b) => a.key < b.key ? -1 : 1);
-    this.#run(keys.map(({ key }) => ({
+    this.#deleteAll(keys);
+    return keys.length;
+  }
+
+  #deleteAll(entries: readonly StoredEntry[]): void {
+    this.#run(entries.map(({ key }) => ({
       type: "delete",
       range: { start: key, end: key + "\0" },
       returnPrevious: false,
     })));
-    return keys.length;
   }
 
   #isTrue(compare: Compare): boolean {

@@ -1,10 +1,10 @@
 /**
- * No lease expires early, measured by the true time and allowing for the fastest clock.
+ * No lease or key expires early, measured by the true time and allowing for the fastest clock.
  *
  * @module
  */
 
-import type { Clock } from "../clock.ts";
+import { type Clock, trueWallMs } from "../clock.ts";
 import type { Applied, Expiry, Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
 
@@ -12,6 +12,9 @@ import { must } from "../violation.ts";
 const SLACK_TICKS = 1;
 /** As in `node/host.ts`. */
 const CATCH_UP_TICKS_MAX = 2;
+
+/** The skew of clocks, what `group/wall_clock.ts` tolerates, and a jump that leaves readings valid. */
+const WALL_ERROR_MS_MAX = 6000;
 
 interface LeaseState {
   readonly ttlMs: number;
@@ -57,7 +60,10 @@ export class LeaseTimes {
     if (!isChange || writeId === null) return;
     const callMs = this.#calls.get(`${writeId.client}/${writeId.sequence}`);
     if (callMs === undefined) return;
-    if (request.type === "put" && request.ttlMs !== undefined) {
+    const hasDeadlines = this.#oracle.model.wallTimeMs > 0;
+    if (
+      request.type === "put" && request.ttlMs !== undefined && !hasDeadlines
+    ) {
       const { key, ttlMs } = request;
       // The store has created a lease for this key alone.
       const [lease] = [...this.#oracle.model.leases]
@@ -72,6 +78,16 @@ export class LeaseTimes {
       const held = this.#leases.get(lease)!;
       held.renewedMs = Math.max(held.renewedMs, callMs);
     }
+  }
+
+  /** Checks the time of day in a committed entry, by which keys expire. */
+  stamped(wallMs: number): void {
+    const aheadMs = wallMs - trueWallMs(this.#clock);
+    must(
+      aheadMs <= WALL_ERROR_MS_MAX,
+      "keys don't expire early",
+      () => `the time in entry ${this.#oracle.index} is ${aheadMs} ms ahead`,
+    );
   }
 
   /** Checks the lifetime of an expired lease. */

@@ -1,0 +1,50 @@
+/**
+ * The deadline of a key with a TTL, in the 64 bits that other keys use for the id of their lease.
+ *
+ * ```text
+ *   bits  63 … 45   44   43 … 0
+ *         marker    0    Unix time in ms, until the year 2527   a deadline
+ *         marker    1    the position of a version              the id of a renewal (`store/renewals.ts`)
+ * ```
+ *
+ * So rows, snapshots, backups and all protocols carry deadlines without a field of their own, and a
+ * write that keeps the lease of a key also keeps its TTL. No lease can be granted with such an id. The
+ * ids are negative, and etcd and dkv choose only positive ones.
+ *
+ * @module
+ */
+
+const NUMBERS = 2 ** 44;
+const FIRST_DEADLINE = BigInt.asIntN(64, 0xdead0n << 44n);
+const FIRST_RENEWAL = FIRST_DEADLINE + BigInt(NUMBERS);
+const END = FIRST_RENEWAL + BigInt(NUMBERS);
+
+/** The id for a deadline in Unix milliseconds. One beyond the range becomes its first or last moment. */
+export function leaseOfDeadline(deadlineMs: number): bigint {
+  const wholeMs = Math.max(1, Math.min(Math.ceil(deadlineMs), NUMBERS - 1));
+  return FIRST_DEADLINE + BigInt(wholeMs);
+}
+
+export function isDeadline(lease: bigint): boolean {
+  return lease < FIRST_RENEWAL && lease > FIRST_DEADLINE;
+}
+
+/** Unix time in milliseconds; Infinity for an id that is no deadline. */
+export function deadlineOf(lease: bigint): number {
+  return isDeadline(lease) ? Number(lease - FIRST_DEADLINE) : Infinity;
+}
+
+/** True for the id of a granted lease, to which keys are attached. */
+export function isLease(lease: bigint): boolean {
+  return lease !== 0n && (lease >= END || lease < FIRST_DEADLINE);
+}
+
+/** The id under which the renewed deadline of the version at a position is stored. */
+export function renewalId(position: number): bigint {
+  return FIRST_RENEWAL + BigInt(position);
+}
+
+/** Reverses {@linkcode renewalId}; null for any other id. */
+export function renewedPosition(id: bigint): number | null {
+  return id < END && id >= FIRST_RENEWAL ? Number(id - FIRST_RENEWAL) : null;
+}

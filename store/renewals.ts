@@ -1,0 +1,73 @@
+/**
+ * Renewals of TTLs. A version of a key has the deadline with which it was written (`base/deadline.ts`).
+ * A renewal writes no version, so that it neither stores the value again nor fails the checks of other
+ * clients. Instead, it writes a small row to the table of leases, which lasts as long as the version is
+ * the newest one.
+ *
+ * @module
+ */
+
+import sortedBtree from "sorted-btree";
+import { deadlineOf, renewalId } from "../base/deadline.ts";
+import type { Digest } from "./digest.ts";
+import type { KeyRecord } from "./key_index.ts";
+import type { LeaseRow, LeaseRows } from "./leases.ts";
+
+/** The package is CommonJS, so its default export is nested in another one. */
+const BTree = sortedBtree.default;
+
+/** Marks renewals in the digest. */
+const DIGEST_KIND = 30;
+
+/** The renewed deadlines, by the position of their version. */
+export type RenewalIndex = InstanceType<typeof BTree<number, number>>;
+
+export function newRenewalIndex(): RenewalIndex {
+  return new BTree<number, number>(undefined, (a, b) => a - b);
+}
+
+export class Renewals {
+  readonly #rows: LeaseRows;
+  readonly #digest: Digest;
+  readonly #index: RenewalIndex;
+
+  constructor(
+    rows: LeaseRows,
+    { index, digest }: { index: RenewalIndex; digest: Digest },
+  ) {
+    this.#rows = rows;
+    this.#digest = digest;
+    this.#index = index;
+  }
+
+  /** Stores the new deadline of the newest version of a key. */
+  add({ position }: KeyRecord, lease: bigint): void {
+    const deadlineMs = deadlineOf(lease);
+    this.#index.set(position, deadlineMs);
+    this.#rows.putLease(rowOf([position, deadlineMs]));
+    this.#digest.number(DIGEST_KIND);
+    this.#digest.number(position);
+    this.#digest.number(deadlineMs);
+  }
+
+  /** Call before a key with a deadline gets its next version. */
+  end({ position }: KeyRecord): void {
+    if (this.#index.delete(position)) {
+      this.#rows.removeLease(renewalId(position));
+    }
+  }
+
+  /** Forgets all renewals, whose rows must have been removed. */
+  clear(): void {
+    this.#index.clear();
+  }
+
+  /** Later changes don't affect the result: the tree is copied on write. */
+  rows(): IteratorObject<LeaseRow> {
+    return Iterator.from(this.#index.clone().entries()).map(rowOf);
+  }
+}
+
+function rowOf([position, deadlineMs]: [number, number]): LeaseRow {
+  return { lease: renewalId(position), ttlMs: 0, deadlineMs, isPrivate: false };
+}
