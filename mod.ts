@@ -40,6 +40,15 @@ export type StartNodeOptions =
     readonly directory: string;
     /** Receives the log of the node, line by line. Default: the node logs nothing. */
     readonly log?: (line: string) => void;
+    /**
+     * For TLS and users: a folder that `dkv certs` has written for this node, or the paths of three PEM
+     * files. Default: none, so that the node serves only this machine.
+     */
+    readonly certificates?: string | {
+      readonly ca: string;
+      readonly cert: string;
+      readonly key: string;
+    };
   }
   & (
     | {
@@ -120,7 +129,7 @@ export async function startNode(
   options?: StartNodeOptions,
 ): Promise<RunningNode> {
   if (options === undefined) return await startTemporaryNode();
-  const { id, directory, log = () => {} } = options;
+  const { id, directory, certificates = null, log = () => {} } = options;
   // Programs that only use the client don't need this module. Deno would download its packages for
   // them if its path were not in a variable.
   const path = "./node.ts";
@@ -132,7 +141,13 @@ export async function startNode(
   const { address } = nodeOf(config, id);
   const { Logger } = await import("./base/log.ts");
   const logger = new Logger({ node: id, sink: log });
-  const node = await Node.start({ config, id, directory, logger });
+  const node = await Node.start({
+    config,
+    id,
+    directory,
+    certificates,
+    logger,
+  });
   const stop = () => node.stop();
   return {
     id,

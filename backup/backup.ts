@@ -65,3 +65,26 @@ export interface BackupLease {
   /** True if a write with a TTL under cluster version 1 created the lease for its key. */
   readonly isPrivate: boolean;
 }
+
+const PAGE_BYTES = 256 * 1024;
+/** Counted for each version or lease of a page, besides its key and value. */
+const ITEM_BYTES = 32;
+
+/** Divides versions or leases into the pages of a {@linkcode BackupGroup}. */
+export async function* pagesOf<T>(
+  items: Iterable<T>,
+  bytesOf: (item: T) => number,
+): AsyncGenerator<T[]> {
+  const page: T[] = [];
+  let pageBytes = 0;
+  for (const item of items) {
+    const bytes = ITEM_BYTES + bytesOf(item);
+    if (page.length > 0 && pageBytes + bytes > PAGE_BYTES) {
+      yield page.splice(0);
+      pageBytes = 0;
+    }
+    page.push(item);
+    pageBytes += bytes;
+  }
+  if (page.length > 0) yield page;
+}

@@ -22,19 +22,17 @@ import { DEFAULT } from "../store/catalogue.ts";
 import { UNLIMITED } from "../store/catalogue_change.ts";
 import { RECORDS } from "../store/records.ts";
 import type { UserRow } from "../store/users.ts";
-import type {
-  Backup,
-  BackupGroup,
-  BackupLease,
-  BackupVersion,
+import {
+  type Backup,
+  type BackupGroup,
+  type BackupLease,
+  type BackupVersion,
+  pagesOf,
 } from "./backup.ts";
 import { readBucket } from "./bbolt.ts";
 
 const DIGEST_BYTES = 32;
 const REVISION_BYTES = 17;
-const PAGE_BYTES = 256 * 1024;
-/** Counted for each version or lease of a page, besides its key and value. */
-const ITEM_BYTES = 32;
 /** In place of a hash. No password matches it. */
 const NO_MATCH = "!";
 
@@ -251,22 +249,4 @@ function numberOf(bytes: Buffer | undefined): number {
 
 function readerOf(path: string, record: Buffer): Reader {
   return new Reader(record, `record of ${path}`, "BACKUP_INVALID");
-}
-
-async function* pagesOf<T>(
-  items: Iterable<T>,
-  bytesOf: (item: T) => number,
-): AsyncGenerator<T[]> {
-  const page: T[] = [];
-  let pageBytes = 0;
-  for (const item of items) {
-    const bytes = ITEM_BYTES + bytesOf(item);
-    if (page.length > 0 && pageBytes + bytes > PAGE_BYTES) {
-      yield page.splice(0);
-      pageBytes = 0;
-    }
-    page.push(item);
-    pageBytes += bytes;
-  }
-  if (page.length > 0) yield page;
 }

@@ -86,6 +86,7 @@ export const OPTIONS = {
     about: "limit for the requests per second to a node; 0 for none",
   },
   yes: { kind: "flag", about: "delete: really delete all keys" },
+  all: { kind: "flag", about: "all dead letters of the queue" },
   undo: { kind: "flag", about: "drain: let the node have data again" },
   certs: {
     kind: "text",

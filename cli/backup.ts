@@ -286,7 +286,7 @@ export async function seekable(
 }
 
 /** A directory that only this user can read. */
-function scratchDirectory(options: Deno.MakeTempOptions) {
+export function scratchDirectory(options: Deno.MakeTempOptions) {
   const path = Deno.makeTempDirSync({ prefix: "dkv-backup-", ...options });
   return {
     path,

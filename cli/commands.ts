@@ -101,6 +101,15 @@ export const COMMANDS = {
     options: KEYS_CLIENT,
     examples: ["dkv ttl code", "dkv ttl greeting"],
   },
+  expire: {
+    usage: ["KEY TIME", "KEY never"],
+    about: "set or remove the TTL of a key",
+    details: [
+      "The key is deleted TIME from now, instead of its previous TTL or lease. The value stays as it is.",
+    ],
+    options: KEYS_CLIENT,
+    examples: ["dkv expire code 10m", "dkv expire greeting never"],
+  },
   list: {
     usage: ["[PREFIX]", "--from KEY --to KEY"],
     about: "print keys and values, sorted by key",
@@ -227,6 +236,23 @@ export const COMMANDS = {
       "dkv elect team/lead --leader",
     ],
   },
+  queue: {
+    usage: ["list [NAME]", "retry NAME ID | --all", "drop NAME ID | --all"],
+    about: "show queues; retry or drop dead letters",
+    details: [
+      "list prints how many messages each queue has, and how long the oldest one has waited. With NAME, it prints the dead letters of that queue: the messages that have failed too often, each with its id and its last error.",
+      "retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
+    ],
+    actions: ["list", "retry", "drop"],
+    options: ["all", "prefix", ...KEYS_CLIENT],
+    meanings: { prefix: "the queues of a client for the prefix P" },
+    examples: [
+      "dkv put queue:mail/dead/1 hello",
+      "dkv queue list mail",
+      "dkv queue retry mail --all",
+      "dkv queue list",
+    ],
+  },
   status: {
     usage: [""],
     about: "print the state of every node",
@@ -267,10 +293,11 @@ export const COMMANDS = {
       "DIR --at TIME",
       "--cancel",
     ],
-    about: "load a backup, or a snapshot of etcd",
+    about: "load a backup, etcd's snapshot or a Deno KV file",
     details: [
       "dkv checks the whole file first, and never overwrites data. Clients see the databases only when all are complete. If the command is interrupted, repeat it. - is standard input.",
       "Keys keep their revisions, versions, leases and expiry times. New revisions continue far above the old ones. With --database, users and roles are not restored.",
+      "A file of Deno KV goes into default, or into a new database with --as, together with its pending messages. Stop its program first. dkv doesn't change the file, and names the entries that it leaves out.",
     ],
     options: ["database", "as", "at", "at-revision", "cancel", ...CLIENT],
     meanings: { database: "restore only this database" },

@@ -5,6 +5,12 @@
  * @module
  */
 
+import { DkvError } from "../base/errors.ts";
+import {
+  type ConnectTarget,
+  defaultEndpoints,
+  parseTarget,
+} from "../client/connect_target.ts";
 import type { ConnectOptions, TlsOptions } from "../client/client.ts";
 import {
   certificatesIn,
@@ -23,17 +29,43 @@ export const DEFAULT_CERTIFICATES = "data/certs";
 /** The certificate of the administrator, which `dkv certs init` creates. */
 const ROOT_CERTIFICATE = `${DEFAULT_CERTIFICATES}/admin`;
 
-/** `--certs` or the variables DKV_CA, DKV_CERT and DKV_KEY; `--user` or DKV_USER with DKV_PASSWORD. */
+/**
+ * The addresses or the URL in `--endpoints` or DKV_ENDPOINTS.
+ *
+ * @throws {UsageError} if they are invalid.
+ */
+export function targetOf(args: Arguments): ConnectTarget {
+  const given = args.text("endpoints");
+  const source = given === undefined ? "DKV_ENDPOINTS" : "--endpoints";
+  let target: ConnectTarget;
+  try {
+    target = parseTarget(given ?? defaultEndpoints());
+  } catch (error) {
+    if (!(error instanceof DkvError)) throw error;
+    throw new UsageError(`${source}: ${error.message}`);
+  }
+  if (given === undefined || target.password === undefined) return target;
+  throw new UsageError(
+    "Other users can see a password in --endpoints. Set DKV_PASSWORD instead",
+  );
+}
+
+/** Options take precedence over a URL, and that over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER and DKV_PASSWORD. */
 export async function identityOf(
   args: Arguments,
 ): Promise<Pick<ConnectOptions, "tls" | "user" | "password">> {
-  const user = args.text("user") ?? readVariable("DKV_USER");
-  const tls = tlsOptions(args.text("certs"));
+  const url = targetOf(args);
+  const user = args.text("user") ?? url.user ?? readVariable("DKV_USER");
+  const folder = args.text("certs");
+  const tls = folder === undefined && typeof url.tls === "object"
+    ? url.tls
+    : tlsOptions(folder) ?? url.tls ?? null;
   return {
     ...(tls !== null && { tls }),
     ...(user !== undefined && {
       user,
-      password: readVariable("DKV_PASSWORD") ??
+      password: (user === url.user ? url.password : undefined) ??
+        readVariable("DKV_PASSWORD") ??
         (typedPassword ??= await askPassword(user)),
     }),
   };

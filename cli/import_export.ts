@@ -103,13 +103,16 @@ export async function exportRecords(invocation: Invocation): Promise<number> {
   return records > 0 ? EXIT.done : EXIT.notFound;
 }
 
-/** Lists keys with their expiry times, which only a majority can tell. */
+/** Lists keys with their expiry times. Only a majority can tell those of leases. */
 async function* recordsOf(
   client: Client,
   options: ListOptions,
 ): AsyncGenerator<KeyValueRecord> {
   let hasMajority = true;
-  const recordOf = async ({ keyBytes: key, value, lease }: Entry) => {
+  const recordOf = async (
+    { keyBytes: key, value, lease, expiresAtMs }: Entry,
+  ) => {
+    if (expiresAtMs !== null) return { key, value, expiresAtMs };
     if (lease === 0n || !hasMajority) return { key, value };
     try {
       const leftMs =
@@ -123,7 +126,7 @@ async function* recordsOf(
       if (!options.serializable) throw error;
       if (hasMajority) {
         note(
-          "dkv: without a majority, expiry times are not exported. dkv backup --data keeps them",
+          "dkv: without a majority, the expiry times of leases are not exported. dkv backup --data keeps them",
         );
       }
       hasMajority = false;

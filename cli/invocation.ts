@@ -5,18 +5,14 @@
  * @module
  */
 
-import {
-  DEFAULT_ENDPOINTS,
-  defaultEndpoints,
-  parseAddresses,
-} from "../client/addresses.ts";
+import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
 import type { Client } from "../client/client.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import { isCommand, specOf } from "./commands.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { splitHostPort } from "../base/host_port.ts";
 import { STALLED } from "./cluster_summary.ts";
-import { identityOf } from "./identity.ts";
+import { identityOf, targetOf } from "./identity.ts";
 import { typed } from "./installation.ts";
 import {
   note,
@@ -40,15 +36,7 @@ export type CommandHandler = (invocation: Invocation) => Promise<number>;
  * @throws {UsageError} if an address is invalid.
  */
 export function endpointsOf(args: Arguments): string[] {
-  const given = args.text("endpoints");
-  const text = given ?? defaultEndpoints();
-  try {
-    return parseAddresses(text);
-  } catch (error) {
-    if (!(error instanceof DkvError)) throw error;
-    const source = given === undefined ? "DKV_ENDPOINTS" : "--endpoints";
-    throw new UsageError(`${source}: ${error.message}`);
-  }
+  return [...targetOf(args).addresses];
 }
 
 /**
@@ -132,7 +120,8 @@ function databaseOf(args: Arguments): string | undefined {
   const isUsed = isCommand(command) && command !== "role" &&
     command !== "user" && specOf(command).options.includes("database");
   if (!isUsed) return undefined;
-  return args.text("database") ?? (readVariable("DKV_DATABASE") || undefined);
+  return args.text("database") ?? targetOf(args).database ??
+    (readVariable("DKV_DATABASE") || undefined);
 }
 
 /** What to do if a node responds, but TLS fails, by the end of the client's error. */

@@ -51,7 +51,7 @@ export function entryJson(
   entry: Entry,
   { keysOnly = false } = {},
 ): Readonly<Record<string, unknown>> {
-  const { createRevision, modRevision, version, lease } = entry;
+  const { createRevision, modRevision, version, lease, expiresAtMs } = entry;
   const denoKv = denoKvText(entry.keyBytes, entry.value);
   return {
     ...bytesField("key", entry.keyBytes),
@@ -64,7 +64,9 @@ export function entryJson(
     createRevision,
     modRevision,
     version,
-    ...(lease === 0n ? {} : { lease: lease.toString() }),
+    ...expiresAtMs !== null
+      ? { expiresAt: new Date(expiresAtMs) }
+      : lease !== 0n && { lease: lease.toString() },
   };
 }
 

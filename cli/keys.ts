@@ -1,5 +1,5 @@
 /**
- * The commands `put`, `get`, `ttl`, `incr`, `del`, `list` and `watch`.
+ * The commands `put`, `get`, `ttl`, `expire`, `incr`, `del`, `list` and `watch`.
  *
  * @module
  */
@@ -9,6 +9,7 @@ import {
   type Arguments,
   CommandError,
   EXIT,
+  parseDurationMs,
   parseInt64,
   UsageError,
 } from "./arguments.ts";
@@ -141,6 +142,22 @@ export async function ttl(invocation: Invocation): Promise<number> {
   return EXIT.done;
 }
 
+/** `dkv expire KEY TIME`, `dkv expire KEY never`. */
+export async function expire(invocation: Invocation): Promise<number> {
+  const { args } = invocation;
+  const [key, time] = args.expect("KEY", "TIME");
+  const ttlMs = time === "never" ? null : parseDurationMs(time, "expire");
+  await using client = await connectClient(args);
+  if (!await client.expire(key, ttlMs)) {
+    return notFound(`Key not found: ${key}`);
+  }
+  await printResult(invocation, {
+    json: { remainingMs: ttlMs },
+    text: ttlMs === null ? "does not expire" : `${ttlMs} ms left`,
+  });
+  return EXIT.done;
+}
+
 /** `dkv del KEY`, `--prefix P`, or `--from KEY --to KEY`. */
 export async function del(invocation: Invocation): Promise<number> {
   const { args } = invocation;
@@ -152,7 +169,9 @@ export async function del(invocation: Invocation): Promise<number> {
   const keys = deleted === 1 ? "key" : "keys";
   await printResult(invocation, {
     json: { revision, deleted },
-    text: `${deleted} ${keys} deleted, revision ${revision}`,
+    text: `${deleted} ${keys} deleted${
+      revision ? `, revision ${revision}` : ""
+    }`,
   });
   if (deleted > 0) return EXIT.done;
   if ("key" in target) await suggestPrefix(client, target.key);

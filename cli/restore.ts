@@ -1,12 +1,13 @@
 /**
- * `dkv restore`: loads a backup, a moment of a followed directory, or a snapshot of etcd into a running
- * cluster.
+ * `dkv restore`: loads a backup, a moment of a followed directory, a snapshot of etcd or a file of Deno
+ * KV into a running cluster.
  *
  * @module
  */
 
 import { Buffer } from "node:buffer";
 import type { Backup } from "../backup/backup.ts";
+import { isSqlite, openDenoKvFile } from "../backup/denokv_file.ts";
 import { formatTime } from "../backup/frame.ts";
 import { openBackup } from "../backup/open.ts";
 import {
@@ -21,7 +22,7 @@ import { decodeRow, RECORDS } from "../store/records.ts";
 import { Writer } from "../base/protobuf.ts";
 import { ROOT_USER, type User } from "../store/users.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { seekable } from "./backup.ts";
+import { scratchDirectory, seekable } from "./backup.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
 import { counted, note, ProgressBar } from "./terminal.ts";
 
@@ -38,9 +39,14 @@ export async function restore(invocation: Invocation): Promise<number> {
   const { args } = invocation;
   if (args.flag("cancel")) return await cancel(invocation);
   const [path] = args.expect("FILE");
-  const { as, ...selection } = selectionOf(args);
   using file = await seekable(path);
-  const whole = await openBackup(file.path, selection);
+  using scratch = isSqlite(file.path) ? scratchDirectory({}) : null;
+  const { as, ...selection } = selectionOf(args, {
+    isDenoKv: scratch !== null,
+  });
+  const whole = scratch === null
+    ? await openBackup(file.path, selection)
+    : await openDenoKvFile(file.path, scratch.path);
   const backup = as === undefined
     ? whole
     : onlyDatabase(whole, { database: whole.databases[0]!, as });
@@ -106,12 +112,17 @@ async function cancel(invocation: Invocation): Promise<number> {
 }
 
 /** @throws {UsageError} */
-function selectionOf(args: Arguments) {
+function selectionOf(args: Arguments, { isDenoKv }: { isDenoKv: boolean }) {
   const database = args.text("database");
   const as = args.text("as") ?? database;
   const at = args.text("at");
   const atRevision = args.number("at-revision");
-  if (database === undefined && as !== undefined) {
+  if (isDenoKv && (at ?? atRevision) !== undefined) {
+    throw new UsageError(
+      "A file of Deno KV has only one state: leave out --at and --at-revision",
+    );
+  }
+  if (!isDenoKv && database === undefined && as !== undefined) {
     throw new UsageError("--as needs --database");
   }
   if (at === undefined) return { database, as, atRevision };

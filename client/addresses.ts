@@ -4,9 +4,9 @@
  * @module
  */
 
-import process from "node:process";
 import { joinHostPort, parseHostPort } from "../base/host_port.ts";
 import { DkvError } from "../base/errors.ts";
+import { checkArgument } from "./arguments.ts";
 
 /** The nodes of `config/nodes.json`. */
 export const DEFAULT_ENDPOINTS =
@@ -28,22 +28,20 @@ export function parseAddresses(
   if (!Array.isArray(all)) {
     throw new TypeError("endpoints must be text or an array");
   }
+  for (const text of all) {
+    checkArgument("endpoint", { kind: "text", value: text });
+  }
+  // A password may contain commas, so no part of such a text may be shown.
+  if (all.some((text) => /@|:\/\//.test(text))) {
+    throw invalid(
+      "a URL or a login. A URL must be the only text, and begin with dkv:// or dkvs://",
+    );
+  }
   const texts = all.map((text: string) => text.trim()).filter((text) =>
     text !== ""
   );
   if (texts.length === 0) throw invalid("an empty text");
   return [...new Set(texts.map(withPort))];
-}
-
-/** The addresses in the variable DKV_ENDPOINTS, or the default ones if it is unset or may not be read. */
-export function defaultEndpoints(): string {
-  const name = "DKV_ENDPOINTS";
-  // Deno would ask the user for permission. Node and Bun have no such object.
-  const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
-    globalThis;
-  const state = deno?.permissions.querySync({ name: "env", variable: name });
-  const isReadable = state === undefined || state.state === "granted";
-  return isReadable && process.env[name] || DEFAULT_ENDPOINTS;
 }
 
 function withPort(text: string): string {

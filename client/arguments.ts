@@ -16,7 +16,6 @@ import type {
   DeleteOptions,
   GetOptions,
   Increment,
-  Key,
   KeyRange,
   ModifyOperation,
   Operation,
@@ -31,6 +30,8 @@ type KindCheck = readonly [string, (value: unknown) => boolean];
 
 const isObject = (value: unknown) =>
   typeof value === "object" && value !== null;
+
+const isDuration = (value: unknown) => typeof value === "number" && value >= 0;
 
 const oneOf = (words: object): KindCheck => [
   `one of ${Object.keys(words).join(", ")}`,
@@ -48,6 +49,14 @@ const KINDS = {
     "a number",
     (value) => typeof value === "number" && !Number.isNaN(value),
   ],
+  duration: ["a number from 0 on", isDuration],
+  durations: [
+    "an array of finite numbers from 0 on",
+    (value) =>
+      Array.isArray(value) &&
+      Array.from(value).every((one) => isDuration(one) && one < Infinity),
+  ],
+  callback: ["a function", (value) => typeof value === "function"],
   integer: ["a whole number", Number.isSafeInteger],
   count: [
     "a whole number from 1 on",
@@ -79,6 +88,7 @@ const KINDS = {
   object: ["an object", isObject],
   /** Checked elsewhere. */
   any: ["anything", () => true],
+  access: oneOf({ read: 0, write: 0, readWrite: 0 }),
   relation: oneOf(RELATIONS),
   function: oneOf(FUNCTIONS),
   encoding: oneOf(ENCODINGS),
@@ -102,7 +112,11 @@ export function checkArgument(
 ): void {
   const [expected, accepts] = KINDS[kind];
   if (accepts(value)) return;
-  throw new TypeError(`${name} must be ${expected}, not ${describe(value)}`);
+  // A password, or one that has ended up in the wrong argument, must not reach a log.
+  const isSecret = name === "password" ||
+    typeof value === "string" && kind === "object";
+  const shown = isSecret ? `of the type ${typeof value}` : describe(value);
+  throw new TypeError(`${name} must be ${expected}, not ${shown}`);
 }
 
 /** @throws {TypeError} if a key or value is neither text nor a `Uint8Array`. */
@@ -154,9 +168,10 @@ export const CONNECT_OPTIONS = {
 } as const satisfies OptionKinds<ConnectOptions>;
 
 export const TLS_OPTIONS = {
-  ca: "text",
-  cert: "text",
-  key: "text",
+  ca: "bytes",
+  cert: "bytes",
+  key: "bytes",
+  servername: "text",
 } as const satisfies OptionKinds<TlsOptions>;
 
 export const COMPACT_OPTIONS = {
@@ -168,6 +183,7 @@ export const PUT_OPTIONS = {
   ...CALL_OPTIONS,
   lease: "lease",
   ttlMs: "number",
+  keepTtl: "boolean",
   returnPrevious: "boolean",
 } as const satisfies OptionKinds<PutOptions>;
 
@@ -252,20 +268,35 @@ const TRANSACTION = {
 } as const satisfies OptionKinds<Transaction>;
 
 /**
- * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled one could
- * select all keys.
+ * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled or undefined
+ * one could select all keys.
  */
 export function checkTarget(
   target: object,
   { optional = false } = {},
 ): void {
-  const { key, prefix, range }: { key?: Key; prefix?: Key; range?: KeyRange } =
-    target;
-  const given = [key, prefix, range].filter((one) => one !== undefined).length;
+  const given = checkPresent(target, TARGET);
   if (given > 1 || given === 0 && !optional) {
     throw new TypeError("Expected one of key, prefix and range");
   }
-  if (range !== undefined) checkOptions(range, RANGE);
+  const { range }: { range?: KeyRange } = target;
+  if (range === undefined) return;
+  checkOptions(range, RANGE);
+  checkPresent(range, RANGE);
+}
+
+/** Refuses `undefined` for those of these options that are present, and returns their number. */
+function checkPresent(
+  options: object,
+  kinds: Readonly<Record<string, ArgumentKind>>,
+): number {
+  let count = 0;
+  for (const [name, kind] of Object.entries(kinds)) {
+    if (!(name in options)) continue;
+    checkArgument(name, { kind, value: Reflect.get(options, name) });
+    count++;
+  }
+  return count;
 }
 
 export function checkOperation(operation: Operation): void {
@@ -285,7 +316,9 @@ export function checkOperation(operation: Operation): void {
 function checkModify(modify: ModifyOperation): void {
   checkArgument("function", { kind: "function", value: modify.function });
   if (modify.function === "keep") return;
-  const kind = modify.function === "append" ? "bytes" : "operand";
+  const kind = modify.function === "append" || modify.function === "set"
+    ? "bytes"
+    : "operand";
   checkArgument("operand", { kind, value: modify.operand });
 }
 
@@ -293,9 +326,7 @@ export function checkCompare(compare: Compare): void {
   checkOptions(compare, COMPARE);
   checkBytes("key", compare.key);
   const { key: _, relation: __, ...target } = compare;
-  if (Object.values(target).filter((one) => one !== undefined).length === 1) {
-    return;
-  }
+  if (checkPresent(target, COMPARE) === 1) return;
   throw new TypeError(
     "A comparison needs one of version, createRevision, modRevision, value and lease",
   );

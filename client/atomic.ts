@@ -21,6 +21,12 @@ import type {
   Transaction,
   Value,
 } from "./operation.ts";
+import {
+  checkQueueName,
+  MESSAGE_OPTIONS,
+  type MessageOptions,
+  newMessage,
+} from "./queue_message.ts";
 import type { Entry, TransactResult } from "./result.ts";
 
 /**
@@ -69,7 +75,8 @@ export class Atomic<CommitOptions> {
     options?: CommitOptions,
   ) => Promise<TransactResult>;
   readonly #compares: Compare[] = [];
-  readonly #then: Operation[] = [];
+  /** A message gets a new id with each commit. */
+  readonly #then: (Operation | (() => Operation))[] = [];
 
   /**
    * Use `Client.atomic`.
@@ -103,6 +110,11 @@ export class Atomic<CommitOptions> {
     value: Value,
     options: { readonly lease?: bigint; readonly ttlMs?: number } = {},
   ): this {
+    checkOptions(options, {
+      lease: "lease",
+      ttlMs: "number",
+      returnPrevious: "boolean",
+    });
     return this.add({ type: "put", key, value, ...options });
   }
 
@@ -150,6 +162,21 @@ export class Atomic<CommitOptions> {
     });
   }
 
+  /**
+   * Adds a message to the queue with this name, like `Queue.enqueue`. In a sharded database, the queue
+   * needs the shard key of the other keys: use a client for their prefix.
+   */
+  enqueue(queue: string, value: Value, options: MessageOptions = {}): this {
+    checkQueueName(queue);
+    checkBytes("value", value);
+    checkOptions(options, MESSAGE_OPTIONS);
+    this.#then.push(() => {
+      const { id: _, ...put } = newMessage(queue, { ...options, value });
+      return { type: "put", ...put };
+    });
+    return this;
+  }
+
   /** Adds any other operation, for example a `get`, whose result `commit` returns. */
   add(operation: Operation): this {
     checkOperation(operation);
@@ -162,9 +189,14 @@ export class Atomic<CommitOptions> {
    * transaction with the same checks and changes.
    *
    * @throws {OutcomeUnknownError} if the changes may or may not have been applied.
+   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 128 checks or
+   * changes; CROSS_SHARD if the keys have different shard keys; and the errors of each change.
    */
   async commit(options?: CommitOptions): Promise<AtomicResult> {
-    const transaction = { compares: this.#compares, then: this.#then };
+    const then = this.#then.map((one) =>
+      typeof one === "function" ? one() : one
+    );
+    const transaction = { compares: this.#compares, then };
     const { succeeded, revision, results } = await this.#transact(
       transaction,
       options,
@@ -175,6 +207,7 @@ export class Atomic<CommitOptions> {
 
 function compareOf(key: Key, expected: Expected): Compare {
   if (expected === null) return { key, version: 0 };
+  checkArgument("expected", { kind: "object", value: expected });
   if ("modRevision" in expected) {
     return { key, modRevision: expected.modRevision };
   }

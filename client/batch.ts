@@ -4,9 +4,11 @@
  * @module
  */
 
-import { unreachable } from "../base/errors.ts";
+import { DkvError, OutcomeUnknownError, unreachable } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
 import type {
   CallOptions,
+  DeleteOptions,
   GetOptions,
   Key,
   Keys,
@@ -21,6 +23,9 @@ import type {
   PutResult,
   TransactResult,
 } from "./result.ts";
+
+/** The default of the setting `transactionOperationsMax`. */
+const TRANSACTION_KEYS_MAX = 128;
 
 /** One operation of {@linkcode Client.batch}. */
 export type BatchOperation = Extract<
@@ -96,30 +101,163 @@ export async function batch(
 }
 
 /**
- * Reads several keys at one revision.
+ * Reads several keys. Those with the same shard key are read at one revision.
  *
  * @internal
  */
 export async function getMany(
   client: Operations,
   keys: readonly Key[],
-  options: GetOptions,
+  { shardKeyOf, ...options }: GetOptions & Grouping,
 ): Promise<(Entry | null)[]> {
-  const [first, ...others] = keys;
-  if (first === undefined) return [];
-  if (options.serializable || options.revision) {
-    return await Promise.all(keys.map((key) => client.get(key, options)));
+  const groups = groupsOf(keys, shardKeyOf);
+  if (options.revision && groups.length > 1) {
+    const text =
+      `Each shard has its own revisions, so revision ${options.revision} needs keys with one shard key`;
+    throw new DkvError("CROSS_SHARD", text);
   }
-  // Unlike a get, a transaction returns its revision. The other keys are read at that revision.
-  const { revision: _, serializable: __, ...call } = options;
-  const { revision, results } = await client.transact(
-    { then: [{ type: "get", key: first }] },
-    call,
+  const entries = new Map<Key, Entry | null>();
+  await Promise.all(groups.map(async (group) => {
+    const isFixed = options.serializable || options.revision ||
+      group.length === 1;
+    const read = isFixed
+      ? options
+      : { ...options, revision: await revisionFor(client, group, options) };
+    await Promise.all(
+      group.map(async (key) => entries.set(key, await client.get(key, read))),
+    );
+  }));
+  return keys.map((key) => entries.get(key) ?? null);
+}
+
+/** The current revision. Its transactions compare all keys, so that they follow earlier writes of those. */
+async function revisionFor(
+  client: Operations,
+  keys: readonly Key[],
+  { revision: _, serializable: __, ...call }: GetOptions,
+): Promise<number> {
+  const results = await Promise.all(
+    partsOf(keys).map((part) =>
+      client.transact(
+        { compares: part.map((key) => ({ key, version: 0 })) },
+        call,
+      )
+    ),
   );
-  const [result] = results;
-  const entry = result?.type === "get" ? result.entry : null;
-  const rest = others.map((key) => client.get(key, { ...options, revision }));
-  return [entry, ...await Promise.all(rest)];
+  return results.reduce((max, { revision }) => Math.max(max, revision), 0);
+}
+
+/**
+ * Deletes several keys, with one transaction for each shard key and every 128 keys.
+ *
+ * @internal
+ */
+export function deleteMany(
+  client: Operations,
+  keys: readonly Key[],
+  { shardKeyOf, returnPrevious = false, ...call }: DeleteOptions & Grouping,
+): Promise<DeleteResult> {
+  return allDeleted(
+    groupsOf(keys, shardKeyOf).flatMap(partsOf).map(async (part) => {
+      const then = part.map((
+        key,
+      ) => ({ type: "delete", key, returnPrevious } as const));
+      const { revision, results } = await client.transact({ then }, call);
+      // After a retry, the store may have dropped the results. It still has the state before the delete.
+      if (results.length === 0) {
+        return await deletedAt(client, {
+          keys: part,
+          revision,
+          returnPrevious,
+        });
+      }
+      return {
+        ...sumOf(results.filter((one) => one.type === "delete")),
+        revision,
+      };
+    }),
+  );
+}
+
+/**
+ * Waits for all deletes, and adds them up. The revision is 0 unless there is exactly one.
+ *
+ * @throws {OutcomeUnknownError} if some have failed and others haven't.
+ * @internal
+ */
+export async function allDeleted(
+  deletes: readonly Promise<DeleteResult>[],
+): Promise<DeleteResult> {
+  if (deletes.length === 1) return await deletes[0]!;
+  const settled = await Promise.allSettled(deletes);
+  const errors = settled.flatMap((one) =>
+    one.status === "rejected" ? [one.reason] : []
+  );
+  if (errors.length === 0) return sumOf(await Promise.all(deletes));
+  const unknown = errors.find((error) => error instanceof OutcomeUnknownError);
+  throw unknown ??
+    (errors.length === deletes.length
+      ? errors[0]
+      : new OutcomeUnknownError(errors[0]));
+}
+
+function sumOf(results: readonly DeleteResult[]): DeleteResult {
+  return {
+    revision: 0,
+    deleted: results.reduce((sum, { deleted }) => sum + deleted, 0),
+    previous: results.flatMap(({ previous }) => previous),
+  };
+}
+
+/** What a transaction has deleted, judged by the states before and at its revision. */
+async function deletedAt(
+  client: Operations,
+  { keys, revision, returnPrevious }: {
+    keys: readonly Key[];
+    revision: number;
+    returnPrevious: boolean;
+  },
+): Promise<DeleteResult> {
+  const before = await afterChange(
+    Promise.all(
+      keys.map((key) =>
+        revision > 1 ? client.get(key, { revision: revision - 1 }) : null
+      ),
+    ),
+    `The keys were deleted by revision ${revision}, but the result could not be read`,
+  );
+  const previous = before.filter((entry) => entry !== null);
+  return {
+    revision,
+    deleted: previous.length,
+    previous: returnPrevious ? previous : [],
+  };
+}
+
+/** See `Requests.shardKeyOf`. */
+interface Grouping {
+  shardKeyOf(key: Key): string;
+}
+
+function groupsOf(
+  keys: readonly Key[],
+  shardKeyOf: Grouping["shardKeyOf"],
+): Key[][] {
+  const groups = new Map<string, Key[]>();
+  for (const key of new Set(keys)) {
+    const shardKey = shardKeyOf(key);
+    groups.get(shardKey)?.push(key) ?? groups.set(shardKey, [key]);
+  }
+  return [...groups.values()];
+}
+
+function partsOf(keys: readonly Key[]): Key[][] {
+  const length = Math.ceil(keys.length / TRANSACTION_KEYS_MAX);
+  return Array.from(
+    { length },
+    (_, at) =>
+      keys.slice(at * TRANSACTION_KEYS_MAX, (at + 1) * TRANSACTION_KEYS_MAX),
+  );
 }
 
 async function single(

@@ -13,7 +13,8 @@
  * key is the fencing token: it increases from holder to holder, and a transaction that compares it
  * fails once the holder has lost the lock.
  *
- * A key without a lease isn't a candidate: it was imported from a backup, and nobody would delete it.
+ * Other keys with the prefix aren't candidates: data, the candidates of a longer name, and imported keys
+ * without a lease.
  *
  * @module
  */
@@ -266,8 +267,8 @@ export class Candidate {
     let exists = false;
     const keys = { prefix: prefixOf(this.#name), keysOnly: true, signal };
     for await (const entry of this.#store.list(keys)) {
-      const { createRevision, lease } = entry;
-      if (lease === 0n) continue;
+      if (!isCandidate(entry, this.#name)) continue;
+      const { createRevision } = entry;
       if (createRevision === this.token) exists = true;
       if (createRevision >= this.token) continue;
       if (
@@ -367,13 +368,19 @@ export function prefixOf(name: string): string {
   return `${name}/`;
 }
 
+/** True for a key that is named after its own lease. etcd's clients write no leading zeros. */
+export function isCandidate({ key, lease }: Entry, name: string): boolean {
+  const id = key.slice(prefixOf(name).length).replace(/^0+/, "");
+  return lease !== 0n && id === lease.toString(16);
+}
+
 async function hasCandidate(
   store: QueueStore,
   { name, signal }: { name: string; signal: AbortSignal },
 ): Promise<boolean> {
   const keys = { prefix: prefixOf(name), keysOnly: true, signal };
-  for await (const { lease } of store.list(keys)) {
-    if (lease !== 0n) return true;
+  for await (const entry of store.list(keys)) {
+    if (isCandidate(entry, name)) return true;
   }
   return false;
 }

@@ -42,6 +42,8 @@ const TICK_MS = 1000;
 const PING_TICKS = 3;
 /** …and has until this tick to answer it. Suspended processes keep their sockets open. */
 const SILENT_TICKS_MAX = 6;
+/** Bounds the number of connections that wait for a node, whatever the timeout of the client. */
+const SETUP_TICKS_MAX = 60;
 
 /** The first byte of the response to a client without TLS. */
 const TLS_ALERT = 0x15;
@@ -89,6 +91,8 @@ export interface Connecting {
   token: string;
   /** True before the login, and after it has ended. */
   mustLogIn?: boolean;
+  /** How long the node may take for its first bytes, if that is more than it may be silent later. */
+  readonly setupMsMax?: number;
 }
 
 /** The limits of the node or the proxy at an address, as earlier connections have shown them. */
@@ -107,6 +111,19 @@ export class ServerLimits {
       this.callBytesMax = KIB * KIB;
     }
   }
+}
+
+/** Deno's `node:tls` takes certificates only as text. */
+function withText(tls: TlsOptions): Record<string, string> {
+  const decoder = new TextDecoder();
+  return Object.fromEntries(
+    Object.entries(tls).filter(([, pem]) => pem !== undefined).map((
+      [name, pem],
+    ) => [
+      name,
+      typeof pem === "string" ? pem : decoder.decode(pem),
+    ]),
+  );
 }
 
 function isTooLarge(headers: Headers): boolean {
@@ -128,6 +145,7 @@ export class Channel {
   readonly #connecting: Connecting;
   readonly #limits: ServerLimits;
   readonly #onClose: () => void;
+  readonly #onLate: () => boolean;
   readonly #socket: Socket;
   readonly #http2 = new Http2Connection<ClientCall>("client", HTTP2_LIMITS);
   readonly #calls = new Set<ClientCall>();
@@ -140,10 +158,14 @@ export class Channel {
   #isClosed = false;
   #silentTicks = 0;
 
-  /** `onClose` is called when the connection has ended, for any reason. */
+  /**
+   * `onClose` is called when the connection has ended, for any reason. `onLate` is called if it is set up
+   * only after it was retired, and returns true to use it after all.
+   */
   constructor(
     address: string,
-    { connecting, limits, onClose }: {
+    { connecting, limits, onClose, onLate = () => false }: {
+      onLate?: () => boolean;
       connecting: Connecting;
       limits: ServerLimits;
       onClose: () => void;
@@ -156,11 +178,15 @@ export class Channel {
     const { tls } = connecting;
     // Proxies route by this name. Node sends none by itself, and RFC 6066 forbids addresses.
     const name = isIP(target.host) ? {} : { servername: target.host };
-    const socket = tls === null
-      ? connect(target)
-      : connectTls({ ...target, ...name, ...tls, ALPNProtocols: ["h2"] });
+    const socket = tls === null ? connect(target) : connectTls({
+      ...target,
+      ...name,
+      ...withText(tls),
+      ALPNProtocols: ["h2"],
+    });
     this.#socket = socket;
     this.#onClose = onClose;
+    this.#onLate = onLate;
     socket.on(tls === null ? "connect" : "secureConnect", () => {
       socket.setNoDelay(true);
       this.#unblock();
@@ -172,6 +198,11 @@ export class Channel {
     const onClosed = () =>
       this.#fail(cannotReach(address, "the node closed the connection"));
     socket.on("end", onClosed).on("close", onClosed);
+  }
+
+  /** True once the node has sent anything, unless the connection has ended. */
+  get isEstablished(): boolean {
+    return this.#hasReceived && !this.#isClosed;
   }
 
   /** True if the connection can take another call. */
@@ -204,7 +235,7 @@ export class Channel {
         clearTimeout(timer);
         signal?.removeEventListener("abort", abort);
         this.#calls.delete(call);
-        if (this.#isRetired && this.#calls.size === 0) this.close();
+        if (this.#isRetired) this.retire();
       },
     });
     const timer = after(timeoutMs, () => call.fail(noResponse(this.address)));
@@ -248,10 +279,10 @@ export class Channel {
     }
   }
 
-  /** Closes the connection when its calls have ended. */
+  /** Closes the connection when its calls have ended, and its setup has. */
   retire(): void {
     this.#isRetired = true;
-    if (this.#calls.size === 0) this.close();
+    if (this.#calls.size === 0 && this.#hasReceived) this.close();
   }
 
   /** Closes the connection. Calls fail with UNREACHABLE. */
@@ -290,7 +321,10 @@ export class Channel {
       const reason = "the node only accepts encrypted connections: use TLS";
       return this.#fail(cannotReach(this.address, reason));
     }
+    const isLate = this.#isRetired && !this.#hasReceived;
     this.#hasReceived = true;
+    if (isLate && this.#onLate()) this.#isRetired = false;
+    else if (isLate) this.retire();
     // Not a Buffer, whose views take longer to make.
     const bytes = new Uint8Array(chunk.buffer, chunk.byteOffset, chunk.length);
     for (const event of this.#http2.receive(bytes)) this.#onEvent(event);
@@ -329,8 +363,13 @@ export class Channel {
 
   #tick(): void {
     this.#http2.tick();
-    this.#silentTicks = this.#calls.size === 0 ? 0 : this.#silentTicks + 1;
-    if (this.#silentTicks > SILENT_TICKS_MAX) {
+    const isIdle = this.#calls.size === 0 && this.#hasReceived;
+    this.#silentTicks = isIdle ? 0 : this.#silentTicks + 1;
+    const { setupMsMax = 0 } = this.#connecting;
+    const setupTicks = this.#hasReceived
+      ? 0
+      : Math.min(setupMsMax / TICK_MS, SETUP_TICKS_MAX);
+    if (this.#silentTicks > Math.max(SILENT_TICKS_MAX, setupTicks)) {
       this.#fail(noResponse(this.address));
     }
     if (this.#silentTicks !== PING_TICKS) return;

@@ -12,15 +12,15 @@
  *
  * The client sends writes to the leader and distributes reads over the other nodes. It batches the
  * operations that a program issues together, so use `Promise.all` or `batch` instead of awaiting
- * each one. If a node fails, the client retries the operation on another node until the timeout; a
+ * each one. Calls on the same key still take effect in the order in which they were made. If a node fails, the client retries the operation on another node until the timeout; a
  * write that it retries is applied only once. Errors are {@linkcode DkvError}s with stable codes.
  *
  * @module
  */
 
 import { decodeResponse, MESSAGES } from "./messages.ts";
-import { DkvError } from "../base/errors.ts";
-import { defaultEndpoints, parseAddresses } from "./addresses.ts";
+import { assert, DkvError } from "../base/errors.ts";
+import { defaultTarget, parseTarget } from "./connect_target.ts";
 import {
   CALL_OPTIONS,
   checkArgument,
@@ -29,7 +29,7 @@ import {
   CONNECT_OPTIONS,
   TLS_OPTIONS,
 } from "./arguments.ts";
-import { encodeCompact } from "./encode.ts";
+import { type AtomicWrite, encodeCompact } from "./encode.ts";
 import type { Method } from "./channel.ts";
 import { Connections, type Identity } from "./connections.ts";
 import { Databases } from "./databases.ts";
@@ -41,7 +41,7 @@ import type {
   ConnectOptions,
 } from "./operation.ts";
 import { type Requests, StoreRequests } from "./requests.ts";
-import type { NodeStatus } from "./result.ts";
+import type { NodeStatus, TransactResult } from "./result.ts";
 import { ShardedRequests } from "./sharded.ts";
 
 export { Keyspace } from "./keyspace.ts";
@@ -64,6 +64,14 @@ export type {
 export type { CampaignOptions, Election, Leadership } from "./election.ts";
 export type { Holding, WaitOptions } from "./candidate.ts";
 export type { Lock, LockOptions } from "./lock.ts";
+export type { JsonView, SchemaResult, StandardSchema } from "./json_view.ts";
+export type { Queue, QueueStatus } from "./queue.ts";
+export type {
+  ListenOptions,
+  MessageHandler,
+  QueueListener,
+} from "./queue_listener.ts";
+export type { MessageOptions, QueueMessage } from "./queue_message.ts";
 export {
   DkvError,
   type ErrorCode,
@@ -100,6 +108,7 @@ export {
   type ListOperation,
   type ModifyOperation,
   type Operation,
+  type PutIfAbsentOptions,
   type PutOperation,
   type PutOptions,
   type Relation,
@@ -114,9 +123,13 @@ const TIMEOUT_MS = 5000;
 
 /**
  * Connects to a cluster. Pass the addresses of all its nodes, so that the client can switch to
- * another one when a node fails. Without addresses, it uses those in the environment variable
- * `DKV_ENDPOINTS`, if the program may read it, and otherwise three nodes on this machine:
- * 127.0.0.1, ports 50051 to 50053.
+ * another one when a node fails, or a URL that also has the user, the database and TLS:
+ * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. With `dkv://`, there is no TLS.
+ *
+ * Without addresses, it uses the environment variables of the command line, as far as the program may
+ * read them: `DKV_ENDPOINTS`, `DKV_USER`, `DKV_PASSWORD`, `DKV_DATABASE`, and the paths in `DKV_CA`,
+ * `DKV_CERT` and `DKV_KEY`. The default addresses are 127.0.0.1, ports 50051 to 50053. Options take
+ * precedence over the URL and the variables.
  *
  * ```ts
  * import { connect } from "@dkv/dkv";
@@ -125,25 +138,32 @@ const TIMEOUT_MS = 5000;
  * console.log(kv.endpoints);
  * ```
  *
- * @param endpoints Addresses as `host:port`, in an array or separated by commas.
+ * @param endpoints Addresses as `host:port`, in an array or separated by commas; or a URL.
  * @returns a client, which `await using` or `close` closes.
  * @throws {DkvError} CONFIG_INVALID if an address is invalid, or if the program has no permission to
- * connect; UNREACHABLE if no node responds within `timeoutMs`; DATABASE_NOT_FOUND.
+ * connect; UNREACHABLE if no node responds within `timeoutMs`; DATABASE_NOT_FOUND; AUTH_FAILED.
  */
 export async function connect(
-  endpoints: string | readonly string[] = defaultEndpoints(),
+  endpoints?: string | readonly string[],
   options: ConnectOptions = {},
 ): Promise<Client> {
   checkOptions(options, CONNECT_OPTIONS);
-  const { timeoutMs = TIMEOUT_MS, signal, database } = options;
+  const target = endpoints === undefined
+    ? defaultTarget()
+    : parseTarget(endpoints);
+  const { timeoutMs = TIMEOUT_MS, signal, database = target.database } =
+    options;
+  const { tls = target.tls, user = target.user } = options;
+  const { password = user === target.user ? target.password : undefined } =
+    options;
   if (database !== undefined && !/^[!-~]+$/.test(database)) {
     // The name is part of the headers, which are ASCII.
     throw new DkvError("DATABASE_NOT_FOUND", `Database not found: ${database}`);
   }
-  const connections = new Connections(
-    parseAddresses(endpoints),
-    identityOf(options),
-  );
+  const connections = new Connections(target.addresses, {
+    ...identityOf({ tls, user, password }),
+    setupMsMax: timeoutMs,
+  });
   const all = new Endpoints(connections, database);
   try {
     // An attempt that does nothing succeeds as soon as a node responds.
@@ -157,7 +177,11 @@ export async function connect(
 }
 
 /** @throws {TypeError} if an option is missing or unknown. */
-function identityOf({ tls = false, user, password }: ConnectOptions): Identity {
+function identityOf(
+  { tls = false, user, password }: {
+    [Name in "tls" | "user" | "password"]: ConnectOptions[Name];
+  },
+): Identity {
   if ((user === undefined) !== (password === undefined)) {
     throw new TypeError("user and password must be passed together");
   }
@@ -178,6 +202,7 @@ export class Client extends Keyspace implements AsyncDisposable {
   readonly #endpoints: Endpoints;
   readonly #timeoutMs: number;
   readonly #requests: Requests & { close(): void };
+  #closed: Promise<void> | undefined;
 
   private constructor(endpoints: Endpoints, timeoutMs: number) {
     const requests = endpoints.shards === 0
@@ -216,6 +241,9 @@ export class Client extends Keyspace implements AsyncDisposable {
    * const { revision } = await kv.put("user/ann", "Ann");
    * await kv.compact(revision);
    * ```
+   *
+   * @throws {DkvError} REVISION_COMPACTED if that has been done already; REVISION_FUTURE;
+   * PERMISSION_DENIED unless the user has the role root. A sharded database needs a client for each shard.
    */
   async compact(revision: number, options: CompactOptions = {}): Promise<void> {
     checkArgument("revision", { kind: "integer", value: revision });
@@ -337,14 +365,34 @@ export class Client extends Keyspace implements AsyncDisposable {
   }
 
   /**
-   * Closes the client. Pending operations reject with CANCELLED, or OUTCOME_UNKNOWN for writes that
-   * were already sent. Leases and locks that were not released expire after their TTL.
+   * Runs an atomic write of Deno KV, in a database without shards.
+   *
+   * @internal
+   */
+  atomicWrite(
+    write: AtomicWrite,
+    options: CallOptions = {},
+  ): Promise<TransactResult> {
+    assert(this.#requests instanceof StoreRequests, "The database has shards");
+    return this.#requests.atomicWrite(write, options);
+  }
+
+  /**
+   * Closes the client once its pending writes have completed or timed out. New operations, and reads that
+   * are still pending then, reject with CANCELLED. Leases and locks that were not released expire after
+   * their TTL. It never rejects.
    */
   close(): Promise<void> {
+    return this.#closed ??= this.#close();
+  }
+
+  async #close(): Promise<void> {
+    const { connections } = this.#endpoints;
+    const writes = connections.finish();
+    if (writes !== null) await writes;
     this.#requests.close();
     this.#endpoints.close();
-    this.#endpoints.connections.close();
-    return Promise.resolve();
+    connections.close();
   }
 
   /** Calls {@linkcode Client.close}, for `await using`. */

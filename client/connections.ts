@@ -26,6 +26,8 @@ export interface Identity {
   /** Null for connections without TLS. */
   readonly tls?: TlsOptions | null;
   readonly login?: Login | null;
+  /** How long a connection may take to be set up. */
+  readonly setupMsMax?: number;
 }
 
 /** The connection to one node, opened again when necessary. */
@@ -49,13 +51,26 @@ export class NodeConnection {
     if (this.#isClosed) throw closedError();
     if (this.#channel?.isUsable) return this.#channel;
     this.reset();
-    const channel = new Channel(this.address, {
+    const channel: Channel = new Channel(this.address, {
       connecting: this.#connecting,
       limits: this.limits,
       onClose: () => this.#channels.delete(channel),
+      onLate: () => this.#adopt(channel),
     });
     this.#channels.add(channel);
     return this.#channel = channel;
+  }
+
+  /**
+   * Uses a retired connection that was only slow to set up, unless a newer one is ready. A new one would
+   * take as long again.
+   */
+  #adopt(late: Channel): boolean {
+    const newer = this.#channel;
+    if (newer?.isEstablished) return false;
+    this.#channel = late;
+    newer?.close();
+    return true;
   }
 
   /** Sends everything that is ready. */
@@ -82,6 +97,11 @@ export class Connections {
   waitingBytes = 0;
   /** The same for the operations in flight. */
   inFlightBytes = 0;
+  /** True once the client takes no more calls. */
+  isClosing = false;
+  /** The writes of all kinds that are not settled. */
+  #writes = 0;
+  #onWritten = () => {};
   /** Called at the end of this iteration of the event loop. */
   #senders: (() => void)[] = [];
   readonly #connecting: Connecting;
@@ -92,9 +112,14 @@ export class Connections {
 
   constructor(
     addresses: readonly string[],
-    { tls = null, login = null }: Identity = {},
+    { tls = null, login = null, setupMsMax = 0 }: Identity = {},
   ) {
-    this.#connecting = { tls, token: "", mustLogIn: login !== null };
+    this.#connecting = {
+      tls,
+      token: "",
+      mustLogIn: login !== null,
+      setupMsMax,
+    };
     this.#login = login;
     this.all = addresses.map((address) =>
       new NodeConnection(address, this.#connecting)
@@ -159,6 +184,22 @@ export class Connections {
       );
     }
     this.#connecting.mustLogIn = false;
+  }
+
+  /** Counts a write, which {@linkcode finish} waits for, until `endWrite`. */
+  beginWrite(): void {
+    this.#writes++;
+  }
+
+  endWrite(): void {
+    if (--this.#writes === 0) this.#onWritten();
+  }
+
+  /** Takes no more calls. Resolves when all writes are settled; null if they are already. */
+  finish(): Promise<void> | null {
+    this.isClosing = true;
+    if (this.#writes === 0) return null;
+    return new Promise((resolve) => this.#onWritten = resolve);
   }
 
   close(): void {

@@ -199,6 +199,7 @@ export class Databases {
     options: CallOptions = {},
   ): Promise<void> {
     checkArgument("node", { kind: "text", value: node });
+    checkArgument("isDraining", { kind: "boolean", value: isDraining });
     const change = changeOf({ drain: { node, isDraining } });
     await this.#endpoints.write(change, this.#retryOptions(options));
   }

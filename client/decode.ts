@@ -86,8 +86,10 @@ export function decodePipelineResponse(
       else if (tag === MESSAGE_3) result = reader.message(readPut);
       else if (tag === MESSAGE_4) result = reader.message(readGet);
       else if (tag === MESSAGE_5) result = reader.message(readDelete);
-      else if (tag === MESSAGE_6) result = reader.message(readTransact);
-      else reader.skip(tag);
+      // An `AtomicWriteResponse` has the fields of a `TransactResponse`, without results.
+      else if (tag === MESSAGE_6 || tag === MESSAGE_7) {
+        result = reader.message(readTransact);
+      } else reader.skip(tag);
     }
     reader.leave(outer);
     settle(id, result ?? reader.malformed("a result is empty"));
@@ -206,6 +208,7 @@ const MESSAGE_3 = 3 << 3 | 2;
 const MESSAGE_4 = 4 << 3 | 2;
 const MESSAGE_5 = 5 << 3 | 2;
 const MESSAGE_6 = 6 << 3 | 2;
+const MESSAGE_7 = 7 << 3 | 2;
 
 function readError(reader: Reader): DkvError {
   let code = "";

@@ -11,6 +11,7 @@ import {
   Candidate,
   type CandidateStore,
   Holding,
+  isCandidate,
   prefixOf,
   type QueueStore,
   WAIT_OPTIONS,
@@ -79,7 +80,7 @@ export class Election {
     let leader: Entry | null = null;
     const keys = { prefix: prefixOf(this.name), ...options };
     for await (const entry of this.#store.list(keys)) {
-      if (entry.lease === 0n) continue; // Not a candidate: see `candidate.ts`.
+      if (!isCandidate(entry, this.name)) continue;
       if (leader === null || entry.createRevision < leader.createRevision) {
         leader = entry;
       }

@@ -9,6 +9,7 @@
  */
 
 import { DkvError, unreachable } from "../base/errors.ts";
+import type { DenoKvValue } from "../base/denokv_value.ts";
 import { Writer } from "../base/protobuf.ts";
 import { MESSAGES } from "./messages.ts";
 import type {
@@ -31,6 +32,8 @@ export interface OperationNumbers {
   readonly id: number;
   /** The sequence number of a write; 0 for a read. */
   readonly sequence: number;
+  /** The sequence number of a write that must take effect first. */
+  readonly after?: number;
 }
 
 /**
@@ -116,6 +119,44 @@ export function encodeTransaction(
   for (const compare of transaction.compares ?? []) writeCompare(1, compare);
   for (const operation of transaction.then ?? []) writeOperation(2, operation);
   for (const operation of transaction.else ?? []) writeOperation(3, operation);
+  writer.close(at);
+  return finish();
+}
+
+/** An `AtomicWriteRequest`. Keys are those of Deno KV, without the prefix of their database. */
+export interface AtomicWrite {
+  readonly database: string;
+  readonly checks: readonly { key: Uint8Array; versionstamp: Uint8Array }[];
+  readonly mutations: readonly {
+    readonly key: Uint8Array;
+    readonly kind: "set" | "setSuffixed" | "delete" | "sum" | "min" | "max";
+    readonly value?: DenoKvValue;
+    readonly ttlMs?: number | undefined;
+  }[];
+}
+
+export function encodeAtomicWrite(
+  numbers: OperationNumbers,
+  { database, checks, mutations }: AtomicWrite,
+): EncodedOperation {
+  begin(numbers);
+  const at = writer.open(9);
+  writeBytes(1, database);
+  for (const { key, versionstamp } of checks) {
+    const inner = writer.open(2);
+    writeBytes(1, key);
+    writeBytes(2, versionstamp);
+    writer.close(inner);
+  }
+  for (const { key, kind, value, ttlMs } of mutations) {
+    const inner = writer.open(3);
+    writeBytes(1, key);
+    writeBytes(2, kind);
+    writeBytes(3, value?.data ?? "");
+    writeBytes(4, value?.encoding ?? "");
+    writeTtl(5, ttlMs);
+    writer.close(inner);
+  }
   writer.close(at);
   return finish();
 }
@@ -225,11 +266,6 @@ export function encodeLease(lease: bigint, withKeys = false): Uint8Array {
   });
 }
 
-/** Encodes a `TimeToLiveRequest` for a key. */
-export function encodeKeyTimeToLive(key: Key): Uint8Array {
-  return MESSAGES.encode("TimeToLiveRequest", { key: toBytes(key) });
-}
-
 /** Encodes a `CompactRequest`. */
 export function encodeCompact(revision: number, raise = false): Uint8Array {
   return MESSAGES.encode("CompactRequest", {
@@ -244,12 +280,13 @@ export function encodeCompact(revision: number, raise = false): Uint8Array {
 let opened = 0;
 
 /** `bytes`: an estimate of the size, which saves moving a large operation afterwards. */
-function begin({ id, sequence }: OperationNumbers, bytes = 0): void {
+function begin({ id, sequence, after = 0 }: OperationNumbers, bytes = 0): void {
   writer.reset();
   opened = writer.open(3, bytes + 32);
   writer.int64(3, TIMEOUT_MS_MAX);
   writeNumber(1, id);
   writeNumber(2, sequence);
+  writeNumber(8, after);
 }
 
 function finish(): EncodedOperation {
@@ -333,6 +370,7 @@ export const FUNCTIONS = {
   max: 2,
   append: 3,
   keep: 4,
+  set: 5,
 } as const;
 export const ENCODINGS = { decimal: 0, uint64le: 1 } as const;
 
@@ -340,8 +378,12 @@ function writeModify(field: number, operation: ModifyOperation): void {
   const at = writer.open(field);
   writeBytes(1, operation.key);
   writeNumber(2, FUNCTIONS[operation.function]);
-  if (operation.function === "append") writeBytes(4, operation.operand);
-  else if (operation.function !== "keep") {
+  if (operation.function === "append" || operation.function === "set") {
+    writeBytes(4, operation.operand);
+  } else if (
+    operation.function === "add" || operation.function === "min" ||
+    operation.function === "max"
+  ) {
     const { operand, encoding = "decimal" } = operation;
     writeNumber(3, ENCODINGS[encoding]);
     writeBytes(4, encodeNumber(operand, encoding));

@@ -282,6 +282,7 @@ export class Endpoints {
     options: RetryOptions,
   ): Promise<Result> {
     const { timeoutMs, signal, write = false, spread = false } = options;
+    if (this.connections.isClosing) throw closedError();
     const deadlineMs = performance.now() + timeoutMs;
     let maybeApplied = false;
     /** The last attempt may have too little time to get this response again. */
@@ -325,11 +326,12 @@ export class Endpoints {
     options: RetryOptions,
   ): Promise<Uint8Array> {
     const { signal } = options;
-    return await this.retry(
+    const response = this.retry(
       (endpoint, { attemptMs }) =>
         endpoint.call({ ...call, timeoutMs: attemptMs, signal }),
       options,
     );
+    return await (options.write ? this.#counted(response) : response);
   }
 
   /**
@@ -344,20 +346,32 @@ export class Endpoints {
     },
     options: RetryOptions,
   ): Promise<void> {
-    await this.retry(async (endpoint, { attemptMs, maybeApplied }) => {
-      try {
-        await endpoint.call({
-          method,
-          request,
-          timeoutMs: attemptMs,
-          signal: options.signal,
-        });
-      } catch (error) {
-        if (!(maybeApplied && alreadyDone && hasCode(error, alreadyDone))) {
-          throw error;
+    await this.#counted(
+      this.retry(async (endpoint, { attemptMs, maybeApplied }) => {
+        try {
+          await endpoint.call({
+            method,
+            request,
+            timeoutMs: attemptMs,
+            signal: options.signal,
+          });
+        } catch (error) {
+          if (!(maybeApplied && alreadyDone && hasCode(error, alreadyDone))) {
+            throw error;
+          }
         }
-      }
-    }, { ...options, write: true });
+      }, { ...options, write: true }),
+    );
+  }
+
+  /** Makes the client wait for a write before it closes. */
+  async #counted<Result>(write: Promise<Result>): Promise<Result> {
+    this.connections.beginWrite();
+    try {
+      return await write;
+    } finally {
+      this.connections.endWrite();
+    }
   }
 
   close(): void {
@@ -554,6 +568,7 @@ export function isTransient(error: DkvError): boolean {
     case "SHUTTING_DOWN":
     case "UNREACHABLE":
     case "OVERLOADED":
+    case "OUT_OF_ORDER":
     case "DATABASE_RESTORING":
     case "OUTCOME_UNKNOWN":
     case "AUTH_TOKEN_INVALID":
@@ -571,7 +586,7 @@ function hadNoEffect(error: DkvError): boolean {
 /** True if the next requests should go to another node. */
 export function shouldAvoidNode(error: DkvError): boolean {
   return isTransient(error) && error.code !== "OVERLOADED" &&
-    error.code !== "DATABASE_RESTORING";
+    error.code !== "OUT_OF_ORDER" && error.code !== "DATABASE_RESTORING";
 }
 
 /** Waits for this time, or until the signal is aborted. */

@@ -20,8 +20,12 @@ import {
   TARGET,
 } from "./arguments.ts";
 import { Atomic } from "./atomic.ts";
-import { batch, type BatchOperation, getMany } from "./batch.ts";
+import { batch, type BatchOperation, deleteMany, getMany } from "./batch.ts";
 import { prefixOf } from "./candidate.ts";
+import { JsonView, type StandardSchema } from "./json_view.ts";
+import { Queue } from "./queue.ts";
+import { checkQueueName } from "./queue_message.ts";
+import { QUEUES } from "../base/queue_format.ts";
 import { Election } from "./election.ts";
 import {
   GRANT_OPTIONS,
@@ -34,6 +38,7 @@ import {
 import {
   COUNT_OPTIONS,
   type CountOptions,
+  keyAfter,
   LIST_OPTIONS,
   listedKeys,
   type ListOptions,
@@ -57,11 +62,13 @@ import type {
   IncrementOptions,
   Key,
   Keys,
+  PutIfAbsentOptions,
   PutOptions,
   Target,
   Transaction,
   Value,
 } from "./operation.ts";
+import { prefixEnd } from "./encode.ts";
 import { PrefixRequests } from "./prefix.ts";
 import type { Requests } from "./requests.ts";
 import type {
@@ -75,7 +82,16 @@ import type {
 import { type Watch, WATCH_OPTIONS, type WatchOptions } from "./watch.ts";
 import { afterChange } from "../base/outcome.ts";
 
-/** The operations on keys. A {@linkcode Client} has them for the whole store. */
+/**
+ * The operations on keys. A {@linkcode Client} has them for the whole store.
+ *
+ * Calls of one client that name the same key take effect in the order in which they were made, even if
+ * they aren't awaited. That doesn't hold for prefixes and ranges, nor for serializable reads.
+ *
+ * Besides the errors that it names, each method throws a `TypeError` for a wrong argument, and a
+ * {@linkcode DkvError}: NO_LEADER, UNREACHABLE or DEADLINE_EXCEEDED after its timeout, PERMISSION_DENIED,
+ * QUOTA_EXCEEDED, DISK_FULL for a write, or CANCELLED once the client is closed.
+ */
 export class Keyspace {
   readonly #requests: Requests;
 
@@ -93,7 +109,9 @@ export class Keyspace {
 
   /**
    * Stores a value under a key. Resolves when a majority of the nodes has it on disk, with the
-   * revision of the write and the new version of the key.
+   * revision of the write and the new version of the key. Key and value can have 1.5 MiB together.
+   *
+   * A TTL ends by the time of day, also while the cluster is down, and no call sees the key afterwards.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -114,10 +132,63 @@ export class Keyspace {
       checkBytes("key", key);
       checkBytes("value", value);
       checkOptions(options, PUT_OPTIONS);
+      if (options.keepTtl) return this.#putKeepingTtl(key, value, options);
       return this.#requests.put({ key, value, ...options });
     } catch (error) {
       return Promise.reject(error);
     }
+  }
+
+  async #putKeepingTtl(
+    key: Key,
+    value: Value,
+    options: PutOptions,
+  ): Promise<PutResult> {
+    const { keepTtl: _, timeoutMs: __, signal: ___, ...put } = options;
+    const { returnPrevious = false } = options;
+    const { revision, results: [result] } = await this.#requests.transact({
+      compares: [{ key, version: 0 }],
+      then: [{ type: "put", key, value, ...put }],
+      else: [{
+        type: "modify",
+        function: "set",
+        key,
+        operand: value,
+        returnPrevious,
+      }],
+    }, options);
+    const { version, previous } =
+      result?.type === "put" || result?.type === "modify"
+        ? result
+        : await this.#resultAt(key, revision);
+    return { revision, version, previous };
+  }
+
+  /**
+   * Stores a value unless the key exists, like Redis' SET with NX. Returns whether it has stored it.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const isFirst = await kv.putIfAbsent("payment/17", "seen", { ttlMs: 86_400_000 });
+   * console.log(isFirst ? "charging" : "charged already");
+   * ```
+   *
+   * @throws {OutcomeUnknownError} if the value may or may not have been stored.
+   * @throws {DkvError} KEY_TOO_LARGE, VALUE_TOO_LARGE; LEASE_NOT_FOUND if the lease has ended.
+   */
+  async putIfAbsent(
+    key: Key,
+    value: Value,
+    options: PutIfAbsentOptions = {},
+  ): Promise<boolean> {
+    checkOptions(options, { ...CALL_OPTIONS, lease: "lease", ttlMs: "number" });
+    const { timeoutMs: _, signal: __, ...put } = options;
+    const { lease: ___, ttlMs: ____, ...call } = options;
+    const { ok } = await this.atomic().check(key, null).put(key, value, put)
+      .commit(call);
+    return ok;
   }
 
   /**
@@ -143,8 +214,11 @@ export class Keyspace {
   }
 
   /**
-   * Deletes a key, or all keys in a `{ prefix }` or `{ range }`, in one revision. Returns how many
-   * keys were deleted.
+   * Deletes a key, an array of keys, or all keys in a `{ prefix }` or `{ range }`. Returns how many keys
+   * were deleted.
+   *
+   * The delete is atomic, except across shards, and for more than 128 keys in an array. Then it consists
+   * of several writes, of which some can fail, and its `revision` is 0.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -152,16 +226,23 @@ export class Keyspace {
    * await using kv = await connect("127.0.0.1:50051");
    * const { deleted } = await kv.delete({ prefix: "session/" });
    * await kv.delete("user/ann");
+   * await kv.delete(["user/bob", "user/eve"]);
    * console.log(`deleted ${deleted} sessions`);
    * ```
    *
-   * @throws {OutcomeUnknownError} if the delete may or may not have been applied.
+   * @throws {OutcomeUnknownError} if the delete may or may not have been applied, or only in part.
    */
   async delete(
-    target: Key | Keys,
+    target: Key | readonly Key[] | Keys,
     options: DeleteOptions = {},
   ): Promise<DeleteResult> {
     checkOptions(options, DELETE_OPTIONS);
+    if (isArray(target)) {
+      return await deleteMany(this, target, {
+        ...options,
+        ...this.#grouping(target),
+      });
+    }
     const keys = isKey(target) ? { key: target } : target;
     checkOptions(keys, TARGET);
     checkTarget(keys);
@@ -186,7 +267,8 @@ export class Keyspace {
    * ```
    *
    * @throws {OutcomeUnknownError} if the transaction may or may not have been applied.
-   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS.
+   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 128 in one list;
+   * CROSS_SHARD if the keys have different shard keys.
    */
   async transact(
     transaction: Transaction,
@@ -221,8 +303,8 @@ export class Keyspace {
 
   /**
    * Runs several independent operations at the same time, which is much faster than awaiting one
-   * after the other. Returns their results in the order of the operations. They are applied in any
-   * order, and some may fail; use {@linkcode Client.atomic} if you need all or nothing.
+   * after the other. Returns their results in the order of the operations. They may be in any
+   * shards. Those on different keys are applied in any order, and some may fail; use {@linkcode Client.atomic} if you need all or nothing.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -244,12 +326,19 @@ export class Keyspace {
     checkArgument("operations", { kind: "array", value: operations });
     operations.forEach(checkOperation);
     checkOptions(options, CALL_OPTIONS);
-    this.#requests.checkTogether(operations);
+    if (
+      operations.some(({ type }) => !["put", "get", "delete"].includes(type))
+    ) {
+      throw new TypeError(
+        "A batch takes only operations of the types put, get and delete",
+      );
+    }
     return await batch(this, operations, options);
   }
 
   /**
-   * Reads several keys, all at the same revision. Returns an entry, or null, for each key.
+   * Reads several keys, and returns an entry, or null, for each. All are read at the same revision; in a
+   * sharded database, only those with the same shard key.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -258,6 +347,8 @@ export class Keyspace {
    * const [ann, bob] = await kv.getMany(["user/ann", "user/bob"]);
    * console.log(ann?.text(), bob?.text());
    * ```
+   *
+   * @throws {DkvError} REVISION_COMPACTED; CROSS_SHARD for a `revision` with different shard keys.
    */
   async getMany(
     keys: readonly Key[],
@@ -265,8 +356,13 @@ export class Keyspace {
   ): Promise<(Entry | null)[]> {
     checkArgument("keys", { kind: "array", value: keys });
     checkOptions(options, GET_OPTIONS);
-    this.#requests.checkTogether(keys.map((key) => ({ key })));
-    return await getMany(this, keys, options);
+    return await getMany(this, keys, { ...options, ...this.#grouping(keys) });
+  }
+
+  /** Checks the keys first, so that none is used if one is wrong. */
+  #grouping(keys: readonly Key[]): { shardKeyOf(key: Key): string } {
+    for (const key of keys) checkBytes("key", key);
+    return { shardKeyOf: (key) => this.#requests.shardKeyOf(key) };
   }
 
   /**
@@ -321,6 +417,9 @@ export class Keyspace {
    * const lowest = await kv.min("price/lowest", 250);
    * console.log(`lowest price so far: ${lowest}`);
    * ```
+   *
+   * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number of 64 bits.
+   * @throws {OutcomeUnknownError} if the number may or may not have been changed.
    */
   async min(
     key: Key,
@@ -343,6 +442,9 @@ export class Keyspace {
    * const highest = await kv.max("price/highest", 250);
    * console.log(`highest price so far: ${highest}`);
    * ```
+   *
+   * @throws {DkvError} VALUE_INVALID if the current value isn't a whole number of 64 bits.
+   * @throws {OutcomeUnknownError} if the number may or may not have been changed.
    */
   async max(
     key: Key,
@@ -381,8 +483,8 @@ export class Keyspace {
    * Sets the time after which a key is deleted, instead of its previous TTL or lease. `null` removes
    * them, so that the key stays. Returns whether the key exists.
    *
-   * This is a write that keeps the value: it increases the version of the key, and watches deliver
-   * it. To keep a key alive as long as your program runs, use {@linkcode Client.lease}.
+   * Replacing one TTL by another writes no new version: checks of the key still hold, and watches deliver
+   * nothing. Adding the first TTL, or removing it, is a write of the same value.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -393,6 +495,7 @@ export class Keyspace {
    * ```
    *
    * @throws {OutcomeUnknownError} if the TTL may or may not have been changed.
+   * @throws {DkvError} LEASE_INVALID unless `ttlMs` is from 1 ms to 285 years.
    */
   async expire(
     key: Key,
@@ -420,6 +523,8 @@ export class Keyspace {
    * const leftMs = await kv.ttl("code/ann");
    * console.log(leftMs === null ? "expired" : `valid for ${leftMs} ms`);
    * ```
+   *
+   * @throws {DkvError} KEY_EMPTY
    */
   async ttl(key: Key, options: CallOptions = {}): Promise<number | null> {
     checkBytes("key", key);
@@ -429,7 +534,8 @@ export class Keyspace {
 
   /**
    * Iterates over the entries in a `prefix` or `range`, or over all entries, in key order. All of
-   * them are from the same revision. Memory use stays constant, no matter how many there are.
+   * them are from the same revision; in a sharded database, each shard is read at a revision of its own.
+   * Memory use stays constant, no matter how many there are.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -437,6 +543,9 @@ export class Keyspace {
    * await using kv = await connect("127.0.0.1:50051");
    * for await (const entry of kv.list({ prefix: "user/" })) console.log(entry.key);
    * ```
+   *
+   * @throws {DkvError} REVISION_COMPACTED if the history is deleted before the last entry is read;
+   * RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
    */
   list(options: ListOptions = {}): AsyncGenerator<Entry, void, undefined> {
     checkOptions(options, LIST_OPTIONS);
@@ -474,7 +583,7 @@ export class Keyspace {
   }
 
   /**
-   * Counts the keys in a `prefix` or `range`, or all keys.
+   * Counts the keys in a `prefix` or `range`, or all keys. Shards are counted at different moments.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -482,6 +591,8 @@ export class Keyspace {
    * await using kv = await connect("127.0.0.1:50051");
    * console.log(await kv.count({ prefix: "user/" }), "users");
    * ```
+   *
+   * @throws {DkvError} REVISION_COMPACTED, RANGE_INVERTED; CROSS_SHARD for a `revision` of several shards.
    */
   async count(options: CountOptions = {}): Promise<number> {
     checkOptions(options, COUNT_OPTIONS);
@@ -517,9 +628,31 @@ export class Keyspace {
   }
 
   /**
+   * Returns the keys that start with `prefix` as JSON values of one type. The schema checks each value
+   * that is written or read, and may be from any library that implements Standard Schema.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * const flights = kv.json<{ seats: number }>("flight/"); // Or kv.json("flight/", schema).
+   * await flights.put("7", { seats: 180 });
+   * const { seats } = await flights.update("7", (old) => ({ seats: (old?.seats ?? 0) - 1 }));
+   * console.log(seats);
+   * ```
+   */
+  json<Input = unknown, Output = Input>(
+    prefix: string,
+    schema?: StandardSchema<Input, Output>,
+  ): JsonView<Input, Output> {
+    return new JsonView(this.prefix(prefix), schema);
+  }
+
+  /**
    * Iterates over the changes to a `key`, `prefix` or `range`, or to all keys. Each change is
    * delivered exactly once and in order, even if nodes or connections fail. With `withCurrent`, the
-   * watch starts with the current entries, and with `from` at a revision in the past.
+   * watch starts with the current entries, and with `from` at a revision in the past. In a sharded
+   * database, only the changes of each shard are in order.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -542,6 +675,39 @@ export class Keyspace {
     return this.#requests.watch(target, (change) => change);
   }
 
+  // ---------------------------------------------------------------- queues
+
+  /**
+   * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. Its keys start
+   * with `queue:NAME/`, so those decide about permissions.
+   */
+  queue(name: string): Queue {
+    checkQueueName(name);
+    return new Queue(this, name);
+  }
+
+  /**
+   * Iterates over the queues that have messages or busy listeners, sorted by their keys.
+   *
+   * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys that start with `queue:`.
+   */
+  async *queues(
+    options: CallOptions = {},
+  ): AsyncGenerator<Queue, void, undefined> {
+    checkOptions(options, CALL_OPTIONS);
+    const keys = this.prefix(QUEUES);
+    for (let start: Key = "";;) {
+      const first: PageOptions = { range: { start }, limit: 1, keysOnly: true };
+      const { entries: [entry] } = await keys.page({ ...first, ...options });
+      if (entry === undefined) return;
+      const end = entry.keyBytes.indexOf("/".charCodeAt(0));
+      start = end < 0
+        ? keyAfter(entry.keyBytes)
+        : prefixEnd(entry.keyBytes.subarray(0, end + 1));
+      if (end > 0) yield new Queue(this, entry.key.split("/")[0]!);
+    }
+  }
+
   // ---------------------------------------------------------------- coordination
 
   /**
@@ -556,7 +722,8 @@ export class Keyspace {
    * await kv.put("workers/7", "busy", { lease: lease.id });
    * ```
    *
-   * @throws {DkvError} LEASE_INVALID if `ttlMs` is out of range.
+   * @throws {DkvError} LEASE_INVALID unless `ttlMs` is from 1 second to 285 years; CROSS_SHARD in a
+   * sharded database, unless this is a client for the prefix of one shard.
    */
   async lease(options: LeaseOptions): Promise<Lease> {
     checkOptions(options, LEASE_OPTIONS);
@@ -598,6 +765,8 @@ export class Keyspace {
    * await using lock = await kv.tryLock("jobs/nightly");
    * console.log(lock === null ? "another program is working" : "working");
    * ```
+   *
+   * @throws {DkvError} LEASE_INVALID if `ttlMs` is less than 1000.
    */
   async tryLock(
     name: string,
@@ -704,7 +873,15 @@ export class Keyspace {
   ): Promise<ModifyResult> {
     const { revision, results: [result] } = await atomic.commit(options);
     if (result?.type === "modify") return result;
-    // The store has forgotten the result (see TransactResult.results), but not the value.
+    return await this.#resultAt(key, revision, options);
+  }
+
+  /** The store has forgotten the result of a write (see `TransactResult.results`), but not the value. */
+  async #resultAt(
+    key: Key,
+    revision: number,
+    options: CallOptions = {},
+  ): Promise<ModifyResult> {
     const entry = await afterChange(
       this.get(key, { ...options, revision }),
       `The write was applied in revision ${revision}, but its result could not be read`,
@@ -716,6 +893,11 @@ export class Keyspace {
 
 function toNumber({ value }: ModifyResult): bigint {
   return BigInt(new TextDecoder().decode(value));
+}
+
+/** `Array.isArray` doesn't narrow a readonly array. */
+function isArray(target: unknown): target is readonly Key[] {
+  return Array.isArray(target);
 }
 
 function isKey(target: Key | Keys): target is Key {

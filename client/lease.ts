@@ -19,9 +19,9 @@ import { after, TIMER_MS_MAX } from "../base/timer.ts";
 import { CALL_OPTIONS, checkOptions, type OptionKinds } from "./arguments.ts";
 import { closedError } from "./connections.ts";
 import { decodeKeepAlive, decodeTimeToLive } from "./decode.ts";
-import { encodeGrant, encodeKeyTimeToLive, encodeLease } from "./encode.ts";
+import { encodeGrant, encodeLease } from "./encode.ts";
 import type { Endpoints, RetryOptions } from "./endpoints.ts";
-import type { CallOptions, Key } from "./operation.ts";
+import type { CallOptions } from "./operation.ts";
 
 /** Options of {@linkcode Client.grant}. */
 export interface GrantOptions extends CallOptions {
@@ -303,22 +303,6 @@ export class Leases {
       this.#retryOptions(options),
     );
     return { lease, ...decodeTimeToLive(response) };
-  }
-
-  /** The milliseconds until a key expires: Infinity for never, null if the key doesn't exist. */
-  async ttl(key: Key, options: CallOptions): Promise<number | null> {
-    const request = encodeKeyTimeToLive(key);
-    try {
-      const response = await this.#endpoints.call(
-        { method: "KeyValue/TimeToLive", request },
-        this.#retryOptions(options),
-      );
-      const { ttlMs, remainingMs } = decodeTimeToLive(response);
-      return ttlMs === 0 ? Infinity : remainingMs;
-    } catch (error) {
-      if (hasCode(error, "KEY_NOT_FOUND")) return null;
-      throw error;
-    }
   }
 
   #retryOptions(

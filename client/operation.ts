@@ -37,14 +37,16 @@ export interface ConnectOptions extends CallOptions {
 /** With which certificates to connect. */
 export interface TlsOptions {
   /**
-   * The certificate of the authority that signed those of the nodes, as text in PEM format. Default:
-   * the authorities that the runtime trusts.
+   * The certificate of the authority that signed those of the nodes, in PEM format, as text or bytes.
+   * Default: the authorities that the runtime trusts.
    */
-  readonly ca?: string;
+  readonly ca?: string | Uint8Array;
   /** The certificate of the user, in place of a password. */
-  readonly cert?: string;
+  readonly cert?: string | Uint8Array;
   /** The private key of `cert`. */
-  readonly key?: string;
+  readonly key?: string | Uint8Array;
+  /** The name to send, and to expect in the certificates of the nodes. Default: the host of each address. */
+  readonly servername?: string;
 }
 
 /** Options of {@linkcode Client.compact}. */
@@ -68,9 +70,17 @@ export interface PutOptions extends CallOptions {
    * TTL that the key had is removed. Can't be combined with `lease`.
    */
   readonly ttlMs?: number;
+  /**
+   * A key that exists keeps its TTL or lease, as with Redis' KEEPTTL. `ttlMs` and `lease` then apply only
+   * to a new key.
+   */
+  readonly keepTtl?: boolean;
   /** Return the entry that was replaced. */
   readonly returnPrevious?: boolean;
 }
+
+/** Options of {@linkcode Client.putIfAbsent}. */
+export type PutIfAbsentOptions = Omit<PutOptions, "keepTtl" | "returnPrevious">;
 
 /** Options of {@linkcode Client.increment}. */
 export interface IncrementOptions extends CallOptions, Increment {}
@@ -106,7 +116,7 @@ export interface DeleteOptions extends CallOptions {
 /** A key: text, which is stored as UTF-8, or bytes. Not empty. */
 export type Key = string | Uint8Array;
 
-/** A value: text, which is stored as UTF-8, or bytes. At most 1528 KiB. */
+/** A value: text, which is stored as UTF-8, or bytes. With its key, at most 1.5 MiB by default. */
 export type Value = string | Uint8Array;
 
 /**
@@ -250,14 +260,14 @@ export type ListOperation = Keys & {
 
 /**
  * Computes the new value of a key from its current one, inside the store, so that no concurrent
- * change is lost. It is a write like a put: it creates the key if necessary and always increases
- * its version.
+ * change is lost. It is a write like a put: it creates the key if necessary and increases its
+ * version, unless it only replaces one TTL by another.
  *
  * - `add` stores the sum of the current number and the operand, `min` the smaller of the two, `max`
  *   the larger. If the key doesn't exist, they store the operand.
  * - `append` adds the operand to the end of the current value.
- * - `keep` leaves the value as it is, to change only the lease or the TTL. If the key doesn't exist,
- *   the whole transaction fails with KEY_NOT_FOUND.
+ * - `keep` leaves the value as it is, to change only the lease or the TTL. `set` replaces the value, and
+ *   by default keeps those. If the key doesn't exist, both fail the whole transaction with KEY_NOT_FOUND.
  *
  * If the current value isn't a number, or the sum doesn't fit in 64 bits, the whole transaction
  * fails with VALUE_INVALID and changes nothing.
@@ -292,9 +302,9 @@ export type ModifyOperation =
       readonly encoding?: "decimal" | "uint64le";
     }
     | {
-      /** Adds the operand to the end of the current value. */
-      readonly function: "append";
-      /** The text or bytes to append. */
+      /** Adds the operand to the end of the current value, or replaces that value. */
+      readonly function: "append" | "set";
+      /** Text or bytes. */
       readonly operand: Value;
     }
     | {
@@ -328,4 +338,15 @@ export interface Transaction {
 export function onlyReads(transaction: Transaction): boolean {
   const operations = [...transaction.then ?? [], ...transaction.else ?? []];
   return operations.every(({ type }) => type === "get" || type === "list");
+}
+
+/**
+ * The keys and ranges in both branches of a transaction and in its comparisons.
+ *
+ * @internal
+ */
+export function targetsOf(
+  { compares = [], then = [], else: otherwise = [] }: Transaction,
+): Target[] {
+  return [...compares, ...then, ...otherwise];
 }

@@ -13,6 +13,9 @@
  * All operations issued in one iteration of the event loop form one message. A message that contains a
  * write goes to the leader, one with only reads to the followers in turn.
  *
+ * An operation that must follow an earlier one on its key (`call_order.ts`) is parked there, and the others
+ * pass it.
+ *
  * A write keeps its sequence number when it is sent again, so the store applies it once. If a
  * response is lost, the outcome of the write is unknown until a retry gets a response.
  *
@@ -30,6 +33,7 @@ import {
   OutcomeUnknownError,
 } from "../base/errors.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
+import { blockerOf, CallOrder } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import { cannotReach, type ClientCall } from "./channel.ts";
 import { closedError, type Connections } from "./connections.ts";
@@ -112,13 +116,22 @@ export interface SubmitOptions<Operation> {
   readonly operation: Operation;
   /** True unless the operation only reads. */
   readonly write: boolean;
+  /** The names of the keys on which it must keep its order with other operations. */
+  readonly keys: readonly string[];
   readonly timeoutMs: number;
   readonly signal: AbortSignal | undefined;
 }
 
 type PendingFields = Pick<
   PendingOperation,
-  "encoded" | "id" | "sequence" | "timeoutMs" | "resolve" | "reject"
+  | "encoded"
+  | "id"
+  | "sequence"
+  | "keys"
+  | "follows"
+  | "timeoutMs"
+  | "resolve"
+  | "reject"
 >;
 
 /**
@@ -133,6 +146,13 @@ class PendingOperation {
   readonly id: number;
   /** 0 for a read. */
   readonly sequence: number;
+  readonly keys: readonly string[];
+  /** See `OrderedCall`. */
+  follows: PendingOperation | null;
+  earlier: PendingOperation[] | null = null;
+  /** The operations that wait for this one. */
+  parked: PendingOperation[] | null = null;
+  isInFlight = false;
   readonly timeoutMs: number;
   readonly resolve: (result: PipelineResult | Promise<never>) => void;
   readonly reject: (reason: unknown) => void;
@@ -155,6 +175,8 @@ class PendingOperation {
     this.encoded = fields.encoded;
     this.id = fields.id;
     this.sequence = fields.sequence;
+    this.keys = fields.keys;
+    this.follows = fields.follows;
     this.timeoutMs = fields.timeoutMs;
     this.resolve = fields.resolve;
     this.reject = fields.reject;
@@ -184,6 +206,11 @@ export class Pipeline {
   #head = 0;
   /** Operations that wait until their `retryAtMs`. */
   #paused: PendingOperation[] = [];
+  readonly #order = new CallOrder<PendingOperation>();
+  /** Operations that wait for an earlier one. */
+  readonly #parked = new Set<PendingOperation>();
+  /** Those whose wait may be over. They precede the queue. */
+  readonly #unparked: PendingOperation[] = [];
   /** The streams that new operations are sent on. */
   readonly #open = new Map<Endpoint, Stream>();
   /** The open streams, and retired ones with operations in flight. */
@@ -222,13 +249,18 @@ export class Pipeline {
     options: SubmitOptions<Operation>,
   ): Promise<PipelineResult> {
     return new Promise((resolve, reject) => {
-      if (this.#closed) throw closedError();
+      if (this.#closed || this.#all.isClosing) throw closedError();
       options.signal?.throwIfAborted();
       if (this.#all.waitingBytes > WAITING_BYTES_MAX) throw this.#overloaded();
       const id = this.#lastId + 1;
       const sequence = options.write ? this.#lastSequence + 1 : 0;
+      const { keys } = options;
+      const follows = options.write ? this.#order.lastWriteOn(keys) : null;
+      const after = follows?.sequence ?? 0;
       const pending = new PendingOperation({
-        encoded: encode({ id, sequence }, options.operation),
+        encoded: encode({ id, sequence, after }, options.operation),
+        keys,
+        follows,
         id,
         sequence,
         timeoutMs: options.timeoutMs,
@@ -236,7 +268,9 @@ export class Pipeline {
         reject,
       });
       this.#lastId = id;
+      this.#order.add(pending, keys);
       if (options.write) {
+        this.#all.beginWrite();
         this.#lastSequence = sequence;
         this.#writes.set(sequence, pending);
       }
@@ -287,18 +321,41 @@ export class Pipeline {
   #flush(): void {
     if (this.#closed) return;
     this.#setDeadlines();
-    while (this.#head < this.#queue.length) {
+    while (this.#next !== undefined) {
       const { current } = this.#endpoints;
       if (current === null) return this.#search();
       if (!this.#dropFullStreams()) return;
       const batch = this.#nextBatch();
-      if (batch.length === 0) return;
+      if (batch.length === 0) break;
       const reads = batch.every(({ sequence }) => sequence === 0);
       const endpoint = reads ? this.#endpoints.nextReader() : current;
       this.#send(this.#streamTo(endpoint ?? current), batch);
     }
+    if (this.#head < this.#queue.length) return;
     this.#queue = [];
     this.#head = 0;
+  }
+
+  /** The operation to send next. */
+  get #next(): PendingOperation | undefined {
+    return this.#unparked.at(-1) ?? this.#queue[this.#head];
+  }
+
+  /** The operations that wait for nothing but a stream. */
+  get #waiting(): PendingOperation[] {
+    return [...this.#unparked, ...this.#queue.slice(this.#head)];
+  }
+
+  /** Call when an operation is sent or settled. */
+  #unparkAt(blocker: PendingOperation): void {
+    const { parked } = blocker;
+    if (parked === null) return;
+    blocker.parked = null;
+    for (const pending of parked.reverse()) {
+      this.#parked.delete(pending);
+      this.#unparked.push(pending);
+    }
+    this.#schedule();
   }
 
   /**
@@ -306,7 +363,7 @@ export class Pipeline {
    * operations in flight, which those on a new stream could overtake.
    */
   #dropFullStreams(): boolean {
-    const { length } = this.#queue[this.#head]!.encoded;
+    const { length } = this.#next!.encoded;
     const bytes = HEAD_BYTES + Math.max(MESSAGE_BYTES, length);
     for (const stream of this.#open.values()) {
       const { call, endpoint, inFlight } = stream;
@@ -333,19 +390,26 @@ export class Pipeline {
   #nextBatch(): PendingOperation[] {
     const batch: PendingOperation[] = [];
     let bytes = 0;
-    while (this.#head < this.#queue.length) {
-      const pending = this.#queue[this.#head] as PendingOperation;
+    for (let pending = this.#next; pending; pending = this.#next) {
       const { length } = pending.encoded;
       const count = this.#inFlight + batch.length;
       const full = count >= IN_FLIGHT_MAX ||
         bytes > 0 && bytes + length > MESSAGE_BYTES ||
         count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX ||
         pending.sequence >= this.#doneBelow() + SEQUENCES_MAX;
-      if (full && !pending.settled) break;
-      this.#head++;
+      const blocker = pending.settled ? null : blockerOf(pending);
+      if (full && !pending.settled && blocker === null) break;
+      if (this.#unparked.pop() === undefined) this.#head++;
+      if (blocker !== null) {
+        (blocker.parked ??= []).push(pending);
+        this.#parked.add(pending);
+        continue;
+      }
       this.#all.waitingBytes -= sizeOf(pending);
       if (pending.settled) continue;
       batch.push(pending);
+      pending.isInFlight = true;
+      this.#unparkAt(pending);
       this.#all.inFlightBytes += sizeOf(pending);
       bytes += length;
     }
@@ -398,7 +462,7 @@ export class Pipeline {
     this.#endpoints.find().then(
       () => this.#schedule(),
       (error) =>
-        this.#queue.slice(this.#head).filter(({ settled }) => !settled)
+        this.#waiting.filter(({ settled }) => !settled)
           .forEach((one) => this.#fail(one, error)),
     ).finally(() => this.#searching = false);
   }
@@ -416,7 +480,10 @@ export class Pipeline {
         if (pending.settled) return;
         if (result instanceof DkvError) {
           this.#attemptFailed(stream, { pending, error: result });
-        } else this.#settle(pending).resolve(result);
+        } else {
+          pending.follows = pending.earlier = null;
+          this.#settle(pending).resolve(result);
+        }
       });
       this.#endpoints.follow(leader);
     } catch (error) {
@@ -431,7 +498,7 @@ export class Pipeline {
     if (!this.#isOpen(stream) && stream.inFlight.size === 0) {
       this.#drop(stream);
     }
-    if (this.#head < this.#queue.length) this.#schedule();
+    if (this.#next !== undefined) this.#schedule();
   }
 
   /** Handles an error response: rejects the operation, or sends it again later. */
@@ -516,6 +583,7 @@ export class Pipeline {
   /** Updates the counters for an operation that is no longer in flight. */
   #landed(pending: PendingOperation): void {
     this.#inFlight--;
+    pending.isInFlight = false;
     this.#all.inFlightBytes -= sizeOf(pending);
     assert(
       this.#inFlight >= 0,
@@ -529,7 +597,12 @@ export class Pipeline {
     assert(!pending.settled, () => `Operation ${pending.id} is settled twice`);
     pending.settled = true;
     pending.unlisten?.();
-    if (pending.sequence > 0) this.#writes.delete(pending.sequence);
+    this.#order.remove(pending.keys);
+    this.#unparkAt(pending);
+    if (pending.sequence > 0) {
+      this.#writes.delete(pending.sequence);
+      this.#all.endWrite();
+    }
     return pending;
   }
 
@@ -562,7 +635,7 @@ export class Pipeline {
         if (!pending.settled) yield pending;
       }
     }
-    for (const waiting of [this.#queue.slice(this.#head), this.#paused]) {
+    for (const waiting of [[...this.#parked, ...this.#waiting], this.#paused]) {
       for (const pending of waiting) if (!pending.settled) yield pending;
     }
   }
@@ -590,7 +663,9 @@ export class Pipeline {
 
   /** Fails operations that time out, and resends those whose pause is over. */
   #sweep(): void {
-    if (this.#inFlight + this.#queue.length + this.#paused.length === 0) {
+    const waiting = this.#queue.length + this.#paused.length +
+      this.#unparked.length;
+    if (this.#inFlight + waiting === 0) {
       clearInterval(this.#sweeper);
       this.#sweeper = undefined;
     }
@@ -630,7 +705,8 @@ export class Pipeline {
   }
 
   #dropSettled(): void {
-    const waiting = this.#queue.slice(this.#head);
+    const waiting = this.#waiting;
+    this.#unparked.length = 0;
     this.#queue = waiting.filter(({ settled }) => !settled);
     this.#head = 0;
     if (this.#queue.length === waiting.length) return;
@@ -646,7 +722,7 @@ export class Pipeline {
     if (unreached) return this.#fail(pending, this.#endpoints.reason);
     const text = pending.attempts > 0
       ? "No response arrived before the deadline"
-      : "The deadline passed before the operation could be sent: too many others are in flight";
+      : "The deadline passed before the operation could be sent: it waited for too many others";
     this.#fail(pending, new DkvError("DEADLINE_EXCEEDED", text));
   }
 }

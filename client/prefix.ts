@@ -64,8 +64,8 @@ export class PrefixRequests implements Requests {
     return inner === this.#all ? this : new PrefixRequests(inner, this.#prefix);
   }
 
-  checkTogether(targets: readonly Target[]): void {
-    this.#all.checkTogether(targets.map((target) => this.#target(target)));
+  shardKeyOf(key: Key): string {
+    return this.#all.shardKeyOf(this.#add(key));
   }
 
   async put(put: Parameters<Requests["put"]>[0]): Promise<PutResult> {

@@ -5,8 +5,12 @@
  */
 
 import { decodeResponse } from "./messages.ts";
+import { hasCode } from "../base/errors.ts";
+import { nameOfKey } from "./call_order.ts";
 import { closedError } from "./connections.ts";
 import {
+  type AtomicWrite,
+  encodeAtomicWrite,
   encodeCount,
   encodeDelete,
   encodeGet,
@@ -24,6 +28,7 @@ import {
   onlyReads,
   type PutOperation,
   type Target,
+  targetsOf,
   type Transaction,
 } from "./operation.ts";
 import { Pipeline, type SubmitOptions } from "./pipeline.ts";
@@ -54,12 +59,8 @@ export interface Requests {
   fullKey(key: Key): Key;
   /** The requests for keys with a prefix: only those of their shard, if the prefix determines it. */
   within(prefix: Key): Requests;
-  /**
-   * Call before you use several keys together, other than in a transaction.
-   *
-   * @throws {DkvError} CROSS_SHARD if they can be in different shards.
-   */
-  checkTogether(targets: readonly Target[]): void;
+  /** Keys for which this is equal can be used in one transaction. */
+  shardKeyOf(key: Key): string;
   put(put: Omit<PutOperation, "type"> & CallOptions): Promise<PutResult>;
   get(
     get: {
@@ -128,20 +129,29 @@ export class StoreRequests implements Requests {
     return this;
   }
 
-  checkTogether(): void {}
+  shardKeyOf(): string {
+    return "";
+  }
 
   put(put: Parameters<Requests["put"]>[0]): Promise<PutResult> {
-    const options = this.#submitOptions(put, { write: true });
+    const options = this.#submitOptions(put, {
+      write: true,
+      keys: [nameOfKey(put.key)],
+    });
     return this.#pipeline.submit(encodePut, options) as Promise<PutResult>;
   }
 
   get(get: Parameters<Requests["get"]>[0]): Promise<GetResult> {
-    const options = this.#submitOptions(get, { write: false });
+    const keys = get.revision === 0 ? [nameOfKey(get.key)] : [];
+    const options = this.#submitOptions(get, { write: false, keys });
     return this.#pipeline.submit(encodeGet, options) as Promise<GetResult>;
   }
 
   delete(remove: Parameters<Requests["delete"]>[0]): Promise<DeleteResult> {
-    const options = this.#submitOptions(remove, { write: true });
+    const options = this.#submitOptions(remove, {
+      write: true,
+      keys: namesOf([remove]),
+    });
     const result = this.#pipeline.submit(encodeDelete, options);
     return result as Promise<DeleteResult>;
   }
@@ -151,9 +161,25 @@ export class StoreRequests implements Requests {
     options: CallOptions,
   ): Promise<TransactResult> {
     const write = !onlyReads(transaction);
+    const keys = namesOf(targetsOf(transaction));
     const result = this.#pipeline.submit(encodeTransaction, {
-      ...this.#submitOptions(options, { write }),
+      ...this.#submitOptions(options, { write, keys }),
       operation: transaction,
+    });
+    return result as Promise<TransactResult>;
+  }
+
+  /** The result has no `results`. */
+  atomicWrite(
+    write: AtomicWrite,
+    options: CallOptions,
+  ): Promise<TransactResult> {
+    const keys = [...write.checks, ...write.mutations].map(({ key }) =>
+      `denokv/${write.database}/${nameOfKey(key)}`
+    );
+    const result = this.#pipeline.submit(encodeAtomicWrite, {
+      ...this.#submitOptions(options, { write: true, keys }),
+      operation: write,
     });
     return result as Promise<TransactResult>;
   }
@@ -203,7 +229,22 @@ export class StoreRequests implements Requests {
   }
 
   async ttl(key: Key, options: CallOptions): Promise<number | null> {
-    return await this.leases.ttl(key, options);
+    // The comparison orders this read with the other calls on the key.
+    const { results: [result] } = await this.transact({
+      compares: [{ key, version: 0, relation: "greater" }],
+      then: [{ type: "list", ...toKeys({ key }), keysOnly: true }],
+    }, options);
+    const lease = result?.type === "list"
+      ? result.entries[0]?.lease
+      : undefined;
+    if (!lease) return lease === undefined ? null : Infinity;
+    try {
+      // The cluster's clock decides, not that of this program.
+      return (await this.leases.timeToLive(lease, options)).remainingMs;
+    } catch (error) {
+      if (hasCode(error, "LEASE_NOT_FOUND")) return 0;
+      throw error;
+    }
   }
 
   /** Rejects everything that is pending. */
@@ -218,11 +259,16 @@ export class StoreRequests implements Requests {
 
   #submitOptions<Operation extends CallOptions>(
     operation: Operation,
-    { write }: { write: boolean },
+    { write, keys }: { write: boolean; keys: readonly string[] },
   ): SubmitOptions<Operation> {
     const { timeoutMs = this.#timeoutMs, signal } = operation;
-    return { operation, timeoutMs, signal, write };
+    return { operation, timeoutMs, signal, write, keys };
   }
+}
+
+/** The names of the single keys. Ranges have no order with other calls. */
+function namesOf(targets: readonly Target[]): string[] {
+  return targets.flatMap((one) => "key" in one ? nameOfKey(one.key) : []);
 }
 
 /** The range that contains only this key, if the target is a key. */

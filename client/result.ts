@@ -5,6 +5,7 @@
  */
 
 import { Buffer } from "node:buffer";
+import { deadlineOf, isDeadline } from "../base/deadline.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const strictDecoder = new TextDecoder("utf-8", {
@@ -44,7 +45,10 @@ export class Entry {
   readonly modRevision: number;
   /** The number of writes since the key was created: 1 for a new key. */
   readonly version: number;
-  /** The id of the lease that the key is attached to; 0n if none. */
+  /**
+   * The id of the lease that the key is attached to; 0n if none. For a key with a TTL, it stands for the
+   * deadline: a put with it gives a key the same one.
+   */
   readonly lease: bigint;
   #key: string | undefined;
 
@@ -63,6 +67,14 @@ export class Entry {
     return this.#key ??= decoder.decode(this.keyBytes);
   }
 
+  /**
+   * When the TTL of the key ends, as Unix time in milliseconds by the clocks of the nodes; null without a
+   * TTL. A lease has no such time: see `Client.ttl`.
+   */
+  get expiresAtMs(): number | null {
+    return isDeadline(this.lease) ? deadlineOf(this.lease) : null;
+  }
+
   /** Decodes the value as UTF-8. */
   text(): string {
     return decoder.decode(this.value);
@@ -79,7 +91,7 @@ export class Entry {
 
   /**
    * The entry for `JSON.stringify` and `Response.json`. Keys and values that aren't UTF-8 text are
-   * encoded as base64, in `keyBase64` and `valueBase64`. `lease` is absent if there is none.
+   * encoded as base64, in `keyBase64` and `valueBase64`. `lease` and `expiresAtMs` are absent if there is none.
    */
   toJSON(): Readonly<Record<string, string | number>> {
     const { createRevision, modRevision, version, lease } = this;
@@ -89,7 +101,7 @@ export class Entry {
       createRevision,
       modRevision,
       version,
-      ...(lease === 0n ? {} : { lease: lease.toString() }),
+      ...this.#end(lease.toString()),
     };
   }
 
@@ -102,9 +114,16 @@ export class Entry {
       createRevision,
       modRevision,
       version,
-      ...(lease === 0n ? {} : { lease }),
+      ...this.#end(lease),
     };
     return `Entry ${inspect(shown, options)}`;
+  }
+
+  /** The field that says what ends the key, if anything does. */
+  #end<Id>(lease: Id): Record<string, Id | number> {
+    const { expiresAtMs } = this;
+    if (expiresAtMs !== null) return { expiresAtMs };
+    return this.lease === 0n ? {} : { lease };
   }
 }
 
@@ -154,7 +173,7 @@ export interface PutResult {
 
 /** The result of a delete. */
 export interface DeleteResult {
-  /** The revision of this delete; the current revision if no key matched. */
+  /** The revision of this delete; the current revision if no key matched; 0 if it took several. */
   readonly revision: number;
   /** How many keys were deleted. */
   readonly deleted: number;

@@ -17,12 +17,19 @@
 
 import { Buffer } from "node:buffer";
 import { DkvError } from "../base/errors.ts";
-import { shardKeyOfRange, shardOf } from "../base/shard_key.ts";
+import { shardKeyOf, shardKeyOfRange, shardOf } from "../base/shard_key.ts";
 import { prefixEnd, toBytes, toRange } from "./encode.ts";
+import { allDeleted } from "./batch.ts";
 import { Endpoints } from "./endpoints.ts";
 import type { Leases, LeaseStatus } from "./lease.ts";
 import { keyAfter, listedKeys, type ListOptions } from "./list.ts";
-import type { CallOptions, Key, Target, Transaction } from "./operation.ts";
+import {
+  type CallOptions,
+  type Key,
+  type Target,
+  targetsOf,
+  type Transaction,
+} from "./operation.ts";
 import { type Requests, StoreRequests } from "./requests.ts";
 import type {
   Change,
@@ -69,8 +76,8 @@ export class ShardedRequests implements Requests {
     return isOne ? this.#shardWith(start) : this;
   }
 
-  checkTogether(targets: readonly Target[]): void {
-    checkShardKeys(targets);
+  shardKeyOf(key: Key): string {
+    return Buffer.from(shardKeyOf(toBytes(key))).toString("latin1");
   }
 
   put(put: Parameters<Requests["put"]>[0]): Promise<PutResult> {
@@ -86,8 +93,8 @@ export class ShardedRequests implements Requests {
   async delete(
     remove: Parameters<Requests["delete"]>[0],
   ): Promise<DeleteResult> {
-    checkShardKeys([remove]);
-    return await this.#shardWith(startOf(remove)).delete(remove);
+    const shards = this.#shardsWith(remove);
+    return await allDeleted(shards.map((shard) => shard.delete(remove)));
   }
 
   async transact(
@@ -220,12 +227,6 @@ async function* merge(
 }
 
 // ------------------------------------------------------------------ shard keys
-
-function targetsOf(
-  { compares = [], then = [], else: otherwise = [] }: Transaction,
-): Target[] {
-  return [...compares, ...then, ...otherwise];
-}
 
 /** The first key. */
 function startOf(target: Target): Uint8Array {

@@ -7,6 +7,12 @@
 
 import { decodeResponse, MESSAGES } from "./messages.ts";
 import type { Client } from "./client.ts";
+import {
+  CALL_OPTIONS,
+  checkArgument,
+  checkOptions,
+  checkTarget,
+} from "./arguments.ts";
 import { toRange } from "./encode.ts";
 import type { CallOptions, Keys } from "./operation.ts";
 
@@ -66,7 +72,9 @@ export interface UserList {
 }
 
 /**
- * The users and roles of a cluster.
+ * The users and roles of a cluster. Every method throws a {@linkcode DkvError} PERMISSION_DENIED unless the
+ * user has the role root, USER_NOT_FOUND or ROLE_NOT_FOUND for an unknown name, and USER_EXISTS or
+ * ROLE_EXISTS for one that is taken.
  *
  * ```ts
  * import { connect, Users } from "@dkv/dkv";
@@ -85,6 +93,8 @@ export class Users {
 
   /** `options` apply to every change. */
   constructor(client: Client, options: CallOptions = {}) {
+    checkArgument("client", { kind: "object", value: client });
+    checkOptions(options, CALL_OPTIONS);
     this.#client = client;
     this.#options = options;
   }
@@ -96,8 +106,10 @@ export class Users {
   async add(
     user: string,
     password?: string,
-    { database = "" }: DatabaseOption = {},
+    options: DatabaseOption = {},
   ): Promise<void> {
+    checkTexts({ user, password: password ?? "" });
+    const database = databaseOf(options);
     await this.#change({ addUser: { user, password, database } });
   }
 
@@ -114,6 +126,8 @@ export class Users {
       isReadOnly?: boolean;
     },
   ): Promise<string> {
+    checkTexts({ user, database });
+    checkArgument("isReadOnly", { kind: "boolean", value: isReadOnly });
     const response = await this.#change({
       addTokenUser: { user, database, isReadOnly },
     });
@@ -127,31 +141,37 @@ export class Users {
    * @throws {DkvError} MALFORMED if the password is empty; USER_NOT_FOUND
    */
   async setPassword(user: string, password: string): Promise<void> {
+    checkTexts({ user, password });
     await this.#change({ setPassword: { user, password } });
   }
 
   /** Deletes a user, whose logins end. */
   async delete(user: string): Promise<void> {
+    checkTexts({ user });
     await this.#change({ deleteUser: user });
   }
 
   /** Gives a user the permissions of a role. */
   async grantRole(user: string, role: string): Promise<void> {
+    checkTexts({ user, role });
     await this.#change({ grantRole: { user, role } });
   }
 
   /** Takes the permissions of a role from a user. */
   async revokeRole(user: string, role: string): Promise<void> {
+    checkTexts({ user, role });
     await this.#change({ revokeRole: { user, role } });
   }
 
   /** Adds a role without permissions. */
   async addRole(role: string): Promise<void> {
+    checkTexts({ role });
     await this.#change({ addRole: role });
   }
 
   /** Deletes a role. Users lose its permissions. */
   async deleteRole(role: string): Promise<void> {
+    checkTexts({ role });
     await this.#change({ deleteRole: role });
   }
 
@@ -160,9 +180,15 @@ export class Users {
     role: string,
     access: Access,
     keys: Keys,
-    { database = "" }: DatabaseOption = {},
+    options: DatabaseOption = {},
   ): Promise<void> {
-    const permission = { access, range: toRange(keys), database };
+    checkTexts({ role });
+    checkArgument("access", { kind: "access", value: access });
+    const permission = {
+      access,
+      range: rangeOf(keys),
+      database: databaseOf(options),
+    };
     await this.#change({ grantPermission: { role, permission } });
   }
 
@@ -170,9 +196,10 @@ export class Users {
   async revokePermission(
     role: string,
     keys: Keys,
-    { database = "" }: DatabaseOption = {},
+    options: DatabaseOption = {},
   ): Promise<void> {
-    const permission = { range: toRange(keys), database };
+    checkTexts({ role });
+    const permission = { range: rangeOf(keys), database: databaseOf(options) };
     await this.#change({ revokePermission: { role, permission } });
   }
 
@@ -188,6 +215,7 @@ export class Users {
 
   /** All users and roles, or one user with its roles, which that user may see as well. */
   async list(user = ""): Promise<UserList> {
+    checkTexts({ user });
     const response = await this.#client.request("Users/ListUsers", {
       ...this.#options,
       request: MESSAGES.encode("ListUsersRequest", { user }),
@@ -205,6 +233,24 @@ export class Users {
       firstAttemptMs: 15_000,
     });
   }
+}
+
+function checkTexts(texts: Readonly<Record<string, string>>): void {
+  for (const [name, value] of Object.entries(texts)) {
+    checkArgument(name, { kind: "text", value });
+  }
+}
+
+function databaseOf(options: DatabaseOption): string {
+  checkOptions(options, { database: "text" });
+  return options.database ?? "";
+}
+
+/** An undefined prefix must not become a permission for all keys. */
+function rangeOf(keys: Keys): ReturnType<typeof toRange> {
+  checkOptions(keys, { prefix: "bytes", range: "object" });
+  checkTarget(keys);
+  return toRange(keys);
 }
 
 /** A `ListUsersResponse` message. */

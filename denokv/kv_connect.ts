@@ -53,7 +53,7 @@ import {
   encodingOf,
   type StoredDenoKvValue,
   toVersionstamp,
-} from "../store/denokv_value.ts";
+} from "../base/denokv_value.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
 import { watchBody } from "./watch.ts";
 import type {

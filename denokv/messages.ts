@@ -6,7 +6,7 @@
 
 import { lengthOf, type Parts } from "../base/bytes.ts";
 import type { Key } from "../store/command.ts";
-import { type DenoKvValue, encodingNumber } from "../store/denokv_value.ts";
+import { type DenoKvValue, encodingNumber } from "../base/denokv_value.ts";
 import { LIMITS } from "../base/limits.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
 

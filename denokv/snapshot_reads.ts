@@ -19,7 +19,7 @@ import {
   decodeStoredValue,
   isExpired,
   toVersionstamp,
-} from "../store/denokv_value.ts";
+} from "../base/denokv_value.ts";
 import {
   type DenoKvEntry,
   type ReadRange,

@@ -9,7 +9,7 @@
  */
 
 import type { Caller } from "../store/caller.ts";
-import { isExpired, type StoredDenoKvValue } from "../store/denokv_value.ts";
+import { isExpired, type StoredDenoKvValue } from "../base/denokv_value.ts";
 import { type DenoKvEntry, writeWatch } from "./messages.ts";
 import type { BodySource } from "../server/http_routes.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";

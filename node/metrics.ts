@@ -22,12 +22,17 @@ import type { Group } from "../group/group.ts";
 import type { Redundancy } from "../placement/redundancy.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import type { NodeHealth } from "./health.ts";
+import { writeQueueMetrics } from "./queue_metrics.ts";
 
 /** The parts of a node that are measured. */
 export interface MeasuredNode {
   readonly group: Group;
   /** The replicas of all groups. */
-  readonly groups: { readonly all: Iterable<{ readonly group: Group }> };
+  readonly groups: {
+    readonly all: Iterable<
+      { readonly group: Group; readonly database: string }
+    >;
+  };
   readonly disk: ReplicaStorage;
   readonly peers: Peers;
   readonly health: NodeHealth;
@@ -98,6 +103,7 @@ export class NodeMetrics {
     writePeers(text, node);
     writeStore(text, node);
     writeGroups(text, node);
+    writeQueueMetrics(text, node.groups.all);
     this.#writeProcess(text, node);
   }
 

@@ -94,6 +94,8 @@ const CALL_BYTES = 2048;
 const REQUEST_TICKS_MAX = 60;
 /** `write` returns false when this much of a call is unsent. */
 const QUEUED_BYTES_MAX = 256 * 1024;
+/** Above this, flow control stops a client whose requests arrive faster than the node handles them. */
+const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
 /** A unary request up to this size costs little more than its call, and never waits. */
 const SMALL_REQUEST_BYTES = 512;
 /** The prefix of a message has four bytes for its size. */
@@ -226,6 +228,9 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     const queue = this.#queue ??= new RequestQueue(this.#reader);
     const wasEmpty = queue.data.length === 0;
     queue.data.push(data);
+    if (queue.data.length > BACKLOG_BYTES_MAX) {
+      this.#hasPausedStream = this.#stream.isPaused = true;
+    }
     this.#handleQueue();
     if (wasEmpty) queue.data.detach();
   }

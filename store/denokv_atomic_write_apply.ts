@@ -26,7 +26,7 @@ import {
   type StoredDenoKvValue,
   toDenoKvNumber,
   toVersionstamp,
-} from "./denokv_value.ts";
+} from "../base/denokv_value.ts";
 import type { AtomicWriteRequest, Mutation } from "./denokv_atomic_write.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { TransactionStore } from "./transaction_apply.ts";

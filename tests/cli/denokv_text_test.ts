@@ -2,13 +2,9 @@
 
 import { assertEquals } from "@std/assert";
 import { entryKey } from "../../store/denokv_keys.ts";
-import { encodeStoredValue } from "../../store/denokv_value.ts";
-import {
-  decodeKey,
-  denoKvText,
-  keyText,
-  parseDenoKvText,
-} from "../../cli/denokv_text.ts";
+import { encodeStoredValue } from "../../base/denokv_value.ts";
+import { decodeKey, keyText } from "../../base/denokv_key.ts";
+import { denoKvText, parseDenoKvText } from "../../cli/denokv_text.ts";
 import { hex } from "../harness/bytes.ts";
 
 Deno.test("denokv_text: every type of key part", () => {

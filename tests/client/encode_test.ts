@@ -15,7 +15,6 @@ import {
   encodeGet,
   encodeGrant,
   encodeHead,
-  encodeKeyTimeToLive,
   encodeLease,
   encodeList,
   encodePut,
@@ -200,10 +199,6 @@ needs(["read"], "encode: requests about leases, history and the leader", () => {
   assertEquals(
     decodeAs("TimeToLiveRequest", encodeLease(-1n, true)),
     { lease: "-1", withKeys: true },
-  );
-  assertEquals(
-    decodeAs("TimeToLiveRequest", encodeKeyTimeToLive("k")),
-    { key: codes("k") },
   );
   assertEquals(decodeAs("RevokeRequest", encodeLease(3n)), { lease: "3" });
   assertEquals(decodeAs("CompactRequest", encodeCompact(6)), { revision: "6" });

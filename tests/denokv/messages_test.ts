@@ -13,7 +13,7 @@ import {
   writeSnapshotRead,
   writeWatch,
 } from "../../denokv/messages.ts";
-import { encodingNumber } from "../../store/denokv_value.ts";
+import { encodingNumber } from "../../base/denokv_value.ts";
 import { latin1, runs } from "../store/arbitrary.ts";
 import { needs } from "../harness/needs.ts";
 import { plain } from "../harness/bytes.ts";

@@ -16,7 +16,7 @@
  * @module
  */
 
-import type { TlsOptions } from "../../client/operation.ts";
+import type { PemTls } from "./grpc_client.ts";
 import type { KeyPair } from "../../tls/issuer.ts";
 import { assert } from "@std/assert";
 import { readConfig, type Settings } from "../../base/config.ts";
@@ -227,7 +227,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
   }
 
   /** With `secure`: the options of a client with the certificate of root. */
-  get tls(): Required<TlsOptions> {
+  get tls(): PemTls {
     const [ca, cert, key] = ["ca.crt", "client.crt", "client.key"].map((name) =>
       Deno.readTextFileSync(this.path(`data/certs/admin/${name}`))
     );

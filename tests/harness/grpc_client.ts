@@ -9,7 +9,6 @@ import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
 import type { Options } from "@grpc/proto-loader";
 import { assert } from "@std/assert";
-import type { TlsOptions } from "../../client/operation.ts";
 import { ROOT } from "./needs.ts";
 
 const CALL_MS = 20_000;
@@ -17,11 +16,18 @@ const CALL_MS = 20_000;
 type Method = Grpc.MethodDefinition<object, object>;
 type Metadata = Readonly<Record<string, string>>;
 
+/** An authority, and a client's certificate and key, as PEM text. */
+export interface PemTls {
+  readonly ca: string;
+  readonly cert: string;
+  readonly key: string;
+}
+
 /** By default, field names are in camel case, and 64-bit integers are decimal strings. */
 export interface GrpcOptions extends Pick<Options, "keepCase" | "longs"> {
   /** Files in `proto/`. Default: dkv's own API. */
   readonly protos?: readonly string[];
-  readonly tls?: Required<TlsOptions>;
+  readonly tls?: PemTls;
 }
 
 export interface CallOptions {

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { TlsOptions } from "../../client/operation.ts";
+import type { PemTls } from "./grpc_client.ts";
 import * as frame from "../../http2/frame.ts";
 import {
   type Frame,
@@ -57,7 +57,7 @@ export class RawClient implements Disposable {
     address: string,
     { windowBytes = frame.WINDOW_BYTES_DEFAULT, tls }: {
       windowBytes?: number;
-      tls?: TlsOptions;
+      tls?: Partial<PemTls>;
     } = {},
   ): Promise<RawClient> {
     const client = new RawClient(await openSocket(address, tls));
@@ -164,7 +164,7 @@ export class RawClient implements Disposable {
 
 export function openSocket(
   address: string,
-  tls?: TlsOptions,
+  tls?: Partial<PemTls>,
 ): Promise<Deno.Conn> {
   const [hostname = "", port] = address.split(":");
   const to = { hostname, port: Number(port) };

@@ -20,7 +20,7 @@ import {
   type DenoKvValue,
   fromDenoKvNumber,
   toVersionstamp,
-} from "../../store/denokv_value.ts";
+} from "../../base/denokv_value.ts";
 import type { Mutation } from "../../store/denokv_atomic_write.ts";
 import { textOf } from "./checks/states.ts";
 import type { Operation } from "./history.ts";

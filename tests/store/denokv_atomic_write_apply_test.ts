@@ -14,7 +14,7 @@ import {
   fromDenoKvNumber,
   toDenoKvNumber,
   toVersionstamp,
-} from "../../store/denokv_value.ts";
+} from "../../base/denokv_value.ts";
 import { evaluateAtomicWrite } from "../../store/denokv_atomic_write_apply.ts";
 import type { AtomicCheck, Mutation } from "../../store/denokv_atomic_write.ts";
 

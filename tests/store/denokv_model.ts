@@ -8,7 +8,7 @@
 import { deserialize, serialize } from "node:v8";
 import { leaseOfDeadline } from "../../base/deadline.ts";
 import type { StoredEntry } from "../../store/command.ts";
-import type { DenoKvEncoding } from "../../store/denokv_value.ts";
+import type { DenoKvEncoding } from "../../base/denokv_value.ts";
 import type {
   AtomicWriteRequest,
   Mutation,

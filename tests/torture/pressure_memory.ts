@@ -6,7 +6,7 @@
  */
 
 import { assert, assertEquals, assertLess } from "@std/assert";
-import type { TlsOptions } from "../../client/operation.ts";
+import type { PemTls } from "../harness/grpc_client.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { memoryOf } from "../harness/memory.ts";
@@ -96,7 +96,7 @@ async function cancelledReads(address: string, count: number): Promise<void> {
 async function connections(
   address: string,
   count: number,
-  tls?: Required<TlsOptions>,
+  tls?: PemTls,
 ): Promise<void> {
   let next = 0;
   const connect = async () => {
@@ -116,7 +116,7 @@ async function connections(
 
 async function manyConnections(
   target: Omit<Target, "rpc">,
-  tls?: Required<TlsOptions>,
+  tls?: PemTls,
 ): Promise<[before: number, after: number]> {
   const { address } = target;
   await connections(address, 5000, tls);

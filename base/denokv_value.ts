@@ -10,7 +10,7 @@
  * @module
  */
 
-import { assert } from "../base/errors.ts";
+import { assert } from "./errors.ts";
 
 export type DenoKvEncoding = "v8" | "u64" | "bytes";
 

@@ -8,8 +8,8 @@ import {
   readV8Number,
   toDenoKvNumber,
   toVersionstamp,
-} from "../../store/denokv_value.ts";
-import { runs } from "./arbitrary.ts";
+} from "../../base/denokv_value.ts";
+import { runs } from "../store/arbitrary.ts";
 import { hex } from "../harness/bytes.ts";
 
 Deno.test("denokv value: encoding and decoding a stored value returns the same value", () => {

@@ -1,0 +1,109 @@
+/**
+ * Finds the earlier calls of a client that a new one must follow, so that calls on one key take effect in
+ * the order in which the program made them, as on one connection to Redis.
+ *
+ * ```text
+ *   put k ◀── get k ◀─┬─ put k ◀── put k
+ *         ◀── get k ◀─┘
+ * ```
+ *
+ * A call waits for the result of those before it, with two exceptions. Reads don't wait for each other.
+ * And a write is sent right behind the previous write, because the store can keep their order itself
+ * (`after` in `proto/kvstore.proto`). So a thousand increments of one key take one round trip.
+ *
+ * @module
+ */
+
+import type { Key } from "./operation.ts";
+
+/** What the order needs to know of a call. */
+export interface OrderedCall<Call> {
+  /** 0 for a read. */
+  readonly sequence: number;
+  readonly settled: boolean;
+  readonly isInFlight: boolean;
+  /** The calls that must be settled before this one is sent. */
+  earlier: Call[] | null;
+  /** The write that must be in flight or settled before this one is sent. */
+  follows: Call | null;
+}
+
+/** The calls on one key. */
+interface KeyCalls<Call> {
+  lastWrite: Call | null;
+  /** Since `lastWrite`. */
+  reads: Call[];
+  unsettled: number;
+}
+
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+/** Binary keys that differ may get the same name, which only orders more calls than necessary. */
+export function nameOfKey(key: Key): string {
+  return typeof key === "string" ? key : decoder.decode(key);
+}
+
+export class CallOrder<Call extends OrderedCall<Call>> {
+  readonly #byKey = new Map<string, KeyCalls<Call>>();
+
+  /** The latest write on one of these keys, if it is unsettled. A new write follows it. */
+  lastWriteOn(keys: readonly string[]): Call | null {
+    let last: Call | null = null;
+    for (const key of keys) {
+      const write = this.#byKey.get(key)?.lastWrite;
+      if (write && write.sequence > (last?.sequence ?? 0)) last = write;
+    }
+    return last?.settled === false ? last : null;
+  }
+
+  /** Adds a call whose `follows` is set, and sets its `earlier`. */
+  add(call: Call, keys: readonly string[]): void {
+    for (const key of keys) {
+      let calls = this.#byKey.get(key);
+      if (calls === undefined) {
+        calls = { lastWrite: null, reads: [], unsettled: 0 };
+        this.#byKey.set(key, calls);
+      }
+      const { lastWrite, reads } = calls;
+      calls.unsettled++;
+      if (lastWrite === call) continue; // A transaction names this key twice.
+      if (lastWrite !== null && lastWrite !== call.follows) {
+        (call.earlier ??= []).push(lastWrite);
+      }
+      if (call.sequence > 0) {
+        for (const read of reads) (call.earlier ??= []).push(read);
+        calls.lastWrite = call;
+        reads.length = 0;
+      } else if (reads.push(call) > 2 * calls.unsettled) {
+        calls.reads = reads.filter(({ settled }) => !settled);
+      }
+    }
+  }
+
+  /** Call when a call is settled, with the same keys. */
+  remove(keys: readonly string[]): void {
+    for (const key of keys) {
+      if (--this.#byKey.get(key)!.unsettled === 0) this.#byKey.delete(key);
+    }
+  }
+}
+
+/** A call that this one has to wait for; null if it may be sent. */
+export function blockerOf<Call extends OrderedCall<Call>>(
+  call: Call,
+): Call | null {
+  if (call.follows?.settled) {
+    (call.earlier ??= []).push(call.follows);
+    call.follows = null;
+  }
+  const { earlier, follows } = call;
+  while (earlier !== null && earlier.length > 0) {
+    const last = earlier.at(-1)!;
+    if (!last.settled) return last;
+    earlier.pop();
+    // A call that failed may have been waiting itself.
+    for (const one of last.earlier ?? []) earlier.push(one);
+    if (last.follows !== null) earlier.push(last.follows);
+  }
+  return follows === null || follows.isInFlight ? null : follows;
+}

@@ -1,0 +1,124 @@
+/**
+ * Where a client connects to, and as whom: from a URL, or from the environment variables that the command
+ * line reads, too.
+ *
+ * ```text
+ *   dkvs://ann:secret@node1:50051,node2:50051/shop?ca=certs/ca.crt
+ *   └TLS┘  └─ login ─┘ └────── addresses ─────┘ └database┘ └ files: ca, cert, key
+ * ```
+ *
+ * @module
+ */
+
+import { readFileSync } from "node:fs";
+import process from "node:process";
+import { DkvError } from "../base/errors.ts";
+import { DEFAULT_ENDPOINTS, parseAddresses } from "./addresses.ts";
+import type { ConnectOptions, TlsOptions } from "./operation.ts";
+
+/** Addresses, and the options that came with them. */
+export interface ConnectTarget
+  extends Pick<ConnectOptions, "tls" | "user" | "password" | "database"> {
+  readonly addresses: readonly string[];
+}
+
+/** A password may contain any character, so the login ends at the last `@`. */
+const URL_REGEXP =
+  /^dkv(?<tls>s?):\/\/(?:(?<user>[^:]*)(?::(?<password>.*))?@)?(?<hosts>[^/?@]*)(?:\/(?<database>[^?@]*))?(?:\?(?<query>[^@]*))?$/s;
+const TLS_FILES = ["ca", "cert", "key"] as const;
+
+/**
+ * Parses a URL, or addresses as {@linkcode parseAddresses} takes them.
+ *
+ * @throws {DkvError} CONFIG_INVALID, whose message repeats no part of a URL.
+ */
+export function parseTarget(
+  endpoints: string | readonly string[],
+): ConnectTarget {
+  if (typeof endpoints !== "string" || !endpoints.includes("://")) {
+    return { addresses: parseAddresses(endpoints) };
+  }
+  const parts = endpoints.trim().match(URL_REGEXP)?.groups;
+  if (parts === undefined) throw invalidUrl();
+  const { user, password, hosts = "", database, query } = parts;
+  const paths = Object.fromEntries(new URLSearchParams(query));
+  const isKnown = (name: string) => TLS_FILES.some((one) => one === name);
+  if (!Object.keys(paths).every(isKnown)) throw invalidUrl();
+  const tls = tlsOf(paths) ?? (parts["tls"] === "s" || undefined);
+  try {
+    return {
+      addresses: parseAddresses(hosts),
+      ...tls && { tls },
+      ...user && { user: decodeURIComponent(user) },
+      ...password !== undefined && { password: decodeURIComponent(password) },
+      ...database && { database: decodeURIComponent(database) },
+    };
+  } catch {
+    throw invalidUrl();
+  }
+}
+
+/** DKV_ENDPOINTS, which may be a URL, or the default addresses. */
+export function defaultEndpoints(): string {
+  return variable("DKV_ENDPOINTS") ?? DEFAULT_ENDPOINTS;
+}
+
+/**
+ * What the environment variables say. A URL in DKV_ENDPOINTS takes precedence over the others.
+ *
+ * @throws {DkvError} CONFIG_INVALID
+ */
+export function defaultTarget(): ConnectTarget {
+  const target = parseTarget(defaultEndpoints());
+  const user = target.user ?? variable("DKV_USER");
+  const password = user && variable("DKV_PASSWORD");
+  const database = variable("DKV_DATABASE");
+  const tls = typeof target.tls === "object" ? target.tls : tlsOf({
+    ca: variable("DKV_CA"),
+    cert: variable("DKV_CERT"),
+    key: variable("DKV_KEY"),
+  });
+  return {
+    ...user && { user },
+    ...password && { password },
+    ...database && { database },
+    ...target,
+    ...tls && { tls },
+  };
+}
+
+/** Undefined if the variable is empty, or if the program may not read it. */
+function variable(name: string): string | undefined {
+  // Deno would ask the user for permission. Node and Bun have no such object.
+  const { Deno: deno }: { Deno?: Pick<typeof Deno, "permissions"> } =
+    globalThis;
+  const state = deno?.permissions.querySync({ name: "env", variable: name });
+  const isReadable = state === undefined || state.state === "granted";
+  return isReadable && process.env[name] || undefined;
+}
+
+/** Reads the files; null if there are no paths. */
+function tlsOf(
+  paths: Readonly<Record<string, string | undefined>>,
+): TlsOptions | null {
+  const files = TLS_FILES.flatMap((name) => {
+    const path = paths[name];
+    try {
+      return path ? [[name, readFileSync(path, "utf8")] as const] : [];
+    } catch (cause) {
+      // The path could be a key that was given in place of its file.
+      const { code, name: reason } = cause as NodeJS.ErrnoException;
+      const text = `Cannot read the file for ${name}: ${code ?? reason}`;
+      throw new DkvError("CONFIG_INVALID", text);
+    }
+  });
+  return files.length === 0 ? null : Object.fromEntries(files);
+}
+
+function invalidUrl(): DkvError {
+  return new DkvError(
+    "CONFIG_INVALID",
+    "Expected a URL such as dkvs://USER:PASSWORD@HOST:PORT,HOST:PORT/DATABASE?ca=FILE, " +
+      "or with dkv:// and without TLS. Write % as %25",
+  );
+}
