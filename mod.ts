@@ -116,7 +116,9 @@ export interface RunningNode extends AsyncDisposable {
  * await kv.put("greeting", "hello");
  * ```
  *
- * The program needs these permissions: `--allow-read` and `--allow-write` for the data directory,
+ * On Node and Bun, the package `dkv` runs the node in a child process, which ends with the program.
+ *
+ * On Deno, the program needs these permissions: `--allow-read` and `--allow-write` for the data directory,
  * `--allow-read` for the source of dkv and its packages, `--allow-net` for the addresses of all
  * nodes, and `--allow-env` for the environment variables that grpc-js reads.
  *

@@ -3,8 +3,9 @@
  *
  * ```text
  *   dist/dkv-client-VERSION.tgz   dist/dkv-VERSION.tgz
- *     client.js, client.d.ts      bin/dkv.js   the command, which starts Deno
- *                                 lib/         the programs, and the module with `startNode`
+ *     client, kv and the          bin/dkv.js   the command, which starts Deno
+ *     adapters, each as .js,      lib/         the programs, and the module for Deno
+ *     .cjs, .d.ts and .d.cts      index.js     the module for Node and Bun
  *                                 config/nodes.json, deno.json
  * ```
  *
@@ -13,6 +14,7 @@
 
 import { parseArgs } from "@std/cli/parse-args";
 import { taskArgs } from "../cli/launch.ts";
+import { CLIENT_ENTRIES } from "./client_entries.ts";
 
 const USAGE = `Usage: deno task pack [-- --out DIR]
 
@@ -39,6 +41,11 @@ const SERVER_PACKAGES: readonly string[] = [
   "sorted-btree",
   "zod",
 ];
+/** The libraries whose classes adapters extend. */
+const PEERS = {
+  "express-session": "^1.18.0",
+  "rate-limiter-flexible": "^11.0.0",
+};
 /** The permission sets of `deno.json` that the programs of `dkv` use. */
 const PERMISSION_SETS: readonly string[] = [
   "cluster",
@@ -138,12 +145,30 @@ function clientManifest({ version, license }: Project): object {
     license,
     type: "module",
     engines: { node: `>=${NODE_VERSION_MIN}` },
+    main: "client.cjs",
+    types: "client.d.ts",
     exports: {
-      ".": { types: "./client.d.ts", default: "./client.js" },
+      ...Object.fromEntries(
+        Object.keys(CLIENT_ENTRIES).map((name) => [
+          name === "client" ? "." : `./${name}`,
+          conditionsOf(name),
+        ]),
+      ),
       "./package.json": "./package.json",
     },
-    files: ["client.js", "client.d.ts"],
     sideEffects: false,
+    peerDependencies: PEERS,
+    peerDependenciesMeta: Object.fromEntries(
+      Object.keys(PEERS).map((name) => [name, { optional: true }]),
+    ),
+  };
+}
+
+/** The files of an entry point for `import` and for `require`. */
+function conditionsOf(name: string): object {
+  return {
+    require: { types: `./${name}.d.cts`, default: `./${name}.cjs` },
+    default: { types: `./${name}.d.ts`, default: `./${name}.js` },
   };
 }
 
@@ -167,12 +192,16 @@ function dkvManifest({ version, license }: Project): object {
     type: "module",
     engines: { node: `>=${NODE_VERSION_MIN}` },
     bin: { dkv: "bin/dkv.js" },
-    // For programs that run on Deno.
+    main: "index.cjs",
+    types: "index.d.ts",
     exports: {
-      ".": { types: "./lib/mod.d.ts", default: "./lib/mod.js" },
+      ".": {
+        deno: { types: "./index.d.ts", default: "./lib/mod.js" },
+        ...conditionsOf("index"),
+      },
       "./package.json": "./package.json",
     },
-    files: ["bin", "lib", "config", "deno.json"],
+    files: ["bin", "lib", "config", "deno.json", "index.*"],
     dependencies: { deno: DENO_VERSION, ...Object.fromEntries(versions) },
   };
 }

@@ -63,6 +63,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
     "denokv",
   ],
   client: ["http2"],
+  adapters: ["client"],
   cli: ["backup", "client", "node.ts", "store", "tls"],
   "mod.ts": ["client", "node.ts"],
 };

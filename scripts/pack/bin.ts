@@ -13,17 +13,16 @@
 
 import { spawn } from "node:child_process";
 import { readFileSync } from "node:fs";
-import { createRequire } from "node:module";
 import { constants } from "node:os";
 import { delimiter, dirname } from "node:path";
 import process from "node:process";
 import { fileURLToPath } from "node:url";
 import {
-  NODE_V8_FLAGS,
   NODE_VARIABLES,
   PARENT_POLL_MS,
   PARENT_VARIABLE,
 } from "../../cli/node_flags.ts";
+import { findDeno, runArguments } from "./packaged_deno.ts";
 
 const ROOT = fileURLToPath(new URL("..", import.meta.url));
 
@@ -61,26 +60,14 @@ function stopWithNpx(stop: () => void): void {
   }, PARENT_POLL_MS).unref();
 }
 
-/** The path of Deno. The function works even if npm was not allowed to run install scripts. */
-function findDeno(): string {
-  const require = createRequire(import.meta.url);
-  const { runInstall }: { runInstall(): string } = require(
-    "deno/install_api.cjs",
-  );
-  return runInstall();
-}
-
 function main(): void {
   const args = process.argv.slice(2);
   const launcher = LAUNCHERS.get(args[0] ?? "");
-  const deno = findDeno();
+  const deno = findDeno(ROOT);
   const { PATH = "" } = process.env;
   const path = launcher ? `${dirname(deno)}${delimiter}${PATH}` : PATH;
   const child = spawn(deno, [
-    ...["run", "--quiet", "--no-prompt", "--cached-only"],
-    `--config=${ROOT}deno.json`,
-    `--permission-set=${launcher ?? "dkv"}`,
-    `--v8-flags=${NODE_V8_FLAGS}`,
+    ...runArguments(ROOT, launcher ?? "dkv"),
     `${ROOT}lib/main.js`,
     ...args,
   ], {

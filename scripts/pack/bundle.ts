@@ -8,10 +8,12 @@
 
 import { generateDtsBundle } from "dts-bundle-generator";
 import * as esbuild from "esbuild";
+import typescript from "typescript";
 import { assert } from "../../base/errors.ts";
+import { CLIENT_ENTRIES } from "../client_entries.ts";
 
 const ROOT = decodeURIComponent(new URL("../..", import.meta.url).pathname);
-const CLIENT = "client/client.ts";
+const { client: CLIENT, kv: KV } = CLIENT_ENTRIES;
 const NODE_TARGET = "node20.5";
 const DENO_TARGET = "es2024";
 
@@ -23,6 +25,7 @@ const PROGRAMS: readonly string[] = [
   "disk/checkpoint_worker.ts",
   "disk/snapshot_worker.ts",
   "node.ts",
+  "scripts/pack/child_node_main.ts",
   "service/bcrypt_worker.ts",
 ];
 /** The replacements of the packages `@std/…`. */
@@ -41,27 +44,67 @@ const OPTIONS = {
   logLevel: "error",
 } as const satisfies esbuild.BuildOptions;
 
+/** For programs on Node and Bun. */
+const LIBRARY_OPTIONS = {
+  ...OPTIONS,
+  target: NODE_TARGET,
+  define: { "Promise.withResolvers": "withResolvers" },
+  inject: ["scripts/pack/with_resolvers.ts"],
+} as const satisfies esbuild.BuildOptions;
+
 async function main(): Promise<void> {
   const [clientDir, dkvDir] = Deno.args;
   assert(clientDir !== undefined && dkvDir !== undefined, "Missing arguments");
   await bundleClient(clientDir);
   await bundleDkv(dkvDir);
-  const [client = "", all = ""] = declarationsOf([CLIENT, MODULE]);
-  writeTypes(`${clientDir}/client.d.ts`, client, "@dkv/client");
-  writeTypes(`${dkvDir}/lib/mod.d.ts`, all, "dkv");
+  await bundleChildNode(dkvDir);
+  const [client = "", kv = "", all = ""] = declarationsOf([CLIENT, KV, MODULE]);
+  writeTypes(`${clientDir}/client`, client, "@dkv/client");
+  writeTypes(`${clientDir}/kv`, kv, "@dkv/client");
+  writeTypes(`${dkvDir}/index`, all, "dkv");
+  writeAdapterTypes(clientDir);
   await esbuild.stop();
 }
 
-/** Writes `client.js`. */
+/** Writes each entry point as an ECMAScript module and as CommonJS. They share one copy of the client. */
 async function bundleClient(dir: string): Promise<void> {
-  await esbuild.build({
-    ...OPTIONS,
-    entryPoints: [CLIENT],
-    outfile: `${dir}/client.js`,
-    target: NODE_TARGET,
-    define: { "Promise.withResolvers": "withResolvers" },
-    inject: ["scripts/pack/with_resolvers.ts"],
+  const { outputFiles } = await esbuild.build({
+    ...LIBRARY_OPTIONS,
+    entryPoints: Object.entries(CLIENT_ENTRIES)
+      .map(([name, path]) => ({ in: path, out: name })),
+    outdir: dir,
+    splitting: true,
+    write: false,
   });
+  for (const { path, text } of outputFiles) {
+    Deno.writeTextFileSync(path, text);
+    const { code } = await esbuild.transform(text, {
+      format: "cjs",
+      platform: "node",
+    });
+    Deno.writeTextFileSync(
+      path.replace(/js$/, "cjs"),
+      code.replace(/(require\("\.\/[\w-]+\.)js"/g, '$1cjs"'),
+    );
+  }
+}
+
+/** Writes what Node and Bun import from `dkv`. */
+async function bundleChildNode(dir: string): Promise<void> {
+  const roots = {
+    esm: `import { fileURLToPath as pathOfUrl } from "node:url";
+const PACKAGE_ROOT = pathOfUrl(new URL(".", import.meta.url));`,
+    cjs: `"use strict";\nconst PACKAGE_ROOT = __dirname + "/";`,
+  };
+  for (const format of ["esm", "cjs"] as const) {
+    await esbuild.build({
+      ...LIBRARY_OPTIONS,
+      entryPoints: ["scripts/pack/child_node.ts"],
+      outfile: `${dir}/index.${format === "esm" ? "js" : "cjs"}`,
+      format,
+      banner: { js: roots[format] },
+    });
+  }
 }
 
 /** Writes the programs of `dkv`, and the modules that they share, to `lib/`. */
@@ -100,12 +143,32 @@ function declarationsOf(modules: readonly string[]): string[] {
   );
 }
 
+/** The types of the adapters import those of the client: a second copy of a class would be another type. */
+function writeAdapterTypes(dir: string): void {
+  for (const { name } of Deno.readDirSync(`${ROOT}adapters`)) {
+    const { outputText, diagnostics = [] } = typescript.transpileDeclaration(
+      Deno.readTextFileSync(`${ROOT}adapters/${name}`),
+      { compilerOptions: { stripInternal: true } },
+    );
+    assert(diagnostics.length === 0, `adapters/${name} lacks a type`);
+    const text = outputText.replace(
+      /"(?:\.\.\/client|\.)\/(\w+)\.ts"/g,
+      (_, file: string) => `"./${file.replaceAll("_", "-")}.js"`,
+    );
+    const file = name.replaceAll("_", "-").replace(/\.ts$/, "");
+    writeTypes(`${dir}/${file}`, text, "@dkv/client");
+  }
+}
+
+/** Writes the types of both kinds of modules. `path` has no extension. */
 function writeTypes(path: string, types: string, packageName: string): void {
   // The examples in docstrings import `@dkv/dkv`.
-  const text = types.replaceAll(`"@dkv/dkv"`, `"${packageName}"`);
+  const text = `/// <reference lib="esnext.disposable" />\n` +
+    types.replaceAll(`"@dkv/dkv`, `"${packageName}`);
+  Deno.writeTextFileSync(`${path}.d.ts`, text);
   Deno.writeTextFileSync(
-    path,
-    `/// <reference lib="esnext.disposable" />\n${text}`,
+    `${path}.d.cts`,
+    text.replace(/(from "\.\/[\w-]+\.)js"/g, '$1cjs"'),
   );
 }
 

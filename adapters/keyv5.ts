@@ -1,0 +1,31 @@
+/**
+ * A store for keyv 5, which cache-manager 7 uses, too.
+ *
+ * ```js
+ * import { KeyvDkv } from "@dkv/client/keyv5";
+ *
+ * const cache = new Keyv({ store: new KeyvDkv({ client: kv }), namespace: "pages" });
+ * ```
+ *
+ * @module
+ */
+
+import { putFor } from "./adapter_keys.ts";
+import { KeyvStore } from "./keyv_store.ts";
+
+/** The store for keyv 5. */
+export class KeyvDkv extends KeyvStore {
+  /** Keyv 5.6.0 offers `iterator` only for the stores on a list of its own. */
+  readonly opts: { dialect: string } = { dialect: "etcd" };
+
+  /** Stores text for `ttlMs`, or without one forever. */
+  async set(key: string, value: string, ttlMs?: number): Promise<boolean> {
+    await putFor(await this.keys(), { key, value, ttlMs: ttlMs || undefined });
+    return true;
+  }
+
+  /** Returns whether any of the keys existed. */
+  async deleteMany(keys: string[]): Promise<boolean> {
+    return (await (await this.keys()).delete(keys)).deleted > 0;
+  }
+}

@@ -1,0 +1,26 @@
+/**
+ * Starts the programs of the package `dkv` from Node or Bun, with the Deno that npm has installed for it.
+ *
+ * @module
+ */
+
+import { createRequire } from "node:module";
+import { NODE_V8_FLAGS } from "../../cli/node_flags.ts";
+
+/** The path of Deno. The function works even if npm was not allowed to run install scripts. */
+export function findDeno(root: string): string {
+  const { runInstall }: { runInstall(): string } = createRequire(root)(
+    "deno/install_api.cjs",
+  );
+  return runInstall();
+}
+
+/** The arguments of Deno that precede a program. `root` is the folder of the package, with a final slash. */
+export function runArguments(root: string, permissionSet: string): string[] {
+  return [
+    ...["run", "--quiet", "--no-prompt", "--cached-only"],
+    `--config=${root}deno.json`,
+    `--permission-set=${permissionSet}`,
+    `--v8-flags=${NODE_V8_FLAGS}`,
+  ];
+}
