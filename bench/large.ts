@@ -17,6 +17,7 @@ import { fill, keyOf, scattered, VALUE, warmLoop } from "./workloads.ts";
 import { randomOf } from "./zipf.ts";
 
 const RANGE_KEYS = 500;
+const DAY_MS = 86_400_000;
 
 interface Scene {
   readonly cluster: TestCluster;
@@ -75,9 +76,14 @@ const MEASUREMENTS: readonly Measurement[] = [
   },
 ];
 
+/** The targets are relative to keys without a TTL. */
+const TTL_MEASUREMENTS = MEASUREMENTS.filter(({ isLong }) => isLong)
+  .map((one): Measurement => ({ ...one, atMost: 1.2 }));
+
 export const large: Benchmark = {
   usage: `two checkouts with far more data than their caches (about 12 minutes)
   --against DIR    the other checkout (this one, which shows the noise)
+  --ttl            this checkout's keys have a TTL; measures memory and restarts only
   --keys N         number of keys (2000000)
   --seconds S      duration of each measurement of a rate (1.25)
   --rounds N       number of rounds; a third of them for restarts (9)
@@ -86,6 +92,8 @@ export const large: Benchmark = {
     const keys = options.number("keys", 2_000_000);
     const forMs = 1000 * options.number("seconds", 1.25);
     const rounds = options.number("rounds", 9);
+    const hasTtl = options.flag("ttl");
+    const measurements = hasTtl ? TTL_MEASUREMENTS : MEASUREMENTS;
     const scenes: Scene[] = [];
     for (const given of [undefined, options.text("against")]) {
       const dir = given && resolve(given);
@@ -96,14 +104,16 @@ export const large: Benchmark = {
       const kv = await cleanup.own(() =>
         connect(cluster.addresses, { timeoutMs })
       );
-      await fill(keys, (n) => kv.put(scattered(n, keys), VALUE));
+      const ttl = (n: number) =>
+        hasTtl && scenes.length === 0 ? { ttlMs: DAY_MS + n } : {};
+      await fill(keys, (n) => kv.put(scattered(n, keys), VALUE, ttl(n)));
       await caughtUp(cluster);
       const random = randomOf(keys);
       const randomKey = () => keyOf(Math.floor(keys * random()));
       scenes.push({ cluster, kv, randomKey, forMs });
     }
     const rows = [];
-    for (const { name, isLong, measure, ...bounds } of MEASUREMENTS) {
+    for (const { name, isLong, measure, ...bounds } of measurements) {
       const values: [number[], number[]] = [[], []];
       for (let round = 0; round < (isLong ? rounds / 3 : rounds); round++) {
         for (const at of rotated([0, 1] as const, round)) {
@@ -125,7 +135,7 @@ export const large: Benchmark = {
       versions.push(`dkv ${(await cluster.status("node1")).version}`);
     }
     await report.publish(options.text("out") ?? ".tmp/bench", {
-      name: "large",
+      name: hasTtl ? "ttl" : "large",
       notes: [`${versions.join(" against ")}, ${rounds} rounds.`],
       tables: { [`${keys} keys with 100-byte values`]: rows },
     });

@@ -15,6 +15,7 @@ import { compaction } from "./compaction.ts";
 import { large } from "./large.ts";
 import { growth } from "./growth.ts";
 import { BadOption, Options } from "./options.ts";
+import { queue } from "./queue.ts";
 import { shards } from "./shards.ts";
 import { failover, stall } from "./stall.ts";
 import { thresholds } from "./thresholds.ts";
@@ -32,6 +33,7 @@ const BENCHMARKS = new Map(
     thresholds,
     failover,
     backup,
+    queue,
     charts,
   }),
 );

@@ -19,7 +19,7 @@ import { toBuffer } from "../base/bytes.ts";
 
 /** The timeout of WAIT. */
 const WAIT_MS_MAX = 10_000;
-const IOREDIS = "npm:ioredis@5.11.1";
+export const IOREDIS = "npm:ioredis@5.11.1";
 
 /** Valkey publishes the changes of a key on the channel with this prefix and the key. */
 const CHANNEL_PREFIX = "__keyspace@0__:";
@@ -108,10 +108,10 @@ function waitSystem(primary: Valkey): System {
   };
 }
 
-/** Starts a primary and two replicas. Returns null if Valkey isn't installed. */
+/** Starts a primary and two replicas. `port` is that of the primary. Returns null if Valkey isn't installed. */
 export async function deployValkey(
   wrapper: readonly string[] = [],
-): Promise<Deployment | null> {
+): Promise<Deployment & { readonly port: number } | null> {
   const version = await versionOf("valkey-server");
   if (version === null) return null;
   const { Redis: Valkey } = await import(IOREDIS);
@@ -138,7 +138,8 @@ export async function deployValkey(
       return text.match(/^slave\d+:.*state=online/gm)?.length === 2;
     });
     const bulk = [plainSystem(nodes, () => connect(ports[0]!, false))];
-    return { version, systems: [...bulk, waitSystem(nodes[0]!)], bulk, pids };
+    const systems = [...bulk, waitSystem(nodes[0]!)];
+    return { version, systems, bulk, pids, port: ports[0]! };
   });
 }
 

@@ -43,6 +43,10 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "replaces all disks one by one, under load: --runs 10 --shards 64 --nodes 3",
       "run tests/torture/rollout.ts",
     ],
+    queue: [
+      "passes messages through listeners while they and leaders are killed: --messages 100000 --listeners 8 --kills 20",
+      "run tests/torture/queue.ts",
+    ],
     kubernetes: [
       "runs Kubernetes' control plane on dkv and on etcd, and compares its logs: --megabytes 500",
       "run tests/torture/kubernetes.ts",

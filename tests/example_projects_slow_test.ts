@@ -7,7 +7,7 @@ import { ClusterTask as Program } from "./harness/cluster_task.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
 import { packInto } from "./harness/packed.ts";
-import { connect } from "../client/client.ts";
+import { connect, type Keyspace } from "../client/client.ts";
 
 const EXAMPLES = `${ROOT}examples`;
 const LINES_MAX = 150;
@@ -33,7 +33,7 @@ class Example {
     const [address = ""] = freeAddresses(1);
     for (const file of Deno.readDirSync(`${EXAMPLES}/${name}`)) {
       const text = Deno.readTextFileSync(`${EXAMPLES}/${name}/${file.name}`)
-        .replace("connect()", `connect("${endpoints}")`)
+        .replace("connect()", `connect("${endpoints}", { timeoutMs: 30_000 })`)
         .replaceAll(/\b800\d\b/g, address.split(":")[1]!);
       Deno.writeTextFileSync(`${path}/${file.name}`, text);
     }
@@ -48,15 +48,6 @@ class Example {
   start(script: string, ...more: readonly string[]): Program {
     const [command = "", ...args] = this.#script(script);
     return new Program(command, { args: [...args, ...more], cwd: this.path });
-  }
-
-  /** Runs a script of `package.json` to its end. */
-  async run(script: string, ...more: readonly string[]): Promise<string> {
-    const [command = "", ...args] = this.#script(script);
-    const options = { command, cwd: this.path, env: { NO_COLOR: "1" } };
-    const outcome = await outcomeOf([...args, ...more], options);
-    assert(outcome.success, outcome.stdout + outcome.stderr);
-    return outcome.stdout;
   }
 
   /** Sends a request to the web server, once it has started. */
@@ -100,45 +91,59 @@ async function testSeats(example: Example): Promise<void> {
   await events.cancel();
 }
 
-async function testRateLimiter(example: Example): Promise<void> {
+/** Places more orders than the limit allows, and kills the leader in between. */
+async function testShop(example: Example, cluster: TestCluster): Promise<void> {
   await using _server = example.start("start");
-  const statuses: number[] = [];
-  // As a browser does.
-  for (const path of ["/", "/favicon.ico", "/", "/", "/", "/", "/", "/"]) {
-    const response = await example.fetch(path);
-    await response.body?.cancel();
-    statuses.push(response.status);
-  }
-  assertEquals(statuses, [200, 404, 200, 200, 200, 200, 429, 429]);
+  await using _worker = example.start("worker");
+  const price = async () => await (await example.fetch("/prices/pear")).text();
+  const firstPrice = await price();
+  const login = await example.fetch("/login/ann", { method: "POST" });
+  await login.text();
+  const [cookie = ""] = login.headers.get("set-cookie")!.split(";");
+  const order = async (headers: HeadersInit) => {
+    const init = { method: "POST", headers };
+    const response = await example.fetch("/orders/pear", init);
+    return { status: response.status, text: await response.text() };
+  };
+  assertEquals((await order({})).status, 401);
+  const leader = await cluster.leader();
+  const orders: string[] = [];
+  await Promise.all(Array.from({ length: 8 }, async () => {
+    while (true) {
+      const { status, text } = await order({ cookie });
+      if (status === 429) return;
+      assertEquals(status, 201, text);
+      if (orders.push(JSON.parse(text).key) === 40) await cluster.kill(leader);
+    }
+  }));
+  assertEquals(orders.length, 100);
+  assertEquals(await price(), firstPrice);
+  await using kv = await connect(cluster.addresses);
+  const keysOf = (keys: Keyspace) =>
+    Array.fromAsync(keys.list({ prefix: "orders/" }), ({ key }) => key);
+  assertEquals(await keysOf(kv), orders.sort());
+  await eventually("all receipts", async () => {
+    assertEquals(await keysOf(kv.prefix("receipts/")), orders);
+    return true;
+  });
+  cluster.launch(leader);
+  await cluster.ready(leader);
 }
 
-/** Installs Deno into the project as `examples/README.md` says, and adds a job with it. */
-async function testInstalledDeno({ path: cwd }: Example): Promise<void> {
+/** Installs Deno into the project as `examples/README.md` says, and runs its tests with it. */
+async function testTesting({ path: cwd }: Example): Promise<void> {
   const text = Deno.readTextFileSync(`${EXAMPLES}/README.md`);
-  for (const line of ["npm install deno", "npm run add"]) {
-    assertStringIncludes(text, `\`${line}\``);
+  let output = "";
+  for (const line of ["npm install deno", "npm test"]) {
+    assertStringIncludes(text, line);
     const [command = "", ...args] = line.split(" ");
-    const { success, stderr } = await outcomeOf(args, { command, cwd });
-    assert(success, stderr);
+    const { success, stdout, stderr } = await outcomeOf(args, { command, cwd });
+    assert(success, stdout + stderr);
+    output = stdout;
   }
+  assertStringIncludes(output, "1 passed");
   // npm prefers this copy to a global installation.
   Deno.lstatSync(`${cwd}/node_modules/.bin/deno`);
-}
-
-async function testJobQueue(example: Example): Promise<void> {
-  await testInstalledDeno(example);
-  const workers = ["one", "two"].map(() => example.start("start"));
-  try {
-    await Promise.all(
-      ["ann", "bob", "eve"].map((to) => example.run("add", to)),
-    );
-    const printed = () => workers.map(({ output }) => output).join("");
-    const done = () => printed().match(/To \w+/g)?.sort() ?? [];
-    await eventually("all jobs are done", () => done().length >= 4);
-    assertEquals(done(), ["To ann", "To ann", "To bob", "To eve"]);
-  } finally {
-    for (const worker of workers) await worker[Symbol.asyncDispose]();
-  }
 }
 
 async function testConfiguration(
@@ -155,17 +160,12 @@ async function testConfiguration(
   await eventually("old text", async () => await text() === "Hello\n");
 }
 
-async function testTesting(example: Example): Promise<void> {
-  assertStringIncludes(await example.run("test"), "1 passed");
-}
-
 const TESTS: Readonly<
   Record<string, (example: Example, cluster: TestCluster) => Promise<void>>
 > = {
   "configuration": testConfiguration,
-  "job-queue": testJobQueue,
-  "rate-limiter": testRateLimiter,
   "seats": testSeats,
+  "shop": testShop,
   "testing": testTesting,
 };
 
@@ -175,7 +175,7 @@ needs(
   async (t) => {
     await using dir = await tempDir();
     if (!await packInto(`${dir.path}/dist`, t)) return;
-    await using cluster = await TestCluster.start({ nodes: 1 });
+    await using cluster = await TestCluster.start();
     const endpoints = cluster.addresses.join();
     for (const [name, test] of Object.entries(TESTS)) {
       await t.step(name, async () => {

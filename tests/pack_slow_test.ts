@@ -14,12 +14,13 @@ import { BUNDLER, PackedProject } from "./harness/packed.ts";
 import { blocksOf } from "./harness/markdown.ts";
 
 const NODE_TYPES = "@types/node@26.6.12";
+const JEST = "jest@30.5.2";
 const BUN = "bun@1.4.5";
 /** Runs a program with the packages of the project and only the network permission. */
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
 /**
- * The size of the client, bundled and minified, which is 104.4 KB. The goal is 60 KB, but even without
+ * The size of the client, bundled and minified, which is 130.4 KB. The goal is 60 KB, but even without
  * HTTP/2, the client would be larger:
  *
  * ```text
@@ -29,12 +30,13 @@ const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
  *    9.4  error messages, checks of arguments, TLS and login
  *   32.9  all that users call: keyspaces, watches, leases, locks, elections, databases
  *    5.1  sharded databases
+ *   26    queues, JSON views, URLs and the order of calls
  * ```
  *
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
  * that is worth it.
  */
-const CLIENT_BYTES_MAX = 110_000;
+const CLIENT_BYTES_MAX = 136_000;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `
@@ -82,17 +84,16 @@ function filesIn(dir: string): string[] {
 /** Checks that the client needs neither Deno nor packages, and that its types are complete. */
 function checkClient(project: PackedProject): void {
   const dir = `${project.path}/node_modules/@dkv/client`;
-  const files = Array.from(Deno.readDirSync(dir), ({ name }) => name).sort();
-  const code = ["client.d.ts", "client.js"];
-  assertEquals(files, ["LICENSE", "README.md", ...code, "package.json"]);
+  const files = Array.from(Deno.readDirSync(dir), ({ name }) => name);
   const read = (name: string) => Deno.readTextFileSync(`${dir}/${name}`);
   assertEquals(JSON.parse(read("package.json")).dependencies, undefined);
-  const program = withoutComments(read("client.js"));
+  const program = files.filter((name) => /^(client|kv|chunk.*)\.js$/.test(name))
+    .map((name) => withoutComments(read(name))).join("\n");
   const imported = Array.from(
     program.matchAll(/(?<!")\b(?:from|import|require)\s*\(?\s*"([^"]+)"/g),
     ([, name = ""]) => name,
   );
-  assertEquals(imported.filter((name) => !name.startsWith("node:")), []);
+  assertEquals(imported.filter((name) => !/^(node:|\.\/)/.test(name)), []);
   assertEquals(program.match(/\bDeno\.|\bPromise\.withResolvers\b/g), null);
   const types = withoutComments(read("client.d.ts"));
   assertEquals(types.match(/.*(\bany\b|\bimport\b|\bEndpoints?\b).*/g), null);
@@ -186,6 +187,30 @@ async function checkNode({ path: cwd }: PackedProject): Promise<void> {
   }
 }
 
+/** Runs `pack/start_node.mjs` with a runtime. */
+async function startOwnNode(
+  project: PackedProject,
+  [command = "", ...args]: readonly string[],
+): Promise<void> {
+  const [address = ""] = freeAddresses(1);
+  const certs = `certs-${command}`;
+  const dkv = ["--no-install", "dkv", "certs", "init", `--nodes=n=${address}`];
+  await project.run("npx", ...dkv, `--certs=${certs}`);
+  await project.run(command, ...args, "start_node.mjs", address, certs);
+  Deno.removeSync(`${project.path}/own-data`, { recursive: true });
+}
+
+/** `startNode` in programs for Node, and in Jest. */
+async function checkOwnNodes(project: PackedProject): Promise<void> {
+  const read = (name: string) =>
+    Deno.readTextFileSync(`${ROOT}tests/pack/${name}`);
+  project.write("start_node.mjs", read("start_node.mjs"));
+  await startOwnNode(project, ["node"]);
+  project.write("program.test.js", read("jest_program.cjs"));
+  const cache = `--cacheDirectory=${project.path}/jest-cache`;
+  await project.run("npx", "--no-install", "jest", cache);
+}
+
 async function checkCommandLine(project: PackedProject): Promise<void> {
   const dkv = (...args: readonly string[]) =>
     project.run("npx", "--no-install", "dkv", ...args);
@@ -216,7 +241,14 @@ needs(
     );
     const tools = ["typescript", "esbuild"].map(toolVersion);
     const install = ["install", "--ignore-scripts", "--loglevel=error"];
-    await project.run("npm", ...install, ...packages, ...tools, NODE_TYPES);
+    await project.run(
+      "npm",
+      ...install,
+      ...packages,
+      ...tools,
+      NODE_TYPES,
+      JEST,
+    );
     checkClient(project);
     await checkSize(project);
     await compile(project);
@@ -245,6 +277,7 @@ needs(
     // Without the argument, the addresses are in this variable, which Deno hides without permission.
     const env = "--allow-env=DKV_ENDPOINTS";
     await project.run(program, ...options, env, "first_put.mjs");
+    await checkOwnNodes(project);
     // The package also works in a folder that is read-only.
     assertEquals(filesIn(`${project.path}/node_modules`), installed);
     assertEquals(
@@ -265,6 +298,7 @@ needs(
           "program.mjs",
           endpoints,
         );
+        await startOwnNode(project, ["npx", "--no-install", "bun"]);
       },
     });
   },
@@ -291,8 +325,9 @@ needs(
       const { success, stderr } = await deno(
         ...command,
         ...BUNDLER,
-        ...["bin", "bundle", "with_resolvers"]
-          .map((name) => `scripts/pack/${name}.ts`),
+        ...Array.from(Deno.readDirSync(`${ROOT}scripts/pack`))
+          .filter(({ name }) => name.endsWith(".ts"))
+          .map(({ name }) => `scripts/pack/${name}`),
       );
       assert(success, stderr);
     }

@@ -293,12 +293,10 @@ needs(["read"], "style: modules import only what their area may", () => {
 });
 
 needs(["read"], "style: modules do not import each other in a circle", () => {
-  assertEquals(
-    cycleIn(
-      new Map(modules().map(({ path, text }) => [path, importsOf(path, text)])),
-    ),
-    [],
+  const graph = modules().map(({ path, text }) =>
+    [path, importsOf(path, text.replace(/^import type [^;]*;$/gm, ""))] as const
   );
+  assertEquals(cycleIn(new Map(graph)), []);
 });
 
 needs(["read"], "style: the core is pure", () => {

@@ -25,7 +25,7 @@ const PROGRAMS: readonly string[] = [
   "disk/checkpoint_worker.ts",
   "disk/snapshot_worker.ts",
   "node.ts",
-  "scripts/pack/child_node_main.ts",
+  "scripts/child_node_main.ts",
   "service/bcrypt_worker.ts",
 ];
 /** The replacements of the packages `@std/…`. */

@@ -8,6 +8,7 @@ import { assert, assertEquals } from "@std/assert";
 import { crc32 } from "node:zlib";
 import type { BackupGroup } from "../../backup/backup.ts";
 import { openBackup, type OpenOptions } from "../../backup/open.ts";
+import { isDeadline } from "../../base/deadline.ts";
 import type { Client } from "../../client/client.ts";
 import type { StoredEntry } from "../../store/command.ts";
 
@@ -32,7 +33,9 @@ export async function keysOf(group: BackupGroup): Promise<Keys> {
   assertEquals(revisions, revisions.toSorted((a, b) => a - b));
   const live = [...new Map(versions.map((one) => [one.key, one])).values()]
     .filter(({ type }) => type === "put");
-  const used = new Set(live.map(({ lease }) => lease).filter(Boolean));
+  const used = new Set(
+    live.map(({ lease }) => lease).filter((id) => id && !isDeadline(id)),
+  );
   for (const one of (await Array.fromAsync(group.leases())).flat()) {
     assert(used.delete(one.lease) || !one.isPrivate, "a TTL without its key");
   }

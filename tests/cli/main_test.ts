@@ -293,7 +293,7 @@ needs(
       ["get key --endpoints 127.0.0.1:99999", /not 127\.0\.0\.1:99999\. See/],
       ["get key --endpoints 127.0.0.1:0", /not 127\.0\.0\.1:0\. See/],
       ["status --endpoints a:1,b:port", /HOST:PORT, .* not b:port\. See/],
-      ["list --endpoints http://a:1", /HOST:PORT, .* not http:\/\/a:1\. See/],
+      ["list --endpoints http://a:1", /Expected a URL such as dkvs:/],
       ["watch key --endpoints ::1", /HOST:PORT, .* not ::1\. See/],
       ["node --data x", /node needs --id ID/],
       [

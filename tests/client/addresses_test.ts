@@ -15,7 +15,7 @@ Deno.test("addresses: duplicates are removed, the port defaults to 50051", () =>
 
 Deno.test("addresses: the error names an invalid address", () => {
   for (
-    const given of ["", " , ", "a:0", "a:65536", "http://a:1", "::1", "a b:1"]
+    const given of ["", " , ", "a:0", "a:65536", "::1", "a b:1"]
   ) {
     const isEmpty = given.replaceAll(",", "").trim() === "";
     const wrong = isEmpty ? "an empty text" : given;

@@ -17,6 +17,7 @@ const WITHOUT: readonly string[] = [
 /** Valid arguments before the options, for each method that takes options. */
 const ARGUMENTS: Readonly<Record<string, readonly unknown[]>> = {
   put: ["k", "v"],
+  putIfAbsent: ["k", "v"],
   get: ["k"],
   delete: ["k"],
   transact: [{}],
@@ -59,7 +60,25 @@ const WRONG: readonly (readonly [string, Call])[] = [
   ["revision", (kv) => kv.get("k", { revision: 1.5 })],
   ["key", (kv) => kv.get(undefined as never)],
   ["key, prefix and range", (kv) => kv.delete({} as never)],
-  ["key, prefix and range", (kv) => kv.delete({ prefix: undefined as never })],
+  ["prefix", (kv) => kv.delete({ prefix: undefined as never })],
+  ["prefix", (kv) => kv.list({ prefix: undefined as never })],
+  ["prefix", (kv) => kv.count({ prefix: undefined as never })],
+  ["prefix", (kv) => kv.page({ prefix: undefined as never })],
+  ["key", (kv) => kv.watch({ key: undefined as never })],
+  [
+    "end",
+    (kv) => kv.delete({ range: { start: "a", end: undefined as never } }),
+  ],
+  ["key", (kv) => kv.delete(["a", undefined as never])],
+  ["schema", (kv) => kv.json("a/", {} as never)],
+  ["name", (kv) => kv.queue("a/b")],
+  ["value", (kv) => kv.queue("q").enqueue({} as never)],
+  ["delayMs", (kv) => kv.queue("q").enqueue("", { delayMs: -1 })],
+  ["backoffMs", (kv) => kv.atomic().enqueue("q", "", { backoffMs: [NaN] })],
+  ["handler", (kv) => kv.queue("q").listen(undefined as never)],
+  ["concurrency", (kv) => kv.queue("q").listen(() => {}, { concurrency: 0 })],
+  ["id", (kv) => kv.queue("q").drop(undefined as never)],
+  ["timeout", (kv) => kv.queues({ timeout: 5 } as never).next()],
   ["prefx", (kv) => kv.delete({ prefx: "a" } as never)],
   ["strat", (kv) => kv.delete({ range: { strat: "a" } as never })],
   ["prefix", (kv) => kv.list({ prefix: 5 as never })],
@@ -157,8 +176,14 @@ Deno.test("arguments: every method is tested", () => {
     !(name in ARGUMENTS) && !WITHOUT.includes(name) &&
     !WRONG.some(([, call]) => call.toString().includes(`kv.${name}(`))
   );
-  // `request` and `retry` are internal.
-  assertEquals(missing, ["endpoints", "databases", "request", "retry"]);
+  // `request`, `retry` and `atomicWrite` are internal.
+  assertEquals(missing, [
+    "endpoints",
+    "databases",
+    "request",
+    "retry",
+    "atomicWrite",
+  ]);
 });
 
 Deno.test("arguments: an undefined option counts as absent", () => {

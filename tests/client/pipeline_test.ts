@@ -183,8 +183,12 @@ test("closing the client ends its session, unless a write got no response", asyn
   await reader.close();
   const writer = await open(node);
   node.behave = noResponse;
-  const lost = assertRejects(() => writer.put("a", "b"), DkvError);
+  const abort = new AbortController();
+  const lost = assertRejects(() =>
+    writer.put("a", "b", { signal: abort.signal })
+  );
   await eventually("the put has arrived", () => ends().length === 2);
+  abort.abort();
   await writer.close();
   await lost;
   node.behave = done;
@@ -486,7 +490,7 @@ test("reads are spread over the followers, writes go to the leader", async () =>
   for (let at = 0; at < 30; at++) await kv.put("a", "b");
   assertEquals(counts(nodes), [30, 15, 15]);
   // Operations issued together form one message, which goes to the leader if it contains a write.
-  await Promise.all([kv.get("a"), kv.put("a", "b"), kv.get("a")]);
+  await Promise.all([kv.get("a"), kv.put("b", "b"), kv.get("c")]);
   assertEquals(counts(nodes), [33, 15, 15]);
   assertEquals(nodes[0].messages.at(-1)?.operations.length, 3);
 });

@@ -88,12 +88,14 @@ async function checkTogether(events: Client): Promise<void> {
     (await rejectsWith("CROSS_SHARD", promise)).message;
   const transaction = events.atomic().put("ann/1", "").put("bob/1", "");
   assertMatch(await refused(transaction.commit()), /"ann\/1" and "bob\/1"/);
-  await refused(events.getMany(["ann/1", "bob/1"]));
-  await refused(events.batch([
-    { type: "get", key: "ann/1" },
-    { type: "get", key: "bob/1" },
-  ]));
-  await refused(events.delete({ prefix: "a" }));
+  const cached = USERS.map((user) => `cache:${user}`);
+  await events.batch(cached.map((key) => ({ type: "put", key, value: key })));
+  const read = await events.getMany(["missing", ...cached]);
+  assertEquals(read.map((one) => one?.text()), [undefined, ...cached]);
+  await refused(events.getMany(cached, { revision }));
+  assertEquals((await events.delete(cached.slice(0, 2))).deleted, 2);
+  const { deleted } = await events.delete({ prefix: "cache:" });
+  assertEquals(deleted, cached.length - 2);
   await refused(events.count({ revision }));
   await refused(events.lease({ ttlMs: 60_000 }));
   await refused(events.atomic().delete({ prefix: "" }).commit());

@@ -8,6 +8,8 @@
  */
 /// <reference lib="deno.unstable" />
 
+import { open } from "./open.js";
+
 const OPERATIONS = 40;
 /** Sequences that run at the same time, each with its own keys. */
 const CONCURRENCY = 24;
@@ -245,7 +247,9 @@ async function main(): Promise<number> {
   const [seed = NaN, sequences = NaN] = Deno.args.slice(0, 2).map(Number);
   const memory = await Deno.openKv(":memory:");
   const cluster = await Promise.all(
-    Deno.args.slice(2).map((url) => Deno.openKv(url)),
+    Deno.args.slice(2).map(async (url): Promise<Deno.Kv> =>
+      (await open(url)).kv
+    ),
   );
   let next = 0;
   let failure: string | null = null;

@@ -15,6 +15,7 @@
 
 import { parseArgs } from "@std/cli/parse-args";
 import { taskArgs } from "../../cli/launch.ts";
+import { connect } from "../../client/client.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { Balancer } from "./balancer.ts";
 import { lastLine, run, start } from "./process.ts";
@@ -61,7 +62,14 @@ async function main(): Promise<number> {
   if (mode === "diff") {
     console.log(`${sequences} sequences, seed ${seed}`);
     const args = [seed, sequences, ...urls];
-    console.log((await run("differ.ts", { args })).trim());
+    console.log(`Deno.openKv: ${(await run("differ.ts", { args })).trim()}`);
+    await using kv = await connect(cluster.addresses, { timeoutMs: 60_000 });
+    await kv.delete({ prefix: "" });
+    const ours = await run("differ.ts", {
+      args: [seed, sequences, cluster.addresses.join()],
+      client: "dkv",
+    });
+    console.log(`dkv's openKv: ${ours.trim()}`);
     return 0;
   }
   const times = { seconds: Number(seconds), every: Number(every) };

@@ -17,11 +17,16 @@ const decoder = new TextDecoder();
 /** Deno's own client, or the package `@deno/kv` in Deno or in Node. */
 export type Client = "builtin" | "npm" | "node";
 
+/** dkv's own client in this checkout. */
+const OURS = new URL("../../client/denokv.ts", import.meta.url).href;
+
 export interface ProgramOptions {
   readonly args: readonly string[];
   readonly token?: string;
   /** Default: Deno with its own client. */
-  readonly client?: Client;
+  readonly client?: Client | "dkv";
+  /** With `dkv`: the URL of its entry point in an installed package, which Node then runs. */
+  readonly packed?: string;
   /** The path of the `ca.crt` of a cluster with certificates. */
   readonly ca?: string;
 }
@@ -37,14 +42,15 @@ export interface Program extends AsyncDisposable {
 
 /** Starts a program. */
 export function start(name: string, options: ProgramOptions): Program {
-  const { args, token = TOKEN, client = "builtin", ca } = options;
-  const command = client === "node" ? "node" : "deno";
-  const child = new Deno.Command(command, {
-    args: [...flags(client), pathOf(name), ...args],
+  const { args, token = TOKEN, client = "builtin", ca, packed } = options;
+  const isNode = client === "node" || packed !== undefined;
+  const theirs = isNode ? packageLocation : "@deno/kv";
+  const child = new Deno.Command(isNode ? "node" : "deno", {
+    args: [...isNode ? [] : flags(client), pathOf(name), ...args],
     env: {
       DENO_KV_ACCESS_TOKEN: token,
       KV_CLIENT: client,
-      KV_PACKAGE: client === "node" ? packageLocation : "@deno/kv",
+      KV_PACKAGE: client === "dkv" ? packed ?? OURS : theirs,
       NO_COLOR: "1",
       ...(ca !== undefined &&
         { [client === "node" ? "NODE_EXTRA_CA_CERTS" : "DENO_CERT"]: ca }),
@@ -130,12 +136,13 @@ export async function clients(): Promise<readonly Client[]> {
   return ["builtin", "npm", "node"];
 }
 
-function flags(client: Client): string[] {
-  if (client === "node") return [];
+function flags(client: Client | "dkv"): string[] {
   const run = ["run", "--quiet", "--no-prompt", "--allow-net=127.0.0.1"];
   const env = "--allow-env";
   if (client === "npm") return [...run, env, ...packageFlags()];
-  return [...run, env, "--no-config", "--no-lock", "--unstable-kv"];
+  // Deno needs permission for a dynamic import.
+  const read = client === "dkv" ? [`--allow-read=${pathOf("../..")}`] : [];
+  return [...run, env, ...read, "--no-config", "--no-lock", "--unstable-kv"];
 }
 
 function packageFlags(): string[] {

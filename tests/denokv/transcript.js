@@ -8,7 +8,7 @@
  * @module
  */
 
-import { args, isBuiltin, open } from "./open.js";
+import { args, isBuiltin, isOurs, open } from "./open.js";
 
 const { kv, KvU64 } = await open(args[0]);
 const ranks = new Map([[null, "absent"]]);
@@ -212,7 +212,7 @@ const sums = [
   { value: new KvU64(1n) },
 ];
 // The package supports sums of KvU64 only.
-if (isBuiltin) {
+if (isBuiltin || isOurs) {
   for (const mutation of sums) {
     await expectError(
       show(mutation),

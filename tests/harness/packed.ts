@@ -32,6 +32,8 @@ export class PackedProject {
   readonly path: string;
   readonly nodes = freeNodes();
   readonly endpoints = this.nodes.map(({ address }) => address).join(",");
+  /** The environment of its commands. */
+  env: Readonly<Record<string, string>> = { DKV_ENDPOINTS: this.endpoints };
 
   private constructor(path: string) {
     this.path = path;
@@ -52,7 +54,7 @@ export class PackedProject {
   /** Runs a command in the project and returns its output. */
   async run(command: string, ...args: readonly string[]): Promise<string> {
     const { path: cwd } = this;
-    const env = { DKV_ENDPOINTS: this.endpoints, NO_COLOR: "1" };
+    const env = { ...this.env, NO_COLOR: "1" };
     const result = await outcomeOf(args, { command, cwd, env });
     const called = `${command} ${args.join(" ")}`;
     assert(result.success, `${called}:\n${result.stdout}${result.stderr}`);

@@ -51,11 +51,11 @@ clusterTest(
       user: ROOT.name,
       password: ROOT.password,
     });
+    const change = (password: string) => async () =>
+      await new Users(kv).setPassword(name, password);
+    assertEquals((await assertRejects(change(""), DkvError)).code, "MALFORMED");
     // A program in JavaScript passes undefined if an environment variable is missing.
-    for (const password of ["", undefined as never]) {
-      const change = () => new Users(kv).setPassword(name, password);
-      assertEquals((await assertRejects(change, DkvError)).code, "MALFORMED");
-    }
+    await assertRejects(change(undefined as never), TypeError);
     assert(await accepts("Authenticate", { password: "old" }));
 
     // As in etcd 3.5.30, no password works until the next change.

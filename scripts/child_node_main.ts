@@ -1,11 +1,11 @@
 /**
- * Runs the node of `child_node.ts` until its standard input ends, as it also does when the parent is killed.
+ * Runs the node of `pack/child_node.ts` until its standard input ends, as it also does when the parent is killed.
  *
  * @module
  */
 
-import { DkvError } from "../../base/errors.ts";
-import { startNode } from "../../mod.ts";
+import { DkvError } from "../base/errors.ts";
+import { startNode } from "../mod.ts";
 
 function report(line: object): void {
   try {
