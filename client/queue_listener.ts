@@ -68,6 +68,8 @@ type Options = ListenOptions & Pick<QueueKeys, "undelivered"> & {
   readonly handler: MessageHandler;
 };
 
+type Folder = "ready/" | "delayed/";
+
 const LEASE_TTL_MS = 10_000;
 const LEASE_TTL_MS_MIN = 1000;
 /** A listener gives up its lease after this time without messages. */
@@ -80,6 +82,10 @@ const CLAIM_BYTES_MAX = 256 * 1024;
 /** How many waiting messages a listener reads at a time. */
 const WINDOW_MESSAGES_MAX = 1000;
 const WINDOW_BYTES_MAX = 1024 * 1024;
+/** After this time, it reads again if there is something to read, even if it still has candidates. */
+const WINDOW_MS_MAX = 1000;
+/** A larger message from a watch isn't kept, so that the candidates take at most 4 MiB. */
+const OFFER_BYTES_MAX = 4096;
 const PAUSE_MS_MIN = 100;
 const PAUSE_MS_MAX = 5000;
 
@@ -102,6 +108,9 @@ export class QueueListener implements AsyncDisposable {
   #candidates: Entry[] = [];
   /** Unix times from which ready and delayed messages are worth reading; Infinity if there are none. */
   #readAtMs = { "ready/": 0, "delayed/": 0 };
+  /** When it has last read, and the revision of the newest ready message then. Null while it reads. */
+  #readMs = -Infinity;
+  #knownRevision: number | null = null;
   #busyMs = -Infinity;
   /** The error that has ended a watch. */
   #failure: { error: unknown } | null = null;
@@ -233,13 +242,28 @@ export class QueueListener implements AsyncDisposable {
     }
   }
 
-  #onMessage({ key }: Change): void {
-    if (key.startsWith("ready/")) {
+  #onMessage({ key, entry }: Change): void {
+    if (entry !== null && key.startsWith("ready/")) {
       this.#busyMs = performance.now();
-      this.#readFrom("ready/", 0);
+      this.#offer(entry);
     } else if (key.startsWith("delayed/")) {
       this.#readFrom("delayed/", dueMsOf(key));
     }
+  }
+
+  /** While no older messages are unread, a new one becomes a candidate without a read. */
+  #offer(entry: Entry): void {
+    const known = this.#knownRevision;
+    const hasRoom = this.#candidates.length < WINDOW_MESSAGES_MAX &&
+      entry.value.length <= OFFER_BYTES_MAX;
+    const hasLease = this.#claims.at(-1)?.isUncertain === false;
+    if (known === null || !hasLease || !hasRoom || this.#readInMs <= 0) {
+      this.#readFrom("ready/", 0);
+    } else if (entry.modRevision <= known) return;
+    else if (this.#preference()(entry)) {
+      this.#candidates.push(entry);
+      this.#notify();
+    } else this.#readFrom("ready/", Date.now() + PREFERENCE_MS);
   }
 
   #onListener(change: Change): void {
@@ -258,10 +282,14 @@ export class QueueListener implements AsyncDisposable {
     }
   }
 
-  #readFrom(prefix: "ready/" | "delayed/", timeMs: number): void {
+  #readFrom(prefix: Folder, timeMs: number): void {
     if (timeMs >= this.#readAtMs[prefix]) return;
     this.#readAtMs[prefix] = timeMs;
     this.#notify();
+  }
+
+  get #readInMs(): number {
+    return Math.min(...Object.values(this.#readAtMs)) - Date.now();
   }
 
   /** Makes the next step read the waiting messages again. */
@@ -280,10 +308,13 @@ export class QueueListener implements AsyncDisposable {
     }
     const idleInMs = this.#closeUnused();
     if (this.#handlers >= this.#options.concurrency) return Infinity;
-    if (this.#candidates.length === 0) await this.#read();
+    if (this.#readInMs <= 0) {
+      // With slow handlers, a retry that is due would otherwise wait for all candidates.
+      if (performance.now() - this.#readMs > WINDOW_MS_MAX) this.#forget();
+      if (this.#candidates.length === 0) await this.#read();
+    }
     if (this.#candidates.length === 0) {
-      const readAtMs = Math.min(...Object.values(this.#readAtMs));
-      return Math.min(idleInMs, readAtMs - Date.now());
+      return Math.min(idleInMs, this.#readInMs);
     }
     const claims = await this.#currentClaims();
     if (this.#stopping.signal.aborted) return 0;
@@ -320,18 +351,24 @@ export class QueueListener implements AsyncDisposable {
 
   /** Reads the oldest messages that are due, and chooses the candidates among them. */
   async #read(): Promise<void> {
-    const due =
-      (await Promise.all([this.#due("delayed/"), this.#due("ready/")])).flat();
+    this.#readMs = performance.now();
+    this.#knownRevision = null;
+    const [delayed, ready] = await Promise.all(
+      [this.#due("delayed/"), this.#due("ready/")],
+    );
+    const due = [...delayed.due, ...ready.due];
     if (due.length > 0) this.#busyMs = performance.now();
     // A listener also takes part if others were faster, so that it gets its share of the next messages.
     if (performance.now() - this.#busyMs >= IDLE_MS) return;
-    const { owner } = await this.#currentClaims();
-    const owners = [...this.#owners].sort();
-    const rank = owners.indexOf(owner);
-    this.#candidates = due.filter(({ key }) =>
-      Number.parseInt(key.slice(-6), 16) % owners.length === rank
+    await this.#currentClaims();
+    this.#knownRevision = Math.max(
+      0,
+      ...ready.due.map((one) => one.modRevision),
     );
+    const isPreferred = this.#preference();
+    this.#candidates = due.filter(isPreferred);
     const nowMs = Date.now();
+    let againMs = nowMs + PREFERENCE_MS;
     if (this.#candidates.length === 0) {
       const late = due.filter(({ key }) =>
         dueMsOf(key) + PREFERENCE_MS <= nowMs
@@ -340,18 +377,32 @@ export class QueueListener implements AsyncDisposable {
       const spare = Math.max(0, late.length - this.#options.concurrency);
       const start = Math.round(Math.random() * spare);
       this.#candidates = late.slice(start, start + this.#options.concurrency);
+      if (late.length > 0) againMs = 0;
     }
-    const againMs = this.#candidates.length > 0 ? 0 : nowMs + PREFERENCE_MS;
-    for (const { key } of due) {
-      this.#readFrom(key.startsWith("ready/") ? "ready/" : "delayed/", againMs);
+    for (const entry of due) {
+      if (!isPreferred(entry)) this.#readFrom(folderOf(entry), againMs);
     }
+    if (this.#candidates.length === 0) return;
+    if (delayed.hasMore) this.#readFrom("delayed/", 0);
+    if (ready.hasMore) this.#readFrom("ready/", 0);
   }
 
-  async #due(prefix: "ready/" | "delayed/"): Promise<Entry[]> {
-    if (this.#readAtMs[prefix] > Date.now()) return [];
+  /** Whether a message is one that this listener prefers. */
+  #preference(): (message: Entry) => boolean {
+    const owners = [...this.#owners].sort();
+    const rank = owners.indexOf(this.#claims.at(-1)?.owner ?? "");
+    return ({ key }) =>
+      Number.parseInt(key.slice(-6), 16) % owners.length === rank;
+  }
+
+  async #due(prefix: Folder): Promise<{ due: Entry[]; hasMore: boolean }> {
+    if (this.#readAtMs[prefix] > Date.now()) return { due: [], hasMore: false };
     this.#readAtMs[prefix] = Infinity;
-    const wanted = 2 * this.#options.concurrency * (this.#owners.size || 1);
-    const limit = Math.min(wanted, WINDOW_MESSAGES_MAX);
+    const share = Math.max(2 * this.#options.concurrency, CLAIM_MESSAGES_MAX);
+    const limit = Math.min(
+      share * (this.#owners.size || 1),
+      WINDOW_MESSAGES_MAX,
+    );
     const due: Entry[] = [];
     let bytes = 0;
     for await (const entry of this.#queue.keys.list({ prefix, limit })) {
@@ -359,10 +410,12 @@ export class QueueListener implements AsyncDisposable {
         this.#readFrom(prefix, dueMsOf(entry.key));
         break;
       }
-      due.push(entry);
-      if ((bytes += entry.value.length) >= WINDOW_BYTES_MAX) break;
+      bytes += entry.value.length;
+      if (due.push(entry) === limit || bytes >= WINDOW_BYTES_MAX) {
+        return { due, hasMore: true };
+      }
     }
-    return due;
+    return { due, hasMore: false };
   }
 
   #nextCandidates(): Entry[] {
@@ -422,6 +475,10 @@ export class QueueListener implements AsyncDisposable {
       warn(second);
     }
   }
+}
+
+function folderOf({ key }: Entry): Folder {
+  return key.startsWith("ready/") ? "ready/" : "delayed/";
 }
 
 /** The listener that a key in `listeners/` or `running/` names. */

@@ -40,12 +40,14 @@ clusterTest(
     assertEquals(held.signal.aborted, false);
 
     // Neither data below the name nor the lock of a longer name counts as a holder.
-    await using lease = await kv.lease({ ttlMs: 60_000 });
-    await kv.put("user/1/session", "", { ttlMs: 60_000 });
-    await kv.put("user/1/online", "", { lease: lease.id });
-    await using _inner = await kv.lock("user/1/cart");
-    await using _outer = await kv.lock("user/1", { waitMs: 30_000 });
-    assertEquals(await kv.tryLock("user/1"), null);
+    {
+      await using lease = await kv.lease({ ttlMs: 60_000 });
+      await kv.put("user/1/session", "", { ttlMs: 60_000 });
+      await kv.put("user/1/online", "", { lease: lease.id });
+      await using _inner = await kv.lock("user/1/cart");
+      await using _outer = await kv.lock("user/1", { waitMs: 30_000 });
+      assertEquals(await kv.tryLock("user/1"), null);
+    }
 
     const stopped = AbortSignal.abort(new Error("stopped"));
     const signal = stopped;
