@@ -1,12 +1,7 @@
 /**
  * A store for express-rate-limit 8 and hono-rate-limiter 0.5. It behaves like rate-limit-redis 6.0.1, except
  * that a count never falls below 0.
- *
- * ```js
- * import { DkvRateLimitStore } from "@dkv/client/express-rate-limit";
- *
- * app.use(rateLimit({ windowMs: 60_000, limit: 100, store: new DkvRateLimitStore({ client: kv }) }));
- * ```
+ * `docs/redis.md` has an example.
  *
  * @module
  */

@@ -1,11 +1,6 @@
 /**
  * A store for express-session 1.19. It behaves like connect-redis 11.0.0.
- *
- * ```js
- * import { DkvSessionStore } from "@dkv/client/express-session";
- *
- * app.use(session({ store: new DkvSessionStore({ client: kv }), secret, resave: false, saveUninitialized: false }));
- * ```
+ * `docs/redis.md` has an example.
  *
  * @module
  */

@@ -1,11 +1,6 @@
 /**
  * A store for keyv 5, which cache-manager 7 uses, too.
- *
- * ```js
- * import { KeyvDkv } from "@dkv/client/keyv5";
- *
- * const cache = new Keyv({ store: new KeyvDkv({ client: kv }), namespace: "pages" });
- * ```
+ * `docs/redis.md` has an example.
  *
  * @module
  */

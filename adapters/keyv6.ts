@@ -1,11 +1,6 @@
 /**
  * A store for keyv 6.
- *
- * ```js
- * import { KeyvDkv } from "@dkv/client/keyv6";
- *
- * const cache = new Keyv({ store: new KeyvDkv({ client: kv }), namespace: "pages" });
- * ```
+ * `docs/redis.md` has an example.
  *
  * @module
  */

@@ -1,12 +1,6 @@
 /**
  * A limiter for rate-limiter-flexible 11. It behaves like its `RateLimiterRedis`.
- *
- * ```js
- * import { RateLimiterDkv } from "@dkv/client/rate-limiter-flexible";
- *
- * const limiter = new RateLimiterDkv({ storeClient: kv, points: 5, duration: 60 });
- * await limiter.consume("ann");
- * ```
+ * `docs/redis.md` has an example.
  *
  * @module
  */

@@ -1,11 +1,6 @@
 /**
  * A driver for unstorage 1.17 and 2. It behaves like the driver `redis`, and can also watch.
- *
- * ```js
- * import { dkvDriver } from "@dkv/client/unstorage";
- *
- * const storage = createStorage({ driver: dkvDriver({ client: kv }) });
- * ```
+ * `docs/redis.md` has an example.
  *
  * @module
  */

@@ -680,6 +680,13 @@ export class Keyspace {
   /**
    * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. Its keys start
    * with `queue:NAME/`, so those decide about permissions.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.queue("reminders").enqueue("ann", { delayMs: 60_000 });
+   * ```
    */
   queue(name: string): Queue {
     checkQueueName(name);
@@ -688,6 +695,13 @@ export class Keyspace {
 
   /**
    * Iterates over the queues that have messages or busy listeners, sorted by their keys.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * for await (const queue of kv.queues()) console.log(queue.name, await queue.status());
+   * ```
    *
    * @throws {DkvError} PERMISSION_DENIED unless the user may read all keys that start with `queue:`.
    */

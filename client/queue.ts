@@ -64,8 +64,9 @@ const RETRIES_IN_FLIGHT = 64;
  * await mail.enqueue(json({ to: "ann" }));
  *
  * const sent = Promise.withResolvers();
- * await using listener = await mail.listen((message) => sent.resolve(message.json()));
+ * const listener = await mail.listen((message) => sent.resolve(message.json()));
  * console.log(await sent.promise);
+ * await listener.stop();
  * ```
  *
  * Each message is delivered at least once, and to one handler at a time. It is delivered again if the

@@ -203,8 +203,9 @@ export class Admission {
   ): Promise<void> | void {
     if (this.refusalOf(access, options.caller) === null) {
       const isEmpty = options.serializable && !this.#group.isFilled;
-      return isEmpty && usesData(access)
-        ? this.#filled(options)
+      if (isEmpty && usesData(access)) return this.#filled(options);
+      return options.serializable
+        ? this.#tryDeleteExpired(options, keysOf(access))
         : this.ready(options, keysOf(access));
     }
     const isUnauthenticated =
@@ -217,6 +218,18 @@ export class Admission {
       await this.#options.users?.ready(this.timeoutOf(options));
       await this.ready({ ...options, serializable: false });
     });
+  }
+
+  /** A serializable read must work without a majority, so it waits only briefly for expired keys to go. */
+  #tryDeleteExpired(
+    options: CallLimits,
+    keys: readonly Key[] | undefined,
+  ): Promise<void> | void {
+    const group = this.#group;
+    if (group.core.leader === null || !group.hasExpired(keys)) return;
+    const timeoutMs = Math.min(this.timeoutOf(options) / 2, CATCH_UP_MS);
+    return new Promise((resolve) => group.deleteExpired(resolve, timeoutMs))
+      .then(() => {}, () => {});
   }
 
   /** Even a serializable read waits for a new replica, which would report that the database is empty. */

@@ -6,6 +6,7 @@ import { Subprocess } from "../cli/launch.ts";
 import { connect } from "../client/client.ts";
 import { run } from "./denokv/process.ts";
 import { TestCluster } from "./harness/cluster.ts";
+import { blocksOf } from "./harness/markdown.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { PackedProject } from "./harness/packed.ts";
 import { freeAddresses } from "./harness/ports.ts";
@@ -29,6 +30,18 @@ async function checkValues(
   for (const options of programs) await run("values.js", options);
   for (const options of programs) {
     assertEquals(await run("values.js", options), "builtin,deno,node\n");
+  }
+}
+
+/** Runs the examples. A comment after `console.log(…);` is the expected output. */
+async function checkPage(project: PackedProject): Promise<void> {
+  const page = Deno.readTextFileSync(`${ROOT}docs/redis.md`);
+  const examples = blocksOf(page, "js");
+  assertEquals(examples.length, 5);
+  for (const example of examples) {
+    project.write("example.js", `${example}await client.close();`);
+    const expected = example.match(/(?<=\); \/\/ ).*\n/g) ?? [];
+    assertEquals(await project.run("node", "example.js"), expected.join(""));
   }
 }
 
@@ -73,6 +86,7 @@ needs(
       ));
     await t.step("the suite of keyv", () => vitest("keyv_suite"));
     await t.step("Deno KV's values", () => checkValues(cluster, project));
+    await t.step("docs/redis.md", () => checkPage(project));
     const reason = missingProgram("valkey-server");
     await t.step({
       name: `against Redis${reason ? ` (ignored: ${reason})` : ""}`,

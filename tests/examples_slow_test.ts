@@ -48,6 +48,7 @@ const METHODS_WITHOUT: readonly string[] = [
   // Internal.
   "over",
   "request",
+  "atomicWrite",
   // Every example closes its client with `await using`.
   "close",
 ];
@@ -84,6 +85,10 @@ function exporters(path: string): string[] {
   return [...new Set([path, ...others.flat()])];
 }
 
+function modules(): string[] {
+  return ["mod.ts", "client/denokv.ts"].flatMap(exporters);
+}
+
 function read(path: string): string {
   return Deno.readTextFileSync(`${ROOT}${path}`);
 }
@@ -100,10 +105,25 @@ function programsOf(path: string): Example[] {
   }));
 }
 
+/** The calls in the table of `docs/redis.md`, as one program. */
+function redisCommands(): Example {
+  const calls = read("docs/redis.md").match(/(?<=\| `)kv\..*?(?=`)/g) ?? [];
+  assert(calls.length > 20);
+  const lines = [
+    'import { connect } from "@dkv/client";',
+    'await using client = await connect("127.0.0.1:50051");',
+    'const kv = client.prefix("redis/");',
+    "await using stack = new AsyncDisposableStack();",
+    "const use = (one: unknown) => Symbol.asyncDispose in Object(one) && stack.use(one as AsyncDisposable);",
+    ...calls.map((call) => `use(await ${call});`),
+  ];
+  return { place: "docs/redis.md:1", text: lines.join("\n") };
+}
+
 function allExamples(): Example[] {
   return [
     ...PAGES.flatMap(programsOf),
-    ...exporters("mod.ts").flatMap((path) => examplesOf(read(path), path)),
+    ...modules().flatMap((path) => examplesOf(read(path), path)),
   ];
 }
 
@@ -127,15 +147,16 @@ function sourceOf({ place, text }: Example, cluster: TestCluster): string {
     )
     .replace(/"data\/\w+"/, JSON.stringify(data))
     .replace(/"(@dkv\/dkv|@dkv\/client|dkv)"/g, `"./mod.ts"`)
+    .replace('"@dkv/dkv/kv"', '"./client/denokv.ts"')
     .replace(
-      /"\.\/(\w+\.ts)"/g,
+      /"\.\/([\w/]+\.ts)"/g,
       (_, path) => JSON.stringify(new URL(`../${path}`, import.meta.url).href),
     );
 }
 
 clusterTest("docs: every example runs", {}, async (cluster) => {
   const program = [RUN];
-  const examples = allExamples();
+  const examples = [...allExamples(), redisCommands()];
   for (const example of examples) {
     // The file name identifies the example in errors of the type checker.
     const file = `${example.place.replace(/\W/g, "_")}.ts`;
@@ -201,7 +222,7 @@ needs(["read"], "docs: errors.md has the error codes of the source", () => {
 needs(["read"], "docs: the search finds every example", () => {
   const { length } = allExamples();
   assert(length >= EXAMPLES_MIN, `${length} examples`);
-  const blocks = [...PAGES, ...exporters("mod.ts")]
+  const blocks = [...PAGES, ...modules()]
     .flatMap((path) => read(path).match(/```ts$(?!\n.*Deno\.openKv)/gm) ?? []);
   assertEquals(length, blocks.length);
 });

@@ -14,7 +14,7 @@ const ADDRESS = "127.0.0.1:8051";
 /** Creates the file that the page copies to the cluster. */
 const EXISTING_DATA = `deno eval --unstable-kv '
   const kv = await Deno.openKv("app.db");
-  for (let i = 1; i <= 3; i++) await kv.set(["orders", i], "tea");
+  for (let i = 1; i <= 2; i++) await kv.set(["orders", i], "tea");
 '`;
 
 function readPage(): string {
@@ -40,10 +40,12 @@ terminalTest("denokv: the steps in docs/denokv.md work", async () => {
   const url = cluster.httpUrl("node1");
   const hasNode = has(["node"]);
   const programs = programsOf(page);
-  assertEquals([...programs.keys()], ["app.ts", "copy.ts", "app.mjs"]);
+  assertEquals([...programs.keys()], ["app.ts", "queue.mjs", "app.mjs"]);
   for (const [name, program] of programs) {
-    assertStringIncludes(program, ADDRESS);
+    assertStringIncludes(program, "127.0.0.1:");
     const placed = program.replace(`http://${ADDRESS}`, url)
+      .replace("127.0.0.1:50051", cluster.address("node1"))
+      .replace("@dkv/client/kv", import.meta.resolve("../../client/denokv.ts"))
       .replace('"@deno/kv"', JSON.stringify(hasNode ? await packageUrl() : ""));
     Deno.writeTextFileSync(cluster.path(name), placed);
   }
@@ -56,7 +58,9 @@ terminalTest("denokv: the steps in docs/denokv.md work", async () => {
   ]);
   assertEquals(existing?.code, 0, existing?.screen);
   assertEquals(
-    results.map(({ line, screen }) => [line, screen]),
+    results.map((
+      { line, screen },
+    ) => [line, screen.replace(/^.*?^Restored .*/ms, "Restored …\n")]),
     commands.map(({ line, output }) => [line, output]),
   );
 });
