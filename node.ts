@@ -676,5 +676,6 @@ async function databaseStatus(
   return {
     ...replicaStatus(host.replicas.get(router.groupOf(name))?.group),
     ...router.leadership(name),
+    database: name,
   };
 }

@@ -95,6 +95,7 @@ const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
  * commands deletes all of them, and the leader holds it back while there are more.
  */
 export const KEY_EXPIRIES_PER_ENTRY_MAX = 4000;
+const EXPIRED_KEYS_SEARCHED_MAX = 256;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -732,12 +733,24 @@ export class Store {
   /** The number of keys that have expired at a Unix time and aren't deleted yet, but at most `countMax`. */
   countExpired(wallMs: number, countMax: number): number {
     if (this.nextKeyDeadlineMs > wallMs) return 0;
-    return this.#mvcc.deadlines.countDue(wallMs, countMax);
+    return this.#mvcc.deadlines.due(wallMs, countMax).length;
   }
 
-  /** True if a key has expired at a Unix time, and isn't deleted yet. */
-  isExpired(key: Key, wallMs: number): boolean {
-    return deadlineOf(this.leaseOfKey(key) ?? 0n) <= wallMs;
+  /**
+   * True if one of these keys has expired at a Unix time, and isn't deleted yet. For ranges, it is also true
+   * if too many other keys have.
+   */
+  hasExpired(targets: readonly (Key | KeyRange)[], wallMs: number): boolean {
+    let due: Key[] | undefined;
+    return targets.some((target) => {
+      if (typeof target === "string") {
+        return deadlineOf(this.leaseOfKey(target) ?? 0n) <= wallMs;
+      }
+      const { start, end } = target;
+      due ??= this.#mvcc.keysDue(wallMs, EXPIRED_KEYS_SEARCHED_MAX);
+      return due.length === EXPIRED_KEYS_SEARCHED_MAX ||
+        due.some((key) => key >= start && (end === null || key < end));
+    });
   }
 
   /** All lease ids, in the order of their deadlines. */

@@ -23,7 +23,9 @@ export function keysOf(
   prefix: string,
 ): Promise<Keyspace> {
   if (typeof client !== "object" || client === null) {
-    throw new TypeError("The adapter needs a client: the result of connect()");
+    throw new TypeError(
+      "The adapter needs the result of connect() as its client, or storeClient",
+    );
   }
   if (typeof prefix !== "string" || prefix === "") {
     throw new TypeError("prefix must be a string that isn't empty");
@@ -32,6 +34,14 @@ export function keysOf(
   // Each call of the adapter reports a failed connection.
   keys.catch(() => {});
   return keys;
+}
+
+/** @throws {TypeError} for an unknown option, such as one that only the adapter for Redis has. */
+export function checkNames(options: object, ...more: string[]): void {
+  const names = ["client", "prefix", ...more];
+  const unknown = Object.keys(options).find((one) => !names.includes(one));
+  if (unknown === undefined) return;
+  throw new TypeError(`Unknown option ${unknown}. Known: ${names.join(", ")}`);
 }
 
 /** Stores a value for `ttlMs`, or without one forever. A time that is over deletes the key. */

@@ -7,7 +7,7 @@
  */
 
 import type { Keyspace } from "../client/client.ts";
-import { type AdapterOptions, keysOf } from "./adapter_keys.ts";
+import { type AdapterOptions, checkNames, keysOf } from "./adapter_keys.ts";
 import { addHits, type Hits, readHits } from "./window_counter.ts";
 
 /** The hits of a visitor in the current window, and when it ends. */
@@ -25,8 +25,10 @@ export class DkvRateLimitStore {
   readonly #keys: Promise<Keyspace>;
   #windowMs = 60_000;
 
-  /** @throws {TypeError} without a client, or for an empty prefix. */
-  constructor({ client, prefix = "rl:" }: AdapterOptions) {
+  /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
+  constructor(options: AdapterOptions) {
+    checkNames(options);
+    const { client, prefix = "rl:" } = options;
     this.prefix = prefix;
     this.#keys = keysOf(client, prefix);
   }

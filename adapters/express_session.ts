@@ -8,7 +8,12 @@
 // @ts-types="@types/express-session"
 import { type SessionData, Store } from "express-session";
 import type { Keyspace } from "../client/client.ts";
-import { type AdapterOptions, keysOf, putFor } from "./adapter_keys.ts";
+import {
+  type AdapterOptions,
+  checkNames,
+  keysOf,
+  putFor,
+} from "./adapter_keys.ts";
 
 /** Options of {@linkcode DkvSessionStore}. The default prefix is `sess:`. */
 export interface SessionStoreOptions extends AdapterOptions {
@@ -26,9 +31,10 @@ export class DkvSessionStore extends Store {
   readonly #keys: Promise<Keyspace>;
   readonly #ttlMs: number;
 
-  /** @throws {TypeError} without a client, or for an empty prefix. */
+  /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
   constructor(options: SessionStoreOptions) {
     super();
+    checkNames(options, "ttlMs");
     const { client, prefix = "sess:", ttlMs = TTL_MS } = options;
     this.#keys = keysOf(client, prefix);
     this.#ttlMs = ttlMs;

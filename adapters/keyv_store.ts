@@ -7,7 +7,7 @@
 
 import { EventEmitter } from "node:events";
 import type { Keyspace } from "../client/client.ts";
-import { type AdapterOptions, keysOf } from "./adapter_keys.ts";
+import { type AdapterOptions, checkNames, keysOf } from "./adapter_keys.ts";
 
 /** Keeps the text that keyv makes of each value. Each `Keyv` needs a store of its own. */
 export class KeyvStore extends EventEmitter {
@@ -18,10 +18,12 @@ export class KeyvStore extends EventEmitter {
   /**
    * The default prefix is `keyv:`.
    *
-   * @throws {TypeError} without a client, or for an empty prefix.
+   * @throws {TypeError} without a client, or for an empty prefix or an unknown option.
    */
-  constructor({ client, prefix = "keyv:" }: AdapterOptions) {
+  constructor(options: AdapterOptions) {
     super();
+    checkNames(options);
+    const { client, prefix = "keyv:" } = options;
     this.#keys = keysOf(client, prefix);
   }
 

@@ -7,7 +7,12 @@
 
 import process from "node:process";
 import type { Keyspace, Watch } from "../client/client.ts";
-import { type AdapterOptions, keysOf, putFor } from "./adapter_keys.ts";
+import {
+  type AdapterOptions,
+  checkNames,
+  keysOf,
+  putFor,
+} from "./adapter_keys.ts";
 
 /** Options of {@linkcode dkvDriver}. The default prefix is `unstorage:`. */
 export interface DriverOptions extends AdapterOptions {
@@ -38,8 +43,9 @@ export interface Driver {
   dispose(): Promise<void>;
 }
 
-/** @throws {TypeError} without a client, or for an empty prefix. */
+/** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
 export function dkvDriver(options: DriverOptions): Driver {
+  checkNames(options, "ttl");
   const keys = keysOf(options.client, options.prefix ?? "unstorage:");
   const watches = new Set<Watch>();
   const unwatch = async (watch: Watch) => {
@@ -68,6 +74,7 @@ export function dkvDriver(options: DriverOptions): Driver {
       await watch.started();
       watches.add(watch);
       follow(watch, callback).catch((error) => {
+        if (error?.code === "CANCELLED") return; // The client is closed.
         process.emitWarning(`A watch of unstorage has ended: ${error}`);
       });
       return () => unwatch(watch);

@@ -73,13 +73,15 @@ export async function openDenoKvFile(
   scratch: string,
 ): Promise<Backup> {
   const copy = `${scratch}/kv.db`;
+  // The log is beside the file itself, not beside a link to it.
+  const real = await Deno.realPath(path);
   for (const suffix of ["", "-wal"]) {
-    if (statSync(path + suffix, { throwIfNoEntry: false }) === undefined) {
+    if (statSync(real + suffix, { throwIfNoEntry: false }) === undefined) {
       continue;
     }
     await Deno.writeFile(
       copy + suffix,
-      (await Deno.open(path + suffix)).readable,
+      (await Deno.open(real + suffix)).readable,
     );
   }
   const wallTimeMs = Date.now();

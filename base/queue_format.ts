@@ -31,6 +31,8 @@ export const DENO_KV_QUEUES = "\xff";
 /** The pauses before the retries of a message, as in Deno KV. */
 export const BACKOFF_MS: readonly number[] = [100, 1000, 5000, 30_000, 60_000];
 
+/** A name of 255 characters, with what precedes and follows it. */
+const QUEUE_KEY_BYTES_MAX = 900;
 const TIME_DIGITS = 12;
 /** A Deno KV value of the type `Uint8Array` begins with this byte. So an atomic write of Deno KV can enqueue. */
 const FORMAT = 3;
@@ -61,6 +63,16 @@ export interface StoredMessage {
 
 export function queuePrefix(name: string): string {
   return `${QUEUES}${name}/`;
+}
+
+const FOLDER_REGEXP =
+  /queue:[^/]+\/(ready|delayed|running|dead|listeners)\/[^/]*\/?[^/]+$/;
+
+/** The folder of a queue that a key of the store is in; undefined if it belongs to no queue. */
+export function queueFolderOf(key: string): string | undefined {
+  return key.includes(QUEUES)
+    ? key.slice(-QUEUE_KEY_BYTES_MAX).match(FOLDER_REGEXP)?.[1]
+    : undefined;
 }
 
 /** The key of the store, as latin1, that precedes the queue of a Deno KV database. */

@@ -20,6 +20,8 @@ import type { Key } from "./operation.ts";
 export interface OrderedCall<Call> {
   /** 0 for a read. */
   readonly sequence: number;
+  /** The names of its keys. */
+  readonly keys: readonly string[];
   readonly settled: boolean;
   readonly isInFlight: boolean;
   /** The calls that must be settled before this one is sent. */
@@ -57,8 +59,8 @@ export class CallOrder<Call extends OrderedCall<Call>> {
   }
 
   /** Adds a call whose `follows` is set, and sets its `earlier`. */
-  add(call: Call, keys: readonly string[]): void {
-    for (const key of keys) {
+  add(call: Call): void {
+    for (const key of call.keys) {
       let calls = this.#byKey.get(key);
       if (calls === undefined) {
         calls = { lastWrite: null, reads: [], unsettled: 0 };
@@ -80,11 +82,15 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     }
   }
 
-  /** Call when a call is settled, with the same keys. */
-  remove(keys: readonly string[]): void {
-    for (const key of keys) {
+  /** Call when a call is settled. If it has failed, later calls wait for those that it was waiting for. */
+  remove(call: Call): void {
+    for (const key of call.keys) {
       if (--this.#byKey.get(key)!.unsettled === 0) this.#byKey.delete(key);
     }
+    if (call.follows !== null) (call.earlier ??= []).push(call.follows);
+    const left = call.earlier?.filter((one) => !one.settled || one.earlier);
+    call.earlier = left?.length ? left : null;
+    call.follows = null;
   }
 }
 
@@ -97,13 +103,14 @@ export function blockerOf<Call extends OrderedCall<Call>>(
     call.follows = null;
   }
   const { earlier, follows } = call;
+  let seen: Set<Call> | undefined;
   while (earlier !== null && earlier.length > 0) {
     const last = earlier.at(-1)!;
     if (!last.settled) return last;
     earlier.pop();
-    // A call that failed may have been waiting itself.
-    for (const one of last.earlier ?? []) earlier.push(one);
-    if (last.follows !== null) earlier.push(last.follows);
+    if (last.earlier === null || (seen ??= new Set()).has(last)) continue;
+    seen.add(last);
+    for (const one of last.earlier) earlier.push(one);
   }
   return follows === null || follows.isInFlight ? null : follows;
 }

@@ -22,7 +22,7 @@ import {
   DENO_KV_QUEUES,
   queuePrefix,
 } from "../base/queue_format.ts";
-import { checkOptions, CONNECT_OPTIONS } from "./arguments.ts";
+import { checkArgument, checkOptions, CONNECT_OPTIONS } from "./arguments.ts";
 import { type Client, connect } from "./client.ts";
 import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./denokv_atomic.ts";
 import {
@@ -236,6 +236,7 @@ export class Kv implements Disposable, AsyncDisposable {
     handler: (value: T) => Promise<void> | void,
   ): Promise<void> {
     if (this.#closed !== null) throw new Error("Queue already closed");
+    checkArgument("handler", { kind: "callback", value: handler });
     const { serializer, concurrency } = this.#options;
     const keys = this.#keys.prefix(
       Buffer.from(DENO_KV_QUEUES + queuePrefix(DENO_KV_QUEUE), "latin1"),
@@ -378,7 +379,7 @@ export class Kv implements Disposable, AsyncDisposable {
 
   /**
    * Closes the database in the background, once pending writes have completed. It doesn't wait for
-   * handlers: their messages are delivered again.
+   * handlers: the messages of those that run for another 100 ms are delivered again.
    */
   close(): void {
     this.#checkOpen();

@@ -268,7 +268,7 @@ export class Pipeline {
         reject,
       });
       this.#lastId = id;
-      this.#order.add(pending, keys);
+      this.#order.add(pending);
       if (options.write) {
         this.#all.beginWrite();
         this.#lastSequence = sequence;
@@ -395,8 +395,10 @@ export class Pipeline {
       const count = this.#inFlight + batch.length;
       const full = count >= IN_FLIGHT_MAX ||
         bytes > 0 && bytes + length > MESSAGE_BYTES ||
-        count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX ||
-        pending.sequence >= this.#doneBelow() + SEQUENCES_MAX;
+        count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX;
+      // Such a write isn't parked either: once unparked, it would hold up the older ones that it waits for.
+      const isEarly = pending.sequence >= this.#doneBelow() + SEQUENCES_MAX;
+      if (isEarly && !pending.settled) break;
       const blocker = pending.settled ? null : blockerOf(pending);
       if (full && !pending.settled && blocker === null) break;
       if (this.#unparked.pop() === undefined) this.#head++;
@@ -597,7 +599,7 @@ export class Pipeline {
     assert(!pending.settled, () => `Operation ${pending.id} is settled twice`);
     pending.settled = true;
     pending.unlisten?.();
-    this.#order.remove(pending.keys);
+    this.#order.remove(pending);
     this.#unparkAt(pending);
     if (pending.sequence > 0) {
       this.#writes.delete(pending.sequence);

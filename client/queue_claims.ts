@@ -148,12 +148,12 @@ export class Claims {
     });
   }
 
-  #retry(claim: Claim, error: unknown): Promise<void> {
+  async #retry(claim: Claim, error: unknown): Promise<void> {
     const { header, value } = decodeMessage(claim.value);
-    const { failures = 0, backoffMs = BACKOFF_MS } = header;
-    const pauseMs = backoffMs[failures];
+    const { failures = 0 } = header;
+    const pauseMs = (header.backoffMs ?? BACKOFF_MS)[failures];
     const text = describe(error).slice(0, ERROR_CHARACTERS_MAX);
-    return move(this.#queue, {
+    await move(this.#queue, {
       claim,
       to: pauseMs === undefined
         ? null

@@ -86,6 +86,7 @@ const WINDOW_BYTES_MAX = 1024 * 1024;
 const WINDOW_MS_MAX = 1000;
 /** A larger message from a watch isn't kept, so that the candidates take at most 4 MiB. */
 const OFFER_BYTES_MAX = 4096;
+const RECOVERY_PAUSE_MS = 1000;
 const PAUSE_MS_MIN = 100;
 const PAUSE_MS_MAX = 5000;
 
@@ -112,6 +113,7 @@ export class QueueListener implements AsyncDisposable {
   #readMs = -Infinity;
   #knownRevision: number | null = null;
   #busyMs = -Infinity;
+  #recoverAtMs = 0;
   /** The error that has ended a watch. */
   #failure: { error: unknown } | null = null;
   #hasNews = false;
@@ -143,8 +145,8 @@ export class QueueListener implements AsyncDisposable {
 
   /**
    * Takes no more messages, and waits for the running handlers. After `timeoutMs`, it aborts their signals
-   * instead, and other listeners get their messages. By default, there is no timeout. It never rejects,
-   * and a handler must not await it.
+   * instead, and other listeners get their messages. By default, there is no timeout. A handler must
+   * not await it. Call it before you close the client, which doesn't wait for handlers.
    */
   async stop(options: { readonly timeoutMs?: number } = {}): Promise<void> {
     checkOptions(options, { timeoutMs: "duration" });
@@ -302,12 +304,8 @@ export class QueueListener implements AsyncDisposable {
 
   /** Does what is due, and returns the milliseconds until something else is. */
   async #step(): Promise<number> {
-    for (const owner of this.#lostOwners) {
-      await recover(this.#queue, owner);
-      this.#lostOwners.delete(owner);
-    }
-    const idleInMs = this.#closeUnused();
-    if (this.#handlers >= this.#options.concurrency) return Infinity;
+    const idleInMs = Math.min(await this.#recover(), this.#closeUnused());
+    if (this.#handlers >= this.#options.concurrency) return idleInMs;
     if (this.#readInMs <= 0) {
       // With slow handlers, a retry that is due would otherwise wait for all candidates.
       if (performance.now() - this.#readMs > WINDOW_MS_MAX) this.#forget();
@@ -322,6 +320,24 @@ export class QueueListener implements AsyncDisposable {
     if (taken.length === 0) this.#forget();
     for (const claim of taken) void this.#handle(claim, claims);
     return 0;
+  }
+
+  /** Takes back the messages of lost listeners. Returns the milliseconds until it should try again. */
+  async #recover(): Promise<number> {
+    if (this.#lostOwners.size === 0) return Infinity;
+    if (this.#recoverAtMs > performance.now()) return PAUSE_MS_MIN;
+    for (const owner of this.#lostOwners) {
+      try {
+        await recover(this.#queue, owner);
+        this.#lostOwners.delete(owner);
+      } catch (error) {
+        if (hasCode(error, "CANCELLED")) throw error;
+        // Delivery goes on meanwhile, which may free the room that this needs.
+        this.#report(error);
+        this.#recoverAtMs = performance.now() + RECOVERY_PAUSE_MS;
+      }
+    }
+    return this.#lostOwners.size === 0 ? Infinity : PAUSE_MS_MIN;
   }
 
   /** Ends the leases that have no messages and get none. Returns the milliseconds until the next one may. */
@@ -469,11 +485,9 @@ export class QueueListener implements AsyncDisposable {
   }
 
   #report(error: unknown, message?: QueueMessage): void {
-    try {
-      this.#options.onError(error, message);
-    } catch (second) {
-      warn(second);
-    }
+    // `onError` may throw, or be an async function that rejects.
+    new Promise((resolve) => resolve(this.#options.onError(error, message)))
+      .catch(warn);
   }
 }
 

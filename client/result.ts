@@ -365,7 +365,7 @@ export interface NodeStatus {
   readonly diskWarning: string;
   /** True if the node passes requests for the client's database on to another node. */
   readonly proxies: boolean;
-  /** The name of the client's database if it is sharded; otherwise empty. */
+  /** The name of the client's database; empty for `default`. */
   readonly database: string;
   /** All members of the cluster, including this node. */
   readonly members: readonly MemberStatus[];

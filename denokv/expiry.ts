@@ -68,7 +68,7 @@ export class ExpirySweeper {
 
   async #sweepDatabase({ name, service }: SweptDatabase): Promise<void> {
     for (let slice = 0; slice < SLICES_MAX; slice++) {
-      const nowMs = Date.now();
+      const nowMs = service.wallMs;
       const { entries, more } = service.listNow(
         expiredRange(name, nowMs),
         {

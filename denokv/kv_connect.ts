@@ -314,7 +314,7 @@ export class KvConnect {
     const request: AtomicWriteRequest = {
       type: "atomicWrite",
       database: database.name,
-      nowMs: Date.now(),
+      nowMs: this.#serviceOf(database).wallMs,
       checks: write.checks,
       mutations: write.mutations.map((one) => toMutation(one, this.#limits)),
     };

@@ -70,7 +70,7 @@ export function snapshotRead(
     timeoutMs: null,
     serializable: false,
     layout(at, ranges) {
-      const options = { ranges, database, nowMs: Date.now() };
+      const options = { ranges, database, nowMs: service.wallMs };
       return layoutOf(
         operations.map((operation) => () =>
           pagesOf({ operation, at }, options)

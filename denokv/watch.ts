@@ -92,9 +92,11 @@ class KeysWatch implements BodySource {
   /** Waits for the next frame; null at the end. */
   async next(): Promise<Uint8Array | null> {
     if (!this.#isDirty && !this.#isEnded) {
-      const expiryMs = this.#nextExpiryMs - Date.now();
+      const expiryMs = this.#nextExpiryMs - this.#options.service.wallMs;
       await this.#sleep(Math.max(1, Math.min(PING_MS, expiryMs)));
-      if (Date.now() >= this.#nextExpiryMs) this.#isDirty = true;
+      if (this.#options.service.wallMs >= this.#nextExpiryMs) {
+        this.#isDirty = true;
+      }
     }
     if (this.#isEnded) return null;
     if (!this.#isDirty) return PING;
@@ -120,7 +122,7 @@ class KeysWatch implements BodySource {
 
   #frame(): Uint8Array {
     const { keys, read } = this.#options;
-    const nowMs = Date.now();
+    const nowMs = this.#options.service.wallMs;
     this.#nextExpiryMs = Infinity;
     const entries = keys.map((key) => {
       const entry = read(key);

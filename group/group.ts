@@ -24,6 +24,7 @@ import {
   decodeCommandBatch,
   encodeCommandBatch,
   type Key,
+  type KeyRange,
   type Request,
 } from "../store/command.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -278,12 +279,12 @@ export class Group {
   }
 
   /** True if keys have expired and aren't deleted yet: any, or some of these. */
-  hasExpired(keys?: readonly Key[]): boolean {
+  hasExpired(keys?: readonly (Key | KeyRange)[]): boolean {
     const store = this.#store;
     if (store.nextKeyDeadlineMs === Infinity) return false;
     const { wallMs } = this;
     return store.nextKeyDeadlineMs <= wallMs &&
-      (keys?.some((key) => store.isExpired(key, wallMs)) ?? true);
+      (keys === undefined || store.hasExpired(keys, wallMs));
   }
 
   /** The number of ticks since the start. */
@@ -822,6 +823,7 @@ export class Group {
     const isSyncing = this.#ticks <= (this.#syncs[0]?.beganTick ?? -1);
     if (!this.#core.canPropose || isSyncing) return;
     this.#refuseGrowth();
+    this.#isHoldingWrites = false;
     if (this.#proposals.queued + this.#forwarded.size === 0) return;
     // With a wrong time, a write could see an expired key, or get a wrong deadline.
     const wallMs = this.#majorityWallMs();
@@ -1001,7 +1003,8 @@ export class Group {
   #onTick(): void {
     this.#ticks++;
     const hasLeader = this.#core.leader !== null;
-    this.#clock.tick({ hasLeader });
+    // While writes are held, nobody can renew a lease, just as without a leader.
+    this.#clock.tick({ hasLeader: hasLeader && !this.#isHoldingWrites });
     // With a full disk, a follower receives no changes either.
     const isStale = this.#core.role !== "leader" && this.#out.diskExhausted();
     this.watchers.tick(hasLeader && !isStale);

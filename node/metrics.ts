@@ -116,6 +116,11 @@ export class NodeMetrics {
         Number(health.readiness.isReady),
       ],
       [
+        "dkv_clock_offset_seconds",
+        "How far the clock of this node is ahead of those of a majority; 0 within two seconds.",
+        Math.round((Date.now() - group.wallMs) / 1000) || 0,
+      ],
+      [
         "etcd_server_has_leader",
         LEADER_HELP,
         Number(core.leader !== null),

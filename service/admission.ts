@@ -16,7 +16,7 @@ import type {
   Request,
   TransactRequest,
 } from "../store/command.ts";
-import { keyAfter } from "../store/range.ts";
+import { keyAfter, type KeyRange } from "../store/range.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { type Access, usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
@@ -175,7 +175,7 @@ export class Admission {
    */
   ready(
     options: CallLimits & { serializable: boolean },
-    keys?: readonly Key[],
+    keys?: readonly (Key | KeyRange)[],
   ): Promise<void> | void {
     if (options.serializable) return;
     const group = this.#group;
@@ -223,7 +223,7 @@ export class Admission {
   /** A serializable read must work without a majority, so it waits only briefly for expired keys to go. */
   #tryDeleteExpired(
     options: CallLimits,
-    keys: readonly Key[] | undefined,
+    keys: readonly (Key | KeyRange)[] | undefined,
   ): Promise<void> | void {
     const group = this.#group;
     if (group.core.leader === null || !group.hasExpired(keys)) return;
@@ -256,11 +256,27 @@ export class Admission {
   }
 }
 
-/** The keys that an access reads; undefined if they are too many to name. */
-function keysOf(access: Access): readonly Key[] | undefined {
+/** The keys and ranges that an access reads; undefined for any. */
+function keysOf(access: Access): readonly (Key | KeyRange)[] | undefined {
+  if (access.type === "transact") return targetsOf(access);
   if (access.type !== "read") return usesData(access) ? undefined : [];
   const { start, end } = access.range;
-  return end === keyAfter(start) ? [start] : undefined;
+  return [end === keyAfter(start) ? start : access.range];
+}
+
+function targetsOf(request: TransactRequest): (Key | KeyRange)[] {
+  return [
+    ...request.compares.map(({ key, end }) =>
+      end === undefined ? key : { start: key, end }
+    ),
+    ...[...request.then, ...request.else].flatMap((one) =>
+      one.type === "transact"
+        ? targetsOf(one)
+        : "key" in one
+        ? one.key
+        : one.range
+    ),
+  ];
 }
 
 /** The transaction for replicas of dkv 0.1.0, which know only `keep`. */

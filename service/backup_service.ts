@@ -106,7 +106,7 @@ export class BackupService {
 
   async *#cluster(job: Job): AsyncGenerator<Uint8Array> {
     const { main, reader } = this.#options;
-    const wallTimeMs = Date.now();
+    const wallTimeMs = main.wallMs;
     await reader.catchUp(main);
     const { clusterId } = main.store.state;
     if (clusterId === "") {

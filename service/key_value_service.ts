@@ -81,7 +81,7 @@ import type {
 } from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
 import { changesCluster, type RestoreStep } from "../store/restore_step.ts";
-import { deadlineOf, isDeadline } from "../base/deadline.ts";
+import { deadlineOf, isDeadline, isLease } from "../base/deadline.ts";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../base/shard_key.ts";
 
@@ -501,11 +501,11 @@ export class KeyValueService {
 
   /** A serializable read can't wait for the deletion of an expired key, which needs a majority. */
   #isHidden(
-    { lease }: StoredEntry,
+    { key }: StoredEntry,
     { revision, serializable }: { revision: number; serializable?: boolean },
   ): boolean {
-    return serializable === true && revision === 0 && isDeadline(lease) &&
-      deadlineOf(lease) <= this.#group.wallMs;
+    return serializable === true && revision === 0 &&
+      this.#group.hasExpired([key]);
   }
 
   /** Reads a page of a range. Await {@linkcode ready} first. */
@@ -711,6 +711,12 @@ export class KeyValueService {
         "LEASE_INVALID",
         `The TTL of a lease must be ${LIMITS.leaseTtlMsMin} to ${LIMITS.leaseTtlMsMax} ms, not ${ttlMs}`,
       );
+    }
+    // The store refuses it, too, but replicas of 0.1.0 would not.
+    if (lease !== 0n && !isLease(lease)) {
+      const text =
+        `The lease id ${lease} is reserved for the deadlines of keys`;
+      throw new DkvError("LEASE_INVALID", text);
     }
     const { leases } = this.#group.store.metrics;
     if (leases >= LIMITS.leasesMax) {

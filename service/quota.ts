@@ -8,6 +8,7 @@
 
 import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
+import { queueFolderOf } from "../base/queue_format.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../store/catalogue_change.ts";
 import type { Key, Operation, Request } from "../store/command.ts";
@@ -26,6 +27,9 @@ const EXEMPT: ReadonlySet<Request["type"]> = new Set([
   "keepAlive",
   "restore",
 ]);
+
+/** Only listeners empty a queue that has filled the quota, and they write each message once more. */
+const LISTENER_FACTOR = 3;
 
 const ALARM =
   "An administrator has raised the alarm NOSPACE. End it with: etcdctl alarm disarm";
@@ -95,8 +99,9 @@ export class QuotaCheck {
     this.#takeToken();
     if (!needsRoom(request)) return null;
     const entries = writtenEntries(request);
-    const newKeys = keys === 0 ? 0 : this.#checkKeys(entries);
-    const newBytes = bytes === 0 ? 0 : this.#checkBytes(entries);
+    const factor = isListenerWrite(request) ? LISTENER_FACTOR : 1;
+    const newKeys = keys && this.#checkKeys(entries, factor * keys);
+    const newBytes = bytes && this.#checkBytes(entries, factor * bytes);
     this.#pendingKeys += newKeys;
     this.#pendingBytes += newBytes;
     return () => {
@@ -137,20 +142,19 @@ export class QuotaCheck {
   }
 
   /** Returns the number of new keys. */
-  #checkKeys(entries: readonly WrittenEntry[]): number {
+  #checkKeys(entries: readonly WrittenEntry[], limit: number): number {
     const store = this.#options.store();
     const added =
       [...new Set(entries.map(({ key }) => key))].filter((key) =>
         !store.has(key)
       ).length;
     const keys = store.metrics.keys + this.#pendingKeys;
-    const limit = this.#limits.keys;
     if (added === 0 || keys + added <= limit) return added;
     throw this.#exceeded(`${keys} keys and ${added} more, at most ${limit}`);
   }
 
   /** Returns the size of the entries. */
-  #checkBytes(entries: readonly WrittenEntry[]): number {
+  #checkBytes(entries: readonly WrittenEntry[], limit: number): number {
     const nowMs = this.#nowMs();
     if (nowMs - this.#measuredMs >= MEASURE_MS) {
       this.#bytes = this.#options.bytes();
@@ -161,7 +165,6 @@ export class QuotaCheck {
       0,
     );
     const bytes = this.#bytes + this.#pendingBytes;
-    const limit = this.#limits.bytes;
     if (bytes + added < limit) return added;
     throw this.#exceeded(`${bytes} bytes and ${added} more, at most ${limit}`);
   }
@@ -175,6 +178,19 @@ export class QuotaCheck {
       isSharded ? `${text} in each shard` : text,
     );
   }
+}
+
+/** True for what the listener of a queue writes: its lease, its key, and moves of messages. */
+function isListenerWrite(request: Request): boolean {
+  if (request.type === "grant") return true;
+  if (request.type === "put") return queueFolderOf(request.key) === "listeners";
+  if (request.type !== "transact" || request.else.length > 0) return false;
+  return request.then.length % 2 === 0 &&
+    request.then.every((one, at) =>
+      at % 2 === 0
+        ? one.type === "delete" && queueFolderOf(one.range.start) !== undefined
+        : one.type === "put" && queueFolderOf(one.key) !== undefined
+    );
 }
 
 function needsRoom(request: Request): boolean {

@@ -63,18 +63,18 @@ export class DeadlineHeap {
     this.#settle(slot, id, deadlineMs);
   }
 
-  /** The number of deadlines up to a time, but at most `countMax`. */
-  countDue(timeMs: number, countMax: number): number {
-    let count = 0;
+  /** The ids of the keys whose deadline is up to a time, but at most `countMax`, in any order. */
+  due(timeMs: number, countMax: number): number[] {
+    const ids: number[] = [];
     const visit = (slot: number): void => {
-      if (count === countMax || slot > this.#size) return;
+      if (ids.length === countMax || slot > this.#size) return;
       if (this.#deadlines[slot]! > timeMs) return;
-      count++;
+      ids.push(this.#ids[slot]!);
       visit(2 * slot);
       visit(2 * slot + 1);
     };
     visit(1);
-    return count;
+    return ids;
   }
 
   /** Throws if an invariant is violated. For tests: it checks every key. */

@@ -232,8 +232,14 @@ export class Mvcc {
   }
 
   /** The keys with a TTL. */
-  get deadlines(): Pick<DeadlineHeap, "firstDeadlineMs" | "countDue"> {
+  get deadlines(): Pick<DeadlineHeap, "firstDeadlineMs" | "due"> {
     return this.#keys.deadlines;
+  }
+
+  /** At most `countMax` of the keys whose deadline is up to a Unix time. */
+  keysDue(wallMs: number, countMax: number): Key[] {
+    const ids = this.#keys.deadlines.due(wallMs, countMax);
+    return ids.map((id) => this.#keys.record(id).key);
   }
 
   /** The key that expires next. There must be one. */

@@ -275,7 +275,7 @@ needs(
     project.write("first_put.mjs", FIRST_PUT);
     await project.run("node", "first_put.mjs", endpoints);
     // Without the argument, the addresses are in this variable, which Deno hides without permission.
-    const env = "--allow-env=DKV_ENDPOINTS";
+    const env = "--allow-env=DKV_*";
     await project.run(program, ...options, env, "first_put.mjs");
     await checkOwnNodes(project);
     // The package also works in a folder that is read-only.

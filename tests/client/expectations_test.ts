@@ -113,6 +113,29 @@ clusterSteps("client", {}, {
     await assertRejects(() => kv.put("closed", ""), DkvError);
   },
 
+  "no call waits forever for others on its key": async (shared) => {
+    await using kv = await open(shared);
+    // More writes than a session can have open, behind a read.
+    const puts = () => Array.from({ length: 4100 }, () => kv.put("hot", ""));
+    await Promise.all([
+      kv.get("hot"),
+      ...puts(),
+      kv.get("cold"),
+      kv.put("cold", ""),
+    ]);
+    // Calls that fail, the newest first, have exponentially many paths to the oldest.
+    const aborts = Array.from({ length: 100 }, () => new AbortController());
+    const failing = Promise.allSettled(
+      aborts.flatMap((
+        { signal },
+      ) => [kv.put("hot", "", { signal }), kv.get("hot", { signal })]),
+    );
+    const last = kv.put("hot", "last");
+    for (const abort of aborts.toReversed()) abort.abort();
+    await Promise.all([failing, last]);
+    assertEquals((await kv.get("hot"))?.text(), "last");
+  },
+
   "a URL names the database": async (shared) => {
     await using kv = await open(shared);
     await kv.databases.create("shop");

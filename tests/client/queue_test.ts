@@ -5,7 +5,7 @@ import { type Client, connect, type Queue } from "../../client/client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { clusterSteps, type Shared } from "../harness/steps.ts";
-import { aborted, keysOf } from "./helpers.ts";
+import { aborted, keysOf, rejectsWith } from "./helpers.ts";
 
 const quiet = { onError: () => {} };
 
@@ -120,6 +120,26 @@ clusterSteps("queue", { nodes: 1 }, {
       await untilCounts(queue, [0, 0, 0, 0]);
       assertEquals([seen.flat().length, new Set(seen.flat()).size], [20, 20]);
     },
+
+  "listeners empty a queue that has filled its quota": async (shared) => {
+    await using admin = await open(shared);
+    for (
+      const [name, quota] of Object.entries({
+        keys: { keys: 20 },
+        bytes: { bytes: 1_000_000 },
+      })
+    ) {
+      await admin.databases.create(name, { quota });
+      await using kv = await open(shared, name);
+      const queue = kv.queue("full");
+      const fill = async () => {
+        while (true) await queue.enqueue(new Uint8Array(20_000));
+      };
+      await rejectsWith("QUOTA_EXCEEDED", fill());
+      await using _ = await queue.listen(() => {}, { concurrency: 64 });
+      await untilCounts(queue, [0, 0, 0, 0]);
+    }
+  },
 
   "a handler keeps its message while its lease is renewed, and loses it with the lease":
     async (shared) => {

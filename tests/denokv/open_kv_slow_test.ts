@@ -100,5 +100,17 @@ clusterTest(
     const queues = await runOn(cluster, "queue", "list", "--json");
     const { name, ready, delayed } = JSON.parse(queues.out);
     assertEquals([name, ready, delayed], ["denokv", 0, 1]);
+
+    await runOn(cluster, "restore", path, "--as", "app");
+    const url = `dkv://${cluster.address("node1")}/app`;
+    await using app = await openKv(url, { timeoutMs: 60_000 });
+    assertEquals((await app.get(["code"])).value, "4711");
+    const { out: listed } = await runOn(
+      cluster,
+      "queue",
+      "list",
+      "--database=app",
+    );
+    assertMatch(listed, /^denokv +1 +1 /m);
   },
 );

@@ -12,16 +12,19 @@ import { breakDisks } from "./broken_disk.ts";
 const [address = "", directory = ""] = Deno.args;
 const options = { id: "node1", nodes: [{ id: "node1", address }], directory };
 
-const node = await startNode(options);
-{
-  await using kv = await connect(address);
-  await kv.put("a", "1");
-}
-{
+let ended: unknown;
+// If the node's regular commit comes between the put and the stop, the stop has nothing to write.
+for (let round = 0; round < 10 && ended === undefined; round++) {
+  const node = await startNode(options);
+  {
+    await using kv = await connect(address);
+    await kv.put("a", "1");
+  }
   using _ = breakDisks();
   await node.stop();
+  ended = await node.ended;
 }
-console.log(`ended: ${await node.ended}`);
+console.log(`ended: ${ended}`);
 
 await using _again = await startNode(options);
 await using kv = await connect(address);

@@ -36,7 +36,7 @@ const DATABASES = { databases: [{ name: "default" }] };
 
 /** The leader's page, after a request of each kind. */
 async function usedLeader(cluster: TestCluster): Promise<string> {
-  const { code } = await runOn(cluster, "put", "a", "1");
+  const { code } = await runOn(cluster, "put", "queue:a/ready/1", "1");
   assertEquals(code, 0);
   const leader = await cluster.leader();
   await cluster.call(leader, "KeyValue.Get", { key: [97] });

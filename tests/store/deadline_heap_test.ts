@@ -17,7 +17,7 @@ Deno.test("deadline_heap: agrees with a sorted list", () => {
         const sorted = [...new Map(changes)].filter(([, ms]) => ms < Infinity)
           .sort(([a, aMs], [b, bMs]) => aMs - bMs || b - a);
         const due = sorted.filter(([, ms]) => ms <= 10).length;
-        assertEquals(heap.countDue(10, 30), Math.min(due, 30));
+        assertEquals(heap.due(10, 30).length, Math.min(due, 30));
         for (const first of sorted) {
           assertEquals([heap.firstId, heap.firstDeadlineMs], first);
           heap.set(heap.firstId, Infinity);
