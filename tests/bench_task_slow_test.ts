@@ -252,7 +252,7 @@ needs(
       own.specifiers[name] !== bench.specifiers[name]
     );
     const names = more.map((name) => name.split(/[:@]/)[1]);
-    assertEquals(names, ["ioredis", "vega-lite", "vega"]);
+    assertEquals(names, ["bullmq", "ioredis", "vega-lite", "vega"]);
     for (const name of Object.keys(own.npm)) {
       assertEquals(bench.npm[name]?.integrity, own.npm[name]?.integrity, name);
     }
