@@ -21,10 +21,11 @@ clusterTest(
     const observer = client.stream("Election.Observe", { name: bytes("e") });
     observer.on("error", () => {});
     observer.on("data", ({ kv }) => observed.push(kv.value));
-    await kv.put("e/a", "first", { ttlMs: 600_000 });
+    const { lease } = await kv.grant({ ttlMs: 600_000 });
+    await kv.put("e/a", "first", { lease });
     await eventually("a leader", () => observed.join() === "first");
     await kv.delete({ prefix: "e/" });
-    await kv.put("e/b", "second", { ttlMs: 600_000 });
+    await kv.put("e/b", "second", { lease });
     await eventually("the next", () => observed.join() === "first,second");
     observer.cancel();
   },

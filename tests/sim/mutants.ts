@@ -257,7 +257,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "own-clock-expires",
     options: "--only clockJump",
-    seed: 1,
+    seed: 3,
     what: "keys expire by the leader's clock, even if it is wrong",
     file: "group/wall_clock.ts",
     find: "<= OWN_CLOCK_ERROR_MS_MAX ?",
