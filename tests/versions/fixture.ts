@@ -26,7 +26,8 @@ export const FIXTURE_CLUSTER = {
 } as const;
 const ANN = { user: "ann", password: "correct horse battery staple" };
 const KEYS = ["a/1", "b/1", "c/1", "d/1"];
-const TTL_MS = 3_600_000;
+/** A hundred years, because the TTL of a key also runs while the fixture is in the repository. */
+const TTL_MS = 100 * 365 * 86_400_000;
 
 /** A file in `fixtures/` is this as JSON, compressed with Brotli. */
 interface Fixture {
