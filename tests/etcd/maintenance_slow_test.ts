@@ -8,6 +8,7 @@ import {
   assertNotEquals,
   assertRejects,
 } from "@std/assert";
+import { createHash } from "node:crypto";
 import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
 import { kindsTest } from "../harness/kinds.ts";
 import { bytes } from "../harness/load.ts";
@@ -110,7 +111,13 @@ clusterTest(
       action: "ACTIVATE",
       alarm: "NOSPACE",
     });
-    const id = await idOf(cluster);
+    // A new cluster has this one until its leader's first tick has chosen the random part.
+    const provisional = createHash("sha256").update('["test","","default"]')
+      .digest().readBigUInt64BE(0).toString();
+    const id = await eventually("the final id", async () => {
+      const id = await idOf(cluster);
+      return String(id) !== provisional && id;
+    });
     const statusOf = async (path: string) =>
       (await cluster.page("node1", path)).status;
     await eventually("ready", async () => await statusOf("/readyz") === 200);
