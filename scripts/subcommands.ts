@@ -72,7 +72,15 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
   },
 };
 
-const FLAGS = ["-q", "--lock", "--frozen", "--no-prompt", "-P=test"];
+/** Without `--config`, Deno would take the `deno.json` next to a program, as in `tests/denokv/`. */
+const FLAGS = [
+  "-q",
+  "--config=deno.json",
+  "--lock",
+  "--frozen",
+  "--no-prompt",
+  "-P=test",
+];
 
 const [task = "", ...rest] = Deno.args;
 const subcommands = new Map(Object.entries(TASKS[task] ?? {}));
