@@ -203,7 +203,9 @@ function summed(
   const [least, most] = limits;
   const atLeast = least != null && total < least ? least : total;
   const bounded = most != null && atLeast > most ? most : atLeast;
-  if (bounded !== total && !Number.isNaN(total) && !clamp) return "invalid";
+  // If the limits contradict each other, the second one can lead back to the total.
+  const isOutside = atLeast !== total || bounded !== total;
+  if (isOutside && !Number.isNaN(total) && !clamp) return "invalid";
   return numericValue(bounded);
 }
 
