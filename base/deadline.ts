@@ -29,7 +29,7 @@ export function isDeadline(lease: bigint): boolean {
   return lease < FIRST_RENEWAL && lease > FIRST_DEADLINE;
 }
 
-/** Unix time in milliseconds; Infinity for an id that is no deadline. */
+/** Unix time in milliseconds; Infinity if the id doesn't encode a deadline. */
 export function deadlineOf(lease: bigint): number {
   return isDeadline(lease) ? Number(lease - FIRST_DEADLINE) : Infinity;
 }

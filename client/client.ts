@@ -124,7 +124,7 @@ const TIMEOUT_MS = 5000;
 /**
  * Connects to a cluster. Pass the addresses of all its nodes, so that the client can switch to
  * another one when a node fails, or a URL that also has the user, the database and TLS:
- * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. With `dkv://`, there is no TLS.
+ * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. `dkv://` connects without TLS.
  *
  * Without addresses, it uses the environment variables of the command line, as far as the program may
  * read them: `DKV_ENDPOINTS`, `DKV_USER`, `DKV_PASSWORD`, `DKV_DATABASE`, and the paths in `DKV_CA`,

@@ -372,7 +372,7 @@ export class Kv implements Disposable, AsyncDisposable {
     }
   }
 
-  /** As the last part of a key that is set, it stands for the versionstamp of that write. */
+  /** Returns a placeholder for the last part of a key. `set` replaces it with the versionstamp of the write. */
   commitVersionstamp(): symbol {
     return COMMIT_VERSIONSTAMP;
   }

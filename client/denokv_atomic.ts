@@ -30,7 +30,7 @@ import { newMessage } from "./queue_message.ts";
 import type { TransactResult } from "./result.ts";
 
 /**
- * As the last part of a key, it stands for the versionstamp of the write.
+ * A placeholder for the last part of a key. The store replaces it with the versionstamp of the write.
  *
  * @internal
  */

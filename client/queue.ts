@@ -71,7 +71,7 @@ const RETRIES_IN_FLIGHT = 64;
  *
  * Each message is delivered at least once, and to one handler at a time. It is delivered again if the
  * handler throws, or if its program crashes or is cut off. Older messages come first, but listeners
- * work at the same time, so there is no strict order. In a sharded database, a queue is in one shard.
+ * run concurrently and may reorder them. In a sharded database, a queue is in one shard.
  */
 export class Queue {
   /** The name that was passed to `Client.queue`. */

@@ -129,7 +129,7 @@ export class Claims {
     }
   }
 
-  /** Ends the lease, so that others take back what is left. If that fails, the lease expires. */
+  /** Revokes the lease, so that other listeners recover its unfinished messages. If that fails, the lease expires. */
   async close(): Promise<void> {
     if (this.open > 0) this.lose(new Error("The listener was stopped"));
     if (!this.isUncertain) await this.#announce(LEFT).catch(() => {});

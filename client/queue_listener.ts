@@ -192,7 +192,7 @@ export class QueueListener implements AsyncDisposable {
 
   // ---------------------------------------------------------------- watches
 
-  /** Opens the watches, and reads what has happened before them. */
+  /** Opens the watches, then reads the current listeners and their claims. */
   async #watch(): Promise<Watch[]> {
     const { keys } = this.#queue;
     const watches = [
@@ -302,7 +302,7 @@ export class QueueListener implements AsyncDisposable {
 
   // ---------------------------------------------------------------- claims
 
-  /** Does what is due, and returns the milliseconds until something else is. */
+  /** Recovers, reads or claims messages. Returns the milliseconds until the next step. */
   async #step(): Promise<number> {
     const idleInMs = Math.min(await this.#recover(), this.#closeUnused());
     if (this.#handlers >= this.#options.concurrency) return idleInMs;

@@ -19,10 +19,10 @@ const OWN_CLOCK_ERROR_MS_MAX = 2000;
 
 export interface ClockReadings {
   readonly own: MemberId;
-  /** Unix time in milliseconds by the clock of a member; null if there is no recent reading. */
+  /** Unix time in milliseconds by a member's clock; null if the member hasn't reported it recently. */
   readonly wallMsOf: (member: MemberId) => number | null;
   /**
-   * A time that has certainly come, which stands in for missing readings. Otherwise, one clock that is
+   * A lower bound of the current time, used in place of missing readings. Otherwise, one clock that is
    * behind would decide while a node is down.
    */
   readonly reachedMs: number;

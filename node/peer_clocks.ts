@@ -35,7 +35,7 @@ export class PeerClocks {
     this.#readings.set(nodeId, { wallMs, atMs: this.#clock.nowMs() });
   }
 
-  /** Unix time in whole milliseconds on the node of a member; null if there is no recent reading. */
+  /** Unix time in whole milliseconds by a member's clock; null if its node hasn't reported it recently. */
   wallMsOf(member: MemberId): number | null {
     const nodeId = nodeOfMember(member);
     if (nodeId === this.#nodeId) return this.#clock.wallMs();

@@ -17,7 +17,7 @@ function wallMs(...clocks: (number | null)[]): number | null {
   );
 }
 
-Deno.test("wall_clock: one wrong clock decides nothing, whoever has it", () => {
+Deno.test("wall_clock: a replica ignores one wrong clock, even its own", () => {
   for (const wrongMs of [NOW_MS + FAR_MS, NOW_MS - FAR_MS]) {
     assertEquals(wallMs(wrongMs, NOW_MS, NOW_MS), NOW_MS);
     assertEquals(wallMs(NOW_MS, wrongMs, NOW_MS), NOW_MS);
