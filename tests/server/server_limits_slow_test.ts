@@ -7,7 +7,7 @@
 
 import { assert, assertEquals, assertLess } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
-import { INTERNAL_ERROR } from "../../http2/frame.ts";
+import { INTERNAL_ERROR, WINDOW_BYTES_DEFAULT } from "../../http2/frame.ts";
 import { bytes } from "../harness/load.ts";
 import { memoryOf } from "../harness/memory.ts";
 import { openSocket, prefixed, RawClient } from "../harness/raw_http2.ts";
@@ -239,14 +239,23 @@ const RESPONSES: Steps = {
       const client = await connect(shared);
       clients.push(client);
       const id = client.call(PIPELINE, null, { isEnd: false });
-      for (let j = 0; j < 30; j++) {
-        client.data(id, prefixed(PIPELINE_GET), false);
+      const response = client.responses.get(id)!;
+      // The node refuses gets while it still holds the responses of the last step.
+      while (response.bytes < WINDOW_BYTES_DEFAULT && !response.resetCode) {
+        for (let j = 0; j < 30; j++) {
+          client.data(id, prefixed(PIPELINE_GET), false);
+        }
+        await client.flush();
+        assert(await client.read());
       }
-      await client.flush();
     }
-    const first = clients[0]!.responses.get(1)!;
-    while (first.resetCode === null) assert(await clients[0]!.read());
-    assertEquals(first.resetCode, INTERNAL_ERROR);
+    // The node ends only as many streams as it must, and any of them can be the first.
+    const code = await Promise.any(clients.map(async (client) => {
+      const response = client.responses.get(1)!;
+      while (response.resetCode === null) assert(await client.read());
+      return response.resetCode;
+    }));
+    assertEquals(code, INTERNAL_ERROR);
     for (const client of clients) client[Symbol.dispose]();
   },
 
