@@ -23,7 +23,9 @@ import { RELEASE } from "./base/version.ts";
 import { KvConnect } from "./denokv/kv_connect.ts";
 import { EtcdServices } from "./etcd/services.ts";
 import { NodeRoutes } from "./server/node_routes.ts";
-import { textResponse } from "./server/http_routes.ts";
+import { consoleApi, consoleFiles } from "./console/routes.ts";
+import { Activity } from "./node/activity.ts";
+import { type Route, textResponse } from "./server/http_routes.ts";
 import type { ProxiedCall } from "./server/proxy.ts";
 import { GrpcServer } from "./server/server.ts";
 import { BackupService } from "./service/backup_service.ts";
@@ -97,12 +99,14 @@ interface Services {
   readonly grpc: GrpcServices;
   readonly etcd: EtcdServices;
   readonly denoKv: KvConnect;
+  readonly consoleApi: Route;
 }
 
 /** A running node. */
 export class Node {
   readonly #options: NodeOptions;
   readonly #scheduler = new Scheduler(SYSTEM_CLOCK);
+  readonly #activity = new Activity();
   readonly #known: KnownMembers;
   readonly #server: GrpcServer;
   readonly #http: NodeRoutes;
@@ -145,10 +149,13 @@ export class Node {
   }
 
   private constructor(options: NodeOptions, onWaiting: () => void) {
-    const { config, id, directory, without: absent = [], logger } = options;
+    const { config, id, directory, without: absent = [] } = options;
+    const logger = options.logger.observedBy((event) =>
+      this.#activity.addEvent(event)
+    );
     const { certificates = null } = options;
     checkAbsent(config, absent);
-    this.#options = options;
+    this.#options = { ...options, logger };
     this.#certificate = certificates === null
       ? null
       : new NodeCertificate(certificates, id);
@@ -167,6 +174,7 @@ export class Node {
       readable: directory,
       tls: this.#certificate,
       proxyTo: (call) => this.#proxyTo(call),
+      onTick: () => this.#sampleActivity(),
       isConnected: (nodeId) => this.#host?.peers.connected(nodeId) ?? false,
       isCutOff: () => this.#host?.health.isCutOff ?? false,
       databaseOf: (credentials) =>
@@ -288,14 +296,26 @@ export class Node {
     this.#services?.grpc.writeMetrics(text);
   }
 
+  #sampleActivity(): void {
+    this.#activity.addSample(Date.now(), [
+      ...this.#server.durations,
+      ...this.#services?.grpc.durations ?? [],
+      ...this.#http.httpPort.durationsOf(["snapshot_read", "atomic_write"]),
+    ]);
+  }
+
   /** The node that must serve a call; null for this one. */
   #proxyTo(
-    { path, credentials, database = DEFAULT, hop }: ProxiedCall,
+    { path, credentials, database = DEFAULT, hop, nodeId }: ProxiedCall,
   ): ProxyTarget | null {
     if (this.#services === null) return null;
     const { admin, router } = this.#services;
+    // Unauthenticated clients don't learn which nodes exist.
+    if (nodeId && admin.isUnauthenticated(credentials)) return null;
     // Only the leader of `default` knows how busy the databases are.
-    const target = path === LIST_DATABASES
+    const target = nodeId
+      ? router.proxyToNode(nodeId)
+      : path === LIST_DATABASES
       ? hop === null ? router.proxyToLeader(DEFAULT) : null
       : router.proxyTo(database, hop);
     // This node refuses unauthenticated clients itself, so that they can't take the place of others.
@@ -366,18 +386,18 @@ export class Node {
     const readiness = () =>
       this.#host?.health.readiness ??
         { isReady: false, reason: this.#server.notReady ?? "" };
+    // Clients try again after 503, but not after 404.
+    const whenServing =
+      (routeOf: (services: Services) => Route): Route => (request) =>
+        this.#services === null
+          ? textResponse(503, readiness().reason)
+          : routeOf(this.#services)(request);
     return new NodeRoutes({
       config,
       isSecure: this.#credentials.isSecure,
-      // Clients try again after 503, but not after 404.
-      gateway: (request) =>
-        this.#services === null
-          ? textResponse(503, readiness().reason)
-          : this.#services.etcd.gateway(request),
-      denoKv: (request) =>
-        this.#services === null
-          ? textResponse(503, readiness().reason)
-          : this.#services.denoKv.route(request),
+      gateway: whenServing(({ etcd }) => etcd.gateway),
+      denoKv: whenServing(({ denoKv }) => (request) => denoKv.route(request)),
+      console: [consoleFiles(), whenServing(({ consoleApi }) => consoleApi)],
       health: {
         get readiness() {
           return readiness();
@@ -556,6 +576,7 @@ export class Node {
       ...context,
       config,
       settings,
+      activity: (sinceMs) => this.#activity.since(sinceMs),
       status: async (database = DEFAULT) => ({
         ...this.#status(host, identity),
         ...database !== DEFAULT &&
@@ -580,7 +601,12 @@ export class Node {
     });
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);
-    return { admin, router, grpc, etcd, denoKv };
+    const api = consoleApi({
+      config,
+      roots: { dkv: grpc.root, etcd: etcd.root },
+      hasAuthentication: () => admin.authentication.isEnabled,
+    });
+    return { admin, router, grpc, etcd, denoKv, consoleApi: api };
   }
 
   // ---------------------------------------------------------------- end

@@ -683,8 +683,8 @@ export class Store {
     return this.#mvcc.list(range, options);
   }
 
-  /** For a `RangeReader`. */
-  get ranges(): RangeSource {
+  /** For a `RangeReader`, and for `store/history.ts`. */
+  get ranges(): RangeSource & Pick<Mvcc, "revisionAt" | "changedKeys"> {
     return this.#mvcc;
   }
 

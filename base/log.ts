@@ -19,6 +19,16 @@ export type LogFields = Readonly<Record<string, unknown>>;
 /** Receives each line, without a line break at its end. */
 export type LogSink = (line: string, level: LogLevel) => void;
 
+/** A line without its node. `text` is the message with its fields. */
+export interface LogEvent {
+  /** Milliseconds since 1970. */
+  readonly timeMs: number;
+  /** Never `debug`. */
+  readonly level: LogLevel;
+  /** One line. */
+  readonly text: string;
+}
+
 /** Options of {@linkcode Logger}. */
 export interface LoggerOptions {
   /** The id of the node, which precedes every message. */
@@ -31,6 +41,8 @@ export interface LoggerOptions {
   readonly sink?: LogSink;
   /** Returns milliseconds since 1970. Default: `Date.now`. */
   readonly now?: () => number;
+  /** Also gets the lines from the level info on, whichever are written. Default: nobody. */
+  readonly onEvent?: (event: LogEvent) => void;
 }
 
 /** Longer messages and field values are cut. */
@@ -56,6 +68,11 @@ export class Logger {
   /** Returns a logger that adds more fields to every line. */
   with(fields: LogFields): Logger {
     return new Logger(this.#options, { ...this.#fields, ...fields });
+  }
+
+  /** Returns the same logger with an `onEvent`. */
+  observedBy(onEvent: (event: LogEvent) => void): Logger {
+    return new Logger({ ...this.#options, onEvent }, this.#fields);
   }
 
   /** True if lines of this level are written. Check it before computing expensive fields. */
@@ -84,20 +101,23 @@ export class Logger {
   }
 
   #write(level: LogLevel, message: string, fields: LogFields = {}): void {
-    if (!this.writes(level)) return;
-    const time = new Date(this.#now()).toISOString();
-    const { node, format } = this.#options;
+    if (level === "debug" && !this.writes(level)) return;
+    const timeMs = this.#now();
+    const time = new Date(timeMs).toISOString();
+    const { node, format, onEvent } = this.#options;
     const head = { time, level, node, message: oneLine(cut(message)) };
     const entries = Object.entries({ ...this.#fields, ...fields }).filter((
       [, value],
     ) => value !== undefined);
-    const line = format === "json" ? jsonLine(head, entries) : [
-      time,
-      level.padEnd(5),
-      node,
+    const text = [
       head.message,
       ...entries.map(([name, value]) => `${name}=${showValue(value)}`),
     ].join(" ");
+    if (level !== "debug") onEvent?.({ timeMs, level, text });
+    if (!this.writes(level)) return;
+    const line = format === "json"
+      ? jsonLine(head, entries)
+      : `${time} ${level.padEnd(5)} ${node} ${text}`;
     this.#sink(line, level);
   }
 }

@@ -16,9 +16,6 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
-import { joinBytes } from "./bytes.ts";
-
 /** All keys of queues begin with it. */
 export const QUEUES = "queue:";
 /** The name of the only queue of a Deno KV database. */
@@ -37,6 +34,7 @@ const TIME_DIGITS = 12;
 /** A Deno KV value of the type `Uint8Array` begins with this byte. So an atomic write of Deno KV can enqueue. */
 const FORMAT = 3;
 const NEWLINE = 0x0a;
+const encoder = new TextEncoder();
 
 /** The folders of a queue that contain messages. */
 export const QUEUE_STATES = ["ready", "delayed", "running", "dead"] as const;
@@ -103,9 +101,9 @@ let count = 0;
 /** A unique id. Those of one process ascend, and end with a counter. */
 export function newMessageId(nowMs: number): string {
   if (sender === undefined || count === 2 ** 24) {
-    const random = Buffer.from(crypto.getRandomValues(new Uint8Array(8)));
-    sender = random.toString("hex", 0, 6);
-    count = random.readUInt16BE(6);
+    const [first = 0, ...others] = crypto.getRandomValues(new Uint16Array(4));
+    sender = others.map((one) => one.toString(16).padStart(4, "0")).join("");
+    count = first;
   }
   return timeDigits(nowMs) + sender + (count++).toString(16).padStart(6, "0");
 }
@@ -117,8 +115,20 @@ function timeDigits(timeMs: number): string {
 
 /** The format's byte, the header as a line of JSON, and the value. */
 export function encodeMessage({ header, value }: StoredMessage): Uint8Array {
-  const head = `${String.fromCharCode(FORMAT)}${JSON.stringify(header)}\n`;
-  return joinBytes([Buffer.from(head), value]);
+  const head = encoder.encode(
+    `${String.fromCharCode(FORMAT)}${JSON.stringify(header)}\n`,
+  );
+  const stored = new Uint8Array(head.length + value.length);
+  stored.set(head);
+  stored.set(value, head.length);
+  return stored;
+}
+
+/** The value of a dead letter that is ready again, with all its retries. */
+export function revivedMessage(stored: Uint8Array): Uint8Array {
+  const { header: old, value } = decodeMessage(stored);
+  const { failures: _, interruptions: __, ...header } = old;
+  return encodeMessage({ header, value });
 }
 
 /** Bytes in another format, which anybody with the permission can put there, count as the value. */

@@ -16,7 +16,7 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
+import { toLatin1 } from "./latin1.ts";
 
 const SLASH = 0x2f;
 const OPEN = 0x7b;
@@ -46,16 +46,15 @@ export function shardKeyOfRange(
   end: Uint8Array,
 ): Uint8Array | null {
   const shardKey = shardKeyOf(start);
-  const isOneKey = end.length === start.length + 1 && end.at(-1) === 0 &&
-    Buffer.compare(end.subarray(0, -1), start) === 0;
-  if (isOneKey) return shardKey;
+  const endText = toLatin1(end);
+  if (endText === `${toLatin1(start)}\0`) return shardKey;
   // All keys that begin like `start`, up to the byte after its shard key, have the same one.
   const last = shardKey.byteOffset - start.byteOffset + shardKey.length;
   const byte = start[last];
   if (byte === undefined || end.length === 0) return null;
   const after = start.slice(0, last + 1);
   after[last] = byte + 1;
-  return Buffer.compare(end, after) > 0 ? null : shardKey;
+  return endText > toLatin1(after) ? null : shardKey;
 }
 
 /** The number of the shard with a key, from 0. Text counts as its UTF-8 bytes. */

@@ -155,7 +155,17 @@ export const OPTIONS = {
   at: {
     kind: "text",
     value: "TIME",
-    about: "go back to this moment, such as 2026-12-25T10:15:00Z",
+    about: "a past moment: 2026-12-25T10:15:00Z, or 10m (ago)",
+  },
+  until: {
+    kind: "text",
+    value: "TIME",
+    about: "a later moment, like --at; default: now",
+  },
+  search: {
+    kind: "text",
+    value: "TEXT",
+    about: "print the keys at any depth that contain TEXT",
   },
   "at-revision": {
     kind: "text",
@@ -465,6 +475,12 @@ export class Arguments {
     return text === undefined ? undefined : parseDurationMs(text, `--${name}`);
   }
 
+  /** A moment in Unix milliseconds. */
+  moment(name: NamesOf<"text">): number | undefined {
+    const text = this.text(name);
+    return text === undefined ? undefined : parseMoment(text, `--${name}`);
+  }
+
   /** An option's value as a lease id. */
   lease(name: NamesOf<"text">): bigint | undefined {
     const text = this.textOrEmpty(name);
@@ -513,6 +529,23 @@ export function parseDurationMs(text: string, name: string): number {
     );
   }
   return Number(count) * unitMs;
+}
+
+const TIME_REGEXP =
+  /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
+
+/** Parses a time with its zone, or a duration before now, into Unix milliseconds. */
+function parseMoment(text: string, name: string): number {
+  const timeMs = /^\d+(ms|[smhd])$/.test(text)
+    ? Date.now() - parseDurationMs(text, name)
+    : TIME_REGEXP.test(text)
+    ? Date.parse(text)
+    : NaN;
+  // In the API, 0 means now.
+  if (!Number.isNaN(timeMs)) return Math.max(1, timeMs);
+  throw new UsageError(
+    `${name} takes a time with its zone, such as 2026-12-25T10:15:00Z, or an age such as 10m, not ${text}`,
+  );
 }
 
 /** Parses a lease id: a signed 64-bit integer other than 0. */

@@ -24,14 +24,8 @@ import type { Client } from "../client/client.ts";
 import { type Endpoint, isTransient } from "../client/endpoints.ts";
 import { CommandError, EXIT, UsageError } from "./arguments.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
-import {
-  counted,
-  formatCount,
-  note,
-  ProgressBar,
-  StopSignals,
-  table,
-} from "./terminal.ts";
+import { note, ProgressBar, StopSignals, table } from "./terminal.ts";
+import { counted, formatCount } from "../base/text.ts";
 
 const RETAIN_MS = 24 * 3_600_000;
 /** Responses that may wait for the disk. Each has about 256 KiB. */

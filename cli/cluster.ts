@@ -111,7 +111,7 @@ async function run(config: Config, data: string): Promise<number> {
   const specOf = (id: string) => ({ config, id, dataDir: `${data}/${id}` });
   const launcher = new ClusterLauncher(specOf);
   const nodes = config.nodes.map(({ id }) => launcher.launch(id));
-  const announce = createAnnouncer(config);
+  const announce = createAnnouncer(config, data);
   let stopping = false;
   const width = Math.max(...nodes.map((node) => node.id.length));
   for (const [at, node] of nodes.entries()) {
@@ -181,7 +181,14 @@ function localTime(time: Date): string {
 /** Reports when all nodes are listening, and each new leader of the database `default`. */
 function createAnnouncer(
   config: Config,
+  data: string,
 ): (node: NodeProcess, line: string) => void {
+  const { id = "", http } = config.nodes.find(({ http }) => http !== null) ??
+    {};
+  const scheme = http && certificatesBeside(`${data}/${id}`, id)
+    ? "https"
+    : "http";
+  const consoleUrl = http ? `${scheme}://${http.address}/` : null;
   const addresses = config.nodes.map(({ address }) => address).join(",");
   const endpoints = addresses.startsWith(DEFAULT_ENDPOINTS)
     ? ""
@@ -201,6 +208,7 @@ function createAnnouncer(
     leader = id;
     print(green(`${bold(id)} is the leader (process ${pid})`));
     if (isFirst) {
+      if (consoleUrl !== null) print(`the console is at ${bold(consoleUrl)}`);
       print("in another terminal, try:");
       for (const command of ["put greeting hello", "get greeting", "status"]) {
         print(`  ${typed(command + endpoints)}`);

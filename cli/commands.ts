@@ -37,7 +37,7 @@ const CLIENT = [
   "help",
 ] as const;
 const KEYS_CLIENT = ["database", ...CLIENT] as const;
-const READ = ["revision", "serializable", ...KEYS_CLIENT] as const;
+const READ = ["at", "revision", "serializable", ...KEYS_CLIENT] as const;
 const KEYS = ["prefix", "from", "to"] as const;
 const CLUSTER = ["config", "cluster", "nodes", "http-hosts"] as const;
 const NODE = [
@@ -60,6 +60,7 @@ const NODE = [
   "log-format",
 ] as const;
 const REPLACED = "time until a crashed holder is replaced; default 10s";
+const SINCE = "the past state as a revision, instead of --at";
 const PATIENT = "time limit per request: 800ms, 5s, 2m; default 30s";
 
 /** All commands, in the order of the general help. */
@@ -122,6 +123,45 @@ export const COMMANDS = {
       "dkv list gre --limit 10",
       "dkv list --from a --to h --reverse",
     ],
+  },
+  browse: {
+    usage: ["[PREFIX]"],
+    about: "print the keys and folders directly below a prefix",
+    details: [
+      "A folder is a prefix that ends in /. Each line has the number of keys and the size of their values; ~ marks an estimate. This is fast with any number of keys.",
+    ],
+    options: ["search", "serializable", ...KEYS_CLIENT],
+    examples: ["dkv browse", "dkv browse --search eet"],
+  },
+  history: {
+    usage: ["KEY"],
+    about: "print the earlier values of a key",
+    details: [
+      "Prints each put and delete with its revision and time, the newest first. By default, the cluster keeps them for an hour.",
+    ],
+    options: ["limit", ...KEYS_CLIENT],
+    examples: ["dkv history greeting"],
+  },
+  diff: {
+    usage: ["KEY --at TIME", "--prefix P --at TIME [--until TIME]"],
+    about: "print what has changed since a moment",
+    details: [
+      "Prints each key that was created, changed or deleted, with the beginning of its old and new value. --json prints the whole values. The exit code is 1 if nothing has changed.",
+    ],
+    options: [...KEYS, "at", "revision", "until", ...KEYS_CLIENT],
+    meanings: { revision: SINCE },
+    examples: ["dkv diff --prefix gre --revision 1"],
+  },
+  revert: {
+    usage: ["KEY --at TIME", "--prefix P --at TIME [--until TIME]"],
+    about: "undo the changes since a moment",
+    details: [
+      "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time.",
+      "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended.",
+    ],
+    options: [...KEYS, "at", "revision", "until", ...KEYS_CLIENT],
+    meanings: { revision: SINCE },
+    examples: ["dkv put draft oops", "dkv revert draft --revision 1"],
   },
   watch: {
     usage: ["[KEY]", "--prefix P", "--from KEY --to KEY"],
@@ -236,6 +276,17 @@ export const COMMANDS = {
       "dkv elect team/lead --leader",
     ],
   },
+  locks: {
+    usage: ["[PREFIX]"],
+    about: "print the holders and waiters of locks",
+    details: [
+      "Also prints the leaders and candidates of elections, and the locks of etcd's clients. To end a lock, revoke its lease. The exit code is 1 if no lock is held.",
+    ],
+    options: KEYS_CLIENT,
+    examples: [
+      "dkv lock jobs/nightly -- sleep 3 & until dkv locks jobs/; do sleep 0.1; done",
+    ],
+  },
   queue: {
     usage: ["list [NAME]", "retry NAME ID | --all", "drop NAME ID | --all"],
     about: "show queues; retry or drop dead letters",
@@ -269,6 +320,15 @@ export const COMMANDS = {
         "time limit for each node; at most 2s, the default. Also limits --wait",
     },
     examples: ["dkv status", "dkv status --json"],
+  },
+  events: {
+    usage: [""],
+    about: "print the recent log lines of all nodes",
+    details: [
+      "Each running node remembers its last 200 lines, such as elections, moves, and slow or full disks. Only for the role root.",
+    ],
+    options: CLIENT,
+    examples: ["dkv events"],
   },
   compact: {
     usage: [""],

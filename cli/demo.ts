@@ -9,7 +9,7 @@ import { parseAddresses } from "../client/addresses.ts";
 import { DkvError } from "../base/errors.ts";
 import { defaultConfig, typed } from "./installation.ts";
 import { onStop } from "./launch.ts";
-import { counted } from "./terminal.ts";
+import { counted } from "../base/text.ts";
 import { Report, seconds, VerificationError } from "./demo_report.ts";
 import { DemoCluster, runningNodes } from "./demo_cluster.ts";
 import * as steps from "./demo_steps.ts";

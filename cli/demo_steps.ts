@@ -15,7 +15,7 @@ import type {
 } from "../client/client.ts";
 import { assert } from "../base/errors.ts";
 import { Load } from "./demo_load.ts";
-import { counted } from "./terminal.ts";
+import { counted } from "../base/text.ts";
 import { type Cell, type Report, seconds, tick } from "./demo_report.ts";
 import {
   type DemoCluster,

@@ -20,7 +20,7 @@ import {
   isExpired,
   toDenoKvNumber,
 } from "../base/denokv_value.ts";
-import { printable } from "./terminal.ts";
+import { printable } from "../base/text.ts";
 
 /** Levels of nested objects to show; deeper ones are abbreviated. */
 const INSPECT_DEPTH = 8;

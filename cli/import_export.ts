@@ -30,7 +30,8 @@ import {
   type Invocation,
   mapShards,
 } from "./invocation.ts";
-import { listedKeys, openFile, readOptions } from "./keys.ts";
+import { openFile } from "./keys.ts";
+import { listedKeys, readOptions } from "./selection.ts";
 import {
   formatRecord,
   formatRevision,
@@ -39,13 +40,8 @@ import {
   parseRecord,
   readLines,
 } from "./json_lines.ts";
-import {
-  formatCount,
-  note,
-  Output,
-  ProgressBar,
-  StopSignals,
-} from "./terminal.ts";
+import { note, Output, ProgressBar, StopSignals } from "./terminal.ts";
+import { formatCount } from "../base/text.ts";
 
 const KIB = 1024;
 /**

@@ -19,7 +19,7 @@ import { bytesField } from "../client/result.ts";
 import { LIMITS } from "../base/limits.ts";
 import { CommandError } from "./arguments.ts";
 import { denoKvText } from "./denokv_text.ts";
-import { decodeUtf8 } from "./terminal.ts";
+import { decodeUtf8 } from "../base/text.ts";
 
 const KIB = 1024;
 /** The largest key and value with every byte escaped as `\u0000`, and room for other fields. */

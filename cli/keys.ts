@@ -13,7 +13,7 @@ import {
   parseInt64,
   UsageError,
 } from "./arguments.ts";
-import type { Change, Client, Entry, Keys } from "../client/client.ts";
+import type { Change, Client, Entry } from "../client/client.ts";
 import { LIMITS } from "../base/limits.ts";
 import { assert, DkvError, hasCode } from "../base/errors.ts";
 import {
@@ -25,13 +25,10 @@ import {
 } from "./invocation.ts";
 import { denoKvText, parseDenoKvText } from "./denokv_text.ts";
 import { changeJson, entryJson } from "./json_lines.ts";
-import {
-  note,
-  printable,
-  shortened,
-  StopSignals,
-  terminalColumns,
-} from "./terminal.ts";
+import { note, StopSignals, terminalColumns } from "./terminal.ts";
+import { printable, shortened } from "../base/text.ts";
+import type { Target } from "../client/operation.ts";
+import { listedKeys, readOptions, selectsAll, targetOf } from "./selection.ts";
 import { joinBytes } from "../base/bytes.ts";
 
 const TAB = new Uint8Array([0x09]);
@@ -115,10 +112,11 @@ async function readAll(
 export async function get(invocation: Invocation): Promise<number> {
   const { args, out } = invocation;
   const [key] = args.expect("KEY");
-  const options = readOptions(args);
-  await using client = await connectClient(args);
   // Binary keys of Deno KV can only be given as `list` prints them.
-  const entry = await client.get(parseDenoKvText(key) ?? key, options);
+  const target = { key: parseDenoKvText(key) ?? key };
+  const reader = await connectReader(args, target);
+  await using client = reader.client;
+  const entry = await client.get(target.key, reader.options);
   if (entry === null) return notFound(`Key not found: ${key}`);
   const text = out.isTerminal
     ? denoKvText(entry.keyBytes, entry.value)?.value ??
@@ -126,6 +124,21 @@ export async function get(invocation: Invocation): Promise<number> {
     : entry.value;
   await printResult(invocation, { json: entryJson(entry), text });
   return EXIT.done;
+}
+
+/** A client and its options for `--at`, `--revision` and `--serializable`. */
+async function connectReader(args: Arguments, target: Target) {
+  const options = readOptions(args);
+  const timeMs = args.moment("at");
+  if (timeMs === undefined) {
+    return { client: await connectClient(args), options };
+  }
+  if (options.revision !== undefined) {
+    throw new UsageError("--at and --revision exclude each other");
+  }
+  const { connectAt } = await import("./history.ts");
+  const { client, revision } = await connectAt(args, { target, timeMs });
+  return { client, options: { ...options, revision } };
 }
 
 /** `dkv ttl KEY`: prints the time until a key expires. */
@@ -238,14 +251,16 @@ export async function list(invocation: Invocation): Promise<number> {
   const { args, out } = invocation;
   const limit = args.number("limit");
   const keysOnly = args.flag("keys-only");
+  const keys = listedKeys(args);
+  const reader = await connectReader(args, keys);
+  await using client = reader.client;
   const options = {
-    ...listedKeys(args),
-    ...readOptions(args),
+    ...keys,
+    ...reader.options,
     keysOnly,
     reverse: args.flag("reverse"),
     ...(limit === undefined ? {} : { limit }),
   };
-  await using client = await connectClient(args);
   const columns = terminalColumns();
   let count = 0;
   for await (const entry of client.list(options)) {
@@ -354,72 +369,4 @@ export async function incr(invocation: Invocation): Promise<number> {
     text: value,
   });
   return EXIT.done;
-}
-
-// ------------------------------------------------------------------ arguments
-
-/** The keys selected for `list` and `export`; all keys by default. */
-export function listedKeys(args: Arguments): Keys {
-  const [word = "", ...rest] = args.positionals;
-  const prefix = args.textOrEmpty("prefix");
-  const range = rangeOf(args);
-  if (rest.length > 0 || word !== "" && prefix !== undefined) {
-    throw new UsageError(`${args.command} takes one PREFIX`);
-  }
-  if (range === undefined) return { prefix: prefix ?? word };
-  if (word !== "" || prefix !== undefined) {
-    throw new UsageError(
-      `${args.command} takes PREFIX or --from KEY --to KEY, not both`,
-    );
-  }
-  return { range };
-}
-
-/** True without any argument that selects keys, or with an empty prefix. */
-function selectsAll(args: Arguments): boolean {
-  return args.positionals.length === 0 && args.afterDashes === null &&
-    !args.textOrEmpty("prefix") && rangeOf(args) === undefined;
-}
-
-/**
- * The keys selected for `del` and `watch`. Throws if there are none, because `dkv del` alone must
- * not delete everything.
- */
-function targetOf(args: Arguments): { key: string } | Keys {
-  const prefix = args.text("prefix");
-  const range = rangeOf(args);
-  const words = [...args.positionals, ...args.afterDashes ?? []];
-  const [key] = words;
-  const given = words.length + Number(prefix !== undefined) +
-    Number(range !== undefined);
-  if (key === "") throw new UsageError("KEY is empty");
-  if (given !== 1) {
-    throw new UsageError(
-      `${args.command} takes KEY, --prefix P, or --from KEY --to KEY`,
-    );
-  }
-  if (key !== undefined) return { key };
-  if (prefix !== undefined) return { prefix };
-  return { range: range ?? {} };
-}
-
-function rangeOf(
-  args: Arguments,
-): { start?: string; end?: string } | undefined {
-  const start = args.text("from");
-  const end = args.text("to");
-  if (start === undefined && end === undefined) return undefined;
-  return {
-    ...(start === undefined ? {} : { start }),
-    ...(end === undefined ? {} : { end }),
-  };
-}
-
-/** The options `--revision` and `--serializable`. */
-export function readOptions(
-  args: Arguments,
-): { serializable: boolean; revision?: number } {
-  const revision = args.number("revision");
-  const serializable = args.flag("serializable");
-  return revision === undefined ? { serializable } : { serializable, revision };
 }

@@ -24,7 +24,8 @@ import {
   printResult,
 } from "./invocation.ts";
 import { entryJson } from "./json_lines.ts";
-import { note, oneLine, printable, StopSignals } from "./terminal.ts";
+import { note, oneLine, StopSignals } from "./terminal.ts";
+import { printable } from "../base/text.ts";
 
 /** A command that ignores SIGTERM for this long is killed. */
 const TERMINATE_MS_MAX = 5000;

@@ -9,24 +9,20 @@ import { setTimeout as delay } from "node:timers/promises";
 import { addressProblem, isSameAddress } from "../base/address.ts";
 import { DkvError } from "../base/errors.ts";
 import { joinHostPort, splitHostPort } from "../base/host_port.ts";
-import { ProtoCodec } from "../base/proto_codec.ts";
-import { schemaOf } from "../base/proto_schema.ts";
+import { call } from "./inspection.ts";
 import type { Client, DatabaseList } from "../client/client.ts";
-import { responseReader } from "../client/messages.ts";
-import PROTO from "../proto/kvstore.proto" with { type: "text" };
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
 import { provideCertificate } from "./certs.ts";
 import {
   isLimited,
   type MemberCondition,
   membersOf,
-} from "./cluster_summary.ts";
+} from "../client/cluster_summary.ts";
 import { typed } from "./installation.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
 import { Monitor } from "./status.ts";
 import { note, table } from "./terminal.ts";
 
-const MESSAGES = new ProtoCodec(schemaOf(PROTO), { unknownFields: "skip" });
 const POLL_MS = 500;
 /** A change may have to wait for an election, and for the previous change. */
 const TIMEOUT_MS = 15_000;
@@ -313,12 +309,11 @@ class Members {
     await this.#print({ nodeId, address, options }, lines.join("\n"));
   }
 
-  async #change(change: Change): Promise<NodeSetup> {
-    const response = await this.#client.request("Cluster/ChangeMembers", {
-      request: MESSAGES.encode("ChangeMembersRequest", change),
+  #change(change: Change): Promise<NodeSetup> {
+    return call(this.#client, "Cluster/ChangeMembers", {
+      ...change,
       write: true,
     });
-    return MESSAGES.read(responseReader(response), "ChangeMembersResponse");
   }
 
   async #members(): Promise<MemberCondition[]> {

@@ -15,14 +15,8 @@ import {
   notFound,
   printResult,
 } from "./invocation.ts";
-import {
-  counted,
-  formatDuration,
-  oneLine,
-  printable,
-  shortened,
-  table,
-} from "./terminal.ts";
+import { oneLine, table } from "./terminal.ts";
+import { counted, formatDuration, printable, shortened } from "../base/text.ts";
 
 /** How much of a value or an error a line shows. */
 const SHOWN_CHARACTERS = 60;

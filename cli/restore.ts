@@ -24,15 +24,14 @@ import { ROOT_USER, type User } from "../store/users.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import { scratchDirectory, seekable } from "./backup.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
-import { counted, note, ProgressBar } from "./terminal.ts";
+import { note, ProgressBar } from "./terminal.ts";
+import { counted } from "../base/text.ts";
 
 /** For one step. Long enough for an election, or for a node that restarts. */
 const TIMEOUT_MS = 60_000;
 /** Sending blocks again sooner would add to the work of a cluster that is already slow. */
 const ATTEMPT_MS = 15_000;
 /** RFC 3339. Without a zone, a time would depend on the machine that runs the command. */
-const TIME_REGEXP =
-  /^\d{4}-\d\d-\d\d[T ]\d\d:\d\d(:\d\d(\.\d+)?)?(Z|[+-]\d\d:\d\d)$/;
 
 /** `dkv restore`. */
 export async function restore(invocation: Invocation): Promise<number> {
@@ -115,9 +114,9 @@ async function cancel(invocation: Invocation): Promise<number> {
 function selectionOf(args: Arguments, { isDenoKv }: { isDenoKv: boolean }) {
   const database = args.text("database");
   const as = args.text("as") ?? database;
-  const at = args.text("at");
+  const atMs = args.moment("at");
   const atRevision = args.number("at-revision");
-  if (isDenoKv && (at ?? atRevision) !== undefined) {
+  if (isDenoKv && (atMs ?? atRevision) !== undefined) {
     throw new UsageError(
       "A file of Deno KV has only one state: leave out --at and --at-revision",
     );
@@ -125,15 +124,11 @@ function selectionOf(args: Arguments, { isDenoKv }: { isDenoKv: boolean }) {
   if (!isDenoKv && database === undefined && as !== undefined) {
     throw new UsageError("--as needs --database");
   }
-  if (at === undefined) return { database, as, atRevision };
+  if (atMs === undefined) return { database, as, atRevision };
   if (atRevision !== undefined) {
     throw new UsageError("--at and --at-revision exclude each other");
   }
-  const atMs = TIME_REGEXP.test(at) ? Date.parse(at) : NaN;
-  if (!Number.isNaN(atMs)) return { database, as, atMs };
-  throw new UsageError(
-    `--at takes a time with its zone, such as 2026-12-25T10:15:00Z, not ${at}`,
-  );
+  return { database, as, atMs };
 }
 
 function hasRootPassword({ users }: Backup): boolean {

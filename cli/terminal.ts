@@ -5,6 +5,7 @@
  * @module
  */
 
+import { formatCount, formatDuration } from "../base/text.ts";
 import { bold, setColorEnabled } from "@std/fmt/colors";
 import { after } from "../base/timer.ts";
 
@@ -16,7 +17,6 @@ const BAR_WIDTH = 24;
 const RATE_MS = 3000;
 
 const encoder = new TextEncoder();
-const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** The part of `Deno.stdout` that {@linkcode Output} uses. */
 export interface Sink {
@@ -87,42 +87,6 @@ export function readVariable(name: string): string | undefined {
   return state === "granted" ? Deno.env.get(name) : undefined;
 }
 
-/** Decodes UTF-8; null if the bytes are invalid. */
-export function decodeUtf8(bytes: Uint8Array): string | null {
-  try {
-    return strict.decode(bytes);
-  } catch {
-    return null;
-  }
-}
-
-/**
- * Formats bytes for a terminal. Control characters are escaped, because stored data must not move
- * the cursor or change colors; so is everything except ASCII if the bytes aren't UTF-8.
- *
- * @param options `lines` keeps newlines and tabs.
- */
-export function printable(bytes: Uint8Array, { lines = false } = {}): string {
-  const text = decodeUtf8(bytes);
-  if (text === null) {
-    return Array.from(
-      bytes,
-      (byte) =>
-        byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : hex(byte),
-    ).join("");
-  }
-  // deno-lint-ignore no-control-regex -- control characters are what it looks for
-  return text.replace(/[\u0000-\u001f\u007f-\u009f]/g, (character) => {
-    if (character === "\n") return lines ? character : "\\n";
-    if (character === "\t") return lines ? character : "\\t";
-    return hex(character.charCodeAt(0));
-  });
-}
-
-function hex(code: number): string {
-  return `\\x${code.toString(16).padStart(2, "0")}`;
-}
-
 /** The width of the terminal; 80 columns if it is unknown. */
 export function terminalColumns(): number {
   try {
@@ -130,16 +94,6 @@ export function terminalColumns(): number {
   } catch {
     return 80;
   }
-}
-
-/**
- * Shortens a text to `length` characters, the last of which is then an ellipsis. A character that
- * takes two columns counts as one.
- */
-export function shortened(text: string, length: number): string {
-  if (text.length <= length) return text;
-  // Half a surrogate pair isn't a character.
-  return `${text.slice(0, length - 1).replace(/[\ud800-\udbff]$/, "")}…`;
 }
 
 /**
@@ -163,26 +117,6 @@ export function table(
   const line = (row: readonly string[]) =>
     row.map((cell, at) => cell.padEnd(widths[at] ?? 0)).join("  ").trimEnd();
   return [bold(line(headings)), ...rows.map((row) => paint(line(row), row))];
-}
-
-/** `1,234,567`. */
-export function formatCount(count: number): string {
-  return Math.round(count).toLocaleString("en-US");
-}
-
-/** `1 key`, `2,000 keys`. */
-export function counted(count: number, noun: string): string {
-  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
-}
-
-/** `0:07`, `12:40`, `2:05:00`. */
-export function formatDuration(seconds: number): string {
-  const whole = Math.ceil(seconds);
-  const pad = (number: number) => String(number).padStart(2, "0");
-  const hours = Math.floor(whole / 3600);
-  const minutes = Math.floor(whole % 3600 / 60);
-  const rest = `${hours > 0 ? pad(minutes) : minutes}:${pad(whole % 60)}`;
-  return hours > 0 ? `${hours}:${rest}` : rest;
 }
 
 /** Joins the lines of a text, so that an error message is always one line. */

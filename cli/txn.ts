@@ -39,7 +39,7 @@ import { unreachable } from "../base/errors.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
 import { openFile } from "./keys.ts";
 import { entryJson, readLines } from "./json_lines.ts";
-import { printable } from "./terminal.ts";
+import { printable } from "../base/text.ts";
 
 /** The unparsed conditions and operations of a transaction. */
 export interface Clauses {

@@ -21,7 +21,8 @@ import {
   printResult,
 } from "./invocation.ts";
 import { readPassword } from "./identity.ts";
-import { note, printable, table } from "./terminal.ts";
+import { note, table } from "./terminal.ts";
+import { printable } from "../base/text.ts";
 import { afterChange } from "../base/outcome.ts";
 
 interface UserCommand {

@@ -58,7 +58,9 @@ const TIMEOUT_MS_MAX = 99_999_999;
 export type Method =
   | "Cluster/Backup"
   | `Users/${"LogIn" | "ChangeUsers" | "ListUsers"}`
-  | `Cluster/${"Status" | "TransferLeadership"}`
+  | `Cluster/${"Status" | "Activity" | "TransferLeadership"}`
+  | `History/${"Locate" | "Versions" | "Diff" | "Revert"}`
+  | `KeyValue/${"Browse" | "ListLocks"}`
   | `Cluster/${"ChangeMembers" | "FinalizeUpgrade"}`
   | `Databases/${"ListDatabases" | "ChangeDatabases"}`
   | `KeyValue/${"Pipeline" | "List" | "Count" | "Watch" | "Compact"}`

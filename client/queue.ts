@@ -6,12 +6,11 @@
  */
 
 import {
-  decodeMessage,
   dueMsOf,
-  encodeMessage,
   idOf,
   QUEUE_STATES,
   queuePrefix,
+  revivedMessage,
   waitingKey,
 } from "../base/queue_format.ts";
 import {
@@ -206,11 +205,9 @@ export class Queue {
   }
 
   async #revive(entry: Entry, options: CallOptions): Promise<boolean> {
-    const { header: old, value } = decodeMessage(entry.value);
-    const { failures: _, interruptions: __, ...header } = old;
     const { ok } = await this.#keys.atomic().check(entry.key, entry)
       .delete(entry.key)
-      .put(waitingKey(idOf(entry.key), null), encodeMessage({ header, value }))
+      .put(waitingKey(idOf(entry.key), null), revivedMessage(entry.value))
       .commit(options);
     return ok;
   }

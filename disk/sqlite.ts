@@ -27,11 +27,13 @@ import {
 } from "./row_codec.ts";
 import { assert, type DkvError, hasCode } from "../base/errors.ts";
 import {
+  type Boundary,
   type TimelineBlock,
   timelineBlockOf,
   type TimelineHorizon,
   TimelineTable,
 } from "./timeline_table.ts";
+import type { Point } from "./timeline_block.ts";
 import {
   type BlockPage,
   type BlockRange,
@@ -251,6 +253,11 @@ export class SqliteRows implements Rows {
 
   timelineAfter(index: number): TimelineBlock | null {
     return this.#run(() => this.#timeline.after(index));
+  }
+
+  /** See {@linkcode TimelineTable.search}. */
+  searchTimeline(isReached: (point: Point) => boolean): Boundary {
+    return this.#run(() => this.#timeline.search(isReached));
   }
 
   pruneTimeline(horizon: TimelineHorizon): void {

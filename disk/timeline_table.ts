@@ -10,11 +10,17 @@
 
 import { crc32 } from "node:zlib";
 import { LIMITS } from "../base/limits.ts";
+import { Reader } from "../base/protobuf.ts";
 import type { StoreState } from "../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import { isBlob } from "./row_codec.ts";
 import type { Statements } from "./schema.ts";
-import { encodeEvents, type TimelineEvent } from "./timeline_block.ts";
+import {
+  decodeEvents,
+  encodeEvents,
+  type Point,
+  type TimelineEvent,
+} from "./timeline_block.ts";
 
 /** The events of the entries after `afterIndex`, up to `lastIndex`. */
 export interface TimelineBlock {
@@ -40,6 +46,12 @@ export type TimelineColumns = [
 
 /** Blocks before this revision or this log time are no longer needed. */
 export type TimelineHorizon = Pick<TimelineBlock, "revision" | "timeMs">;
+
+/** The two adjacent points at which a condition becomes true. Null at either end of the timeline. */
+export interface Boundary {
+  readonly before: Point | null;
+  readonly after: Point | null;
+}
 
 const BLOCK_EVENTS = 256;
 /** The approximate size of a row without its data. */
@@ -104,22 +116,62 @@ export class TimelineTable {
     return this.#decode(this.#sql.timelineAfter.get(index));
   }
 
+  /** A binary search. Once `isReached` is true for a point, it must be for all later ones. */
+  search(isReached: (point: Point) => boolean): Boundary {
+    let before: Point | null = null;
+    let after: Point | null = null;
+    /** Takes the closest points of a block, and says where to go on. */
+    const narrow = (events: Iterable<TimelineEvent>) => {
+      let isEarly = false;
+      for (const event of events) {
+        if (event.type !== "entry") continue;
+        if (isReached(event.point)) {
+          after = event.point;
+          return isEarly ? "found" : "earlier";
+        }
+        before = event.point;
+        isEarly = true;
+      }
+      return isEarly ? "later" : "earlier";
+    };
+    if (narrow(this.#events) !== "earlier") return { before, after };
+    let low = this.#first?.afterIndex ?? 0;
+    let high = this.#decode(this.#sql.timelineLast.get())?.lastIndex ?? 0;
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2);
+      const block = this.after(middle)!;
+      const reader = new Reader(block.data, this.#path, "DATA_CORRUPT");
+      const side = narrow(decodeEvents(reader));
+      if (side === "found") break;
+      if (side === "later") low = block.lastIndex;
+      else high = Math.min(middle, block.afterIndex);
+    }
+    return { before, after };
+  }
+
   /** The approximate size of the table. */
   get bytes(): number {
     const first = this.#first;
     return first === null ? 0 : this.#end - first.offsetBytes;
   }
 
-  /** Removes some blocks that are too old or too many. Returns true if it changed the table. */
+  /**
+   * Removes some blocks that are too old or too many. The last old one stays, because it says which
+   * revision was current at the horizon. Returns true if it changed the table.
+   */
   prune({ revision, timeMs }: TimelineHorizon): boolean {
+    const isNeeded = (block: TimelineBlock) =>
+      block.revision >= revision && block.timeMs >= timeMs;
     let lastIndex = 0;
     for (let count = 0; count < PRUNE_BLOCKS_MAX; count++) {
       const first = this.#first;
       if (first === null) break;
-      const isNeeded = first.revision >= revision && first.timeMs >= timeMs;
-      if (isNeeded && this.bytes <= LIMITS.timelineBytesMax) break;
+      const isSmall = this.bytes <= LIMITS.timelineBytesMax;
+      if (isSmall && isNeeded(first)) break;
+      const second = this.after(first.lastIndex);
+      if (isSmall && (second === null || isNeeded(second))) break;
       lastIndex = first.lastIndex;
-      this.#oldest = this.after(lastIndex);
+      this.#oldest = second;
     }
     if (lastIndex > 0) this.#sql.timelineRemove.run(lastIndex);
     return lastIndex > 0;

@@ -14,6 +14,7 @@ import { loadProtos } from "../grpc/proto.ts";
 import type { Route } from "../server/http_routes.ts";
 import { withSizeLimits } from "./request_size.ts";
 import { asLockStatus } from "./errors.ts";
+import type protobuf from "protobufjs";
 import { gatewayRoute } from "./gateway.ts";
 import {
   type EtcdContext,
@@ -73,6 +74,8 @@ export class EtcdServices {
   });
   /** All message and service definitions; also used for gRPC reflection. */
   readonly definition: PackageDefinition = this.#protos.definitions;
+  /** The parsed `.proto` files. */
+  readonly root: protobuf.Root = this.#protos.root;
   /** The same services with JSON over HTTP. */
   readonly gateway: Route = gatewayRoute(
     Object.keys(SERVICES).map((name) => this.#protos.root.lookupService(name)),

@@ -16,6 +16,8 @@
  * @module
  */
 
+import type { Point } from "../disk/timeline_block.ts";
+import type { Boundary } from "../disk/timeline_table.ts";
 import { GroupBudgets } from "../base/resources.ts";
 import type { Step } from "../base/scheduler.ts";
 import { CLUSTER_VERSION_MAX } from "../base/version.ts";
@@ -276,6 +278,11 @@ export class Group {
       wallMsOf,
       reachedMs: wallTimeMs + this.#clock.timeMs - timeMs,
     });
+  }
+
+  /** Finds the first applied entry for which a condition holds, as it must for all later ones. */
+  timeline(isReached: (point: Point) => boolean): Boundary {
+    return this.#disk.rows.searchTimeline(isReached);
   }
 
   /** True if keys have expired and aren't deleted yet: any, or some of these. */

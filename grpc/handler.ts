@@ -55,6 +55,8 @@ export interface GrpcOptions extends ApiOptions {
   settings: Settings;
   /** With a database, `role` and `leader` are those of its group. */
   status(database?: string): Promise<Record<string, unknown>>;
+  /** The fields of an `ActivityResponse`. */
+  activity(sinceMs: number): Record<string, unknown>;
 }
 
 /** A `Header` message. */

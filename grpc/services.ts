@@ -56,7 +56,8 @@ import { encodeBackupResponse } from "../backup/request.ts";
 import { serveBackup } from "./backup.ts";
 import { Health } from "./health.ts";
 import { servePipeline } from "./pipeline.ts";
-import type { MetricsText } from "../base/metrics.ts";
+import type protobuf from "protobufjs";
+import type { Histogram, MetricsText } from "../base/metrics.ts";
 import { PipelineCodec } from "./pipeline_codec.ts";
 import type { KeyValueService } from "../service/key_value_service.ts";
 import type { CallOptions } from "../service/admission.ts";
@@ -70,9 +71,10 @@ import {
   putCodec,
   type WireListResponse,
 } from "./codec.ts";
-import { definitionsOf } from "./proto.ts";
+import { loadProtos } from "./proto.ts";
 import { DATABASES } from "./databases.ts";
 import { changeMembers } from "./members.ts";
+import { BROWSING, HISTORY } from "./inspection.ts";
 import { USERS } from "./users.ts";
 import { serveWatch } from "./watch.ts";
 import { DEFAULT } from "../store/catalogue.ts";
@@ -88,14 +90,14 @@ import { OperationStatistics } from "../server/call_statistics.ts";
 export class GrpcServices {
   readonly #context: Context;
   readonly #health = new Health(["kvstore.v1.KeyValue", "kvstore.v1.Cluster"]);
-  readonly #definition: PackageDefinition;
+  readonly #protos = loadProtos([KVSTORE_PROTO], {
+    longs: String,
+    enums: String,
+    defaults: true,
+  });
+  readonly #definition: PackageDefinition = this.#protos.definitions;
 
   constructor(options: GrpcOptions) {
-    this.#definition = definitionsOf([KVSTORE_PROTO], {
-      longs: String,
-      enums: String,
-      defaults: true,
-    });
     const operations = new OperationStatistics();
     const make = (service: KeyValueService): Context => ({
       ...options,
@@ -138,6 +140,16 @@ export class GrpcServices {
     addReflection(server, { ...this.#definition, ...reflectAlso });
   }
 
+  /** The parsed `.proto` file. */
+  get root(): protobuf.Root {
+    return this.#protos.root;
+  }
+
+  /** Those of the operations in pipelines. */
+  get durations(): Histogram[] {
+    return this.#context.operations.durations;
+  }
+
   writeMetrics(text: MetricsText): void {
     this.#context.operations.write(text);
   }
@@ -152,13 +164,15 @@ export class GrpcServices {
     const whole = clusterContext(context);
     return {
       KeyValue: {
-        ...unaryHandlers(context, KEY_VALUE),
+        ...unaryHandlers(context, { ...KEY_VALUE, ...BROWSING }),
         List: streamHandler(context, list),
         KeepAlive: duplexHandler(context, serveKeepAlive),
         Watch: duplexHandler(context, serveWatch),
         Pipeline: duplexHandler(context, servePipeline),
       },
+      History: unaryHandlers(context, HISTORY),
       Cluster: {
+        Activity: unaryHandler(whole, activity),
         ChangeMembers: unaryHandler(whole, changeMembers),
         Backup: streamHandler(whole, serveBackup),
         Status: statusHandler(whole),
@@ -301,6 +315,15 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
     );
     return handler(call, callback);
   };
+}
+
+async function activity(
+  wire: { sinceMs: WireInteger },
+  { admin, activity }: Context,
+  options: CallOptions,
+) {
+  await admin.authorize("see the activity of nodes", options);
+  return activity(toInteger(wire.sinceMs, "since_ms"));
 }
 
 async function finalizeUpgrade(

@@ -36,9 +36,11 @@ const SERVER_PACKAGES: readonly string[] = [
   "@peculiar/x509",
   "bcryptjs",
   "ipaddr.js",
+  "preact",
   "protobufjs",
   "reflect-metadata",
   "sorted-btree",
+  "uplot",
   "zod",
 ];
 /** The libraries whose classes adapters extend. */

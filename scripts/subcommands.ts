@@ -1,5 +1,5 @@
 /**
- * `deno task torture` and `deno task diff`: runs the program of a subcommand. The first argument is the
+ * `deno task torture`, `diff` and `console`: runs the program of a subcommand. The first argument is the
  * name of the task.
  *
  * @module
@@ -60,6 +60,20 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "run tests/denokv/main.ts torture",
     ],
   },
+  console: {
+    test: [
+      "does in Chromium what people do in the console",
+      "run tests/browser/main.ts test",
+    ],
+    screenshots: [
+      "replaces the pictures in docs/; with a folder, saves all pages there",
+      "run tests/browser/main.ts screenshots",
+    ],
+    measure: [
+      "measures the download, puts beside an open page, and the tree with so many keys: 2000000",
+      "run tests/browser/main.ts measure",
+    ],
+  },
   diff: {
     etcd: [
       "sends the same random requests to dkv and to a real etcd: --help",
@@ -76,10 +90,17 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
 const FLAGS = [
   "-q",
   "--config=deno.json",
-  "--lock",
   "--frozen",
   "--no-prompt",
-  "-P=test",
+];
+/**
+ * Playwright reads `/proc`, which Deno allows only with all permissions. It has its own lock file, so that
+ * nobody else downloads it, and the binary doesn't contain it.
+ */
+const BROWSER_FLAGS = [
+  "--lock=tests/browser/deno.lock",
+  "--allow-all",
+  "--check",
 ];
 
 const [task = "", ...rest] = Deno.args;
@@ -97,6 +118,7 @@ if (wantsHelp || programs.length === 0) {
 for (const program of programs) {
   const [verb = "", ...words] = program.split(" ");
   if (verb === "run") words.push(...args);
-  const code = await runInForeground([verb, ...FLAGS, ...words]);
+  const own = task === "console" ? BROWSER_FLAGS : ["--lock", "-P=test"];
+  const code = await runInForeground([verb, ...FLAGS, ...own, ...words]);
   if (code !== 0) Deno.exit(code);
 }

@@ -61,6 +61,9 @@ export const REQUIRE_LEADER_HEADER = "hasleader";
 /** The metadata with the name of the database; without it, a call is for `default`. */
 export const DATABASE_HEADER = "dkv-database";
 
+/** The metadata with the id of the node whose `Status` or `Activity` is wanted. A browser reaches only one node. */
+export const NODE_HEADER = "dkv-node";
+
 // deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
 export type Wire = any;
 export type DuplexStream = grpc.ServerDuplexStream<Wire, Wire>;

@@ -48,7 +48,7 @@ type Definition = Pick<
 /** The calls of one method. Recording one takes no memory. */
 export class CallStatistics {
   readonly #definition: Definition;
-  readonly #durations = new Histogram(REQUEST_BOUNDS_S);
+  readonly durations = new Histogram(REQUEST_BOUNDS_S);
   readonly #handled = new Float64Array(CODES.length);
   started = 0;
   received = 0;
@@ -61,7 +61,7 @@ export class CallStatistics {
   /** Call at the end of a call. */
   handled(status: number, seconds: number): void {
     this.#handled[status < CODES.length ? status : UNKNOWN]! += 1;
-    this.#durations.observe(seconds);
+    this.durations.observe(seconds);
   }
 
   get labels(): Record<string, string> {
@@ -100,7 +100,7 @@ export class CallStatistics {
       help: "The duration of calls.",
       samples: called.map((one) => ({
         labels: one.labels,
-        histogram: one.#durations,
+        histogram: one.durations,
       })),
     });
   }
@@ -144,6 +144,10 @@ export class OperationStatistics {
   /** Call when an operation has succeeded that arrived at `startedMs`. */
   succeeded(type: OperationType, startedMs: number): void {
     this.#durations[type].observe((this.clock.nowMs - startedMs) / 1000);
+  }
+
+  get durations(): Histogram[] {
+    return Object.values(this.#durations);
   }
 
   write(text: MetricsText): void {

@@ -198,7 +198,7 @@ export class HttpCall implements StreamOwner, CallHandle {
     this.#send(textResponse(413, `${text} (REQUEST_TOO_LARGE)`));
   }
 
-  #send({ status, type, body }: HttpResponse): void {
+  #send({ status, type, body, headers = [] }: HttpResponse): void {
     const isBytes = !("next" in body);
     if (this.#isDone) {
       if (!isBytes) body.stop();
@@ -212,7 +212,7 @@ export class HttpCall implements StreamOwner, CallHandle {
     const length = bytes === undefined ? [] : ["content-length", String(bytes)];
     sender.sendHeaders(stream, {
       constant: [":status", String(status), "content-type", type],
-      variable: ["date", new Date().toUTCString(), ...length],
+      variable: ["date", new Date().toUTCString(), ...length, ...headers],
     });
     if (!isBytes) return void this.#sendStream(body);
     if (headerOf(this.#headers, ":method") !== "HEAD") {

@@ -40,6 +40,8 @@ export interface HttpResponse {
   readonly status: number;
   readonly type: string;
   readonly body: Uint8Array | Pieces | BodySource;
+  /** Names and values of further headers. */
+  readonly headers?: readonly string[];
 }
 
 /** A request whose headers are fine. */
@@ -62,6 +64,8 @@ export interface AcceptedRequest {
 /** A request that calls a gRPC method of the server with JSON: see `json_call.ts`. */
 export interface JsonMethod {
   readonly method: protobuf.Method;
+  /** If set, errors have the status 200, as in gRPC-Web: browsers log all others as errors of the page. */
+  readonly browser?: { readonly acceptsGzip: boolean };
 }
 
 type Decision = AcceptedRequest | JsonMethod | HttpResponse;
@@ -129,6 +133,11 @@ export class HttpRoutes {
     }
     this.#count(name, response.status, performance.now() - startedMs);
     return response;
+  }
+
+  /** Those of the routes with these names that have been used. */
+  durationsOf(names: readonly string[]): Histogram[] {
+    return names.flatMap((name) => this.#statistics.get(name)?.durations ?? []);
   }
 
   writeMetrics(text: MetricsText): void {

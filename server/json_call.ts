@@ -21,12 +21,13 @@ import { prefixOf } from "../http2/message_reader.ts";
 import {
   type CallStream,
   DATABASE_HEADER,
+  NODE_HEADER,
   REQUIRE_LEADER_HEADER,
   type StreamOwner,
   TOKEN_HEADER,
 } from "./call.ts";
 import type { HttpSender } from "./http_call.ts";
-import type { HttpRequest } from "./http_routes.ts";
+import type { HttpRequest, JsonMethod } from "./http_routes.ts";
 import { JsonResponse } from "./json_response.ts";
 import { JsonSplitter } from "./json_splitter.ts";
 import { encodeJson } from "./proto_json.ts";
@@ -53,13 +54,13 @@ export function callHeadersOf(
     "grpc-timeout": header("grpc-timeout"),
     [REQUIRE_LEADER_HEADER]: metadata(REQUIRE_LEADER_HEADER),
     [DATABASE_HEADER]: metadata(DATABASE_HEADER),
+    [NODE_HEADER]: metadata(NODE_HEADER),
     [TOKEN_HEADER]: metadata(TOKEN_HEADER) ??
       header("authorization")?.replace(/^Bearer /i, ""),
   }).flatMap(([name, value]) => value ? [name, value] : []);
 }
 
-export interface JsonCallOptions {
-  readonly method: protobuf.Method;
+export interface JsonCallOptions extends JsonMethod {
   readonly stream: CallStream;
   readonly sender: CallSender & HttpSender;
   /** Of the JSON that waits to be parsed. */

@@ -8,13 +8,15 @@
  * ```
  *
  * Errors have the fields of both versions of that library, because clients depend on either: Patroni
- * 4.0.7 reads only those of version 1.
+ * 4.0.7 reads only those of version 1. For a browser, every error is `{"error": {"code": CODE, "message":
+ * TEXT}}`, with the code of `docs/errors.md`.
  *
  * @module
  */
 
 import { Buffer } from "node:buffer";
 import { unescape } from "node:querystring";
+import { gzipSync } from "node:zlib";
 import type protobuf from "protobufjs";
 import { joinBytes, lengthOf } from "../base/bytes.ts";
 import type { Cancel } from "../base/clock.ts";
@@ -24,6 +26,7 @@ import { PREFIX_BYTES } from "../http2/message_reader.ts";
 import type { CallStream } from "./call.ts";
 import { REASONS } from "./http1_connection.ts";
 import type { HttpSender } from "./http_call.ts";
+import type { JsonMethod } from "./http_routes.ts";
 import { JsonPrinter } from "./proto_json.ts";
 
 /** By gRPC status code, as in grpc-gateway 1.16. All others are 500. */
@@ -47,8 +50,10 @@ const HTTP_STATUS: Readonly<Record<number, number>> = {
 const STEP_BYTES = 32 * 1024;
 /** A unary response begins when it is complete or has this size. Until then, an error can replace it. */
 const BUFFERED_BYTES_MAX = 64 * 1024;
+/** A smaller response, such as that with a token, isn't compressed. Nor is one that has already begun. */
+const GZIPPED_BYTES_MIN = 2048;
 
-export interface JsonResponseOptions {
+export interface JsonResponseOptions extends Pick<JsonMethod, "browser"> {
   readonly stream: CallStream;
   readonly sender: HttpSender;
   /** Called when the data that had to wait has been printed. */
@@ -178,19 +183,25 @@ export class JsonResponse {
   }
 
   #finish(trailers: Headers): void {
-    const { sender, stream, onEnd } = this.#options;
+    const { sender, stream, onEnd, browser } = this.#options;
     const code = Number(headerOf(trailers, "grpc-status"));
-    const status = code === 0 ? 200 : HTTP_STATUS[code] ?? 500;
+    const ownCode = headerOf(trailers, "dkv-code");
+    const status = code === 0 || browser ? 200 : HTTP_STATUS[code] ?? 500;
     if (code !== 0) {
       if (this.#hasSentHeaders && !this.#isStream) return this.#cutOff();
       const message = unescape(headerOf(trailers, "grpc-message") ?? "");
-      const error = this.#isStream
+      const error = browser
+        ? { error: { code: ownCode ?? "UNREACHABLE", message } }
+        : this.#isStream
         ? { error: streamError({ code, message }, status) }
         : { error: message, code, message };
       this.#printed = [Buffer.from(`${JSON.stringify(error)}\n`)];
     }
-    const ownCode = headerOf(trailers, "dkv-code");
+    const isGzipped = browser?.acceptsGzip && !this.#hasSentHeaders &&
+      lengthOf(this.#printed) >= GZIPPED_BYTES_MIN;
+    if (isGzipped) this.#printed = [gzipSync(joinBytes(this.#printed))];
     this.#flush(status, [
+      ...isGzipped ? ["content-encoding", "gzip"] : [],
       ...this.#isStream ? [] : ["content-length", `${lengthOf(this.#printed)}`],
       ...ownCode === undefined ? [] : ["dkv-code", ownCode],
     ]);

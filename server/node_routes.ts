@@ -1,6 +1,6 @@
 /**
  * The plain HTTP that a node serves: monitoring on both of its ports, etcd's gateway on the one for gRPC,
- * and Deno KV on the one for HTTP.
+ * and Deno KV and the console on the one for HTTP.
  *
  * @module
  */
@@ -35,6 +35,8 @@ export interface NodeRoutesOptions extends MonitoringOptions {
   readonly isSecure: boolean;
   readonly gateway: Route;
   readonly denoKv: Route;
+  /** The console's files and its API. */
+  readonly console: readonly Route[];
   readonly onFatalError: (error: unknown) => void;
 }
 
@@ -65,7 +67,7 @@ export class NodeRoutes {
     });
     this.httpPort = new HttpRoutes({
       ...shared,
-      routes: [monitoring, denoKv],
+      routes: [monitoring, ...options.console, denoKv],
       notFound: "Not found",
     });
   }

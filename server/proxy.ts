@@ -14,6 +14,7 @@ import { unescape } from "node:querystring";
 import { Budget } from "../base/budget.ts";
 import {
   DATABASE_HEADER,
+  NODE_HEADER,
   REQUIRE_LEADER_HEADER,
   TOKEN_HEADER,
   toStatus,
@@ -40,7 +41,9 @@ import type { HttpRequest, HttpResponse } from "./http_routes.ts";
  * the address of the client limits its attempts.
  */
 const PATH_REGEXP =
-  /^\/(kvstore\.v1\.(KeyValue|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
+  /^\/(kvstore\.v1\.(KeyValue|History|Databases)|etcdserverpb\.(KV|Watch|Lease|Auth)|v3(lock|election)pb\.\w+)\/(?!Authenticate$)/;
+/** Methods about the node itself. */
+const NODE_PATH_REGEXP = /^\/kvstore\.v1\.Cluster\/(Status|Activity)$/;
 
 /** Which method is called, by whom, and for which database. */
 export interface ProxiedCall {
@@ -49,6 +52,8 @@ export interface ProxiedCall {
   /** Undefined for `default`. */
   readonly database: string | undefined;
   readonly hop: Hop | null;
+  /** The node that the client has asked for, if any. */
+  readonly nodeId?: string | undefined;
 }
 
 /**
@@ -112,8 +117,17 @@ export class CallProxy {
     const { credentials, database, headers } = info;
     const hop = hopOf((name) => headerOf(headers, name));
     try {
-      const target = this.#options.route({ path, credentials, database, hop });
-      if (target === null || !PATH_REGEXP.test(path)) return info;
+      const nodeId = NODE_PATH_REGEXP.test(path)
+        ? headerOf(headers, NODE_HEADER)
+        : undefined;
+      const target = this.#options.route({
+        path,
+        credentials,
+        database,
+        hop,
+        nodeId,
+      });
+      if (target === null || !nodeId && !PATH_REGEXP.test(path)) return info;
       return withHandler(info, (call) => this.#passOn(call, info, target));
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
@@ -369,6 +383,7 @@ export class CallProxy {
   ): ProxyTarget | null {
     const hop = { epoch: 0, via: [...failed.via, failed.nodeId] };
     const { path } = method.definition;
+    if (NODE_PATH_REGEXP.test(path)) return null;
     const next = this.#options.route({ path, credentials, database, hop });
     return next === null || hop.via.includes(next.nodeId) ? null : next;
   }

@@ -11,7 +11,7 @@ import type { Socket } from "node:net";
 import { clearImmediate, setImmediate } from "node:timers";
 import { NodeResources } from "../base/resources.ts";
 import { LIMITS } from "../base/limits.ts";
-import type { MetricsText } from "../base/metrics.ts";
+import type { Histogram, MetricsText } from "../base/metrics.ts";
 import { BatchClock, CallStatistics } from "./call_statistics.ts";
 import { HttpRoutes } from "./http_routes.ts";
 import { Listener } from "./listener.ts";
@@ -28,6 +28,8 @@ import type { CallInfo, ServerMethod } from "./server_call.ts";
 /** How often connections are checked for timeouts. */
 const TICK_MS = 1000;
 const DRAIN_POLL_MS = 10;
+const KEY_CALL_REGEXP =
+  /\.(KV|KeyValue)\/(Put|Get|Delete|Transact|List|Count|Range|DeleteRange|Txn)$/;
 
 /** Connections above the limits, for priority calls. */
 const SPARES_MAX = 64;
@@ -45,6 +47,8 @@ export interface GrpcServerOptions {
   readonly isConnected?: (nodeId: string) => boolean;
   /** True while this node can't reach a majority. It then asks its clients to reconnect. */
   readonly isCutOff?: () => boolean;
+  /** Called about once per second. */
+  readonly onTick?: () => void;
   /** Its methods are served even if there are too many connections: those for other nodes. */
   readonly priority?: grpc.ServiceDefinition;
   /** The database for calls that don't name one; undefined for `default`. */
@@ -73,13 +77,13 @@ const NO_ROUTES = new HttpRoutes({
   notFound: "Not found",
   onFatalError: () => {},
 });
-const NO_METHODS: ReadonlyMap<string, ServerMethod> = new Map();
 
 export class GrpcServer {
   readonly #priorityPaths: readonly string[];
   readonly #readable: string | undefined;
   readonly proxy: CallProxy;
   readonly #isCutOff: () => boolean;
+  readonly #onTick: () => void;
   readonly #databaseOf: NonNullable<GrpcServerOptions["databaseOf"]>;
   readonly #refusalOfLogin: ServerConnectionOptions["refusalOfLogin"];
   readonly #tls: NodeCertificate | null;
@@ -109,6 +113,7 @@ export class GrpcServer {
       proxyTo = () => null,
       isConnected = () => true,
       isCutOff = () => false,
+      onTick = () => {},
       databaseOf = () => undefined,
       refusalOfLogin = () => null,
       tls = null,
@@ -124,6 +129,7 @@ export class GrpcServer {
       credentials: new PeerCredentials(tls),
     });
     this.#isCutOff = isCutOff;
+    this.#onTick = onTick;
     this.#databaseOf = databaseOf;
     this.#refusalOfLogin = refusalOfLogin;
     this.#priorityPaths = Object.values(priority).map(({ path }) => path);
@@ -166,6 +172,14 @@ export class GrpcServer {
     return this.#connections.size;
   }
 
+  /** Those of the calls that read or write keys once. */
+  get durations(): Histogram[] {
+    return [...this.#methods.values()]
+      .filter(({ definition: { path }, statistics: { started } }) =>
+        started > 0 && KEY_CALL_REGEXP.test(path)
+      ).map(({ statistics }) => statistics.durations);
+  }
+
   writeMetrics(text: MetricsText): void {
     const methods = [...this.#methods.values()];
     CallStatistics.write(text, methods.map(({ statistics }) => statistics));
@@ -180,10 +194,9 @@ export class GrpcServer {
     { address, host, port }: { address: string; host: string; port: number },
     { routes = NO_ROUTES, grpcAddress }: PortOptions = {},
   ): Promise<number> {
-    const isPlain = grpcAddress !== undefined;
     const offer = {
-      methods: isPlain ? NO_METHODS : this.#methods,
-      noGrpc: isPlain
+      methods: this.#methods,
+      noGrpc: grpcAddress !== undefined
         ? `${address} is only for HTTP: connect to ${grpcAddress} instead`
         : null,
       routes,
@@ -208,6 +221,7 @@ export class GrpcServer {
   }
 
   #tick(): void {
+    this.#onTick();
     this.proxy.tick();
     for (const connection of this.#connections) connection.tick();
     // After a stall, the node only seems cut off, and connections idle, until it has read its sockets.

@@ -502,7 +502,12 @@ export class ServerConnection implements CallSender, HttpSender {
     const isKnown = this.#info?.headers === headers;
     const isGrpc = isKnown || this.#http1 === null && isGrpcCall(headers);
     if (!isGrpc) return this.#openPlain(stream, headers);
-    const info = isKnown ? this.#info : this.#infoOf(headers);
+    const { noGrpc } = this.#options;
+    const info = isKnown
+      ? this.#info
+      : noGrpc === null
+      ? this.#infoOf(headers)
+      : refusal(12, noGrpc, "CONFIG_INVALID");
     if (info === null) return;
     if ("constant" in info) {
       // A node may wait for an operator, so a load balancer must get the chance to choose another one.
@@ -620,7 +625,7 @@ export class ServerConnection implements CallSender, HttpSender {
   /** The call that a request makes, or the response if it is not a call of a known method. */
   #infoOf(headers: Headers): CallInfo | HeaderList {
     const path = headerOf(headers, ":path") ?? "";
-    const { methods, noGrpc, isSpare, hasPriority } = this.#options;
+    const { methods, isSpare, hasPriority } = this.#options;
     const isSecure = this.#options.tls !== null;
     if (isSecure && this.#subject.nodeId === null && hasPriority(path)) {
       return refusal(
@@ -659,7 +664,6 @@ export class ServerConnection implements CallSender, HttpSender {
         bytes: headers.reduce((sum, text) => sum + text.length, 0),
       };
     }
-    if (noGrpc !== null) return refusal(12, noGrpc, "CONFIG_INVALID");
     const reason = this.#options.notReady();
     if (reason !== null) return refusal(14, reason, "NO_LEADER");
     const name = /^[\w./-]{1,200}$/.test(path) ? path : "this name";

@@ -183,6 +183,21 @@ export class DatabaseRouter {
       : this.#target(leader, { group, hop });
   }
 
+  /**
+   * A node that the client has named; null if it is this one.
+   *
+   * @throws {DkvError} UNREACHABLE if it is no member
+   */
+  proxyToNode(nodeId: string): ProxyTarget | null {
+    if (nodeId === this.#options.nodeId) return null;
+    const target = this.#target(nodeId, { group: DEFAULT, hop: null });
+    if (target !== null) return target;
+    throw new DkvError(
+      "UNREACHABLE",
+      `The cluster has no node ${printable(nodeId)}`,
+    );
+  }
+
   #target(
     node: string,
     { group, hop }: { group: GroupId; hop: Hop | null },

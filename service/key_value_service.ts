@@ -227,6 +227,10 @@ export class KeyValueService {
     return this.#group.clusterVersion;
   }
 
+  get transactionOperationsMax(): number {
+    return this.#settings.transactionOperationsMax;
+  }
+
   get term(): number {
     return this.#group.core.term;
   }
@@ -519,23 +523,16 @@ export class KeyValueService {
   }
 
   /** A transaction that cannot change anything is a read: it needs no log entry and no write id. */
-  async #query(
+  #query(
     request: TransactRequest,
     options: CallOptions & { serializable?: boolean },
   ): Promise<ResultOf<"transact">> {
-    await this.#admission.readyFor(request, {
-      serializable: false,
-      ...options,
-    });
-    const check = () => this.#admission.check(request, options.caller);
-    check();
-    this.quota.checkRead();
     const { responseBytesMax } = LIMITS;
-    const store = () => this.#group.store;
-    return await this.reads.runSteps(
-      () => query(request, { store, responseBytesMax }),
-      { ...options, kind: "range", bytesOf: resultBytes, check },
-    ).finally(this.#pin());
+    return this.inspect(
+      request,
+      { ...options, bytesOf: resultBytes },
+      (group) => query(request, { store: () => group.store, responseBytesMax }),
+    );
   }
 
   /**
@@ -571,6 +568,25 @@ export class KeyValueService {
       ranges,
       onEnd: this.#pin(),
     });
+  }
+
+  /** Runs a read of bounded size in steps. Rejects like {@linkcode read}. */
+  async inspect<T>(
+    access: Access,
+    options: CallOptions & {
+      serializable?: boolean;
+      bytesOf: (result: T) => number;
+    },
+    begin: (group: Group) => Steps<T>,
+  ): Promise<T> {
+    await this.#admission.readyFor(access, { serializable: false, ...options });
+    const check = () => this.#admission.check(access, options.caller);
+    check();
+    this.quota.checkRead();
+    return await this.reads.runSteps(
+      () => begin(this.#group),
+      { ...options, kind: "range", check },
+    ).finally(this.#pin());
   }
 
   /** Counts the keys of a range. Rejects like {@linkcode read}. */

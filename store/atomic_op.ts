@@ -23,6 +23,7 @@
  *
  * @module
  */
+import { fromLatin1 } from "../base/latin1.ts";
 import { unreachable } from "../base/errors.ts";
 import type { Reader, Writer } from "../base/protobuf.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
@@ -165,7 +166,7 @@ function sum(
     return bytes;
   }
   if (total >= INT64_MIN && total <= INT64_MAX) {
-    return latin1(total.toString());
+    return fromLatin1(total.toString());
   }
   return errorResult(
     "VALUE_INVALID",
@@ -214,12 +215,6 @@ function decode(bytes: Uint8Array, encoding: NumberEncoding): bigint | null {
   if (!DECIMAL_REGEXP.test(text)) return null;
   const number = BigInt(text);
   return number >= INT64_MIN && number <= INT64_MAX ? number : null;
-}
-
-function latin1(text: string): Uint8Array {
-  const bytes = new Uint8Array(text.length);
-  for (let i = 0; i < text.length; i++) bytes[i] = text.charCodeAt(i);
-  return bytes;
 }
 
 function nameOf(encoding: NumberEncoding): string {

@@ -449,6 +449,32 @@ export class Mvcc {
     return { metas, count, visited, rest };
   }
 
+  /** See {@linkcode KeyIndex.revisionAt}. */
+  revisionAt(key: Key, revision: number): number {
+    return this.#keys.revisionAt(key, revision);
+  }
+
+  /** Of the first `keysMax` candidates in a range, the keys that have different versions at two revisions. */
+  changedKeys(
+    range: KeyRange,
+    { revisions, keysMax }: { revisions: [number, number]; keysMax: number },
+  ): { keys: Key[]; rest: KeyRange | null } {
+    const index = this.#keys;
+    const [a, b] = revisions;
+    const first = this.#readable(Math.min(a, b));
+    const keys: Key[] = [];
+    let rest: KeyRange | null = null;
+    let visited = 0;
+    index.visit(range, (id) => {
+      if (visited++ === keysMax) rest = { ...range, start: index.key(id) };
+      else if (index.positionAt(id, a) !== index.positionAt(id, b)) {
+        keys.push(index.key(id));
+      }
+      return rest === null;
+    }, { changedFrom: first + 1 });
+    return { keys, rest };
+  }
+
   /** Finds a key that exists in this state. */
   metaAt(key: Key, at: ReadPoint): EntryMeta {
     this.#checkKept(at);

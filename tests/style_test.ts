@@ -50,7 +50,9 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   grpc: ["backup", "store", "tls", "group", "service", "server"],
   etcd: ["store", "backup", "group", "service", "server", "grpc"],
   denokv: ["store", "tls", "service", "server", "grpc"],
+  console: ["client", "store", "server"],
   "node.ts": [
+    "console",
     "store",
     "disk",
     "peer",

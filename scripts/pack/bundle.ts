@@ -122,6 +122,8 @@ async function bundleDkv(dir: string): Promise<void> {
     outdir: `${dir}/lib`,
     splitting: true,
     target: DENO_TARGET,
+    // The console's libraries are imported as text.
+    supported: { "import-attributes": true },
     alias: { ...LINKS },
     write: false,
   });

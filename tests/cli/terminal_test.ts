@@ -3,14 +3,12 @@
 import { assert, assertEquals } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
 import {
-  formatDuration,
   Output,
-  printable,
   ProgressBar,
   type ProgressBarOptions,
-  shortened,
   table,
 } from "../../cli/terminal.ts";
+import { formatDuration, printable, shortened } from "../../base/text.ts";
 
 function bytes(...values: number[]): Uint8Array {
   return new Uint8Array(values);

@@ -63,6 +63,7 @@ async function start(revision: number, proxyTo: () => string | null) {
     config: CONFIG,
     isSecure: false,
     gateway: () => null,
+    console: [],
     denoKv: (request) => kv.route(request),
     health: { readiness: { isReady: true, reason: "" } },
     writeMetrics: () => {},

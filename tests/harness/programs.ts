@@ -10,6 +10,7 @@ import { CLUSTER_NEEDS, needs } from "./needs.ts";
 export type Program =
   | "curl"
   | "bash"
+  | "chromium"
   | "docker-compose"
   | "etcd"
   | "etcdctl"
@@ -24,6 +25,7 @@ export type Program =
   | "nghttp"
   | "nginx"
   | "openssl"
+  | "prometheus"
   | "promtool"
   | "valkey-server"
   | "strace"

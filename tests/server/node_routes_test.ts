@@ -20,6 +20,7 @@ needs(
     const { clientPort, httpPort } = new NodeRoutes({
       config: parseConfig(JSON.stringify({ cluster: "c", nodes }), "n.json"),
       isSecure: false,
+      console: [],
       gateway: () => ({ status: 200, type: "", body: new Uint8Array() }),
       denoKv: () => ({ status: 200, type: "", body: new Uint8Array() }),
       health: { readiness: { isReady: true, reason: "" } },

@@ -1,12 +1,12 @@
 /**
- * The first line of `dkv status`: whether the cluster accepts writes, and how many nodes it can lose
+ * The first line of `dkv status` and of the console: whether the cluster accepts writes, and how many nodes it can lose
  * before it doesn't.
  *
  * @module
  */
 
-import type { MemberStatus, NodeStatus } from "../client/result.ts";
-import { counted } from "./terminal.ts";
+import type { MemberStatus, NodeStatus } from "./result.ts";
+import { counted } from "../base/text.ts";
 
 /** The status of one node, or the reason why it is unknown. */
 export interface Row {
@@ -99,6 +99,29 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
     : Math.min(complete - majority, spareReplicas);
   const text = `survives the loss of ${counted(spare, "node")}${more}`;
   return { acceptsWrites, text, mayStopNode: true };
+}
+
+/**
+ * Explains that too few voters are running. Returns null if there is a leader or a majority, or if
+ * nodes are running that wait for something else.
+ */
+export function majorityText(rows: readonly Row[]): string | null {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
+  if (newest === undefined || isLimited(newest)) return null;
+  if (rows.some((row) => hasReason(row) || row.isStalled)) return null;
+  if (statuses.some(({ leader }) => leader !== "")) return null;
+  const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
+  const running =
+    voters.filter((voter) =>
+      statuses.some(({ nodeId }) => nodeId === voter.nodeId)
+    ).length;
+  const majority = Math.floor(voters.length / 2) + 1;
+  if (running >= majority) return null;
+  return `Only ${running} of ${voters.length} nodes ${
+    running === 1 ? "is" : "are"
+  } running, and ${majority} are needed to read and write. Start another one; until then, only ` +
+    "reads with --serializable work";
 }
 
 /** All members, as the best informed node knows them. Empty without a response or a login. */

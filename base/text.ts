@@ -1,0 +1,73 @@
+/**
+ * Bytes and numbers as text for people, on the command line and in the console.
+ *
+ * @module
+ */
+
+const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+
+/** Decodes UTF-8; null if the bytes are invalid. */
+export function decodeUtf8(bytes: Uint8Array): string | null {
+  try {
+    return strict.decode(bytes);
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Formats bytes as text. Control characters are escaped, because stored data must not move
+ * the cursor of a terminal or change its colors; so is everything except ASCII if the bytes aren't UTF-8.
+ *
+ * @param options `lines` keeps newlines and tabs.
+ */
+export function printable(bytes: Uint8Array, { lines = false } = {}): string {
+  const text = decodeUtf8(bytes);
+  if (text === null) {
+    return Array.from(
+      bytes,
+      (byte) =>
+        byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : hex(byte),
+    ).join("");
+  }
+  // deno-lint-ignore no-control-regex -- control characters are what it looks for
+  return text.replace(/[\u0000-\u001f\u007f-\u009f]/g, (character) => {
+    if (character === "\n") return lines ? character : "\\n";
+    if (character === "\t") return lines ? character : "\\t";
+    return hex(character.charCodeAt(0));
+  });
+}
+
+function hex(code: number): string {
+  return `\\x${code.toString(16).padStart(2, "0")}`;
+}
+
+/**
+ * Shortens a text to `length` characters, the last of which is then an ellipsis. A character that
+ * takes two columns counts as one.
+ */
+export function shortened(text: string, length: number): string {
+  if (text.length <= length) return text;
+  // Half a surrogate pair isn't a character.
+  return `${text.slice(0, length - 1).replace(/[\ud800-\udbff]$/, "")}…`;
+}
+
+/** `1,234,567`. */
+export function formatCount(count: number): string {
+  return Math.round(count).toLocaleString("en-US");
+}
+
+/** `1 key`, `2,000 keys`. */
+export function counted(count: number, noun: string): string {
+  return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
+}
+
+/** `0:07`, `12:40`, `2:05:00`. */
+export function formatDuration(seconds: number): string {
+  const whole = Math.ceil(seconds);
+  const pad = (number: number) => String(number).padStart(2, "0");
+  const hours = Math.floor(whole / 3600);
+  const minutes = Math.floor(whole % 3600 / 60);
+  const rest = `${hours > 0 ? pad(minutes) : minutes}:${pad(whole % 60)}`;
+  return hours > 0 ? `${hours}:${rest}` : rest;
+}

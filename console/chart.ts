@@ -1,0 +1,119 @@
+/**
+ * A chart of the last minutes, with a line at each event.
+ *
+ * @module
+ */
+
+import type { VNode } from "preact";
+import { useEffect, useRef } from "preact/hooks";
+import uPlot from "uplot";
+import { timeText } from "./units.ts";
+import { tags } from "./view.ts";
+
+export interface ChartProps {
+  readonly description: string;
+  readonly names: readonly string[];
+  /** Unix times in seconds, then the values for each name. */
+  readonly data: uPlot.AlignedData;
+  /** Unix times in seconds. */
+  readonly marks: readonly number[];
+  readonly format: (value: number) => string;
+}
+
+const HEIGHT = 170;
+
+export function Chart(props: ChartProps): VNode {
+  const element = useRef<HTMLDivElement>(null);
+  const plot = useRef<uPlot | null>(null);
+  const latest = useRef(props);
+  latest.current = props;
+  useEffect(() => {
+    const box = element.current!;
+    const chart = plot.current = new uPlot(
+      optionsOf(() => latest.current),
+      props.data,
+      box,
+    );
+    const observer = new ResizeObserver(() =>
+      chart.setSize({ width: box.clientWidth, height: HEIGHT })
+    );
+    observer.observe(box);
+    return () => {
+      observer.disconnect();
+      chart.destroy();
+    };
+  }, []);
+  useEffect(() => plot.current!.setData(props.data));
+  return tags.div({
+    class: "chart",
+    ref: element,
+    role: "img",
+    "aria-label": props.description,
+  });
+}
+
+/** A canvas can't use the variables of the style sheet, and they change with the color scheme. */
+function color(name: string): () => string {
+  return () => getComputedStyle(document.body).getPropertyValue(`--${name}`);
+}
+
+function optionsOf(current: () => ChartProps): uPlot.Options {
+  const { names, format } = current();
+  const axis = {
+    stroke: color("muted"),
+    font: "11px system-ui",
+    ticks: { show: false },
+  };
+  const latest = (chart: uPlot, series: number) => chart.data[series]!.at(-1);
+  return {
+    width: 300,
+    height: HEIGHT,
+    cursor: { y: false, drag: { x: false } },
+    scales: { y: { range: (_chart, _min, max) => [0, 1.1 * (max || 1)] } },
+    axes: [
+      {
+        ...axis,
+        grid: { show: false },
+        size: 26,
+        space: 80,
+        values: (_, times) => times.map((s) => timeText(1000 * s)),
+      },
+      {
+        ...axis,
+        grid: { stroke: color("line"), width: 1 },
+        size: 56,
+        values: (_, values) => values.map(format),
+      },
+    ],
+    series: [
+      {
+        label: "Time",
+        value: (_, s) => s === null ? "now" : timeText(1000 * s),
+      },
+      ...names.map((label, at): uPlot.Series => ({
+        label,
+        stroke: color(at === 0 ? "accent" : "second"),
+        ...names.length === 1 && { fill: color("accent-soft") },
+        width: 1.5,
+        points: { show: false },
+        value: (chart, value, series, index) => {
+          const shown = index === null ? latest(chart, series) : value;
+          return shown === null || shown === undefined ? "–" : format(shown);
+        },
+      })),
+    ],
+    hooks: { draw: [(chart) => drawMarks(chart, current().marks)] },
+  };
+}
+
+function drawMarks(chart: uPlot, marks: readonly number[]): void {
+  const { ctx, bbox } = chart;
+  ctx.fillStyle = color("warn")();
+  for (const mark of marks) {
+    const x = Math.round(chart.valToPos(mark, "x", true));
+    if (x < bbox.left || x > bbox.left + bbox.width) continue;
+    for (let y = 0; y < bbox.height; y += 6 * devicePixelRatio) {
+      ctx.fillRect(x, bbox.top + y, devicePixelRatio, 3 * devicePixelRatio);
+    }
+  }
+}

@@ -1,0 +1,100 @@
+/**
+ * Keys, values and commands as text.
+ *
+ * @module
+ */
+
+import { deadlineOf, isDeadline } from "../base/deadline.ts";
+import { decodeKey, keyText as partsText } from "../base/denokv_key.ts";
+import { decodeStoredValue, toDenoKvNumber } from "../base/denokv_value.ts";
+import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import { printable, shortened } from "../base/text.ts";
+import { parseEntryKey } from "../store/denokv_keys.ts";
+import type { Bytes, Entry } from "./api.ts";
+import { durationText } from "./units.ts";
+import { v8Text } from "./v8_text.ts";
+
+const KEY_CHARACTERS_MAX = 300;
+const PREVIEW_CHARACTERS_MAX = 100;
+
+/** The UTF-8 bytes of what a user has typed. */
+export function bytesOf(text: string): Bytes {
+  return toLatin1(new TextEncoder().encode(text));
+}
+
+/** Bytes in one line, with escapes. */
+export function lineOf(bytes: Bytes, charactersMax = Infinity): string {
+  const text = printable(fromLatin1(wholeCharacters(bytes, 4 * charactersMax)));
+  return shortened(text, charactersMax);
+}
+
+/** The beginning of the bytes, without half a character of UTF-8 at its end. */
+export function wholeCharacters(bytes: Bytes, bytesMax: number): Bytes {
+  return bytes.length <= bytesMax
+    ? bytes
+    : bytes.slice(0, bytesMax).replace(/[\xc2-\xf4][\x80-\xbf]{0,3}$/, "");
+}
+
+/** A key as the command line prints it, or its part after a folder. */
+export function keyText(key: Bytes, folder: Bytes = ""): string {
+  const entry = parseEntryKey(key);
+  const start = Math.max(folder.length, key.length - (entry?.key.length ?? 0));
+  const parts = entry && decodeKey(fromLatin1(key.slice(start)));
+  const text = parts?.length
+    ? lineOf(key.slice(folder.length, start)) + partsText(parts)
+    : lineOf(key.slice(folder.length), KEY_CHARACTERS_MAX);
+  return shortened(text, KEY_CHARACTERS_MAX);
+}
+
+/** The value as a Deno program would write it; null if it isn't a value of Deno KV, or can't be decoded. */
+export function denoKvText(
+  { key, value }: Pick<Entry, "key" | "value">,
+): string | null {
+  const entry = parseEntryKey(key);
+  if (entry === null || !decodeKey(fromLatin1(entry.key))?.length) return null;
+  const stored = decodeStoredValue(fromLatin1(value));
+  if (stored.encoding === "v8") return v8Text(stored.data);
+  if (stored.encoding === "u64") {
+    return `KvU64 ${toDenoKvNumber(stored)?.value}n`;
+  }
+  const { data } = stored;
+  return `Uint8Array(${data.length}) [ ${data.subarray(0, 100).join(", ")}${
+    data.length > 100 ? ", …" : ""
+  } ]`;
+}
+
+/** The beginning of a value in one line. */
+export function preview(entry: Pick<Entry, "key" | "value">): string {
+  const text = denoKvText(entry)?.replace(/\n */g, " ");
+  return text
+    ? shortened(text, PREVIEW_CHARACTERS_MAX)
+    : lineOf(entry.value, PREVIEW_CHARACTERS_MAX);
+}
+
+/** `TTL 45 s`, `lease`, or empty for a key that doesn't expire. */
+export function expiryText(lease: bigint): string {
+  if (isDeadline(lease)) {
+    return `TTL ${durationText(deadlineOf(lease) - Date.now())}`;
+  }
+  return lease === 0n ? "" : "lease";
+}
+
+/** A command for a shell. Words that are false or empty are left out. */
+export function commandText(
+  ...words: (string | false | readonly (string | false)[])[]
+): string {
+  const quoted = words.flat().flatMap((word) =>
+    !word
+      ? []
+      : /^[\w./:@=,+-]+$/.test(word)
+      ? word
+      : `'${word.replaceAll("'", "'\\''")}'`
+  );
+  return ["dkv", ...quoted].join(" ");
+}
+
+/** The option for a database, or for the one that a shard belongs to. */
+export function databaseOption(shard: string): string[] {
+  const [name = ""] = shard.split("#");
+  return name === "default" ? [] : ["--database", name];
+}

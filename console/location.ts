@@ -1,0 +1,55 @@
+/**
+ * The URL of each view, such as `#/keys?database=shop&key=users/ann`. It is all behind the `#`, so keys never
+ * reach the log of a proxy.
+ *
+ * @module
+ */
+
+import type { Bytes } from "./api.ts";
+
+/** Values are bytes, so that every key has a URL. An undefined one is left out. */
+export type Parameters = Readonly<Record<string, Bytes | undefined>>;
+
+export interface Place {
+  readonly page: string;
+  readonly parameters: Parameters;
+}
+
+export function currentPlace(): Place {
+  const [, page = "", query = ""] = location.hash.match(/^#\/(\w*)\??(.*)/) ??
+    [];
+  const pairs = Array.from(
+    query.matchAll(/(\w+)=([^&]*)/g),
+    ([, name, text = ""]) => [
+      name,
+      text.replace(
+        /%([\da-f]{2})/gi,
+        (_, hex) => String.fromCharCode(Number.parseInt(hex, 16)),
+      ),
+    ],
+  );
+  return { page, parameters: Object.fromEntries(pairs) };
+}
+
+/** The URL of a page, in the current database unless the parameters name another one. */
+export function href(page: string, parameters: Parameters = {}): string {
+  const { database } = currentPlace().parameters;
+  const query = Object.entries({ database, ...parameters })
+    .flatMap(([name, value]) =>
+      value === undefined ? [] : `${name}=${escaped(value)}`
+    );
+  return `#/${page}${query.length > 0 ? "?" : ""}${query.join("&")}`;
+}
+
+/** The URL of the current page with other parameters. */
+export function hrefWith(parameters: Parameters): string {
+  const current = currentPlace();
+  return href(current.page, { ...current.parameters, ...parameters });
+}
+
+function escaped(value: Bytes): string {
+  return value.replace(
+    /[^\w./:~-]/g,
+    (byte) => `%${byte.charCodeAt(0).toString(16).padStart(2, "0")}`,
+  );
+}

@@ -1,0 +1,32 @@
+/**
+ * Sizes and times as text.
+ *
+ * @module
+ */
+
+/** `512 B`, `1.5 MiB`. */
+export function sizeText(bytes: number): string {
+  const power = Math.floor(Math.log2(Math.max(1, bytes)) / 10);
+  const number = bytes / 1024 ** power;
+  const digits = power === 0 || number >= 100 ? 0 : 1;
+  return `${number.toFixed(digits)} ${
+    ["B", "KiB", "MiB", "GiB", "TiB"][power]
+  }`;
+}
+
+/** `45 s`, `12 min`, `3 h`, `2 d`. */
+export function durationText(ms: number): string {
+  const units = [[86_400_000, "d"], [3_600_000, "h"], [60_000, "min"]] as const;
+  const [unitMs, name] = units.find(([unitMs]) => ms >= 2 * unitMs) ??
+    [1000, "s"];
+  return `${Math.max(0, Math.round(ms / unitMs))} ${name}`;
+}
+
+/** The local time of day, with the date unless that is today. */
+export function timeText(timeMs: number): string {
+  const date = new Date(timeMs);
+  const time = date.toLocaleTimeString([], { hourCycle: "h23" });
+  return date.toDateString() === new Date().toDateString()
+    ? time
+    : `${date.toLocaleDateString()} ${time}`;
+}

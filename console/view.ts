@@ -1,0 +1,218 @@
+/**
+ * What all pages are made of: elements, loading data, and the states of a view. Text only ever becomes a
+ * text node, never markup.
+ *
+ * @module
+ */
+
+/// <reference lib="dom" />
+
+import {
+  type ComponentChild,
+  type ComponentChildren,
+  h,
+  type JSX,
+  type VNode,
+} from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { type Database, hasCode } from "./api.ts";
+import type { Parameters } from "./location.ts";
+
+type Tag<Name extends keyof JSX.IntrinsicElements> = (
+  attributes: JSX.IntrinsicElements[Name] | null,
+  ...children: ComponentChildren[]
+) => VNode;
+
+/** A function for each element, such as `tags.a({ href }, "text")`. Unlike JSX, they need no compiler. */
+export const tags = new Proxy({}, {
+  get:
+    (_, name: string) =>
+    (attributes: object | null, ...children: ComponentChildren[]) =>
+      h(name, attributes, ...children),
+}) as { readonly [Name in keyof JSX.IntrinsicElements]: Tag<Name> };
+
+const { button, div, form, h2, input, label, p, section, span, strong } = tags;
+
+/** What every page gets. */
+export interface PageProps {
+  readonly parameters: Parameters;
+  /** The selected one. */
+  readonly database: Database;
+  /** The last list that the node has sent. */
+  readonly databases: readonly Database[];
+  /** True while the node can only show its own copy of the data, which may be outdated. */
+  readonly isStale: boolean;
+}
+
+/** Both are undefined while the first attempt runs. After an error, `data` is that of the last success. */
+export interface Loaded<T> {
+  readonly data?: T | undefined;
+  readonly error?: Error | undefined;
+}
+
+const changes = new EventTarget();
+
+/** Makes all views load their data again. Call it after a change. */
+export function reload(): void {
+  changes.dispatchEvent(new Event("change"));
+}
+
+/** Loads data whenever an input changes, and `everyMs` after each attempt while the page is visible. */
+export function useLoad<T>(
+  load: (signal: AbortSignal) => Promise<T>,
+  inputs: readonly unknown[],
+  { everyMs }: { everyMs?: number } = {},
+): Loaded<T> {
+  const id = JSON.stringify(inputs);
+  const [state, setState] = useState<Loaded<T> & { id?: string }>({});
+  const [round, setRound] = useState(0);
+  useEffect(() => {
+    const stop = new AbortController();
+    const { signal } = stop;
+    const again = () => setRound((round) => round + 1);
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const poll = () =>
+      document.hidden
+        ? document.addEventListener("visibilitychange", again, { signal })
+        : again();
+    changes.addEventListener("change", again, { signal });
+    load(signal).then((data) => ({ data }), (error) => ({ error })).then(
+      (outcome) => {
+        if (signal.aborted) return;
+        setState((old) => ({
+          id,
+          data: old.id === id ? old.data : undefined,
+          ...outcome,
+        }));
+        if (everyMs !== undefined) timer = setTimeout(poll, everyMs);
+      },
+    );
+    return () => {
+      stop.abort();
+      clearTimeout(timer);
+    };
+  }, [id, round]);
+  return state.id === id ? state : {};
+}
+
+/** Shows the data, or that it is loading, forbidden or has failed. */
+export function when<T>(
+  { data, error }: Loaded<T>,
+  show: (data: T) => ComponentChildren,
+): ComponentChildren {
+  if (error !== undefined) return failure(error);
+  return data === undefined
+    ? p({ class: "state", role: "status" }, "Loading…")
+    : show(data);
+}
+
+export function failure(error: Error): VNode {
+  const isForbidden = hasCode(error, "PERMISSION_DENIED", "AUTH_REQUIRED");
+  return div(
+    { class: isForbidden ? "state" : "state failed", role: "alert" },
+    p(
+      null,
+      strong(null, isForbidden ? "Not allowed. " : "This has failed. "),
+      error.message,
+    ),
+    !isForbidden && button({ onClick: reload }, "Try again"),
+  );
+}
+
+export function empty(text: string): VNode {
+  return p({ class: "state" }, text);
+}
+
+/** A part of a page, with buttons or notes beside its title. */
+export function card(
+  title: ComponentChild,
+  tools: ComponentChildren,
+  ...content: ComponentChildren[]
+): VNode {
+  return section(
+    { class: "card" },
+    div({ class: "head" }, h2(null, title), div({ class: "tools" }, tools)),
+    ...content,
+  );
+}
+
+/** A heading that begins with `#` is for numbers, and one that begins with `_` only for screen readers. */
+export function grid(
+  headings: readonly string[],
+  rows: readonly ComponentChildren[][],
+): VNode {
+  const { table, tbody, td, th, thead, tr } = tags;
+  const classOf = (at: number) =>
+    ({ "#": "number", _: "actions" })[headings[at]![0]!];
+  const heading = (text: string) =>
+    span(
+      { class: text[0] === "_" ? "unseen" : undefined },
+      text.replace(/^[#_]/, ""),
+    );
+  return div(
+    { class: "scrolls", tabIndex: 0 },
+    table(
+      null,
+      thead(
+        null,
+        tr(
+          null,
+          headings.map((text, at) => th({ class: classOf(at) }, heading(text))),
+        ),
+      ),
+      tbody(
+        null,
+        rows.map((row) =>
+          tr(null, row.map((cell, at) => td({ class: classOf(at) }, cell)))
+        ),
+      ),
+    ),
+  );
+}
+
+export function badge(
+  text: string,
+  tone: "good" | "warn" | "bad" | "plain" = "plain",
+): VNode {
+  return span({ class: `badge ${tone}` }, text);
+}
+
+/** A field that reports its text after Enter. */
+export function entryField(
+  name: string,
+  { value, hint, onEnter }: {
+    value: string;
+    hint: string;
+    onEnter: (text: string) => void;
+  },
+): VNode {
+  const onSubmit = (event: Event) => {
+    event.preventDefault();
+    const { value: text } = (event.target as HTMLFormElement).querySelector(
+      "input",
+    )!;
+    // The text of a binary key isn't that key.
+    if (text !== value) onEnter(text);
+  };
+  const field = input({
+    key: value,
+    defaultValue: value,
+    placeholder: hint,
+    spellcheck: false,
+  });
+  return form(
+    { class: "field", onSubmit },
+    label(null, span(null, name), field),
+  );
+}
+
+/** Makes the browser save a file. */
+export function download(name: string, parts: BlobPart[]): void {
+  const link = document.createElement("a");
+  link.href = URL.createObjectURL(
+    new Blob(parts, { type: "application/octet-stream" }),
+  );
+  link.download = name;
+  link.click();
+  setTimeout(() => URL.revokeObjectURL(link.href), 60_000);
+}

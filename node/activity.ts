@@ -1,0 +1,79 @@
+/**
+ * What a node remembers of its recent past, for people without a monitoring system: the rate and duration
+ * of requests in each second, and the lines of its log that explain them. A restart forgets both.
+ *
+ * @module
+ */
+
+import type { LogEvent } from "../base/log.ts";
+import { type Histogram, REQUEST_BOUNDS_S } from "../base/metrics.ts";
+
+/** The requests that ended since the previous sample. Durations are 0 if there were none. */
+export interface Sample {
+  /** Unix time. */
+  readonly timeMs: number;
+  readonly requestsPerSecond: number;
+  readonly medianUs: number;
+  /** The 99th percentile. */
+  readonly slowUs: number;
+}
+
+/** Five minutes. */
+const SAMPLES_MAX = 300;
+const EVENTS_MAX = 200;
+
+export class Activity {
+  readonly #samples: Sample[] = [];
+  readonly #events: LogEvent[] = [];
+  /** The cumulative buckets at the previous sample. */
+  #last: { timeMs: number; counts: readonly number[] } | null = null;
+
+  /** Audit lines stay in the log only: clients can cause enough of them to displace all others. */
+  addEvent(event: LogEvent): void {
+    if (event.text.startsWith("audit: ")) return;
+    if (this.#events.push(event) > EVENTS_MAX) this.#events.shift();
+  }
+
+  /** Call about once per second, with all histograms of request durations. */
+  addSample(timeMs: number, durations: readonly Histogram[]): void {
+    const all = durations.map((one) => one.cumulative());
+    const counts = Array.from(
+      { length: REQUEST_BOUNDS_S.length + 1 },
+      (_, at) => all.reduce((sum, one) => sum + one[at]!, 0),
+    );
+    const last = this.#last;
+    this.#last = { timeMs, counts };
+    if (last === null || timeMs <= last.timeMs) return;
+    const added = counts.map((count, at) => count - last.counts[at]!);
+    const sample = {
+      timeMs,
+      requestsPerSecond: Math.round(
+        1000 * added.at(-1)! / (timeMs - last.timeMs),
+      ),
+      medianUs: quantileUs(added, 0.5),
+      slowUs: quantileUs(added, 0.99),
+    };
+    if (this.#samples.push(sample) > SAMPLES_MAX) this.#samples.shift();
+  }
+
+  /** What happened at or after a Unix time, the oldest first. */
+  since(timeMs: number): { samples: Sample[]; events: LogEvent[] } {
+    const isNew = (one: { timeMs: number }) => one.timeMs >= timeMs;
+    return {
+      samples: this.#samples.filter(isNew),
+      events: this.#events.filter(isNew),
+    };
+  }
+}
+
+/** Interpolates within a bucket, like `histogram_quantile` of Prometheus. */
+function quantileUs(cumulative: readonly number[], quantile: number): number {
+  const rank = quantile * cumulative.at(-1)!;
+  if (rank === 0) return 0;
+  const at = cumulative.findIndex((count) => count >= rank);
+  const low = REQUEST_BOUNDS_S[at - 1] ?? 0;
+  const high = REQUEST_BOUNDS_S[at] ?? low;
+  const below = cumulative[at - 1] ?? 0;
+  const part = (rank - below) / (cumulative[at]! - below);
+  return Math.round(1e6 * (low + (high - low) * part));
+}

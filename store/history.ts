@@ -1,0 +1,141 @@
+/**
+ * Reads the retained history: the versions of a key, and the differences between two revisions.
+ *
+ * @module
+ */
+
+import { deadlineOf, isLease } from "../base/deadline.ts";
+import type { Steps } from "../base/scheduler.ts";
+import type { Store } from "../store.ts";
+import { VISITED_KEYS_MAX } from "./browse.ts";
+import {
+  compareBytes,
+  type Key,
+  type KeyRange,
+  type StoredEntry,
+} from "./range.ts";
+import { KEYS_PER_STEP, PAGE_BYTES } from "./range_read.ts";
+import { entryBytes } from "./result.ts";
+
+/** A put, or a delete, whose `entry` is null. */
+export interface Version {
+  readonly revision: number;
+  readonly entry: StoredEntry | null;
+}
+
+/** The versions of a key, the newest first, from the one that was current at `revision`. */
+export function* versionsOf(
+  store: () => Store,
+  { key, revision }: { key: Key; revision: number },
+): Generator<Version> {
+  let at = store().ranges.pointOf(revision).revision;
+  while (at >= Math.max(1, store().compactRevision)) {
+    const revision = store().ranges.revisionAt(key, at);
+    const entry = store().get(key, at);
+    // Some replicas have already removed a compacted delete, so none reports it.
+    if (entry === null && revision < Math.max(1, store().compactRevision)) {
+      return;
+    }
+    yield { revision, entry };
+    at = revision - 1;
+  }
+}
+
+/** A key that differs between two revisions. An entry is null where the key didn't exist. */
+export interface Difference {
+  readonly key: Key;
+  readonly from: StoredEntry | null;
+  readonly to: StoredEntry | null;
+}
+
+export interface DiffQuery {
+  readonly range: KeyRange;
+  readonly fromRevision: number;
+  /** 0 for the current one. */
+  readonly toRevision: number;
+  /** The size of the page. With 0, the differences are only counted. */
+  readonly limit: number;
+}
+
+export interface DiffPage {
+  readonly differences: Difference[];
+  /** How many keys of this page exist only in `to`, in both, and only in `from`. */
+  readonly counts: { created: number; changed: number; deleted: number };
+  readonly toRevision: number;
+  /** The start of the range of the next page; empty after the last one. A page before it may be empty. */
+  readonly next: Key;
+}
+
+/** Counting reads the values of this many steps at most. */
+const STEPS_MAX = VISITED_KEYS_MAX / KEYS_PER_STEP;
+/** Reading a key from disk takes about as long as copying so many bytes. */
+const READ_COST_BYTES = 512;
+
+/**
+ * Finds the keys whose values or existence differ. A page with several keys has at most `PAGE_BYTES`.
+ *
+ * @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE
+ */
+export function* diff(store: () => Store, query: DiffQuery): Steps<DiffPage> {
+  const [from = 0, toRevision = 0] = [query.fromRevision, query.toRevision]
+    .map((revision) => store().ranges.pointOf(revision).revision);
+  const differences: Difference[] = [];
+  const counts = { created: 0, changed: 0, deleted: 0 };
+  const page = (next: Key) => ({ differences, counts, toRevision, next });
+  let rest: KeyRange | null = query.range;
+  let pageBytes = 0;
+  let stepBytes = 0;
+  for (let steps = 0; rest !== null; steps++) {
+    if (steps >= STEPS_MAX) return page(rest.start);
+    const part = store().ranges.changedKeys(rest, {
+      revisions: [from, toRevision],
+      keysMax: KEYS_PER_STEP,
+    });
+    for (const key of part.keys) {
+      if (steps >= STEPS_MAX) return page(key);
+      const one = {
+        key,
+        from: store().get(key, from),
+        to: store().get(key, toRevision),
+      };
+      const bytes = differenceBytes(one);
+      if (!isSame(one.from, one.to)) {
+        if (query.limit > 0) {
+          pageBytes += bytes;
+          const isFull = differences.length === query.limit ||
+            differences.length > 0 && pageBytes > PAGE_BYTES;
+          if (isFull) return page(key);
+          differences.push(one);
+        }
+        counts[!one.from ? "created" : one.to ? "changed" : "deleted"]++;
+      }
+      if ((stepBytes += bytes + READ_COST_BYTES) < PAGE_BYTES) continue;
+      stepBytes = 0;
+      steps++;
+      yield;
+    }
+    rest = part.rest;
+    if (rest !== null) yield;
+  }
+  return page("");
+}
+
+export function differenceBytes({ from, to }: Difference): number {
+  return (from ? entryBytes(from) : 0) + (to ? entryBytes(to) : 0);
+}
+
+export function isSame(a: StoredEntry | null, b: StoredEntry | null): boolean {
+  return a === null || b === null
+    ? a === b
+    : compareBytes(a.value, b.value) === 0;
+}
+
+/**
+ * False if going back to `from` would do harm: a key with a lease belongs to a running program, such as
+ * the holder of a lock, and a key whose TTL has ended since must stay gone.
+ */
+export function mayRevert({ from, to }: Difference, wallMs: number): boolean {
+  const lease = from?.lease ?? 0n;
+  return !isLease(lease) && !isLease(to?.lease ?? 0n) &&
+    deadlineOf(lease) > wallMs;
+}

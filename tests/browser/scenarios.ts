@@ -1,0 +1,344 @@
+/**
+ * What people do in the console, on a cluster with TLS and users. The scenarios run in this order.
+ *
+ * @module
+ */
+
+import { serialize } from "node:v8";
+import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
+import { encodeKey } from "../../base/denokv_key.ts";
+import { encodeStoredValue } from "../../base/denokv_value.ts";
+import { type Client, connect } from "../../client/client.ts";
+import { eventually, TestCluster } from "../harness/cluster.ts";
+import { run } from "../harness/dkv.ts";
+import { bytes } from "../harness/load.ts";
+import { type Browser, Tab } from "./browser.ts";
+
+interface Setting {
+  readonly cluster: TestCluster;
+  readonly kv: Client;
+  /** Signed in as root, on node1. */
+  readonly tab: Tab;
+  open(nodeId: string): Promise<Tab>;
+  /** Runs a command as root, as the console shows it. Returns its output. */
+  dkv(command: string, input?: string): Promise<string>;
+}
+
+const MARKUP = "<b id=stored>bold";
+
+const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
+  async "sign in over TLS"({ tab }) {
+    await tab.go("");
+    await tab.fill("User", "root");
+    await tab.fill("Password", "wrong");
+    await tab.press("Sign in");
+    await tab.page.getByRole("alert").waitFor();
+    await tab.assertAccessible();
+    await tab.signIn("root", "secret");
+    await tab.see(/^Healthy\. Survives the loss of 1 node\.$|disk/);
+    await tab.see(/became leader/);
+    assertLess(await tab.transferredBytes(), 100_000);
+    await tab.assertAccessible();
+  },
+
+  async "browse and search, with keys and values of all kinds"({ kv, tab }) {
+    await Promise.all(
+      Array.from(
+        { length: 450 },
+        (_, at) => kv.put(`many/${String(at).padStart(3, "0")}`, "x"),
+      ),
+    );
+    await kv.put("shop/items/pear", '{"id":12345678901234567890}', {
+      ttlMs: 3_600_000,
+    });
+    await kv.put(`shop/${MARKUP}`, MARKUP);
+    await kv.put(
+      Uint8Array.of(...bytes("shop/"), 0xff, 0),
+      new Uint8Array(1_400_000).fill(200),
+    );
+    const data = serialize({ name: "Ann", tags: new Set([1n]) });
+    const key = Uint8Array.of(
+      ...bytes("denokv/default/"),
+      ...encodeKey(["users", 7]),
+    );
+    await kv.put(
+      key,
+      encodeStoredValue({ encoding: "v8", data, expireAtMs: 0 }),
+    );
+    await tab.follow("Keys");
+    await tab.follow(/^many\/ 450 keys/);
+    await tab.press("Show more");
+    await tab.see("399");
+    await tab.press("Show more");
+    await tab.see("449");
+    await tab.follow(/^many\//);
+    for (const name of [/^shop\//, /^items\//, /^pear TTL (60|59|58) min/]) {
+      await tab.follow(name);
+    }
+    await tab.see('"id": 12345678901234567890');
+    await tab.assertAccessible();
+    await tab.follow(MARKUP);
+    await tab.see(MARKUP, tab.page.locator("pre"));
+    assertEquals(await tab.page.locator("#stored").count(), 0);
+    await tab.follow("\\xff\\x00");
+    // The URL alone leads to a binary key.
+    await tab.page.reload();
+    await tab.see("These are the first 64.0 KiB of 1.3 MiB.");
+    for (const name of [/^denokv\//, /^default\//, '["users"]', "[7]"]) {
+      await tab.follow(name);
+    }
+    await tab.see('{ name: "Ann", tags: Set(1) { 1n } }');
+    await tab.fill("Search", "44");
+    await tab.page.keyboard.press("Enter");
+    await tab.see("many/344");
+    assertEquals(await tab.page.locator(".tree a").count(), 14);
+  },
+
+  async "create, edit with a conflict, and delete"({ kv, tab }) {
+    await kv.put("motd", "\ufeffone\r\ntwo\r\n", { ttlMs: 3_600_000 });
+    const { lease } = (await kv.get("motd"))!;
+    await tab.go("keys?key=motd");
+    await tab.press("Edit");
+    await tab.page.getByRole("textbox", { name: "Value" }).press("Control+End");
+    await tab.page.keyboard.type("mine");
+    await kv.put("motd", "theirs", { keepTtl: true });
+    await tab.press("Save");
+    await tab.see("- theirs");
+    await tab.see("+ mine");
+    await tab.assertAccessible();
+    assertEquals((await kv.get("motd"))?.text(), "theirs");
+    await tab.press("Overwrite");
+    await tab.see("Version");
+    const saved = await kv.get("motd");
+    assertEquals([saved?.value, saved?.lease], [
+      bytes("\ufeffone\r\ntwo\r\nmine"),
+      lease,
+    ]);
+    assertEquals(await tab.act("Delete this key", "Delete"), "dkv del motd");
+    assertEquals(await kv.get("motd"), null);
+    assertEquals(
+      await tab.act("New key", "Create", { Key: "it's", Value: "ü" }),
+      `dkv put 'it'\\''s' 'ü'`,
+    );
+    assertEquals((await kv.get("it's"))?.text(), "ü");
+  },
+
+  async "revert a deleted prefix"({ kv, tab, dkv }) {
+    await tab.go("keys?folder=many/");
+    await tab.act("Delete this folder", "Delete 450 keys");
+    await tab.press("Close");
+    assertEquals(await kv.count({ prefix: "many/" }), 0);
+    await tab.follow("History");
+    await tab.go("history?prefix=many/");
+    // The slider's first moment is before the keys were created.
+    await tab.see("Nothing differs between these moments.");
+    const [, put] = (await dkv("dkv history many/449 --json")).trim().split(
+      "\n",
+    ).map((line) => JSON.parse(line));
+    await tab.page.getByRole("slider", { name: "From" }).fill(
+      String(Date.parse(put.time) + 1),
+    );
+    await tab.see("0 created, 0 changed, 450 deleted");
+    await tab.assertAccessible();
+    await tab.follow("As it was");
+    await tab.see("many/099");
+    await tab.follow("Changes");
+    await kv.put("many/007", "written after the preview");
+    const command = await tab.act(/^Revert/, "Revert");
+    await tab.see("449 keys reverted. 1 left alone because of later changes.");
+    await tab.press("Close");
+    assertEquals(await kv.count({ prefix: "many/" }), 450);
+    assertEquals(await dkv(command), "1 key reverted\n");
+    await tab.go("history?key=many/007");
+    await tab.see("written after the preview");
+    await tab.assertAccessible();
+  },
+
+  async "changes, locks and dead letters"({ kv, tab }) {
+    await using _lock = await kv.lock("jobs/nightly");
+    const mail = kv.queue("mail");
+    await mail.enqueue("hello", { backoffMs: [] });
+    const listener = await mail.listen(() =>
+      Promise.reject(new Error("mailbox full"))
+    );
+    await eventually(
+      "a dead letter",
+      async () => (await mail.status()).dead === 1,
+    );
+    await listener.stop();
+    await tab.go("live");
+    await tab.see("Waiting for changes.");
+    await kv.put("news", "fresh");
+    await tab.see("fresh");
+    await tab.see("holds");
+    await tab.follow("1 dead letters");
+    await tab.see("mailbox full");
+    await tab.assertAccessible();
+    assertMatch(
+      await tab.act("Retry this message", "Retry"),
+      /^dkv queue retry mail \w+$/,
+    );
+    const { ready, dead } = await mail.status();
+    assertEquals([ready, dead], [1, 0]);
+  },
+
+  async "administer databases and users, and download a backup"(
+    { cluster, tab, dkv },
+  ) {
+    await tab.follow("Administration");
+    assertEquals(
+      await tab.act("New database", "Create", { Name: "events", Shards: "3" }),
+      "dkv database create events --shards 3",
+    );
+    await tab.act("New role", "Create", { Name: "shopper" });
+    // The command that the console shows works, too.
+    await dkv(
+      await tab.act("Grant a permission to shopper", "Grant", {
+        "Prefix of the keys": "shop/items/",
+      }),
+    );
+    await tab.act("New user", "Create", { Name: "ann", Password: "pear" });
+    assertEquals(
+      await tab.act("Grant a role to ann", "Grant"),
+      "dkv user grant ann shopper",
+    );
+    await tab.assertAccessible();
+    await using events = await connect(cluster.addresses, {
+      tls: cluster.tls,
+      database: "events",
+      timeoutMs: 30_000,
+    });
+    await Promise.all(
+      Array.from("abcdefgh", (name) => events.put(`${name}/1`, name)),
+    );
+    const saved = tab.page.waitForEvent("download");
+    await tab.act("Download a backup", "Download");
+    await (await saved).saveAs(cluster.path("all.backup"));
+    await tab.press("Close");
+    assertMatch(
+      await dkv(`dkv backup --verify ${cluster.path("all.backup")}`),
+      /events/,
+    );
+    await tab.follow("events");
+    await tab.follow(/^h\/ 1 key/);
+    await tab.follow(/^1 /);
+    await tab.see("h", tab.page.locator("pre"));
+    assertEquals(await tab.page.locator(".tree > ul > li").count(), 8);
+    await tab.go("admin");
+    await tab.press("Delete the database events");
+    assert(
+      await tab.dialog.getByRole("button", { name: "Delete" }).isDisabled(),
+    );
+    await tab.page.keyboard.press("Escape");
+    await tab.act("Delete the database events", "Delete", {
+      "Type events to confirm": "events",
+    });
+    await tab.page.getByRole("link", { name: "events" }).waitFor({
+      state: "hidden",
+    });
+  },
+
+  async "a user who may read one prefix"({ open, dkv }) {
+    await using tab = await open("node2");
+    await tab.go("keys");
+    await tab.signIn("ann", "pear");
+    await tab.follow("shop/items/");
+    assertEquals(await tab.page.locator(".tree > ul > li").count(), 1);
+    await tab.follow(/^pear/);
+    await tab.press("Edit");
+    await tab.press("Save");
+    await tab.see(/permission/);
+    for (
+      const place of [
+        "keys?key=news",
+        "history?prefix=many/",
+        "live",
+        "admin",
+        "",
+      ]
+    ) {
+      await tab.go(place);
+      await tab.page.reload();
+      await tab.see("Not allowed.");
+      assertEquals(
+        (await tab.page.innerText("main")).match(
+          /fresh|many\/0|nightly|shopper|became/,
+        ),
+        null,
+      );
+    }
+    await dkv("dkv user password ann", "plum\n");
+    await tab.see("Your login has ended.");
+  },
+
+  async "a killed leader, then a lost majority"({ cluster, open }) {
+    const leader = await cluster.leader();
+    const [survivor = "", other = ""] = cluster.ids.filter((id) =>
+      id !== leader
+    );
+    await using tab = await open(survivor);
+    await tab.go("");
+    await tab.signIn("root", "secret");
+    await tab.see(/became leader/);
+    await cluster.kill(leader);
+    await tab.see(`Cannot lose another node: ${leader} is unreachable.`);
+    await tab.see(`dkv member replace ${leader}`);
+    await cluster.kill(other);
+    await tab.see(/^No majority: node. and node. are unreachable\.$/);
+    await tab.assertAccessible();
+    // People open the console only now.
+    await using late = await open(survivor);
+    await late.go("");
+    await late.signIn("root", "secret");
+    await late.see("Only 1 of 3 nodes is running");
+    await late.go("keys?key=news");
+    await late.see("What it shows may be outdated.");
+    await late.see("fresh");
+    await cluster.restart(other);
+    await tab.see(`Cannot lose another node: ${leader} is unreachable.`);
+  },
+};
+
+/** Prints `ok NAME` after each scenario, and throws at the first failure. */
+export async function runScenarios(browser: Browser): Promise<void> {
+  await using cluster = await TestCluster.start({
+    secure: true,
+    kvConnect: {},
+  });
+  const dkv = async (command: string, input?: string) => {
+    const words = command.split(" ").slice(1).concat(
+      "--certs",
+      cluster.path("data/certs/admin"),
+      "--timeout=30s",
+    );
+    const env = { DKV_ENDPOINTS: cluster.addresses.join() };
+    const { code, out, err } = await run(words, { env, ...input && { input } });
+    assertEquals(code, 0, err);
+    return out;
+  };
+  await dkv("dkv user add root --role root", "secret\n").catch(() =>
+    dkv("dkv user password root", "secret\n")
+  );
+  await using kv = await connect(cluster.addresses, {
+    tls: cluster.tls,
+    timeoutMs: 30_000,
+  });
+  const open = (nodeId: string) => Tab.open(browser, cluster.httpUrl(nodeId));
+  await using tab = await open("node1");
+  for (const [name, scenario] of Object.entries(SCENARIOS)) {
+    // The node of this tab may be the one that is killed.
+    if (name.includes("killed")) await tab.page.goto("about:blank");
+    try {
+      await scenario({ cluster, kv, tab, open, dkv });
+    } catch (cause) {
+      const text = await tab.page.innerText("body");
+      throw new Error(
+        `${name}\n${text.replace(/\s+/g, " ").slice(0, 2000)}\n${
+          tab.problems.join("\n")
+        }`,
+        { cause },
+      );
+    }
+    console.log(`ok ${name}`);
+  }
+}

@@ -1,0 +1,150 @@
+/**
+ * Takes the pictures in README.md and docs/console.md, of a cluster with the data of a small shop.
+ *
+ * @module
+ */
+
+import { setTimeout as delay } from "node:timers/promises";
+import { type Client, connect, json } from "../../client/client.ts";
+import { eventually, TestCluster } from "../harness/cluster.ts";
+import { runOn } from "../harness/dkv.ts";
+import { ROOT } from "../harness/needs.ts";
+import { type Browser, Tab } from "./browser.ts";
+
+const NAMES = ["ann", "bob", "cem", "dora", "eli"];
+const CHECKOUT = {
+  currency: "EUR",
+  freeShippingFrom: 50,
+  providers: ["card", "invoice"],
+  retries: 3,
+};
+const WIDE = { width: 1200, height: 760 };
+const NARROW = { width: 390, height: 760 };
+/** The pages in the documentation, with their color schemes. */
+const DOCUMENTED = [
+  "overview-light",
+  "keys-dark",
+  "history-light",
+  "live-dark",
+];
+
+/** Returns the revision before somebody changes the configuration. */
+async function fill(kv: Client): Promise<number> {
+  await kv.databases.create("sessions");
+  await kv.databases.create("events", {
+    shards: 12,
+    quota: { bytes: 2 ** 30 },
+  });
+  await Promise.all(
+    Array.from(
+      { length: 12_480 },
+      (_, at) => kv.put(`orders/${100_000 + at}`, json({ at, total: 19.5 })),
+    ),
+  );
+  for (const name of NAMES) {
+    await kv.put(`users/${name}/profile`, json({ name }));
+    await kv.put(`carts/${name}`, json(["pear", "plum"]), { ttlMs: 1_800_000 });
+  }
+  await kv.put("config/checkout", json(CHECKOUT));
+  await kv.put("config/banner", "Free shipping from 50 euros");
+  const { revision } = await kv.put("config/flags/search", "on");
+  const mail = kv.queue("mail");
+  await mail.enqueue(json({ to: "bob@example.com", order: 100_017 }), {
+    backoffMs: [],
+  });
+  const listener = await mail.listen(() =>
+    Promise.reject(new Error("550 mailbox is full"))
+  );
+  await eventually(
+    "a dead letter",
+    async () => (await mail.status()).dead === 1,
+  );
+  await listener.stop();
+  for (const name of NAMES) await kv.queue("invoices").enqueue(name);
+  return revision;
+}
+
+/** Reads and writes at a rate that rises and falls. */
+async function shop(kv: Client, signal: AbortSignal): Promise<void> {
+  for (let round = 0; !signal.aborted; round++) {
+    const reads = Array.from(
+      { length: 40 + 15 * Math.sin(round / 90) },
+      (_, at) => kv.get(`orders/${100_000 + at}`),
+    );
+    const write = round % 10 === 0 &&
+      kv.put(`stock/${NAMES[round / 10 % 5]}`, String(900 - round % 700));
+    await Promise.all([...reads, write, delay(30)]);
+  }
+}
+
+/** With `allDir`, it saves every page there: wide and narrow, light and dark. */
+export async function takeScreenshots(
+  browser: Browser,
+  allDir: string | undefined,
+): Promise<void> {
+  await using cluster = await TestCluster.start({ kvConnect: {} });
+  await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+  const revision = await fill(kv);
+  await runOn(cluster, "role", "add", "shop");
+  await runOn(
+    cluster,
+    "role",
+    "grant",
+    "shop",
+    "read-write",
+    "--prefix",
+    "orders/",
+  );
+  await runOn(cluster, "user", "add", "web", "--no-password", "--role", "shop");
+  const stop = new AbortController();
+  await kv.lock("jobs/nightly");
+  const running = [
+    shop(kv, stop.signal),
+    kv.lock("jobs/nightly", { signal: stop.signal }).catch(() => {}),
+  ];
+  await delay(25_000);
+  await kv.transferLeadership();
+  await kv.put(
+    "config/checkout",
+    json({ ...CHECKOUT, freeShippingFrom: 5, retries: 0 }),
+  );
+  await kv.delete("config/banner");
+  await kv.put("config/flags/wishlist", "on");
+  await delay(20_000);
+  const places = {
+    overview: ["", "became leader"],
+    keys: ["keys?key=config/checkout", "freeShippingFrom"],
+    history: [`history?prefix=config/&revision=${revision}`, "1 created"],
+    versions: [`history?key=config/checkout&revision=${revision}`, "retries"],
+    live: ["live?queue=queue:mail/", "stock/"],
+    admin: ["admin", "orders/"],
+  } as const;
+  for (const colorScheme of ["light", "dark"] as const) {
+    for (const viewport of allDir ? [WIDE, NARROW] : [WIDE]) {
+      await using tab = await Tab.open(browser, cluster.httpUrl("node1"), {
+        colorScheme,
+        viewport,
+      });
+      for (const [page, [place, text]] of Object.entries(places)) {
+        const name = `${page}-${colorScheme}`;
+        if (!allDir && !DOCUMENTED.includes(name)) continue;
+        await tab.go(place);
+        await tab.see(text);
+        if (page === "history") {
+          await tab.page.getByText("config/checkout").click();
+        }
+        await delay(page === "live" ? 2000 : 300);
+        await tab.page.screenshot(
+          allDir
+            ? {
+              path: `${allDir}/${name}-${viewport.width}.png`,
+              fullPage: true,
+            }
+            : { path: `${ROOT}docs/console-${page}.png` },
+        );
+      }
+    }
+  }
+  stop.abort();
+  await Promise.all(running);
+}

@@ -1,0 +1,148 @@
+/** Who gets what from the console's routes. */
+
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import PROTO from "../../proto/kvstore.proto" with { type: "text" };
+import { clusterTest } from "../harness/cluster.ts";
+import { endpoints, run } from "../harness/dkv.ts";
+import { openSocket } from "../harness/raw_http2.ts";
+import { bytes } from "../harness/load.ts";
+
+/** All methods of dkv's API, and the watch. */
+const PATHS = [
+  ...Array.from(PROTO.matchAll(/^service (\w+) \{[^}]*\}/gm)).flatMap((
+    [text, service],
+  ) =>
+    Array.from(
+      text.matchAll(/rpc (\w+)/g),
+      ([, name]) => `/api/${service}/${name}`,
+    )
+  ),
+  "/api/Watch",
+];
+
+/** The status, and the first line of the body. */
+async function post(
+  url: string,
+  headers: Record<string, string> = {},
+  request: object = {},
+) {
+  const response = await fetch(url, {
+    method: "POST",
+    headers,
+    body: JSON.stringify(request),
+  });
+  const reader = response.body!.pipeThrough(new TextDecoderStream())
+    .getReader();
+  const { value: text = "" } = await reader.read();
+  await reader.cancel();
+  return { status: response.status, text: text.split("\n")[0]! };
+}
+
+const REQUEST = {
+  key: "YQ==",
+  nodeId: "node1",
+  remove: true,
+  delete: "default",
+  addRole: "a",
+  then: [{ get: { key: "YQ==" } }],
+  create_request: { key: "YQ==" },
+};
+
+clusterTest(
+  "console: its routes give nothing to other sites, strangers and users without permissions",
+  {
+    nodes: 1,
+    kvConnect: {
+      databases: [{ name: "default", tokens: ["a-long-token-of-deno-kv"] }],
+    },
+  },
+  async (cluster) => {
+    const url = cluster.httpUrl("node1");
+    const page = await fetch(url);
+    assertMatch(await page.text(), /<script type="module"/);
+    assertMatch(
+      page.headers.get("content-security-policy")!,
+      /default-src 'none'.*frame-ancestors 'none'/,
+    );
+    for (
+      const path of [
+        "/static/console/routes.ts",
+        "/static/node.ts",
+        "/static/constructor",
+      ]
+    ) {
+      const response = await fetch(url + path);
+      await response.body?.cancel();
+      assertEquals(response.status, 404);
+    }
+    const status = `${url}/api/Cluster/Status`;
+    // The token protects the port, until users do.
+    assertMatch((await post(status)).text, /dkv auth enable/);
+    const dkv = async (command: string) => {
+      const { code, err } = await run(command.split(" "), {
+        env: endpoints(cluster),
+        input: "secret\n",
+      });
+      assertEquals(code, 0, err);
+    };
+    for (
+      const command of [
+        "user add root --role root",
+        "user add ann",
+        "auth enable",
+      ]
+    ) await dkv(command);
+    assertEquals((await post(status, { origin: url })).status, 200);
+    assertEquals(
+      (await post(status, { origin: "http://example.org" })).status,
+      403,
+    );
+    for (const request of ["GET /", "POST /api/Cluster/Status"]) {
+      using socket = await openSocket(new URL(url).host);
+      await socket.write(
+        bytes(
+          `${request} HTTP/1.1\r\nHost: example.org\r\nContent-Length: 0\r\n\r\n`,
+        ),
+      );
+      const head = new Uint8Array(12);
+      await socket.read(head);
+      assertEquals(head, bytes("HTTP/1.1 403"));
+    }
+    const login = await post(
+      url + PATHS.find((one) => one.endsWith("LogIn")),
+      {},
+      {
+        user: "ann",
+        password: "secret",
+      },
+    );
+    const callers = {
+      stranger: {},
+      forger: { token: "AAAA" },
+      ann: { token: JSON.parse(login.text).token },
+    };
+    for (const [caller, headers] of Object.entries(callers)) {
+      const served: string[] = [];
+      for (const path of PATHS) {
+        const { status, text } = await post(url + path, headers, REQUEST);
+        if (
+          status === 404 ||
+          /"AUTH_|PERMISSION_DENIED|"canceled":true|"error".*token/.test(text)
+        ) continue;
+        assert(!/"members"/.test(text) || caller === "ann", text);
+        served.push(path);
+      }
+      const open = {
+        stranger: ["Cluster/Status"],
+        forger: [],
+        // Every user may know the revision of `default`.
+        ann: ["History/Locate", "Cluster/Status", "Databases/ListDatabases"],
+      };
+      assertEquals(
+        served,
+        open[caller as "ann"].map((name) => `/api/${name}`),
+        caller,
+      );
+    }
+  },
+);

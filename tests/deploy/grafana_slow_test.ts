@@ -1,0 +1,98 @@
+/** The queries of `deploy/grafana.json`, on a real Prometheus that scrapes a cluster. */
+
+import { assertEquals } from "@std/assert";
+import { Subprocess } from "../../cli/launch.ts";
+import { connect } from "../../client/client.ts";
+import DASHBOARD from "../../deploy/grafana.json" with { type: "json" };
+import { eventually, TestCluster } from "../harness/cluster.ts";
+import { freeAddresses } from "../harness/ports.ts";
+import { programTest } from "../harness/programs.ts";
+
+programTest(
+  ["prometheus"],
+  "deploy: every panel of the dashboard has data",
+  async () => {
+    await using cluster = await TestCluster.start({
+      kvConnect: { databases: [{ name: "default" }] },
+    });
+    const [address = ""] = freeAddresses(1);
+    const scraped = {
+      job_name: "any",
+      scrape_interval: "1s",
+      static_configs: [{ targets: cluster.addresses }],
+    };
+    Deno.writeTextFileSync(
+      cluster.path("prometheus.yml"),
+      JSON.stringify({ scrape_configs: [scraped] }),
+    );
+    await using _prometheus = new Subprocess("prometheus", {
+      args: [
+        "--config.file=prometheus.yml",
+        "--storage.tsdb.path=tsdb",
+        `--web.listen-address=${address}`,
+      ],
+      cwd: cluster.path(""),
+    });
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const valuesOf = async (expression: string): Promise<number[]> => {
+      const query = expression.replaceAll("$job", "any").replaceAll(
+        "$__rate_interval",
+        "1m",
+      );
+      const response = await fetch(
+        `http://${address}/api/v1/query?${new URLSearchParams({ query })}`,
+      );
+      const { data, error } = await response.json();
+      assertEquals(error, undefined);
+      return data.result.map(({ value }: { value: string[] }) =>
+        Number(value[1])
+      );
+    };
+    const metadata = await fetch(cluster.httpUrl("node1"), {
+      method: "POST",
+      headers: { authorization: "Bearer development" },
+      body: '{"supportedVersions":[2]}',
+    });
+    const { endpoints: [endpoint], token, databaseId } = await metadata.json();
+    const use = async () => {
+      const headers = {
+        authorization: `Bearer ${token}`,
+        "x-denokv-version": "2",
+        "x-denokv-database-id": databaseId,
+      };
+      const url = new URL(
+        `${endpoint.url}/snapshot_read`,
+        cluster.httpUrl("node1"),
+      );
+      await (await fetch(url, { method: "POST", headers })).bytes();
+      await kv.queue("mail").enqueue("hello");
+      await kv.count();
+      const request = { method: "POST", body: '{"key":"YQ=="}' };
+      await (await fetch(
+        `http://${cluster.address("node1")}/v3/kv/put`,
+        request,
+      )).text();
+    };
+    for (const { title, targets } of DASHBOARD.panels) {
+      for (const { expr } of targets) {
+        await eventually(`${title}: ${expr}`, async () => {
+          await use();
+          return (await valuesOf(expr)).some(Number.isFinite);
+        }, 60_000);
+      }
+    }
+    const [, metric = ""] = DASHBOARD.templating.list[1]!.query.match(
+      /^label_values\((\w+), job\)$/,
+    )!;
+    await eventually(
+      "all nodes are scraped",
+      async () => (await valuesOf(metric)).length === 3,
+    );
+    const [tolerated] = DASHBOARD.panels[0]!.targets;
+    await cluster.kill((await cluster.followers())[0]!);
+    await eventually(
+      "the dashboard shows the loss",
+      async () => (await valuesOf(tolerated!.expr))[0] === 0,
+    );
+  },
+);

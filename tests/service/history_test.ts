@@ -1,0 +1,311 @@
+/** Browsing and the history on real nodes, against a model that remembers every state. */
+
+import { assert, assertEquals, assertLess, assertRejects } from "@std/assert";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { Random } from "../sim/random.ts";
+import { call } from "../../cli/inspection.ts";
+import { type Client, connect, DkvError } from "../../client/client.ts";
+import { clusterTest, eventually } from "../harness/cluster.ts";
+import { runOn } from "../harness/dkv.ts";
+import { bytes } from "../harness/load.ts";
+
+type State = ReadonlyMap<string, string>;
+type WireEntry = { key: Uint8Array; value: Uint8Array } | null;
+type Paged = { next: Uint8Array };
+
+const NONE = new Uint8Array(0);
+
+async function pagesOf<Page>(
+  get: (next: Uint8Array) => Promise<Page & Paged>,
+): Promise<Page[]> {
+  const pages = [await get(NONE)];
+  while (pages.at(-1)!.next.length > 0) {
+    pages.push(await get(pages.at(-1)!.next));
+  }
+  return pages;
+}
+
+async function stateOf(kv: Client): Promise<State> {
+  return new Map(
+    await Array.fromAsync(
+      kv.list(),
+      (entry) => [toLatin1(entry.keyBytes), entry.text()],
+    ),
+  );
+}
+
+/** Returns the state at each revision. Each write is its own log entry, so the timeline has several blocks. */
+async function randomWrites(kv: Client, random: Random): Promise<State[]> {
+  const states: State[] = [new Map(), new Map()];
+  const keyOf = () =>
+    ["", "a/", "a/b/", "a\xff/", "\xff"][random.below(5)]! + random.below(300);
+  while (states.length < 700) {
+    const state = new Map(states.at(-1));
+    const keys = new Set(Array.from({ length: 1 + random.below(8) }, keyOf));
+    const write = kv.atomic();
+    for (const key of keys) {
+      if (state.delete(key) && random.below(2) === 0) {
+        write.delete(fromLatin1(key));
+      } else {write.put(
+          fromLatin1(key),
+          state.set(key, "v".repeat(random.below(3))).get(key)!,
+        );}
+    }
+    states[(await write.commit()).revision] = state;
+  }
+  return states;
+}
+
+async function checkTree(
+  kv: Client,
+  state: State,
+  query: { prefix: string; search: string },
+): Promise<void> {
+  const { prefix, search } = query;
+  const wanted = new Map<string, number>();
+  for (const key of [...state.keys()].sort()) {
+    if (!key.startsWith(prefix) || !key.includes(search, prefix.length)) {
+      continue;
+    }
+    const end = search === "" ? key.indexOf("/", prefix.length) + 1 : 0;
+    const name = key.slice(0, end || key.length);
+    wanted.set(name, (wanted.get(name) ?? 0) + 1);
+  }
+  const request = { prefix: fromLatin1(prefix), search: bytes(search) };
+  const pages = await pagesOf<{ nodes: { key: Uint8Array; keys: number }[] }>((
+    start,
+  ) => call(kv, "KeyValue/Browse", { ...request, start }));
+  assertEquals(
+    pages.flatMap(({ nodes }) => nodes).map((
+      { key, keys },
+    ) => [toLatin1(key), keys]),
+    [...wanted],
+  );
+}
+
+async function checkDiff(
+  kv: Client,
+  states: State[],
+  [fromRevision, toRevision]: [number, number],
+): Promise<void> {
+  const [a, b] = [states[fromRevision]!, states[toRevision]!];
+  const wanted = [...new Set([...a.keys(), ...b.keys()])].sort()
+    .map((key) => [key, a.get(key), b.get(key)]).filter(([, from, to]) =>
+      from !== to
+    );
+  type Page = {
+    differences: { from: WireEntry; to: WireEntry }[];
+    deleted: number;
+  };
+  const [pages, counts] = await Promise.all(
+    [false, true].map((countOnly) =>
+      pagesOf<Page>((start) =>
+        call(kv, "History/Diff", {
+          range: { start },
+          fromRevision,
+          toRevision,
+          countOnly,
+        })
+      )
+    ),
+  );
+  const text = (entry: WireEntry) => entry ? toLatin1(entry.value) : undefined;
+  const found = pages!.flatMap(({ differences }) => differences)
+    .map(({ from, to }) => [toLatin1((from ?? to)!.key), text(from), text(to)]);
+  assertEquals(found, wanted);
+  assertEquals(
+    counts!.reduce((sum, { deleted }) => sum + deleted, 0),
+    wanted.filter(([, , to]) => to === undefined).length,
+  );
+}
+
+/** Each version has the value of its revision, and its time leads back to it. */
+async function checkVersions(
+  kv: Client,
+  states: State[],
+  key: string,
+): Promise<void> {
+  type Page = {
+    versions: { revision: number; timeMs: number; entry: WireEntry }[];
+  };
+  const { versions } = await call<Page>(kv, "History/Versions", {
+    key: fromLatin1(key),
+  });
+  const changes = [...states.keys()].filter((at) =>
+    states[at]!.get(key) !== states[at - 1]?.get(key)
+  );
+  assertEquals(
+    changes.filter((at) => !versions.some(({ revision }) => revision === at)),
+    [],
+  );
+  for (const { revision, timeMs, entry } of versions) {
+    assertEquals(
+      entry ? toLatin1(entry.value) : undefined,
+      states[revision]!.get(key),
+    );
+    const locate = (timeMs: number) =>
+      call<{ revision: number }>(kv, "History/Locate", { timeMs });
+    assertLess(revision - 1, (await locate(timeMs)).revision);
+    if (revision > 100) {
+      assertLess((await locate(timeMs - 1)).revision, revision);
+    }
+  }
+}
+
+clusterTest(
+  "history: the tree, versions, differences and reverts match a model",
+  { nodes: 1 },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const random = new Random(20261226);
+    const states = await randomWrites(kv, random);
+    const last = states.length - 1;
+    for (const prefix of ["", "a", "a/", "a/b/", "a\xff", "\xff", "z"]) {
+      for (const search of ["", "1"]) {
+        await checkTree(kv, states[last]!, { prefix, search });
+      }
+    }
+    for (let round = 0; round < 20; round++) {
+      await checkDiff(kv, states, [
+        1 + random.below(last),
+        1 + random.below(last),
+      ]);
+      await checkVersions(kv, states, `a/${round}`);
+    }
+    assertEquals(
+      (await runOn(cluster, "revert", "--prefix=", "--revision", "200")).code,
+      0,
+    );
+    assertEquals(await stateOf(kv), states[200]);
+    assertEquals(
+      (await runOn(cluster, "diff", "--prefix=", "--revision", "200")).code,
+      1,
+    );
+  },
+);
+
+clusterTest(
+  "history: a revert leaves later changes, locks and ended TTLs alone",
+  { nodes: 1 },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const large = new Uint8Array(1_000_000);
+    await Promise.all([
+      kv.put("large1", large),
+      kv.put("large2", large),
+      kv.put("later", "old"),
+    ]);
+    await kv.put("session", "s", { ttlMs: 3_600_000 });
+    const { lease } = (await kv.get("session"))!;
+    const lock = await kv.lock("released");
+    const { revision: fromRevision } = await kv.put("code", "4711", {
+      ttlMs: 100,
+    });
+    await lock.release();
+    await eventually(
+      "the code has expired",
+      async () => await kv.get("code") === null,
+    );
+    await kv.delete({ prefix: "" });
+    await using _held = await kv.lock("held");
+    const { revision: toRevision } = await kv.put("new", "n");
+    await kv.put("later", "newer");
+    const revert = async () => {
+      const pages = await pagesOf<
+        Record<"reverted" | "conflicts" | "skipped", number>
+      >((start) =>
+        call(kv, "History/Revert", {
+          range: { start },
+          fromRevision,
+          toRevision,
+        })
+      );
+      return (["reverted", "conflicts", "skipped"] as const).map((name) =>
+        pages.reduce((sum, page) => sum + page[name], 0)
+      );
+    };
+    assertEquals([await revert(), await revert()], [[4, 1, 3], [0, 1, 3]]);
+    const keys = await Array.fromAsync(
+      kv.list({ keysOnly: true }),
+      ({ key }) => key.split("/")[0],
+    );
+    assertEquals(keys, ["held", "large1", "large2", "later", "session"]);
+    assertEquals([
+      (await kv.get("later"))?.text(),
+      (await kv.get("session"))?.lease,
+    ], ["newer", lease]);
+  },
+);
+
+clusterTest(
+  "history: a quiet database knows the moment before its first change in a long time",
+  { nodes: 1, settings: { historyMs: 4000 } },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const startMs = Date.now();
+    await kv.put("a", "0");
+    const { revision } = await kv.put("a", "1");
+    // A restart writes the timeline's buffer to its table, from which old blocks are removed.
+    await eventually(
+      "a compaction",
+      async () => (await kv.status()).compactRevision === revision,
+    );
+    await cluster.stop("node1");
+    await cluster.restart("node1");
+    const restartedMs = Date.now();
+    await eventually(
+      "the history's end",
+      () => Date.now() > restartedMs + 5000,
+    );
+    const timeMs = Date.now() - 100;
+    await kv.delete("a");
+    assertEquals(
+      (await call<{ revision: number }>(kv, "History/Locate", { timeMs }))
+        .revision,
+      revision,
+    );
+    const error = await assertRejects(
+      () => call(kv, "History/Locate", { timeMs: startMs - 1000 }),
+      DkvError,
+    );
+    assertEquals(error.code, "REVISION_COMPACTED");
+  },
+);
+
+clusterTest(
+  "history: the commands work on each shard, from a node of any role",
+  {},
+  async (cluster) => {
+    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    await admin.databases.create("events", { shards: 3, replicas: 1 });
+    await using kv = await connect(cluster.addresses, {
+      database: "events",
+      timeoutMs: 30_000,
+    });
+    const dkv = (...args: string[]) =>
+      runOn(cluster, ...args, "--database", "events", "--timeout", "30s");
+    const keys = Array.from("abcdef", (name) => `${name}/1`);
+    for (const key of keys) await kv.put(key, "old");
+    // Starting a command takes far longer than the clocks of the nodes differ.
+    assertEquals(
+      (await dkv("browse")).out.match(/\w\/$/gm)?.sort(),
+      keys.map((key) => key.slice(0, 2)),
+    );
+    const at = new Date().toJSON();
+    assertEquals((await dkv("history", "c/1")).out.split("\t").at(-1), "old\n");
+    await kv.delete({ prefix: "" });
+    assertEquals((await dkv("get", "c/1", "--at", at)).out, "old");
+    assertEquals((await dkv("list", "d/", "--at", at)).out, "d/1\told\n");
+    assertEquals((await dkv("list", "--at", at)).code, 2);
+    assert(
+      (await dkv("revert", "--prefix=", "--at", "1d")).err.includes(
+        "REVISION_COMPACTED",
+      ),
+    );
+    assertEquals(
+      (await dkv("revert", "--prefix=", "--at", at)).out,
+      "6 keys reverted\n",
+    );
+    assertEquals([...(await stateOf(kv)).keys()], keys);
+  },
+);
