@@ -17,10 +17,20 @@ export interface ChartProps {
   readonly data: uPlot.AlignedData;
   /** Unix times in seconds. */
   readonly marks: readonly number[];
+  /** For positive values with rare peaks, which would flatten all others. */
+  readonly isLogarithmic?: true;
   readonly format: (value: number) => string;
 }
 
 const HEIGHT = 170;
+const LINEAR: uPlot.Scale = {
+  range: (_chart, _min, max) => [0, 1.1 * (max || 1)],
+};
+const LOGARITHMIC: uPlot.Scale = {
+  distr: 3,
+  range: (_chart, min, max) =>
+    uPlot.rangeLog(min || 100, max || 10_000, 10, true),
+};
 
 export function Chart(props: ChartProps): VNode {
   const element = useRef<HTMLDivElement>(null);
@@ -58,7 +68,7 @@ function color(name: string): () => string {
 }
 
 function optionsOf(current: () => ChartProps): uPlot.Options {
-  const { names, format } = current();
+  const { names, format, isLogarithmic } = current();
   const axis = {
     stroke: color("muted"),
     font: "11px system-ui",
@@ -69,7 +79,7 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
     width: 300,
     height: HEIGHT,
     cursor: { y: false, drag: { x: false } },
-    scales: { y: { range: (_chart, _min, max) => [0, 1.1 * (max || 1)] } },
+    scales: { y: isLogarithmic ? LOGARITHMIC : LINEAR },
     axes: [
       {
         ...axis,
@@ -83,6 +93,8 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
         grid: { stroke: color("line"), width: 1 },
         size: 56,
         values: (_, values) => values.map(format),
+        ...isLogarithmic &&
+          { splits: powersOfTen, filter: (_: uPlot, all: number[]) => all },
       },
     ],
     series: [
@@ -104,6 +116,17 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
     ],
     hooks: { draw: [(chart) => drawMarks(chart, current().marks)] },
   };
+}
+
+function powersOfTen(
+  _chart: uPlot,
+  _axis: number,
+  min: number,
+  max: number,
+): number[] {
+  return Array.from({ length: 9 }, (_, at) => 10 ** at).filter((one) =>
+    one >= min && one <= max
+  );
 }
 
 function drawMarks(chart: uPlot, marks: readonly number[]): void {

@@ -261,7 +261,7 @@ function Changes({ database, prefix, parameters }: Props): VNode {
         "There are too many changes to show all. Choose a longer prefix, or use dkv watch.",
       ),
     rows.length > 0
-      ? grid(["Time", "#Revision", "Key", "Value"], rows)
+      ? grid(["Time", "Revision", "Key", "Value"], rows)
       : !(state instanceof Error) &&
         empty(state === "connecting" ? "Connecting…" : "Waiting for changes."),
   );

@@ -346,6 +346,7 @@ function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
           data: [times, medians, slow],
           marks,
           format: milliseconds,
+          isLogarithmic: true,
         }),
       ),
     ),

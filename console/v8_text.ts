@@ -203,7 +203,11 @@ class V8Reader {
       name = View.name;
       if (this.#version >= 14) this.#varint();
     }
-    return `${name}(${items.length}) [ ${Array.from(items).join(", ")} ]`;
+    const texts = Array.from(
+      items,
+      (one) => typeof one === "bigint" ? `${one}n` : one,
+    );
+    return `${name}(${items.length}) [ ${texts.join(", ")} ]`;
   }
 
   #error(): string {

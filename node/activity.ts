@@ -21,6 +21,8 @@ export interface Sample {
 /** Five minutes. */
 const SAMPLES_MAX = 300;
 const EVENTS_MAX = 200;
+/** Lines that would displace all others: those of the audit, and that of each follower of each shard. */
+const NOISE_REGEXP = /^audit: |^follows .* group=/;
 
 export class Activity {
   readonly #samples: Sample[] = [];
@@ -28,9 +30,8 @@ export class Activity {
   /** The cumulative buckets at the previous sample. */
   #last: { timeMs: number; counts: readonly number[] } | null = null;
 
-  /** Audit lines stay in the log only: clients can cause enough of them to displace all others. */
   addEvent(event: LogEvent): void {
-    if (event.text.startsWith("audit: ")) return;
+    if (NOISE_REGEXP.test(event.text)) return;
     if (this.#events.push(event) > EVENTS_MAX) this.#events.shift();
   }
 

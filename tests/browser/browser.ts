@@ -17,7 +17,7 @@ import {
 export type { Browser };
 
 /** Two busy cores can take this long. */
-const WAIT_MS = 20_000;
+const WAIT_MS = 60_000;
 
 export async function launch(): Promise<Browser> {
   const paths = Deno.env.get("PATH")!.split(":").map((dir) =>

@@ -28,8 +28,7 @@ const DOCUMENTED = [
   "live-dark",
 ];
 
-/** Returns the revision before somebody changes the configuration. */
-async function fill(kv: Client): Promise<number> {
+async function fill(kv: Client): Promise<void> {
   await kv.databases.create("sessions");
   await kv.databases.create("events", {
     shards: 12,
@@ -47,7 +46,7 @@ async function fill(kv: Client): Promise<number> {
   }
   await kv.put("config/checkout", json(CHECKOUT));
   await kv.put("config/banner", "Free shipping from 50 euros");
-  const { revision } = await kv.put("config/flags/search", "on");
+  await kv.put("config/flags/search", "on");
   const mail = kv.queue("mail");
   await mail.enqueue(json({ to: "bob@example.com", order: 100_017 }), {
     backoffMs: [],
@@ -61,7 +60,6 @@ async function fill(kv: Client): Promise<number> {
   );
   await listener.stop();
   for (const name of NAMES) await kv.queue("invoices").enqueue(name);
-  return revision;
 }
 
 /** Reads and writes at a rate that rises and falls. */
@@ -84,7 +82,7 @@ export async function takeScreenshots(
 ): Promise<void> {
   await using cluster = await TestCluster.start({ kvConnect: {} });
   await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
-  const revision = await fill(kv);
+  await fill(kv);
   await runOn(cluster, "role", "add", "shop");
   await runOn(
     cluster,
@@ -96,6 +94,12 @@ export async function takeScreenshots(
     "orders/",
   );
   await runOn(cluster, "user", "add", "web", "--no-password", "--role", "shop");
+  // The nodes forget the peak of the load above.
+  for (const id of cluster.ids) {
+    await cluster.stop(id);
+    await cluster.restart(id);
+    await cluster.ready(id);
+  }
   const stop = new AbortController();
   await kv.lock("jobs/nightly");
   const running = [
@@ -103,6 +107,7 @@ export async function takeScreenshots(
     kv.lock("jobs/nightly", { signal: stop.signal }).catch(() => {}),
   ];
   await delay(25_000);
+  const atMs = Date.now();
   await kv.transferLeadership();
   await kv.put(
     "config/checkout",
@@ -114,8 +119,8 @@ export async function takeScreenshots(
   const places = {
     overview: ["", "became leader"],
     keys: ["keys?key=config/checkout", "freeShippingFrom"],
-    history: [`history?prefix=config/&revision=${revision}`, "1 created"],
-    versions: [`history?key=config/checkout&revision=${revision}`, "retries"],
+    history: [`history?prefix=config/&at=${atMs}`, "1 created"],
+    versions: [`history?key=config/checkout&at=${atMs}`, "retries"],
     live: ["live?queue=queue:mail/", "stock/"],
     admin: ["admin", "orders/"],
   } as const;

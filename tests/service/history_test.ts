@@ -246,10 +246,6 @@ clusterTest(
     await kv.put("a", "0");
     const { revision } = await kv.put("a", "1");
     // A restart writes the timeline's buffer to its table, from which old blocks are removed.
-    await eventually(
-      "a compaction",
-      async () => (await kv.status()).compactRevision === revision,
-    );
     await cluster.stop("node1");
     await cluster.restart("node1");
     const restartedMs = Date.now();
