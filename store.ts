@@ -683,8 +683,13 @@ export class Store {
     return this.#mvcc.list(range, options);
   }
 
-  /** For a `RangeReader`, and for `store/history.ts`. */
-  get ranges(): RangeSource & Pick<Mvcc, "revisionAt" | "changedKeys"> {
+  /** For a `RangeReader`, `store/browse.ts` and `store/history.ts`. */
+  get ranges():
+    & RangeSource
+    & Pick<
+      Mvcc,
+      "find" | "revisionAt" | "changedKeys" | "lastChange" | "visitLeased"
+    > {
     return this.#mvcc;
   }
 

@@ -157,6 +157,10 @@ export const OPTIONS = {
     value: "TIME",
     about: "a past moment: 2026-12-25T10:15:00Z, or 10m (ago)",
   },
+  last: {
+    kind: "flag",
+    about: "the moment before the last change of these keys",
+  },
   until: {
     kind: "text",
     value: "TIME",

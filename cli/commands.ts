@@ -143,25 +143,33 @@ export const COMMANDS = {
     examples: ["dkv history greeting"],
   },
   diff: {
-    usage: ["KEY --at TIME", "--prefix P --at TIME [--until TIME]"],
+    usage: [
+      "KEY --at TIME",
+      "--prefix P --at TIME [--until TIME]",
+      "--prefix P --last",
+    ],
     about: "print what has changed since a moment",
     details: [
       "Prints each key that was created, changed or deleted, with the beginning of its old and new value. --json prints the whole values. The exit code is 1 if nothing has changed.",
     ],
-    options: [...KEYS, "at", "revision", "until", ...KEYS_CLIENT],
+    options: [...KEYS, "at", "revision", "last", "until", ...KEYS_CLIENT],
     meanings: { revision: SINCE },
     examples: ["dkv diff --prefix gre --revision 1"],
   },
   revert: {
-    usage: ["KEY --at TIME", "--prefix P --at TIME [--until TIME]"],
+    usage: [
+      "KEY --at TIME",
+      "--prefix P --at TIME [--until TIME]",
+      "--prefix P --last",
+    ],
     about: "undo the changes since a moment",
     details: [
-      "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time.",
+      "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision.",
       "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended.",
     ],
-    options: [...KEYS, "at", "revision", "until", ...KEYS_CLIENT],
+    options: [...KEYS, "at", "revision", "last", "until", ...KEYS_CLIENT],
     meanings: { revision: SINCE },
-    examples: ["dkv put draft oops", "dkv revert draft --revision 1"],
+    examples: ["dkv put draft oops", "dkv revert draft --last"],
   },
   watch: {
     usage: ["[KEY]", "--prefix P", "--from KEY --to KEY"],

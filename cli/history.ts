@@ -4,16 +4,16 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import { bold, dim, green, red, yellow } from "@std/fmt/colors";
 import { shardKeyOfRange, shardOf } from "../base/shard_key.ts";
 import { counted, printable, shortened } from "../base/text.ts";
 import type { Client } from "../client/client.ts";
-import { toRange } from "../client/encode.ts";
+import { toBytes, toRange } from "../client/encode.ts";
+import { keyAfter } from "../client/list.ts";
 import type { Target } from "../client/operation.ts";
 import { bytesField, Entry, type EntryFields } from "../client/result.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { denoKvText, parseDenoKvText } from "./denokv_text.ts";
+import { denoKvText } from "./denokv_text.ts";
 import { call } from "./inspection.ts";
 import {
   connectClient,
@@ -23,7 +23,8 @@ import {
   printResult,
 } from "./invocation.ts";
 import { entryJson } from "./json_lines.ts";
-import { selectsAll, targetOf } from "./selection.ts";
+import { keyOf, selectsAll, targetOf } from "./selection.ts";
+import { note } from "./terminal.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;
@@ -58,7 +59,7 @@ async function connectShard(args: Arguments, target: Target): Promise<Client> {
   const { start, end } = rangeOf(target);
   if (shardKeyOfRange(start, end) === null) {
     throw new UsageError(
-      "Each shard has its own history: --at needs a prefix in one shard, such as ann/",
+      "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/",
     );
   }
   return await connectClient(args, {
@@ -88,11 +89,8 @@ async function locate(client: Client, timeMs: number): Promise<number> {
 
 function rangeOf(target: Target): Range {
   if (!("key" in target)) return toRange(target);
-  const { key } = target;
-  const start = typeof key === "string"
-    ? parseDenoKvText(key) ?? Buffer.from(key)
-    : key;
-  return { start, end: Uint8Array.of(...start, 0) };
+  const start = toBytes(target.key);
+  return { start, end: keyAfter(start) };
 }
 
 /** `dkv history KEY`: prints the puts and deletes of a key, the newest first. */
@@ -100,7 +98,7 @@ export async function history(invocation: Invocation): Promise<number> {
   const { args } = invocation;
   const [text] = args.expect("KEY");
   const limit = args.number("limit", { min: 1 }) ?? Infinity;
-  const { start: key } = rangeOf({ key: text });
+  const key = toBytes(keyOf(text));
   await using client = await connectShard(args, { key });
   let count = 0;
   for (let next = 0, more = true; more && count < limit;) {
@@ -177,7 +175,8 @@ export async function revert(invocation: Invocation): Promise<number> {
   const parts = [
     `${counted(reverted, "key")} reverted`,
     conflicts > 0 && `${conflicts} left alone because of later changes`,
-    skipped > 0 && `${skipped} left alone because of a lease or TTL`,
+    skipped > 0 &&
+    `${skipped} left alone because of a lease, a TTL or their size`,
   ];
   await printResult(invocation, {
     json: total,
@@ -194,13 +193,13 @@ async function forEachPage<Page>(
   // Unlike for `del`, an empty prefix is allowed, because a revert can be reverted.
   const isAll = args.textOrEmpty("prefix") === "" && selectsAll(args);
   const target = isAll ? { prefix: "" } : targetOf(args);
-  const [atMs, revision] = [
-    args.moment("at"),
-    args.number("revision", { min: 1 }),
-  ];
+  const atMs = args.moment("at");
   const untilMs = args.moment("until") ?? 0;
-  if ((atMs === undefined) === (revision === undefined)) {
-    throw new UsageError(`${args.command} takes --at TIME or --revision N`);
+  let revision = args.number("revision", { min: 1 });
+  if ([atMs, revision, args.flag("last")].filter(Boolean).length !== 1) {
+    throw new UsageError(
+      `${args.command} takes --at TIME, --revision N or --last`,
+    );
   }
   const { start, end } = rangeOf(target);
   const revisionsOf = async (shard: Client) => ({
@@ -223,8 +222,19 @@ async function forEachPage<Page>(
       ({ next } = page);
     } while (next.length > 0);
   };
-  if (revision !== undefined || shardKeyOfRange(start, end) !== null) {
+  if (atMs === undefined || shardKeyOfRange(start, end) !== null) {
     await using shard = await connectShard(args, target);
+    if (args.flag("last")) {
+      const last = await call<{ revision: number }>(
+        shard,
+        "History/LastChange",
+        { range: { start, end } },
+      );
+      if (last.revision === 0) return;
+      revision = last.revision - 1;
+      // Repeating `--last` would undo the revert itself.
+      note(`The moment before the last change is --revision ${revision}`);
+    }
     return await run(shard);
   }
   await using client = await connectClient(args);

@@ -14,8 +14,10 @@ import { schemaOf } from "../base/proto_schema.ts";
 import { formatCount, printable } from "../base/text.ts";
 import type { Method } from "../client/channel.ts";
 import type { Client } from "../client/client.ts";
+import { toBytes } from "../client/encode.ts";
 import { responseReader } from "../client/messages.ts";
 import { bytesField } from "../client/result.ts";
+import type { TreeNode } from "../store/browse.ts";
 import PROTO from "../proto/kvstore.proto" with { type: "text" };
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import {
@@ -25,6 +27,8 @@ import {
   notFound,
   printResult,
 } from "./invocation.ts";
+import { denoKvText } from "./denokv_text.ts";
+import { keyOf } from "./selection.ts";
 import { pollMembers } from "./status.ts";
 import { note, oneLine } from "./terminal.ts";
 
@@ -48,14 +52,7 @@ export async function call<Response>(
   );
 }
 
-interface TreeNode {
-  readonly key: Uint8Array;
-  readonly isFolder: boolean;
-  readonly keys: number;
-  readonly bytes: number;
-  readonly isEstimate: boolean;
-  readonly lease: bigint;
-}
+type WireNode = Omit<TreeNode, "key"> & { readonly key: Uint8Array };
 
 /** `dkv browse [PREFIX]`: prints one level of the tree of keys. */
 export async function browse(invocation: Invocation): Promise<number> {
@@ -68,7 +65,7 @@ export async function browse(invocation: Invocation): Promise<number> {
   await using client = await connectClient(args);
   let count = 0;
   await mapShards({ client, args }, async (shard) => {
-    let page = { nodes: [] as TreeNode[], next: new Uint8Array(0) };
+    let page = { nodes: [] as WireNode[], next: new Uint8Array(0) };
     do {
       page = await call(shard, "KeyValue/Browse", {
         ...query,
@@ -81,17 +78,18 @@ export async function browse(invocation: Invocation): Promise<number> {
   return count > 0 ? EXIT.done : EXIT.notFound;
 }
 
-function printNode(invocation: Invocation, node: TreeNode): Promise<void> {
+function printNode(invocation: Invocation, node: WireNode): Promise<void> {
   const { key, lease, ...numbers } = node;
+  const name = denoKvText(key, new Uint8Array(0))?.key ?? printable(key);
   const size = (node.isEstimate ? "~" : "") +
     format(node.bytes, { binary: true });
   const expiresAt = isDeadline(lease) ? new Date(deadlineOf(lease)) : undefined;
   const expiry = expiresAt ? `\texpires ${expiresAt.toISOString()}` : "";
   return printResult(invocation, {
     json: { ...bytesField("key", key), ...numbers, expiresAt },
-    text: `${formatCount(node.keys).padStart(11)}${size.padStart(13)}  ${
-      printable(key)
-    }${expiry}`,
+    text: `${formatCount(node.keys).padStart(11)}${
+      size.padStart(13)
+    }  ${name}${expiry}`,
   });
 }
 
@@ -131,7 +129,7 @@ export async function locks(invocation: Invocation): Promise<number> {
   }
   if (lists.some(({ more }) => more)) {
     note(
-      "dkv: There are too many leases to look at all, so this list is incomplete",
+      "dkv: This list is incomplete. Choose a longer prefix",
     );
   }
   return all.length > 0 ? EXIT.done : notFound("No lock is held");
@@ -141,7 +139,7 @@ function prefixOf(
   { command, positionals: [prefix = "", ...rest] }: Arguments,
 ): Uint8Array {
   if (rest.length > 0) throw new UsageError(`${command} takes one PREFIX`);
-  return Buffer.from(prefix);
+  return toBytes(keyOf(prefix));
 }
 
 /** `dkv events`: prints the recent log lines of all nodes, in order of time. */

@@ -13,7 +13,7 @@ import {
   parseInt64,
   UsageError,
 } from "./arguments.ts";
-import type { Change, Client, Entry } from "../client/client.ts";
+import type { Change, Client, Entry, Key } from "../client/client.ts";
 import { LIMITS } from "../base/limits.ts";
 import { assert, DkvError, hasCode } from "../base/errors.ts";
 import {
@@ -23,12 +23,18 @@ import {
   notFound,
   printResult,
 } from "./invocation.ts";
-import { denoKvText, parseDenoKvText } from "./denokv_text.ts";
+import { denoKvText } from "./denokv_text.ts";
 import { changeJson, entryJson } from "./json_lines.ts";
 import { note, StopSignals, terminalColumns } from "./terminal.ts";
 import { printable, shortened } from "../base/text.ts";
 import type { Target } from "../client/operation.ts";
-import { listedKeys, readOptions, selectsAll, targetOf } from "./selection.ts";
+import {
+  keyOf,
+  listedKeys,
+  readOptions,
+  selectsAll,
+  targetOf,
+} from "./selection.ts";
 import { joinBytes } from "../base/bytes.ts";
 
 const TAB = new Uint8Array([0x09]);
@@ -112,8 +118,7 @@ async function readAll(
 export async function get(invocation: Invocation): Promise<number> {
   const { args, out } = invocation;
   const [key] = args.expect("KEY");
-  // Binary keys of Deno KV can only be given as `list` prints them.
-  const target = { key: parseDenoKvText(key) ?? key };
+  const target = { key: keyOf(key) };
   const reader = await connectReader(args, target);
   await using client = reader.client;
   const entry = await client.get(target.key, reader.options);
@@ -230,7 +235,8 @@ async function compactAll(client: Client): Promise<number> {
 }
 
 /** Mentions `--prefix` if a key doesn't exist, but looks like the prefix of others. */
-async function suggestPrefix(client: Client, key: string): Promise<void> {
+async function suggestPrefix(client: Client, key: Key): Promise<void> {
+  if (typeof key !== "string") return;
   const options = { prefix: key, limit: 1, keysOnly: true, serializable: true };
   let first: Entry | undefined;
   try {

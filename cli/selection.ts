@@ -4,8 +4,24 @@
  * @module
  */
 
-import type { Keys } from "../client/client.ts";
+import { fromLatin1, toLatin1 } from "../base/latin1.ts";
+import type { Key, Keys } from "../client/client.ts";
+import { folderRange } from "../store/folder.ts";
 import { type Arguments, UsageError } from "./arguments.ts";
+import { parseDenoKvText } from "../store/denokv_key_text.ts";
+
+/** A binary key of Deno KV is given as `list` prints it. */
+export function keyOf(text: string): Key {
+  return parseDenoKvText(text) ?? text;
+}
+
+/** The keys with a prefix, or below a key of Deno KV. */
+function keysBelow(prefix: string): Keys {
+  const parent = parseDenoKvText(prefix);
+  if (parent === null) return { prefix };
+  const { start, end } = folderRange(toLatin1(parent));
+  return { range: { start: fromLatin1(start), end: fromLatin1(end) } };
+}
 
 /** The keys selected for `list` and `export`; all keys by default. */
 export function listedKeys(args: Arguments): Keys {
@@ -15,7 +31,7 @@ export function listedKeys(args: Arguments): Keys {
   if (rest.length > 0 || word !== "" && prefix !== undefined) {
     throw new UsageError(`${args.command} takes one PREFIX`);
   }
-  if (range === undefined) return { prefix: prefix ?? word };
+  if (range === undefined) return keysBelow(prefix ?? word);
   if (word !== "" || prefix !== undefined) {
     throw new UsageError(
       `${args.command} takes PREFIX or --from KEY --to KEY, not both`,
@@ -34,7 +50,7 @@ export function selectsAll(args: Arguments): boolean {
  * The keys selected for `del`, `watch` and `revert`. Throws if there are none, because `dkv del` alone must
  * not delete everything.
  */
-export function targetOf(args: Arguments): { key: string } | Keys {
+export function targetOf(args: Arguments): { key: Key } | Keys {
   const prefix = args.text("prefix");
   const range = rangeOf(args);
   const words = [...args.positionals, ...args.afterDashes ?? []];
@@ -47,8 +63,8 @@ export function targetOf(args: Arguments): { key: string } | Keys {
       `${args.command} takes KEY, --prefix P, or --from KEY --to KEY`,
     );
   }
-  if (key !== undefined) return { key };
-  if (prefix !== undefined) return { prefix };
+  if (key !== undefined) return { key: keyOf(key) };
+  if (prefix !== undefined) return keysBelow(prefix);
   return { range: range ?? {} };
 }
 

@@ -10,7 +10,6 @@ import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import {
   hasReason,
   isLimited,
-  majorityText,
   membersOf,
   type Row,
   STALLED,
@@ -158,6 +157,29 @@ export async function withCause(
 export async function pollMembers(args: Arguments): Promise<Row[]> {
   await using monitor = new Monitor(args);
   return await monitor.poll();
+}
+
+/**
+ * Explains that too few voters are running. Returns null if there is a leader or a majority, or if
+ * nodes are running that wait for something else.
+ */
+export function majorityText(rows: readonly Row[]): string | null {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
+  if (newest === undefined || isLimited(newest)) return null;
+  if (rows.some((row) => hasReason(row) || row.isStalled)) return null;
+  if (statuses.some(({ leader }) => leader !== "")) return null;
+  const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
+  const running =
+    voters.filter((voter) =>
+      statuses.some(({ nodeId }) => nodeId === voter.nodeId)
+    ).length;
+  const majority = Math.floor(voters.length / 2) + 1;
+  if (running >= majority) return null;
+  return `Only ${running} of ${voters.length} nodes ${
+    running === 1 ? "is" : "are"
+  } running, and ${majority} are needed to read and write. Start another one; until then, only ` +
+    "reads with --serializable work";
 }
 
 /**

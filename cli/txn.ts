@@ -272,7 +272,7 @@ const OPERATIONS: Readonly<Record<string, (words: Words) => Operation>> = {
     expect(2, "KEY and VALUE");
     const ttl = takeOption(options, "ttl");
     const lease = takeOption(options, "lease");
-    if (lease !== undefined && !/^[0-9]+$/.test(lease)) {
+    if (lease !== undefined && !/^-?[0-9]+$/.test(lease)) {
       throw invalid(`${lease} is not a lease id`);
     }
     return {

@@ -59,7 +59,7 @@ export type Method =
   | "Cluster/Backup"
   | `Users/${"LogIn" | "ChangeUsers" | "ListUsers"}`
   | `Cluster/${"Status" | "Activity" | "TransferLeadership"}`
-  | `History/${"Locate" | "Versions" | "Diff" | "Revert"}`
+  | `History/${"Locate" | "LastChange" | "Versions" | "Diff" | "Revert"}`
   | `KeyValue/${"Browse" | "ListLocks"}`
   | `Cluster/${"ChangeMembers" | "FinalizeUpgrade"}`
   | `Databases/${"ListDatabases" | "ChangeDatabases"}`

@@ -101,29 +101,6 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
   return { acceptsWrites, text, mayStopNode: true };
 }
 
-/**
- * Explains that too few voters are running. Returns null if there is a leader or a majority, or if
- * nodes are running that wait for something else.
- */
-export function majorityText(rows: readonly Row[]): string | null {
-  const statuses = rows.flatMap(({ status }) => status ?? []);
-  const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
-  if (newest === undefined || isLimited(newest)) return null;
-  if (rows.some((row) => hasReason(row) || row.isStalled)) return null;
-  if (statuses.some(({ leader }) => leader !== "")) return null;
-  const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
-  const running =
-    voters.filter((voter) =>
-      statuses.some(({ nodeId }) => nodeId === voter.nodeId)
-    ).length;
-  const majority = Math.floor(voters.length / 2) + 1;
-  if (running >= majority) return null;
-  return `Only ${running} of ${voters.length} nodes ${
-    running === 1 ? "is" : "are"
-  } running, and ${majority} are needed to read and write. Start another one; until then, only ` +
-    "reads with --serializable work";
-}
-
 /** All members, as the best informed node knows them. Empty without a response or a login. */
 export function membersOf(rows: readonly Row[]): MemberCondition[] {
   const statuses = rows.flatMap(({ status }) => status ?? []);

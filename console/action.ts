@@ -6,7 +6,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
-import { reload, tags } from "./view.ts";
+import { focus, reload, tags } from "./view.ts";
 
 const {
   button,
@@ -77,7 +77,7 @@ export function commandLine(command: string): VNode {
 }
 
 /** The page has one of these. */
-export function Dialog(): VNode | null {
+export function Dialog(): ComponentChildren {
   const [action, setAction] = useState<Action | null>(null);
   open = setAction;
   return action && h(OpenDialog, { action, onClosed: () => setAction(null) });
@@ -122,7 +122,7 @@ function OpenDialog(
         div({ role: "status" }, outcome.result),
         div(
           { class: "buttons" },
-          button({ onClick: close, ref: (self) => self?.focus() }, "Close"),
+          button({ onClick: close, ref: focus }, "Close"),
         ),
       ],
   );

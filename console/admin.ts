@@ -8,6 +8,7 @@ import { type ComponentChildren, h, type VNode } from "preact";
 import { fromLatin1, prefixEnd } from "../base/latin1.ts";
 import { counted, formatCount } from "../base/text.ts";
 import { type MemberCondition, membersOf } from "../client/cluster_summary.ts";
+import { folderRange } from "../store/folder.ts";
 import {
   type Action,
   actionButton,
@@ -18,7 +19,6 @@ import {
   type Bytes,
   call,
   type Database,
-  prefixRange,
   stream,
   type UserList,
 } from "./api.ts";
@@ -40,14 +40,16 @@ import {
 
 const { a, code, div, p, span } = tags;
 
-export function Administration({ databases }: PageProps): ComponentChildren {
+export function Administration(
+  { databases, drainingNodes }: PageProps,
+): ComponentChildren {
   const users = useLoad(
     (signal) => call<UserList>("Users/ListUsers", {}, { signal }),
     [],
   );
   return [
     databaseCard(databases),
-    h(Members, null),
+    h(Members, { drainingNodes }),
     div(
       { class: "columns" },
       card(
@@ -254,7 +256,7 @@ function memberActions(
     title: `Remove ${nodeId}`,
     verb: "Remove",
     about:
-      `${nodeId} leaves the cluster with all its replicas. Drain a running node first: the command does that by itself.`,
+      `${nodeId} leaves the cluster with all its replicas. Drain a running node first: the command does that by itself. Its own console stops, too, and may not report the outcome.`,
     isDestructive: true,
     confirmation: nodeId,
     ...change(
@@ -269,15 +271,8 @@ function memberActions(
   ];
 }
 
-function Members(): VNode {
+function Members({ drainingNodes }: Pick<PageProps, "drainingNodes">): VNode {
   const loaded = useLoad(pollMembers, [], { everyMs: 2000 });
-  const list = useLoad(
-    (signal) =>
-      call<{ drainingNodes: string[] }>("Databases/ListDatabases", {}, {
-        signal,
-      }),
-    [],
-  );
   return card(
     "Members",
     actionButton("Add a node", ADD_MEMBER, ""),
@@ -288,7 +283,7 @@ function Members(): VNode {
         const { nodeId, address, problem, isRunning } = member;
         const state = {
           isLeader: nodeId === leader,
-          isDraining: list.data?.drainingNodes.includes(nodeId) ?? false,
+          isDraining: drainingNodes.includes(nodeId),
         };
         const badges = [
           problem
@@ -441,7 +436,7 @@ function grantAction(role: string, databases: readonly Database[]): Action {
       const permission = {
         access: ACCESS_WORDS.indexOf(access),
         database,
-        range: prefixRange(bytesOf(prefix)),
+        range: folderRange(bytesOf(prefix)),
       };
       return [[
         "role",

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { fromLatin1, prefixEnd } from "../base/latin1.ts";
+import { fromLatin1 } from "../base/latin1.ts";
 import type { Field, Schema } from "../base/proto_codec.ts";
 import { shardKeyOfRange, shardOf } from "../base/shard_key.ts";
 
@@ -141,8 +141,10 @@ export async function* lines(
       }
     }
   } catch (error) {
-    // This is how `fetch` reports a failed connection.
-    throw error instanceof TypeError ? lost(method) : error;
+    // This is how `fetch` reports a failed connection, and the end of a timeout.
+    const isLost = error instanceof TypeError ||
+      (error as Error).name === "TimeoutError";
+    throw isLost ? lost(method) : error;
   }
 }
 
@@ -212,10 +214,6 @@ export function decode(json: unknown, type: Field[2]): unknown {
     if (label !== "repeated") return [name, decode(value, type)];
     return [name, (value as unknown[] ?? []).map((one) => decode(one, type))];
   }));
-}
-
-export function prefixRange(prefix: Bytes): Range {
-  return { start: prefix, end: prefixEnd(prefix) };
 }
 
 export function keyRange(key: Bytes): Range {

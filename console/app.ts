@@ -16,7 +16,7 @@ import type { NodeStatus } from "../client/result.ts";
 import { Dialog } from "./action.ts";
 import { call, type Database, hasCode, session } from "./api.ts";
 import { currentPlace, href, type Place } from "./location.ts";
-import { Overview, statusOf } from "./overview.ts";
+import { Overview, soon, statusOf } from "./overview.ts";
 import {
   empty,
   type Loaded,
@@ -87,7 +87,7 @@ function App(): VNode {
     () => addEventListener("hashchange", () => setPlace(currentPlace())),
     [],
   );
-  const status = useLoad((signal) => statusOf({ signal }), [], {
+  const status = useLoad((signal) => statusOf({ signal: soon(signal) }), [], {
     everyMs: 2000,
   });
   const list = useLoad(
@@ -114,9 +114,7 @@ function App(): VNode {
   );
 }
 
-interface DatabaseList {
-  readonly databases: readonly Database[];
-}
+type DatabaseList = Pick<PageProps, "databases" | "drainingNodes">;
 
 interface ContentProps {
   readonly page: Page;
@@ -134,11 +132,12 @@ function Content(
   const { parameters } = place;
   const name = parameters["database"] ?? (own || DEFAULT.name);
   // Without a majority, there is no list.
-  const databases = list.data?.databases ?? [DEFAULT];
+  const { databases = [DEFAULT], drainingNodes = [] } = list.data ?? {};
   const database = databases.find((one) => one.name === name);
   const props = {
     parameters,
     databases,
+    drainingNodes,
     database: database ?? DEFAULT,
     isStale: notReady !== "",
   };
@@ -149,6 +148,8 @@ function Content(
       h1(null, page.title),
       page.hasDatabase && databaseChoice(place.page, name, databases),
     ),
+    status.data && status.error &&
+    p({ class: "banner", role: "alert" }, status.error.message),
     notReady &&
     p(
       { class: "banner" },

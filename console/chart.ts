@@ -106,6 +106,7 @@ function optionsOf(current: () => ChartProps): uPlot.Options {
         label,
         stroke: color(at === 0 ? "accent" : "second"),
         ...names.length === 1 && { fill: color("accent-soft") },
+        spanGaps: isLogarithmic ?? false,
         width: 1.5,
         points: { show: false },
         value: (chart, value, series, index) => {

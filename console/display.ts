@@ -5,11 +5,13 @@
  */
 
 import { deadlineOf, isDeadline } from "../base/deadline.ts";
-import { decodeKey, keyText as partsText } from "../base/denokv_key.ts";
+import { keyText as partsText } from "../base/denokv_key.ts";
 import { decodeStoredValue, toDenoKvNumber } from "../base/denokv_value.ts";
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import { printable, shortened } from "../base/text.ts";
+import { parseDenoKvText } from "../store/denokv_key_text.ts";
 import { parseEntryKey } from "../store/denokv_keys.ts";
+import { denoKvParts } from "../store/folder.ts";
 import type { Bytes, Entry } from "./api.ts";
 import { durationText } from "./units.ts";
 import { v8Text } from "./v8_text.ts";
@@ -20,6 +22,12 @@ const PREVIEW_CHARACTERS_MAX = 100;
 /** The UTF-8 bytes of what a user has typed. */
 export function bytesOf(text: string): Bytes {
   return toLatin1(new TextEncoder().encode(text));
+}
+
+/** The key or prefix that a user has typed; undefined if it is empty. */
+export function keyOf(text: string): Bytes | undefined {
+  const denoKv = parseDenoKvText(text);
+  return denoKv === null ? bytesOf(text) || undefined : toLatin1(denoKv);
 }
 
 /** Bytes in one line, with escapes. */
@@ -37,21 +45,30 @@ export function wholeCharacters(bytes: Bytes, bytesMax: number): Bytes {
 
 /** A key as the command line prints it, or its part after a folder. */
 export function keyText(key: Bytes, folder: Bytes = ""): string {
-  const entry = parseEntryKey(key);
-  const start = Math.max(folder.length, key.length - (entry?.key.length ?? 0));
-  const parts = entry && decodeKey(fromLatin1(key.slice(start)));
-  const text = parts?.length
-    ? lineOf(key.slice(folder.length, start)) + partsText(parts)
-    : lineOf(key.slice(folder.length), KEY_CHARACTERS_MAX);
+  const parts = denoKvParts(key, folder.length);
+  const head = key.slice(
+    folder.length,
+    parts.length > 0 ? -parseEntryKey(key)!.key.length : undefined,
+  );
+  const text = lineOf(head, KEY_CHARACTERS_MAX) +
+    (parts.length > 0 ? partsText(parts) : "");
   return shortened(text, KEY_CHARACTERS_MAX);
+}
+
+/** A key or prefix as an argument of a command. `KEY` stands for one that can't be typed. */
+export function keyWord(key: Bytes): string {
+  const text = keyText(key);
+  const isExact = denoKvParts(key).length > 0
+    ? text.endsWith("]")
+    : bytesOf(text) === key;
+  return isExact ? text : "KEY";
 }
 
 /** The value as a Deno program would write it; null if it isn't a value of Deno KV, or can't be decoded. */
 export function denoKvText(
   { key, value }: Pick<Entry, "key" | "value">,
 ): string | null {
-  const entry = parseEntryKey(key);
-  if (entry === null || !decodeKey(fromLatin1(entry.key))?.length) return null;
+  if (denoKvParts(key).length === 0) return null;
   const stored = decodeStoredValue(fromLatin1(value));
   if (stored.encoding === "v8") return v8Text(stored.data);
   if (stored.encoding === "u64") {
@@ -79,12 +96,12 @@ export function expiryText(lease: bigint): string {
   return lease === 0n ? "" : "lease";
 }
 
-/** A command for a shell. Words that are false or empty are left out. */
+/** A command for a shell. Words that are false are left out. */
 export function commandText(
   ...words: (string | false | readonly (string | false)[])[]
 ): string {
   const quoted = words.flat().flatMap((word) =>
-    !word
+    word === false
       ? []
       : /^[\w./:@=,+-]+$/.test(word)
       ? word
@@ -93,8 +110,17 @@ export function commandText(
   return ["dkv", ...quoted].join(" ");
 }
 
-/** The option for a database, or for the one that a shard belongs to. */
+/** The option for a database, or for that of a shard. Even `default` needs it: a user may have another home. */
 export function databaseOption(shard: string): string[] {
-  const [name = ""] = shard.split("#");
-  return name === "default" ? [] : ["--database", name];
+  return ["--database", shard.split("#")[0]!];
+}
+
+/** Arguments and options in the order in which the command line can tell them apart. */
+export function withOptions(
+  operands: readonly string[],
+  options: readonly string[],
+): string[] {
+  return operands.some((one) => one.startsWith("-"))
+    ? [...options, "--", ...operands]
+    : [...operands, ...options];
 }

@@ -29,6 +29,8 @@ import CLUSTER_SUMMARY from "../client/cluster_summary.ts" with {
   type: "text",
 };
 import DENOKV_KEYS from "../store/denokv_keys.ts" with { type: "text" };
+import DENOKV_KEY_TEXT from "../store/denokv_key_text.ts" with { type: "text" };
+import FOLDER from "../store/folder.ts" with { type: "text" };
 import ACTION from "./action.ts" with { type: "text" };
 import ADMIN from "./admin.ts" with { type: "text" };
 import API from "./api.ts" with { type: "text" };
@@ -58,6 +60,8 @@ const MODULES: Readonly<Record<string, string>> = {
   "base/text.ts": TEXT,
   "client/cluster_summary.ts": CLUSTER_SUMMARY,
   "store/denokv_keys.ts": DENOKV_KEYS,
+  "store/denokv_key_text.ts": DENOKV_KEY_TEXT,
+  "store/folder.ts": FOLDER,
   "console/action.ts": ACTION,
   "console/admin.ts": ADMIN,
   "console/api.ts": API,

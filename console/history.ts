@@ -8,23 +8,25 @@
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { counted, formatCount } from "../base/text.ts";
+import { folderRange } from "../store/folder.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
   type Bytes,
   call,
   type Entry,
   keyRange,
-  prefixRange,
   type Range,
   shardsOf,
   stream,
 } from "./api.ts";
 import {
-  bytesOf,
   commandText,
   databaseOption,
+  keyOf,
   keyText,
+  keyWord,
   preview,
+  withOptions,
 } from "./display.ts";
 import { durationText, timeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
@@ -80,14 +82,14 @@ interface Span {
     fromRevision: number;
     toRevision: number;
   }[];
-  /** The first moment, for people. */
+  /** The keys and the first moment, for people. */
+  readonly keysText: string;
   readonly fromText: string;
   /** The arguments of `dkv diff` and `dkv revert`. */
   readonly words: readonly string[];
 }
 
 const PAGE_KEYS = 100;
-const DEFAULT_AGE_MS = 5 * 60_000;
 
 /** What the user has chosen. Times are in Unix milliseconds. */
 interface Selection {
@@ -121,7 +123,7 @@ export function History(
   { parameters, database }: PageProps,
 ): ComponentChildren {
   const { key, prefix = "", view } = parameters;
-  const range = key === undefined ? prefixRange(prefix) : keyRange(key);
+  const range = key === undefined ? folderRange(prefix) : keyRange(key);
   const shards = shardsOf(database, range);
   const bounds = useLoad(async (signal): Promise<Bounds> => {
     const all = await locate(shards, 0, signal);
@@ -130,18 +132,20 @@ export function History(
       nowMs: all[0]!.nowMs,
     };
   }, [range]);
-  const { oldestMs = 0, nowMs = 0 } = bounds.data ?? {};
+  const { nowMs = 0 } = bounds.data ?? {};
+  const hasMoment = !!(parameters["at"] ?? parameters["revision"]);
   const selection: Selection = {
     ...{ key, prefix, range, shards },
-    atMs: Number(parameters["at"]) ||
-      Math.max(oldestMs, nowMs - DEFAULT_AGE_MS),
+    atMs: Number(parameters["at"]) || nowMs,
     revision: shards.length === 1 && Number(parameters["revision"]) || 0,
     untilMs: Number(parameters["until"]) || 0,
   };
-  const loaded = useLoad(
-    async (signal) => bounds.data && await spanOf(selection, signal),
-    [selection, nowMs],
-  );
+  const loaded = useLoad(async (signal) => {
+    if (bounds.data === undefined) return;
+    const span = await spanOf(selection, signal);
+    // People usually come to see what has just happened.
+    return !hasMoment && await stepBack(span, signal) ? undefined : span;
+  }, [selection, nowMs, hasMoment]);
   const main = bounds.data &&
     when(
       loaded,
@@ -149,7 +153,7 @@ export function History(
         span && h(view === "state" ? State : Changes, { span, selected: key }),
     );
   return [
-    controls(selection, bounds),
+    controls(selection, { bounds, span: loaded.data }),
     key === undefined ? main : div(
       { class: "columns" },
       h(Versions, { selected: key, shard: shards[0]! }),
@@ -177,28 +181,75 @@ async function spanOf(
         toRevision: to![at]!.revision,
       }
     )),
+    keysText: `${
+      key !== undefined
+        ? keyText(key)
+        : prefix
+        ? `the keys that start with ${keyText(prefix)}`
+        : "all keys"
+    } in ${shards[0]!.split("#")[0]}`,
     fromText: revision ? `revision ${revision}` : timeText(atMs),
-    words: [
-      key === undefined ? `--prefix=${keyText(prefix)}` : keyText(key),
+    words: withOptions(key === undefined ? [] : [keyWord(key)], [
+      ...key === undefined ? [`--prefix=${keyWord(prefix)}`] : [],
       ...revision
         ? ["--revision", String(revision)]
         : ["--at", new Date(atMs).toJSON()],
-      ...untilMs ? ["--until", new Date(untilMs).toJSON()] : [],
+      ...["--until", new Date(untilMs || to![0]!.nowMs).toJSON()],
       ...databaseOption(shards[0]!),
-    ],
+    ]),
   };
+}
+
+/** Moves the first moment to just before the previous change of the keys. False if there is none. */
+async function stepBack(
+  { range, shards }: Span,
+  signal = new AbortController().signal,
+): Promise<boolean> {
+  const changes = await Promise.all(
+    shards.map(({ database, fromRevision: revision }) =>
+      call<{ revision: number; timeMs: number }>("History/LastChange", {
+        range,
+        revision,
+      }, { database, signal })
+    ),
+  );
+  const { revision, timeMs } = changes.sort((a, b) => b.timeMs - a.timeMs)[0]!;
+  if ((shards.length === 1 ? revision : timeMs) === 0) return false;
+  location.replace(hrefWith({
+    at: timeMs ? String(timeMs - 1) : undefined,
+    revision: shards.length === 1 ? String(revision - 1) : undefined,
+  }));
+  return true;
+}
+
+function EarlierButton({ span }: { span: Span | undefined }): VNode {
+  const [problem, setProblem] = useState("");
+  const onClick = () =>
+    span &&
+    stepBack(span).then(
+      (isFound) =>
+        setProblem(isFound ? "" : "The history has no earlier change."),
+      (error) => setProblem(error.message),
+    );
+  return div(
+    { class: "tools" },
+    button({ onClick }, "One change earlier"),
+    p({ class: "note", role: "status" }, problem),
+  );
 }
 
 function controls(
   { key, prefix, atMs, revision, untilMs }: Selection,
-  bounds: Loaded<Bounds>,
+  { bounds, span }: { bounds: Loaded<Bounds>; span: Span | undefined },
 ): VNode {
   const go = (name: string) => (text: string) =>
     location.assign(
       hrefWith({
         key: undefined,
         prefix: undefined,
-        [name]: bytesOf(text) || undefined,
+        at: undefined,
+        revision: undefined,
+        [name]: keyOf(text),
       }),
     );
   return section(
@@ -230,6 +281,7 @@ function controls(
         parameter: "until",
         valueMs: untilMs || bounds.nowMs,
       }),
+      h(EarlierButton, { span }),
     ]),
   );
 }
@@ -338,7 +390,7 @@ function Changes({ span, selected }: SpanProps): VNode {
     }
     return all;
   }, [...inputs, limit]);
-  const { data: counts } = useLoad(async (signal) => {
+  const { data: counts, error } = useLoad(async (signal) => {
     const sums = { created: 0, changed: 0, deleted: 0 };
     for await (
       const page of pagesOf<Counts>("History/Diff", {
@@ -354,6 +406,9 @@ function Changes({ span, selected }: SpanProps): VNode {
     return sums;
   }, inputs);
   const total = counts ? counts.created + counts.changed + counts.deleted : 0;
+  if (span.shards.some((one) => one.fromRevision > one.toRevision)) {
+    return card("Changes", null, empty("From must not be later than Until."));
+  }
   const tools = [
     viewSwitch(undefined),
     total > 0 && actionButton("Revert", revertAction(span, counts!), "primary"),
@@ -361,10 +416,10 @@ function Changes({ span, selected }: SpanProps): VNode {
   return card(
     `Changes since ${span.fromText}`,
     tools,
-    when(list, (all) => {
+    when({ ...list, error: list.error ?? error }, (all) => {
       if (all.length === 0) {
         return empty(
-          "Nothing differs between these moments. Move the sliders to see more.",
+          "Nothing differs between these moments.",
         );
       }
       return [
@@ -425,17 +480,19 @@ function revertAction(
   const effects = [
     deleted > 0 && `brings back ${counted(deleted, "deleted key")}`,
     changed > 0 && `overwrites ${counted(changed, "changed key")}`,
-    created > 0 && `deletes ${counted(created, "key")} that didn't exist then`,
+    created > 0 &&
+    `deletes up to ${counted(created, "key")} that didn't exist then`,
   ];
   return {
     title: `Revert to ${span.fromText}`,
     verb: "Revert",
     about:
-      `This ${
+      `For ${span.keysText}, this ${
         effects.filter(Boolean).join(", ")
       }. Keys that have changed since this preview stay as they are, ` +
       "as do those with a lease or an ended TTL.",
     isDestructive: true,
+    ...span.range.start === "" && { confirmation: "all" },
     command: () => commandText("revert", span.words),
     async run(_, { signal, report }) {
       const sums = { reverted: 0, conflicts: 0, skipped: 0 };
@@ -453,7 +510,7 @@ function revertAction(
         sums.conflicts > 0 &&
           ` ${sums.conflicts} left alone because of later changes.`,
         sums.skipped > 0 &&
-          ` ${sums.skipped} left alone because of a lease or TTL.`,
+          ` ${sums.skipped} left alone because of a lease, a TTL or their size.`,
       );
     },
   };

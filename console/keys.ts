@@ -8,16 +8,16 @@ import { type ComponentChildren, h, type VNode } from "preact";
 import { useState } from "preact/hooks";
 import { prefixEnd } from "../base/latin1.ts";
 import { counted, formatCount } from "../base/text.ts";
+import type { TreeNode } from "../store/browse.ts";
+import { folderRange } from "../store/folder.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
-  ApiError,
   type Bytes,
   call,
   type Database,
   type Entry,
   hasCode,
   keyRange,
-  prefixRange,
   session,
   shardsOf,
   type UserList,
@@ -27,8 +27,11 @@ import {
   commandText,
   databaseOption,
   expiryText,
+  keyOf,
   keyText,
+  keyWord,
   lineOf,
+  withOptions,
 } from "./display.ts";
 import { sizeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
@@ -38,6 +41,7 @@ import {
   card,
   empty,
   entryField,
+  focus,
   type PageProps,
   tags,
   useLoad,
@@ -45,16 +49,6 @@ import {
 } from "./view.ts";
 
 const { a, button, code, dd, div, dl, dt, li, p, section, span, ul } = tags;
-
-export interface TreeNode {
-  readonly key: Bytes;
-  readonly isFolder: boolean;
-  /** 0 if it is unknown, and `bytes` as well. */
-  readonly keys: number;
-  readonly bytes: number;
-  readonly isEstimate: boolean;
-  readonly lease: bigint;
-}
 
 interface Query {
   readonly prefix: Bytes;
@@ -72,7 +66,7 @@ export async function browse(
   signal: AbortSignal,
 ): Promise<{ nodes: TreeNode[]; next: Bytes }> {
   const pages = await Promise.all(
-    shardsOf(database, prefixRange(query.prefix)).map(async (database) => {
+    shardsOf(database, folderRange(query.prefix)).map(async (database) => {
       let page = { nodes: [] as TreeNode[], next: query.start ?? "" };
       do {
         const request = { ...query, start: page.next, serializable: isStale };
@@ -117,7 +111,7 @@ async function permitted(
 export function Keys(props: PageProps): ComponentChildren {
   const { prefix = "", search = "", key, folder } = props.parameters;
   const go = (name: string) => (text: string) =>
-    location.assign(hrefWith({ [name]: bytesOf(text) || undefined }));
+    location.assign(hrefWith({ [name]: keyOf(text) }));
   return div(
     { class: "columns browser" },
     section(
@@ -249,7 +243,8 @@ function Branch(
 function KeyPanel(
   { database, isStale, selected: key }: PageProps & { selected: Bytes },
 ): VNode {
-  const [isEditing, setEditing] = useState(false);
+  /** Null until the first edit. */
+  const [isEditing, setEditing] = useState<boolean | null>(null);
   const [shard = ""] = shardsOf(database, keyRange(key));
   const loaded = useLoad(
     (signal) =>
@@ -262,7 +257,11 @@ function KeyPanel(
   const entry = loaded.data?.entry;
   const isLarge = (entry?.value.length ?? 0) > EDITED_BYTES_MAX;
   const tools = !isEditing && [
-    entry && !isLarge && button({ onClick: () => setEditing(true) }, "Edit"),
+    entry && !isLarge &&
+    button({
+      onClick: () => setEditing(true),
+      ref: isEditing === false ? focus : null,
+    }, "Edit"),
     a({ class: "button", href: href("history", { key }) }, "History"),
     entry &&
     actionButton("Delete", deleteKeyAction(entry, { database, shard }), ""),
@@ -308,21 +307,31 @@ function KeyPanel(
   );
 }
 
+async function countKeys(
+  prefix: Bytes,
+  { database, isStale, signal }: Pick<PageProps, "database" | "isStale"> & {
+    signal: AbortSignal;
+  },
+): Promise<number> {
+  const range = folderRange(prefix);
+  const counts = await Promise.all(
+    shardsOf(database, range).map((database) =>
+      call<{ count: number }>("KeyValue/Count", {
+        range,
+        serializable: isStale,
+      }, { database, signal })
+    ),
+  );
+  return counts.reduce((sum, { count }) => sum + count, 0);
+}
+
 function FolderPanel(
   { database, isStale, selected: prefix }: PageProps & { selected: Bytes },
 ): VNode {
-  const range = prefixRange(prefix);
-  const loaded = useLoad(async (signal) => {
-    const counts = await Promise.all(
-      shardsOf(database, range).map((database) =>
-        call<{ count: number }>("KeyValue/Count", {
-          range,
-          serializable: isStale,
-        }, { database, signal })
-      ),
-    );
-    return counts.reduce((sum, { count }) => sum + count, 0);
-  }, [prefix]);
+  const loaded = useLoad(
+    (signal) => countKeys(prefix, { database, isStale, signal }),
+    [prefix],
+  );
   const tools = [
     a({ class: "button", href: href("history", { prefix }) }, "History"),
     a({ class: "button", href: href("live", { prefix }) }, "Live"),
@@ -352,11 +361,14 @@ function createAction(database: Database, prefix: Bytes): Action {
     ],
     command: (answer) => {
       const seconds = answer("TTL in seconds");
-      return commandText(
-        ["put", answer("Key") || "KEY", answer("Value") || "VALUE"],
-        seconds !== "" && ["--ttl", `${seconds}s`],
-        databaseOption(database.name),
-      );
+      const options = [
+        ...seconds ? ["--ttl", `${seconds}s`] : [],
+        ...databaseOption(database.name),
+      ];
+      const operands = answer("Key")
+        ? [answer("Key"), answer("Value")]
+        : ["KEY", "VALUE"];
+      return commandText("put", withOptions(operands, options));
     },
     async run(answer) {
       const key = bytesOf(answer("Key"));
@@ -389,7 +401,10 @@ function deleteKeyAction(
     about: `This removes ${keyText(key)} from the database ${database.name}.`,
     isDestructive: true,
     command: () =>
-      commandText("del", keyText(key), databaseOption(database.name)),
+      commandText(
+        "del",
+        withOptions([keyWord(key)], databaseOption(database.name)),
+      ),
     async run() {
       const request = {
         compares: [{ key, modRevision }],
@@ -416,7 +431,7 @@ function deleteFolderAction(
   prefix: Bytes,
   { database, keys }: { database: Database; keys: number },
 ): Action {
-  const range = prefixRange(prefix);
+  const range = folderRange(prefix);
   const shards = shardsOf(database, range);
   return {
     title: "Delete this folder",
@@ -428,16 +443,21 @@ function deleteFolderAction(
     command: () =>
       commandText(
         "del",
-        "--prefix",
-        keyText(prefix),
+        `--prefix=${keyWord(prefix)}`,
         databaseOption(database.name),
       ),
-    async run() {
-      if (keys > DELETED_KEYS_MAX) {
+    async run(_, { signal }) {
+      const now = await countKeys(prefix, { database, isStale: false, signal });
+      if (now > 2 * keys) {
+        throw new Error(
+          `Not deleted: the folder has grown to ${counted(now, "key")}.`,
+        );
+      }
+      if (now > DELETED_KEYS_MAX) {
         const text = `Deleting more than ${
           formatCount(DELETED_KEYS_MAX)
         } keys at once can cause elections. Delete smaller folders.`;
-        throw new ApiError("TOO_MANY_OPERATIONS", text);
+        throw new Error(text);
       }
       const results = await Promise.all(
         shards.map((database) =>

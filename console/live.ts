@@ -19,6 +19,8 @@ import {
   waitingKey,
 } from "../base/queue_format.ts";
 import { formatCount, shortened } from "../base/text.ts";
+import type { LockQueue } from "../store/browse.ts";
+import { folderRange } from "../store/folder.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
   ApiError,
@@ -27,21 +29,21 @@ import {
   type Entry,
   hasCode,
   lines,
-  prefixRange,
   type Range,
   shardsOf,
   stream,
 } from "./api.ts";
 import {
-  bytesOf,
   commandText,
   databaseOption,
+  keyOf,
   keyText,
   lineOf,
   preview,
 } from "./display.ts";
 import { timeText } from "./units.ts";
 import { href, hrefWith } from "./location.ts";
+import { v8Text } from "./v8_text.ts";
 import { browse } from "./keys.ts";
 import {
   badge,
@@ -89,7 +91,7 @@ const QUEUES_MAX = 50;
 export function Live(props: PageProps): ComponentChildren {
   const { prefix = "", queue } = props.parameters;
   const onEnter = (text: string) =>
-    location.assign(href("live", { prefix: bytesOf(text) || undefined }));
+    location.assign(href("live", { prefix: keyOf(text) }));
   return [
     div(
       { class: "card" },
@@ -105,7 +107,11 @@ export function Live(props: PageProps): ComponentChildren {
       h(Queues, { ...props, prefix }),
     ),
     queue !== undefined && h(DeadLetters, { ...props, queue }),
-    h(Changes, { ...props, prefix, key: prefix }),
+    h(Changes, {
+      ...props,
+      prefix,
+      key: `${prefix} ${props.parameters["shard"]}`,
+    }),
   ];
 }
 
@@ -133,7 +139,7 @@ async function watch(
     range_end: btoa(range.end || "\0"),
   };
   let next = 0;
-  let isSampling = false;
+  let sampledMs = -Infinity;
   while (!signal.aborted) {
     const stop = new AbortController();
     const request = {
@@ -158,12 +164,16 @@ async function watch(
             (next ? next - 1 : header.revision),
         ) + 1;
         if (canceled) {
-          throw new ApiError(
-            /permission/i.test(reason) ? "PERMISSION_DENIED" : "CANCELLED",
-            reason,
-          );
+          throw /permission/i.test(reason)
+            ? new ApiError(
+              "PERMISSION_DENIED",
+              "You may not read all of these keys.",
+            )
+            : new ApiError("CANCELLED", reason);
         }
-        onState(isSampling ? "sampling" : null);
+        onState(
+          performance.now() < sampledMs + 3 * PAUSE_MS ? "sampling" : null,
+        );
         onChanges(events.slice(-CHANGES_MAX).map(toChange).reverse());
         if (performance.now() > budget.endMs) {
           budget = { endMs: performance.now() + 1000, bytes: 0 };
@@ -172,7 +182,7 @@ async function watch(
           budget.bytes += CHANGE_BYTES + (kv.value?.length ?? 0);
         }
         if (budget.bytes <= BYTES_PER_SECOND_MAX) continue;
-        [next, isSampling] = [0, true];
+        [next, sampledMs] = [0, performance.now()];
         onState("sampling");
         break;
       }
@@ -205,7 +215,7 @@ function Changes({ database, prefix, parameters }: Props): VNode {
     "connecting",
   );
   const [isPaused, setPaused] = useState(false);
-  const range = prefixRange(prefix);
+  const range = folderRange(prefix);
   const shards = shardsOf(database, range);
   // A browser opens only six connections to a server.
   const shard = shards.find((one) => one === parameters["shard"]) ?? shards[0]!;
@@ -270,14 +280,11 @@ function Changes({ database, prefix, parameters }: Props): VNode {
 // ------------------------------------------------------------------ locks
 
 function Locks({ database, prefix }: Props): VNode {
-  type LockList = {
-    locks: { name: Bytes; candidates: { lease: bigint; revision: number }[] }[];
-    more: boolean;
-  };
+  type LockList = { locks: LockQueue[]; more: boolean };
   const loaded = useLoad(
     (signal) =>
       Promise.all(
-        shardsOf(database, prefixRange(prefix)).map((database) =>
+        shardsOf(database, folderRange(prefix)).map((database) =>
           call<LockList>("KeyValue/ListLocks", { prefix }, { database, signal })
         ),
       ),
@@ -307,7 +314,7 @@ function Locks({ database, prefix }: Props): VNode {
         lists.some(({ more }) => more) &&
         p(
           { class: "note" },
-          "There are too many leases to look at all, so this list is incomplete.",
+          "This list is incomplete. Choose a longer prefix.",
         ),
       ];
     }),
@@ -397,7 +404,8 @@ function Queues(props: Props): VNode {
 }
 
 function DeadLetters({ database, queue }: PageProps & { queue: Bytes }): VNode {
-  const range = prefixRange(`${queue}dead/`);
+  const isDenoKv = partsOf(queue).name === DENO_KV_QUEUE;
+  const range = folderRange(`${queue}dead/`);
   const [shard = ""] = shardsOf(database, range);
   const loaded = useLoad(async (signal) => {
     const request = { range, limit: DEAD_LETTERS_MAX };
@@ -423,7 +431,10 @@ function DeadLetters({ database, queue }: PageProps & { queue: Bytes }): VNode {
           timeText(dueMsOf(entry.key)),
           code(
             { class: "preview" },
-            preview({ key: "", value: toLatin1(value) }),
+            shortened(
+              isDenoKv && v8Text(value) || lineOf(toLatin1(value), 100),
+              100,
+            ),
           ),
           span({ class: "wraps" }, shortened(String(header.error ?? ""), 200)),
           [

@@ -11,7 +11,6 @@ import type { LogEvent } from "../base/log.ts";
 import { formatCount } from "../base/text.ts";
 import {
   isLimited,
-  majorityText,
   membersOf,
   type Row,
   summaryOf,
@@ -64,7 +63,7 @@ export async function statusOf(options: CallOptions): Promise<NodeStatus> {
   return { ...status, nodeId: header.nodeId, revision: header.revision };
 }
 
-function soon(signal: AbortSignal): AbortSignal {
+export function soon(signal: AbortSignal): AbortSignal {
   return AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
 }
 
@@ -112,11 +111,15 @@ export function Overview({ databases }: PageProps): ComponentChildren {
     { everyMs: 1000 },
   );
   if (members.error) {
-    return verdict("bad", "No response from this node.", [
-      members.error.name === "TimeoutError"
-        ? "Every other node has the same console."
-        : members.error.message,
-    ]);
+    return verdict(
+      "bad",
+      hasCode(members.error, "NO_LEADER")
+        ? "This node is not ready."
+        : "No response from this node.",
+      [
+        members.error.message,
+      ],
+    );
   }
   if (members.data === undefined) return verdict("plain", "Loading…", []);
   const mayLook = rows.some(({ status }) => status && !isLimited(status));
@@ -187,14 +190,17 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
   const down = membersOf(rows).filter(({ isRunning }) => !isRunning).map((
     { nodeId },
   ) => nodeId);
-  const majority = majorityText(rows);
+  // One node can't tell whether the others are down, or it is cut off.
+  const advice = acceptsWrites
+    ? `Start ${
+      down.join(" and ")
+    }. If a machine is lost, run: dkv member replace ${down[0]}`
+    : `This node can't reach ${
+      down.join(" or ")
+    }. If they are running, the network has failed: look at their consoles. ` +
+      "Otherwise start them. If their disks are lost, see docs/operations.md.";
   const notes = [
-    majority
-      ? `${majority}. If their disks are lost, see docs/operations.md.`
-      : down.length > 0 &&
-        `Start ${
-          down.join(" and ")
-        }. If a machine is lost, run: dkv member replace ${down[0]}`,
+    down.length > 0 && advice,
     ...statuses.flatMap(({ nodeId, diskWarning, certificateWarning }) =>
       [diskWarning, certificateWarning].map((text) =>
         text && `${nodeId}: ${text}`

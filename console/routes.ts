@@ -57,7 +57,7 @@ const METHODS: Readonly<Record<string, readonly string[]>> = {
     "TimeToLive",
     "ListLocks",
   ],
-  History: ["Locate", "Versions", "Diff", "Revert"],
+  History: ["Locate", "LastChange", "Versions", "Diff", "Revert"],
   Cluster: [
     "Status",
     "Activity",

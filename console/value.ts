@@ -9,8 +9,9 @@ import { useState } from "preact/hooks";
 import { fromLatin1 } from "../base/latin1.ts";
 import { decodeUtf8, printable } from "../base/text.ts";
 import { commandLine } from "./action.ts";
-import { call, type Entry } from "./api.ts";
+import { type Bytes, call, type Entry } from "./api.ts";
 import {
+  bytesOf,
   commandText,
   databaseOption,
   denoKvText,
@@ -25,7 +26,7 @@ import {
   hexDump,
   indentedJson,
 } from "./editor.ts";
-import { download, empty, reload, tags } from "./view.ts";
+import { download, empty, focus, reload, tags } from "./view.ts";
 
 const { button, div, form, label, p, pre, span, strong, textarea } = tags;
 
@@ -104,7 +105,7 @@ export function ValueDiff(
   if (name === undefined) {
     return empty(
       from?.value === to?.value
-        ? "The values are equal."
+        ? "The values are equal. Only one of them expires."
         : `The values differ after the first ${sizeText(EDITED_BYTES_MAX)}.`,
     );
   }
@@ -171,23 +172,32 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
     { current: Entry | null; mine: Value } | null
   >(null);
   const [problem, setProblem] = useState("");
+  const [disabled, setSaving] = useState(false);
   const seen = conflict ? conflict.current : original.entry;
   const onSubmit = async (event: Event) => {
     event.preventDefault();
     try {
       setProblem("");
+      setSaving(true);
       const mine = { key: entry.key, value: original.decode(text) };
+      const isDamaged = denoKvText(mine) === null ||
+        mine.value[0] !== entry.value[0];
+      if (denoKvText(entry) !== null && isDamaged) {
+        throw new Error(
+          "Not saved: programs that use Deno KV could not read these bytes as the same kind of value.",
+        );
+      }
       const refusal = await save(mine, { seen, shard });
       if (refusal !== null) return setConflict({ ...refusal, mine });
       reload();
       onClose();
     } catch (error) {
       setProblem((error as Error).message);
+    } finally {
+      setSaving(false);
     }
   };
-  const name = keyText(entry.key);
-  const word = (text: string) =>
-    /^[\w./:-]+$/.test(text) ? text : JSON.stringify(text);
+  const value = original.form === "text" && text.length < 60 ? text : "VALUE";
   return form(
     { class: "editor", onSubmit },
     label(
@@ -198,6 +208,7 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
       ),
       textarea({
         value: text,
+        ref: focus,
         rows: 10,
         spellcheck: false,
         onInput: (event) => setText(event.currentTarget.value),
@@ -205,16 +216,7 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
     ),
     conflict && conflictView(conflict),
     problem && p({ class: "state failed", role: "alert" }, problem),
-    commandLine(commandText(
-      ["txn", "--if", `modRevision(${word(name)}) = ${seen?.modRevision ?? 0}`],
-      [
-        "--then",
-        `put ${word(name)} ${
-          original.form === "text" && text.length < 60 ? word(text) : "VALUE"
-        }`,
-      ],
-      databaseOption(shard),
-    )),
+    commandLine(saveCommand(entry.key, { value, seen, shard })),
     div(
       { class: "buttons" },
       button(
@@ -222,10 +224,30 @@ export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
         "Cancel",
       ),
       button(
-        { class: conflict ? "danger" : "primary" },
+        { class: conflict ? "danger" : "primary", disabled },
         conflict ? "Overwrite" : "Save",
       ),
     ),
+  );
+}
+
+function saveCommand(
+  key: Bytes,
+  { value, seen, shard }: { value: string; seen: Entry | null; shard: string },
+): string {
+  const word = (text: string) =>
+    /^[\w./:-]+$/.test(text) ? text : JSON.stringify(text);
+  // Unlike other commands, txn doesn't know the keys of Deno KV.
+  const name = bytesOf(keyText(key)) === key ? word(keyText(key)) : "KEY";
+  return commandText(
+    ["txn", "--if", `modRevision(${name}) = ${seen?.modRevision ?? 0}`],
+    [
+      "--then",
+      `put ${name} ${word(value)}${
+        seen?.lease ? ` --lease ${seen.lease}` : ""
+      }`,
+    ],
+    databaseOption(shard),
   );
 }
 

@@ -16,7 +16,7 @@ import {
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import { type Database, hasCode } from "./api.ts";
-import type { Parameters } from "./location.ts";
+import { currentPlace, type Parameters } from "./location.ts";
 
 type Tag<Name extends keyof JSX.IntrinsicElements> = (
   attributes: JSX.IntrinsicElements[Name] | null,
@@ -40,6 +40,7 @@ export interface PageProps {
   readonly database: Database;
   /** The last list that the node has sent. */
   readonly databases: readonly Database[];
+  readonly drainingNodes: readonly string[];
   /** True while the node can only show its own copy of the data, which may be outdated. */
   readonly isStale: boolean;
 }
@@ -48,6 +49,14 @@ export interface PageProps {
 export interface Loaded<T> {
   readonly data?: T | undefined;
   readonly error?: Error | undefined;
+}
+
+const RETRY_MS = 3000;
+
+/** True for the errors of an outage. A TypeError is that of a module that could not be fetched. */
+function isPassing(error: unknown): boolean {
+  return error instanceof TypeError ||
+    hasCode(error, "NO_LEADER", "UNREACHABLE", "DEADLINE_EXCEEDED");
 }
 
 const changes = new EventTarget();
@@ -84,7 +93,9 @@ export function useLoad<T>(
           data: old.id === id ? old.data : undefined,
           ...outcome,
         }));
-        if (everyMs !== undefined) timer = setTimeout(poll, everyMs);
+        const waitMs = everyMs ??
+          ("error" in outcome && isPassing(outcome.error) && RETRY_MS);
+        if (waitMs) timer = setTimeout(poll, waitMs);
       },
     );
     return () => {
@@ -115,6 +126,11 @@ export function failure(error: Error): VNode {
       strong(null, isForbidden ? "Not allowed. " : "This has failed. "),
       error.message,
     ),
+    isForbidden && ["history", "live"].includes(currentPlace().page) &&
+      p(
+        null,
+        "Choose another database or a longer prefix. The page Keys shows those that you may read.",
+      ),
     !isForbidden && button({ onClick: reload }, "Try again"),
   );
 }
@@ -204,6 +220,11 @@ export function entryField(
     { class: "field", onSubmit },
     label(null, span(null, name), field),
   );
+}
+
+/** As the `ref` of an element, gives it the focus when it appears. */
+export function focus(element: HTMLElement | null): void {
+  element?.focus();
 }
 
 /** Makes the browser save a file. */

@@ -7,7 +7,7 @@
 
 import type { Buffer } from "node:buffer";
 import * as history from "../service/history_service.ts";
-import { browse, findLocks, prefixRange } from "../store/browse.ts";
+import { browse, findLocks, rangeBelow } from "../store/browse.ts";
 import { mayRevert } from "../store/history.ts";
 import {
   fromKey,
@@ -43,7 +43,7 @@ export const BROWSING: Handlers<Context> = {
       wire.search,
     ].map(toKey);
     const { nodes, next } = await service.inspect(
-      { type: "read", range: prefixRange(prefix) },
+      { type: "read", range: rangeBelow(prefix) },
       { ...options, serializable: wire.serializable, bytesOf: () => 0 },
       (group) => browse(() => group.store, { prefix, start, search }),
     );
@@ -60,7 +60,7 @@ export const BROWSING: Handlers<Context> = {
   async ListLocks(wire: { prefix: Buffer }, { service }, options) {
     const prefix = toKey(wire.prefix);
     const { locks, more } = await service.inspect(
-      { type: "read", range: prefixRange(prefix) },
+      { type: "read", range: rangeBelow(prefix) },
       { ...options, bytesOf: () => 0 },
       (group) => findLocks(() => group.store, prefix),
     );
@@ -82,6 +82,14 @@ export const HISTORY: Handlers<Context> = {
   async Locate(wire: { timeMs: WireInteger }, { service }, options) {
     const timeMs = toInteger(wire.timeMs, "time_ms");
     return { ...await history.locate(service, timeMs, options) };
+  },
+
+  LastChange(wire: Pick<WireList, "range" | "revision">, { service }, options) {
+    const query = {
+      range: toRange(wire.range),
+      revision: toInteger(wire.revision, "revision"),
+    };
+    return history.findLastChange(service, query, options);
   },
 
   async Versions(

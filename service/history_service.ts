@@ -10,10 +10,10 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Group } from "../group/group.ts";
-import { checkKey, checkRevision } from "../group/validate.ts";
+import { checkRevision } from "../group/validate.ts";
 import type { Compare, Operation } from "../store/command.ts";
 import {
   diff,
@@ -22,11 +22,12 @@ import {
   type DiffPage,
   type DiffQuery,
   isSame,
+  lastChange,
   mayRevert,
   type Version,
   versionsOf,
 } from "../store/history.ts";
-import { type Key, rangeOf } from "../store/range.ts";
+import { type Key, type KeyRange, rangeOf } from "../store/range.ts";
 import { PAGE_BYTES } from "../store/range_read.ts";
 import { entryBytes } from "../store/result.ts";
 import type { CallOptions } from "./admission.ts";
@@ -106,13 +107,37 @@ function* locateSteps(
   );
 }
 
+/** 0 if the entry with this revision has been removed from the timeline. */
+function timeOf(group: Group, revision: number): number {
+  const { before, after } = group.timeline((one) => one.revision >= revision);
+  const isKnown = after?.appliedIndex === (before?.appliedIndex ?? 0) + 1;
+  return isKnown ? after.wallTimeMs : 0;
+}
+
+/** See {@linkcode lastChange}. `timeMs` is 0 if it is no longer known. */
+export function findLastChange(
+  service: KeyValueService,
+  query: { range: KeyRange; revision: number },
+  options: CallOptions,
+): Promise<{ revision: number; timeMs: number }> {
+  checkRevision(query.revision);
+  const access = { type: "read", range: query.range } as const;
+  return service.inspect(
+    access,
+    { ...options, bytesOf: () => 0 },
+    function* (group) {
+      const revision = yield* lastChange(() => group.store, query);
+      return { revision, timeMs: revision && timeOf(group, revision) };
+    },
+  );
+}
+
 /** A page of the versions of a key, the newest first. `revision` 0 begins with the current one. */
 export function versions(
   service: KeyValueService,
   query: { key: Key; revision: number },
   options: CallOptions,
 ): Promise<VersionPage> {
-  checkKey(query.key);
   checkRevision(query.revision);
   const access = { type: "read", range: rangeOf(query.key) } as const;
   return service.inspect(
@@ -131,12 +156,7 @@ function* versionSteps(
     const isFull = versions.length === PAGE_KEYS ||
       versionBytes({ versions }) >= PAGE_BYTES;
     if (isFull) return { versions, more: true };
-    const { before, after } = group.timeline((point) =>
-      point.revision >= version.revision
-    );
-    // Otherwise the entry with this revision has been removed from the timeline.
-    const isKnown = after?.appliedIndex === (before?.appliedIndex ?? 0) + 1;
-    versions.push({ ...version, timeMs: isKnown ? after.wallTimeMs : 0 });
+    versions.push({ ...version, timeMs: timeOf(group, version.revision) });
     if (versions.length % VERSIONS_PER_STEP === 0) yield;
   }
   return { versions, more: false };
@@ -185,26 +205,62 @@ export async function revert(
     { ...query, countOnly: false },
     options,
   );
-  let wanted = page.differences.filter((one) => mayRevert(one, service.wallMs));
-  const skipped = page.differences.length - wanted.length;
-  let conflicts = 0;
-  // An attempt fails only if one of its keys has changed, which the next one leaves out.
-  while (wanted.length > 0) {
-    const { succeeded } = await service.transact({
-      type: "transact",
-      compares: wanted.map(unchanged),
-      then: wanted.map(undo),
-      else: [],
-    }, { ...options, writeId: null });
-    if (succeeded) break;
-    wanted = wanted.filter(({ key, from, to }) => {
-      const now = service.getNow(key, { revision: 0, caller: options.caller });
-      if (now?.modRevision === to?.modRevision) return true;
-      if (!isSame(now, from)) conflicts++;
-      return false;
-    });
+  if (query.fromRevision > page.toRevision) {
+    const text =
+      `Cannot go back from revision ${page.toRevision} to the later revision ${query.fromRevision}`;
+    throw new DkvError("REVISION_INVALID", text);
   }
-  return { reverted: wanted.length, conflicts, skipped, next: page.next };
+  const wanted = page.differences.filter((one) =>
+    mayRevert(one, service.wallMs)
+  );
+  const skipped = page.differences.length - wanted.length;
+  const result = { reverted: 0, conflicts: 0, skipped, next: page.next };
+  // Each failed attempt leaves fewer keys for the next one.
+  const attempt = async (some: readonly Difference[]): Promise<void> => {
+    if (some.length === 0) return;
+    try {
+      const { succeeded } = await service.transact(
+        {
+          type: "transact",
+          compares: some.map(unchanged),
+          then: some.map(undo),
+          else: [],
+        },
+        { ...options, writeId: null },
+      );
+      if (succeeded) return void (result.reverted += some.length);
+    } catch (error) {
+      if (!hasCode(error, "REQUEST_TOO_LARGE")) throw error;
+      if (some.length === 1) return void result.skipped++;
+      await attempt(some.slice(0, some.length >> 1));
+      return await attempt(some.slice(some.length >> 1));
+    }
+    const { left, conflicts } = await service.inspect(
+      { type: "read", range: query.range },
+      { ...options, bytesOf: () => 0 },
+      (group) => withoutChanged(group, some),
+    );
+    result.conflicts += conflicts;
+    await attempt(left);
+  };
+  await attempt(wanted);
+  return result;
+}
+
+/** Leaves out the keys that have changed since `to`. Those that are back at `from` are no conflicts. */
+function* withoutChanged(
+  group: Group,
+  all: readonly Difference[],
+): Steps<{ left: Difference[]; conflicts: number }> {
+  const left: Difference[] = [];
+  let conflicts = 0;
+  for (const one of all) {
+    const now = group.store.get(one.key, 0);
+    if (now?.modRevision === one.to?.modRevision) left.push(one);
+    else if (!isSame(now, one.from)) conflicts++;
+    if (now !== null && entryBytes(now) > PAGE_BYTES / PAGE_KEYS) yield;
+  }
+  return { left, conflicts };
 }
 
 function unchanged({ key, to }: Difference): Compare {

@@ -13,12 +13,10 @@
  * @module
  */
 
-import { decodeKey, encodeKey } from "../base/denokv_key.ts";
-import { fromLatin1, prefixEnd } from "../base/latin1.ts";
 import { queueFolderOf } from "../base/queue_format.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Store } from "../store.ts";
-import { entryPrefixLength, parseEntryKey } from "./denokv_keys.ts";
+import { folderOf, folderRange } from "./folder.ts";
 import { type EntryMeta, type Key, keyAfter, type KeyRange } from "./range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES, type RangeSource } from "./range_read.ts";
 
@@ -50,11 +48,18 @@ export interface TreePage {
 
 const PAGE_NODES = 200;
 const SAMPLE_KEYS = 64;
+/** In the worst case, a search compares each byte of a key with each byte of its text. */
+const SEARCHED_BYTES_MAX = 2048;
+/** Comparing so many bytes takes as long as visiting a key. Decoding a byte costs many comparisons. */
+const BYTES_PER_VISIT = 1024;
+const DECODING_COST = 64;
 /** One call visits about so many keys at most, because other long reads wait for it. */
 export const VISITED_KEYS_MAX = 100_000;
 
-export function prefixRange(prefix: Key): KeyRange {
-  return { start: prefix, end: prefixEnd(prefix) || null };
+/** {@linkcode folderRange} as the store takes it. */
+export function rangeBelow(prefix: Key): KeyRange {
+  const { start, end } = folderRange(prefix);
+  return { start, end: end || null };
 }
 
 /** `store` returns the current one: a snapshot may replace it between two steps. */
@@ -62,49 +67,50 @@ export function* browse(
   store: () => Store,
   { prefix, start, search }: TreeQuery,
 ): Steps<TreePage> {
-  const { end } = prefixRange(prefix);
-  const after = (start: Key | null) =>
+  const { start: first, end } = rangeBelow(prefix);
+  const from = (start: Key | null) =>
     start === null || end !== null && start >= end ? null : { start, end };
   const keysMax = search === "" ? SAMPLE_KEYS : KEYS_PER_STEP;
   const nodes: TreeNode[] = [];
-  let rest = after(start > prefix ? start : prefix);
+  let rest = from(start > first ? start : first);
   let bytes = 0;
-  const isFull = () => nodes.length >= PAGE_NODES || bytes >= PAGE_BYTES;
-  let visited = 0;
-  while (rest !== null && !isFull() && visited < VISITED_KEYS_MAX) {
+  /** In units of visiting one short key. */
+  let work = 0;
+  let stepEnd = KEYS_PER_STEP;
+  const isFull = () =>
+    nodes.length >= PAGE_NODES || bytes >= PAGE_BYTES ||
+    work >= VISITED_KEYS_MAX;
+  while (rest !== null && !isFull()) {
     const source = store().ranges;
     const part = source.scan(rest, { at: source.pointOf(0), keysMax });
     rest = part.rest;
+    work += part.visited;
     for (const meta of part.metas) {
-      if (!meta.key.includes(search, prefix.length)) continue;
+      const text = meta.key.slice(
+        prefix.length,
+        prefix.length + SEARCHED_BYTES_MAX,
+      );
+      work += text.length * (search.length || DECODING_COST) / BYTES_PER_VISIT;
       const folder = search === "" ? folderOf(meta.key, prefix) : null;
-      const node = folder === null ? keyNode(meta) : folderNode(source, folder);
-      nodes.push(node);
-      bytes += node.key.length;
-      if (folder === null && !isFull()) continue;
-      rest = after(folder ? prefixRange(folder).end : keyAfter(meta.key));
+      if (text.includes(search)) {
+        nodes.push(
+          folder === null ? keyNode(meta) : folderNode(source, folder),
+        );
+        bytes += (folder ?? meta.key).length;
+      }
+      if (folder === null && !isFull() && work < stepEnd + KEYS_PER_STEP) {
+        continue;
+      }
+      rest = from(
+        folder === null ? keyAfter(meta.key) : rangeBelow(folder).end,
+      );
       break;
     }
-    const step = Math.floor(visited / KEYS_PER_STEP);
-    visited += part.visited;
-    if (visited >= (step + 1) * KEYS_PER_STEP) yield;
+    if (work < stepEnd) continue;
+    stepEnd = work + KEYS_PER_STEP;
+    yield;
   }
   return { nodes, next: rest?.start ?? "" };
-}
-
-/** The folder directly below the prefix that contains the key. In Deno KV, each part of a key is a level. */
-function folderOf(key: Key, prefix: Key): Key | null {
-  const entry = parseEntryKey(key);
-  if (entry !== null && prefix.length >= entryPrefixLength(entry.database)) {
-    const parts = decodeKey(fromLatin1(key.slice(prefix.length))) ?? [];
-    const first = key.slice(
-      0,
-      prefix.length + encodeKey(parts.slice(0, 1)).length,
-    );
-    if (parts.length > 0) return parts.length > 1 ? first : null;
-  }
-  const slash = key.indexOf("/", prefix.length);
-  return slash < 0 ? null : key.slice(0, slash + 1);
 }
 
 function keyNode({ key, valueBytes: bytes, lease }: EntryMeta): TreeNode {
@@ -112,7 +118,7 @@ function keyNode({ key, valueBytes: bytes, lease }: EntryMeta): TreeNode {
 }
 
 function folderNode(source: RangeSource, key: Key): TreeNode {
-  const range = prefixRange(key);
+  const range = rangeBelow(key);
   const at = source.pointOf(0);
   const keys = source.countIfCurrent(range, at)!;
   const { metas } = source.scan(range, { at, keysMax: SAMPLE_KEYS });
@@ -132,37 +138,32 @@ export interface LockQueue {
 }
 
 const CANDIDATES_MAX = 1000;
+/** A slash, a sign and 16 digits. */
+const LEASE_CHARACTERS_MAX = 18;
 
-/** The locks whose keys have a prefix. With `more`, the search has stopped early, and any candidate may be missing. */
+/** The locks whose keys have a prefix. With `more`, there are too many candidates, and any may be missing. */
 export function* findLocks(
   store: () => Store,
   prefix: Key,
 ): Steps<{ locks: LockQueue[]; more: boolean }> {
+  const { start, end } = rangeBelow(prefix);
   const byName = new Map<Key, LockQueue["candidates"]>();
+  const { ranges } = store();
   let found = 0;
-  let visited = 0;
-  const isFull = () => found >= CANDIDATES_MAX || visited >= VISITED_KEYS_MAX;
-  for (const lease of store().leaseIds()) {
-    if (isFull()) break;
-    const keys = store().leaseKeys(lease);
-    for (const key of keys) {
-      const slash = key.lastIndexOf("/");
-      const isCandidate = slash > 0 && key.startsWith(prefix) &&
-        key.slice(slash + 1).replace(/^0+/, "") === lease.toString(16) &&
-        queueFolderOf(key) === undefined;
-      if (!isCandidate || found++ >= CANDIDATES_MAX) continue;
-      const { ranges } = store();
-      const { createRevision: revision } = ranges.metaAt(
-        key,
-        ranges.pointOf(0),
-      );
-      const name = key.slice(0, slash);
-      byName.set(name, [...byName.get(name) ?? [], { lease, revision }]);
-    }
-    const step = Math.floor(visited / KEYS_PER_STEP);
-    visited += 1 + keys.length;
-    if (visited >= (step + 1) * KEYS_PER_STEP) yield;
-  }
+  let bytes = 0;
+  const isFull = () => found >= CANDIDATES_MAX || bytes >= PAGE_BYTES;
+  const steps = ranges.visitLeased((key, lease) => {
+    if (isFull() || key < start || end !== null && key >= end) return;
+    const [, id] = key.slice(-LEASE_CHARACTERS_MAX).match(/\/0*([^/]+)$/) ?? [];
+    if (id !== lease.toString(16) || queueFolderOf(key) !== undefined) return;
+    const name = key.slice(0, key.lastIndexOf("/"));
+    const candidates = byName.get(name) ?? [];
+    candidates.push({ lease, revision: ranges.find(key)!.createRevision });
+    byName.set(name, candidates);
+    found++;
+    bytes += key.length;
+  });
+  while (!isFull() && !steps.next().done) yield;
   const locks = Array.from(byName, ([name, candidates]) => ({
     name,
     candidates: candidates.sort((a, b) => a.revision - b.revision),

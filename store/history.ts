@@ -41,6 +41,39 @@ export function* versionsOf(
   }
 }
 
+/**
+ * The last revision up to `revision` that has changed a range; 0 if the state before it is compacted. It
+ * bisects, because the index skips the keys without a change since some revision, and can stop at the first
+ * one that has one.
+ */
+export function* lastChange(
+  store: () => Store,
+  { range, revision }: { range: KeyRange; revision: number },
+): Steps<number> {
+  const through = store().ranges.pointOf(revision).revision;
+  const oldest = Math.max(1, store().compactRevision);
+  // The result is between these, or else `low` stays `oldest`.
+  let [low, high] = [oldest, through];
+  while (low < high) {
+    const after = Math.floor((low + high) / 2);
+    let part: { revision: number; rest: KeyRange | null } = {
+      revision: after,
+      rest: range,
+    };
+    while (part.rest !== null && part.revision === after) {
+      part = store().ranges.lastChange(part.rest, {
+        after,
+        through,
+        keysMax: KEYS_PER_STEP,
+      });
+      yield;
+    }
+    if (part.revision > after) low = part.revision;
+    else high = after;
+  }
+  return low > oldest ? low : 0;
+}
+
 /** A key that differs between two revisions. An entry is null where the key didn't exist. */
 export interface Difference {
   readonly key: Key;
@@ -72,7 +105,7 @@ const STEPS_MAX = VISITED_KEYS_MAX / KEYS_PER_STEP;
 const READ_COST_BYTES = 512;
 
 /**
- * Finds the keys whose values or existence differ. A page with several keys has at most `PAGE_BYTES`.
+ * Finds the keys that aren't {@linkcode isSame} at both revisions. A page with several keys has at most `PAGE_BYTES`.
  *
  * @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE
  */
@@ -124,10 +157,11 @@ export function differenceBytes({ from, to }: Difference): number {
   return (from ? entryBytes(from) : 0) + (to ? entryBytes(to) : 0);
 }
 
+/** True for equal values that both expire, or both don't. */
 export function isSame(a: StoredEntry | null, b: StoredEntry | null): boolean {
-  return a === null || b === null
-    ? a === b
-    : compareBytes(a.value, b.value) === 0;
+  if (a === null || b === null) return a === b;
+  return (a.lease === 0n) === (b.lease === 0n) &&
+    compareBytes(a.value, b.value) === 0;
 }
 
 /**

@@ -454,6 +454,32 @@ export class Mvcc {
     return this.#keys.revisionAt(key, revision);
   }
 
+  /** Of the first `keysMax` candidates in a range, the last change up to `through`; at least `after`. */
+  lastChange(
+    range: KeyRange,
+    { after, through, keysMax }: Record<
+      "after" | "through" | "keysMax",
+      number
+    >,
+  ): { revision: number; rest: KeyRange | null } {
+    const index = this.#keys;
+    let revision = after;
+    let rest: KeyRange | null = null;
+    let visited = 0;
+    index.visit(range, (id) => {
+      const key = index.key(id);
+      if (visited++ === keysMax) rest = { ...range, start: key };
+      else revision = Math.max(revision, index.revisionAt(key, through));
+      return rest === null;
+    }, { changedFrom: after + 1 });
+    return { revision, rest };
+  }
+
+  /** See {@linkcode KeyIndex.visitLeased}. */
+  visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
+    return this.#keys.visitLeased(visit);
+  }
+
   /** Of the first `keysMax` candidates in a range, the keys that have different versions at two revisions. */
   changedKeys(
     range: KeyRange,

@@ -34,11 +34,7 @@ const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 /** The part of the store that ranges are read from. */
 export type RangeSource = Pick<
   Mvcc,
-  | "pointOf"
-  | "scan"
-  | "metaAt"
-  | "countIfCurrent"
-  | "values"
+  "pointOf" | "scan" | "metaAt" | "countIfCurrent" | "values"
 >;
 
 /** The entries that a query has selected. */

@@ -221,7 +221,10 @@ Deno.test("backup/section: changes are void if the timeline has a gap or was pru
           .sections.length,
     );
   assertEquals(await sections(), [0, 0, 1, 1]);
+  // The last block before the horizon stays.
   replica.rows.pruneTimeline({ revision: 0, timeMs: 4 * ENTRY_MS });
+  assertEquals(await sections(), [0, 0, 1, 1]);
+  replica.rows.pruneTimeline({ revision: 0, timeMs: 5 * ENTRY_MS });
   assertEquals(await sections(), [0, 0, 0, 1]);
 });
 

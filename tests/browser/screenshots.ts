@@ -116,6 +116,19 @@ export async function takeScreenshots(
   await kv.delete("config/banner");
   await kv.put("config/flags/wishlist", "on");
   await delay(20_000);
+  await visitPages(browser, { url: cluster.httpUrl("node1"), atMs, allDir });
+  stop.abort();
+  await Promise.all(running);
+}
+
+async function visitPages(
+  browser: Browser,
+  { url, atMs, allDir }: {
+    url: string;
+    atMs: number;
+    allDir: string | undefined;
+  },
+): Promise<void> {
   const places = {
     overview: ["", "became leader"],
     keys: ["keys?key=config/checkout", "freeShippingFrom"],
@@ -126,7 +139,7 @@ export async function takeScreenshots(
   } as const;
   for (const colorScheme of ["light", "dark"] as const) {
     for (const viewport of allDir ? [WIDE, NARROW] : [WIDE]) {
-      await using tab = await Tab.open(browser, cluster.httpUrl("node1"), {
+      await using tab = await Tab.open(browser, url, {
         colorScheme,
         viewport,
       });
@@ -150,6 +163,4 @@ export async function takeScreenshots(
       }
     }
   }
-  stop.abort();
-  await Promise.all(running);
 }

@@ -26,6 +26,8 @@ const PUBLIC: readonly string[] = [
 
 /** Methods that every user may call. */
 const FOR_USERS: readonly string[] = [
+  // The revision of `default` is in every header.
+  "kvstore.v1.History.Locate",
   "kvstore.v1.KeyValue.Grant",
   "kvstore.v1.KeyValue.TimeToLive",
   "kvstore.v1.Databases.ListDatabases",

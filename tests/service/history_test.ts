@@ -1,7 +1,14 @@
 /** Browsing and the history on real nodes, against a model that remembers every state. */
 
-import { assert, assertEquals, assertLess, assertRejects } from "@std/assert";
+import {
+  assert,
+  assertEquals,
+  assertLess,
+  assertMatch,
+  assertRejects,
+} from "@std/assert";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { encodeKey } from "../../base/denokv_key.ts";
 import { Random } from "../sim/random.ts";
 import { call } from "../../cli/inspection.ts";
 import { type Client, connect, DkvError } from "../../client/client.ts";
@@ -137,6 +144,18 @@ async function checkVersions(
   assertEquals(
     changes.filter((at) => !versions.some(({ revision }) => revision === at)),
     [],
+  );
+  const range = { start: fromLatin1(key), end: fromLatin1(`${key}\0`) };
+  const lastChange = async (revision: number) =>
+    (await call<{ revision: number }>(kv, "History/LastChange", {
+      range,
+      revision,
+    })).revision;
+  assertEquals(
+    await Promise.all(
+      [0, ...versions.map(({ revision }) => revision - 1)].map(lastChange),
+    ),
+    [...versions.map(({ revision }) => revision), 0],
   );
   for (const { revision, timeMs, entry } of versions) {
     assertEquals(
@@ -305,3 +324,42 @@ clusterTest(
     assertEquals([...(await stateOf(kv)).keys()], keys);
   },
 );
+
+clusterTest("history: unusual keys neither mislead nor block the commands", {
+  nodes: 1,
+}, async (cluster) => {
+  await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+  const dkv = async (...args: string[]) => (await runOn(cluster, ...args)).out;
+  for (const parts of [["a"], ["a", 1], ["a\0b", 1]]) {
+    await kv.put(
+      Uint8Array.of(...bytes("denokv/x/"), ...encodeKey(parts)),
+      "v",
+    );
+  }
+  assertEquals((await dkv("browse", "denokv/x/")).match(/\d+(?= +1 B)|\[.*/g), [
+    "1",
+    '["a"]',
+    "1",
+    '["a"]',
+    "1",
+    '["a\\u0000b"]',
+  ]);
+  assertMatch(await dkv("del", "--prefix", 'denokv/x/["a"]'), /^1 key deleted/);
+  // A transaction has this key twice, which is more than a request may have.
+  const huge = `k${"a".repeat(1_000_000)}`;
+  await kv.put(huge, "v");
+  const { revision } = await kv.put("kept", "v");
+  const { next, nodes } = await call<Paged & { nodes: [] }>(
+    kv,
+    "KeyValue/Browse",
+    { search: bytes("a".repeat(3000)) },
+  );
+  assertEquals([next, nodes], [NONE, []]);
+  await kv.delete({ prefix: "ka" });
+  await kv.put("kept", "v", { ttlMs: 3_600_000 });
+  assertMatch(
+    await dkv("revert", "--prefix", "k", "--revision", `${revision}`),
+    /^1 key reverted; 1 left alone/,
+  );
+  assertEquals(await kv.ttl("kept"), Infinity);
+});
