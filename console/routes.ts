@@ -16,6 +16,7 @@
 import type protobuf from "protobufjs";
 import type { Config } from "../base/config.ts";
 import {
+  type Browser,
   type HttpRequest,
   type HttpResponse,
   type Route,
@@ -76,20 +77,25 @@ export function consoleFiles(): Route {
     if (method !== "GET" || path !== "/" && !path.startsWith("/static/")) {
       return null;
     }
+    const browser = browserOf(request);
     return {
       name: "console",
       bytesMax: 0,
-      respond: () => fileResponse(request),
+      browser,
+      respond: () => fileResponse(path, browser),
     };
   };
 }
 
-async function fileResponse(request: HttpRequest): Promise<HttpResponse> {
+async function fileResponse(
+  path: string,
+  browser: Browser,
+): Promise<HttpResponse> {
   // Most nodes never need them.
-  const file = (await import("./files.ts")).fileOf(request.path);
+  const file = (await import("./files.ts")).fileOf(path);
   if (file === null) return textResponse(404, "Not found");
   const { type, plain, gzipped } = file;
-  return acceptsGzip(request)
+  return browser.acceptsGzip
     ? {
       status: 200,
       type,
@@ -99,8 +105,9 @@ async function fileResponse(request: HttpRequest): Promise<HttpResponse> {
     : { status: 200, type, body: plain, headers: HEADERS };
 }
 
-function acceptsGzip({ header }: HttpRequest): boolean {
-  return /\bgzip\b(?!;q=0(\.0*)?(,|$))/.test(header("accept-encoding") ?? "");
+function browserOf({ header }: HttpRequest): Browser {
+  const encodings = header("accept-encoding") ?? "";
+  return { acceptsGzip: /\bgzip\b(?!;q=0(\.0*)?(,|$))/.test(encodings) };
 }
 
 export interface ConsoleApiOptions {
@@ -142,6 +149,6 @@ export function consoleApi(
         "This port requires access tokens for Deno KV, so the console requires users. Enable them with: dkv auth enable",
       );
     }
-    return { method, browser: { acceptsGzip: acceptsGzip(request) } };
+    return { method, browser: browserOf(request) };
   };
 }

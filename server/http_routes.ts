@@ -44,6 +44,11 @@ export interface HttpResponse {
   readonly headers?: readonly string[];
 }
 
+/** The client of the console. */
+export interface Browser {
+  readonly acceptsGzip: boolean;
+}
+
 /** A request whose headers are fine. */
 export interface AcceptedRequest {
   /** A short name for metrics. */
@@ -52,6 +57,8 @@ export interface AcceptedRequest {
   readonly bytesMax: number;
   /** Set if the request is served even while the node has too many connections. */
   readonly hasPriority?: true;
+  /** Set for the console, whose connections stay with this node. */
+  readonly browser?: Browser;
   /** True if the request has a valid token. */
   readonly hasLogin?: boolean;
   /** Called with the whole body, and with the request's client. */
@@ -65,7 +72,7 @@ export interface AcceptedRequest {
 export interface JsonMethod {
   readonly method: protobuf.Method;
   /** If set, errors have the status 200, as in gRPC-Web: browsers log all others as errors of the page. */
-  readonly browser?: { readonly acceptsGzip: boolean };
+  readonly browser?: Browser;
 }
 
 type Decision = AcceptedRequest | JsonMethod | HttpResponse;

@@ -165,6 +165,8 @@ export class ServerConnection implements CallSender, HttpSender {
   #isFinishing = false;
   /** True if another node has opened the connection: it must reach this very node. */
   #isFromNode = false;
+  /** People open the console of a node that is in trouble, and Chromium fails requests that meet a GOAWAY. */
+  #isFromConsole = false;
   /** True until the next tick if the client must reconnect, and had no open call to learn it with. */
   #owesGoAway = false;
   #isPeer = false;
@@ -298,7 +300,8 @@ export class ServerConnection implements CallSender, HttpSender {
    */
   askToReconnect(): void {
     if (this.#busyMs !== null) return; // `drain` does it.
-    if (this.#isFromNode || this.#isFinishing || this.#http === null) return;
+    if (this.#isFromNode || this.#isFromConsole) return;
+    if (this.#isFinishing || this.#http === null) return;
     if (this.#http.streams > 0) this.#http.goAway();
     // A client that has just sent something may have its next request on the way.
     else if (this.#isIdle && this.#silentTicks > 1) this.#hangUp();
@@ -557,6 +560,7 @@ export class ServerConnection implements CallSender, HttpSender {
     this.#isFinishing ||= isSpare;
     const request = requestOf(headers);
     const accepted = routes.accept(request, { isSpare });
+    this.#isFromConsole ||= "browser" in accepted;
     if ("method" in accepted) {
       const info = this.#infoOf(callHeadersOf(request, accepted.method));
       // Routes offer only methods that the server has.

@@ -164,8 +164,9 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await using _lock = await kv.lock("jobs/nightly");
     const mail = kv.queue("mail");
     await mail.enqueue("hello", { backoffMs: [] });
-    const listener = await mail.listen(() =>
-      Promise.reject(new Error("mailbox full"))
+    const listener = await mail.listen(
+      () => Promise.reject(new Error("mailbox full")),
+      { onError() {} },
     );
     await eventually(
       "a dead letter",
@@ -254,6 +255,10 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     await tab.press("Edit");
     await tab.press("Save");
     await tab.see(/permission/);
+    await tab.go("history?prefix=shop/items/");
+    await tab.press(/^Revert/);
+    await tab.press("Revert", tab.dialog);
+    await tab.see(/permission/, tab.dialog);
     for (
       const place of [
         "keys?key=news",

@@ -51,8 +51,9 @@ async function fill(kv: Client): Promise<void> {
   await mail.enqueue(json({ to: "bob@example.com", order: 100_017 }), {
     backoffMs: [],
   });
-  const listener = await mail.listen(() =>
-    Promise.reject(new Error("550 mailbox is full"))
+  const listener = await mail.listen(
+    () => Promise.reject(new Error("550 mailbox is full")),
+    { onError() {} },
   );
   await eventually(
     "a dead letter",

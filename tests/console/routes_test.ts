@@ -80,7 +80,10 @@ clusterTest(
     assertMatch((await post(status)).text, /dkv auth enable/);
     const dkv = async (command: string) => {
       const { code, err } = await run(command.split(" "), {
-        env: endpoints(cluster),
+        env: {
+          ...endpoints(cluster),
+          ...command.includes("--user") && { DKV_PASSWORD: "secret" },
+        },
         input: "secret\n",
       });
       assertEquals(code, 0, err);
@@ -89,6 +92,7 @@ clusterTest(
       const command of [
         "user add root --role root",
         "user add ann",
+        "user add bob --role root",
         "auth enable",
       ]
     ) await dkv(command);
@@ -108,26 +112,26 @@ clusterTest(
       await socket.read(head);
       assertEquals(head, bytes("HTTP/1.1 403"));
     }
-    const login = await post(
-      url + PATHS.find((one) => one.endsWith("LogIn")),
-      {},
-      {
-        user: "ann",
-        password: "secret",
-      },
-    );
+    const logIn = async (user: string) => {
+      const path = PATHS.find((one) => one.endsWith("LogIn"));
+      const { text } = await post(url + path, {}, { user, password: "secret" });
+      return { token: JSON.parse(text).token };
+    };
     const callers = {
       stranger: {},
       forger: { token: "AAAA" },
-      ann: { token: JSON.parse(login.text).token },
+      ann: await logIn("ann"),
+      ended: await logIn("bob"),
     };
+    await dkv("user password bob --user root");
     for (const [caller, headers] of Object.entries(callers)) {
       const served: string[] = [];
       for (const path of PATHS) {
         const { status, text } = await post(url + path, headers, REQUEST);
         if (
           status === 404 ||
-          /"AUTH_|PERMISSION_DENIED|"canceled":true|"error".*token/.test(text)
+          /"AUTH_|PERMISSION_DENIED|etcdserver: (permission denied|user name is empty|invalid auth token)/
+            .test(text)
         ) continue;
         assert(!/"members"/.test(text) || caller === "ann", text);
         served.push(path);
@@ -135,6 +139,7 @@ clusterTest(
       const open = {
         stranger: ["Cluster/Status"],
         forger: [],
+        ended: [],
         // Every user may know the revision of `default`.
         ann: ["History/Locate", "Cluster/Status", "Databases/ListDatabases"],
       };
