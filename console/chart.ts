@@ -53,7 +53,10 @@ export function Chart(props: ChartProps): VNode {
       chart.destroy();
     };
   }, []);
-  useEffect(() => plot.current!.setData(props.data));
+  useEffect(() => plot.current!.setData(props.data), [
+    props.data[0].at(-1),
+    props.marks[0],
+  ]);
   return tags.div({
     class: "chart",
     ref: element,

@@ -4,12 +4,14 @@
  * @module
  */
 
+import { setTimeout as delay } from "node:timers/promises";
 import { type Client, connect } from "../../client/client.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { type Browser, Tab } from "./browser.ts";
 
-const ROUNDS = 9;
-const ROUND_MS = 3000;
+const ROUNDS = 15;
+const SETTLE_MS = 700;
+const ROUND_MS = 2000;
 const VALUE = "x".repeat(100);
 
 function median(values: readonly number[]): number {
@@ -42,10 +44,15 @@ async function fill(kv: Client, keys: number): Promise<void> {
 async function treeMs(tab: Tab, database: string): Promise<number> {
   await tab.go(`nowhere?database=${database}`);
   await tab.see("no such page");
-  const startMs = performance.now();
-  await tab.go(`keys?database=${database}&folder=folder0/`);
-  await tab.page.waitForFunction("document.querySelector('.tree ul ul a')");
-  return performance.now() - startMs;
+  return await tab.page.evaluate(`new Promise((resolve) => {
+    const startMs = performance.now();
+    location.hash = "/keys?database=${database}&folder=folder0/";
+    new MutationObserver((_, observer) => {
+      if (!document.querySelector(".tree ul ul a")) return;
+      observer.disconnect();
+      resolve(performance.now() - startMs);
+    }).observe(document.body, { childList: true, subtree: true });
+  })`);
 }
 
 async function putsPerSecond(kv: Client): Promise<number> {
@@ -77,6 +84,8 @@ export async function measure(browser: Browser, keys: number): Promise<void> {
       for (const isOpen of round % 2 ? [0, 1] : [1, 0]) {
         await tab.page.goto("about:blank");
         if (isOpen) await tab.go(place).then(() => tab.see(text));
+        // The browser needs the same cores to load a page.
+        await delay(SETTLE_MS);
         rates[isOpen] = await putsPerSecond(kv);
       }
       ratios.push(rates[1]! / rates[0]!);

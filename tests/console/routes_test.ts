@@ -139,7 +139,7 @@ clusterTest(
       const open = {
         stranger: ["Cluster/Status"],
         forger: [],
-        ended: [],
+        ended: ["Cluster/Status"],
         // Every user may know the revision of `default`.
         ann: ["History/Locate", "Cluster/Status", "Databases/ListDatabases"],
       };
