@@ -17,6 +17,7 @@ import { DatabaseSync } from "node:sqlite";
 import { leaseOfDeadline } from "../base/deadline.ts";
 import { decodeKey, keyText } from "../base/denokv_key.ts";
 import { encodeStoredValue, encodingOf } from "../base/denokv_value.ts";
+import { toLatin1 } from "../base/latin1.ts";
 import { DkvError } from "../base/errors.ts";
 import {
   DENO_KV_QUEUE,
@@ -172,7 +173,7 @@ function* versionsOf(
       );
       continue;
     }
-    yield putOf(latin1(row.k), {
+    yield putOf(toLatin1(row.k), {
       value: encodeStoredValue({ encoding, data: row.v, expireAtMs: 0 }),
       revision: Math.max(1, row.version),
       lease: row.expiration_ms < 0 ? 0n : leaseOfDeadline(row.expiration_ms),
@@ -191,7 +192,10 @@ function* versionsOf(
     }
     const keys: number[][] = JSON.parse(row.keys_if_undelivered) ?? [];
     const backoffMs: number[] = JSON.parse(row.backoff_schedule) ?? [];
-    const header = { backoffMs, keysIfUndelivered: keys.map(latin1) };
+    const header = {
+      backoffMs,
+      keysIfUndelivered: keys.map((key) => toLatin1(Uint8Array.from(key))),
+    };
     const key = waitingKey(
       newMessageId(wallTimeMs),
       row.dueMs > wallTimeMs ? row.dueMs : null,
@@ -218,9 +222,5 @@ function putOf(
 }
 
 function hasBlob(serialized: Uint8Array): boolean {
-  return BLOB_REGEXP.test(latin1(serialized));
-}
-
-function latin1(bytes: Uint8Array | number[]): string {
-  return Buffer.from(bytes).toString("latin1");
+  return BLOB_REGEXP.test(toLatin1(serialized));
 }

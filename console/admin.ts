@@ -25,7 +25,7 @@ import {
 import { bytesOf, commandText, databaseOption, lineOf } from "./display.ts";
 import { sizeText } from "./units.ts";
 import { href } from "./location.ts";
-import { pollMembers } from "./overview.ts";
+import { POLL, pollMembers } from "./overview.ts";
 import {
   badge,
   card,
@@ -272,7 +272,7 @@ function memberActions(
 }
 
 function Members({ drainingNodes }: Pick<PageProps, "drainingNodes">): VNode {
-  const loaded = useLoad(pollMembers, [], { everyMs: 2000 });
+  const loaded = useLoad(pollMembers, [], POLL);
   return card(
     "Members",
     actionButton("Add a node", ADD_MEMBER, ""),

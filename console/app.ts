@@ -88,12 +88,12 @@ function App(): VNode {
     [],
   );
   const status = useLoad((signal) => statusOf({ signal: soon(signal) }), [], {
-    everyMs: 2000,
+    everyMs: 3000,
   });
   const list = useLoad(
     (signal) => call<DatabaseList>("Databases/ListDatabases", {}, { signal }),
     [],
-    { everyMs: 3000 },
+    { everyMs: 5000 },
   );
   const { cluster = "", nodeId = "", notReady = "" } = status.data ?? {};
   const needsLogin = hasCode(list.error, "AUTH_REQUIRED", "AUTH_TOKEN_INVALID");

@@ -83,8 +83,8 @@ const CHANGES_MAX = 100;
 /** Above this rate, the page shows samples: nobody can read more, and the node has better things to do. */
 const BYTES_PER_SECOND_MAX = 64 * 1024;
 const CHANGE_BYTES = 200;
-const PAUSE_MS = 2000;
-const POLL = { everyMs: 2000 };
+const PAUSE_MS = 3000;
+const POLL = { everyMs: 3000 };
 const DEAD_LETTERS_MAX = 20;
 const QUEUES_MAX = 50;
 

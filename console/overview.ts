@@ -49,6 +49,7 @@ interface Activity {
 
 /** As in `dkv status`. */
 const TIMEOUT_MS = 2000;
+export const POLL = { everyMs: 2000 };
 const WINDOW_S = 300;
 const EVENTS_MAX = 200;
 /** A sample is older only if its node was down or stalled. */
@@ -95,7 +96,7 @@ export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
 }
 
 export function Overview({ databases }: PageProps): ComponentChildren {
-  const members = useLoad(pollMembers, [], { everyMs: 1000 });
+  const members = useLoad(pollMembers, [], POLL);
   const rows = members.data ?? [];
   const running = rows.flatMap(({ status }) => status?.nodeId ?? []);
   // What a node has reported stays when it goes down: it is often the explanation.
@@ -108,7 +109,7 @@ export function Overview({ databases }: PageProps): ComponentChildren {
       return known;
     },
     [running.length > 0],
-    { everyMs: 1000 },
+    POLL,
   );
   if (members.error) {
     return verdict(
