@@ -7,6 +7,7 @@ import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { parseConfig, SETTINGS } from "../base/config.ts";
 import { freeAddresses } from "./harness/ports.ts";
 import { eventually } from "./harness/cluster.ts";
+import { assertConsoleComplete } from "./harness/console.ts";
 import { clusterTask, freeNodes } from "./harness/cluster_task.ts";
 import {
   CLUSTER_NEEDS,
@@ -247,7 +248,10 @@ needs(
     await project.run("npm", ...install?.words.slice(1) ?? []);
     assertEquals(start?.words, ["npx", "--no-install", "dkv", "cluster"]);
     await using cluster = project.startCluster();
-    await cluster.printed(" is the leader");
+    await cluster.printed("in another terminal, try");
+    await assertConsoleComplete(
+      cluster.output.match(/console is at .*?(http:\/\/[\d.:]+\/)/)![1]!,
+    );
     const [program = ""] = blocksOf(projectSection(), "js");
     assertStringIncludes(program, "await connect();");
     assertEquals(runs.map(({ words }) => words[0]), ["deno", "node"]);

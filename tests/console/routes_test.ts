@@ -3,6 +3,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import { clusterTest } from "../harness/cluster.ts";
+import { assertConsoleComplete } from "../harness/console.ts";
 import { endpoints, run } from "../harness/dkv.ts";
 import { openSocket } from "../harness/raw_http2.ts";
 import { bytes } from "../harness/load.ts";
@@ -58,6 +59,7 @@ clusterTest(
   },
   async (cluster) => {
     const url = cluster.httpUrl("node1");
+    await assertConsoleComplete(url);
     const page = await fetch(url);
     assertMatch(await page.text(), /<script type="module"/);
     assertMatch(

@@ -7,6 +7,7 @@
 import { assert } from "@std/assert";
 import { ClusterTask, freeNodes } from "./cluster_task.ts";
 import type { TempDir } from "./needs.ts";
+import { freeAddresses } from "./ports.ts";
 import { cannotFetch, outcomeOf } from "./outcome.ts";
 
 /** The bundler's own packages; see `scripts/pack/bundle.ts`. */
@@ -66,7 +67,10 @@ export class PackedProject {
    * SIGTERM, so the test starts the command of the package itself.
    */
   startCluster(): ClusterTask {
-    const { nodes } = this;
+    const [http] = freeAddresses(1);
+    const nodes = this.nodes.map((node, at) =>
+      at === 0 ? { ...node, http } : node
+    );
     Deno.mkdirSync(`${this.path}/config`);
     this.write("config/nodes.json", JSON.stringify({ cluster: "dkv", nodes }));
     const args = ["node_modules/dkv/bin/dkv.js", "cluster"];
