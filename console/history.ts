@@ -390,21 +390,10 @@ function Changes({ span, selected }: SpanProps): VNode {
     }
     return all;
   }, [...inputs, limit]);
-  const { data: counts, error } = useLoad(async (signal) => {
-    const sums = { created: 0, changed: 0, deleted: 0 };
-    for await (
-      const page of pagesOf<Counts>("History/Diff", {
-        span,
-        countOnly: true,
-        signal,
-      })
-    ) {
-      for (const name of ["created", "changed", "deleted"] as const) {
-        sums[name] += page[name];
-      }
-    }
-    return sums;
-  }, inputs);
+  const { data: counts, error } = useLoad(
+    (signal) => countChanges(span, signal),
+    inputs,
+  );
   const total = counts ? counts.created + counts.changed + counts.deleted : 0;
   if (span.shards.some((one) => one.fromRevision > one.toRevision)) {
     return card("Changes", null, empty("From must not be later than Until."));
@@ -445,6 +434,22 @@ function Changes({ span, selected }: SpanProps): VNode {
       ];
     }),
   );
+}
+
+async function countChanges(span: Span, signal: AbortSignal): Promise<Counts> {
+  const sums = { created: 0, changed: 0, deleted: 0 };
+  for await (
+    const page of pagesOf<Counts>("History/Diff", {
+      span,
+      countOnly: true,
+      signal,
+    })
+  ) {
+    for (const name of ["created", "changed", "deleted"] as const) {
+      sums[name] += page[name];
+    }
+  }
+  return sums;
 }
 
 function DifferenceRow(

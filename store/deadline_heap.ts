@@ -57,7 +57,7 @@ export class DeadlineHeap {
         this.#deadlines = grown(this.#deadlines, new Float64Array(2 * slot));
       }
       if (id >= this.#slots.length) {
-        this.#slots = grown(this.#slots, new Int32Array(2 * id));
+        this.#slots = grown(this.#slots, new Int32Array(2 * id + 1));
       }
     }
     this.#settle(slot, id, deadlineMs);

@@ -2,6 +2,7 @@
 
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { Archive, archivePath } from "../../backup/archive.ts";
 import {
   encodeBackup,

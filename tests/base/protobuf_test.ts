@@ -1,6 +1,7 @@
 import { Buffer } from "node:buffer";
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import protobuf from "protobufjs";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import { Reader, Writer } from "../../base/protobuf.ts";

@@ -7,6 +7,7 @@ import {
   assertThrows,
 } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { CommandError } from "../../cli/arguments.ts";
 import {
   formatRecord,

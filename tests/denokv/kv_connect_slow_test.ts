@@ -1,5 +1,6 @@
 /** Deno KV on a cluster, with Deno's own client and with `npm:@deno/kv` in Deno and in Node. */
 
+import { SEED } from "../harness/seed.ts";
 import {
   assert,
   assertEquals,
@@ -39,11 +40,6 @@ const KV_CONNECT = {
   })),
 };
 const token = TOKENS.other;
-const SEED = Number(
-  Deno.permissions.querySync({ name: "env", variable: "SEED" })
-            .state === "granted" && Deno.env.get("SEED") ||
-    crypto.getRandomValues(new Uint32Array(1))[0],
-);
 
 /** Omits what only Deno's own client supports: sums of numbers and versionstamped keys. */
 function withoutBuiltin(transcript: string): string {

@@ -7,6 +7,7 @@
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { GroupLog, JournalMark } from "../../disk/group_log.ts";
 import { Journal } from "../../disk/journal.ts";

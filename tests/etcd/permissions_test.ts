@@ -1,5 +1,6 @@
 /** Users of dkv may do the same as users of a real etcd. */
 
+import { SEED } from "../harness/seed.ts";
 import { assert } from "@std/assert";
 import { programTest } from "../harness/programs.ts";
 import { comparePermissions } from "./permissions.ts";
@@ -16,7 +17,7 @@ programTest(
     await using dkv = await TestCluster.start({ nodes: 1 });
     const { allowed, refused } = await comparePermissions(
       [etcd.address, dkv.address("node1")],
-      { seed: Date.now() % 1_000_000, requests: REQUESTS },
+      { seed: SEED, requests: REQUESTS },
     );
     assert(Math.min(allowed, refused) > REQUESTS / 10);
   },

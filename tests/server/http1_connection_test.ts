@@ -2,6 +2,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { Http1Connection } from "../../server/http1_connection.ts";
 import { headerOf } from "../../http2/headers.ts";
 import type { Http2Event, Http2Stream } from "../../http2/stream.ts";

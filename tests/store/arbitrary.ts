@@ -5,6 +5,7 @@
  */
 import { ANONYMOUS, TRUSTED } from "../../store/caller.ts";
 import fc from "fast-check";
+import { SEED } from "../harness/seed.ts";
 import type {
   AtomicWriteRequest,
   CatalogueChange,
@@ -50,11 +51,7 @@ export const SORTING = {
  * Options of a property test. `SEED=… deno task test` repeats a failed one with the printed seed.
  */
 export function runs(numRuns: number): fc.Parameters<unknown> {
-  const granted =
-    Deno.permissions.querySync({ name: "env", variable: "SEED" }).state ===
-      "granted";
-  const seed = granted ? Number(Deno.env.get("SEED") ?? NaN) : NaN;
-  return Number.isNaN(seed) ? { numRuns } : { numRuns, seed };
+  return { numRuns, seed: SEED };
 }
 
 /** Strings of arbitrary bytes. */

@@ -1,5 +1,6 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { DeadlineHeap } from "../../store/deadline_heap.ts";
 
 Deno.test("deadline_heap: agrees with a sorted list", () => {

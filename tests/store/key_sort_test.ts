@@ -2,6 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { sortByKey } from "../../store/key_sort.ts";
 
 function assertSorts(keys: readonly string[]): void {

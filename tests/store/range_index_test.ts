@@ -1,5 +1,6 @@
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";
+import "../harness/seed.ts";
 import { type KeyRange, rangeOf } from "../../store/range.ts";
 import { RangeIndex } from "../../store/range_index.ts";
 
