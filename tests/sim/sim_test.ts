@@ -5,6 +5,7 @@ import {
   assertNotEquals,
   assertThrows,
 } from "@std/assert";
+import { SEED } from "../harness/seed.ts";
 import type { Result } from "../../store/result.ts";
 import { needs } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
@@ -21,7 +22,6 @@ import { Violation } from "./violation.ts";
 
 /** The time for exploring new seeds. `deno task sim` explores for longer. */
 const EXPLORE_MS = 8000;
-const DAY_MS = 24 * 60 * 60 * 1000;
 
 function mustPass(seed: number, changes: PlanChanges = {}) {
   const { error, counts } = runSeed(seed, changes);
@@ -53,9 +53,9 @@ for (const [groups, only] of MIXES) {
   });
 }
 
-Deno.test("sim: seeds of the day", () => {
-  // Other seeds each day, to find new bugs over time.
-  let seed = Math.floor(Date.now() / DAY_MS) * 10_000;
+Deno.test("sim: other seeds", () => {
+  // New ones in each run find new bugs over time.
+  let seed = SEED;
   const endMs = performance.now() + EXPLORE_MS;
   while (performance.now() < endMs) mustPass(seed++);
 });
