@@ -91,8 +91,14 @@ async function fileResponse(
   path: string,
   browser: Browser,
 ): Promise<HttpResponse> {
-  // Most nodes never need them.
-  const file = (await import("./files.ts")).fileOf(path);
+  let file;
+  try {
+    // Most nodes never need them.
+    file = (await import("./files.ts")).fileOf(path);
+  } catch (error) {
+    // Anybody can ask for a file, so a runtime that can't remove types must not stop the node.
+    return textResponse(500, `The console is unavailable: ${error}`);
+  }
   if (file === null) return textResponse(404, "Not found");
   const { type, plain, gzipped } = file;
   return browser.acceptsGzip
