@@ -43,6 +43,13 @@ export function schemaOf(
   return schema;
 }
 
+/** A `scalarOf` for `proto/kvstore.proto`, whose lease ids use all 64 bits. */
+export function withBigintLeases(
+  { name, type }: { name: string; type: string },
+): string {
+  return name === "lease" ? "bigint" : type;
+}
+
 /** The index of each name is its number. */
 function namesOf({ values }: protobuf.Enum): string[] {
   const names: string[] = [];

@@ -10,7 +10,7 @@ import { deadlineOf, isDeadline } from "../base/deadline.ts";
 import { DkvError } from "../base/errors.ts";
 import type { LogEvent } from "../base/log.ts";
 import { ProtoCodec } from "../base/proto_codec.ts";
-import { schemaOf } from "../base/proto_schema.ts";
+import { schemaOf, withBigintLeases } from "../base/proto_schema.ts";
 import { formatCount, printable } from "../base/text.ts";
 import type { Method } from "../client/channel.ts";
 import type { Client } from "../client/client.ts";
@@ -33,7 +33,7 @@ import { pollMembers } from "./status.ts";
 import { note, oneLine } from "./terminal.ts";
 
 const MESSAGES = new ProtoCodec(
-  schemaOf(PROTO, ({ name, type }) => name === "lease" ? "bigint" : type),
+  schemaOf(PROTO, withBigintLeases),
   { unknownFields: "skip" },
 );
 

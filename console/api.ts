@@ -201,7 +201,7 @@ function encode(value: unknown, type: Field[2]): unknown {
 }
 
 /** An enum keeps the name that it has in the `.proto` file. */
-export function decode(json: unknown, type: Field[2]): unknown {
+function decode(json: unknown, type: Field[2]): unknown {
   if (typeof type !== "string") return json ?? type[0]!.toUpperCase();
   if (type === "bytes") return atob(String(json ?? ""));
   if (type === "bigint") return BigInt(String(json ?? 0));

@@ -12,7 +12,7 @@ import PREACT from "preact" with { type: "text" };
 import HOOKS from "preact/hooks" with { type: "text" };
 import UPLOT from "uplot/dist/uPlot.iife.min.js" with { type: "text" };
 import UPLOT_STYLE from "uplot/dist/uPlot.min.css" with { type: "text" };
-import { schemaOf } from "../base/proto_schema.ts";
+import { schemaOf, withBigintLeases } from "../base/proto_schema.ts";
 import PROTO from "../proto/kvstore.proto" with { type: "text" };
 import INDEX from "./index.html" with { type: "text" };
 import ICON from "./icon.svg" with { type: "text" };
@@ -122,9 +122,7 @@ export function fileOf(path: string): ConsoleFile | null {
 }
 
 function schemaText(): string {
-  return JSON.stringify(
-    schemaOf(PROTO, ({ name, type }) => name === "lease" ? "bigint" : type),
-  );
+  return JSON.stringify(schemaOf(PROTO, withBigintLeases));
 }
 
 /** Docstrings would be a third of the download. Their line breaks stay, for the positions in stack traces. */

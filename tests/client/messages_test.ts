@@ -1,5 +1,5 @@
 import type { Field } from "../../base/proto_codec.ts";
-import { schemaOf } from "../../base/proto_schema.ts";
+import { schemaOf, withBigintLeases } from "../../base/proto_schema.ts";
 import PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import { assertGoldenJson } from "../harness/golden_json.ts";
 import { needs } from "../harness/needs.ts";
@@ -24,11 +24,7 @@ needs(
   ["read", "write", "env"],
   "messages: messages.json matches kvstore.proto",
   () => {
-    // Lease ids use all 64 bits.
-    const all = schemaOf(
-      PROTO,
-      ({ name, type }) => name === "lease" ? "bigint" : type,
-    );
+    const all = schemaOf(PROTO, withBigintLeases);
     const used: Record<string, readonly Field[]> = {};
     const add = (type: Field[2]) => {
       if (typeof type !== "string" || all[type] === undefined) return;
