@@ -30,7 +30,7 @@ export function printable(bytes: Uint8Array, { lines = false } = {}): string {
         byte >= 0x20 && byte < 0x7f ? String.fromCharCode(byte) : hex(byte),
     ).join("");
   }
-  // deno-lint-ignore no-control-regex -- control characters are what it looks for
+  // deno-lint-ignore no-control-regex -- the pattern must match control characters
   return text.replace(/[\u0000-\u001f\u007f-\u009f]/g, (character) => {
     if (character === "\n") return lines ? character : "\\n";
     if (character === "\t") return lines ? character : "\\t";

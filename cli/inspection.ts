@@ -101,7 +101,7 @@ interface LockList {
   readonly more: boolean;
 }
 
-/** `dkv locks [PREFIX]`: prints who holds each lock, and who waits. */
+/** `dkv locks [PREFIX]`: prints the holder and the waiters of each lock. */
 export async function locks(invocation: Invocation): Promise<number> {
   const { args } = invocation;
   const prefix = prefixOf(args);

@@ -131,7 +131,7 @@ function Content(
   const { nodeId, notReady = "", database: own } = status.data ?? {};
   const { parameters } = place;
   const name = parameters["database"] ?? (own || DEFAULT.name);
-  // Without a majority, there is no list.
+  // A node lists the databases only while it reaches a majority.
   const { databases = [DEFAULT], drainingNodes = [] } = list.data ?? {};
   const database = databases.find((one) => one.name === name);
   const props = {

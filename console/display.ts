@@ -55,7 +55,7 @@ export function keyText(key: Bytes, folder: Bytes = ""): string {
   return shortened(text, KEY_CHARACTERS_MAX);
 }
 
-/** A key or prefix as an argument of a command. `KEY` stands for one that can't be typed. */
+/** Formats a key or prefix as a command-line argument. Returns the placeholder `KEY` for a binary or very long one. */
 export function keyWord(key: Bytes): string {
   const text = keyText(key);
   const isExact = denoKvParts(key).length > 0

@@ -1,7 +1,7 @@
 /**
  * The files of the console. They are imported as text, so that every form of dkv has them: a checkout, the
- * npm package and the binary. There is no build step: a node removes the types from a module when a browser
- * first asks for it.
+ * npm package and the binary. A node strips the types from a module when a browser first requests it, so the
+ * console needs no build step.
  *
  * @module
  */

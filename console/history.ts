@@ -1,6 +1,6 @@
 /**
- * The page with the past of a key or prefix: as it was at one moment, what has changed until another, and
- * the way back.
+ * The History page. It shows a key or prefix at an earlier moment, compares two moments, and reverts the
+ * differences.
  *
  * @module
  */
@@ -82,7 +82,7 @@ interface Span {
     fromRevision: number;
     toRevision: number;
   }[];
-  /** The keys and the first moment, for people. */
+  /** The keys and the first moment, as the page displays them. */
   readonly keysText: string;
   readonly fromText: string;
   /** The arguments of `dkv diff` and `dkv revert`. */
@@ -91,7 +91,7 @@ interface Span {
 
 const PAGE_KEYS = 100;
 
-/** What the user has chosen. Times are in Unix milliseconds. */
+/** The keys and moments that the URL selects. Times are in Unix milliseconds. */
 interface Selection {
   /** Undefined for a prefix. */
   readonly key: Bytes | undefined;
@@ -143,7 +143,7 @@ export function History(
   const loaded = useLoad(async (signal) => {
     if (bounds.data === undefined) return;
     const span = await spanOf(selection, signal);
-    // People usually come to see what has just happened.
+    // If the URL names no moment, the page shows the last change.
     return !hasMoment && await stepBack(span, signal) ? undefined : span;
   }, [selection, nowMs, hasMoment]);
   const main = bounds.data &&

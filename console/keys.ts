@@ -86,7 +86,7 @@ export async function browse(
   return { nodes: nodes.filter(({ key }) => next === "" || key < next), next };
 }
 
-/** The folders and keys that the roles of the user name, for one who may not read all keys. */
+/** The folders and keys that the user's roles allow reading. They replace a top level that is forbidden. */
 async function permitted(
   { name }: Database,
   signal: AbortSignal,

@@ -1,5 +1,5 @@
 /**
- * The page with what happens now below a prefix: changes, locks and queues.
+ * The Live page. It shows the changes, locks and queues below a prefix.
  *
  * @module
  */
@@ -80,7 +80,7 @@ interface WatchResponse {
 }
 
 const CHANGES_MAX = 100;
-/** Above this rate, the page shows samples: nobody can read more, and the node has better things to do. */
+/** Above this rate, the page shows samples: a full stream would slow down the node. */
 const BYTES_PER_SECOND_MAX = 64 * 1024;
 const CHANGE_BYTES = 200;
 const PAUSE_MS = 3000;
@@ -323,7 +323,7 @@ function Locks({ database, prefix }: Props): VNode {
 
 // ------------------------------------------------------------------ queues
 
-/** What precedes the keys of a queue, and its name. `queue` is the folder of those keys. */
+/** Splits the folder of a queue into the client's prefix and the name of the queue. */
 function partsOf(queue: Bytes): { prefix: Bytes; name: string } {
   const at = queue.indexOf(
     QUEUES,
@@ -348,7 +348,7 @@ function Queues(props: Props): VNode {
             ? place.replace(/\/$/, "")
             : place + QUEUES,
         }, signal)
-          // The user may only be allowed to read what is inside the folder.
+          // A role can allow a queue's keys without allowing this shorter prefix.
           .catch((error) =>
             hasCode(error, "PERMISSION_DENIED") && place.includes(QUEUES) &&
               place.endsWith("/")

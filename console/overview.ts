@@ -1,6 +1,6 @@
 /**
  * The page with the state of the cluster. It needs no majority: the node that served it asks each other
- * node for what that one knows itself.
+ * node for its own status.
  *
  * @module
  */
@@ -99,7 +99,7 @@ export function Overview({ databases }: PageProps): ComponentChildren {
   const members = useLoad(pollMembers, [], POLL);
   const rows = members.data ?? [];
   const running = rows.flatMap(({ status }) => status?.nodeId ?? []);
-  // What a node has reported stays when it goes down: it is often the explanation.
+  // The page keeps the events of a node that has gone down, because they often explain why.
   const known = useRef(new Map<string, Activity>()).current;
   const activity = useLoad(
     async (signal) => {

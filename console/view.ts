@@ -1,5 +1,5 @@
 /**
- * What all pages are made of: elements, loading data, and the states of a view. Text only ever becomes a
+ * The building blocks of all pages: elements, loading data, and the states of a view. Text only ever becomes a
  * text node, never markup.
  *
  * @module
@@ -33,7 +33,7 @@ export const tags = new Proxy({}, {
 
 const { button, div, form, h2, input, label, p, section, span, strong } = tags;
 
-/** What every page gets. */
+/** The properties of every page. */
 export interface PageProps {
   readonly parameters: Parameters;
   /** The selected one. */

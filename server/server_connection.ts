@@ -165,7 +165,7 @@ export class ServerConnection implements CallSender, HttpSender {
   #isFinishing = false;
   /** True if another node has opened the connection: it must reach this very node. */
   #isFromNode = false;
-  /** People open the console of a node that is in trouble, and Chromium fails requests that meet a GOAWAY. */
+  /** The console must work on a cut-off node, and Chromium 156 fails a request that races with a GOAWAY. */
   #isFromConsole = false;
   /** True until the next tick if the client must reconnect, and had no open call to learn it with. */
   #owesGoAway = false;

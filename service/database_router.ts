@@ -186,7 +186,7 @@ export class DatabaseRouter {
   /**
    * A node that the client has named; null if it is this one.
    *
-   * @throws {DkvError} UNREACHABLE if it is no member
+   * @throws {DkvError} UNREACHABLE if the cluster has no such node
    */
   proxyToNode(nodeId: string): ProxyTarget | null {
     if (nodeId === this.#options.nodeId) return null;

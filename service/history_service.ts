@@ -1,5 +1,5 @@
 /**
- * The past of one group, by time: which revision was current when, what changed since, and going back.
+ * The history of one group: finds the revision for a time, compares two revisions, and reverts changes.
  *
  * ```text
  *   time ──locate──▶ revision ──diff──▶ preview ──revert──▶ one transaction per page
@@ -247,7 +247,7 @@ export async function revert(
   return result;
 }
 
-/** Leaves out the keys that have changed since `to`. Those that are back at `from` are no conflicts. */
+/** Leaves out the keys that have changed since `to`. A key that equals `from` again doesn't count as a conflict. */
 function* withoutChanged(
   group: Group,
   all: readonly Difference[],

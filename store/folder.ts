@@ -22,8 +22,8 @@ export function denoKvParts(key: Key, start = 0): KeyPart[] {
 }
 
 /**
- * The keys below a prefix; `end` is empty if there is no upper bound. As for Deno KV's `list`, the folder
- * `["a"]` has neither that key itself nor `["a\0"]`, although both begin with its bytes.
+ * Returns the range of the keys below a prefix; `end` is empty if it has no upper bound. Like Deno KV's `list`,
+ * it excludes the keys `["a"]` and `["a\0"]` from the folder `["a"]`, although both begin with its bytes.
  */
 export function folderRange(prefix: Key): { start: Key; end: Key } {
   return denoKvParts(prefix).length > 0
