@@ -363,3 +363,71 @@ clusterTest("history: unusual keys neither mislead nor block the commands", {
   );
   assertEquals(await kv.ttl("kept"), Infinity);
 });
+
+clusterTest(
+  "history: locks, events, --search, --until and --limit print what the help says",
+  { nodes: 1 },
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const json = async (...args: string[]) => {
+      const { out } = await runOn(
+        cluster,
+        ...args,
+        "--json",
+        "--timeout",
+        "30s",
+      );
+      return out.split("\n").filter(Boolean).map((line) => JSON.parse(line));
+    };
+    assertEquals((await runOn(cluster, "locks")).code, 1);
+    const held = await kv.lock("jobs/a");
+    const waiting = kv.lock("jobs/a");
+    await eventually(
+      "a waiter",
+      async () => await kv.count({ prefix: "jobs/" }) === 2,
+    );
+    assertEquals(
+      (await json("locks", "jobs/")).map(({ name, state }) => [name, state]),
+      [["jobs/a", "holds"], ["jobs/a", "waits"]],
+    );
+    await held.release();
+    await (await waiting).release();
+    assert(
+      (await json("events")).some(({ text }) =>
+        text.startsWith("became leader")
+      ),
+    );
+    const { revision } = await kv.put("deep/er/key", "1");
+    await kv.put("deep/er/key", "2");
+    assertEquals(
+      (await json("browse", "--search", "r/k")).map(({ key }) => key),
+      ["deep/er/key"],
+    );
+    const [newest, ...older] = await json(
+      "history",
+      "deep/er/key",
+      "--limit",
+      "1",
+    );
+    assertEquals([newest.value, older], ["2", []]);
+    await kv.put("deep/er/key", "3");
+    const span = [
+      "deep/er/key",
+      "--revision",
+      `${revision}`,
+      "--until",
+      newest.time,
+    ];
+    assertEquals(
+      (await json("diff", ...span)).map((
+        { from, to },
+      ) => [from.value, to.value]),
+      [["1", "2"]],
+    );
+    assertEquals(await json("revert", ...span), [{
+      reverted: 0,
+      conflicts: 1,
+      skipped: 0,
+    }]);
+  },
+);
