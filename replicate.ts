@@ -163,6 +163,10 @@ export class Replica {
   get readRound(): number {
     return this.#leader?.readRound ?? 0;
   }
+  /** True if a thrifty flush has left out entries or a round of reads. */
+  get isWithholding(): boolean {
+    return this.#leader?.isWithholding ?? false;
+  }
   /** The term of an entry that is committed and still in the log; otherwise null. */
   committedTerm(index: Index): Term | null {
     return index <= this.#log.commit ? this.#log.term(index) : null;
@@ -205,7 +209,7 @@ export class Replica {
     return this.#effects;
   }
 
-  /** Everything that determines what this replica does next, so that tests can compare states. */
+  /** Everything that determines what this replica does next without thrifty flushes, so that tests can compare states. */
   toJSON() {
     return {
       log: this.#log,

@@ -7,11 +7,29 @@
 
 /** `String.fromCharCode` takes its arguments on the stack. */
 const CHUNK_BYTES = 8192;
+const SHORT_BYTES_MAX = 255;
+/** One reusable array for each length of a short string: `apply` is fastest with plain arrays. */
+const UNITS = new Array<number[] | undefined>(SHORT_BYTES_MAX + 1);
 
 export function toLatin1(bytes: Uint8Array): string {
+  return latin1At(bytes, 0, bytes.length);
+}
+
+/** Like {@linkcode toLatin1}, for a part of an array. */
+export function latin1At(
+  bytes: Uint8Array,
+  start: number,
+  length: number,
+): string {
+  if (length <= SHORT_BYTES_MAX) {
+    const units = UNITS[length] ??= new Array<number>(length).fill(0);
+    for (let at = 0; at < length; at++) units[at] = bytes[start + at]!;
+    return String.fromCharCode.apply(null, units);
+  }
   let text = "";
-  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) {
-    text += String.fromCharCode(...bytes.subarray(at, at + CHUNK_BYTES));
+  for (let at = start, end = start + length; at < end; at += CHUNK_BYTES) {
+    const chunk = bytes.subarray(at, Math.min(end, at + CHUNK_BYTES));
+    text += String.fromCharCode.apply(null, chunk as unknown as number[]);
   }
   return text;
 }

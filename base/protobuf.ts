@@ -21,6 +21,7 @@
  * @module
  */
 import { assert, DkvError, type ErrorCode } from "./errors.ts";
+import { latin1At } from "./latin1.ts";
 
 /** Wire types: the low three bits of a tag. The other bits are the field number. */
 const VARINT = 0;
@@ -39,17 +40,8 @@ const SLAB_BYTES = 1 << 15;
  */
 const SPARE_BYTES = 1024;
 
-/** `String.fromCharCode.apply` accepts a limited number of arguments. */
-const STRING_PIECE_BYTES = 8192;
-
 /** Up to this size, copying bytes one by one is faster than creating a view and copying that. */
 const SHORT_COPY_BYTES = 64;
-
-/** One reusable array for each length of a short string: `apply` is fastest with plain arrays. */
-const UNITS = Array.from(
-  { length: 65 },
-  (_, length) => new Array<number>(length).fill(0),
-);
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -453,6 +445,13 @@ export class Reader {
     return new Uint8Array(data.buffer, data.byteOffset + start, length);
   }
 
+  /** Skips a bytes field and returns its length. Its last byte is the one before {@linkcode at}. */
+  skipBytes(): number {
+    const length = this.#length();
+    this.#take(length);
+    return length;
+  }
+
   /** Like {@linkcode Reader.bytes}, but returns a copy. */
   copy(): Uint8Array {
     const length = this.#length();
@@ -477,17 +476,7 @@ export class Reader {
       while (i < length && data[start + i] === likely.charCodeAt(i)) i++;
       if (i === length) return likely;
     }
-    const units = UNITS[length];
-    if (units !== undefined) {
-      for (let i = 0; i < length; i++) units[i] = data[start + i]!;
-      return String.fromCharCode.apply(null, units);
-    }
-    let text = "";
-    for (let at = start; at < start + length; at += STRING_PIECE_BYTES) {
-      const end = Math.min(start + length, at + STRING_PIECE_BYTES);
-      text += fromLatin1(data.subarray(at, end));
-    }
-    return text;
+    return latin1At(data, start, length);
   }
 
   /** Reads a string field, which must be UTF-8. */
@@ -495,11 +484,10 @@ export class Reader {
     const length = this.#length();
     const start = this.#take(length);
     const data = this.#data;
-    const units = UNITS[length];
-    if (units !== undefined) {
+    if (length <= SHORT_COPY_BYTES) {
       let bits = 0;
-      for (let i = 0; i < length; i++) bits |= units[i] = data[start + i]!;
-      if (bits < 128) return String.fromCharCode.apply(null, units);
+      for (let i = 0; i < length; i++) bits |= data[start + i]!;
+      if (bits < 128) return latin1At(data, start, length);
     }
     try {
       return decoder.decode(data.subarray(start, start + length));
@@ -522,7 +510,7 @@ export class Reader {
         this.#take(8);
         return;
       case BYTES:
-        this.#take(this.#length());
+        this.skipBytes();
         return;
       case FIXED32:
         this.#take(4);
@@ -582,8 +570,4 @@ export class Reader {
     }
     return value;
   }
-}
-
-function fromLatin1(data: Uint8Array): string {
-  return String.fromCharCode.apply(null, data as unknown as number[]);
 }

@@ -39,7 +39,8 @@ const LIST = {
 };
 const LISTED = { keys: 500, valueBytes: 2000 };
 const CONNECTION_STREAMS_MAX = 16;
-const IDLE_MS = 5000;
+/** In multiples of a measurement. V8 collects garbage three times in the first 20 s after a load. */
+const IDLE = { settleRounds: 20, measureRounds: 2 } as const;
 
 interface Load {
   readonly method: string;
@@ -109,6 +110,7 @@ export const api: Benchmark = {
       `dkv ${RELEASE}, ${versions.join(", ")}.`,
       `${rounds} rounds of ${seconds} s.`,
     ];
+    const idle: report.Cells[] = [];
     const folder = (await cleanup.own(tempDir)).path;
     for (const [isDiskSlow, some] of Map.groupBy(rows, isSlow)) {
       await cleanup.within(async (own) => {
@@ -117,16 +119,21 @@ export const api: Benchmark = {
         const pair = { etcd, dkv: await own.own(() => deployDkv(wrapper)) };
         for (const system of Object.values(pair)) await fill(system);
         await measureRows(some, { pair, rounds, seconds, folder });
-        if (!isDiskSlow) notes.push(await describeIdle(pair));
+        if (!isDiskSlow) {
+          idle.push(await measureIdle(pair, { rounds, seconds }));
+        }
       });
     }
-    const tables = { "etcd's API, a client in C (h2load)": rows.map(apiCells) };
+    const tables = {
+      "etcd's API, a client in C (h2load)": rows.map(apiCells),
+      ...idle.length > 0 && { "CPU time of three idle nodes": idle },
+    };
     await report.publish(options.out, { name: "api", notes, tables });
     const bars = rows.map(({ name, dkv, etcd }) => ({
       workload: name,
       ratio: report.median(report.pairRatios(ratesOf(dkv), ratesOf(etcd))),
     }));
-    await report.save(options.out, await ratioChart(bars, notes.slice(0, 2)));
+    await report.save(options.out, await ratioChart(bars, notes));
   },
 };
 
@@ -160,15 +167,31 @@ async function measureRows(
   }
 }
 
-async function describeIdle({ dkv, etcd }: Pair): Promise<string> {
-  await delay(IDLE_MS); // Until the work that the load has left is done.
-  const shares = await Promise.all([dkv, etcd].map(async ({ pids }) => {
-    const { cpuMs, elapsedMs } = await cpuMsDuring(pids, () => delay(IDLE_MS));
-    return (100 * cpuMs / elapsedMs).toFixed(1);
-  }));
-  return `Three idle nodes use ${shares[0]}% of a core, and etcd's ${
-    shares[1]
-  }%.`;
+/** Both systems are idle at the same time. */
+async function measureIdle(
+  { dkv, etcd }: Pair,
+  { rounds, seconds }: { rounds: number; seconds: number },
+): Promise<report.Cells> {
+  await delay(1000 * seconds * IDLE.settleRounds);
+  const percentOf = async ({ pids }: EtcdApi) => {
+    const wait = () => delay(1000 * seconds * IDLE.measureRounds);
+    const { cpuMs, elapsedMs } = await cpuMsDuring(pids, wait);
+    return 100 * cpuMs / elapsedMs;
+  };
+  const own: number[] = [];
+  const other: number[] = [];
+  while (own.length < rounds) {
+    const [a, b] = await Promise.all([percentOf(dkv), percentOf(etcd)]);
+    own.push(a);
+    other.push(b);
+  }
+  const ratios = report.pairRatios(own, other);
+  return {
+    "dkv, % of a core": report.median(own),
+    "etcd, % of a core": report.median(other),
+    "dkv / etcd": report.spreadText(ratios),
+    ...report.targetCells(ratios, { atMost: 1 }),
+  };
 }
 
 function ratesOf(samples: readonly ApiSample[]): number[] {

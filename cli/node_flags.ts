@@ -32,4 +32,4 @@ export const NODE_V8_FLAGS = [
 /** A wrapper sets this variable to its process id, or to 0 if it doesn't know it. See `parent.ts`. */
 export const PARENT_VARIABLE = "DKV_PARENT_PID";
 /** How often a process checks that its wrapper still runs. */
-export const PARENT_POLL_MS = 200;
+export const PARENT_POLL_MS = 1000;

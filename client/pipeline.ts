@@ -11,7 +11,7 @@
  * ```
  *
  * All operations issued in one iteration of the event loop form one message. A message that contains a
- * write goes to the leader, one with only reads to the followers in turn.
+ * write goes to the leader, whereas reads alone are divided among the followers.
  *
  * An operation that must follow an earlier one on its key (`call_order.ts`) is parked there, and the others
  * pass it.
@@ -70,6 +70,8 @@ const WAITING_BYTES_MAX = 256 * 1024 * 1024;
 const OPERATION_OVERHEAD_BYTES = 400;
 /** Operations share a message up to this size: see `LIMITS.requestElementsMax`. */
 const MESSAGE_BYTES = 128 * 1024;
+/** More reads are divided among the followers, which then work at the same time, and while the client does. */
+const MESSAGE_READS_MAX = 128;
 /** More than a message needs besides its operations. */
 const HEAD_BYTES = 128;
 
@@ -390,10 +392,12 @@ export class Pipeline {
   #nextBatch(): PendingOperation[] {
     const batch: PendingOperation[] = [];
     let bytes = 0;
+    let hasWrite = false;
     for (let pending = this.#next; pending; pending = this.#next) {
       const { length } = pending.encoded;
       const count = this.#inFlight + batch.length;
       const full = count >= IN_FLIGHT_MAX ||
+        !hasWrite && batch.length >= MESSAGE_READS_MAX ||
         bytes > 0 && bytes + length > MESSAGE_BYTES ||
         count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX;
       // Such a write isn't parked either: once unparked, it would hold up the older ones that it waits for.
@@ -414,6 +418,7 @@ export class Pipeline {
       this.#unparkAt(pending);
       this.#all.inFlightBytes += sizeOf(pending);
       bytes += length;
+      hasWrite ||= pending.sequence > 0;
     }
     if (this.#head > 1024 && this.#head > this.#queue.length / 2) {
       this.#queue = this.#queue.slice(this.#head);

@@ -80,8 +80,11 @@ const SEGMENT_BYTES = 8 * 1024 * 1024;
 const FRAME_BYTES_MAX = 2 * 1024 * 1024;
 /** Space is allocated in steps of this size, so that no step takes long. */
 const EXTENSION = new Uint8Array(1024 * 1024);
-/** Used segments beyond this number are removed instead of reused. */
-const SPARES_MAX = 2;
+/**
+ * Used segments are reused until there are so many spare ones, and twice the reserve. With less room for
+ * what a commit releases, a busy journal would fill new segments with zeros, and so write everything twice.
+ */
+const SPARES_MIN = 2;
 
 /** See the drawing in the module comment. */
 export class Journal {
@@ -351,7 +354,7 @@ export class Journal {
    * more steps are needed.
    */
   reserve(): boolean {
-    if (this.#allocatedBytes >= this.#reserveBytes) {
+    if (!this.lacksReserve) {
       this.#isFull = false;
       return false;
     }
@@ -368,6 +371,22 @@ export class Journal {
       return false;
     }
     return true;
+  }
+
+  get lacksReserve(): boolean {
+    return this.#allocatedBytes < this.#reserveBytes;
+  }
+
+  /** Returns the spare segments that the reserve doesn't need to the file system. */
+  trim(): void {
+    for (let last; (last = this.#spares.at(-1)) !== undefined;) {
+      if (this.#allocatedBytes - last.segment.bytes < this.#reserveBytes) {
+        return;
+      }
+      this.#spares.pop();
+      last.segment.close();
+      this.#segments.remove(last.number);
+    }
   }
 
   /** True if the disk has no space for the reserve. */
@@ -461,9 +480,9 @@ export class Journal {
   }
 
   #recycle({ number, segment }: LiveSegment): void {
-    const isWanted = this.#spares.length < SPARES_MAX &&
-      segment.bytes <= 2 * this.#segmentBytes;
-    if (!isWanted) {
+    const isWanted = this.#spares.length < SPARES_MIN ||
+      this.#allocatedBytes < 2 * this.#reserveBytes;
+    if (!isWanted || segment.bytes > 2 * this.#segmentBytes) {
       segment.close();
       return this.#segments.remove(number);
     }

@@ -13,6 +13,8 @@ import { isNoSpace, parentDirectory, syncDirectory } from "../base/files.ts";
  * syncs block until so many in a row have taken this long.
  */
 const SLOW_SYNCS = { count: 4, durationMs: 1 } as const;
+/** So many bytes for one sync are a sign of a busy node, which has better things to do than to wait. */
+const BUSY_BYTES = 4096;
 /** A sync in the background is timed with this precision while the event loop is busy. */
 const TIMING_STEP_MS = 10;
 
@@ -93,6 +95,7 @@ class SegmentFile implements Segment {
   /** The position in the file. Frames follow each other, so most writes need no seek. */
   #at = 0;
   #slowSyncs = 0;
+  #lastWriteBytes = 0;
 
   constructor(path: string, access: Deno.OpenOptions) {
     this.#path = path;
@@ -120,6 +123,7 @@ class SegmentFile implements Segment {
 
   write(at: number, bytes: Uint8Array): void {
     this.#seek(at);
+    this.#lastWriteBytes = bytes.length;
     try {
       for (let done = 0; done < bytes.length;) {
         const count = this.#file.writeSync(bytes.subarray(done));
@@ -149,7 +153,9 @@ class SegmentFile implements Segment {
       this.#slowSyncs = isSlow ? this.#slowSyncs + 1 : 0;
       done(error, durationMs);
     };
-    if (this.#slowSyncs < SLOW_SYNCS.count) {
+    if (
+      this.#slowSyncs < SLOW_SYNCS.count && this.#lastWriteBytes < BUSY_BYTES
+    ) {
       try {
         this.sync();
       } catch (error) {

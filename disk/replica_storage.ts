@@ -9,7 +9,7 @@
  *
  * Everything that was acknowledged is in the journal. A commit makes the rows durable together with
  * the applied index; after a crash, the store applies the later entries again. So the journal is
- * always synced before a commit, and keeps all entries that the last commit doesn't include.
+ * always synced before a commit, and keeps all entries that the last synced commit doesn't include.
  *
  * After any error, the replica must stop. It reads its files again when it restarts.
  *
@@ -114,6 +114,12 @@ export class ReplicaStorage implements LogStorage {
   #isCommitWanted = false;
   /** How often {@linkcode ReplicaStorage.commitSoon} was called since the last commit. */
   #commitCalls = 0;
+  /** What the last commit covers, until the journal has been told. */
+  #committedMark: JournalMark | null = null;
+  #isSyncingRows = false;
+  /** The error of a sync in the background. It makes a commit due, which throws it. */
+  #failure: Error | null = null;
+  #isClosed = false;
 
   /**
    * Opens or creates the files.
@@ -311,17 +317,29 @@ export class ReplicaStorage implements LogStorage {
 
   /**
    * Makes everything written so far durable. If the rows have to wait for space, the journal keeps
-   * their entries.
+   * their entries. So it does while they are synced `inBackground`, which one commit at a time may be.
    *
-   * @throws {DkvError} as {@linkcode ReplicaStorage.sync}
+   * @throws {DkvError} as {@linkcode ReplicaStorage.sync}, also for an earlier commit in the background
    */
-  commit(): void {
+  commit({ inBackground = false } = {}): void {
+    if (this.#failure !== null) throw this.#failure;
     this.sync();
-    if (!this.rows.dirty) return;
+    if (!this.rows.dirty && (inBackground || !this.#isSyncingRows)) return;
     this.#markFrame();
     const beganMs = performance.now();
-    this.rows.commit();
-    this.#options.commitTimes?.observe((performance.now() - beganMs) / 1000);
+    const observe = () =>
+      this.#options.commitTimes?.observe((performance.now() - beganMs) / 1000);
+    if (inBackground && !this.#isSyncingRows) {
+      this.#isSyncingRows = true;
+      this.rows.commit((error) => {
+        observe();
+        this.#onRowsSynced(error);
+      });
+      if (this.rows.isCommitPostponed) this.#isSyncingRows = false;
+    } else {
+      this.rows.commit();
+      observe();
+    }
     this.#afterCommit();
   }
 
@@ -347,19 +365,21 @@ export class ReplicaStorage implements LogStorage {
 
   /** True if the node should commit this replica when it has time. */
   get isCommitDue(): boolean {
-    return this.rows.dirty &&
-      (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes ||
-        this.rows.isCommitOverdue);
+    return this.#failure !== null || this.rows.dirty &&
+        (this.#isCommitWanted || this.#uncommittedBytes >= this.#commitBytes ||
+          this.rows.isCommitOverdue);
   }
 
   /** Commits and closes the SQLite file. */
   close(): void {
     this.commit();
+    this.#isClosed = true;
     this.rows.close();
   }
 
   /** Closes the SQLite file after an error, without committing. */
   abandon(): void {
+    this.#isClosed = true;
     this.rows.abandon();
   }
 
@@ -385,11 +405,13 @@ export class ReplicaStorage implements LogStorage {
 
   /** Commits, then tries to allocate the reserve again. For a disk that was full. */
   makeSpace(): void {
+    if (this.#failure !== null) throw this.#failure;
     this.sync();
     // Otherwise, each attempt would use a page of the reserve.
     if (this.rows.dirty) this.#markFrame();
     this.rows.checkpoint();
     this.#afterCommit();
+    this.#run(() => this.#journal.trim());
     this.#run(() => this.#journal.reserve());
   }
 
@@ -462,8 +484,27 @@ export class ReplicaStorage implements LogStorage {
     this.#uncommittedBytes = 0;
     this.#isCommitWanted = false;
     this.#commitCalls = 0;
-    this.#log.mark = this.#mark;
-    this.#run(() => this.#journal.release());
+    this.#committedMark = this.#mark;
+    this.#run(() => this.#releaseCommitted());
+  }
+
+  #onRowsSynced(error: unknown): void {
+    this.#isSyncingRows = false;
+    if (this.#isClosed) return;
+    try {
+      if (error !== null) throw error;
+      this.#releaseCommitted();
+    } catch (cause) {
+      this.#failure = translateError(this.#path, cause);
+    }
+  }
+
+  /** A sync that has begun later doesn't count before the one in the background has succeeded, too. */
+  #releaseCommitted(): void {
+    if (this.#isSyncingRows || this.#committedMark === null) return;
+    this.#log.mark = this.#committedMark;
+    this.#committedMark = null;
+    this.#journal.release();
   }
 
   get #mark(): JournalMark {
@@ -500,6 +541,7 @@ export class ReplicaStorage implements LogStorage {
   /** Loads the new rows after a snapshot, and discards the old log. */
   #loadInstalled(): void {
     this.#loadRows();
+    this.#committedMark = null;
     this.#log.reset(this.#mark);
   }
 

@@ -122,8 +122,8 @@ function checkFormat(path: string, format: number): void {
 }
 
 /**
- * Opens a file or creates it with its tables, and begins a transaction. Every commit is synced, and
- * SQLite's automatic checkpoints are off.
+ * Opens a file or creates it with its tables, and begins a transaction. A commit is durable only after
+ * the sync of `wal.ts`, and SQLite's automatic checkpoints are off.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED, or an error of SQLite
  */
@@ -145,11 +145,11 @@ export function openDatabase(
     if (format === 0) db.exec("PRAGMA auto_vacuum=INCREMENTAL");
     // Without spills, only a commit writes to the disk, so no other statement can fail for lack of space.
     db.exec(
-      "PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0; " +
+      "PRAGMA journal_mode=WAL; PRAGMA synchronous=NORMAL; PRAGMA wal_autocheckpoint=0; " +
         "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON; " +
         `PRAGMA cache_size=-${cacheBytes / 1024}; PRAGMA cache_spill=OFF`,
     );
-    // Also adds the tables that an older version of dkv didn't have. One commit needs one sync.
+    // Also adds the tables that an older version of dkv didn't have.
     db.exec(`BEGIN; ${SCHEMA}`);
     if (format === 0) db.exec(`PRAGMA user_version=${FORMAT_OLDEST}`);
     db.exec("COMMIT; BEGIN IMMEDIATE");
@@ -213,9 +213,11 @@ function rowStatements({ write, rows }: {
       "SELECT position, crc, value_crc, meta, value FROM event " +
         "WHERE position <= ? ORDER BY position DESC LIMIT 1",
     ),
+    eventAt: rows(
+      "SELECT ifnull(max(position), 0) FROM event WHERE position <= ?",
+    ),
     eventScan: rows(
-      "SELECT position, crc, value_crc, meta FROM event WHERE position >= " +
-        "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) ORDER BY position",
+      "SELECT position, crc, value_crc, meta FROM event WHERE position >= ? ORDER BY position LIMIT ?",
     ),
     eventRangeSize: rows(
       "SELECT count(*), total(bytes), max(position) FROM " +
@@ -227,7 +229,6 @@ function rowStatements({ write, rows }: {
         `length(meta), length(value))) || meta || value, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
     ),
     eventNext: rows("SELECT min(position) FROM event WHERE position > ?"),
-    eventAll: rows("SELECT position, crc, value_crc, meta, value FROM event"),
     eventRemove: write("DELETE FROM event WHERE position = ?"),
     eventClear: write("DELETE FROM event"),
     leaseClear: write("DELETE FROM lease"),

@@ -9,7 +9,6 @@
 
 import type { DatabaseSync, StatementSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
-import { Block, type BlockColumns } from "./version_block.ts";
 import {
   type CatalogueColumns,
   catalogueColumns,
@@ -48,11 +47,13 @@ import type {
   ScannedVersion,
   StoreState,
   VersionRow,
+  VersionView,
 } from "../store/rows.ts";
 import type { SessionRow } from "../store/sessions.ts";
 import type { UserRow } from "../store/users.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
 import { removeIfPresent } from "./free_space.ts";
+import type { OnDurable } from "./journal.ts";
 import { RedoLog } from "./redo_log.ts";
 import type { DiskReserve } from "./reserve.ts";
 import {
@@ -134,6 +135,10 @@ export class SqliteRows implements Rows {
     if (this.#versions.mustFlush) this.#flushVersions();
   }
 
+  get needsMaintenance(): boolean {
+    return this.#versions.shouldFlush;
+  }
+
   /**
    * Writes buffered versions to SQLite if they fill a block. Call it while no client is waiting.
    */
@@ -154,12 +159,16 @@ export class SqliteRows implements Rows {
     this.#write(() => this.#versions.remove(positions));
   }
 
-  scanVersions(
+  scanVersions(from: number, limit: number): ScannedVersion[] {
+    return this.#run(() => this.#versions.scan(from, limit));
+  }
+
+  visitVersions(
     from: number,
     limit: number,
-    bytesMax?: number,
-  ): ScannedVersion[] {
-    return this.#run(() => this.#versions.scan(from, limit, bytesMax));
+    visit: (row: VersionView) => boolean,
+  ): void {
+    this.#run(() => this.#versions.visit(from, limit, visit));
   }
 
   clearKeys(): void {
@@ -321,11 +330,12 @@ export class SqliteRows implements Rows {
 
   /**
    * Makes everything written so far durable, unless {@linkcode isCommitPostponed} afterwards. Starts or
-   * makes a checkpoint if one is due.
+   * makes a checkpoint if one is due. With `onDurable`, it doesn't wait for the disk, and calls that at
+   * once or later, unless the commit is postponed.
    */
-  commit(): void {
+  commit(onDurable?: OnDurable): void {
     this.#run(() => {
-      if (this.#end()) {
+      if (this.#end(onDurable)) {
         this.#wal.checkpointIfDue();
         this.#sql.begin.run();
       }
@@ -470,6 +480,11 @@ export class SqliteRows implements Rows {
       limitBytes,
       checkpointer,
     });
+    // A killed process may have left its last commit in the cache of the operating system.
+    this.#run(() => {
+      using log = wal.open();
+      log.sync();
+    });
     return { db, sql, wal };
   }
 
@@ -488,7 +503,7 @@ export class SqliteRows implements Rows {
   }
 
   /** Writes everything that is buffered and commits. False if the transaction stays open. */
-  #end(): boolean {
+  #end(onDurable?: OnDurable): boolean {
     if (this.#isCommitPostponed && this.#isReserveInUse) return false;
     this.endBlocks();
     this.#writeSessions();
@@ -497,6 +512,7 @@ export class SqliteRows implements Rows {
       this.#sql.statePut.run(name, data, crc32(data));
     }
     this.#unsaved.clear();
+    using log = this.#wal.open();
     while (!this.#tryCommit()) {
       if (this.#options.reserve?.release()) continue;
       this.#isCommitPostponed = true;
@@ -505,6 +521,7 @@ export class SqliteRows implements Rows {
     this.#redo.clear();
     this.#isCommitPostponed = false;
     this.#dirty = false;
+    log.sync(onDurable);
     return true;
   }
 
@@ -576,7 +593,7 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
   ) => {
     for (const row of all.iterate()) decode(row as Columns, path);
   };
-  each(sql.eventAll, (row: BlockColumns) => new Block(row, path));
+  new VersionTable(sql, { path }).verify();
   each(sql.leaseAll, leaseOf);
   each(sql.sessionAll, sessionOf);
   each(sql.userAll, userOf);

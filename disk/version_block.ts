@@ -19,7 +19,8 @@
 
 import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
-import type { ScannedVersion, VersionRow } from "../store/rows.ts";
+import { KeyView } from "../store/key_arena.ts";
+import type { ScannedVersion, VersionRow, VersionView } from "../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import { isBlob } from "./row_codec.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
@@ -45,7 +46,6 @@ const PACKED_PREFIX_BYTES = 24;
 const LEASE = 1;
 const LEASE_TAG = LEASE << 3 | 1;
 const KEY = 2;
-const KEY_TAG = KEY << 3 | 2;
 
 const sealed = Buffer.alloc(12);
 const metaWriter = new Writer();
@@ -143,6 +143,68 @@ export function isIntact(
     crc32(value) === valueCrc;
 }
 
+/** Moves through the versions of a verified block. */
+export class VersionCursor implements VersionView {
+  position = 0;
+  revision = 0;
+  version = 0;
+  createRevision = 0;
+  lease = 0n;
+  valueBytes = 0;
+  /** Where the value begins among those of the block. */
+  valueStart = 0;
+  readonly key = new KeyView();
+  readonly #first: number;
+  readonly #meta: Uint8Array;
+  readonly #reader: Reader;
+
+  constructor(position: number, meta: Uint8Array) {
+    this.#first = position;
+    this.#meta = meta;
+    this.#reader = new Reader(meta);
+    this.#reader.packedSint64();
+  }
+
+  /** Moves to the next version from position `from` on. False if there is none. */
+  next(from = 0): boolean {
+    const reader = this.#reader;
+    while (reader.more) {
+      this.position = this.#first + reader.packedSint64();
+      this.revision += reader.packedSint64();
+      this.version = reader.packedSint64();
+      this.createRevision = this.revision - reader.packedSint64();
+      this.valueStart += this.valueBytes;
+      this.valueBytes = reader.packedSint64();
+      const hasLease = reader.tag() === LEASE_TAG;
+      this.lease = hasLease ? reader.sfixed64() : 0n;
+      if (hasLease) reader.tag();
+      const keyBytes = reader.skipBytes();
+      if (this.position < from) continue;
+      this.key.ofBytes(this.#meta, reader.at - keyBytes, keyBytes);
+      return true;
+    }
+    return false;
+  }
+}
+
+/** A copy of a version that stays valid. */
+export function scannedOf(row: VersionView): ScannedVersion {
+  const { position, revision, createRevision, version, lease, valueBytes } =
+    row;
+  const key = row.key.toString();
+  const type = version === 0 ? "delete" : "put";
+  return {
+    position,
+    revision,
+    key,
+    type,
+    createRevision,
+    version,
+    lease,
+    valueBytes,
+  };
+}
+
 /** A decoded block without its values. */
 export class BlockMeta {
   /** The position of the row. */
@@ -166,63 +228,16 @@ export class BlockMeta {
     this.last = position + new Reader(meta).packedSint64();
   }
 
-  /** The position of each version and the end of its value, in turns. Decodes no keys. */
-  protected valueEnds(): number[] {
-    const reader = new Reader(this.#meta);
-    reader.packedSint64();
-    const numbers: number[] = [];
-    for (let end = 0; reader.more;) {
-      numbers.push(this.position + reader.packedSint64());
-      for (let skipped = 0; skipped < 3; skipped++) reader.int64();
-      numbers.push(end += reader.packedSint64());
-      for (let tag = 0; tag !== KEY_TAG;) reader.skip(tag = reader.tag());
-    }
-    return numbers;
-  }
-
-  /** Calls `visit` for each version from position `from` on, until it returns false. */
-  visit(
-    from: number,
-    visit: (meta: ScannedVersion, valueStart: number) => boolean,
-  ): void {
-    const reader = new Reader(this.#meta);
-    reader.packedSint64();
-    let revision = 0;
-    let start = 0;
-    while (reader.more) {
-      const position = this.position + reader.packedSint64();
-      revision += reader.packedSint64();
-      const version = reader.packedSint64();
-      const createRevision = revision - reader.packedSint64();
-      const end = start + reader.packedSint64();
-      const tag = reader.tag();
-      const lease = tag === LEASE_TAG ? reader.sfixed64() : 0n;
-      if (tag === LEASE_TAG) reader.tag();
-      if (position < from) reader.skip(KEY_TAG);
-      else {
-        const key = reader.latin1();
-        const type = version === 0 ? "delete" : "put";
-        const meta = {
-          position,
-          revision,
-          key,
-          type,
-          createRevision,
-          version,
-          lease,
-          valueBytes: end - start,
-        } as const;
-        if (!visit(meta, start)) return;
-      }
-      start = end;
-    }
+  /** A cursor before the first version. */
+  cursor(): VersionCursor {
+    return new VersionCursor(this.position, this.#meta);
   }
 }
 
 /** A decoded block. */
 export class Block extends BlockMeta {
   readonly #value: Uint8Array;
-  #valueEnds: number[] | null = null;
+  #found: VersionCursor | null = null;
 
   /** @throws {DkvError} DATA_CORRUPT, naming `path` */
   constructor(columns: BlockColumns, path: string) {
@@ -232,24 +247,19 @@ export class Block extends BlockMeta {
     this.#value = value;
   }
 
-  /** All versions in the block. Their values are views of the row. */
-  versions(): VersionRow[] {
+  /** The versions in the block, but for those at some positions. Their values are views of the row. */
+  versions(without?: ReadonlySet<number>): VersionRow[] {
     const versions: VersionRow[] = [];
-    this.visit(0, (meta, start) => {
-      versions.push(this.#withValue(meta, start));
-      return true;
-    });
+    for (const row = this.cursor(); row.next();) {
+      if (!without?.has(row.position)) versions.push(this.#withValue(row));
+    }
     return versions;
   }
 
   /** The version at a position; undefined if the block doesn't have it. */
   version(position: number): VersionRow | undefined {
-    let found: VersionRow | undefined;
-    this.visit(position, (meta, start) => {
-      if (meta.position === position) found = this.#withValue(meta, start);
-      return false;
-    });
-    return found;
+    const row = this.#find(position);
+    return row && this.#withValue(row);
   }
 
   /** Like {@linkcode Block.version}, for the value alone. */
@@ -257,19 +267,28 @@ export class Block extends BlockMeta {
     if (position === this.position && position === this.last) {
       return this.#value;
     }
-    const ends = this.#valueEnds ??= this.valueEnds();
-    for (let at = 0; at < ends.length; at += 2) {
-      if (ends[at] === position) {
-        return this.#value.subarray(at === 0 ? 0 : ends[at - 1], ends[at + 1]);
-      }
-    }
-    return undefined;
+    const row = this.#find(position);
+    return row && this.#valueOf(row);
   }
 
-  #withValue(meta: ScannedVersion, start: number): VersionRow {
-    const { position, revision, key, type, createRevision, version, lease } =
-      meta;
-    const value = this.#value.subarray(start, start + meta.valueBytes);
+  /** Continues from the last version that was found, because ranges read in the order of the file. */
+  #find(position: number): VersionCursor | undefined {
+    let row = this.#found;
+    if (row?.position === position) return row;
+    if (row === null || row.position > position) row = this.cursor();
+    this.#found = row.next(position) ? row : null;
+    return this.#found?.position === position ? row : undefined;
+  }
+
+  #valueOf({ valueStart, valueBytes }: VersionCursor): Uint8Array {
+    return this.#value.subarray(valueStart, valueStart + valueBytes);
+  }
+
+  #withValue(row: VersionCursor): VersionRow {
+    const { position, revision, createRevision, version, lease } = row;
+    const key = row.key.toString();
+    const type = version === 0 ? "delete" : "put";
+    const value = this.#valueOf(row);
     return {
       position,
       revision,

@@ -19,9 +19,10 @@ import {
   blocksOf,
   isIntact,
   packedBlocks,
+  scannedOf,
 } from "./version_block.ts";
 import { assert } from "../base/errors.ts";
-import type { ScannedVersion, VersionRow } from "../store/rows.ts";
+import type { ScannedVersion, VersionRow, VersionView } from "../store/rows.ts";
 import { corruptError } from "./errors.ts";
 import type { Statements } from "./schema.ts";
 import type { CachedValues, ValueCache } from "./value_cache.ts";
@@ -164,19 +165,47 @@ export class VersionTable {
   }
 
   /** Up to `limit` versions from position `from` on, in order and without their values. */
-  scan(from: number, limit: number, bytesMax = Infinity): ScannedVersion[] {
-    this.flush();
+  scan(from: number, limit: number): ScannedVersion[] {
     const versions: ScannedVersion[] = [];
-    let bytes = 0;
-    for (const columns of this.#sql.eventScan.iterate(from)) {
-      const row = columns as unknown as BlockMetaColumns;
-      new BlockMeta(row, this.#path).visit(from, (meta) => {
-        bytes += meta.valueBytes;
-        return versions.push(meta) < limit;
-      });
-      if (versions.length >= limit || bytes >= bytesMax) break;
-    }
+    this.visit(from, limit, (row) => versions.push(scannedOf(row)) > 0);
     return versions;
+  }
+
+  /** Visits up to `limit` versions from position `from` on, until `visit` returns false. */
+  visit(
+    from: number,
+    limit: number,
+    visit: (row: VersionView) => boolean,
+  ): void {
+    this.flush();
+    const { eventAt, eventScan } = this.#sql;
+    let [first] = eventAt.get(from) as unknown as [number];
+    for (let left = limit; left > 0;) {
+      // Fetching many rows at once takes half the time of iterating over them.
+      const count = Math.min(
+        left,
+        PAGE_BLOCKS_MAX,
+        Math.ceil(left / FLUSH_VERSIONS) + 2,
+      );
+      const blocks = eventScan.all(
+        first,
+        count,
+      ) as unknown as BlockMetaColumns[];
+      for (const columns of blocks) {
+        const row = new BlockMeta(columns, this.#path).cursor();
+        while (row.next(from)) if (!visit(row) || --left === 0) return;
+      }
+      if (blocks.length < count) return;
+      first = blocks.at(-1)![0] + 1;
+    }
+  }
+
+  /** @throws {DkvError} DATA_CORRUPT unless all blocks pass their checksums */
+  verify(): void {
+    const last = Number.MAX_SAFE_INTEGER;
+    for (let after = 0; after < last;) {
+      after = this.blocks({ after, last, bytesMax: BUFFER_BYTES_MAX }).last;
+    }
   }
 
   /** Reads blocks without decoding their versions. It doesn't see the buffer. */
@@ -216,7 +245,7 @@ export class VersionTable {
 
   #shrink(block: Block, gone: ReadonlySet<number>): void {
     this.#block = null;
-    const left = block.versions().filter(({ position }) => !gone.has(position));
+    const left = block.versions(gone);
     if (left.length === 0) this.#sql.eventRemove.run(block.position);
     else this.#sql.eventPut.run(...blockOf(block.position, left));
   }

@@ -1,6 +1,9 @@
 /**
- * The write-ahead log (WAL) of a replica's SQLite file: decides when it is copied into the file, which
- * SQLite calls a checkpoint.
+ * The write-ahead log (WAL) of a replica's SQLite file: syncs it, and decides when it is copied into the
+ * file, which SQLite calls a checkpoint.
+ *
+ * SQLite could sync the log itself, but only inside a commit, which blocks the node. With `synchronous=NORMAL`,
+ * it leaves out just that sync (https://sqlite.org/wal.html#performance_considerations).
  *
  * A checkpoint of a whole log takes tens of milliseconds, and all replicas would stop for it at the
  * same time, because their logs are equally large. So a {@linkcode Checkpointer} copies the log in
@@ -13,6 +16,7 @@
 
 import { hasCode } from "../base/errors.ts";
 import { translateErrors } from "./errors.ts";
+import type { OnDurable } from "./journal.ts";
 import { PAGE_BYTES, type Statements } from "./schema.ts";
 
 /** Makes checkpoints while commits continue. */
@@ -43,6 +47,40 @@ const REST_PARTS = 64;
 const LATE_PARTS = 4;
 /** A page in the log, with its header. */
 const FRAME_BYTES = PAGE_BYTES + 24;
+
+/**
+ * One sync of a log, with a descriptor of its own. Linux reports a failed write to each descriptor that was
+ * open by then, but maybe not to later ones. SQLite has no locks on this file that closing it could release.
+ */
+class LogSync implements Disposable {
+  /** Null for a database without a log, and once the sync has begun. */
+  #file: Deno.FsFile | null = null;
+
+  constructor(path: string) {
+    if (path === ":memory:") return;
+    try {
+      this.#file = Deno.openSync(`${path}-wal`, { write: true });
+    } catch (error) {
+      if (!(error instanceof Deno.errors.NotFound)) throw error;
+    }
+  }
+
+  /** Blocks unless `onDurable` is given. */
+  sync(onDurable?: OnDurable): void {
+    const file = this.#file;
+    if (onDurable === undefined) return file?.syncDataSync();
+    if (file === null) return onDurable(null);
+    this.#file = null;
+    file.syncData().finally(() => file.close()).then(
+      () => onDurable(null),
+      onDurable,
+    );
+  }
+
+  [Symbol.dispose](): void {
+    this.#file?.close();
+  }
+}
 
 /** The log of an open file. */
 export class WriteAheadLog {
@@ -80,6 +118,11 @@ export class WriteAheadLog {
   /** How much of the log is not in the file yet, as of the last commit or checkpoint. */
   get restBytes(): number {
     return this.#restBytes;
+  }
+
+  /** Call before the commit that is to be synced. */
+  open(): LogSync {
+    return new LogSync(this.#path);
   }
 
   /** Starts or makes a checkpoint if the log has grown enough. Call it between two transactions. */

@@ -153,6 +153,20 @@ export function* rangeLayout(
   return [...first, lazyEntries(2, selection), writer.finish()];
 }
 
+/** Encodes the `RangeResponse` for one key. */
+export function encodeKeyResponse(
+  header: EtcdHeader,
+  entry: StoredEntry | null,
+): Pieces {
+  largeWriter.reset();
+  writeHeader(largeWriter, header);
+  if (entry !== null) {
+    writeEntry(2, entry);
+    largeWriter.int64(4, 1);
+  }
+  return [largeWriter.finish()];
+}
+
 /** Makes a `RangeStreamResponse` of pieces of {@linkcode rangeLayout}. */
 export function encodeRangeChunk(pieces: Pieces): Pieces {
   return nested(1, pieces);

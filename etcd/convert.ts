@@ -122,6 +122,14 @@ function toEnd(wire: Buffer): Key | null | undefined {
   return wire.length === 1 && wire[0] === 0 ? null : toKey(wire);
 }
 
+/** True for a read of one key's current entry. Neither a limit nor an order changes its result. */
+export function isPlainGet(wire: WireRange): boolean {
+  return wire.range_end.length === 0 && wire.revision === "0" &&
+    !wire.keys_only && !wire.count_only &&
+    wire.min_mod_revision === "0" && wire.max_mod_revision === "0" &&
+    wire.min_create_revision === "0" && wire.max_create_revision === "0";
+}
+
 export function toRangeOperation(wire: WireRange): RangeOperation {
   const modRevisionMax = toClamped(wire.max_mod_revision);
   const createRevisionMax = toClamped(wire.max_create_revision);

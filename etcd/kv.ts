@@ -8,6 +8,7 @@
 import {
   fromOptionalEntry,
   type Int64,
+  isPlainGet,
   SORT_ORDERS,
   SORT_TARGETS,
   toClamped,
@@ -24,10 +25,12 @@ import {
 import { EtcdError } from "./errors.ts";
 import {
   type EncodedResponse,
+  encodeKeyResponse,
   encodeRangeChunk,
   rangeLayout,
   resultLayout,
 } from "./codec.ts";
+import { toKey } from "../grpc/convert.ts";
 import type { EtcdContext } from "./handler.ts";
 import {
   type Handlers,
@@ -51,11 +54,11 @@ export function kvHandlers(
 }
 
 const UNARY: Handlers<EtcdContext> = {
-  async Range(wire: WireRange, context, options) {
-    return responseOf(
-      await readRange(wire, { context, options, isStream: false }),
-      context,
-    );
+  Range(wire: WireRange, context, options) {
+    checkRange(wire);
+    if (isPlainGet(wire)) return readKey(wire, { context, options });
+    return readRange(wire, { context, options, isStream: false })
+      .then((encoded) => responseOf(encoded, context));
   },
 
   async Put(wire: WirePut, { service, header }, options) {
@@ -125,11 +128,24 @@ interface Call {
   readonly options: CallOptions;
 }
 
+/** The most frequent read needs none of the steps of a range, which would double its cost. */
+function readKey(
+  wire: WireRange,
+  { context, options }: Call,
+): Promise<EncodedResponse> {
+  const { caller, timeoutMs, reader } = options;
+  const { serializable } = wire;
+  return context.service.getAs(
+    toKey(wire.key),
+    { caller, timeoutMs, reader, serializable, revision: 0 },
+    (entry) => ({ encoded: encodeKeyResponse(context.header(), entry) }),
+  );
+}
+
 function readRange(
   wire: WireRange,
   { context, options, isStream }: Call & { isStream: boolean },
 ): Promise<Encoded> {
-  checkRange(wire);
   // As in etcd, a negative revision means the current one, except inside a transaction.
   const asked = toRangeOperation(wire);
   const operation = asked.revision < 0 ? { ...asked, revision: 0 } : asked;
@@ -151,6 +167,7 @@ async function* rangeStream(
   context: EtcdContext,
   options: CallOptions,
 ): Responses {
+  checkRange(wire);
   const response = await readRange(wire, { context, options, isStream: true });
   if (!("next" in response)) {
     return yield { encoded: encodeRangeChunk(response) };

@@ -80,6 +80,8 @@ const STEP_ROWS = 125;
 /** A removal scans up to two rows for each that it deletes, and must be faster than the writes. */
 const SCANNED_PER_NEW_ROW = 3;
 const TICK_STEPS_MIN = 4;
+/** Compacted rows may take this part of the size of the history, up to so many for each key. */
+const WAITING_ROWS = { historyPart: 1 / 2, perKeyMax: 3 } as const;
 
 /**
  * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a waiting client
@@ -92,11 +94,12 @@ export const ALL_ROWS = -1;
  *
  * A removal scans all rows up to the compact revision. One removal per compaction would cost more
  * than the writes themselves, so it waits until there may be as many rows to delete as there are
- * keys. It then keeps pace with the writes: all replicas begin at the same time, and at full speed, they
+ * keys. If the history is long anyway, it waits for more: then most blocks are deleted instead of rewritten.
+ * It then keeps pace with the writes: all replicas begin at the same time, and at full speed, they
  * would slow a busy cluster to a quarter for seconds.
  */
 export class RowRemoval {
-  /** A removal begins at so many compacted rows per key. A node that is short of memory lowers it. */
+  /** A removal needs so many compacted rows per key. A node that is short of memory lowers it, to begin sooner. */
   rowsPerKeyMin = 1;
   #isForced = false;
   #isRunning = false;
@@ -134,11 +137,19 @@ export class RowRemoval {
 
   /** True if a removal is in progress, or should begin. */
   isDue({ state, metrics }: CompactableStore): boolean {
-    const rowsPerKey = compactedRows(state) / Math.max(metrics.keys, 1);
+    const rows = compactedRows(state);
     const hasBegun = state.physicalPosition > 0;
     this.#isRunning = hasBegun ||
-      rowsPerKey > 0 && rowsPerKey >= this.rowsPerKeyMin || this.#isForced;
+      rows > 0 && rows >= this.#rowsMin(state, metrics) || this.#isForced;
     return this.#isRunning;
+  }
+
+  #rowsMin(state: StoreState, metrics: StoreMetrics): number {
+    const keys = Math.max(metrics.keys, 1);
+    if (this.rowsPerKeyMin < 1) return this.rowsPerKeyMin * keys;
+    const { historyPart, perKeyMax } = WAITING_ROWS;
+    const history = historyPart * (state.revision - state.compactRevision);
+    return Math.max(keys, Math.min(history, perKeyMax * keys));
   }
 
   /** Call in each tick of a removal. Infinity if a client waits, or if the next removal is due already. */
@@ -146,7 +157,8 @@ export class RowRemoval {
     const hasBegun = state.physicalPosition > 0;
     const newRows = hasBegun ? Math.max(0, state.position - this.#position) : 0;
     this.#position = state.position;
-    const isBehind = hasBegun && compactedRows(state) > metrics.keys;
+    const isBehind = hasBegun &&
+      compactedRows(state) > this.#rowsMin(state, metrics);
     if (isBehind || this.#isForced || this.rowsPerKeyMin < 1) return Infinity;
     return Math.max(TICK_STEPS_MIN, SCANNED_PER_NEW_ROW * newRows / STEP_ROWS);
   }

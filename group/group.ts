@@ -74,6 +74,7 @@ import type {
   Term,
 } from "../replicate/message.ts";
 import { impossibleReason } from "../replicate/message_check.ts";
+import { Pacing } from "./pacing.ts";
 import { Proposals, type WriteWaiter } from "./proposals.ts";
 import { PendingReads, type ReadCallback } from "./pending_reads.ts";
 import { Replica } from "../replicate.ts";
@@ -88,10 +89,6 @@ import { Watchers } from "../store/watch.ts";
 const RETRY_TICKS = 8;
 /** How often old log entries and old versions are dropped. */
 const HOUSEKEEPING_TICKS = 10;
-/** How long a new commit index waits for entries that it can be sent with. */
-const ANNOUNCE_COMMIT_MS = 5;
-/** After a request from a follower, its clients are assumed to be waiting for this many ticks. */
-const CLIENTS_WAIT_TICKS = 2;
 /** While the disk hangs, so many syncs wait for it, and so many further messages. Older ones are lost. */
 const WAITING_FOR_DISK_MAX = 2 * LIMITS.inflightMessagesMax;
 /** Entries that are applied in one step. An entry is never divided. */
@@ -139,6 +136,7 @@ export class Group {
   /** The inputs of the next cycle. */
   #inbox: GroupInput[] = [];
   #ticks = 0;
+  #givenTicks = 0;
   #leaderlessMs = 0;
   #hasUrgentMessages = false;
   #isFilled = false;
@@ -157,13 +155,7 @@ export class Group {
   /** The jobs that wait for their next time slice. */
   readonly #jobs = new Set<Job>();
 
-  /** Until this tick, clients of followers are waiting for the next commit index. */
-  #waitUntilTick = 0;
-  /** Followers without this commit index are sent it, even if there are no entries to send. */
-  #dueCommit: Index = 0;
-  /** The index for the scheduled {@linkcode announceCommit}; null if none is scheduled. */
-  #scheduledCommit: Index | null = null;
-
+  readonly #pacing: Pacing;
   readonly #clock: LogClock;
   readonly quiescence: Quiescence;
 
@@ -227,6 +219,12 @@ export class Group {
     this.#appliedTerm = disk.storeState.appliedTerm;
     this.#written = { term: disk.term(disk.lastIndex), index: disk.lastIndex };
     this.#core = new Replica(replicaOptions(options));
+    this.#pacing = new Pacing({
+      core: this.#core,
+      outputs: options.outputs,
+      announcesCommits: options.announcesCommits ?? true,
+      step: (input) => this.#step(input),
+    });
     this.quiescence = new Quiescence(this, options.outputs);
   }
 
@@ -294,9 +292,9 @@ export class Group {
       (keys === undefined || store.hasExpired(keys, wallMs));
   }
 
-  /** The number of ticks since the start. */
+  /** The number of ticks since the start, including those that wait for the next cycle. */
   get ticks(): number {
-    return this.#ticks;
+    return this.#givenTicks;
   }
 
   /** The number of writes and reads without a result. */
@@ -335,6 +333,7 @@ export class Group {
   /** Call every `settings.tickMs`. */
   tick(): void {
     if (this.quiescence.tick()) return this.#onQuiescentTick();
+    this.#givenTicks++;
     this.#inbox.push({ type: "tick" });
     this.#out.wake();
   }
@@ -351,7 +350,7 @@ export class Group {
     if (isRequest && this.stateCheck.isOutvoted(message.from)) return;
     const clientsWait = isRequest ||
       "awaitsCommit" in message;
-    if (clientsWait) this.#waitUntilTick = this.#ticks + CLIENTS_WAIT_TICKS;
+    if (clientsWait) this.#pacing.clientsWait();
     switch (message.type) {
       case "forward":
         this.#inbox.push({ type: "forward", message });
@@ -384,13 +383,6 @@ export class Group {
         return;
     }
     this.#inbox.push({ type: "message", message });
-    this.#out.wake();
-  }
-
-  /** Sends the commit index to the followers that have not received it with an entry. */
-  announceCommit(): void {
-    this.#dueCommit = Math.max(this.#dueCommit, this.#scheduledCommit ?? 0);
-    this.#scheduledCommit = null;
     this.#out.wake();
   }
 
@@ -545,7 +537,7 @@ export class Group {
     this.#submit();
     this.#startReadRound();
     if (this.#proposals.queued === 0) this.#writeTimer.submitted();
-    this.#flush();
+    this.#pacing.flush();
     return this.#hasUrgentMessages;
   }
 
@@ -707,21 +699,6 @@ export class Group {
     }
   }
 
-  /**
-   * Sends appends and, if clients of followers wait for it, a new commit index. Otherwise followers
-   * get the index with the next entries or a few ms later: a third fewer packets under load.
-   */
-  #flush(): void {
-    const { role, commit } = this.#core;
-    const clientsWait = this.#ticks <= this.#waitUntilTick;
-    if (clientsWait || role !== "leader") this.#dueCommit = commit;
-    this.#step({ type: "flush", announceCommit: this.#dueCommit });
-    if (commit > this.#dueCommit && this.#scheduledCommit === null) {
-      this.#scheduledCommit = commit;
-      this.#out.announceCommitAfter?.(ANNOUNCE_COMMIT_MS);
-    }
-  }
-
   get #hasToPersist(): boolean {
     return (this.#mustSync || this.#afterSync.length > 0) &&
       this.#syncs.length < WAITING_FOR_DISK_MAX;
@@ -745,9 +722,9 @@ export class Group {
         if (this.#syncs.includes(sync)) this.#out.wake();
       });
       this.#syncs.push(sync);
-      if (this.#finishSyncs()) this.#flush();
+      if (this.#finishSyncs()) this.#pacing.flush();
     }
-    if (this.#disk.isCommitOverdue) this.#disk.commit();
+    if (this.#disk.isCommitOverdue) this.#disk.commit({ inBackground: true });
   }
 
   /** Sends the messages that have waited for the disk, and tells the core. False if no sync has ended. */
@@ -923,7 +900,7 @@ export class Group {
       for (const entry of entries) this.#applyEntry(entry);
       this.#disk.saveStoreState(this.#store.state);
       this.#step({ type: "applied", index: this.#store.appliedIndex });
-      this.#flush();
+      this.#pacing.flush();
     }
     return this.#committed.length > 0;
   }
@@ -990,8 +967,10 @@ export class Group {
 
   #deadline(timeoutMs: number): number {
     // Rounded down, so that the response arrives before the client stops waiting for it.
-    const ticks = Math.floor(timeoutMs / this.#options.settings.tickMs);
-    return this.#ticks + Math.max(1, ticks);
+    const { tickMs } = this.#options.settings;
+    // An idle node is some ticks behind its clock.
+    const lateTicks = Math.floor((this.#out.sinceTickMs?.() ?? 0) / tickMs);
+    return this.ticks + lateTicks + Math.max(1, Math.floor(timeoutMs / tickMs));
   }
 
   /**
@@ -1009,6 +988,7 @@ export class Group {
 
   #onTick(): void {
     this.#ticks++;
+    this.#pacing.tick();
     const hasLeader = this.#core.leader !== null;
     // While writes are held, nobody can renew a lease, just as without a leader.
     this.#clock.tick({ hasLeader: hasLeader && !this.#isHoldingWrites });

@@ -41,11 +41,8 @@ export interface GroupOutputs {
   timed?(request: string, times: RequestTimes): void;
   /** The cluster version that the node knows. Default: the newest. */
   clusterVersion?(): number;
-  /**
-   * Calls {@linkcode Group.announceCommit} after a delay. Without it, followers whose clients aren't
-   * waiting get the commit index with the next entry or heartbeat, which halves the messages of shards.
-   */
-  announceCommitAfter?(delayMs: number): void;
+  /** Calls `run` after a delay. A group has one such timer at a time. Absent in tests without a clock. */
+  after?(delayMs: number, run: () => void): void;
   /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
   sendSnapshot(to: MemberId, term: Term): void;
   /** Replaces the state on disk with the snapshot that was received for `meta`, and returns its keys. */
@@ -90,6 +87,11 @@ export interface GroupOptions {
   outputs: GroupOutputs;
   /** May have read the keys on the disk already. */
   loader?: KeyLoader | undefined;
+  /**
+   * If false, followers whose clients aren't waiting get the commit index only with the next entry or
+   * heartbeat, which halves the messages of shards. Default: true.
+   */
+  announcesCommits?: boolean;
   /** In place of the usual limits. */
   raft?:
     | Partial<

@@ -86,7 +86,7 @@ export interface Context extends GrpcOptions, UnaryContext {
   toError(error: unknown): DkvError;
 }
 
-/** Handles one request. `unaryHandler` adds the header unless the response has one. */
+/** Handles one request. `unaryHandler` adds the header unless the response has one, or is encoded already. */
 export type Handler<Request, C extends UnaryContext> = (
   wire: Request,
   context: C,
@@ -194,6 +194,9 @@ export function unaryHandler<Request, C extends UnaryContext>(
       // Before the call, which may end the caller's own login.
       const mayInspect = own.service.isAllowed(INSPECT, options.caller);
       const fields = await handler(call.request, own, options);
+      if ("header" in fields || "encoded" in fields) {
+        return callback(null, fields);
+      }
       const { header } = mayInspect ? own : visibleTo(options.caller, own);
       callback(null, { header: header(), ...fields });
     } catch (error) {

@@ -4,9 +4,37 @@
  * @module
  */
 
+const NO_BYTES = new Uint8Array(0);
 const BYTES_MIN = 4096;
 /** A larger buffer is released once its bytes were taken: there may be thousands. */
 const KEPT_BYTES_MAX = 16 * 1024;
+
+/** Clearing new memory for each part of a large response took a tenth of its time. */
+const RECYCLED = {
+  countMax: 4,
+  bytesMin: 128 * 1024,
+  bytesMax: 512 * 1024,
+} as const;
+const recycled: Uint8Array<ArrayBuffer>[] = [];
+
+/** Lets any buffer reuse the memory of bytes from {@linkcode ByteBuffer.take}. Nothing may use them afterwards. */
+export function recycle(taken: Uint8Array): void {
+  if (taken.length < RECYCLED.bytesMin || taken.length > RECYCLED.bytesMax) {
+    return;
+  }
+  if (
+    recycled.push(new Uint8Array(taken.buffer as ArrayBuffer)) >
+      RECYCLED.countMax
+  ) recycled.shift();
+}
+
+/** The array may have old contents, and be a little longer. */
+function allocate(bytes: number): Uint8Array<ArrayBuffer> {
+  const at = recycled.findIndex(({ length }) =>
+    length >= bytes && bytes > length * 7 / 8
+  );
+  return at < 0 ? new Uint8Array(bytes) : recycled.splice(at, 1)[0]!;
+}
 
 export class ByteBuffer {
   #bytes = new Uint8Array(BYTES_MIN);
@@ -43,6 +71,15 @@ export class ByteBuffer {
     this.#length += bytes.length;
   }
 
+  /** Appends a few bytes of another buffer, which is faster than making a view of them. */
+  appendFrom(other: ByteBuffer, start: number, end: number): void {
+    this.reserve(end - start);
+    const bytes = this.#bytes;
+    for (let at = start; at < end; at++) {
+      bytes[this.#length++] = other.#bytes[at]!;
+    }
+  }
+
   /** Appends the code units of a latin1 string. */
   latin1(text: string): void {
     const { length } = text;
@@ -65,6 +102,7 @@ export class ByteBuffer {
 
   /** Returns all bytes, which never change afterwards, and empties the buffer. */
   take(): Uint8Array {
+    if (this.#length === 0) return NO_BYTES;
     // A large buffer is released anyway, so it needs no copy unless much of it is unused.
     const isHandedOver = this.capacity > KEPT_BYTES_MAX &&
       this.#length > this.capacity * 7 / 8;
@@ -84,7 +122,7 @@ export class ByteBuffer {
 
   #grow(more: number): void {
     const needed = this.#length + more;
-    const bytes = new Uint8Array(Math.max(needed, 2 * this.#bytes.length));
+    const bytes = allocate(Math.max(needed, 2 * this.#bytes.length));
     bytes.set(this.#bytes.subarray(0, this.#length));
     this.#bytes = bytes;
   }

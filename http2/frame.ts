@@ -144,12 +144,24 @@ export class FrameReader {
    * @throws {ConnectionError}
    */
   read(bytes: Uint8Array, onFrame: (frame: Frame) => void): void {
-    let data = bytes;
-    if (this.#rest.length > 0) {
-      data = new Uint8Array(this.#rest.length + bytes.length);
-      data.set(this.#rest);
-      data.set(bytes, this.#rest.length);
+    let at = 0;
+    // Only what completes the last frame is copied: first its head, which has the length.
+    while (this.#rest.length > 0 && at < bytes.length) {
+      const rest = this.#rest;
+      const wanted = !this.#hasPreface ? PREFACE.length : FRAME_HEADER_BYTES +
+        (rest.length < FRAME_HEADER_BYTES ? 0 : uint32(rest, 0) >>> 8);
+      const more = bytes.subarray(at, at += wanted - rest.length);
+      const joined = new Uint8Array(rest.length + more.length);
+      joined.set(rest);
+      joined.set(more, rest.length);
+      this.#readFrames(joined, onFrame);
     }
+    if (at < bytes.length) {
+      this.#readFrames(at === 0 ? bytes : bytes.subarray(at), onFrame);
+    }
+  }
+
+  #readFrames(data: Uint8Array, onFrame: (frame: Frame) => void): void {
     let at = this.#hasPreface ? 0 : this.#readPreface(data);
     while (this.#hasPreface && at + FRAME_HEADER_BYTES <= data.length) {
       const length = uint32(data, at) >>> 8;
@@ -280,19 +292,18 @@ export class FrameWriter {
     streamId: number,
     { headers, isEnd }: { headers: HeaderList; isEnd: boolean },
   ): void {
-    this.#encoder.encode(this.#block, headers);
-    const block = this.#block.view();
+    const block = this.#block;
+    this.#encoder.encode(block, headers);
     let type = HEADERS;
     let at = 0;
     do {
-      const piece = block.subarray(at, at + FRAME_BYTES_MAX);
-      at += piece.length;
-      const isLast = at === block.length;
+      const end = Math.min(at + FRAME_BYTES_MAX, block.length);
       const endStream = isEnd && type === HEADERS ? END_STREAM : 0;
-      const flags = (isLast ? END_HEADERS : 0) | endStream;
-      this.#head(type, { length: piece.length, streamId, flags });
-      this.#output.append(piece);
+      const flags = (end === block.length ? END_HEADERS : 0) | endStream;
+      this.#head(type, { length: end - at, streamId, flags });
+      this.#output.appendFrom(block, at, end);
       type = CONTINUATION;
+      at = end;
     } while (at < block.length);
     this.#block.clear();
   }

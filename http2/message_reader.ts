@@ -10,9 +10,19 @@ import { DkvError } from "../base/errors.ts";
 import { ByteBuffer } from "./byte_buffer.ts";
 
 export const PREFIX_BYTES = 5;
+/** Each received byte of a message justifies room for so many more. */
+const RESERVED_PER_BYTE = 7;
 
-/** What precedes an uncompressed message of so many bytes. */
+/** Those of short messages are kept: in Deno 2.9.3, even a tiny array takes 0.6 µs to allocate. */
+const PREFIXES = new Array<Uint8Array | undefined>(2048);
+
+/** What precedes an uncompressed message of so many bytes. It must not be changed. */
 export function prefixOf(length: number): Uint8Array {
+  if (length >= PREFIXES.length) return newPrefix(length);
+  return PREFIXES[length] ??= newPrefix(length);
+}
+
+function newPrefix(length: number): Uint8Array {
   // `Uint8Array.of` is slow enough to show in profiles.
   const prefix = new Uint8Array(PREFIX_BYTES);
   for (let at = 1; at < PREFIX_BYTES; at++) prefix[at] = length >> 32 - 8 * at;
@@ -53,7 +63,15 @@ export class MessageReader {
       this.#partial.append(data);
       const partial = this.#partial.view();
       if (partial.length < PREFIX_BYTES) return [];
-      if (partial.length < PREFIX_BYTES + this.#lengthAt(partial, 0)) return [];
+      const missing = PREFIX_BYTES + this.#lengthAt(partial, 0) -
+        partial.length;
+      if (missing > 0) {
+        // Doubling would copy a large message several times. A mere prefix must not reserve memory.
+        if (missing <= RESERVED_PER_BYTE * partial.length) {
+          this.#partial.reserve(missing);
+        }
+        return [];
+      }
       bytes = this.#partial.take();
       this.#partial = null;
     }

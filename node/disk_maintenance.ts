@@ -18,7 +18,7 @@ import type { Replicas } from "./replicas.ts";
 
 /** How often groups are made to release old parts of the journal. */
 const RELEASE_TICKS = 100;
-/** How often a full disk is checked for free space. */
+/** How often an idle node checks its free space, and a full one tries to make some. */
 const SPACE_RETRY_TICKS = 10;
 /** Room for the writes in flight. A full disk needs twice as much, so that it does not flap. */
 const SPARE_BYTES_MIN = 4 * 1024 * 1024;
@@ -53,7 +53,10 @@ export class DiskMaintenance {
   tick(): void {
     const { all } = this.#replicas;
     this.#ticks++;
-    this.#checkSpace(all);
+    const isCheckDue = this.#ticks % SPACE_RETRY_TICKS === 0;
+    if (isCheckDue || this.#isFull || all.some(({ disk }) => disk.dirty)) {
+      this.#checkSpace(all);
+    }
     if (this.#ticks % RELEASE_TICKS === 0) {
       // Idle groups must not keep the log entries of all others on the disk.
       const { journal } = this.#options.environment.files;
@@ -61,10 +64,15 @@ export class DiskMaintenance {
         journal.holders(journalBytesMax(this.#isFull)),
       );
     }
-    const isRetryDue = this.#isFull && this.#ticks % SPACE_RETRY_TICKS === 0;
+    const isRetryDue = this.#isFull && isCheckDue;
     for (const replica of all) {
       if (isRetryDue || replica.disk.isCommitDue) this.#schedule(replica);
     }
+  }
+
+  hasIdleWork(replicas: readonly HostedReplica[]): boolean {
+    return this.#options.environment.files.journal.lacksReserve ||
+      replicas.some(({ disk }) => disk.rows.needsMaintenance);
   }
 
   /** Call while no client is waiting, with the replicas that have just worked. */
@@ -91,7 +99,9 @@ export class DiskMaintenance {
     const { disk } = replica;
     this.#options.environment.scheduler.schedule(() => {
       this.#scheduled.delete(replica);
-      replica.guard(() => this.#isFull ? disk.makeSpace() : disk.commit());
+      replica.guard(() =>
+        this.#isFull ? disk.makeSpace() : disk.commit({ inBackground: true })
+      );
       return false;
     }, { priority: "background" });
   }

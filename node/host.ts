@@ -37,7 +37,7 @@ import { PeerClocks } from "./peer_clocks.ts";
 import { removed } from "./start_decision.ts";
 import type { Redundancy } from "../placement/redundancy.ts";
 import { SlowDisk } from "./slow_disk.ts";
-import type { Cancel } from "../base/clock.ts";
+import { Ticker } from "./ticker.ts";
 import type { BalancerOptions } from "../placement/balancer.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import { DiskMaintenance } from "./disk_maintenance.ts";
@@ -48,8 +48,6 @@ import { changeCatalogue } from "./moves.ts";
 import { Replicas } from "./replicas.ts";
 import { ReadyCycles } from "./ready_cycles.ts";
 
-/** Ticks to catch up on after a pause; with more, the node would assume that its leader is dead. */
-const CATCH_UP_TICKS_MAX = 2;
 /** How often the leader lets connected nodes join, and every node looks for problems. */
 const CHECK_TICKS = 10;
 /** How often new positions of the other members' journals are saved. */
@@ -98,13 +96,12 @@ export class NodeHost<N extends Network = Network> {
   readonly #balancing: Balancing;
   readonly #addresses: PeerAddresses;
   readonly #clocks: PeerClocks;
-  #cancelTimer: Cancel = () => {};
+  readonly #ticker: Ticker;
   /** True once no more cycles may run. */
   #isHalted = false;
   #isStopping = false;
   /** Why nothing more may be written. */
   #failure: { readonly error: unknown } | null = null;
-  #lastTickMs: number;
   /** How long this former member has been without a leader; null until it was a member. */
   #outsideTicks: number | null = null;
 
@@ -114,13 +111,19 @@ export class NodeHost<N extends Network = Network> {
     const { clock, mayReach } = environment;
     this.#options = options;
     this.#environment = environment;
-    this.#lastTickMs = clock.nowMs();
+    this.#ticker = new Ticker({
+      clock,
+      settings: config.settings,
+      onTick: () => this.#try(() => this.#onTick()),
+      idleRole: () => this.#idleRole(),
+    });
     this.#clocks = new PeerClocks(clock, { ...identity, ...config.settings });
     const onFailure = (error: unknown) => this.#fail(error);
     this.version = this.#makeVersion();
     this.#cycles = new ReadyCycles({
       clock,
       flush: () => this.peers.flush(),
+      hasIdleWork: (replicas) => this.#maintenance.hasIdleWork(replicas),
       onIdle: (replicas) => this.#maintenance.onIdle(replicas),
       onFailure,
     });
@@ -278,8 +281,7 @@ export class NodeHost<N extends Network = Network> {
   start(): void {
     this.#addresses.checkMembers();
     this.peers.start();
-    this.#lastTickMs = this.#environment.clock.nowMs();
-    this.#startTimer();
+    this.#ticker.start();
   }
 
   /** Transfers leadership, so that the cluster doesn't have to wait for an election timeout. */
@@ -338,7 +340,7 @@ export class NodeHost<N extends Network = Network> {
 
   #halt(): void {
     this.#isHalted = true;
-    this.#cancelTimer();
+    this.#ticker.stop();
     this.#cycles.halt();
     this.replicas.halt();
   }
@@ -376,41 +378,25 @@ export class NodeHost<N extends Network = Network> {
     if (this.#outsideTicks >= REMOVAL_TICKS) this.#fail(removed(memberId));
   }
 
-  /** After a stall, the node reads the heartbeats that wait in its sockets before it counts the ticks. */
-  #startTimer(): void {
-    if (this.#isHalted) return;
-    const { clock } = this.#environment;
-    const { tickMs } = this.#options.config.settings;
-    const dueMs = this.#lastTickMs + tickMs;
-    const run = () => {
-      this.#try(() => this.#onTimer());
-      this.#startTimer();
-    };
-    this.#cancelTimer = clock.after(
-      Math.max(1, Math.ceil(dueMs - clock.nowMs())),
-      () => {
-        if (clock.nowMs() - dueMs < tickMs) run();
-        else this.#cancelTimer = clock.afterPoll(run);
-      },
-    );
+  /** See {@linkcode TickerOptions.idleRole}. */
+  #idleRole(): "leader" | "follower" | null {
+    const { core: { role, leader }, pending } = this.group;
+    const isIdle = leader !== null && pending.proposals === 0 &&
+      !this.storage.dirty && !this.#isStopping &&
+      this.replicas.all.every(({ group }) =>
+        group === this.group || group.quiescence.isQuiescent
+      );
+    return !isIdle ? null : role === "leader" ? role : "follower";
   }
 
-  #onTimer(): void {
-    const { tickMs } = this.#options.config.settings;
-    const ticks = Math.floor(
-      (this.#environment.clock.nowMs() - this.#lastTickMs) / tickMs,
-    );
-    if (ticks === 0) return;
-    this.#lastTickMs += ticks * tickMs;
+  #onTick(): void {
     this.#maintenance.tick();
     // After a restart, the store is ahead if the disk was too full to save the version.
     this.version.observe(this.group.store.clusterVersion);
     this.#addresses.update(this.peers);
-    for (let i = 0; i < Math.min(ticks, CATCH_UP_TICKS_MAX); i++) {
-      this.replicas.tick();
-      if (this.#isHalted) return;
-      this.#balancing.tick();
-    }
+    this.replicas.tick();
+    if (this.#isHalted) return;
+    this.#balancing.tick();
     if (this.group.ticks % CHECK_TICKS === 0) {
       this.#addresses.joinConnected(this.peers);
       this.indexMemory.measure(this.replicas.all);
@@ -426,15 +412,6 @@ export class NodeHost<N extends Network = Network> {
     this.health.tick();
     if (!this.users.tick()) this.replicas.checkPermissions(this.users);
     this.#endIfRemoved();
-  }
-
-  /** Limited in the same way as ticks after a pause. */
-  #sinceTickMs(): number {
-    const { tickMs } = this.#options.config.settings;
-    const sinceMs = Math.floor(
-      this.#environment.clock.nowMs() - this.#lastTickMs,
-    );
-    return Math.min(sinceMs, CATCH_UP_TICKS_MAX * tickMs);
   }
 
   // ---------------------------------------------------------------- group and peers
@@ -454,7 +431,7 @@ export class NodeHost<N extends Network = Network> {
           nowMs: clock.nowMs(),
           diskMs: 1000 * (sync.sum + commit.sum),
         }),
-        sinceTickMs: () => this.#sinceTickMs(),
+        sinceTickMs: () => this.#ticker.sinceTickMs,
         wallMsOf: (member) => this.#clocks.wallMsOf(member),
         clusterVersion: () => this.version.current,
         writeRefusal: () => this.writeRefusal,
@@ -510,6 +487,8 @@ export class NodeHost<N extends Network = Network> {
       log: (level, text, fields) => logger[level](text, fields),
       onMessages: (hello, { envelopes, position, clusterVersion, wallMs }) => {
         const { memberId } = hello;
+        const isFromLeader = memberId === this.group.core.leader;
+        this.#ticker.onMessages({ isFromLeader });
         if (wallMs) this.#clocks.received(hello.nodeId, wallMs);
         this.#try(() =>
           this.version.observe(

@@ -33,7 +33,7 @@ export interface Tuning {
   readonly raft: GroupOptions["raft"];
   /** See {@linkcode GroupOutputs.isReachable}. */
   readonly quiesces: boolean;
-  /** See {@linkcode GroupOutputs.announceCommitAfter}. */
+  /** See {@linkcode GroupOptions.announcesCommits}. */
   readonly announcesCommits: boolean;
 }
 
@@ -101,7 +101,7 @@ export class HostedReplica {
   /** True once nothing more may be written or sent. */
   isHalted = false;
   readonly #context: ReplicaContext;
-  #cancelAnnouncement: Cancel = () => {};
+  #cancelTimer: Cancel = () => {};
 
   constructor(options: HostedReplicaOptions, context: ReplicaContext) {
     const { environment, settings } = context;
@@ -113,6 +113,7 @@ export class HostedReplica {
       ...options,
       settings,
       raft: options.tuning.raft,
+      announcesCommits: options.tuning.announcesCommits,
       seed: Number.parseInt(environment.randomHex(4), 16),
       origin: Number.parseInt(environment.randomHex(6), 16),
       outputs: this.#outputs(options),
@@ -129,7 +130,7 @@ export class HostedReplica {
 
   halt(): void {
     this.isHalted = true;
-    this.#cancelAnnouncement();
+    this.#cancelTimer();
   }
 
   /** Runs a function that uses the group or its disk, unless the replica has halted. */
@@ -157,13 +158,8 @@ export class HostedReplica {
         isReachable: (member: MemberId) =>
           network().connected(nodeOfMember(member)),
       },
-      ...tuning.announcesCommits && {
-        announceCommitAfter: (delayMs: number) => {
-          this.#cancelAnnouncement = environment.clock.after(
-            delayMs,
-            () => this.group.announceCommit(),
-          );
-        },
+      after: (delayMs, run) => {
+        this.#cancelTimer = environment.clock.after(delayMs, run);
       },
       sendSnapshot: (to, term) => this.snapshots.send(to, term),
       installSnapshot: (_disk, meta) => this.snapshots.install(meta),

@@ -8,7 +8,7 @@
 import type { Logger } from "../base/log.ts";
 import type { Group } from "../group/group.ts";
 
-/** About half of an index is in the heap, which V8 lets grow to 1.8 times its contents. */
+/** The history in an index is in the heap, and may be nearly all of it. */
 const HEAP_PART = 3 / 4;
 /** From this part of the limit on, compacted versions are removed sooner, so that they cause no refusals. */
 const TIGHT_PART = 3 / 4;

@@ -26,6 +26,8 @@ export interface ReadyCyclesOptions<T> {
   readonly clock: Pick<Clock, "nextIteration">;
   /** Sends the queued messages to the other nodes. */
   readonly flush: () => void;
+  /** False if `onIdle` would do nothing, which saves two iterations of the event loop. */
+  readonly hasIdleWork: (replicas: readonly T[]) => boolean;
   /** Called between cycles, with the replicas of the last one. */
   readonly onIdle: (replicas: readonly T[]) => void;
   /** Called if `flush` or `onIdle` throws. Then, no more cycles may run. */
@@ -86,6 +88,7 @@ export class ReadyCycles<T extends Participant> {
     this.#options.flush();
     this.#isInCycle = false;
     if (this.#woken.size > 0) return this.#start();
+    if (!this.#options.hasIdleWork(replicas)) return;
     // Two callbacks later, since the next one sends responses.
     this.#cancelIdleWork();
     this.#cancelIdleWork = this.#schedule(() => {

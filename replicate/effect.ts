@@ -113,6 +113,11 @@ export type Input =
      */
     readonly type: "flush";
     readonly announceCommit: Index;
+    /**
+     * Sends only to the followers whose answers made up the last majority, unless heartbeats are due. The
+     * next flush without it sends the rest. Default: false.
+     */
+    readonly isThrifty?: boolean;
   }
   | {
     /**

@@ -10,7 +10,7 @@
  */
 
 import { assert } from "../base/errors.ts";
-import type { Effect, MessageBody, RefusedReason } from "./effect.ts";
+import type { Effect, Input, MessageBody, RefusedReason } from "./effect.ts";
 import { entryBytes, type Log } from "./log.ts";
 import type {
   Configuration,
@@ -152,14 +152,30 @@ export class Leader {
   }
 
   /** Sends what became due in this Ready cycle. */
-  flush({ announceCommit }: { announceCommit: Index }): void {
-    if (this.#reads.begin()) this.#isHeartbeatDue = true;
+  flush(
+    { announceCommit, isThrifty = false }: Input & { type: "flush" },
+  ): void {
+    const hasNewRound = this.#reads.begin();
+    const mayWithhold = isThrifty && !this.#isHeartbeatDue;
     for (const [id, follower] of this.#followers) {
-      if (this.#isHeartbeatDue) this.#sendHeartbeat(id, follower);
+      follower.lacksRound ||= hasNewRound;
+      if (mayWithhold && !follower.isPrompt) continue;
+      const needsRound = follower.lacksRound && this.#reads.count > 0;
+      if (this.#isHeartbeatDue || needsRound) this.#sendHeartbeat(id, follower);
+      follower.lacksRound = false;
       this.#replicateTo(id, follower, { announceCommit });
     }
     this.#isHeartbeatDue = false;
     this.#answerReads();
+  }
+
+  /** True if the last flush has left out something that a request may need. */
+  get isWithholding(): boolean {
+    const { lastIndex } = this.#host.log;
+    return this.#followers.values().some((follower) =>
+      follower.lacksRound && this.#reads.count > 0 ||
+      follower.due(lastIndex, 0) === "entries"
+    );
   }
 
   /** Appends a batch; returns the reason if it is refused. */
@@ -437,6 +453,9 @@ export class Leader {
     const hadCommittedInTerm = this.hasCommittedInTerm;
     if (!this.#host.commitTo(index)) return;
     this.#uncommitted.settle(index);
+    for (const one of this.#followers.values()) {
+      one.isPrompt = one.match >= index;
+    }
     if (!hadCommittedInTerm) this.#reads.release(index);
     this.#configurationCommitted();
   }
@@ -467,7 +486,11 @@ export class Leader {
   #answerReads(): void {
     const { configuration } = this.#host.history.latest;
     const ready = this.#reads.takeConfirmed(configuration, this.#host.id);
+    if (ready.length === 0) return;
     for (const read of ready) this.#answerRead(read);
+    for (const [id, follower] of this.#followers) {
+      follower.isPrompt = this.#reads.hasConfirmed(id);
+    }
   }
 
   #answerRead({ from, id, index }: ReadAt): void {

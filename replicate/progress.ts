@@ -90,6 +90,10 @@ export class Inflights {
 
 /** The leader's state for one follower. */
 export class Progress {
+  /** True if the follower was part of the last majority that committed an entry or confirmed a read. */
+  isPrompt = true;
+  /** True while a thrifty flush has kept the newest round of reads from the follower. */
+  lacksRound = false;
   /** The follower's log matches and is durable up to here. Never decreases within a term. */
   #match: Index = 0;
   /** The next entry to send; always above `#match`. */

@@ -53,6 +53,8 @@ export class ReadRounds {
   /** Reads waiting for a majority, in order of their rounds. */
   #waiting: { round: number; reads: ReadAt[] }[] = [];
   #count = 0;
+  /** The newest round that a majority has acknowledged. */
+  #confirmed = 0;
   /** The newest round that each member has acknowledged. */
   readonly #acknowledged = new Map<MemberId, number>();
 
@@ -115,17 +117,22 @@ export class ReadRounds {
    */
   takeConfirmed(configuration: Configuration, id: MemberId): ReadAt[] {
     if (this.#waiting.length === 0) return [];
-    const confirmed = committedIndex(
+    this.#confirmed = committedIndex(
       configuration,
       (member) =>
         member === id ? this.#round : this.#acknowledged.get(member) ?? 0,
     );
-    const after = this.#waiting.findIndex((w) => w.round > confirmed);
+    const after = this.#waiting.findIndex((w) => w.round > this.#confirmed);
     const taken = this.#waiting
       .splice(0, after === -1 ? this.#waiting.length : after)
       .flatMap((waiting) => waiting.reads);
     this.#count -= taken.length;
     return taken;
+  }
+
+  /** True if a member belongs to the majority that {@linkcode takeConfirmed} has found last. */
+  hasConfirmed(member: MemberId): boolean {
+    return (this.#acknowledged.get(member) ?? 0) >= this.#confirmed;
   }
 
   /** For {@linkcode Replica.toJSON}. */

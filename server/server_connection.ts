@@ -18,6 +18,7 @@ import type { BatchClock } from "./call_statistics.ts";
 import { joinBytes, lengthOf, type Pieces } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
+import { recycle } from "../http2/byte_buffer.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import type { Http2Event } from "../http2/stream.ts";
 import { Http1Connection } from "./http1_connection.ts";
@@ -227,6 +228,8 @@ export class ServerConnection implements CallSender, HttpSender {
       const output = http.takeOutput();
       if (output.length === 0) break;
       this.#isBlocked = !this.#socket.write(output);
+      const isWritten = this.#socket.writableLength === 0;
+      if (isWritten && http !== this.#http1) recycle(output);
       for (const call of this.#calls) call.onSent();
       if (output.length < WRITE_STEP_BYTES) continue;
       this.#flushLater();

@@ -461,16 +461,33 @@ export class KeyValueService {
 
   // ---------------------------------------------------------------- reads
 
-  async get(key: Key, options: ReadOptions): Promise<StoredEntry | null> {
+  get(key: Key, options: ReadOptions): Promise<StoredEntry | null> {
+    return this.getAs(key, options, (entry) => entry);
+  }
+
+  /** Like {@linkcode get}. When `convert` is called, the store still has the state that was read. */
+  async getAs<T>(
+    key: Key,
+    options: ReadOptions,
+    convert: (entry: StoredEntry | null) => T,
+  ): Promise<T> {
     this.checkGet(key, options.revision);
     await this.#admission.readyFor(
       { type: "read", range: rangeOf(key) },
       options,
     );
-    return this.reads.run(() => this.getNow(key, options), {
-      ...options,
+    let bytes = 0;
+    const read = () => {
+      const entry = this.getNow(key, options);
+      if (entry !== null) bytes = entryBytes(entry);
+      return convert(entry);
+    };
+    const { reader, timeoutMs } = options;
+    return await this.reads.run(read, {
+      reader,
+      timeoutMs,
       kind: "key",
-      bytesOf: (entry) => entry === null ? 0 : entryBytes(entry),
+      bytesOf: () => bytes,
     });
   }
 

@@ -39,15 +39,16 @@ export interface ReadCall<T> extends CallLimits {
 export interface ResponseCall extends CallLimits {
   readonly kind: "key" | "range";
   /** The reader that the steps use. */
-  readonly ranges: Pick<RangeReader, "isSortingMany" | "sortedKeys">;
+  readonly ranges: Pick<
+    RangeReader,
+    "isSortingMany" | "sortedKeyBytes" | "forget"
+  >;
   /** Called once, when the response needs the store no longer. */
   readonly onEnd: () => void;
 }
 
 /** A response up to this size is encoded in one step. */
 const WHOLE_RESPONSE_BYTES_MAX = 2 * 1024 * 1024;
-/** A sorted response has a reference to each key of the index. */
-const SORTED_KEY_BYTES = 8;
 /** A smaller result isn't worth counting before its response does. */
 const COUNTED_BYTES_MIN = 4096;
 /** How long a read waits if the client has set no deadline. */
@@ -189,6 +190,7 @@ export class ReadQueue {
           : null;
       }, { kind, reader, timeoutMs, bytesOf: (all) => lengthOf(all ?? []) });
       if (whole !== null) return whole;
+      call.ranges.forget();
       const { largeResponses } = reader?.output ?? this.resources;
       await this.#acquire(largeResponses, 1, { reader, endMs: Infinity });
       onEnd = () => {
@@ -226,7 +228,7 @@ export class ReadQueue {
 
   #stream(parts: Parts, { reader, ranges, onEnd }: ResponseCall): ByteStream {
     const { sortedKeyBytes } = this.resources;
-    const keptBytes = ranges.sortedKeys * SORTED_KEY_BYTES;
+    const keptBytes = ranges.sortedKeyBytes;
     sortedKeyBytes.charge(keptBytes);
     const pieces = piecesOf(parts);
     const bytes = lengthOf(parts);

@@ -1,6 +1,6 @@
 /**
- * Finds the ids of keys by their hash: the unordered half of the key index (`key_index.ts`), which
- * stores the keys themselves. This is a hash table with open addressing and Robin Hood hashing.
+ * Finds the ids of keys by their hash: the unordered half of the key index (`key_index.ts`).
+ * This is a hash table with open addressing and Robin Hood hashing.
  *
  * ```text
  *   hash of "b"   101101…0110                slots of the part   hash   id   distance
@@ -19,7 +19,7 @@
  */
 
 import { assert } from "../base/errors.ts";
-import type { Key } from "./command.ts";
+import { type KeyArena, KeyView } from "./key_arena.ts";
 
 /** The highest bits of the hash select a part. */
 const PART_BITS = 6;
@@ -51,16 +51,13 @@ class Part {
 }
 
 export class HashIndex {
-  readonly #keyOf: (id: number) => Key;
+  readonly #keys: KeyArena;
   readonly #parts = Array.from({ length: PARTS }, () => new Part());
   #overflow = 0;
-  /** The last key passed to `find`, with its hash: a key that is not found is often added next. */
-  #lastKey: Key = "";
-  #lastHash = hashOf("");
 
-  /** `keyOf` must return the key of each id that was added. */
-  constructor(keyOf: (id: number) => Key) {
-    this.#keyOf = keyOf;
+  /** `keys` must have the key of each id that was added. */
+  constructor(keys: KeyArena) {
+    this.#keys = keys;
   }
 
   /** The number of keys, including overflow. For tests: it visits every part. */
@@ -74,10 +71,8 @@ export class HashIndex {
   }
 
   /** Returns the id of a key, or 0 if it doesn't exist or didn't fit. */
-  find(key: Key): number {
+  find(key: KeyView): number {
     const hash = hashOf(key);
-    this.#lastKey = key;
-    this.#lastHash = hash;
     const at = this.#find(key, hash);
     return at < 0 ? 0 : partOf(this.#parts, hash).slots[at + ID]!;
   }
@@ -85,23 +80,23 @@ export class HashIndex {
   /**
    * Returns the id in the home slot of a key: probably its own, otherwise that of another key or 0.
    */
-  homeId(key: Key): number {
+  homeId(key: KeyView): number {
     const hash = hashOf(key);
     const { slots } = partOf(this.#parts, hash);
     return slots[(hash << SLOT_BITS & slots.length - SLOT_NUMBERS) + ID]!;
   }
 
   /** Adds a key that must not exist yet. Its id must be positive. */
-  add(key: Key, id: number): void {
-    const hash = key === this.#lastKey ? this.#lastHash : hashOf(key);
+  add(key: KeyView, id: number): void {
+    const hash = hashOf(key);
     const part = partOf(this.#parts, hash);
     const slots = part.slots.length / SLOT_NUMBERS;
     if (part.size >= slots * 3 / 4) this.#grow(part);
-    this.#place(part, { hash, id });
+    this.#place(part, hash, id);
   }
 
   /** Deletes a key, which must exist. */
-  delete(key: Key): void {
+  delete(key: KeyView): void {
     const hash = hashOf(key);
     let at = this.#find(key, hash);
     if (at < 0) {
@@ -125,7 +120,7 @@ export class HashIndex {
   }
 
   /** Returns the offset of a key's slot in its part, or -1. */
-  #find(key: Key, hash: number): number {
+  #find(key: KeyView, hash: number): number {
     const { slots } = partOf(this.#parts, hash);
     const last = slots.length - SLOT_NUMBERS;
     let at = hash << SLOT_BITS & last;
@@ -133,14 +128,14 @@ export class HashIndex {
       const id = slots[at + ID]!;
       if (id === 0) return -1;
       if (slots[at + HASH] === hash) {
-        if (this.#keyOf(id) === key) return at;
+        if (this.#keys.compare(id, key) === 0) return at;
       } else if (distanceOf(slots, at) < distance) return -1;
       at = at + SLOT_NUMBERS & last;
     }
     return -1;
   }
 
-  #place(part: Part, { hash, id }: { hash: number; id: number }): void {
+  #place(part: Part, hash: number, id: number): void {
     const { slots } = part;
     const last = slots.length - SLOT_NUMBERS;
     let at = hash << SLOT_BITS & last;
@@ -172,7 +167,7 @@ export class HashIndex {
     part.size = 0;
     for (let at = 0; at < old.length; at += SLOT_NUMBERS) {
       const id = old[at + ID]!;
-      if (id !== 0) this.#place(part, { hash: old[at + HASH]!, id });
+      if (id !== 0) this.#place(part, old[at + HASH]!, id);
     }
   }
 
@@ -185,7 +180,7 @@ export class HashIndex {
         if (id === 0) continue;
         taken++;
         const hash = slots[at + HASH]!;
-        const key = this.#keyOf(id);
+        const key = this.#keys.view(id, new KeyView());
         assert(
           hashOf(key) === hash,
           `Slot of ${key} has another hash: ${hash}`,
@@ -208,21 +203,24 @@ function distanceOf(slots: Int32Array, at: number): number {
   return (at - (slots[at + HASH]! << SLOT_BITS) & last) >> SLOT_BITS;
 }
 
-/** Hashes a latin1 string like the 32-bit MurmurHash3. */
-export function hashOf(key: Key): number {
-  const { length } = key;
-  let hash = length;
-  let at = 0;
-  for (; at + 4 <= length; at += 4) {
+/** Hashes a key like the 32-bit MurmurHash3. */
+export function hashOf({ bytes, start, headBytes, long }: KeyView): number {
+  const end = start + headBytes;
+  let hash = headBytes;
+  let at = start;
+  for (; at + 4 <= end; at += 4) {
     hash = mix(
       hash,
-      key.charCodeAt(at) | key.charCodeAt(at + 1) << 8 |
-        key.charCodeAt(at + 2) << 16 | key.charCodeAt(at + 3) << 24,
+      bytes[at]! | bytes[at + 1]! << 8 | bytes[at + 2]! << 16 |
+        bytes[at + 3]! << 24,
     );
   }
   let rest = 0;
-  for (; at < length; at++) rest = rest << 8 | key.charCodeAt(at);
+  for (; at < end; at++) rest = rest << 8 | bytes[at]!;
   hash = mix(hash, rest);
+  for (at = headBytes; long !== null && at < long.length; at++) {
+    hash = mix(hash, long.charCodeAt(at));
+  }
   hash = Math.imul(hash ^ hash >>> 16, 0x85ebca6b);
   hash = Math.imul(hash ^ hash >>> 13, 0xc2b2ae35);
   return hash ^ hash >>> 16;

@@ -25,12 +25,14 @@ import { deadlineOf, isLease } from "../base/deadline.ts";
 import { DeadlineHeap } from "./deadline_heap.ts";
 import { sortByKey } from "./key_sort.ts";
 import { HashIndex } from "./hash_index.ts";
+import { KeyArena, KeyView } from "./key_arena.ts";
 import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
 import type { Key, KeyRange } from "./command.ts";
 import type { EntryMeta, ReadPoint } from "./range.ts";
-import type { ScannedVersion, VersionRow } from "./rows.ts";
+import type { VersionRow, VersionView } from "./rows.ts";
 
-type Version = VersionRow | ScannedVersion;
+/** What the index keeps of a version besides its key. */
+type Version = Omit<VersionView, "key">;
 
 /** A copy of the newest version of a key. It doesn't reflect later changes. */
 export interface KeyRecord {
@@ -57,28 +59,50 @@ const RECORDS_MAX = 2 ** 31 - 1;
 /** Takes about a millisecond. */
 const SORT_STEP_IDS = 4096;
 
-/** The four numbers of a record are adjacent: together they fill half a cache line. */
+/** The numbers of a record are adjacent, so that they share a cache line. */
 const REVISION = 0;
 const POSITION = 1;
 const CREATE_REVISION = 2;
 const VERSION = 3;
-const RECORD_NUMBERS = 4;
+const VALUE_BYTES = 4;
+const RECORD_NUMBERS = 5;
+const WORD = 2 ** 32;
 
 /** Approximate memory: of a key besides its characters, of a list of older versions, and of each one in it. */
-const KEY_BYTES = 96;
+const KEY_BYTES = 56;
 const OLDER_LIST_BYTES = 48;
 const OLDER_VERSION_BYTES = 24;
 const DEADLINE_BYTES = 24;
 
+const sought = new KeyView();
+
 class Chunk {
-  readonly numbers = new Float64Array(CHUNK_RECORDS * RECORD_NUMBERS);
-  readonly valueBytes = new Uint32Array(CHUNK_RECORDS);
-  readonly keys: Key[] = new Array<Key>(CHUNK_RECORDS).fill("");
+  /** The lower 32 bits of each number. */
+  readonly #low = new Uint32Array(CHUNK_RECORDS * RECORD_NUMBERS);
+  /** The higher bits. Most stores never need them. */
+  #high: Uint32Array | null = null;
   /** For each record the pairs of revision and position of its older versions, ascending. */
   older: (number[] | null)[] | null = null;
   leases: BigInt64Array | null = null;
   /** False if no key has had a lease. `leases` also has deadlines. */
   hasLeases = false;
+
+  get(id: number, field: number): number {
+    const at = id % CHUNK_RECORDS * RECORD_NUMBERS + field;
+    const high = this.#high;
+    return high === null ? this.#low[at]! : this.#low[at]! + high[at]! * WORD;
+  }
+
+  set(id: number, field: number, value: number): void {
+    const at = id % CHUNK_RECORDS * RECORD_NUMBERS + field;
+    this.#low[at] = value;
+    if (this.#high === null && value < WORD) return;
+    (this.#high ??= new Uint32Array(this.#low.length))[at] = value / WORD;
+  }
+
+  lease(id: number): bigint {
+    return this.leases === null ? 0n : this.leases[id % CHUNK_RECORDS]!;
+  }
 }
 
 /**
@@ -89,6 +113,7 @@ class Chunk {
  * free id, and are reused; the arrays never shrink.
  */
 class Records {
+  readonly keys = new KeyArena();
   readonly #chunks: Chunk[] = [new Chunk()];
   /** The next id that has never been used. */
   #end = 1;
@@ -103,7 +128,7 @@ class Records {
   }
 
   /** Adds a key with its first version and returns its id. */
-  add(row: Version): number {
+  add(key: KeyView, row: Version): number {
     const id = this.#free || this.#end;
     if (id === this.#end) {
       assert(id <= RECORDS_MAX, `Too many keys: more than ${RECORDS_MAX}`);
@@ -113,7 +138,7 @@ class Records {
       this.#end++;
     } else this.#free = this.revision(id);
     this.#size++;
-    this.#chunkOf(id).keys[id % CHUNK_RECORDS] = row.key;
+    this.keys.add(id, key);
     this.#write(id, row);
     this.bytes += this.bytesOf(id);
     return id;
@@ -121,10 +146,7 @@ class Records {
 
   /** Adds a newer version of a key. */
   append(id: number, row: Version): void {
-    const { numbers, older } = this.#chunkOf(id);
-    const at = id % CHUNK_RECORDS;
-    const from = at * RECORD_NUMBERS;
-    const revision = numbers[from + REVISION]!;
+    const revision = this.revision(id);
     // `assert` with a condition would build the message for every version.
     if (row.revision <= revision) {
       assert(
@@ -132,14 +154,17 @@ class Records {
         `Versions out of order: revision ${row.revision} after ${revision}`,
       );
     }
-    const position = numbers[from + POSITION]!;
-    const place = numbers[from + VERSION] === 0 ? -position : position;
-    const before = older?.[at] ?? null;
-    this.bytes -= this.bytesOf(id);
-    if (before === null) this.#setOlder(id, [revision, place]);
-    else before.push(revision, place);
+    const place = this.#place(id);
+    const before = this.older(id) as number[] | null;
+    if (before === null) {
+      this.bytes -= this.bytesOf(id);
+      this.#setOlder(id, [revision, place]);
+      this.bytes += this.bytesOf(id);
+    } else {
+      before.push(revision, place);
+      this.bytes += OLDER_VERSION_BYTES;
+    }
     this.#write(id, row);
-    this.bytes += this.bytesOf(id);
   }
 
   /**
@@ -148,62 +173,50 @@ class Records {
    */
   bytesOf(id: number): number {
     const older = this.older(id);
-    const keyBytes = KEY_BYTES + this.key(id).length;
+    const keyBytes = KEY_BYTES + this.keys.bytesOf(id);
     if (older === null) return this.version(id) === 0 ? 0 : keyBytes;
     return keyBytes + OLDER_LIST_BYTES + older.length / 2 * OLDER_VERSION_BYTES;
   }
 
   /** Removes a key that has no older versions. */
   remove(id: number): void {
-    const { keys, numbers, leases } = this.#chunkOf(id);
-    const at = id % CHUNK_RECORDS;
-    keys[at] = "";
-    numbers[at * RECORD_NUMBERS + REVISION] = this.#free;
-    if (leases !== null) leases[at] = 0n;
+    this.keys.delete(id);
+    this.#chunkOf(id).set(id, REVISION, this.#free);
+    this.setLease(id, 0n);
     this.#free = id;
     this.#size--;
   }
 
-  get(id: number): KeyRecord {
-    const { numbers, keys, leases } = this.#chunkOf(id);
-    const at = id % CHUNK_RECORDS;
-    const from = at * RECORD_NUMBERS;
+  get(id: number, key = this.keys.key(id)): KeyRecord {
+    const chunk = this.#chunkOf(id);
     return {
       id,
-      key: keys[at]!,
-      revision: numbers[from + REVISION]!,
-      position: numbers[from + POSITION]!,
-      createRevision: numbers[from + CREATE_REVISION]!,
-      version: numbers[from + VERSION]!,
-      lease: leases === null ? 0n : leases[at]!,
+      key,
+      revision: chunk.get(id, REVISION),
+      position: chunk.get(id, POSITION),
+      createRevision: chunk.get(id, CREATE_REVISION),
+      version: chunk.get(id, VERSION),
+      lease: chunk.lease(id),
     };
   }
 
   meta(id: number): EntryMeta {
-    const { numbers, keys, leases, valueBytes } = this.#chunkOf(id);
-    const at = id % CHUNK_RECORDS;
-    const from = at * RECORD_NUMBERS;
+    const chunk = this.#chunkOf(id);
     return {
-      key: keys[at]!,
-      createRevision: numbers[from + CREATE_REVISION]!,
-      modRevision: numbers[from + REVISION]!,
-      version: numbers[from + VERSION]!,
-      lease: leases === null ? 0n : leases[at]!,
-      position: numbers[from + POSITION]!,
-      valueBytes: valueBytes[at]!,
+      key: this.keys.key(id),
+      createRevision: chunk.get(id, CREATE_REVISION),
+      modRevision: chunk.get(id, REVISION),
+      version: chunk.get(id, VERSION),
+      lease: chunk.lease(id),
+      position: chunk.get(id, POSITION),
+      valueBytes: chunk.get(id, VALUE_BYTES),
     };
   }
 
   /** Reads all parts of a record into the processor's cache. The result depends on all of them. */
   touch(id: number): number {
-    const { numbers, keys, older } = this.#chunkOf(id);
-    const at = id % CHUNK_RECORDS;
-    const last = older?.[at]?.at(-1) ?? 0;
-    return numbers[at * RECORD_NUMBERS]! + keys[at]!.length + last;
-  }
-
-  key(id: number): Key {
-    return this.#chunkOf(id).keys[id % CHUNK_RECORDS]!;
+    const last = this.older(id)?.at(-1) ?? 0;
+    return this.revision(id) + this.keys.view(id, sought).byteAt(0) + last;
   }
 
   revision(id: number): number {
@@ -234,22 +247,18 @@ class Records {
 
   /** Removes the first `end` numbers of `older`. */
   dropOlder(id: number, end: number): void {
-    const older = this.older(id)!;
+    const older = this.older(id) as number[];
     this.bytes -= this.bytesOf(id);
-    this.#setOlder(id, end === older.length ? null : older.slice(end));
+    // A new array would have to be promoted to V8's old generation, and the old one be collected there.
+    if (end < older.length) older.splice(0, end);
+    else this.#setOlder(id, null);
     this.bytes += this.bytesOf(id);
   }
 
   /** Negative for a delete, and 0 if the key had no version yet. */
   positionAt(id: number, revision: number): number {
-    const { numbers, older } = this.#chunkOf(id);
-    const at = id % CHUNK_RECORDS;
-    const from = at * RECORD_NUMBERS;
-    if (numbers[from + REVISION]! <= revision) {
-      const position = numbers[from + POSITION]!;
-      return numbers[from + VERSION] === 0 ? -position : position;
-    }
-    const before = older?.[at] ?? null;
+    if (this.revision(id) <= revision) return this.#place(id);
+    const before = this.older(id);
     const found = olderAt(before, revision);
     return found < 0 ? 0 : before![found + 1]!;
   }
@@ -271,10 +280,11 @@ class Records {
   }
 
   *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    for (const { keys, leases, hasLeases } of this.#chunks) {
+    for (const [index, { leases, hasLeases }] of this.#chunks.entries()) {
       if (leases === null || !hasLeases) continue;
       for (const [at, lease] of leases.entries()) {
-        if (isLease(lease)) visit(keys[at]!, lease);
+        if (!isLease(lease)) continue;
+        visit(this.keys.key(index * CHUNK_RECORDS + at), lease);
       }
       yield;
     }
@@ -296,9 +306,13 @@ class Records {
     return this.#chunks[id >>> CHUNK_BITS]!;
   }
 
-  #number(id: number, which: number): number {
-    const from = id % CHUNK_RECORDS * RECORD_NUMBERS;
-    return this.#chunkOf(id).numbers[from + which]!;
+  #number(id: number, field: number): number {
+    return this.#chunkOf(id).get(id, field);
+  }
+
+  /** The position of the newest version; negative for a delete. */
+  #place(id: number): number {
+    return this.version(id) === 0 ? -this.position(id) : this.position(id);
   }
 
   #setOlder(id: number, older: number[] | null): void {
@@ -309,14 +323,11 @@ class Records {
 
   #write(id: number, row: Version): void {
     const chunk = this.#chunkOf(id);
-    const { numbers } = chunk;
-    const at = id % CHUNK_RECORDS;
-    const from = at * RECORD_NUMBERS;
-    numbers[from + REVISION] = row.revision;
-    numbers[from + POSITION] = row.position;
-    numbers[from + CREATE_REVISION] = row.createRevision;
-    numbers[from + VERSION] = row.version;
-    chunk.valueBytes[at] = "value" in row ? row.value.length : row.valueBytes;
+    chunk.set(id, REVISION, row.revision);
+    chunk.set(id, POSITION, row.position);
+    chunk.set(id, CREATE_REVISION, row.createRevision);
+    chunk.set(id, VERSION, row.version);
+    chunk.set(id, VALUE_BYTES, row.valueBytes);
     this.setLease(id, row.lease);
   }
 }
@@ -353,13 +364,13 @@ class LowestPositions {
 
 export class KeyIndex {
   readonly #records = new Records();
-  readonly #hashIndex = new HashIndex((id) => this.#records.key(id));
+  readonly #hashIndex = new HashIndex(this.#records.keys);
   /**
    * It is only used for ranges, because finding one of 100,000 keys takes seventeen comparisons, each
    * with a cache miss.
    */
   readonly #order = new KeyOrder({
-    keyOf: (id) => this.#records.key(id),
+    keys: this.#records.keys,
     isLive: (id) => this.isLive(id),
   });
   readonly deadlines = new DeadlineHeap((id) => this.#records.position(id));
@@ -368,12 +379,12 @@ export class KeyIndex {
   /** While it is false, `#order` is empty. */
   #isSorted: boolean;
 
-  /** With `isLoading`, only `get` and `append` may be called until {@linkcode sort} has run. */
+  /** With `isLoading`, only `load` may be called until {@linkcode sort} has run. */
   constructor({ isLoading = false } = {}) {
     this.#isSorted = !isLoading;
   }
 
-  /** True if `get` needs the order already, because the hash index had no room for a key. */
+  /** True if `load` needs the order already, because the hash index had no room for a key. */
   get mustSort(): boolean {
     return !this.#isSorted && this.#hashIndex.overflow > 0;
   }
@@ -385,7 +396,7 @@ export class KeyIndex {
     // No record has been removed yet, so the ids have no gaps.
     const ids = new Int32Array(records.size);
     for (let at = 0; at < ids.length; at++) ids[at] = at + 1;
-    yield* sortByKey(ids, (id) => records.key(id));
+    yield* sortByKey(ids, records.keys);
     for (let at = 0; at < ids.length; at++) {
       this.#order.push(ids[at]!);
       if ((at + 1) % SORT_STEP_IDS === 0) yield;
@@ -415,8 +426,8 @@ export class KeyIndex {
   }
 
   get(key: Key): KeyRecord | undefined {
-    const id = this.#find(key);
-    return id === 0 ? undefined : this.#records.get(id);
+    const id = this.#find(sought.ofString(key));
+    return id === 0 ? undefined : this.#records.get(id, key);
   }
 
   /**
@@ -425,9 +436,11 @@ export class KeyIndex {
    * several keys overlap.
    */
   prefetch(keys: readonly Key[]): void {
-    const ids = keys.map((key) => this.#hashIndex.homeId(key));
+    const ids = keys.map((key) => this.#hashIndex.homeId(sought.ofString(key)));
     let touched = 0;
-    for (const id of ids) touched += this.#records.touch(id);
+    for (const id of ids) {
+      if (id !== 0) touched += this.#records.touch(id) + this.#order.touch(id);
+    }
     // If the result weren't used, the compiler would remove the reads.
     assert(!Number.isNaN(touched), "A record has no revision");
   }
@@ -438,7 +451,7 @@ export class KeyIndex {
   }
 
   key(id: number): Key {
-    return this.#records.key(id);
+    return this.#records.keys.key(id);
   }
 
   /** True if the newest version of the key is a put. */
@@ -447,23 +460,43 @@ export class KeyIndex {
   }
 
   /** Adds the next version of a key; `found` must be the result of `get` for the key. */
-  append(row: Version, found: KeyRecord | undefined): void {
-    const records = this.#records;
-    if (found === undefined) {
-      const id = records.add(row);
-      this.#hashIndex.add(row.key, id);
-      if (row.lease !== 0n) this.deadlines.set(id, deadlineOf(row.lease));
-      if (row.version > 0) this.#live++;
-      if (!this.#isSorted) return;
-      this.#order.add(id);
-      this.#order.markChanged(id, row.revision);
-      return;
-    }
-    const { id } = found;
+  append(row: VersionRow, found: KeyRecord | undefined): void {
+    const { position, revision, createRevision, version, lease } = row;
+    const valueBytes = row.value.length;
+    const next = {
+      position,
+      revision,
+      createRevision,
+      version,
+      lease,
+      valueBytes,
+    };
+    if (found === undefined) this.#add(sought.ofString(row.key), next);
+    else this.#append(found.id, next);
+  }
+
+  /** Like {@linkcode append}, for a version from the disk. */
+  load(row: VersionView): void {
+    const id = this.#find(row.key);
+    if (id === 0) this.#add(row.key, row);
+    else this.#append(id, row);
+  }
+
+  #add(key: KeyView, row: Version): void {
+    const id = this.#records.add(key, row);
+    this.#hashIndex.add(key, id);
+    if (row.lease !== 0n) this.deadlines.set(id, deadlineOf(row.lease));
+    if (row.version > 0) this.#live++;
+    if (!this.#isSorted) return;
+    this.#order.add(id);
+    this.#order.markChanged(id, row.revision);
+  }
+
+  #append(id: number, row: Version): void {
     const change = Number(row.version > 0) - Number(this.isLive(id));
-    records.append(id, row);
+    this.#records.append(id, row);
     this.#live += change;
-    if (row.lease !== 0n || found.lease !== 0n) {
+    if (row.lease !== 0n || this.deadlines.size > 0) {
       this.deadlines.set(id, deadlineOf(row.lease));
     }
     if (!this.#isSorted) return;
@@ -542,9 +575,7 @@ export class KeyIndex {
   }
 
   /** The revision of the version, put or delete, that was current at `revision`; 0 if none was. */
-  revisionAt(key: Key, revision: number): number {
-    const id = this.#find(key);
-    if (id === 0) return 0;
+  revisionAt(id: number, revision: number): number {
     const newest = this.#records.revision(id);
     if (newest <= revision) return newest;
     const older = this.#records.older(id);
@@ -553,45 +584,51 @@ export class KeyIndex {
   }
 
   /** Removes the versions of a key up to the one at `revision`, which must not be the newest. */
-  dropThrough(key: Key, revision: number): void {
-    const id = this.#find(key);
+  dropThrough(id: number, revision: number): void {
     const older = this.#records.older(id);
     const at = olderAt(older, revision);
-    assert(older?.[at] === revision, `No older version at ${revision}`);
+    assert(older?.[at] === revision, () => `No older version at ${revision}`);
     this.#records.dropOlder(id, at + 2);
   }
 
   /** Removes the delete at `revision`, which must be the oldest remaining version. */
-  dropTombstone(key: Key, revision: number): void {
+  dropTombstone(id: number, revision: number): void {
     const records = this.#records;
-    const id = this.#find(key);
-    assert(id !== 0, `Delete of an unknown key at ${revision}`);
     const older = records.older(id);
     if (records.revision(id) === revision) {
       assert(
         records.version(id) === 0 && older === null,
-        `Only version at ${revision} is not a delete: version ${
-          records.version(id)
-        }`,
+        () =>
+          `Only version at ${revision} is not a delete: version ${
+            records.version(id)
+          }`,
       );
       this.#order.delete(id);
-      this.#hashIndex.delete(key);
+      this.#hashIndex.delete(records.keys.view(id, sought));
       records.remove(id);
       return;
     }
     assert(
       older !== null && older[0] === revision && older[1]! < 0,
-      `Oldest version at ${revision} is not a delete: ${older?.slice(0, 2)}`,
+      () =>
+        `Oldest version at ${revision} is not a delete: ${older?.slice(0, 2)}`,
     );
     records.dropOlder(id, 2);
   }
 
+  /** The id of a key that must have a version. */
+  idOf(key: KeyView): number {
+    const id = this.#find(key);
+    assert(id !== 0, "A row has a key that the index lacks");
+    return id;
+  }
+
   /** Returns the id of a key, or 0. */
-  #find(key: Key): number {
+  #find(key: KeyView): number {
     const id = this.#hashIndex.find(key);
     if (id !== 0 || this.#hashIndex.overflow === 0) return id;
     const next = this.#order.firstFrom(key);
-    return next !== 0 && this.#records.key(next) === key ? next : 0;
+    return next !== 0 && this.#records.keys.compare(next, key) === 0 ? next : 0;
   }
 
   /** Throws if an invariant is violated. For tests: it checks every version. */
@@ -604,8 +641,11 @@ export class KeyIndex {
     this.deadlines.assertInvariants();
     records.assertInvariants();
     this.visit({ start: "", end: null }, (id) => {
-      const key = records.key(id);
-      assert(this.#find(key) === id, `Cannot be found: ${key}`);
+      const key = this.key(id);
+      assert(
+        this.#find(sought.ofString(key)) === id,
+        `Cannot be found: ${key}`,
+      );
       if (this.isLive(id)) live++;
       const older = [...records.older(id) ?? [], records.revision(id)];
       for (let i = 2; i < older.length; i += 2) {

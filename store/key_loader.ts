@@ -11,15 +11,16 @@ import { LeaseIndex } from "./leases.ts";
 import { newRenewalIndex } from "./renewals.ts";
 import type { Rows } from "./rows.ts";
 
-/** Takes about a millisecond. */
-const STEP_ROWS = 512;
+/** Each takes about a millisecond. */
+const STEP_VERSIONS = 2048;
+const STEP_LEASES = 512;
 
 export class KeyLoader {
   readonly keys = new KeyIndex({ isLoading: true });
   readonly leases = new LeaseIndex();
   readonly renewals = newRenewalIndex();
   readonly #steps = this.#load();
-  #rows!: Pick<Rows, "scanVersions" | "leases">;
+  #rows!: Pick<Rows, "visitVersions" | "leases">;
   #position = 0;
 
   /** The position of the last row in the index. */
@@ -28,29 +29,15 @@ export class KeyLoader {
   }
 
   /** Adds the next rows; false after the last ones. All steps must get rows with the same content. */
-  step(rows: Pick<Rows, "scanVersions" | "leases">): boolean {
+  step(rows: Pick<Rows, "visitVersions" | "leases">): boolean {
     this.#rows = rows;
     return !this.#steps.next().done;
   }
 
   *#load(): Generator<void> {
     yield* this.#loadLeases();
-    for (;; yield) {
-      const page = this.#rows.scanVersions(this.#position + 1, STEP_ROWS);
-      for (const row of page) {
-        const renewedMs = row.lease === 0n
-          ? undefined
-          : this.renewals.get(row.position);
-        this.keys.append(
-          renewedMs === undefined
-            ? row
-            : { ...row, lease: leaseOfDeadline(renewedMs) },
-          this.keys.get(row.key),
-        );
-        if (this.keys.mustSort) yield* this.keys.sort();
-      }
-      this.#position = page.at(-1)?.position ?? this.#position;
-      if (page.length < STEP_ROWS) break;
+    for (; this.#loadVersions(); yield) {
+      if (this.keys.mustSort) yield* this.keys.sort();
     }
     yield* this.keys.sort();
     yield* this.keys.visitLeased((key, lease) =>
@@ -60,15 +47,33 @@ export class KeyLoader {
     );
   }
 
+  /** Returns false if no row was left. */
+  #loadVersions(): boolean {
+    const before = this.#position;
+    this.#rows.visitVersions(before + 1, STEP_VERSIONS, (row) => {
+      const renewedMs = row.lease === 0n
+        ? undefined
+        : this.renewals.get(row.position);
+      this.keys.load(
+        renewedMs === undefined
+          ? row
+          : { ...row, lease: leaseOfDeadline(renewedMs) },
+      );
+      this.#position = row.position;
+      return !this.keys.mustSort;
+    });
+    return this.#position > before;
+  }
+
   *#loadLeases(): Generator<void> {
     for (let last: bigint | null = null;; yield) {
-      const page = this.#rows.leases(last, STEP_ROWS);
+      const page = this.#rows.leases(last, STEP_LEASES);
       for (const row of page) {
         const position = renewedPosition(row.lease);
         if (position === null) this.leases.insert(row);
         else this.renewals.set(position, row.deadlineMs);
       }
-      if (page.length < STEP_ROWS) return;
+      if (page.length < STEP_LEASES) return;
       last = page.at(-1)!.lease;
     }
   }

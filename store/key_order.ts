@@ -1,6 +1,6 @@
 /**
- * The ids of all keys in key order: the ordered half of the key index (`key_index.ts`), which stores
- * the keys themselves. Each leaf knows how many of its keys exist now, so that the keys of a range
+ * The ids of all keys in key order: the ordered half of the key index (`key_index.ts`).
+ * Each leaf knows how many of its keys exist now, so that the keys of a range
  * are counted without visiting them, and when one of them last changed, so that watches skip quiet keys.
  *
  * ```text
@@ -15,7 +15,8 @@
  */
 
 import { assert } from "../base/errors.ts";
-import type { Key, KeyRange } from "./command.ts";
+import type { KeyRange } from "./command.ts";
+import { type KeyArena, KeyView } from "./key_arena.ts";
 
 /** A full leaf is divided into two halves. */
 const LEAF_IDS_MAX = 512;
@@ -30,6 +31,12 @@ class Leaf {
   live = 0;
   /** None of its keys has changed after this revision. */
   revision = 0;
+  /** Its place among all leaves that have been made, which never changes. */
+  readonly number: number;
+
+  constructor(number: number) {
+    this.number = number;
+  }
 }
 
 /** A place between two ids: before `leaves[leaf].ids[at]`. */
@@ -39,8 +46,7 @@ interface Place {
 }
 
 export interface KeyOrderOptions {
-  /** Returns the key of an id. */
-  readonly keyOf: (id: number) => Key;
+  readonly keys: KeyArena;
   /** True if the key exists now. */
   readonly isLive: (id: number) => boolean;
 }
@@ -55,12 +61,17 @@ export interface VisitOptions {
   readonly changedFrom?: number;
 }
 
+const sought = new KeyView();
+
 export class KeyOrder {
   readonly #options: KeyOrderOptions;
   /** Sorted by key. A leaf is empty only if there are no keys at all. */
-  readonly #leaves = [new Leaf()];
-  /** The leaf of each id. */
-  readonly #leafOf: Leaf[][] = [];
+  readonly #leaves = [new Leaf(0)];
+  /** By number, with the unused ones. */
+  readonly #allLeaves = [...this.#leaves];
+  readonly #unusedLeaves: Leaf[] = [];
+  /** The number of the leaf of each id. */
+  readonly #leafOf: Int32Array[] = [];
   #size = 0;
 
   constructor(options: KeyOrderOptions) {
@@ -73,7 +84,7 @@ export class KeyOrder {
 
   /** Adds an id, whose key must not exist yet. */
   add(id: number): void {
-    let { leaf: index, at } = this.#find(this.#options.keyOf(id));
+    let { leaf: index, at } = this.#find(this.#options.keys.view(id, sought));
     let leaf = this.#leaves[index]!;
     if (leaf.size === LEAF_IDS_MAX) {
       const next = this.#divide(index);
@@ -96,7 +107,7 @@ export class KeyOrder {
    */
   push(id: number): void {
     let leaf = this.#leaves.at(-1)!;
-    if (leaf.size >= PUSHED_IDS_MAX) this.#leaves.push(leaf = new Leaf());
+    if (leaf.size >= PUSHED_IDS_MAX) this.#leaves.push(leaf = this.#newLeaf());
     leaf.ids[leaf.size++] = id;
     this.#setLeaf(id, leaf);
     this.#size++;
@@ -111,11 +122,17 @@ export class KeyOrder {
     this.#size--;
     if (leaf.size > 0 || this.#leaves.length === 1) return;
     this.#leaves.splice(this.#leaves.indexOf(leaf), 1);
+    this.#unusedLeaves.push(leaf);
   }
 
   /** Call when a key begins to exist again (1) or ends (-1). */
   addLive(id: number, change: 1 | -1): void {
     this.#leaf(id).live += change;
+  }
+
+  /** Reads what {@linkcode markChanged} needs into the processor's cache. The result depends on it. */
+  touch(id: number): number {
+    return this.#leaf(id).revision;
   }
 
   /** Call for each version of a key. */
@@ -136,7 +153,7 @@ export class KeyOrder {
   }
 
   /** Returns the first id whose key is `key` or a later one, or 0. */
-  firstFrom(key: Key): number {
+  firstFrom(key: KeyView): number {
     const { leaf, at } = this.#find(key);
     const { ids, size } = this.#leaves[leaf]!;
     return at < size ? ids[at]! : this.#leaves[leaf + 1]?.ids[0] ?? 0;
@@ -196,26 +213,26 @@ export class KeyOrder {
     const last = this.#leaves.length - 1;
     const after = end === null
       ? { leaf: last, at: this.#leaves[last]!.size }
-      : this.#find(end);
-    return { first: this.#find(start), end: after };
+      : this.#find(sought.ofString(end));
+    return { first: this.#find(sought.ofString(start)), end: after };
   }
 
   /** Finds the place before the first key that is `key` or a later one. */
-  #find(key: Key): Place {
-    const { keyOf } = this.#options;
+  #find(key: KeyView): Place {
+    const { keys } = this.#options;
     const leaves = this.#leaves;
     // The last leaf that begins before the key, or the first one.
     let leaf = 0;
     for (let high = leaves.length; high - leaf > 1;) {
       const middle = leaf + high >>> 1;
-      if (keyOf(leaves[middle]!.ids[0]!) < key) leaf = middle;
+      if (keys.compare(leaves[middle]!.ids[0]!, key) < 0) leaf = middle;
       else high = middle;
     }
     const { ids, size } = leaves[leaf]!;
     let at = 0;
     for (let high = size; at < high;) {
       const middle = at + high >>> 1;
-      if (keyOf(ids[middle]!) < key) at = middle + 1;
+      if (keys.compare(ids[middle]!, key) < 0) at = middle + 1;
       else high = middle;
     }
     return { leaf, at };
@@ -224,7 +241,7 @@ export class KeyOrder {
   /** Moves the second half of a leaf to a new one, and returns that. */
   #divide(index: number): Leaf {
     const leaf = this.#leaves[index]!;
-    const next = new Leaf();
+    const next = this.#newLeaf();
     const half = leaf.size >>> 1;
     next.ids.set(leaf.ids.subarray(half, leaf.size));
     next.size = leaf.size - half;
@@ -240,21 +257,27 @@ export class KeyOrder {
     return next;
   }
 
+  #newLeaf(): Leaf {
+    const all = this.#allLeaves;
+    const leaf = this.#unusedLeaves.pop() ?? new Leaf(all.length);
+    leaf.revision = 0;
+    return all[leaf.number] = leaf;
+  }
+
   #leaf(id: number): Leaf {
-    return this.#leafOf[id >>> CHUNK_BITS]![id % CHUNK_IDS]!;
+    return this.#allLeaves[this.#leafOf[id >>> CHUNK_BITS]![id % CHUNK_IDS]!]!;
   }
 
   #setLeaf(id: number, leaf: Leaf): void {
-    const chunk = this.#leafOf[id >>> CHUNK_BITS] ??= new Array<Leaf>(CHUNK_IDS)
-      .fill(leaf);
-    chunk[id % CHUNK_IDS] = leaf;
+    const chunk = this.#leafOf[id >>> CHUNK_BITS] ??= new Int32Array(CHUNK_IDS);
+    chunk[id % CHUNK_IDS] = leaf.number;
   }
 
   /** Throws if an invariant is violated. For tests: it visits every key. */
   assertInvariants(): void {
-    const { keyOf, isLive } = this.#options;
+    const { keys, isLive } = this.#options;
     let size = 0;
-    let previous: Key | null = null;
+    let previous: string | null = null;
     for (const leaf of this.#leaves) {
       const ids = leaf.ids.subarray(0, leaf.size);
       assert(ids.length > 0 || this.#leaves.length === 1, "An empty leaf");
@@ -263,7 +286,7 @@ export class KeyOrder {
         `A leaf counts ${leaf.live} existing keys`,
       );
       for (const id of ids) {
-        const key = keyOf(id);
+        const key = keys.key(id);
         assert(previous === null || previous < key, `Out of order: ${key}`);
         assert(this.#leaf(id) === leaf, `In another leaf: ${key}`);
         previous = key;

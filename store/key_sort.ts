@@ -12,7 +12,7 @@
  */
 
 import type { Steps } from "../base/scheduler.ts";
-import type { Key } from "./command.ts";
+import { type KeyArena, KeyView } from "./key_arena.ts";
 
 /** Takes about a millisecond. */
 const STEP_IDS = 8192;
@@ -39,10 +39,10 @@ interface Part {
 /** Sorts ids in place by their keys, which must differ. */
 export function* sortByKey(
   ids: Int32Array,
-  keyOf: (id: number) => Key,
+  keys: KeyArena,
 ): Steps<void> {
   const { length } = ids;
-  const items = new Items(length, keyOf);
+  const items = new Items(length, keys);
   yield* inSteps(0, length, (start, end) => items.setIds(ids, start, end));
   const parts = [{ start: 0, end: length, depth: 0, used: ITEM_CHARACTERS }];
   let work = 0;
@@ -72,14 +72,15 @@ function* inSteps(
 
 class Items {
   readonly #numbers: Int32Array;
-  readonly #keyOf: (id: number) => Key;
+  readonly #keys: KeyArena;
+  readonly #view = new KeyView();
   /** For each bucket: its first item that may belong elsewhere, and its end. */
   readonly #next = new Int32Array(BUCKETS);
   readonly #ends = new Int32Array(BUCKETS);
 
-  constructor(length: number, keyOf: (id: number) => Key) {
+  constructor(length: number, keys: KeyArena) {
     this.#numbers = new Int32Array(length * ITEM_NUMBERS);
-    this.#keyOf = keyOf;
+    this.#keys = keys;
   }
 
   setIds(ids: Int32Array, start: number, end: number): void {
@@ -97,13 +98,13 @@ class Items {
   /** Skips what the keys have in common, and copies their next characters to the items. */
   *fill(part: Part): Steps<Part> {
     const { start, end, depth } = part;
-    const first = this.#key(start);
+    const first = this.#key(start, new KeyView());
     let shared = Math.min(first.length, depth + SKIP_CHARACTERS_MAX);
     yield* inSteps(start, end, (from, to) => {
       for (let at = from; at < to; at++) {
         const key = this.#key(at);
         let same = depth;
-        while (same < shared && digitOf(key, same) === digitOf(first, same)) {
+        while (same < shared && key.byteAt(same) === first.byteAt(same)) {
           same++;
         }
         shared = same;
@@ -166,7 +167,8 @@ class Items {
         numbers[other * ITEM_NUMBERS + word]!;
       if (difference !== 0) return difference < 0;
     }
-    return this.#key(one) < this.#key(other);
+    return this.#keys.compare(numbers[one * ITEM_NUMBERS]!, this.#key(other)) <
+      0;
   }
 
   #copyCharacters(at: number, depth: number): void {
@@ -174,7 +176,7 @@ class Items {
     for (let word = 1; word < ITEM_NUMBERS; word++) {
       let digits = 0;
       for (let count = 0; count < WORD_CHARACTERS; count++) {
-        digits = digits << CHARACTER_BITS | digitOf(key, depth++);
+        digits = digits << CHARACTER_BITS | key.byteAt(depth++) + 1;
       }
       this.#numbers[at * ITEM_NUMBERS + word] = digits;
     }
@@ -197,11 +199,7 @@ class Items {
     }
   }
 
-  #key(at: number): Key {
-    return this.#keyOf(this.#numbers[at * ITEM_NUMBERS]!);
+  #key(at: number, view = this.#view): KeyView {
+    return this.#keys.view(this.#numbers[at * ITEM_NUMBERS]!, view);
   }
-}
-
-function digitOf(key: Key, at: number): number {
-  return at < key.length ? key.charCodeAt(at) + 1 : 0;
 }

@@ -451,7 +451,8 @@ export class Mvcc {
 
   /** See {@linkcode KeyIndex.revisionAt}. */
   revisionAt(key: Key, revision: number): number {
-    return this.#keys.revisionAt(key, revision);
+    const record = this.#keys.get(key);
+    return record ? this.#keys.revisionAt(record.id, revision) : 0;
   }
 
   /** Of the first `keysMax` candidates in a range, the last change up to `through`; at least `after`. */
@@ -467,9 +468,8 @@ export class Mvcc {
     let rest: KeyRange | null = null;
     let visited = 0;
     index.visit(range, (id) => {
-      const key = index.key(id);
-      if (visited++ === keysMax) rest = { ...range, start: key };
-      else revision = Math.max(revision, index.revisionAt(key, through));
+      if (visited++ === keysMax) rest = { ...range, start: index.key(id) };
+      else revision = Math.max(revision, index.revisionAt(id, through));
       return rest === null;
     }, { changedFrom: after + 1 });
     return { revision, rest };
@@ -718,29 +718,29 @@ export class Mvcc {
       this.#physicalRevision = wanted;
     }
     const target = this.#physicalRevision;
-    const page = this.#rows.scanVersions(
-      this.#physicalPosition,
-      rowsMax,
-      REMOVAL_STEP_BYTES,
-    );
     const removed: number[] = [];
-    /** For each key the last revision to remove, except deletes that were current at `target`. */
-    const lost = new Map<Key, number>();
-    const tombstones: VersionMeta[] = [];
-    let done = (page.at(-1)?.position ?? Infinity) >= this.#position;
-    for (const row of page) {
-      done ||= row.revision > target;
-      if (row.revision > target) break;
-      this.#physicalPosition = row.position + 1;
-      const current = this.#keys.revisionAt(row.key, target);
-      if (row.revision < current) lost.set(row.key, row.revision);
-      else if (row.type === "delete" && current < target) tombstones.push(row);
-      else continue;
-      removed.push(row.position);
-    }
-    for (const [key, revision] of lost) this.#keys.dropThrough(key, revision);
-    for (const { key, revision } of tombstones) {
-      this.#keys.dropTombstone(key, revision);
+    /** For each key's id the last revision to remove, except deletes that were current at `target`. */
+    const lost = new Map<number, number>();
+    const tombstones = new Map<number, number>();
+    let bytes = 0;
+    let done = true;
+    this.#rows.visitVersions(this.#physicalPosition, rowsMax, (row) => {
+      const { position, revision } = row;
+      done = revision > target || position >= this.#position;
+      if (revision > target) return false;
+      this.#physicalPosition = position + 1;
+      const id = this.#keys.idOf(row.key);
+      const current = this.#keys.revisionAt(id, target);
+      const isLost = revision < current;
+      if (isLost || row.version === 0 && current < target) {
+        (isLost ? lost : tombstones).set(id, revision);
+        removed.push(position);
+      }
+      return (bytes += row.valueBytes) < REMOVAL_STEP_BYTES;
+    });
+    for (const [id, revision] of lost) this.#keys.dropThrough(id, revision);
+    for (const [id, revision] of tombstones) {
+      this.#keys.dropTombstone(id, revision);
     }
     if (removed.length > 0) this.#rows.removeVersions(removed);
     if (done) this.#physicalPosition = 0;

@@ -7,7 +7,8 @@
  *   pages    the same keys again ─▶ their values from disk      at the pace of the client
  * ```
  *
- * Both passes see the same state. Between them, only a sorted read keeps something: its keys.
+ * Both passes see the same state. A read that waits between them keeps nothing, or its keys if it is sorted.
+ * One that fits a single step doesn't search the index twice.
  *
  * @module
  */
@@ -29,6 +30,8 @@ import { sortInSteps } from "./sort.ts";
 export const KEYS_PER_STEP = 1000;
 /** A page ends with the entry that reaches this size. */
 export const PAGE_BYTES = 256 * 1024;
+/** The memory of a string in an array, besides its characters. */
+const STRING_BYTES = 24;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 /** The part of the store that ranges are read from. */
@@ -59,8 +62,11 @@ export type SizeOf = (meta: EntryMeta, valueBytes: number) => number;
 export class RangeReader {
   /** Becomes true one step before the reader begins to sort more keys than fit a step. */
   isSortingMany = false;
-  /** How many keys the selections keep in memory. */
-  sortedKeys = 0;
+  /** The approximate memory of the keys that the selections keep. */
+  sortedKeyBytes = 0;
+  #sortedKeys = 0;
+  /** What `select` has found. Null once the reader has had to wait. */
+  #selected: Map<RangeQuery, EntryMeta[]> | null = new Map();
   readonly #source: () => RangeSource;
   readonly #keysPerStep: number;
   /** Keys visited in the current step of `select`. */
@@ -85,15 +91,22 @@ export class RangeReader {
       keys === null ? this.#scan(query, max) : this.#look(query, { keys, max });
     let found = 0;
     let bytes = 0;
+    this.#selected?.set(query, []);
     // One more than the limit shows that entries were left out.
     for (const some of metas(wanted + 1)) {
+      const selected = this.#selected?.get(query);
       for (const meta of some) {
         if (++found > wanted) break;
+        selected?.push(meta);
         bytes += sizeOf(meta, keysOnly ? 0 : meta.valueBytes);
       }
       if (this.#isStepOver()) yield;
     }
-    const pages = () => this.#read(metas(Math.min(found, wanted)), query);
+    const pages = () => {
+      const selected = this.#selected?.get(query);
+      const max = Math.min(found, wanted);
+      return this.#read(selected ? [selected] : metas(max), query);
+    };
     return { count, more: found > wanted, bytes, pages };
   }
 
@@ -103,8 +116,14 @@ export class RangeReader {
     return this.#read(this.#scan(query, max), query);
   }
 
+  /** Call before the reader waits: thousands of waiting reads must not keep their entries. */
+  forget(): void {
+    this.#selected = null;
+  }
+
   #isStepOver(): boolean {
     if (this.#visited < this.#keysPerStep) return false;
+    this.forget();
     this.#visited = 0;
     return true;
   }
@@ -161,7 +180,7 @@ export class RangeReader {
   *#sort(query: RangeQuery, count: number): Steps<Key[]> {
     const { operation, operation: { sortTarget, sortOrder, limit } } = query;
     const max = limit === 0 ? Infinity : limit + 1;
-    if (this.sortedKeys + count > this.#keysPerStep) {
+    if (this.#sortedKeys + count > this.#keysPerStep) {
       this.isSortingMany = true;
       yield;
     }
@@ -182,7 +201,10 @@ export class RangeReader {
           ? this.#source().values(metas, query.at)
           : metas.map((meta) => meta[sortTarget]),
     });
-    this.sortedKeys += sorted.length;
+    this.#sortedKeys += sorted.length;
+    for (const { key } of sorted) {
+      this.sortedKeyBytes += STRING_BYTES + key.length;
+    }
     return sorted.map(({ key }) => key);
   }
 

@@ -6,6 +6,7 @@
  */
 import type { CatalogueRows, CatalogueState } from "./catalogue.ts";
 import type { Key } from "./command.ts";
+import type { KeyView } from "./key_arena.ts";
 import type { LeaseRows } from "./leases.ts";
 import type { SessionRows } from "./sessions.ts";
 import type { UserRows, UserState } from "./users.ts";
@@ -35,6 +36,11 @@ export interface ScannedVersion extends VersionMeta {
   readonly valueBytes: number;
 }
 
+/** A version during a scan, which reuses the object and its key for the next one. */
+export interface VersionView extends Omit<ScannedVersion, "key" | "type"> {
+  readonly key: KeyView;
+}
+
 export interface VersionRows {
   appendVersion(row: VersionRow): void;
   /** Throws `DkvError` DATA_CORRUPT if the checksum is wrong. */
@@ -42,15 +48,14 @@ export interface VersionRows {
   /** The values of several rows, in the same order. Throws like `readVersion`. */
   readValues(positions: readonly number[]): Uint8Array[];
   removeVersions(positions: readonly number[]): void;
-  /**
-   * Reads up to `limit` rows from position `from` on, in ascending order, without values. It may end
-   * earlier once their values have `bytesMax` bytes.
-   */
-  scanVersions(
+  /** Reads up to `limit` rows from position `from` on, in ascending order, without values. */
+  scanVersions(from: number, limit: number): ScannedVersion[];
+  /** Like `scanVersions`, without a new object for each row, until `visit` returns false. */
+  visitVersions(
     from: number,
     limit: number,
-    bytesMax?: number,
-  ): ScannedVersion[];
+    visit: (row: VersionView) => boolean,
+  ): void;
 }
 
 /**

@@ -92,6 +92,7 @@ const PURE_AREAS: readonly string[] = [
 const PURE_MODULES: readonly string[] = [
   "base/errors.ts",
   "node/health.ts",
+  "node/ticker.ts",
   "server/http1_connection.ts",
   "server/http1_request.ts",
 ];

@@ -531,6 +531,35 @@ Deno.test("journal: reuses the segments of dropped entries, but not before the c
   assertEquals(logOf(open(segments, { mark }), 91).length, 30);
 });
 
+Deno.test("journal: under steady load it writes each byte once, and gives surplus segments back when asked", () => {
+  const disk = new SmallDisk(Infinity);
+  const group = open(disk, { segmentBytes: 4 * MIB, reserve: 12 * MIB });
+  const { journal, log } = group;
+  const writeAndRelease = () => {
+    for (let count = 0; count < 16; count++) {
+      log.append(batch(log.lastIndex + 1, 1, 500 * KIB));
+      journal.sync();
+      while (journal.reserve());
+    }
+    log.drop(log.lastIndex);
+    release(group, log.lastIndex);
+  };
+  for (let round = 0; round < 3; round++) writeAndRelease();
+  disk.grownBytes = 0;
+  for (let round = 0; round < 5; round++) writeAndRelease();
+  assertEquals(disk.grownBytes, 0);
+  const before = disk.list().length;
+  journal.trim();
+  assert(disk.list().length < before && !journal.lacksReserve);
+  const start = log.lastIndex;
+  const mark = { start, frame: journal.frame, voidFrame: 0 };
+  for (let count = 0; count < 40; count++) {
+    log.append(batch(log.lastIndex + 1, 1, 500 * KIB));
+  }
+  journal.sync();
+  assertEquals(logOf(open(disk, { mark }), start + 1).length, 40);
+});
+
 Deno.test("journal: an entry larger than a segment gets a segment of its own", () => {
   const segments = new SegmentsInMemory();
   const { journal, log } = open(segments);
@@ -552,6 +581,7 @@ Deno.test("journal: an entry larger than a segment gets a segment of its own", (
 class SmallDisk implements Segments {
   readonly inner = new SegmentsInMemory();
   bytesMax: number;
+  grownBytes = 0;
 
   constructor(bytesMax: number) {
     this.bytesMax = bytesMax;
@@ -574,6 +604,7 @@ class SmallDisk implements Segments {
           throw new DkvError("DISK_FULL", "No space left");
         }
         segment.write(at, bytes);
+        this.grownBytes += grows;
       },
       sync: () => segment.sync(),
       startSync: (done) => segment.startSync(done),

@@ -1,10 +1,13 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
+import { existsSync } from "node:fs";
 import { crc32 } from "node:zlib";
 import { PAGE_BYTES } from "../../disk/schema.ts";
 import { SqliteRows, verifyCopy } from "../../disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";
+import { breakDisks } from "../harness/broken_disk.ts";
+import { eventually } from "../harness/cluster.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 import { TestStorage } from "./storage.ts";
 
@@ -320,6 +323,60 @@ needs(
       "in use by another process",
     );
     again.close();
+  },
+);
+
+/** A storage whose journal has filled two segments, with entries that the next commit makes unnecessary. */
+function withDroppedEntries(path: string) {
+  const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
+  const data = new Uint8Array(1024 * 1024);
+  for (let index = 1; index <= 10; index++) {
+    disk.appendEntries([{ index, term: 1, type: "batch", data }], null);
+    disk.sync();
+  }
+  disk.saveStoreState({ ...EMPTY_STATE, appliedIndex: 10, appliedTerm: 1 });
+  disk.dropEntries(10);
+  return { disk, isReleased: () => !existsSync(`${path}-log.1`) };
+}
+
+needs(
+  ["read", "write"],
+  "ReplicaStorage: the journal keeps what a commit covers until its sync in the background has succeeded",
+  async () => {
+    await using temp = await tempDir();
+    const { disk, isReleased } = withDroppedEntries(`${temp.path}/group.db`);
+    disk.commit({ inBackground: true });
+    assertEquals([disk.rows.dirty, isReleased()], [false, false]);
+    // A later sync may succeed although the first one has lost pages.
+    disk.commit();
+    assertEquals(isReleased(), false);
+    await eventually("the journal is released", isReleased);
+    disk.close();
+  },
+);
+
+needs(
+  ["read", "write"],
+  "ReplicaStorage: if the sync of a commit fails, the journal keeps everything, and no commit succeeds",
+  async () => {
+    await using temp = await tempDir();
+    for (const inBackground of [true, false]) {
+      const { disk, isReleased } = withDroppedEntries(
+        `${temp.path}/${inBackground}.db`,
+      );
+      {
+        using _ = breakDisks({ onlySyncs: true });
+        if (inBackground) disk.commit({ inBackground });
+        else assertThrows(() => disk.commit(), DkvError, "has failed");
+      }
+      if (inBackground) {
+        await eventually("the failure is noticed", () => disk.isCommitDue);
+        assertThrows(() => disk.commit(), DkvError, "has failed");
+        assertThrows(() => disk.makeSpace(), DkvError, "has failed");
+      }
+      assertEquals(isReleased(), false);
+      disk.abandon();
+    }
   },
 );
 

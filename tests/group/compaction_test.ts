@@ -50,21 +50,36 @@ class FakeStore {
   }
 }
 
-Deno.test("row removal: waits for as many rows as there are keys", () => {
-  const store = new FakeStore();
-  const removal = new RowRemoval();
-  for (const revision of [0, 99, 100, 199, 450, 1e6]) {
-    store.compact(revision);
-    tick(removal, store);
-  }
-  assertEquals(store.slices, [125, 125, 125]);
+Deno.test("row removal: waits for a row per key, and for up to three if the history is long anyway", () => {
+  const beginsAt = (history: number, rowsPerKeyMin = 1) => {
+    const store = new FakeStore();
+    const removal = Object.assign(new RowRemoval(), { rowsPerKeyMin });
+    for (let compactRevision = 0;; compactRevision++) {
+      const revision = compactRevision + history;
+      store.state = {
+        ...store.state,
+        compactRevision,
+        revision,
+        position: revision,
+      };
+      if (removal.isDue(store)) return compactRevision;
+    }
+  };
+  assertEquals([1, 200, 500, 600, 1e6].map((history) => beginsAt(history)), [
+    100,
+    100,
+    250,
+    300,
+    300,
+  ]);
+  assertEquals([beginsAt(1e6, 1 / 4), beginsAt(1e6, 0)], [25, 1]);
 });
 
 Deno.test("row removal: counts the rows that transactions wrote, not the transactions", () => {
   const store = new FakeStore();
   store.state = { ...store.state, position: 1e7 };
   const removal = new RowRemoval();
-  for (const revision of [9, 10]) {
+  for (const revision of [29, 30]) {
     store.compact(revision);
     tick(removal, store);
   }

@@ -41,13 +41,11 @@ class World {
   readonly dead = new Set<MemberId>();
   /** Every message that was sent. */
   readonly sent: Message[] = [];
-  /** How often the announcement of a commit index was delayed. */
-  delays = 0;
   /** The jobs that wait for a time slice; null while there is always time. */
   jobs: (() => boolean)[] | null = null;
   lost: (message: Message) => boolean = () => false;
   readonly #woken = new Set<MemberId>();
-  readonly #delayed = new Set<MemberId>();
+  readonly #delayed: (() => void)[] = [];
   #inFlight: Message[] = [];
 
   /** The requested snapshots. */
@@ -87,10 +85,7 @@ class World {
           ...mayQuiesce && {
             isReachable: (other: MemberId) => !this.dead.has(other),
           },
-          announceCommitAfter: () => {
-            this.delays++;
-            this.#delayed.add(member);
-          },
+          after: (_delayMs, run) => this.#delayed.push(run),
           sendSnapshot: (to) => this.snapshots.push({ from: member, to }),
           installSnapshot: () => new KeyLoader(),
           refused: (_, reason) => this.refusals.push(reason),
@@ -130,18 +125,17 @@ class World {
         if (!this.dead.has(member)) this.group(member).runCycle();
       }
       // The delay ends when nothing else is left to do.
-      if (announce && this.#inFlight.length === 0) {
-        for (const member of this.#delayed) {
-          this.group(member).announceCommit();
-        }
-        this.#delayed.clear();
-      }
+      if (announce && this.#inFlight.length === 0) this.endPauses();
       const arriving = this.#inFlight;
       this.#inFlight = [];
       for (const message of arriving) {
         if (!this.dead.has(message.to)) this.group(message.to).receive(message);
       }
     }
+  }
+
+  endPauses(): void {
+    for (const run of this.#delayed.splice(0)) run();
   }
 
   tick(count = 1): void {
@@ -224,7 +218,7 @@ class World {
   }
 
   #isBusy(announce: boolean): boolean {
-    const delays = announce ? this.#delayed.size : 0;
+    const delays = announce ? this.#delayed.length : 0;
     return this.#woken.size + delays + this.#inFlight.length > 0;
   }
 
@@ -706,12 +700,12 @@ Deno.test("group: a follower with watchers gets the commit index at once", () =>
   const put = (): void => {
     // Until the leader no longer assumes that clients of followers wait.
     world.tick(5);
-    world.delays = 0;
     world.put(leader, "a");
-    world.run();
+    world.run({ announce: false });
   };
   put();
-  assertGreater(world.delays, 0);
+  assertEquals(follower.store.revision, leader.store.revision - 1);
+  world.run();
   const watch = follower.watchers.add({
     caller: ANONYMOUS,
     range: { start: "a", end: null },
@@ -727,34 +721,90 @@ Deno.test("group: a follower with watchers gets the commit index at once", () =>
     cancel: () => {},
   });
   put();
-  assertEquals(world.delays, 0);
   assertEquals(revisions, [leader.store.revision]);
   watch.stop();
   put();
-  assertGreater(world.delays, 0);
+  assertEquals(follower.store.revision, leader.store.revision - 1);
   assertEquals(revisions, [leader.store.revision - 1]);
 });
 
-Deno.test("group: a commit index that was sent with entries is not announced again", () => {
+/** A leader whose followers have no waiting clients, after a write that has begun a pause. */
+function pausing() {
   const { world, leader } = elected();
-  world.tick(10); // Until no clients of followers wait.
-  const commits = () =>
-    [leader, ...world.followers].map(({ core }) => core.commit);
-  const before = leader.core.commit;
-  world.put(leader, "a");
+  world.tick(10);
+  const [prompt, other] = world.followers as [Group, Group];
+  const put = (key: string) => {
+    const { commit } = leader.core;
+    world.put(leader, key);
+    world.run({ announce: false });
+    return leader.core.commit > commit;
+  };
+  const read = () => {
+    const outcomes: unknown[] = [];
+    leader.read((error) => outcomes.push(error), 1000);
+    world.run({ announce: false });
+    return outcomes;
+  };
+  assert(put("first"));
+  assertEquals(other.core.lastIndex, leader.core.lastIndex);
+  world.sent.length = 0;
+  const sentTo = ({ member }: Group) =>
+    world.sent.filter(({ to }) => to === member);
+  return { world, leader, prompt, other, put, read, sentTo };
+}
+
+Deno.test("group: during a pause, requests go to a majority, and the other follower then gets one message", () => {
+  const { world, leader, other, put, read, sentTo } = pausing();
+  assertEquals([put("a"), read(), put("b"), put("c")], [
+    true,
+    [null],
+    true,
+    true,
+  ]);
+  assertEquals(sentTo(other), []);
+  world.endPauses();
   world.run({ announce: false });
-  assertEquals(commits(), [before + 1, before, before]);
-  world.put(leader, "b");
-  world.run({ announce: false });
-  assertEquals(commits(), [before + 2, before + 1, before + 1]);
-  // The delayed announcement is for the first write, which both followers know.
-  const count = world.sent.length;
-  leader.announceCommit();
-  world.run({ announce: false });
-  assertEquals(world.sent.length, count);
-  // The next one is for the second write.
+  assertEquals(sentTo(other).length, 1);
+  assertEquals(other.core.commit, leader.core.commit);
   world.run();
-  assertEquals(commits(), [before + 2, before + 2, before + 2]);
+  for (const { store } of world.followers) {
+    assertEquals(store.state, leader.store.state);
+  }
+});
+
+Deno.test("group: if the prompt follower stalls, requests wait only for the end of the pause, and only once", () => {
+  for (const kind of ["write", "read"]) {
+    const { world, leader, prompt, put, read } = pausing();
+    world.dead.add(prompt.member);
+    const outcomes = kind === "read" ? read() : [];
+    if (kind === "write") put("a");
+    assertEquals(leader.pending.proposals + leader.pending.reads, 1);
+    world.endPauses();
+    world.run({ announce: false });
+    assertEquals(leader.pending.proposals + leader.pending.reads, 0);
+    assertEquals(outcomes, kind === "read" ? [null] : []);
+    assertEquals([put("b"), put("c"), read()], [true, true, [null]]);
+  }
+});
+
+Deno.test("group: a follower's client doesn't wait for the end of a pause", () => {
+  const { world, leader, other, put } = pausing();
+  put("a");
+  let revision = 0;
+  other.read(() => revision = other.store.revision, 1000);
+  world.run({ announce: false });
+  assertEquals(revision, leader.store.revision);
+});
+
+Deno.test("group: a commit index that was sent with entries is not announced again", () => {
+  const { world, leader, prompt, put, sentTo } = pausing();
+  put("a");
+  assertEquals(prompt.core.commit, leader.core.commit - 1);
+  world.endPauses();
+  world.run({ announce: false });
+  assertEquals(sentTo(prompt).length, 1);
+  world.run();
+  assertEquals(prompt.core.commit, leader.core.commit);
 });
 
 Deno.test("group: a follower that returns gets all entries that it lacks", () => {

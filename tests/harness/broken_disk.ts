@@ -7,7 +7,7 @@
 import { StatementSync } from "node:sqlite";
 
 /** Makes every fsync and every commit of this process fail until the result is disposed of. */
-export function breakDisks(): Disposable {
+export function breakDisks({ onlySyncs = false } = {}): Disposable {
   const { syncData, syncDataSync } = Deno.FsFile.prototype;
   const { run } = StatementSync.prototype;
   const fail = () => {
@@ -16,7 +16,7 @@ export function breakDisks(): Disposable {
   Deno.FsFile.prototype.syncDataSync = fail;
   Deno.FsFile.prototype.syncData = () => Promise.try(fail);
   StatementSync.prototype.run = function (...values: unknown[]) {
-    if (/^commit/i.test(this.sourceSQL)) fail();
+    if (!onlySyncs && /^commit/i.test(this.sourceSQL)) fail();
     return Reflect.apply(run, this, values);
   };
   return {

@@ -7,6 +7,7 @@ Deno.test("cycles: a group that is closed in the middle of a cycle doesn't conti
   const callbacks: (() => void)[] = [];
   const cycles = new ReadyCycles({
     flush: () => {},
+    hasIdleWork: () => true,
     onIdle: () => {},
     onFailure: (error) => {
       throw error;

@@ -77,7 +77,7 @@ Deno.test("read queue: the large responses of a connection wait for each other, 
       yield;
       return [Uint8Array.of(1)];
     };
-    const ranges = { isSortingMany: false, sortedKeys: 0 };
+    const ranges = { isSortingMany: false, sortedKeyBytes: 0, forget() {} };
     void queue.respond(steps(), { ...own, ranges, onEnd() {} }).then((one) =>
       started.push(one as ByteStream)
     );

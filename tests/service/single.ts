@@ -92,7 +92,6 @@ export function newReplica(
     outputs: {
       send: () => {},
       wake,
-      announceCommitAfter: () => {},
       sendSnapshot: () => {},
       installSnapshot: () => new KeyLoader(),
       refused: () => {},

@@ -4,7 +4,21 @@
  * @module
  */
 import { hashOf } from "../../store/hash_index.ts";
+import { KeyArena, KeyView } from "../../store/key_arena.ts";
 import { Random } from "../sim/random.ts";
+
+const view = new KeyView();
+
+export function hashOfKey(key: string): number {
+  return hashOf(view.ofString(key));
+}
+
+/** The first key has id 1. */
+export function arenaOf(keys: readonly string[]): KeyArena {
+  const arena = new KeyArena();
+  for (const [at, key] of keys.entries()) arena.add(at + 1, view.ofString(key));
+  return arena;
+}
 
 /** Two words of the hash function: two different single words never collide. */
 const BLOCK_UNITS = 8;
@@ -35,7 +49,7 @@ function collision(
   for (const blocks = new Map<number, string>();;) {
     const units = Array.from({ length: BLOCK_UNITS }, () => random.below(256));
     const block = String.fromCharCode(...units);
-    const hash = hashOf(before + block + rest);
+    const hash = hashOfKey(before + block + rest);
     const other = blocks.get(hash);
     if (other !== undefined && other !== block) return [other, block];
     blocks.set(hash, block);

@@ -15,7 +15,12 @@ import {
   type StoreLimits,
   type UserRow,
 } from "../../store.ts";
-import type { ScannedVersion, VersionRow } from "../../store/rows.ts";
+import { KeyView } from "../../store/key_arena.ts";
+import type {
+  ScannedVersion,
+  VersionRow,
+  VersionView,
+} from "../../store/rows.ts";
 
 /** The defaults for tests. */
 export const TEST_LIMITS: StoreLimits = {
@@ -38,6 +43,10 @@ export const TEST_LIMITS: StoreLimits = {
   replicasMax: 3,
   drainingNodesMax: 2,
 };
+
+export function viewOf(row: ScannedVersion): VersionView {
+  return { ...row, key: new KeyView().ofString(row.key) };
+}
 
 export class FakeRows implements Rows {
   /** The index is the position - 1. Removed rows are undefined. */
@@ -100,6 +109,14 @@ export class FakeRows implements Rows {
     }
     this.rowsRead += page.length;
     return page;
+  }
+
+  visitVersions(
+    from: number,
+    limit: number,
+    visit: (row: VersionView) => boolean,
+  ): void {
+    this.scanVersions(from, limit).every((row) => visit(viewOf(row)));
   }
 
   clearKeys(): void {

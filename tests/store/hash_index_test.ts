@@ -1,24 +1,29 @@
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { AssertionError } from "../../base/errors.ts";
-import { HashIndex, hashOf } from "../../store/hash_index.ts";
+import { HashIndex } from "../../store/hash_index.ts";
+import { KeyArena, KeyView } from "../../store/key_arena.ts";
 import { latin1, runs } from "./arbitrary.ts";
-import { collidingKeys } from "./collisions.ts";
+import { collidingKeys, hashOfKey as hashOf } from "./collisions.ts";
 
-/** A hash index and a map with the same keys. Ids are indexes into `keys`. */
+const view = new KeyView();
+
+/** A hash index and a map with the same keys. */
 class Checked {
-  readonly keys: string[] = [""];
-  readonly index = new HashIndex((id) => this.keys[id]!);
+  readonly keys = new KeyArena();
+  readonly index = new HashIndex(this.keys);
+  #lastId = 0;
   readonly model = new Map<string, number>();
 
   add(key: string): void {
-    const id = this.keys.push(key) - 1;
-    this.index.add(key, id);
+    const id = ++this.#lastId;
+    this.keys.add(id, view.ofString(key));
+    this.index.add(view, id);
     this.model.set(key, id);
   }
 
   delete(key: string): void {
-    this.index.delete(key);
+    this.index.delete(view.ofString(key));
     this.model.delete(key);
   }
 
@@ -26,7 +31,11 @@ class Checked {
     this.index.assertInvariants();
     assertEquals(this.index.size, this.model.size);
     for (const key of asked) {
-      assertEquals(this.index.find(key), this.model.get(key) ?? 0, key);
+      assertEquals(
+        this.index.find(view.ofString(key)),
+        this.model.get(key) ?? 0,
+        key,
+      );
     }
   }
 }
@@ -62,6 +71,7 @@ Deno.test("hash index: 100,000 similar keys don't overflow", () => {
 
 Deno.test("hash index: the hash depends on the length and on every bit of the key", () => {
   const keys = ["", "\0", "\0\0", "\0\0\0\0", "\0\0\0\0\0", "abcd", "abcde"];
+  keys.push(...["", "a", "b"].map((end) => "x".repeat(300) + end));
   assertEquals(new Set(keys.map(hashOf)).size, keys.length);
   const key = "config/nodes/17";
   for (let unit = 0; unit < key.length; unit++) {
@@ -85,7 +95,8 @@ Deno.test("hash index: counts keys that don't fit because their hashes collide",
   for (const key of keys) checked.add(key);
   const others = [...checked.model.keys()].filter((key) => key.startsWith("o"));
   checked.compare(others);
-  const lost = () => keys.filter((key) => checked.index.find(key) === 0);
+  const lost = () =>
+    keys.filter((key) => checked.index.find(view.ofString(key)) === 0);
   assertEquals(lost().length, checked.index.overflow);
   // 65 keys fit, fewer where other keys take some of the slots.
   assertLess(Math.abs(checked.index.overflow - (128 - 65)), 20);
@@ -100,5 +111,5 @@ Deno.test("hash index: counts keys that don't fit because their hashes collide",
 Deno.test("hash index: deleting an unknown key throws", () => {
   const checked = new Checked();
   checked.add("a");
-  assertThrows(() => checked.index.delete("b"), AssertionError, "not added");
+  assertThrows(() => checked.delete("b"), AssertionError, "not added");
 });

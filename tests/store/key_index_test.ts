@@ -3,9 +3,12 @@ import fc from "fast-check";
 import { AssertionError } from "../../base/errors.ts";
 import { KeyIndex } from "../../store/key_index.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
-import type { ScannedVersion } from "../../store/rows.ts";
+import type { Rows, ScannedVersion } from "../../store/rows.ts";
 import { latin1, runs } from "./arbitrary.ts";
 import { collidingKeys } from "./collisions.ts";
+import { viewOf } from "./fake_rows.ts";
+
+const EMPTY = new Uint8Array(0);
 
 /** Adds a version; `version` 0 is a delete. Positions are ten times the revision. */
 function add(
@@ -14,7 +17,7 @@ function add(
   [revision, version]: [number, number],
 ): void {
   keys.append({
-    valueBytes: 0,
+    value: EMPTY,
     position: revision * 10,
     revision,
     key,
@@ -25,6 +28,9 @@ function add(
   }, keys.get(key));
   keys.assertInvariants();
 }
+
+/** The id of the first key. */
+const K = 1;
 
 /** put at 2 and 5, delete at 9, put at 11. */
 function example(): KeyIndex {
@@ -65,35 +71,34 @@ Deno.test("key index: dropThrough keeps the later versions", () => {
     ] as const
   ) {
     const keys = example();
-    keys.dropThrough("k", revision);
+    keys.dropThrough(K, revision);
     keys.assertInvariants();
     assertEquals(positions(keys, [2, 5, 9, 11]), [...left]);
-    assertEquals(keys.revisionAt("k", revision), 0);
+    assertEquals(keys.revisionAt(K, revision), 0);
   }
-  assertThrows(() => example().dropThrough("k", 3), AssertionError);
-  assertThrows(() => example().dropThrough("k", 11), AssertionError);
+  assertThrows(() => example().dropThrough(K, 3), AssertionError);
+  assertThrows(() => example().dropThrough(K, 11), AssertionError);
 });
 
 Deno.test("key index: revisionAt returns revisions of puts and deletes", () => {
   const keys = example();
-  const at = (revision: number) => keys.revisionAt("k", revision);
+  const at = (revision: number) => keys.revisionAt(K, revision);
   assertEquals([1, 2, 4, 5, 9, 10, 11, 99].map(at), [0, 2, 2, 5, 9, 9, 11, 11]);
-  assertEquals(keys.revisionAt("l", 99), 0);
 });
 
 Deno.test("key index: dropTombstone only removes the oldest version, and the key if no version is left", () => {
   const keys = example();
-  assertThrows(() => keys.dropTombstone("k", 9), AssertionError);
-  keys.dropThrough("k", 5);
-  keys.dropTombstone("k", 9);
+  assertThrows(() => keys.dropTombstone(K, 9), AssertionError);
+  keys.dropThrough(K, 5);
+  keys.dropTombstone(K, 9);
   keys.assertInvariants();
   assertEquals(positions(keys, [9, 11]), [0, 110]);
-  assertThrows(() => keys.dropTombstone("k", 11), AssertionError);
+  assertThrows(() => keys.dropTombstone(K, 11), AssertionError);
   add(keys, "k", [12, 0]);
-  assertThrows(() => keys.dropTombstone("k", 12), AssertionError);
-  keys.dropThrough("k", 11);
+  assertThrows(() => keys.dropTombstone(K, 12), AssertionError);
+  keys.dropThrough(K, 11);
   assertEquals([keys.live, keys.size], [0, 1]);
-  keys.dropTombstone("k", 12);
+  keys.dropTombstone(K, 12);
   assertEquals([keys.live, keys.size], [0, 0]);
 });
 
@@ -165,7 +170,7 @@ class Pair {
       lease: lease ?? 0n,
       valueBytes: 0,
     };
-    this.keys.append(row, this.keys.get(key));
+    this.keys.append({ ...row, value: EMPTY }, this.keys.get(key));
     this.model.set(key, [...versions, row]);
   }
 
@@ -174,11 +179,12 @@ class Pair {
     const versions = this.model.get(key) ?? [];
     const row = versions[which];
     if (row === undefined) return;
-    assertEquals(this.keys.revisionAt(key, row.revision), row.revision);
+    const { id } = this.keys.get(key)!;
+    assertEquals(this.keys.revisionAt(id, row.revision), row.revision);
     const last = versions.splice(0, which).at(-1);
-    if (last !== undefined) this.keys.dropThrough(key, last.revision);
+    if (last !== undefined) this.keys.dropThrough(id, last.revision);
     if (row.type === "put") return;
-    this.keys.dropTombstone(key, row.revision);
+    this.keys.dropTombstone(id, row.revision);
     versions.shift();
     if (versions.length === 0) this.model.delete(key);
   }
@@ -249,7 +255,9 @@ class Pair {
 
 /** Twice as many as fit in the hash index. */
 const COLLIDING = collidingKeys(7);
-const anyKey = fc.oneof(latin1(2), fc.constantFrom(...COLLIDING));
+/** The arena keeps longer keys in two parts. */
+const longKey = latin1(3).map((end) => "x".repeat(253) + end);
+const anyKey = fc.oneof(latin1(2), longKey, fc.constantFrom(...COLLIDING));
 const anyStep = fc.record({
   key: fc.nat({ max: 200 }),
   lease: fc.option(fc.constantFrom(0n, 0n, 1n, 2n ** 63n - 1n), { freq: 2 }),
@@ -278,6 +286,29 @@ Deno.test("key index: behaves like a map of lists, even if the hashes of many ke
   );
 });
 
+Deno.test("key index: keeps revisions and positions beyond 32 bits, next to small ones", () => {
+  const pair = new Pair();
+  for (const revision of [0, 2 ** 31 - 2, 2 ** 32 - 2, 2 ** 49]) {
+    pair.revision = revision;
+    for (const key of ["a", "b", `at ${revision}`]) {
+      pair.append(key, { lease: 0n });
+    }
+    pair.compare([...pair.model.keys()]);
+  }
+});
+
+Deno.test("key index: keys of changing lengths take the place of removed ones", () => {
+  const pair = new Pair();
+  for (const [round, length] of [3, 200, 1, 300, 40].entries()) {
+    const removed = [...pair.model.keys()].filter((_, at) => at % 7 !== 0);
+    for (const key of removed) pair.compact(key, 0);
+    for (let at = 0; at < 1500; at++) {
+      pair.append(`${at}/${round}`.padEnd(length, "\xff"), { lease: null });
+    }
+    pair.compare([...pair.model.keys(), ...removed]);
+  }
+});
+
 Deno.test("key index: reuses the ids of removed keys", () => {
   const pair = new Pair();
   const name = (at: number) => `key/${at}`;
@@ -295,7 +326,7 @@ Deno.test("key index: reuses the ids of removed keys", () => {
 });
 
 Deno.test("key index: loading gives the same index as adding the versions one by one", () => {
-  const prefix = fc.constantFrom("", "a", "a/", "x".repeat(150));
+  const prefix = fc.constantFrom("", "a", "a/", "x".repeat(253));
   const key = fc.tuple(prefix, latin1(3)).map((parts) => parts.join(""));
   const ALL = { start: "", end: null };
   const contentsOf = (keys: KeyIndex, changedFrom: number) => {
@@ -323,11 +354,13 @@ Deno.test("key index: loading gives the same index as adding the versions one by
             valueBytes: 0,
           }));
         const added = new KeyIndex();
-        for (const row of rows) added.append(row, added.get(row.key));
+        for (const row of rows) {
+          added.append({ ...row, value: EMPTY }, added.get(row.key));
+        }
         const loader = new KeyLoader();
-        const scanVersions = (from: number, limit: number) =>
-          rows.slice(from - 1, from - 1 + limit);
-        while (loader.step({ scanVersions, leases: () => [] }));
+        const visitVersions: Rows["visitVersions"] = (from, limit, visit) =>
+          rows.slice(from - 1, from - 1 + limit).map(viewOf).every(visit);
+        while (loader.step({ visitVersions, leases: () => [] }));
         assertEquals(
           contentsOf(loader.keys, rows.length - 3),
           contentsOf(added, rows.length - 3),

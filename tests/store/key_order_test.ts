@@ -1,13 +1,17 @@
 import { assert, assertEquals } from "@std/assert";
 import { KeyOrder } from "../../store/key_order.ts";
+import { arenaOf } from "./collisions.ts";
+
+const keyOf = (id: number) => String(id).padStart(8, "0");
+const arenaOfIds = (length: number) =>
+  arenaOf(Array.from({ length }, (_, at) => keyOf(at + 1)));
 
 Deno.test("key order: counts a range without visiting all of its keys", () => {
   const size = 20_000;
   const isLive = (id: number) => id % 3 !== 0;
-  const keyOf = (id: number) => String(id).padStart(8, "0");
   let visited = 0;
   const order = new KeyOrder({
-    keyOf,
+    keys: arenaOfIds(size),
     isLive: (id) => {
       visited++;
       return isLive(id);
@@ -30,7 +34,7 @@ Deno.test("key order: skips most deleted keys if only existing ones are needed",
   const size = 20_000;
   const last = size;
   const order = new KeyOrder({
-    keyOf: (id) => String(id).padStart(8, "0"),
+    keys: arenaOfIds(size),
     isLive: (id) => id === 1 || id === last,
   });
   for (let id = 1; id <= size; id++) order.add(id);

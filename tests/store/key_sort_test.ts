@@ -4,11 +4,12 @@ import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
 import { sortByKey } from "../../store/key_sort.ts";
+import { arenaOf } from "./collisions.ts";
 
 function assertSorts(keys: readonly string[]): void {
-  const ids = Int32Array.from(keys.keys());
-  for (const _step of sortByKey(ids, (id) => keys[id]!));
-  assertEquals(Array.from(ids, (id) => keys[id]), keys.toSorted());
+  const ids = Int32Array.from(keys.keys(), (at) => at + 1);
+  for (const _step of sortByKey(ids, arenaOf(keys)));
+  assertEquals(Array.from(ids, (id) => keys[id - 1]), keys.toSorted());
 }
 
 Deno.test("key sort: keys with long common parts, and keys that are prefixes of others", () => {
@@ -18,6 +19,7 @@ Deno.test("key sort: keys with long common parts, and keys that are prefixes of 
     "a",
     "/".repeat(9),
     "x".repeat(70),
+    "x".repeat(253),
   );
   const key = fc.array(piece, { maxLength: 6 }).map((all) => all.join(""));
   const keys = fc.uniqueArray(key, { maxLength: 600, size: "max" });

@@ -1,0 +1,115 @@
+/**
+ * Produces the ticks of a node. Waking a process costs more than a tick, so an idle node runs several at
+ * once: a leader when its heartbeats are due, and a follower when they arrive.
+ *
+ * ```text
+ *   tick            1    2    3    4    5    6    7    8    9
+ *   busy node       ●    ●    ●    ●    ●    ●    ●    ●    ●
+ *   idle leader          ●●        ●●        ✕
+ *   idle follower         ●●        ●●                 ●●●● ●     ticks one by one without a leader
+ * ```
+ *
+ * @module
+ */
+
+import type { Cancel, Clock } from "../base/clock.ts";
+import type { Settings } from "../base/config.ts";
+
+/** Ticks to catch up on after a pause; with more, the node would assume that its leader is dead. */
+const CATCH_UP_TICKS_MAX = 2;
+/** An idle node notices a deadline at most so many ticks apart. */
+const IDLE_TICKS_MAX = 2;
+/** An idle follower waits so much longer, so that the heartbeat comes before its timer. */
+const HEARTBEAT_SLACK_TICKS = 2;
+
+export interface TickerOptions {
+  readonly clock: Clock;
+  readonly settings: Pick<Settings, "tickMs" | "heartbeatTicks">;
+  readonly onTick: () => void;
+  /** The node's role if it has nothing to do but to exchange heartbeats; otherwise null. */
+  readonly idleRole: () => "leader" | "follower" | null;
+}
+
+export class Ticker {
+  readonly #options: TickerOptions;
+  #lastTickMs: number;
+  /** For how many ticks the timer was set. */
+  #sleepTicks = 1;
+  #cancelTimer: Cancel = () => {};
+  /** True if messages of the leader have arrived since the last ticks. */
+  #hasHeardLeader = false;
+  #isStopped = false;
+
+  constructor(options: TickerOptions) {
+    this.#options = options;
+    this.#lastTickMs = options.clock.nowMs();
+  }
+
+  /** Whole milliseconds since the last tick, limited in the same way as ticks after a pause. */
+  get sinceTickMs(): number {
+    const { clock, settings: { tickMs } } = this.#options;
+    const sinceMs = Math.floor(clock.nowMs() - this.#lastTickMs);
+    return Math.min(sinceMs, this.#ticksMax * tickMs);
+  }
+
+  start(): void {
+    this.#lastTickMs = this.#options.clock.nowMs();
+    this.#sleep(1);
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#cancelTimer();
+  }
+
+  /** Call before messages of another node are handled. */
+  onMessages({ isFromLeader }: { isFromLeader: boolean }): void {
+    this.#hasHeardLeader ||= isFromLeader;
+    if (this.#sleepTicks === 1 || this.#dueTicks === 0) return;
+    this.#cancelTimer();
+    this.#run();
+  }
+
+  get #ticksMax(): number {
+    return Math.max(CATCH_UP_TICKS_MAX, this.#sleepTicks);
+  }
+
+  get #dueTicks(): number {
+    const { clock, settings: { tickMs } } = this.#options;
+    return Math.floor((clock.nowMs() - this.#lastTickMs) / tickMs);
+  }
+
+  /** After a stall, the node reads the heartbeats that wait in its sockets before it counts the ticks. */
+  #sleep(ticks: number): void {
+    if (this.#isStopped) return;
+    const { clock, settings: { tickMs } } = this.#options;
+    const dueMs = this.#lastTickMs + ticks * tickMs;
+    const run = () => this.#run();
+    this.#sleepTicks = ticks;
+    this.#cancelTimer = clock.after(
+      Math.max(1, Math.ceil(dueMs - clock.nowMs())),
+      () => {
+        if (clock.nowMs() - dueMs < tickMs) run();
+        else this.#cancelTimer = clock.afterPoll(run);
+      },
+    );
+  }
+
+  #run(): void {
+    const { settings: { tickMs, heartbeatTicks }, onTick, idleRole } =
+      this.#options;
+    const due = this.#dueTicks;
+    // A timer may fire a little early.
+    if (due === 0) return this.#sleep(1);
+    this.#lastTickMs += due * tickMs;
+    const count = Math.min(due, this.#ticksMax);
+    for (let tick = 0; tick < count && !this.#isStopped; tick++) onTick();
+    const idleTicks = Math.min(heartbeatTicks, IDLE_TICKS_MAX);
+    const role = this.#isStopped ? null : idleRole();
+    if (role === "leader") this.#sleep(idleTicks);
+    else if (role === "follower" && this.#hasHeardLeader) {
+      this.#sleep(idleTicks + HEARTBEAT_SLACK_TICKS);
+    } else this.#sleep(1);
+    this.#hasHeardLeader = false;
+  }
+}
