@@ -38,6 +38,8 @@ interface KeyCalls<Call> {
   unsettled: number;
 }
 
+const DELETIONS_MIN = 512;
+
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /** Binary keys that differ may get the same name, which only orders more calls than necessary. */
@@ -46,7 +48,8 @@ export function nameOfKey(key: Key): string {
 }
 
 export class CallOrder<Call extends OrderedCall<Call>> {
-  readonly #byKey = new Map<string, KeyCalls<Call>>();
+  #byKey = new Map<string, KeyCalls<Call>>();
+  #deletions = 0;
 
   /** The latest write on one of these keys, if it is unsettled. A new write follows it. */
   lastWriteOn(keys: readonly string[]): Call | null {
@@ -85,12 +88,23 @@ export class CallOrder<Call extends OrderedCall<Call>> {
   /** Call when a call is settled. If it has failed, later calls wait for those that it was waiting for. */
   remove(call: Call): void {
     for (const key of call.keys) {
-      if (--this.#byKey.get(key)!.unsettled === 0) this.#byKey.delete(key);
+      if (--this.#byKey.get(key)!.unsettled === 0) this.#delete(key);
     }
     if (call.follows !== null) (call.earlier ??= []).push(call.follows);
     const left = call.earlier?.filter((one) => !one.settled || one.earlier);
     call.earlier = left?.length ? left : null;
     call.follows = null;
+  }
+
+  /**
+   * Replaces the map now and then. Once a table of a `Map` is in V8's old generation, it keeps everything
+   * alive that passes through that map (`base/sliding_map.ts`), which doubled the cost of a call.
+   */
+  #delete(key: string): void {
+    this.#byKey.delete(key);
+    if (++this.#deletions < DELETIONS_MIN + 2 * this.#byKey.size) return;
+    this.#byKey = new Map(this.#byKey);
+    this.#deletions = 0;
   }
 }
 

@@ -14,8 +14,8 @@
  * system metadata, and succeeds even when the disk is full, which terms, votes and deletes depend
  * on.
  *
- * Unless the disk is fast, the fsync runs in the background. Records that arrive meanwhile share the next
- * frame.
+ * The fsync runs in the background, unless the disk is fast and the frame is small. Records that arrive
+ * meanwhile share the next frame.
  *
  * A frame is written only after the frame before it has been synced. So a broken frame at the end
  * was interrupted by a crash and never acknowledged, while a broken frame before an intact one is
@@ -81,8 +81,8 @@ const FRAME_BYTES_MAX = 2 * 1024 * 1024;
 /** Space is allocated in steps of this size, so that no step takes long. */
 const EXTENSION = new Uint8Array(1024 * 1024);
 /**
- * Used segments are reused until there are so many spare ones, and twice the reserve. With less room for
- * what a commit releases, a busy journal would fill new segments with zeros, and so write everything twice.
+ * The journal keeps so many used segments as spares, and more until twice the reserve is allocated. With less
+ * room for what a commit releases, a busy journal would fill new segments with zeros, and so write everything twice.
  */
 const SPARES_MIN = 2;
 
@@ -114,6 +114,7 @@ export class Journal {
   #waitingForWrite: OnDurable[] = [];
   #waitingForSync: OnDurable[] = [];
   #isSyncing = false;
+  #isReleaseDue = false;
   /** After a failed fsync, the next one may succeed although data is lost. So none may follow. */
   #failure: { readonly error: unknown } | null = null;
   #isFull = false;
@@ -218,7 +219,6 @@ export class Journal {
    * afterwards.
    */
   sync(): void {
-    if (this.#failure !== null) throw this.#failure.error;
     this.#syncWritten();
     while (this.#unwritten.length > 0) {
       this.#writeFrame();
@@ -228,9 +228,15 @@ export class Journal {
 
   /** Makes the last frame durable without waiting for the sync in the background. */
   #syncWritten(): void {
+    if (this.#failure !== null) throw this.#failure.error;
     if (this.#durableFrame === this.#lastFrame) return;
     const beganMs = performance.now();
-    this.#current.segment.sync();
+    try {
+      this.#current.segment.sync();
+    } catch (error) {
+      this.#failure = { error };
+      throw error;
+    }
     this.#syncTimes?.observe((performance.now() - beganMs) / 1000);
     this.#durableFrame = this.#lastFrame;
   }
@@ -273,6 +279,11 @@ export class Journal {
   #endSync(error: unknown): void {
     if (error !== null) this.#failure ??= { error };
     this.#isSyncing = false;
+    try {
+      if (this.#isReleaseDue && !this.#isClosed) this.release();
+    } catch (error) {
+      this.#failure ??= { error };
+    }
     this.#continueSyncing();
   }
 
@@ -310,6 +321,9 @@ export class Journal {
    * it after a group's {@linkcode GroupLog.mark} has changed.
    */
   release(): void {
+    // Only the end of the sync in the background shows whether the last frame is durable.
+    this.#isReleaseDue = this.#isSyncing;
+    if (this.#isReleaseDue) return;
     while (this.#live.length > 1 && !this.#isNeeded(this.#live[0]!)) {
       this.#syncWritten(); // The last frame may be the only one that remains.
       this.#recycle(this.#live.shift()!);

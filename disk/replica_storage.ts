@@ -80,7 +80,7 @@ export interface ReplicaStorageOptions extends SqliteRowsOptions {
   readonly commitBytes?: number;
   /** How many calls of {@linkcode ReplicaStorage.commitSoon} it takes to commit. Default: 1. */
   readonly commitCalls?: number;
-  /** Gets the duration of each commit, in seconds. */
+  /** Gets the time for which each commit has blocked, in seconds. */
   readonly commitTimes?: Histogram;
 }
 
@@ -317,7 +317,8 @@ export class ReplicaStorage implements LogStorage {
 
   /**
    * Makes everything written so far durable. If the rows have to wait for space, the journal keeps
-   * their entries. So it does while they are synced `inBackground`, which one commit at a time may be.
+   * their entries. With `inBackground`, it doesn't wait for the sync of the rows, unless an earlier one is still
+   * running. The journal then keeps their entries until that sync has ended.
    *
    * @throws {DkvError} as {@linkcode ReplicaStorage.sync}, also for an earlier commit in the background
    */
@@ -327,19 +328,12 @@ export class ReplicaStorage implements LogStorage {
     if (!this.rows.dirty && (inBackground || !this.#isSyncingRows)) return;
     this.#markFrame();
     const beganMs = performance.now();
-    const observe = () =>
-      this.#options.commitTimes?.observe((performance.now() - beganMs) / 1000);
     if (inBackground && !this.#isSyncingRows) {
       this.#isSyncingRows = true;
-      this.rows.commit((error) => {
-        observe();
-        this.#onRowsSynced(error);
-      });
+      this.rows.commit((error) => this.#onRowsSynced(error));
       if (this.rows.isCommitPostponed) this.#isSyncingRows = false;
-    } else {
-      this.rows.commit();
-      observe();
-    }
+    } else this.rows.commit();
+    this.#options.commitTimes?.observe((performance.now() - beganMs) / 1000);
     this.#afterCommit();
   }
 

@@ -191,6 +191,7 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
     setFormat: redo.recording({
       run: (format) => db.exec(`PRAGMA user_version=${format}`),
     }),
+    location: rows("PRAGMA database_list"),
     walFrames: rows("PRAGMA wal_checkpoint(NOOP)"),
     ...rowStatements({ write, rows }),
     stateAll: rows("SELECT name, data, crc FROM state"),

@@ -377,6 +377,7 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       this.#options.checkpointer?.close();
       this.#sql.rollback.run();
+      this.#wal.close();
       this.#db.close();
     });
   }
@@ -384,6 +385,7 @@ export class SqliteRows implements Rows {
   /** Closes the file after an error, ignoring further errors. */
   abandon(): void {
     try {
+      this.#wal.close();
       this.#options.checkpointer?.close();
       this.#db.close();
     } catch {
@@ -449,6 +451,7 @@ export class SqliteRows implements Rows {
     this.#run(() => {
       this.#options.checkpointer?.settle(); // It must not keep the old file open.
       this.#sql.rollback.run();
+      this.#wal.close();
       this.#db.close();
       removeIfPresent(`${this.#path}-wal`);
       removeIfPresent(`${this.#path}-shm`);
@@ -475,16 +478,11 @@ export class SqliteRows implements Rows {
     const { walBytes: limitBytes, checkpointer = null } = this.#options;
     const db = this.#run(() => openDatabase(this.#path, this.#options));
     const sql = this.#run(() => prepareStatements(db, this.#redo));
-    const wal = new WriteAheadLog(this.#path, {
-      sql,
-      limitBytes,
-      checkpointer,
-    });
+    const wal = this.#run(() =>
+      new WriteAheadLog(this.#path, { sql, limitBytes, checkpointer })
+    );
     // A killed process may have left its last commit in the cache of the operating system.
-    this.#run(() => {
-      using log = wal.open();
-      log.sync();
-    });
+    this.#run(() => wal.sync());
     return { db, sql, wal };
   }
 
@@ -512,7 +510,6 @@ export class SqliteRows implements Rows {
       this.#sql.statePut.run(name, data, crc32(data));
     }
     this.#unsaved.clear();
-    using log = this.#wal.open();
     while (!this.#tryCommit()) {
       if (this.#options.reserve?.release()) continue;
       this.#isCommitPostponed = true;
@@ -521,7 +518,7 @@ export class SqliteRows implements Rows {
     this.#redo.clear();
     this.#isCommitPostponed = false;
     this.#dirty = false;
-    log.sync(onDurable);
+    this.#wal.sync(onDurable);
     return true;
   }
 

@@ -48,43 +48,11 @@ const LATE_PARTS = 4;
 /** A page in the log, with its header. */
 const FRAME_BYTES = PAGE_BYTES + 24;
 
-/**
- * One sync of a log, with a descriptor of its own. Linux reports a failed write to each descriptor that was
- * open by then, but maybe not to later ones. SQLite has no locks on this file that closing it could release.
- */
-class LogSync implements Disposable {
-  /** Null for a database without a log, and once the sync has begun. */
-  #file: Deno.FsFile | null = null;
-
-  constructor(path: string) {
-    if (path === ":memory:") return;
-    try {
-      this.#file = Deno.openSync(`${path}-wal`, { write: true });
-    } catch (error) {
-      if (!(error instanceof Deno.errors.NotFound)) throw error;
-    }
-  }
-
-  /** Blocks unless `onDurable` is given. */
-  sync(onDurable?: OnDurable): void {
-    const file = this.#file;
-    if (onDurable === undefined) return file?.syncDataSync();
-    if (file === null) return onDurable(null);
-    this.#file = null;
-    file.syncData().finally(() => file.close()).then(
-      () => onDurable(null),
-      onDurable,
-    );
-  }
-
-  [Symbol.dispose](): void {
-    this.#file?.close();
-  }
-}
-
 /** The log of an open file. */
 export class WriteAheadLog {
   readonly #path: string;
+  /** Null in memory. SQLite has no locks on this file that closing it could release. */
+  #file: Deno.FsFile | null;
   readonly #sql: Statements;
   readonly #limitBytes: number;
   readonly #checkpointer: Checkpointer | null;
@@ -108,6 +76,14 @@ export class WriteAheadLog {
     this.#sql = sql;
     this.#limitBytes = limitBytes;
     this.#checkpointer = checkpointer;
+    // If `path` is a symbolic link, the log is next to its target.
+    const [, , file] = sql.location.get() as unknown as [
+      number,
+      string,
+      string,
+    ];
+    const isFile = path !== ":memory:";
+    this.#file = isFile ? Deno.openSync(`${file}-wal`, { write: true }) : null;
   }
 
   /** True if the file has no space to take in the log. */
@@ -120,9 +96,16 @@ export class WriteAheadLog {
     return this.#restBytes;
   }
 
-  /** Call before the commit that is to be synced. */
-  open(): LogSync {
-    return new LogSync(this.#path);
+  /** Makes the commits so far durable. Blocks unless `onDurable` is given. */
+  sync(onDurable?: OnDurable): void {
+    if (onDurable === undefined) this.#file?.syncDataSync();
+    else if (this.#file === null) onDurable(null);
+    else this.#file.syncData().then(() => onDurable(null), onDurable);
+  }
+
+  close(): void {
+    this.#file?.close();
+    this.#file = null;
   }
 
   /** Starts or makes a checkpoint if the log has grown enough. Call it between two transactions. */

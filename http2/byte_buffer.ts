@@ -100,7 +100,7 @@ export class ByteBuffer {
     if (this.#length + bytes > this.#bytes.length) this.#grow(bytes);
   }
 
-  /** Returns all bytes, which never change afterwards, and empties the buffer. */
+  /** Returns all bytes, which change only after {@linkcode recycle}, and empties the buffer. */
   take(): Uint8Array {
     if (this.#length === 0) return NO_BYTES;
     // A large buffer is released anyway, so it needs no copy unless much of it is unused.

@@ -15,9 +15,7 @@
 import type { Cancel, Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 
-/** Ticks to catch up on after a pause; with more, the node would assume that its leader is dead. */
-const CATCH_UP_TICKS_MAX = 2;
-/** An idle node notices a deadline at most so many ticks apart. */
+/** So many ticks run together on an idle node. */
 const IDLE_TICKS_MAX = 2;
 /** An idle follower waits so much longer, so that the heartbeat comes before its timer. */
 const HEARTBEAT_SLACK_TICKS = 2;
@@ -70,8 +68,9 @@ export class Ticker {
     this.#run();
   }
 
+  /** Ticks to catch up on after a pause; with more, the node would assume that its leader is dead. */
   get #ticksMax(): number {
-    return Math.max(CATCH_UP_TICKS_MAX, this.#sleepTicks);
+    return this.#sleepTicks + (this.#sleepTicks > IDLE_TICKS_MAX ? 0 : 1);
   }
 
   get #dueTicks(): number {
@@ -101,8 +100,11 @@ export class Ticker {
     const due = this.#dueTicks;
     // A timer may fire a little early.
     if (due === 0) return this.#sleep(1);
-    this.#lastTickMs += due * tickMs;
     const count = Math.min(due, this.#ticksMax);
+    // Time that `sinceTickMs` has left out must never count, or a lease from that time would end early.
+    if (count === this.#ticksMax) {
+      this.#lastTickMs = this.#options.clock.nowMs();
+    } else this.#lastTickMs += count * tickMs;
     for (let tick = 0; tick < count && !this.#isStopped; tick++) onTick();
     const idleTicks = Math.min(heartbeatTicks, IDLE_TICKS_MAX);
     const role = this.#isStopped ? null : idleRole();

@@ -228,6 +228,7 @@ export class ServerConnection implements CallSender, HttpSender {
       const output = http.takeOutput();
       if (output.length === 0) break;
       this.#isBlocked = !this.#socket.write(output);
+      // Never true with TLS, whose writes end later.
       const isWritten = this.#socket.writableLength === 0;
       if (isWritten && http !== this.#http1) recycle(output);
       for (const call of this.#calls) call.onSent();

@@ -77,13 +77,16 @@ export class HashIndex {
     return at < 0 ? 0 : partOf(this.#parts, hash).slots[at + ID]!;
   }
 
-  /**
-   * Returns the id in the home slot of a key: probably its own, otherwise that of another key or 0.
-   */
-  homeId(key: KeyView): number {
-    const hash = hashOf(key);
+  /** Reads the home slot of a hash into the processor's cache. The result depends on it. */
+  touch(hash: number): number {
     const { slots } = partOf(this.#parts, hash);
-    return slots[(hash << SLOT_BITS & slots.length - SLOT_NUMBERS) + ID]!;
+    return slots[hash << SLOT_BITS & slots.length - SLOT_NUMBERS]!;
+  }
+
+  /** The id of the first key with this hash, or 0. */
+  probableId(hash: number): number {
+    const at = this.#find(null, hash);
+    return at < 0 ? 0 : partOf(this.#parts, hash).slots[at + ID]!;
   }
 
   /** Adds a key that must not exist yet. Its id must be positive. */
@@ -119,8 +122,8 @@ export class HashIndex {
     part.size--;
   }
 
-  /** Returns the offset of a key's slot in its part, or -1. */
-  #find(key: KeyView, hash: number): number {
+  /** Returns the offset of a key's slot in its part, or -1. Null stands for any key. */
+  #find(key: KeyView | null, hash: number): number {
     const { slots } = partOf(this.#parts, hash);
     const last = slots.length - SLOT_NUMBERS;
     let at = hash << SLOT_BITS & last;
@@ -128,7 +131,7 @@ export class HashIndex {
       const id = slots[at + ID]!;
       if (id === 0) return -1;
       if (slots[at + HASH] === hash) {
-        if (this.#keys.compare(id, key) === 0) return at;
+        if (key === null || this.#keys.compare(id, key) === 0) return at;
       } else if (distanceOf(slots, at) < distance) return -1;
       at = at + SLOT_NUMBERS & last;
     }

@@ -24,6 +24,8 @@ const CHUNK_BITS = 10;
 const CHUNK_KEYS = 1 << CHUNK_BITS;
 /** The room for new keys in a chunk, which bounds how often it is copied. */
 const SPARE_PART = 1 / 8;
+/** A node may have thousands of groups with few keys. */
+const GROWTH_MAX = 8;
 const NO_BYTES = new Uint8Array(0);
 
 /** Points to a key without allocating anything. Each `of…` method replaces the key. */
@@ -78,7 +80,7 @@ class Chunk {
   readonly spans = new Int32Array(CHUNK_KEYS);
   long: Map<number, Key> | null = null;
 
-  /** Drops the bytes of deleted keys, and makes room for as many keys of this size as there are ids. */
+  /** Drops the bytes of deleted keys, and makes room for more keys of this size, up to one for each id. */
   repack(moreBytes: number): void {
     const { bytes: old, spans } = this;
     let keys = 1;
@@ -87,7 +89,8 @@ class Chunk {
       if (span !== 0) keys++;
       total += span & HEAD_BYTES_MAX;
     }
-    const fullBytes = Math.max(total, total / keys * CHUNK_KEYS);
+    const fullBytes = total *
+      Math.max(1, Math.min(GROWTH_MAX, CHUNK_KEYS / keys));
     const bytes = new Uint8Array(Math.ceil(fullBytes * (1 + SPARE_PART)));
     let end = 0;
     for (let at = 0; at < CHUNK_KEYS; at++) {
@@ -133,6 +136,12 @@ export class KeyArena {
     view.headBytes = span & HEAD_BYTES_MAX;
     view.long = view.headBytes === HEAD_BYTES_MAX ? long!.get(id)! : null;
     return view;
+  }
+
+  /** Reads a key into the processor's cache. The result depends on it. */
+  touch(id: number): number {
+    const { bytes, spans } = this.#chunks[id >>> CHUNK_BITS]!;
+    return bytes[spans[id % CHUNK_KEYS]! >> LENGTH_BITS] ?? 0;
   }
 
   key(id: number): Key {

@@ -24,7 +24,7 @@ import type { Steps } from "../base/scheduler.ts";
 import { deadlineOf, isLease } from "../base/deadline.ts";
 import { DeadlineHeap } from "./deadline_heap.ts";
 import { sortByKey } from "./key_sort.ts";
-import { HashIndex } from "./hash_index.ts";
+import { HashIndex, hashOf } from "./hash_index.ts";
 import { KeyArena, KeyView } from "./key_arena.ts";
 import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
 import type { Key, KeyRange } from "./command.ts";
@@ -213,10 +213,17 @@ class Records {
     };
   }
 
-  /** Reads all parts of a record into the processor's cache. The result depends on all of them. */
-  touch(id: number): number {
-    const last = this.older(id)?.at(-1) ?? 0;
-    return this.revision(id) + this.keys.view(id, sought).byteAt(0) + last;
+  /** Reads all parts of these records into the processor's cache. The result depends on all of them. */
+  touch(ids: readonly number[]): number {
+    let sum = 0;
+    for (const id of ids) sum += this.revision(id);
+    for (const id of ids) sum += this.keys.touch(id);
+    for (const id of ids) sum += this.older(id)?.length ?? 0;
+    for (const id of ids) {
+      const older = this.older(id);
+      if (older !== null) sum += older[older.length - 1]!;
+    }
+    return sum;
   }
 
   revision(id: number): number {
@@ -433,14 +440,19 @@ export class KeyIndex {
   /**
    * Loads the records of keys that are about to change into the processor's cache. Each change
    * would otherwise wait for about six cache misses, one after the other; here the cache misses of
-   * several keys overlap.
+   * several keys overlap, which they do only in short loops.
    */
   prefetch(keys: readonly Key[]): void {
-    const ids = keys.map((key) => this.#hashIndex.homeId(sought.ofString(key)));
+    const hashes = keys.map((key) => hashOf(sought.ofString(key)));
+    const ids: number[] = [];
     let touched = 0;
-    for (const id of ids) {
-      if (id !== 0) touched += this.#records.touch(id) + this.#order.touch(id);
+    for (const hash of hashes) touched ^= this.#hashIndex.touch(hash);
+    for (const hash of hashes) {
+      const id = this.#hashIndex.probableId(hash);
+      if (id !== 0) ids.push(id);
     }
+    touched += this.#records.touch(ids);
+    for (const id of ids) touched += this.#order.touch(id);
     // If the result weren't used, the compiler would remove the reads.
     assert(!Number.isNaN(touched), "A record has no revision");
   }

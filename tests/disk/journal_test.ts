@@ -187,6 +187,26 @@ Deno.test("journal: records that arrive during a sync share the next frame", () 
   assertEquals([running, journal.dirty], [[], false]);
 });
 
+Deno.test("journal: releases segments only after the sync in the background has succeeded", () => {
+  for (const error of [null, new Error("Input/output error")]) {
+    const segments = new SlowSegments();
+    const { journal, log } = open(segments);
+    log.append(batch(1, 1, 3 * KIB));
+    journal.sync();
+    log.append(batch(2, 1, 3 * KIB));
+    const outcomes: unknown[] = [];
+    journal.afterSync((outcome) => outcomes.push(outcome));
+    release({ journal, log }, 1);
+    assertEquals([segments.list(), journal.dirty], [[1, 2], true]);
+    segments.running.shift()!(error);
+    assertEquals(outcomes, [error]);
+    assertEquals(segments.list(), error === null ? [2, 3] : [1, 2]);
+    if (error !== null) {
+      assertThrows(() => journal.release(), Error, error.message);
+    }
+  }
+});
+
 Deno.test("journal: a blocking sync doesn't hide the failure of one in the background", () => {
   const { running, journal, append, ended, afterCrash } = syncingInBackground();
   append();

@@ -59,6 +59,20 @@ Deno.test("ticker: an idle follower ticks when heartbeats arrive, and one by one
   ]);
 });
 
+Deno.test("ticker: the time that it counts never runs faster than the clock, however late its timer is", () => {
+  for (const role of [null, "leader"] as const) {
+    for (const lateMs of [10, 40, 90, 140, 1020]) {
+      const { node, ticker, runUntil } = start(role);
+      const countedMs = () => 50 * node.ticksMs.length + ticker.sinceTickMs;
+      runUntil(149);
+      node.stalledMs = lateMs;
+      const beforeMs = countedMs();
+      runUntil(1149);
+      assertLessOrEqual(countedMs() - beforeMs, 1000, `${role}, ${lateMs}`);
+    }
+  }
+});
+
 Deno.test("ticker: after a stall, no node catches up on half an election timeout", () => {
   for (const role of [null, "leader", "follower"] as const) {
     const { node, ticker, runUntil } = start(role);
