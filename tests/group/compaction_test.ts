@@ -124,7 +124,7 @@ Deno.test("row removal: keeps pace with the writes, and hurries if it is behind 
   assert(busyRows > 2 * 5000 && busyRows < Infinity, `${busyRows} rows`);
   assertEquals(rowsAfter({}), idleRows);
   assertEquals(
-    rowsAfter({ compactRevision: 2 * store.metrics.keys }),
+    rowsAfter({ compactRevision: 4 * store.metrics.keys }),
     Infinity,
   );
   assertEquals(rowsAfter({ compactRevision: 0 }), idleRows);

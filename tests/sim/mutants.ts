@@ -102,8 +102,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 12,
     what: "compaction drops a delete that a watch can start at",
     file: "store/mvcc.ts",
-    find: 'row.type === "delete" && current < target',
-    replace: 'row.type === "delete"',
+    find: "row.version === 0 && current < target",
+    replace: "row.version === 0",
   },
   {
     name: "failed-write-ignored",
