@@ -495,6 +495,16 @@ test("reads are spread over the followers, writes go to the leader", async () =>
   assertEquals(nodes[0].messages.at(-1)?.operations.length, 3);
 });
 
+test("many reads that are issued together are divided among the followers", async () => {
+  await using stack = new AsyncDisposableStack();
+  const nodes = await startThree(stack);
+  await using kv = await open(...nodes);
+  await useAllFollowers(kv, nodes);
+  for (const node of nodes) node.messages.length = 0;
+  await Promise.all(Array.from({ length: 256 }, (_, at) => kv.get(`${at}`)));
+  assertEquals(counts(nodes), [0, 128, 128]);
+});
+
 test("writes go to the leader that a response names", async () => {
   await using stack = new AsyncDisposableStack();
   const nodes = await startThree(stack);

@@ -81,6 +81,8 @@ const OMITTED: readonly string[] = [
   "replicate/progress.ts #bytes",
   "replicate/progress.ts #limits",
   "replicate/read_index.ts #count",
+  // Only thrifty flushes depend on it. The search has none, because it delays messages itself.
+  "replicate/read_index.ts #confirmed",
 ];
 
 needs(["read"], "explore: toJSON has every field of the Raft core", () => {

@@ -73,6 +73,21 @@ Deno.test("store/range_read: only pages read rows, a few each, all of one revisi
   assertEquals(entries, expected);
 });
 
+Deno.test("store/range_read: a read of one step searches the index once, unless it has to wait", () => {
+  const { store } = filled();
+  const results = [false, true].map((waits) => {
+    let searches = 0;
+    const { ranges } = store;
+    const scan = ranges.scan.bind(ranges);
+    ranges.scan = (...args) => (searches++, scan(...args));
+    const reader = new RangeReader(() => ranges);
+    const { pages } = allSteps(reader.select(queryOf(store)));
+    if (waits) reader.forget();
+    return { keys: [...pages()].flat().map(({ key }) => key), searches };
+  });
+  assertEquals(results, [1, 2].map((searches) => ({ keys: KEYS, searches })));
+});
+
 Deno.test("store/range_read: a pin keeps a compacted revision until it ends or expires", () => {
   for (const expires of [false, true]) {
     const { store } = filled();
