@@ -9,7 +9,7 @@ const BYTES_MIN = 4096;
 /** A larger buffer is released once its bytes were taken: there may be thousands. */
 const KEPT_BYTES_MAX = 16 * 1024;
 
-/** Clearing new memory for each part of a large response took a tenth of its time. */
+/** Each part of a large response would otherwise need new memory, which must be cleared. */
 const RECYCLED = {
   countMax: 4,
   bytesMin: 128 * 1024,
