@@ -70,7 +70,7 @@ const WAITING_BYTES_MAX = 256 * 1024 * 1024;
 const OPERATION_OVERHEAD_BYTES = 400;
 /** Operations share a message up to this size: see `LIMITS.requestElementsMax`. */
 const MESSAGE_BYTES = 128 * 1024;
-/** More reads are divided among the followers, which then work at the same time, and while the client does. */
+/** The client divides larger batches of reads among the followers, so that they work in parallel. */
 const MESSAGE_READS_MAX = 128;
 /** More than a message needs besides its operations. */
 const HEAD_BYTES = 128;

@@ -13,7 +13,7 @@ import { isNoSpace, parentDirectory, syncDirectory } from "../base/files.ts";
  * syncs block until so many in a row have taken this long.
  */
 const SLOW_SYNCS = { count: 4, durationMs: 1 } as const;
-/** So many bytes for one sync are a sign of a busy node, which has better things to do than to wait. */
+/** A frame of this size means that the node is busy, so its sync runs in the background. */
 const BUSY_BYTES = 4096;
 /** A sync in the background is timed with this precision while the event loop is busy. */
 const TIMING_STEP_MS = 10;

@@ -42,14 +42,14 @@ export interface PacingOptions {
 export class Pacing {
   readonly #options: PacingOptions;
   #clientsWaitTicks = 0;
-  /** Followers without this commit index are sent it, even if there are no entries to send. */
+  /** The leader sends this commit index to each follower that lacks it, even without new entries. */
   #dueCommit: Index = 0;
   /** The commit index that becomes due when the pause ends. */
   #nextCommit: Index = 0;
   #isPausing = false;
-  /** True from when all followers have been sent a request until the pause ends. */
+  /** True after the leader has sent a request to all followers, until the pause ends. */
   #isThrifty = false;
-  /** If requests are further apart than a pause, none would save a message. */
+  /** A pause saves messages only if the next request arrives before it ends. */
   #lastRequestMs = 0;
 
   constructor(options: PacingOptions) {

@@ -15,9 +15,9 @@
 import type { Cancel, Clock } from "../base/clock.ts";
 import type { Settings } from "../base/config.ts";
 
-/** So many ticks run together on an idle node. */
+/** An idle leader runs at most this many ticks each time it wakes. */
 const IDLE_TICKS_MAX = 2;
-/** An idle follower waits so much longer, so that the heartbeat comes before its timer. */
+/** An idle follower sleeps this much longer, so that the heartbeat arrives before its timer fires. */
 const HEARTBEAT_SLACK_TICKS = 2;
 
 export interface TickerOptions {

@@ -122,7 +122,7 @@ export class HashIndex {
     part.size--;
   }
 
-  /** Returns the offset of a key's slot in its part, or -1. Null stands for any key. */
+  /** Returns the offset of a key's slot in its part, or -1. If `key` is null, only the hash must match. */
   #find(key: KeyView | null, hash: number): number {
     const { slots } = partOf(this.#parts, hash);
     const last = slots.length - SLOT_NUMBERS;
