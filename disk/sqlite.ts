@@ -154,9 +154,10 @@ export class SqliteRows implements Rows {
     return this.#run(() => this.#versions.values(positions));
   }
 
-  removeVersions(positions: readonly number[]): void {
-    if (positions.length === 0) return;
-    this.#write(() => this.#versions.remove(positions));
+  removeVersions(positions: readonly number[]): number {
+    if (positions.length === 0) return 0;
+    this.#dirty = true;
+    return this.#run(() => this.#versions.remove(positions));
   }
 
   scanVersions(from: number, limit: number): ScannedVersion[] {

@@ -247,6 +247,10 @@ export class Block extends BlockMeta {
     this.#value = value;
   }
 
+  get valueBytes(): number {
+    return this.#value.length;
+  }
+
   /** The versions in the block, but for those at some positions. Their values are views of the row. */
   versions(without?: ReadonlySet<number>): VersionRow[] {
     const versions: VersionRow[] = [];

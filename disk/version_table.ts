@@ -37,6 +37,8 @@ const BUFFER_BYTES_MAX = 1024 * 1024;
 const FLUSH_VERSIONS = 16;
 const FLUSH_BYTES = 2000;
 const PAGE_BLOCKS_MAX = 128;
+/** Removing a version reads its block, so a removal ends after so many bytes. */
+const REMOVAL_BYTES_MAX = 1024 * 1024;
 
 /** The positions above `after`, up to `last`. A page has at most `bytesMax` bytes, or one block. */
 export interface BlockRange {
@@ -149,19 +151,22 @@ export class VersionTable {
     return values;
   }
 
-  remove(positions: readonly number[]): void {
+  /** See {@linkcode VersionRows.removeVersions}. */
+  remove(positions: readonly number[]): number {
     this.flush();
-    const ascending = positions.toSorted((a, b) => a - b);
-    for (let at = 0; at < ascending.length;) {
-      const block = this.#blockOf(ascending[at]!);
+    let at = 0;
+    for (let bytes = 0; at < positions.length && bytes < REMOVAL_BYTES_MAX;) {
+      const block = this.#blockOf(positions[at]!);
       assert(
-        block !== null && ascending[at]! <= block.last,
-        `Version ${ascending[at]} was removed before`,
+        block !== null && positions[at]! <= block.last,
+        `Version ${positions[at]} was removed before`,
       );
       const gone = new Set<number>();
-      while (ascending[at]! <= block.last) gone.add(ascending[at++]!);
+      while (positions[at]! <= block.last) gone.add(positions[at++]!);
       this.#shrink(block, gone);
+      bytes += block.valueBytes;
     }
+    return at;
   }
 
   /** Up to `limit` versions from position `from` on, in order and without their values. */

@@ -77,8 +77,8 @@ export interface CompactableStore {
 
 /** Takes about a millisecond. */
 const STEP_ROWS = 125;
-/** A removal scans up to two rows for each that it deletes, and must be faster than the writes. */
-const SCANNED_PER_NEW_ROW = 3;
+/** A removal must be faster than the writes, also with the steps that only change the index. */
+const REMOVED_PER_NEW_ROW = 2;
 const TICK_STEPS_MIN = 4;
 /** Compacted rows may take this part of the size of the history, up to so many for each key. */
 const WAITING_ROWS = { historyPart: 1 / 2, perKeyMax: 3 } as const;
@@ -92,7 +92,7 @@ export const ALL_ROWS = -1;
 /**
  * Deletes the rows of compacted versions from one replica's disk.
  *
- * A removal scans all rows up to the compact revision. One removal per compaction would cost more
+ * A removal rewrites each block that loses a row. One removal per compaction would cost more
  * than the writes themselves, so it waits until there may be as many rows to delete as there are
  * keys. If the history is long anyway, it waits for more: then most blocks are deleted instead of rewritten.
  * It then keeps pace with the writes: all replicas begin at the same time, and at full speed, they
@@ -160,7 +160,7 @@ export class RowRemoval {
     const isBehind = hasBegun &&
       compactedRows(state) > this.#rowsMin(state, metrics);
     if (isBehind || this.#isForced || this.rowsPerKeyMin < 1) return Infinity;
-    return Math.max(TICK_STEPS_MIN, SCANNED_PER_NEW_ROW * newRows / STEP_ROWS);
+    return Math.max(TICK_STEPS_MIN, REMOVED_PER_NEW_ROW * newRows / STEP_ROWS);
   }
 
   /** Deletes the next rows. Returns true if more are due. */

@@ -8,7 +8,7 @@
 import type { Logger } from "../base/log.ts";
 import type { Group } from "../group/group.ts";
 
-/** The history in an index is in the heap, and may be nearly all of it. */
+/** Long keys are in the heap, and may be nearly all of an index. */
 const HEAP_PART = 3 / 4;
 /** From this part of the limit on, compacted versions are removed sooner, so that they cause no refusals. */
 const TIGHT_PART = 3 / 4;

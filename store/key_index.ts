@@ -1,12 +1,6 @@
 /**
  * The index of all keys, in memory: for each key the revisions and row positions of its versions.
- * Values stay on disk.
- *
- * ```text
- *   revision   2    5    9    11          record   older   [2, 1,  5, 4,  9, -8]
- *   position   1    4    8    10                   newest  revision 11, position 10, version 1
- *              put  put  del  put                  a negative position marks a delete
- * ```
+ * Values stay on disk. A key's record has its newest version, and a link to the others (`older_versions.ts`).
  *
  * Each key has an id, a small integer, under which its record is stored. A hash index finds the id
  * of a single key, and a sorted list contains the ids of a range.
@@ -27,12 +21,17 @@ import { sortByKey } from "./key_sort.ts";
 import { HashIndex, hashOf } from "./hash_index.ts";
 import { KeyArena, KeyView } from "./key_arena.ts";
 import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
+import { NumberTable } from "./number_table.ts";
+import { type Link, OlderVersions } from "./older_versions.ts";
 import type { Key, KeyRange } from "./command.ts";
 import type { EntryMeta, ReadPoint } from "./range.ts";
 import type { VersionRow, VersionView } from "./rows.ts";
 
 /** What the index keeps of a version besides its key. */
 type Version = Omit<VersionView, "key">;
+
+/** The first `count` versions from a revision and a position on. */
+type FirstVersions = Record<"revision" | "position" | "count", number>;
 
 /** A copy of the newest version of a key. It doesn't reflect later changes. */
 export interface KeyRecord {
@@ -50,7 +49,7 @@ export interface KeyRecord {
   readonly lease: bigint;
 }
 
-/** Records are allocated in chunks, so that they never have to be copied. */
+/** Leases are allocated for so many records at a time, once one of them has any. */
 const CHUNK_BITS = 10;
 const CHUNK_RECORDS = 1 << CHUNK_BITS;
 /** Ids are positive 32-bit integers. Memory runs out long before. */
@@ -59,88 +58,73 @@ const RECORDS_MAX = 2 ** 31 - 1;
 /** Takes about a millisecond. */
 const SORT_STEP_IDS = 4096;
 
-/** The numbers of a record are adjacent, so that they share a cache line. */
+/** The columns of a record. */
 const REVISION = 0;
 const POSITION = 1;
 const CREATE_REVISION = 2;
 const VERSION = 3;
 const VALUE_BYTES = 4;
-const RECORD_NUMBERS = 5;
-const WORD = 2 ** 32;
+const OLDER = 5;
+const RECORD_COLUMNS = 6;
+/** The columns of a delete. */
+const TOMBSTONE = { revision: 0, position: 1, id: 2, columns: 3 } as const;
 
-/** Approximate memory: of a key besides its characters, of a list of older versions, and of each one in it. */
-const KEY_BYTES = 56;
-const OLDER_LIST_BYTES = 48;
-const OLDER_VERSION_BYTES = 24;
+/** Approximate memory of a key besides its characters, and of its deadline. */
+const KEY_BYTES = 60;
 const DEADLINE_BYTES = 24;
 
 const sought = new KeyView();
 
-class Chunk {
-  /** The lower 32 bits of each number. */
-  readonly #low = new Uint32Array(CHUNK_RECORDS * RECORD_NUMBERS);
-  /** The higher bits. Most stores never need them. */
-  #high: Uint32Array | null = null;
-  /** For each record the pairs of revision and position of its older versions, ascending. */
-  older: (number[] | null)[] | null = null;
-  leases: BigInt64Array | null = null;
-  /** False if no key has had a lease. `leases` also has deadlines. */
-  hasLeases = false;
-
-  get(id: number, field: number): number {
-    const at = id % CHUNK_RECORDS * RECORD_NUMBERS + field;
-    const high = this.#high;
-    return high === null ? this.#low[at]! : this.#low[at]! + high[at]! * WORD;
-  }
-
-  set(id: number, field: number, value: number): void {
-    const at = id % CHUNK_RECORDS * RECORD_NUMBERS + field;
-    this.#low[at] = value;
-    if (this.#high === null && value < WORD) return;
-    (this.#high ??= new Uint32Array(this.#low.length))[at] = value / WORD;
-  }
-
-  lease(id: number): bigint {
-    return this.leases === null ? 0n : this.leases[id % CHUNK_RECORDS]!;
-  }
+interface LeaseChunk {
+  /** Also has deadlines. */
+  readonly leases: BigInt64Array;
+  /** False if no key has had a lease. */
+  hasLeases: boolean;
 }
 
 /**
- * The records of all keys, stored in arrays of columns. One object per record would take a quarter
- * more memory for the whole index, and the garbage collector would have to visit each.
+ * The versions of all keys, by their ids.
  *
  * Ids start at 1. The records of removed keys form a free list, in which `revision` holds the next
- * free id, and are reused; the arrays never shrink.
+ * free id, and are reused; their table never shrinks.
  */
 class Records {
   readonly keys = new KeyArena();
-  readonly #chunks: Chunk[] = [new Chunk()];
-  /** The next id that has never been used. */
-  #end = 1;
+  readonly #table = new NumberTable(RECORD_COLUMNS);
+  readonly #older = new OlderVersions();
+  /** All deletes, in the order of their revisions. */
+  readonly #tombstones = new NumberTable(TOMBSTONE.columns);
+  readonly #leases: (LeaseChunk | undefined)[] = [];
   /** The head of the free list, or 0. */
   #free = 0;
   #size = 0;
-  /** See {@linkcode KeyIndex.bytes}. */
-  bytes = 0;
+  /** The sum of {@linkcode bytesOf} for all keys. */
+  #keyBytes = 0;
 
   get size(): number {
     return this.#size;
   }
 
+  /** See {@linkcode KeyIndex.bytes}. */
+  get bytes(): number {
+    return this.#keyBytes + this.#older.bytes;
+  }
+
   /** Adds a key with its first version and returns its id. */
   add(key: KeyView, row: Version): number {
-    const id = this.#free || this.#end;
-    if (id === this.#end) {
+    let id = this.#free;
+    if (id !== 0) this.#free = this.revision(id);
+    else {
+      id = this.#table.push();
       assert(id <= RECORDS_MAX, `Too many keys: more than ${RECORDS_MAX}`);
-      if (id >>> CHUNK_BITS === this.#chunks.length) {
-        this.#chunks.push(new Chunk());
+      if (id >>> CHUNK_BITS === this.#leases.length) {
+        this.#leases.push(undefined);
       }
-      this.#end++;
-    } else this.#free = this.revision(id);
+    }
     this.#size++;
     this.keys.add(id, key);
     this.#write(id, row);
-    this.bytes += this.bytesOf(id);
+    this.#keyBytes += this.bytesOf(id);
     return id;
   }
 
@@ -154,16 +138,14 @@ class Records {
         `Versions out of order: revision ${row.revision} after ${revision}`,
       );
     }
-    const place = this.#place(id);
-    const before = this.older(id) as number[] | null;
-    if (before === null) {
-      this.bytes -= this.bytesOf(id);
-      this.#setOlder(id, [revision, place]);
-      this.bytes += this.bytesOf(id);
-    } else {
-      before.push(revision, place);
-      this.bytes += OLDER_VERSION_BYTES;
-    }
+    if (this.#isGone(id)) this.#keyBytes += this.#bytesOfKey(id);
+    const link = this.#older.push(this.#link(id), {
+      revision,
+      place: this.#place(id),
+      replacedAt: row.revision,
+      deletedId: row.version === 0 ? id : 0,
+    });
+    this.#table.set(id, OLDER, link);
     this.#write(id, row);
   }
 
@@ -172,124 +154,122 @@ class Records {
    * deletes of its own revision, and must still make room: a full node has no later revisions.
    */
   bytesOf(id: number): number {
-    const older = this.older(id);
-    const keyBytes = KEY_BYTES + this.keys.bytesOf(id);
-    if (older === null) return this.version(id) === 0 ? 0 : keyBytes;
-    return keyBytes + OLDER_LIST_BYTES + older.length / 2 * OLDER_VERSION_BYTES;
+    return this.#isGone(id) ? 0 : this.#bytesOfKey(id);
   }
 
-  /** Removes a key that has no older versions. */
+  /** Forgets the next version that was replaced up to a revision. Returns its place, or 0 if there is none. */
+  dropReplaced(revision: number): number {
+    const dropped = this.#older.shift(revision);
+    if (dropped === null) return 0;
+    const { link, place, deletedId: id } = dropped;
+    if (id !== 0 && this.#link(id) === link) {
+      this.#keyBytes -= this.#bytesOfKey(id);
+    }
+    return place;
+  }
+
+  /** Forgets the next delete before a revision. `id` is 0 if its key has a later version. */
+  dropTombstone(before: number): { position: number; id: number } | null {
+    const tombstones = this.#tombstones;
+    const { first } = tombstones;
+    if (first === tombstones.end) return null;
+    if (tombstones.get(first, TOMBSTONE.revision) >= before) return null;
+    const position = tombstones.get(first, TOMBSTONE.position);
+    const id = tombstones.get(first, TOMBSTONE.id);
+    tombstones.shift();
+    return { position, id: this.position(id) === position ? id : 0 };
+  }
+
+  /** Removes a key whose only version is a delete. */
   remove(id: number): void {
+    assert(this.#isGone(id), "A key is removed before its older versions");
     this.keys.delete(id);
-    this.#chunkOf(id).set(id, REVISION, this.#free);
-    this.setLease(id, 0n);
+    this.#table.set(id, REVISION, this.#free);
     this.#free = id;
     this.#size--;
   }
 
   get(id: number, key = this.keys.key(id)): KeyRecord {
-    const chunk = this.#chunkOf(id);
+    const table = this.#table;
     return {
       id,
       key,
-      revision: chunk.get(id, REVISION),
-      position: chunk.get(id, POSITION),
-      createRevision: chunk.get(id, CREATE_REVISION),
-      version: chunk.get(id, VERSION),
-      lease: chunk.lease(id),
+      revision: table.get(id, REVISION),
+      position: table.get(id, POSITION),
+      createRevision: table.get(id, CREATE_REVISION),
+      version: table.get(id, VERSION),
+      lease: this.#lease(id),
     };
   }
 
   meta(id: number): EntryMeta {
-    const chunk = this.#chunkOf(id);
+    const table = this.#table;
     return {
       key: this.keys.key(id),
-      createRevision: chunk.get(id, CREATE_REVISION),
-      modRevision: chunk.get(id, REVISION),
-      version: chunk.get(id, VERSION),
-      lease: chunk.lease(id),
-      position: chunk.get(id, POSITION),
-      valueBytes: chunk.get(id, VALUE_BYTES),
+      createRevision: table.get(id, CREATE_REVISION),
+      modRevision: table.get(id, REVISION),
+      version: table.get(id, VERSION),
+      lease: this.#lease(id),
+      position: table.get(id, POSITION),
+      valueBytes: table.get(id, VALUE_BYTES),
     };
   }
 
   /** Reads all parts of these records into the processor's cache. The result depends on all of them. */
   touch(ids: readonly number[]): number {
     let sum = 0;
-    for (const id of ids) sum += this.revision(id);
+    for (const id of ids) sum += this.revision(id) + this.#link(id);
     for (const id of ids) sum += this.keys.touch(id);
-    for (const id of ids) sum += this.older(id)?.length ?? 0;
-    for (const id of ids) {
-      const older = this.older(id);
-      if (older !== null) sum += older[older.length - 1]!;
-    }
+    for (const id of ids) sum += this.#older.depth(this.#link(id));
     return sum;
   }
 
   revision(id: number): number {
-    return this.#number(id, REVISION);
+    return this.#table.get(id, REVISION);
   }
 
   version(id: number): number {
-    return this.#number(id, VERSION);
+    return this.#table.get(id, VERSION);
   }
 
   position(id: number): number {
-    return this.#number(id, POSITION);
+    return this.#table.get(id, POSITION);
   }
 
   setLease(id: number, lease: bigint): void {
-    const chunk = this.#chunkOf(id);
-    if (chunk.leases === null) {
-      if (lease === 0n) return;
-      chunk.leases = new BigInt64Array(CHUNK_RECORDS);
-    }
+    if (lease === 0n && this.#leases[id >>> CHUNK_BITS] === undefined) return;
+    const chunk = this.#leases[id >>> CHUNK_BITS] ??= {
+      leases: new BigInt64Array(CHUNK_RECORDS),
+      hasLeases: false,
+    };
     chunk.leases[id % CHUNK_RECORDS] = lease;
     chunk.hasLeases ||= isLease(lease);
-  }
-
-  older(id: number): readonly number[] | null {
-    return this.#chunkOf(id).older?.[id % CHUNK_RECORDS] ?? null;
-  }
-
-  /** Removes the first `end` numbers of `older`. */
-  dropOlder(id: number, end: number): void {
-    const older = this.older(id) as number[];
-    this.bytes -= this.bytesOf(id);
-    // A new array would have to be promoted to V8's old generation, and the old one be collected there.
-    if (end < older.length) older.splice(0, end);
-    else this.#setOlder(id, null);
-    this.bytes += this.bytesOf(id);
   }
 
   /** Negative for a delete, and 0 if the key had no version yet. */
   positionAt(id: number, revision: number): number {
     if (this.revision(id) <= revision) return this.#place(id);
-    const before = this.older(id);
-    const found = olderAt(before, revision);
-    return found < 0 ? 0 : before![found + 1]!;
+    return this.#older.place(this.#older.at(this.#link(id), revision));
   }
 
-  /** Offers the positions of a key's versions from a revision on, until one is too high. */
-  offerPositions(id: number, revision: number, lowest: LowestPositions): void {
-    if (this.revision(id) < revision) return;
-    const older = this.older(id);
-    if (older !== null) {
-      for (
-        let at = olderAt(older, revision - 1) + 2;
-        at < older.length;
-        at += 2
-      ) {
-        if (!lowest.offer(Math.abs(older[at + 1]!))) return;
-      }
-    }
-    lowest.offer(this.#number(id, POSITION));
+  /** See {@linkcode KeyIndex.revisionAt}. */
+  revisionAt(id: number, revision: number): number {
+    const newest = this.revision(id);
+    if (newest <= revision) return newest;
+    return this.#older.revision(this.#older.at(this.#link(id), revision));
+  }
+
+  /** Offers the positions of a key's versions that may be among the lowest. */
+  offerPositions(id: number, lowest: LowestPositions): void {
+    if (this.revision(id) < lowest.revision) return;
+    this.#older.visitPositions(this.#link(id), lowest, lowest.offer);
+    lowest.offer(this.position(id));
   }
 
   *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
-    for (const [index, { leases, hasLeases }] of this.#chunks.entries()) {
-      if (leases === null || !hasLeases) continue;
-      for (const [at, lease] of leases.entries()) {
+    for (const [index, chunk] of this.#leases.entries()) {
+      if (!chunk?.hasLeases) continue;
+      for (const [at, lease] of chunk.leases.entries()) {
         if (!isLease(lease)) continue;
         visit(this.keys.key(index * CHUNK_RECORDS + at), lease);
       }
@@ -297,24 +277,37 @@ class Records {
     }
   }
 
-  /** Throws if an invariant is violated. For tests: it visits every free id. */
-  assertInvariants(): void {
-    const chunks = (this.#end - 1 >>> CHUNK_BITS) + 1;
-    assert(chunks === this.#chunks.length, `${this.#chunks.length} chunks`);
-    let ids = this.#size;
-    for (let id = this.#free; id !== 0; id = this.revision(id)) ids++;
+  /** Throws if an invariant is violated. For tests: it visits every free id, and the versions of `ids`. */
+  assertInvariants(ids: readonly number[]): void {
+    let keyBytes = 0;
+    for (const id of ids) {
+      this.#older.assertInvariants(this.#link(id), this.revision(id));
+      keyBytes += this.bytesOf(id);
+    }
     assert(
-      ids === this.#end - 1,
-      `${ids} ids found, ${this.#end - 1} in use or free`,
+      keyBytes === this.#keyBytes,
+      `${this.#keyBytes} bytes counted, ${keyBytes} found`,
     );
+    let found = this.#size;
+    for (let id = this.#free; id !== 0; id = this.revision(id)) found++;
+    const made = this.#table.end - 1;
+    assert(found === made, `${found} ids found, ${made} in use or free`);
   }
 
-  #chunkOf(id: number): Chunk {
-    return this.#chunks[id >>> CHUNK_BITS]!;
+  #link(id: number): Link {
+    return this.#table.get(id, OLDER);
   }
 
-  #number(id: number, field: number): number {
-    return this.#chunkOf(id).get(id, field);
+  #lease(id: number): bigint {
+    return this.#leases[id >>> CHUNK_BITS]?.leases[id % CHUNK_RECORDS] ?? 0n;
+  }
+
+  #isGone(id: number): boolean {
+    return this.version(id) === 0 && !this.#older.has(this.#link(id));
+  }
+
+  #bytesOfKey(id: number): number {
+    return KEY_BYTES + this.keys.bytesOf(id);
   }
 
   /** The position of the newest version; negative for a delete. */
@@ -322,50 +315,47 @@ class Records {
     return this.version(id) === 0 ? -this.position(id) : this.position(id);
   }
 
-  #setOlder(id: number, older: number[] | null): void {
-    const chunk = this.#chunkOf(id);
-    chunk.older ??= new Array<number[] | null>(CHUNK_RECORDS).fill(null);
-    chunk.older[id % CHUNK_RECORDS] = older;
-  }
-
   #write(id: number, row: Version): void {
-    const chunk = this.#chunkOf(id);
-    chunk.set(id, REVISION, row.revision);
-    chunk.set(id, POSITION, row.position);
-    chunk.set(id, CREATE_REVISION, row.createRevision);
-    chunk.set(id, VERSION, row.version);
-    chunk.set(id, VALUE_BYTES, row.valueBytes);
+    const table = this.#table;
+    table.set(id, REVISION, row.revision);
+    table.set(id, POSITION, row.position);
+    table.set(id, CREATE_REVISION, row.createRevision);
+    table.set(id, VERSION, row.version);
+    table.set(id, VALUE_BYTES, row.valueBytes);
     this.setLease(id, row.lease);
+    if (row.version > 0) return;
+    const tombstones = this.#tombstones;
+    const last = tombstones.push();
+    tombstones.set(last, TOMBSTONE.revision, row.revision);
+    tombstones.set(last, TOMBSTONE.position, row.position);
+    tombstones.set(last, TOMBSTONE.id, id);
   }
 }
 
-/** Selects the `count` lowest positions from `from` on, in memory for twice as many. */
+/** Selects the `count` lowest positions from a revision and a position on, in memory for twice as many. */
 class LowestPositions {
-  readonly #from: number;
-  readonly #count: number;
-  #found: number[] = [];
+  readonly revision: number;
+  readonly from: number;
+  readonly count: number;
   /** Enough positions up to this one have been found. */
-  #bound = Infinity;
+  through = Infinity;
+  #found: number[] = [];
 
-  constructor(from: number, count: number) {
-    this.#from = from;
-    this.#count = count;
+  constructor({ revision, position, count }: FirstVersions) {
+    this.revision = revision;
+    this.from = position;
+    this.count = count;
   }
 
-  /** False if neither this position nor a higher one can be among the lowest. */
-  offer(position: number): boolean {
-    if (position > this.#bound) return false;
-    if (
-      position >= this.#from && this.#found.push(position) === 2 * this.#count
-    ) {
-      this.#found = Array.from(this.sorted());
-      this.#bound = this.#found.at(-1)!;
-    }
-    return true;
-  }
+  readonly offer = (position: number): void => {
+    if (position < this.from || position > this.through) return;
+    if (this.#found.push(position) < 2 * this.count) return;
+    this.#found = Array.from(this.sorted());
+    this.through = this.#found.at(-1)!;
+  };
 
   sorted(): Float64Array {
-    return new Float64Array(this.#found).sort().subarray(0, this.#count);
+    return new Float64Array(this.#found).sort().subarray(0, this.count);
   }
 }
 
@@ -559,20 +549,13 @@ export class KeyIndex {
     return this.#order.count(range);
   }
 
-  /** The positions of the first `count` versions in a range, from a revision and a position on. */
-  positionsFrom(
-    range: KeyRange,
-    { revision, position, count }: {
-      revision: number;
-      position: number;
-      count: number;
-    },
-  ): Float64Array {
-    const lowest = new LowestPositions(position, count);
+  /** The positions of the first versions in a range. */
+  positionsFrom(range: KeyRange, first: FirstVersions): Float64Array {
+    const lowest = new LowestPositions(first);
     this.visit(range, (id) => {
-      this.#records.offerPositions(id, revision, lowest);
+      this.#records.offerPositions(id, lowest);
       return true;
-    }, { changedFrom: revision });
+    }, { changedFrom: first.revision });
     return lowest.sorted();
   }
 
@@ -588,51 +571,34 @@ export class KeyIndex {
 
   /** The revision of the version, put or delete, that was current at `revision`; 0 if none was. */
   revisionAt(id: number, revision: number): number {
-    const newest = this.#records.revision(id);
-    if (newest <= revision) return newest;
-    const older = this.#records.older(id);
-    const at = olderAt(older, revision);
-    return at < 0 ? 0 : older![at]!;
+    return this.#records.revisionAt(id, revision);
   }
 
-  /** Removes the versions of a key up to the one at `revision`, which must not be the newest. */
-  dropThrough(id: number, revision: number): void {
-    const older = this.#records.older(id);
-    const at = olderAt(older, revision);
-    assert(older?.[at] === revision, () => `No older version at ${revision}`);
-    this.#records.dropOlder(id, at + 2);
-  }
-
-  /** Removes the delete at `revision`, which must be the oldest remaining version. */
-  dropTombstone(id: number, revision: number): void {
+  /**
+   * Forgets up to `countMax` versions that no read or watch from `revision` on needs, and passes the
+   * positions of their rows to `onDropped`. Returns false if none is left.
+   */
+  dropCompacted(
+    revision: number,
+    countMax: number,
+    onDropped: (position: number) => void,
+  ): boolean {
     const records = this.#records;
-    const older = records.older(id);
-    if (records.revision(id) === revision) {
-      assert(
-        records.version(id) === 0 && older === null,
-        () =>
-          `Only version at ${revision} is not a delete: version ${
-            records.version(id)
-          }`,
-      );
+    for (let count = 0; count < countMax; count++) {
+      const place = records.dropReplaced(revision);
+      // The row of a delete goes with its tombstone, whether or not it was replaced.
+      if (place > 0) onDropped(place);
+      if (place !== 0) continue;
+      const tombstone = records.dropTombstone(revision);
+      if (tombstone === null) return false;
+      const { position, id } = tombstone;
+      onDropped(position);
+      if (id === 0) continue;
       this.#order.delete(id);
       this.#hashIndex.delete(records.keys.view(id, sought));
       records.remove(id);
-      return;
     }
-    assert(
-      older !== null && older[0] === revision && older[1]! < 0,
-      () =>
-        `Oldest version at ${revision} is not a delete: ${older?.slice(0, 2)}`,
-    );
-    records.dropOlder(id, 2);
-  }
-
-  /** The id of a key that must have a version. */
-  idOf(key: KeyView): number {
-    const id = this.#find(key);
-    assert(id !== 0, "A row has a key that the index lacks");
-    return id;
+    return true;
   }
 
   /** Returns the id of a key, or 0. */
@@ -647,11 +613,10 @@ export class KeyIndex {
   assertInvariants(): void {
     const records = this.#records;
     let live = 0;
-    let bytes = 0;
+    const ids: number[] = [];
     this.#order.assertInvariants();
     this.#hashIndex.assertInvariants();
     this.deadlines.assertInvariants();
-    records.assertInvariants();
     this.visit({ start: "", end: null }, (id) => {
       const key = this.key(id);
       assert(
@@ -659,21 +624,9 @@ export class KeyIndex {
         `Cannot be found: ${key}`,
       );
       if (this.isLive(id)) live++;
-      const older = [...records.older(id) ?? [], records.revision(id)];
-      for (let i = 2; i < older.length; i += 2) {
-        assert(
-          older[i]! > older[i - 2]!,
-          `Versions of ${key} out of order: ${older[i - 2]} before ${older[i]}`,
-        );
-      }
-      assert(records.older(id)?.length !== 0, `Empty list of versions: ${key}`);
-      bytes += records.bytesOf(id);
-      return true;
+      return ids.push(id) > 0;
     });
-    assert(
-      bytes === records.bytes,
-      `${records.bytes} bytes counted, ${bytes} found`,
-    );
+    records.assertInvariants(ids);
     assert(
       live === this.#live,
       `${this.#live} existing keys counted, ${live} found`,
@@ -689,17 +642,4 @@ export class KeyIndex {
       `${size} keys in order, ${records.size} records`,
     );
   }
-}
-
-/** The index in `older` of the last version at or before `revision`; negative if there is none. */
-function olderAt(older: readonly number[] | null, revision: number): number {
-  if (older === null) return -2;
-  let low = 0;
-  let high = older.length / 2;
-  while (low < high) {
-    const middle = low + high >>> 1;
-    if (older[2 * middle]! <= revision) low = middle + 1;
-    else high = middle;
-  }
-  return 2 * (low - 1);
 }

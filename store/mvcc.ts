@@ -11,6 +11,7 @@ import type { DeadlineHeap } from "./deadline_heap.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
 import { KeyIndex, type KeyRecord } from "./key_index.ts";
 import type { KeyLoader } from "./key_loader.ts";
+import { PositionHeap } from "./position_heap.ts";
 import { type EntryMeta, keyAfter, type ReadPoint } from "./range.ts";
 import { entryBytes } from "./result.ts";
 import type {
@@ -24,8 +25,8 @@ import type {
 const HISTORY_SCAN_ROWS = 256;
 /** Scanning a row takes about as long as visiting so many keys of the index. */
 const KEYS_PER_ROW = 64;
-/** Removing a row reads its value, so a step of the removal also ends after so many bytes. */
-const REMOVAL_STEP_BYTES = 1024 * 1024;
+/** Removing a row takes about as long as dropping so many versions from the index. */
+const DROPS_PER_ROW = 8;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 /**
@@ -138,6 +139,8 @@ export class Mvcc {
   #compactRevision: number;
   #physicalRevision: number;
   #physicalPosition: number;
+  /** The rows that the index has dropped, and the disk still has. */
+  #dropped = new PositionHeap();
   /** A restore has replaced the rows of all earlier revisions. */
   #restoredRevision: number;
 
@@ -311,6 +314,7 @@ export class Mvcc {
   /** Forgets all versions, whose rows must have been removed, and continues from a higher revision. */
   clear(revision: number): void {
     this.#keys = new KeyIndex();
+    this.#dropped = new PositionHeap();
     this.#revision = this.#restoredRevision = revision;
     this.#compactRevision = this.#physicalRevision = this.#physicalPosition = 0;
   }
@@ -694,9 +698,8 @@ export class Mvcc {
   /**
    * Removes rows that can't be read anymore: versions that were not current at the compact
    * revision, and deletes that were. A delete at the compact revision itself is kept until the next
-   * compaction, because a watch may start there. Each call scans up to `rowsMax` rows, from where
-   * the last one ended, and returns true if there is more to do. Replicas do this independently of
-   * each other.
+   * compaction, because a watch may start there. Each call removes up to `rowsMax` rows, and
+   * returns true if there is more to do. Replicas do this independently of each other.
    *
    * ```text
    *   compact to 7   k: put 2   put 5   delete 6   put 9        j: put 3   delete 7
@@ -704,7 +707,8 @@ export class Mvcc {
    *   kept           k: put 9                                   j: delete 7
    * ```
    *
-   * Rows are removed in the order of their positions, for two reasons. The disk stores consecutive
+   * The index first drops all of these versions. Their rows are then removed in the order of their
+   * positions, for two reasons. The disk stores consecutive
    * rows in blocks and must rewrite a block to remove some of its rows. And older versions of a key
    * must never outlive the delete that hides them.
    *
@@ -718,33 +722,16 @@ export class Mvcc {
       this.#physicalRevision = wanted;
     }
     const target = this.#physicalRevision;
-    const removed: number[] = [];
-    /** For each key's id the last revision to remove, except deletes that were current at `target`. */
-    const lost = new Map<number, number>();
-    const tombstones = new Map<number, number>();
-    let bytes = 0;
-    let done = true;
-    this.#rows.visitVersions(this.#physicalPosition, rowsMax, (row) => {
-      const { position, revision } = row;
-      done = revision > target || position >= this.#position;
-      if (revision > target) return false;
-      this.#physicalPosition = position + 1;
-      const id = this.#keys.idOf(row.key);
-      const current = this.#keys.revisionAt(id, target);
-      const isLost = revision < current;
-      if (isLost || row.version === 0 && current < target) {
-        (isLost ? lost : tombstones).set(id, revision);
-        removed.push(position);
-      }
-      return (bytes += row.valueBytes) < REMOVAL_STEP_BYTES;
-    });
-    for (const [id, revision] of lost) this.#keys.dropThrough(id, revision);
-    for (const [id, revision] of tombstones) {
-      this.#keys.dropTombstone(id, revision);
+    const dropped = this.#dropped;
+    const drop = (position: number) => dropped.push(position);
+    if (this.#keys.dropCompacted(target, DROPS_PER_ROW * rowsMax, drop)) {
+      return true;
     }
-    if (removed.length > 0) this.#rows.removeVersions(removed);
-    if (done) this.#physicalPosition = 0;
-    return !done || target < wanted;
+    const positions = dropped.take(rowsMax);
+    const count = this.#rows.removeVersions(positions);
+    positions.slice(count).forEach(drop);
+    this.#physicalPosition = dropped.size > 0 ? positions[count - 1]! + 1 : 0;
+    return dropped.size > 0 || target < wanted;
   }
 
   /** Throws if an invariant is violated. For tests: it checks everything in memory. */

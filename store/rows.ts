@@ -47,7 +47,8 @@ export interface VersionRows {
   readVersion(position: number): VersionRow;
   /** The values of several rows, in the same order. Throws like `readVersion`. */
   readValues(positions: readonly number[]): Uint8Array[];
-  removeVersions(positions: readonly number[]): void;
+  /** Removes rows in ascending order, and returns how many: fewer than all if they are large, but at least one. */
+  removeVersions(positions: readonly number[]): number;
   /** Reads up to `limit` rows from position `from` on, in ascending order, without values. */
   scanVersions(from: number, limit: number): ScannedVersion[];
   /** Like `scanVersions`, without a new object for each row, until `visit` returns false. */

@@ -110,7 +110,7 @@ smallDiskTest(
     const positions = Array.from({ length: 200 }, (_, at) => at + 1);
     for (const _ of positions) commitRow(rows, ROW_BYTES);
     disks.addBallast("a", 0);
-    rows.removeVersions(positions.slice(0, -10));
+    removeAll(rows, positions.slice(0, -10));
     for (let steps = 0; steps < 10; steps++) rows.checkpoint();
     assert(fileBytes(path) + fileBytes(`${path}-wal`) < 20 * ROW_BYTES);
     rows.verify();
@@ -144,7 +144,7 @@ smallDiskTest(
     commitRow(rows, ROW_BYTES);
     rows.checkpoint();
     assert(rows.full);
-    rows.removeVersions(positions);
+    removeAll(rows, positions);
     rows.checkpoint();
     assertEquals([rows.full, rows.freeBytes > 5 * MIB], [false, true]);
     rows.close();

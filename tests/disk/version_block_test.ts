@@ -224,7 +224,7 @@ Deno.test("version block: a disk returns the same versions as a list", () => {
           const gone = held.filter((_, i) => i % (1 + at % 4) === 0)
             .slice(0, count);
           disk.rows.removeVersions(
-            gone.toReversed().map(({ position }) => position),
+            gone.map(({ position }) => position),
           );
           held = held.filter((row) => !gone.includes(row));
           assertThrows(

@@ -121,7 +121,7 @@ Deno.test("row removal: keeps pace with the writes, and hurries if it is behind 
   assert(idleRows > 0 && idleRows < 1000, `${idleRows} rows`);
   const position = store.state.position + 5000;
   const busyRows = rowsAfter({ position, physicalPosition: 7 });
-  assert(busyRows > 2 * 5000 && busyRows < Infinity, `${busyRows} rows`);
+  assert(busyRows > 1.5 * 5000 && busyRows < Infinity, `${busyRows} rows`);
   assertEquals(rowsAfter({}), idleRows);
   assertEquals(
     rowsAfter({ compactRevision: 4 * store.metrics.keys }),

@@ -101,9 +101,9 @@ export const MUTANTS: readonly Mutant[] = [
     options: "--groups 1 --only partition --watches 16 --clients 6",
     seed: 12,
     what: "compaction drops a delete that a watch can start at",
-    file: "store/mvcc.ts",
-    find: "row.version === 0 && current < target",
-    replace: "row.version === 0",
+    file: "store/key_index.ts",
+    find: "TOMBSTONE.revision) >= before",
+    replace: "TOMBSTONE.revision) > before",
   },
   {
     name: "failed-write-ignored",

@@ -88,11 +88,14 @@ export class FakeRows implements Rows {
     return positions.map((position) => this.readVersion(position).value);
   }
 
-  removeVersions(positions: readonly number[]): void {
-    for (const position of positions) {
+  removeVersions(positions: readonly number[]): number {
+    // As a disk with large values does.
+    const some = positions.slice(0, Math.ceil(positions.length * 3 / 4));
+    for (const position of some) {
       assert(this.#versions[position - 1] !== undefined, `No row ${position}`);
       this.#versions[position - 1] = undefined;
     }
+    return some.length;
   }
 
   scanVersions(from: number, limit: number): ScannedVersion[] {

@@ -1,6 +1,7 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { AssertionError } from "../../base/errors.ts";
+import type { KeyRange } from "../../store/command.ts";
 import { KeyIndex } from "../../store/key_index.ts";
 import { KeyLoader } from "../../store/key_loader.ts";
 import type { Rows, ScannedVersion } from "../../store/rows.ts";
@@ -62,44 +63,47 @@ Deno.test("key index: finds the version that was current at each revision", () =
   ]);
 });
 
-Deno.test("key index: dropThrough keeps the later versions", () => {
-  for (
-    const [revision, left] of [
-      [2, [0, 50, 0, 110]],
-      [5, [0, 0, 0, 110]],
-      [9, [0, 0, 0, 110]],
-    ] as const
-  ) {
-    const keys = example();
-    keys.dropThrough(K, revision);
+/** Returns the positions that the index has dropped, in ascending order. */
+function compact(keys: KeyIndex, revision: number): number[] {
+  const dropped: number[] = [];
+  while (keys.dropCompacted(revision, 3, (one) => dropped.push(one)));
+  return dropped.sort((a, b) => a - b);
+}
+
+Deno.test("key index: a compaction drops each row once, and keeps a delete at its own revision", () => {
+  const keys = example();
+  add(keys, "k", [12, 0]);
+  const after = (revision: number) => {
+    const dropped = compact(keys, revision);
     keys.assertInvariants();
-    assertEquals(positions(keys, [2, 5, 9, 11]), [...left]);
-    assertEquals(keys.revisionAt(K, revision), 0);
+    return [dropped, keys.size, keys.bytes > 0];
+  };
+  assertEquals([4, 5, 9, 10, 11, 12, 13].map(after), [
+    [[], 1, true],
+    [[20], 1, true],
+    [[50], 1, true],
+    [[90], 1, true],
+    [[], 1, true],
+    [[110], 1, false],
+    [[120], 0, false],
+  ]);
+});
+
+Deno.test("key index: finds each of the many versions of a key, while the oldest ones are dropped", () => {
+  const pair = new Pair();
+  for (const revision of [0, 700, 3001, 3002, 8000]) {
+    for (let at = 0; at < 2100; at++) {
+      pair.append(at % 7 === 0 ? "b" : "a", { lease: at % 5 ? 0n : null });
+    }
+    pair.compact(revision);
+    pair.compare(["a", "b"]);
   }
-  assertThrows(() => example().dropThrough(K, 3), AssertionError);
-  assertThrows(() => example().dropThrough(K, 11), AssertionError);
 });
 
 Deno.test("key index: revisionAt returns revisions of puts and deletes", () => {
   const keys = example();
   const at = (revision: number) => keys.revisionAt(K, revision);
   assertEquals([1, 2, 4, 5, 9, 10, 11, 99].map(at), [0, 2, 2, 5, 9, 9, 11, 11]);
-});
-
-Deno.test("key index: dropTombstone only removes the oldest version, and the key if no version is left", () => {
-  const keys = example();
-  assertThrows(() => keys.dropTombstone(K, 9), AssertionError);
-  keys.dropThrough(K, 5);
-  keys.dropTombstone(K, 9);
-  keys.assertInvariants();
-  assertEquals(positions(keys, [9, 11]), [0, 110]);
-  assertThrows(() => keys.dropTombstone(K, 11), AssertionError);
-  add(keys, "k", [12, 0]);
-  assertThrows(() => keys.dropTombstone(K, 12), AssertionError);
-  keys.dropThrough(K, 11);
-  assertEquals([keys.live, keys.size], [0, 1]);
-  keys.dropTombstone(K, 12);
-  assertEquals([keys.live, keys.size], [0, 0]);
 });
 
 Deno.test("key index: visits the keys of a range in byte order, in both directions", () => {
@@ -152,6 +156,7 @@ class Pair {
   readonly keys = new KeyIndex();
   readonly model = new Map<string, ScannedVersion[]>();
   revision = 0;
+  compactRevision = 0;
 
   /**
    * Unlike in the store, a delete doesn't reset the version number. The index doesn't depend on it.
@@ -171,22 +176,21 @@ class Pair {
       valueBytes: 0,
     };
     this.keys.append({ ...row, value: EMPTY }, this.keys.get(key));
-    this.model.set(key, [...versions, row]);
+    versions.push(row);
+    this.model.set(key, versions);
   }
 
-  /** Compacts a key to its version with the index `which`, if it exists. */
-  compact(key: string, which: number): void {
-    const versions = this.model.get(key) ?? [];
-    const row = versions[which];
-    if (row === undefined) return;
-    const { id } = this.keys.get(key)!;
-    assertEquals(this.keys.revisionAt(id, row.revision), row.revision);
-    const last = versions.splice(0, which).at(-1);
-    if (last !== undefined) this.keys.dropThrough(id, last.revision);
-    if (row.type === "put") return;
-    this.keys.dropTombstone(id, row.revision);
-    versions.shift();
-    if (versions.length === 0) this.model.delete(key);
+  compact(revision: number): void {
+    this.compactRevision = Math.max(this.compactRevision, revision);
+    const gone: number[] = [];
+    for (const [key, versions] of this.model) {
+      let kept = versions.findLastIndex((row) => row.revision <= revision);
+      const current = versions[kept];
+      if (current?.type === "delete" && current.revision < revision) kept++;
+      for (const row of versions.splice(0, kept)) gone.push(row.position);
+      if (versions.length === 0) this.model.delete(key);
+    }
+    assertEquals(compact(this.keys, revision), gone.sort((a, b) => a - b));
   }
 
   compare(asked: readonly string[]): void {
@@ -213,8 +217,26 @@ class Pair {
         assertEquals(this.#visited("visit", { start, end }), inside);
         const count = inside.filter((key) => live.includes(key)).length;
         assertEquals(keys.count({ start, end }), count);
+        this.#comparePositions({ start, end }, inside);
         inside.reverse();
         assertEquals(this.#visited("visitReverse", { start, end }), inside);
+      }
+    }
+  }
+
+  #comparePositions(range: KeyRange, inside: readonly string[]): void {
+    const rows = inside.flatMap((key) => this.model.get(key)!)
+      .sort((a, b) => a.position - b.position);
+    const middle = Math.ceil((this.compactRevision + this.revision) / 2);
+    for (const revision of [this.compactRevision, middle]) {
+      for (const position of [0, 10 * middle + 10]) {
+        const later = rows.filter((row) =>
+          row.revision >= revision && row.position >= position
+        );
+        assertEquals(
+          [...this.keys.positionsFrom(range, { revision, position, count: 5 })],
+          later.slice(0, 5).map((row) => row.position),
+        );
       }
     }
   }
@@ -262,7 +284,7 @@ const anyStep = fc.record({
   key: fc.nat({ max: 200 }),
   lease: fc.option(fc.constantFrom(0n, 0n, 1n, 2n ** 63n - 1n), { freq: 2 }),
   compacts: fc.boolean(),
-  which: fc.nat({ max: 4 }),
+  history: fc.nat({ max: 100 }),
 });
 
 Deno.test("key index: behaves like a map of lists, even if the hashes of many keys collide", () => {
@@ -274,9 +296,9 @@ Deno.test("key index: behaves like a map of lists, even if the hashes of many ke
         const pair = new Pair();
         // Enough for some to overflow the hash index.
         for (const key of COLLIDING) pair.append(key, { lease: 0n });
-        for (const { key, lease, compacts, which } of steps) {
+        for (const { key, lease, compacts, history } of steps) {
           const name = names[key % names.length]!;
-          if (compacts) pair.compact(name, which);
+          if (compacts) pair.compact(Math.max(0, pair.revision - history));
           else pair.append(name, { lease });
         }
         pair.compare([...names, ...COLLIDING]);
@@ -288,7 +310,7 @@ Deno.test("key index: behaves like a map of lists, even if the hashes of many ke
 
 Deno.test("key index: keeps revisions and positions beyond 32 bits, next to small ones", () => {
   const pair = new Pair();
-  for (const revision of [0, 2 ** 31 - 2, 2 ** 32 - 2, 2 ** 49]) {
+  for (const revision of [0, 2 ** 31 - 2, 2 ** 32 - 2, 2 ** 48]) {
     pair.revision = revision;
     for (const key of ["a", "b", `at ${revision}`]) {
       pair.append(key, { lease: 0n });
@@ -301,9 +323,10 @@ Deno.test("key index: keys of changing lengths take the place of removed ones", 
   const pair = new Pair();
   for (const [round, length] of [3, 200, 1, 300, 40].entries()) {
     const removed = [...pair.model.keys()].filter((_, at) => at % 7 !== 0);
-    for (const key of removed) pair.compact(key, 0);
+    for (const key of removed) pair.append(key, { lease: null });
+    pair.compact(++pair.revision);
     for (let at = 0; at < 1500; at++) {
-      pair.append(`${at}/${round}`.padEnd(length, "\xff"), { lease: null });
+      pair.append(`${at}/${round}`.padEnd(length, "\xff"), { lease: 0n });
     }
     pair.compare([...pair.model.keys(), ...removed]);
   }
@@ -314,10 +337,11 @@ Deno.test("key index: reuses the ids of removed keys", () => {
   const name = (at: number) => `key/${at}`;
   const ids = () => [...pair.model.keys()].map((key) => pair.keys.get(key)!.id);
   // Fills more than one chunk of records.
-  for (let at = 0; at < 20_000; at++) pair.append(name(at), { lease: null });
+  for (let at = 0; at < 20_000; at++) pair.append(name(at), { lease: 0n });
   const first = new Set(ids());
   assertEquals(first.size, 20_000);
-  for (let at = 0; at < 20_000; at += 2) pair.compact(name(at), 0);
+  for (let at = 0; at < 20_000; at += 2) pair.append(name(at), { lease: null });
+  pair.compact(++pair.revision);
   const asked = Array.from({ length: 40 }, (_, at) => name(at * 1001));
   pair.compare(asked);
   for (let at = 30_000; at < 40_000; at++) pair.append(name(at), { lease: 1n });
