@@ -65,10 +65,13 @@ export interface JournalOptions {
 /** Gets null once records are durable, or the error of the disk. */
 export type OnDurable = (error: unknown) => void;
 
-/** A segment that holds frames. */
-interface LiveSegment {
+interface NumberedSegment {
   readonly number: number;
   readonly segment: Segment;
+}
+
+/** A segment that holds frames. */
+interface LiveSegment extends NumberedSegment {
   /** Where the next frame goes. */
   end: number;
   /** What each group has written to it. */
@@ -97,7 +100,7 @@ export class Journal {
   /** In ascending order; the last one is being written. */
   readonly #live: LiveSegment[] = [];
   /** The segments after those, in ascending order. */
-  #spares: { readonly number: number; readonly segment: Segment }[] = [];
+  #spares: NumberedSegment[] = [];
   /** The number of the last frame that was written. */
   #lastFrame = 0;
   /** At most one less than `#lastFrame`. */
@@ -397,9 +400,7 @@ export class Journal {
       if (this.#allocatedBytes - last.segment.bytes < this.#reserveBytes) {
         return;
       }
-      this.#spares.pop();
-      last.segment.close();
-      this.#segments.remove(last.number);
+      this.#discard(this.#spares.pop()!);
     }
   }
 
@@ -456,9 +457,17 @@ export class Journal {
     return segment;
   }
 
+  /** A full disk may have cut any segment short, so a segment grows only if no spare follows it. */
   #segmentFor(bytes: number): LiveSegment {
-    const { end, number } = this.#current;
-    if (end === 0 || end + bytes <= this.#segmentBytes) return this.#current;
+    const { end, number, segment } = this.#current;
+    const roomBytes = this.#spares.length > 0
+      ? Math.min(segment.bytes, this.#segmentBytes)
+      : this.#segmentBytes;
+    if (end === 0 || end + bytes <= roomBytes) return this.#current;
+    const frameBytes = Math.min(bytes, this.#segmentBytes / 2);
+    while (
+      this.#spares.length > 1 && this.#spares[0]!.segment.bytes < frameBytes
+    ) this.#discard(this.#spares.shift()!);
     const next = this.#spares.shift() ??
       { number: number + 1, segment: this.#segments.open(number + 1) };
     this.#live.push({ ...next, end: 0, uses: new Map() });
@@ -493,12 +502,16 @@ export class Journal {
     return use;
   }
 
-  #recycle({ number, segment }: LiveSegment): void {
+  #discard({ number, segment }: NumberedSegment): void {
+    segment.close();
+    this.#segments.remove(number);
+  }
+
+  #recycle({ number, segment }: NumberedSegment): void {
     const isWanted = this.#spares.length < SPARES_MIN ||
       this.#allocatedBytes < 2 * this.#reserveBytes;
     if (!isWanted || segment.bytes > 2 * this.#segmentBytes) {
-      segment.close();
-      return this.#segments.remove(number);
+      return this.#discard({ number, segment });
     }
     const next = (this.#spares.at(-1) ?? this.#current).number + 1;
     this.#segments.renumber(number, next);

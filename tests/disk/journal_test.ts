@@ -620,7 +620,7 @@ class SmallDisk implements Segments {
       read: (at, length) => segment.read(at, length),
       write: (at, bytes) => {
         const grows = Math.max(0, at + bytes.length - segment.bytes);
-        if (this.#used + grows > this.bytesMax) {
+        if (grows > 0 && this.#used + grows > this.bytesMax) {
           throw new DkvError("DISK_FULL", "No space left");
         }
         segment.write(at, bytes);
@@ -689,6 +689,36 @@ Deno.test("journal: notices a full disk in time, even if clients are always wait
   while (!journal.full) write();
   assertEquals(journal.exhausted, false);
   while (!journal.exhausted) write();
+});
+
+Deno.test("journal: a segment that a full disk has cut short never has to grow", () => {
+  for (let diskMib = 17; diskMib <= 24; diskMib++) {
+    const options = { segmentBytes: 4 * MIB, reserve: 8 * MIB };
+    const disk = new SmallDisk(diskMib * MIB);
+    const group = open(disk, options);
+    const { journal, log } = group;
+    const fill = () => {
+      while (!journal.exhausted) {
+        log.append(batch(log.lastIndex + 1, 1, 700 * KIB));
+        journal.sync();
+        while (journal.reserve());
+      }
+    };
+    fill();
+    disk.bytesMax = 0;
+    for (let round = 0; round < 3; round++) {
+      const before = log.lastIndex;
+      log.drop(before - 1);
+      release(group, before - 1);
+      fill();
+      assert(log.lastIndex > before, `no room in round ${round}`);
+    }
+    const mark = log.mark;
+    assertEquals(
+      open(disk.inner, { ...options, mark }).log.lastIndex,
+      log.lastIndex,
+    );
+  }
 });
 
 Deno.test("journal: dropping entries frees space on a full disk", () => {
