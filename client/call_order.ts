@@ -32,13 +32,19 @@ export interface OrderedCall<Call> {
 
 /** The calls on one key. */
 interface KeyCalls<Call> {
+  readonly key: string;
+  readonly hash: number;
   lastWrite: Call | null;
   /** Since `lastWrite`. */
-  reads: Call[];
+  reads: Call[] | null;
   unsettled: number;
+  /** In the same bucket. */
+  next: KeyCalls<Call> | null;
 }
 
-const DELETIONS_MIN = 512;
+const BUCKETS_MIN = 64;
+/** Keys may come from strangers, who must not be able to choose some with one bucket. */
+const SEED = crypto.getRandomValues(new Int32Array(1))[0]!;
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
@@ -48,14 +54,18 @@ export function nameOfKey(key: Key): string {
 }
 
 export class CallOrder<Call extends OrderedCall<Call>> {
-  #byKey = new Map<string, KeyCalls<Call>>();
-  #deletions = 0;
+  /**
+   * A hash table with chaining. With a `Map`, which is rebuilt again and again while keys come and go, this
+   * class took a sixth of the time of a call.
+   */
+  #buckets = emptyBuckets<Call>(BUCKETS_MIN);
+  #size = 0;
 
   /** The latest write on one of these keys, if it is unsettled. A new write follows it. */
   lastWriteOn(keys: readonly string[]): Call | null {
     let last: Call | null = null;
     for (const key of keys) {
-      const write = this.#byKey.get(key)?.lastWrite;
+      const write = this.#find(key, hashOf(key))?.lastWrite;
       if (write && write.sequence > (last?.sequence ?? 0)) last = write;
     }
     return last?.settled === false ? last : null;
@@ -64,11 +74,8 @@ export class CallOrder<Call extends OrderedCall<Call>> {
   /** Adds a call whose `follows` is set, and sets its `earlier`. */
   add(call: Call): void {
     for (const key of call.keys) {
-      let calls = this.#byKey.get(key);
-      if (calls === undefined) {
-        calls = { lastWrite: null, reads: [], unsettled: 0 };
-        this.#byKey.set(key, calls);
-      }
+      const hash = hashOf(key);
+      const calls = this.#find(key, hash) ?? this.#insert(key, hash);
       const { lastWrite, reads } = calls;
       calls.unsettled++;
       if (lastWrite === call) continue; // A transaction names this key twice.
@@ -76,10 +83,11 @@ export class CallOrder<Call extends OrderedCall<Call>> {
         (call.earlier ??= []).push(lastWrite);
       }
       if (call.sequence > 0) {
-        for (const read of reads) (call.earlier ??= []).push(read);
+        reads?.forEach((read) => (call.earlier ??= []).push(read));
         calls.lastWrite = call;
-        reads.length = 0;
-      } else if (reads.push(call) > 2 * calls.unsettled) {
+        calls.reads = null;
+      } else if (reads === null) calls.reads = [call];
+      else if (reads.push(call) > 2 * calls.unsettled) {
         calls.reads = reads.filter(({ settled }) => !settled);
       }
     }
@@ -88,7 +96,8 @@ export class CallOrder<Call extends OrderedCall<Call>> {
   /** Call when a call is settled. If it has failed, later calls wait for those that it was waiting for. */
   remove(call: Call): void {
     for (const key of call.keys) {
-      if (--this.#byKey.get(key)!.unsettled === 0) this.#delete(key);
+      const calls = this.#find(key, hashOf(key))!;
+      if (--calls.unsettled === 0) this.#delete(calls);
     }
     if (call.follows !== null) (call.earlier ??= []).push(call.follows);
     const left = call.earlier?.filter((one) => !one.settled || one.earlier);
@@ -96,16 +105,68 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     call.follows = null;
   }
 
-  /**
-   * Replaces the map now and then. Once a table of a `Map` is in V8's old generation, it keeps everything
-   * alive that passes through that map (`base/sliding_map.ts`), which doubled the cost of a call.
-   */
-  #delete(key: string): void {
-    this.#byKey.delete(key);
-    if (++this.#deletions < DELETIONS_MIN + 2 * this.#byKey.size) return;
-    this.#byKey = new Map(this.#byKey);
-    this.#deletions = 0;
+  #find(key: string, hash: number): KeyCalls<Call> | null {
+    let calls = this.#buckets[hash & this.#buckets.length - 1] ?? null;
+    while (calls !== null && (calls.hash !== hash || calls.key !== key)) {
+      calls = calls.next;
+    }
+    return calls;
   }
+
+  #insert(key: string, hash: number): KeyCalls<Call> {
+    const calls = {
+      key,
+      hash,
+      lastWrite: null,
+      reads: null,
+      unsettled: 0,
+      next: null,
+    };
+    if (++this.#size > this.#buckets.length) this.#grow();
+    this.#link(calls);
+    return calls;
+  }
+
+  #link(calls: KeyCalls<Call>): void {
+    const at = calls.hash & this.#buckets.length - 1;
+    calls.next = this.#buckets[at] ?? null;
+    this.#buckets[at] = calls;
+  }
+
+  #grow(): void {
+    const old = this.#buckets;
+    this.#buckets = emptyBuckets(4 * old.length);
+    for (let calls of old) {
+      for (let next; calls !== null; calls = next) {
+        next = calls.next;
+        this.#link(calls);
+      }
+    }
+  }
+
+  #delete(calls: KeyCalls<Call>): void {
+    const at = calls.hash & this.#buckets.length - 1;
+    let before = this.#buckets[at]!;
+    if (before === calls) this.#buckets[at] = calls.next;
+    else {
+      while (before.next !== calls) before = before.next!;
+      before.next = calls.next;
+    }
+    this.#size--;
+  }
+}
+
+function emptyBuckets<Call>(length: number): (KeyCalls<Call> | null)[] {
+  return new Array<null>(length).fill(null);
+}
+
+function hashOf(key: string): number {
+  let hash = SEED;
+  for (let at = 0; at < key.length; at++) {
+    hash = Math.imul(hash ^ key.charCodeAt(at), 0x9e3779b1);
+    hash ^= hash >>> 15;
+  }
+  return hash >>> 2;
 }
 
 /** A call that this one has to wait for; null if it may be sent. */
