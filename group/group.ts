@@ -537,6 +537,7 @@ export class Group {
     this.#submit();
     this.#startReadRound();
     if (this.#proposals.queued === 0) this.#writeTimer.submitted();
+    if (this.#pacing.willApply(this.#committed)) this.#hasUrgentMessages = true;
     this.#pacing.flush();
     return this.#hasUrgentMessages;
   }

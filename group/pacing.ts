@@ -20,10 +20,13 @@
 
 import type { Replica } from "../replicate.ts";
 import type { Effect, Input } from "../replicate/effect.ts";
-import type { Index } from "../replicate/message.ts";
+import { entryBytes } from "../replicate/log.ts";
+import type { Entry, Index } from "../replicate/message.ts";
 import type { GroupOutputs } from "./group_options.ts";
 
 const PAUSE_MS = 5;
+/** About a hundred small puts. */
+const ANNOUNCED_BYTES_MIN = 16 * 1024;
 /** After a request from a follower, its clients are assumed to be waiting until so many ticks have come. */
 const CLIENTS_WAIT_TICKS = 3;
 
@@ -65,6 +68,20 @@ export class Pacing {
   tick(): void {
     if (this.#clientsWaitTicks > 0) this.#clientsWaitTicks--;
     this.#isThrifty = false;
+  }
+
+  /**
+   * Call with the entries that this replica is about to apply. If that takes longer than a message, followers
+   * should apply them at the same time. Otherwise, they would still be busy when the next entry arrives.
+   * Returns true if the next flush tells them.
+   */
+  willApply(entries: readonly Entry[]): boolean {
+    const { core } = this.#options;
+    if (core.role !== "leader" || this.#dueCommit >= core.commit) return false;
+    const bytes = entries.reduce((sum, entry) => sum + entryBytes(entry), 0);
+    if (bytes < ANNOUNCED_BYTES_MIN) return false;
+    this.#dueCommit = core.commit;
+    return true;
   }
 
   /** Sends the messages that are due. */
