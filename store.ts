@@ -96,6 +96,8 @@ const LEASE_EXPIRIES_PER_ENTRY_MAX = 2000;
  */
 export const KEY_EXPIRIES_PER_ENTRY_MAX = 4000;
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
+/** The records of more keys would push each other out of the processor's first caches. */
+const PREFETCH_COMMANDS = 32;
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -363,14 +365,19 @@ export class Store {
     this.#digest.number(this.#timeMs);
     if (!this.isRestoring) this.#expireLeases();
     this.#sessions.expire(this.#timeMs);
-    if (batch !== null) this.#mvcc.prefetch(keysToPut(batch));
     if (batch?.commands.length === 0) {
       this.#expireKeys(KEY_EXPIRIES_PER_ENTRY_MAX);
     }
     const results: AppliedResult[] = [];
-    for (const command of batch?.commands ?? []) {
+    const commands = batch?.commands ?? [];
+    for (const command of commands) {
+      const offset = results.length;
+      if (offset % PREFETCH_COMMANDS === 0 && offset + 1 < commands.length) {
+        const next = commands.slice(offset, offset + PREFETCH_COMMANDS);
+        this.#mvcc.prefetch(keysToPut(next));
+      }
       this.#expireKeys(Infinity);
-      const at = { index, offset: results.length, timeMs: this.#timeMs };
+      const at = { index, offset, timeMs: this.#timeMs };
       results.push({
         origin: command.origin,
         id: command.id,

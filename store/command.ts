@@ -405,9 +405,9 @@ export function batchTimeMs(data: Uint8Array): number {
 }
 
 /** The keys of all puts outside of transactions. */
-export function keysToPut(batch: CommandBatch): Key[] {
+export function keysToPut(commands: readonly Command[]): Key[] {
   const keys: Key[] = [];
-  for (const { request } of batch.commands) {
+  for (const { request } of commands) {
     if (request.type === "put") keys.push(request.key);
   }
   return keys;

@@ -74,6 +74,8 @@ const KEY_BYTES = 60;
 const DEADLINE_BYTES = 24;
 
 const sought = new KeyView();
+/** The compiler would remove reads whose result isn't stored. */
+const prefetched = new Float64Array(1);
 
 interface LeaseChunk {
   /** Also has deadlines. */
@@ -443,8 +445,7 @@ export class KeyIndex {
     }
     touched += this.#records.touch(ids);
     for (const id of ids) touched += this.#order.touch(id);
-    // If the result weren't used, the compiler would remove the reads.
-    assert(!Number.isNaN(touched), "A record has no revision");
+    prefetched[0] = touched;
   }
 
   /** Returns the record of an id, as passed by `visit`. */

@@ -11,7 +11,7 @@ import type { DeadlineHeap } from "./deadline_heap.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
 import { KeyIndex, type KeyRecord } from "./key_index.ts";
 import type { KeyLoader } from "./key_loader.ts";
-import { PositionHeap } from "./position_heap.ts";
+import { PositionQueue } from "./position_queue.ts";
 import { type EntryMeta, keyAfter, type ReadPoint } from "./range.ts";
 import { entryBytes } from "./result.ts";
 import type {
@@ -140,7 +140,7 @@ export class Mvcc {
   #physicalRevision: number;
   #physicalPosition: number;
   /** The rows that the index has dropped, and the disk still has. */
-  #dropped = new PositionHeap();
+  #dropped = new PositionQueue();
   /** A restore has replaced the rows of all earlier revisions. */
   #restoredRevision: number;
 
@@ -314,7 +314,7 @@ export class Mvcc {
   /** Forgets all versions, whose rows must have been removed, and continues from a higher revision. */
   clear(revision: number): void {
     this.#keys = new KeyIndex();
-    this.#dropped = new PositionHeap();
+    this.#dropped = new PositionQueue();
     this.#revision = this.#restoredRevision = revision;
     this.#compactRevision = this.#physicalRevision = this.#physicalPosition = 0;
   }
@@ -723,15 +723,15 @@ export class Mvcc {
     }
     const target = this.#physicalRevision;
     const dropped = this.#dropped;
-    const drop = (position: number) => dropped.push(position);
+    const drop = (position: number) => dropped.add(position);
     if (this.#keys.dropCompacted(target, DROPS_PER_ROW * rowsMax, drop)) {
       return true;
     }
-    const positions = dropped.take(rowsMax);
+    const positions = dropped.first(rowsMax);
     const count = this.#rows.removeVersions(positions);
-    positions.slice(count).forEach(drop);
-    this.#physicalPosition = dropped.size > 0 ? positions[count - 1]! + 1 : 0;
-    return dropped.size > 0 || target < wanted;
+    dropped.removeFirst(count);
+    this.#physicalPosition = dropped.isEmpty ? 0 : positions[count - 1]! + 1;
+    return !dropped.isEmpty || target < wanted;
   }
 
   /** Throws if an invariant is violated. For tests: it checks everything in memory. */

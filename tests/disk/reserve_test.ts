@@ -38,6 +38,12 @@ function smallDiskTest(name: string, run: (disk: SmallDisk) => unknown): void {
   }, { ignore: !mayMount() });
 }
 
+function removeAll(rows: SqliteRows, positions: readonly number[]): void {
+  for (let at = 0; at < positions.length;) {
+    at += rows.removeVersions(positions.slice(at));
+  }
+}
+
 smallDiskTest(
   "reserve: commits use it up, then wait for space and lose nothing",
   ({ path, reserve, disks }) => {
