@@ -25,6 +25,7 @@ export const NODE_VARIABLES: Readonly<Record<string, string>> = {
 export const NODE_V8_FLAGS = [
   "--heap-growing-percent=80",
   "--max-semi-space-size=8",
+  "--no-parallel-scavenge",
   "--no-allocation-site-pretenuring",
   "--initial-old-space-size=80",
 ].join();
