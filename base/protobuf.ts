@@ -20,6 +20,7 @@
  *
  * @module
  */
+import { allocate } from "./buffer_pool.ts";
 import { assert, DkvError, type ErrorCode } from "./errors.ts";
 import { latin1At } from "./latin1.ts";
 
@@ -242,7 +243,7 @@ export class Writer {
   #grow(bytes: number): void {
     const written = this.#at - this.#start;
     const needed = written + bytes;
-    const buffer = new Uint8Array(
+    const buffer = allocate(
       needed <= SLAB_BYTES / 4
         ? SLAB_BYTES
         : Math.max(needed + SPARE_BYTES, written * 2),

@@ -8,6 +8,7 @@
  */
 
 import { AssertionError } from "../base/errors.ts";
+import { sendOnlyOnce } from "../base/buffer_pool.ts";
 import type { EntryMeta, RangeQuery } from "../store/range.ts";
 import {
   KEYS_PER_STEP,
@@ -183,7 +184,7 @@ function encodeEntries(
 ): Uint8Array {
   largeWriter.reset(sumBytes(entries));
   for (const entry of entries) writeEntry(field, entry);
-  return largeWriter.finish();
+  return sendOnlyOnce(largeWriter.finish());
 }
 
 /** Makes a field of a message. */

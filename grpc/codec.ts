@@ -10,7 +10,12 @@
  */
 
 import { toBuffer } from "../base/bytes.ts";
-import type { OperationResult, ResultOf } from "../store/result.ts";
+import { sendOnlyOnce } from "../base/buffer_pool.ts";
+import {
+  type OperationResult,
+  type ResultOf,
+  sumBytes,
+} from "../store/result.ts";
 import type { Buffer } from "node:buffer";
 import { AssertionError, DkvError } from "../base/errors.ts";
 import { Reader, Writer } from "../base/protobuf.ts";
@@ -190,10 +195,10 @@ export function writeResult(
 // ------------------------------------------------------------------ List and Watch
 
 export function encodeListResponse(response: WireListResponse): Buffer {
-  streamWriter.reset();
+  streamWriter.reset(sumBytes(response.entries));
   writeHeader(streamWriter, response.header);
   writeResult(streamWriter, { ...response, type: "list" }, response.revision);
-  return finish(streamWriter);
+  return sendOnlyOnce(finish(streamWriter));
 }
 
 export function encodeWatchEvents(response: WireWatchEvents): Buffer {

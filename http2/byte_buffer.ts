@@ -4,37 +4,12 @@
  * @module
  */
 
+import { allocate } from "../base/buffer_pool.ts";
+
 const NO_BYTES = new Uint8Array(0);
 const BYTES_MIN = 4096;
 /** A larger buffer is released once its bytes were taken: there may be thousands. */
 const KEPT_BYTES_MAX = 16 * 1024;
-
-/** Each part of a large response would otherwise need new memory, which must be cleared. */
-const RECYCLED = {
-  countMax: 4,
-  bytesMin: 128 * 1024,
-  bytesMax: 512 * 1024,
-} as const;
-const recycled: Uint8Array<ArrayBuffer>[] = [];
-
-/** Lets any buffer reuse the memory of bytes from {@linkcode ByteBuffer.take}. Nothing may use them afterwards. */
-export function recycle(taken: Uint8Array): void {
-  if (taken.length < RECYCLED.bytesMin || taken.length > RECYCLED.bytesMax) {
-    return;
-  }
-  if (
-    recycled.push(new Uint8Array(taken.buffer as ArrayBuffer)) >
-      RECYCLED.countMax
-  ) recycled.shift();
-}
-
-/** The array may have old contents, and be a little longer. */
-function allocate(bytes: number): Uint8Array<ArrayBuffer> {
-  const at = recycled.findIndex(({ length }) =>
-    length >= bytes && bytes > length * 7 / 8
-  );
-  return at < 0 ? new Uint8Array(bytes) : recycled.splice(at, 1)[0]!;
-}
 
 export class ByteBuffer {
   #bytes = new Uint8Array(BYTES_MIN);
@@ -100,7 +75,7 @@ export class ByteBuffer {
     if (this.#length + bytes > this.#bytes.length) this.#grow(bytes);
   }
 
-  /** Returns all bytes, which change only after {@linkcode recycle}, and empties the buffer. */
+  /** Returns all bytes, which never change unless the caller recycles them, and empties the buffer. */
   take(): Uint8Array {
     if (this.#length === 0) return NO_BYTES;
     // A large buffer is released anyway, so it needs no copy unless much of it is unused.

@@ -14,6 +14,7 @@
  * @module
  */
 
+import { onSent } from "../base/buffer_pool.ts";
 import { assert } from "../base/errors.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
 import * as frame from "./frame.ts";
@@ -589,13 +590,14 @@ export class Http2Connection<Owner> {
     let sent = 0;
     while (left > 0) {
       const piece = queue[sent]!;
-      if (piece.length > left) {
-        this.#output.append(piece.subarray(0, left));
-        queue[sent] = stream.rest(piece, left);
-        break;
-      }
-      this.#output.append(piece);
-      left -= piece.length;
+      const start = stream.queueOffset;
+      const end = Math.min(piece.length, start + left);
+      const isWhole = end - start === piece.length;
+      this.#output.append(isWhole ? piece : piece.subarray(start, end));
+      left -= end - start;
+      stream.queueOffset = end % piece.length;
+      if (end < piece.length) break;
+      onSent(piece);
       sent++;
     }
     // All at once, because it moves the rest of the queue.
@@ -605,6 +607,7 @@ export class Http2Connection<Owner> {
     stream.sentBytes += length;
     this.#queuedBytes -= length;
     this.#sendWindow -= length;
+    if (stream.sendWindow <= 0 || this.#sendWindow <= 0) stream.shrinkQueue();
     // A fast reader sends a WINDOW_UPDATE for the stream and one for the connection.
     this.#nuisances = Math.max(0, this.#nuisances - 2);
     if (isEnd) this.#closeLocal(stream);

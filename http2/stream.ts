@@ -40,6 +40,8 @@ export class Http2Stream<Owner> {
   sentBytes = 0;
   /** For how many ticks the peer has read almost nothing of the queue. */
   stalledTicks = 0;
+  /** How much of the first piece in the queue has been sent. */
+  queueOffset = 0;
   /** Sent after the queue. */
   trailers: HeaderList | null = null;
   /** True if this end will send nothing after the queue and the trailers. */
@@ -69,19 +71,19 @@ export class Http2Stream<Owner> {
     this.receiveWindow = windows.receiveWindow;
   }
 
-  /**
-   * The part of a piece of data that has not been sent. Copied if it is small, because a view would
-   * keep the whole piece in memory.
-   */
-  rest(piece: Uint8Array, sentBytes: number): Uint8Array {
-    const rest = piece.subarray(sentBytes);
-    return 2 * rest.length < rest.buffer.byteLength
-      ? new Uint8Array(rest)
-      : rest;
+  /** Call while the queue waits. Copies a small rest of its first piece, which would keep all of it in memory. */
+  shrinkQueue(): void {
+    const piece = this.queue[0];
+    if (piece === undefined || this.queueOffset === 0) return;
+    const rest = piece.subarray(this.queueOffset);
+    if (2 * rest.length >= rest.buffer.byteLength) return;
+    this.queue[0] = new Uint8Array(rest);
+    this.queueOffset = 0;
   }
 
   /** Call about once per second. */
   tick(): void {
+    this.shrinkQueue();
     this.peakBytes = this.queuedBytes === 0
       ? 0
       : Math.max(this.peakBytes, this.queuedBytes);

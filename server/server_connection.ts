@@ -18,7 +18,7 @@ import type { BatchClock } from "./call_statistics.ts";
 import { joinBytes, lengthOf, type Pieces } from "../base/bytes.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
-import { recycle } from "../http2/byte_buffer.ts";
+import { recycle } from "../base/buffer_pool.ts";
 import { Http2Connection } from "../http2/connection.ts";
 import type { Http2Event } from "../http2/stream.ts";
 import { Http1Connection } from "./http1_connection.ts";
