@@ -425,6 +425,7 @@ export class Reader {
   /** Reads an element of a packed field of type sint64. */
   packedSint64(): number {
     const value = this.int64();
+    if (value >= 0 && value < 2 ** 30) return value >> 1 ^ -(value & 1);
     return value % 2 === 0 ? value / 2 : -(value + 1) / 2;
   }
 

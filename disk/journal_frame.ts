@@ -186,11 +186,15 @@ export function hasLaterFrame(
   bytes: Uint8Array,
   { from, number }: { from: number; number: number },
 ): boolean {
-  const buffer = toBuffer(bytes);
-  for (let at = from; at < buffer.length; at += FRAME_ALIGNMENT) {
-    const found = numberAt(buffer, at);
+  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.length);
+  for (
+    let at = from;
+    at + HEADER_BYTES <= bytes.length;
+    at += FRAME_ALIGNMENT
+  ) {
     // The number alone rules out nearly all positions.
-    if (found === null || found <= number) continue;
+    const found = view.getFloat64(at + 8, true);
+    if (found <= number || !Number.isSafeInteger(found)) continue;
     if (decodeFrame(bytes, at) !== null) return true;
   }
   return false;

@@ -424,7 +424,7 @@ export class ReplicaStorage implements LogStorage {
   /**
    * Replaces all rows with those in `file`, and keeps this replica's term and vote. The switch is
    * one rename, so a crash leaves either the old state or the new one. The new rows mark the frames
-   * of the old journal as void. The file must have passed `verifyCopy` of `sqlite.ts`.
+   * of the old journal as void. The file must have passed `verifyDatabase` and `metaOf` of `sqlite.ts`.
    */
   installSnapshot(file: string, meta: SnapshotMeta): void {
     assert(

@@ -11,18 +11,17 @@
 import { backup, DatabaseSync } from "node:sqlite";
 import type { DkvError, ErrorCode } from "../base/errors.ts";
 import { translateError } from "./errors.ts";
-import { verifyCopy, verifyDatabase } from "./sqlite.ts";
+import { metaOf, SqliteRows, verifyDatabase } from "./sqlite.ts";
 import type { Configuration, SnapshotMeta } from "../replicate/message.ts";
 
 export interface CopyRequest {
-  /** What to copy; null to verify an existing copy. */
-  readonly source: string | null;
+  readonly source: string;
   readonly target: string;
   /** As in {@linkcode ReplicaStorageOptions}. */
   readonly bootstrap: Configuration;
 }
 
-/** A copy, or the path of a file in use that is to be verified. */
+/** A copy, or the path of a file that is to be verified. */
 export type WorkerRequest = CopyRequest | string;
 
 /** The state in the copy, if one was requested, or the error. */
@@ -49,7 +48,7 @@ scope.onmessage = async ({ data }) => {
       meta: typeof data === "string" ? verify(data) : await copy(data),
     });
   } catch (error) {
-    const path = typeof data === "string" ? data : data.source ?? data.target;
+    const path = typeof data === "string" ? data : data.source;
     const { code = "INTERNAL", message } = translateError(
       path,
       error,
@@ -67,10 +66,17 @@ function verify(path: string): null {
 async function copy(
   { source, target, bootstrap }: CopyRequest,
 ): Promise<SnapshotMeta> {
-  if (source !== null) {
+  {
     // Deno forbids `VACUUM INTO` without --allow-all, because it attaches a database.
     using db = new DatabaseSync(source);
     await backup(db, target, { rate: ALL_PAGES });
   }
-  return verifyCopy(target, bootstrap);
+  const rows = new SqliteRows({ path: target });
+  try {
+    const meta = metaOf(rows, bootstrap);
+    rows.toSingleFile();
+    return meta;
+  } finally {
+    rows.abandon();
+  }
 }

@@ -17,7 +17,7 @@ import type {
   SnapshotMeta,
 } from "../replicate/message.ts";
 import { KeyLoader } from "../store/key_loader.ts";
-import { SqliteRows } from "./sqlite.ts";
+import { metaOf, SqliteRows } from "./sqlite.ts";
 import type {
   CopyRequest,
   WorkerRequest,
@@ -84,9 +84,9 @@ export class Snapshots {
   }
 
   /**
-   * Copies the committed state of the SQLite file `source`, and verifies the copy.
+   * Copies the committed state of the SQLite file `source`. The receiver verifies the copy.
    *
-   * @throws {DkvError} DATA_CORRUPT if the file is damaged; DISK_FULL or INTERNAL if it cannot be copied
+   * @throws {DkvError} DATA_CORRUPT if its saved values are damaged; DISK_FULL or INTERNAL if it cannot be copied
    */
   async make(source: string): Promise<Snapshot> {
     // A copy that fills the disk would make the node refuse writes.
@@ -110,6 +110,15 @@ export class Snapshots {
     }
   }
 
+  /**
+   * Finds out whether a snapshot that its receiver has refused was damaged before it was sent.
+   *
+   * @throws {DkvError} DATA_CORRUPT if it was
+   */
+  verify({ path }: Snapshot): Promise<void> {
+    return this.#options.workers.verify(path);
+  }
+
   /** Creates the file for an incoming snapshot. */
   receive(meta: SnapshotMeta): IncomingSnapshot {
     const path = `${this.#directory}/incoming-${randomHex(8)}.db`;
@@ -125,12 +134,19 @@ export class Snapshots {
         }
       },
       finish: async () => {
-        await file.sync();
+        // Closing the file earlier would release SQLite's locks on it.
+        const [synced, loaded] = await Promise.allSettled([
+          file.sync(),
+          this.#verifyAndLoad(path, meta),
+        ]);
         file.close();
-        await this.#verify(path, meta);
-        const loader = await this.#options.scheduler.complete(loadKeys(path), {
-          priority: "bulk",
-        });
+        if (synced.status === "rejected") throw synced.reason;
+        if (loaded.status === "rejected") {
+          await remove(path);
+          const text = `The snapshot is unusable: ${loaded.reason.message}`;
+          throw new DkvError("MALFORMED", text);
+        }
+        const loader = loaded.value;
         this.#loaded = { path, loader };
         const before = this.#arrived.get(nameOf(meta));
         this.#arrived.set(nameOf(meta), { path, index: meta.index });
@@ -148,19 +164,22 @@ export class Snapshots {
   }
 
   /** A file from another node must not make this one stop when it is installed. */
-  async #verify(path: string, meta: SnapshotMeta): Promise<void> {
-    const { bootstrap, workers } = this.#options;
-    const reason = await workers.copy({ source: null, target: path, bootstrap })
-      .then(
-        (found) =>
-          nameOf(found) === nameOf(meta)
-            ? null
-            : `it contains ${nameOf(found)}, not ${nameOf(meta)}`,
-        (error: Error) => error.message,
-      );
-    if (reason === null) return;
-    await remove(path);
-    throw new DkvError("MALFORMED", `The snapshot is unusable: ${reason}`);
+  async #verifyAndLoad(path: string, meta: SnapshotMeta): Promise<KeyLoader> {
+    const { bootstrap, workers, scheduler } = this.#options;
+    const rows = new SqliteRows({ path });
+    try {
+      const found = nameOf(metaOf(rows, bootstrap));
+      if (found !== nameOf(meta)) {
+        throw new Error(`it contains ${found}, not ${nameOf(meta)}`);
+      }
+      const loading = scheduler.complete(loadKeys(rows), { priority: "bulk" });
+      const verifying = workers.verify(path);
+      await Promise.allSettled([loading, verifying]);
+      await verifying;
+      return await loading;
+    } finally {
+      rows.abandon();
+    }
   }
 
   /** Replaces the state of the disk with the snapshot that was received for `meta`, and returns its keys. */
@@ -184,16 +203,11 @@ export class Snapshots {
   }
 }
 
-function* loadKeys(path: string): Generator<void, KeyLoader> {
+function* loadKeys(rows: SqliteRows): Generator<void, KeyLoader> {
   const loader = new KeyLoader();
-  const rows = new SqliteRows({ path });
-  try {
-    const endMs = performance.now() + LOAD_MS_MAX;
-    while (loader.step(rows) && performance.now() < endMs) yield;
-    return loader;
-  } finally {
-    rows.abandon();
-  }
+  const endMs = performance.now() + LOAD_MS_MAX;
+  while (loader.step(rows) && performance.now() < endMs) yield;
+  return loader;
 }
 
 function nameOf({ index, term }: SnapshotMeta): string {
@@ -213,7 +227,7 @@ export class SnapshotWorkers {
     return (await this.#run(request))!;
   }
 
-  /** Verifies a file that is in use. It fails like {@linkcode copy}. */
+  /** Verifies a file, which may be in use. It fails like {@linkcode copy}. */
   async verify(path: string): Promise<void> {
     await this.#run(path);
   }

@@ -600,27 +600,20 @@ export function verifyDatabase(db: DatabaseSync, path: string): void {
 }
 
 /**
- * Verifies a copy of a replica's file, and returns which state it contains. A damaged copy must not be
- * sent, because a replica that installs one stops.
+ * Which state a copy of a replica's file contains. It verifies the saved values, which
+ * {@linkcode verifyDatabase} doesn't.
  *
  * @throws {DkvError} DATA_CORRUPT
  */
-export function verifyCopy(
-  path: string,
+export function metaOf(
+  rows: SqliteRows,
   bootstrap: Configuration,
 ): SnapshotMeta {
-  const rows = new SqliteRows({ path });
-  try {
-    rows.verify();
-    rows.saved("hard");
-    rows.saved("start");
-    const { appliedIndex: index = 0, appliedTerm: term = 0 } =
-      rows.saved<StoreState>("store") ?? {};
-    const { configuration = bootstrap } =
-      rows.saved<Pick<SnapshotMeta, "configuration">>("configuration") ?? {};
-    rows.toSingleFile();
-    return { index, term, configuration };
-  } finally {
-    rows.abandon();
-  }
+  rows.saved("hard");
+  rows.saved("start");
+  const { appliedIndex: index = 0, appliedTerm: term = 0 } =
+    rows.saved<StoreState>("store") ?? {};
+  const { configuration = bootstrap } =
+    rows.saved<Pick<SnapshotMeta, "configuration">>("configuration") ?? {};
+  return { index, term, configuration };
 }

@@ -201,7 +201,12 @@ export class VersionTable {
         while (row.next(from)) if (!visit(row) || --left === 0) return;
       }
       if (blocks.length < count) return;
-      first = blocks.at(-1)![0] + 1;
+      const last = blocks.at(-1)![0];
+      // A file may be read before it is verified.
+      if (last < first) {
+        throw corruptError(this.#path, "its rows are out of order");
+      }
+      first = last + 1;
     }
   }
 

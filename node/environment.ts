@@ -181,7 +181,10 @@ class FileTransfers implements SnapshotTransfers {
         bytes,
         source,
       })
-        .catch((cause) => {
+        .catch(async (cause) => {
+          if (hasCode(cause, "MALFORMED")) {
+            await this.#options.snapshots.verify(snapshot);
+          }
           // Whatever its code, the receiver's error says nothing about this node's disk.
           throw new Error(cause.message, { cause });
         });

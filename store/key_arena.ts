@@ -73,12 +73,16 @@ export class KeyView {
 }
 
 class Chunk {
-  bytes = NO_BYTES;
+  bytes: Uint8Array;
   /** Where the next key goes. */
   end = 0;
   /** The start and the length of each head; 0 for an id without a key. */
   readonly spans = new Int32Array(CHUNK_KEYS);
   long: Map<number, Key> | null = null;
+
+  constructor(expectedBytes: number) {
+    this.bytes = new Uint8Array(Math.ceil(expectedBytes * (1 + SPARE_PART)));
+  }
 
   /** Drops the bytes of deleted keys, and makes room for more keys of this size, up to one for each id. */
   repack(moreBytes: number): void {
@@ -111,7 +115,10 @@ export class KeyArena {
 
   /** The id must not have a key. */
   add(id: number, key: KeyView): void {
-    const chunk = this.#chunks[id >>> CHUNK_BITS] ??= new Chunk();
+    // The next keys are probably as long as the last ones, which saves growing in steps.
+    const chunk = this.#chunks[id >>> CHUNK_BITS] ??= new Chunk(
+      this.#chunks.at(-1)?.end ?? 0,
+    );
     const { bytes: from, start, headBytes, long } = key;
     if (chunk.end + headBytes > chunk.bytes.length) chunk.repack(headBytes);
     const { bytes, end } = chunk;

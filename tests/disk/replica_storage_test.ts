@@ -2,7 +2,7 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import { existsSync } from "node:fs";
 import { crc32 } from "node:zlib";
 import { PAGE_BYTES } from "../../disk/schema.ts";
-import { SqliteRows, verifyCopy } from "../../disk/sqlite.ts";
+import { metaOf, SqliteRows } from "../../disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";
@@ -535,13 +535,13 @@ needs(
       const damaged = new DatabaseSync(path);
       damaged.exec(damage);
       damaged.close();
-      const verify = () => verifyCopy(path, BOOTSTRAP);
+      const verify = () => verifyCopy(path);
       assertThrows(verify, DkvError, "fails its checksum", damage);
       Deno.removeSync(path);
     }
     reader.close();
     leader.close();
-    const meta = verifyCopy(`${directory}/copy.db`, BOOTSTRAP);
+    const meta = verifyCopy(`${directory}/copy.db`);
     assertEquals([meta.index, meta.term, meta.configuration.learners], [
       2,
       1,
@@ -668,3 +668,13 @@ Deno.test("ReplicaStorage: a flipped bit in the name or type of a value is repor
     }
   }
 });
+
+function verifyCopy(path: string) {
+  const rows = new SqliteRows({ path });
+  try {
+    rows.verify();
+    return metaOf(rows, BOOTSTRAP);
+  } finally {
+    rows.abandon();
+  }
+}
