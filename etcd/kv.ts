@@ -64,7 +64,9 @@ const UNARY: Handlers<EtcdContext> = {
   async Put(wire: WirePut, { service, header }, options) {
     checkPut(wire);
     const operation = toPutOperation(wire);
-    const write = { ...options, writeId: null };
+    // A spread would take several times as long.
+    const { caller, timeoutMs, reader } = options;
+    const write = { caller, timeoutMs, reader, writeId: null };
     if (operation.type === "put") {
       const { revision, previous } = await service.put(operation, write);
       return { header: header(revision), prev_kv: fromOptionalEntry(previous) };

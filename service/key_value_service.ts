@@ -341,7 +341,7 @@ export class KeyValueService {
 
   put(request: PutOperation, options: WriteOptions): Promise<ResultOf<"put">> {
     checkOperation(request);
-    return this.#write(request, { ...options, expect: "put" });
+    return this.#write(request, options, "put");
   }
 
   delete(
@@ -349,7 +349,7 @@ export class KeyValueService {
     options: WriteOptions,
   ): Promise<ResultOf<"delete">> {
     checkOperation(request);
-    return this.#write(request, { ...options, expect: "delete" });
+    return this.#write(request, options, "delete");
   }
 
   transact(
@@ -357,7 +357,7 @@ export class KeyValueService {
     options: WriteOptions & { serializable?: boolean },
   ): Promise<ResultOf<"transact">> {
     if (this.#changesNothing(request)) return this.#query(request, options);
-    return this.#write(request, { ...options, expect: "transact" });
+    return this.#write(request, options, "transact");
   }
 
   /**
@@ -383,8 +383,8 @@ export class KeyValueService {
           {
             ...options,
             writeId: null,
-            expect: request.type,
           },
+          request.type,
         );
     } catch (error) {
       unpin();
@@ -421,8 +421,7 @@ export class KeyValueService {
     return this.#write(request, {
       ...options,
       writeId: null,
-      expect: "atomicWrite",
-    });
+    }, "atomicWrite");
   }
 
   /** Loads a part of a backup into a group other than `default`: see `store/restore.ts`. */
@@ -434,7 +433,7 @@ export class KeyValueService {
       throw new DkvError("MALFORMED", text);
     }
     await this.#admission.checkRestore(step.id, options);
-    await this.#write(request, { ...options, writeId: null, expect: "done" });
+    await this.#write(request, { ...options, writeId: null }, "done");
   }
 
   /** Ends the session of a client that has closed. `client` is the one of its `WriteId`s. */
@@ -444,18 +443,20 @@ export class KeyValueService {
 
   #write<Type extends Result["type"]>(
     request: Request,
-    options: WriteOptions & { expect: Type },
+    options: WriteOptions,
+    expected: Type,
   ): Promise<ResultOf<Type>> {
     const { promise, resolve, reject } = Promise.withResolvers<
       ResultOf<Type>
     >();
     const settle = (outcome: Result | Error) => {
-      const result = expectResult(outcome, options.expect);
+      const result = expectResult(outcome, expected);
       if (result instanceof Error) reject(result);
       else resolve(result);
     };
     this.#admission.timeoutOf(options);
-    this.#propose(request, { ...options, settle });
+    const { caller, timeoutMs, writeId, reader } = options;
+    this.#propose(request, { caller, timeoutMs, writeId, reader, settle });
     return promise;
   }
 
@@ -761,8 +762,7 @@ export class KeyValueService {
     return this.#write({ type: "grant", lease, ttlMs }, {
       ...options,
       writeId: null,
-      expect: "lease",
-    });
+    }, "lease");
   }
 
   revoke(lease: bigint, options: CallOptions): Promise<ResultOf<"revoked">> {
@@ -770,8 +770,7 @@ export class KeyValueService {
     return this.#write({ type: "revoke", lease }, {
       ...options,
       writeId: null,
-      expect: "revoked",
-    });
+    }, "revoked");
   }
 
   /** Renews a lease. A write, so that success proves that it hadn't expired. */
@@ -780,8 +779,7 @@ export class KeyValueService {
     return this.#write({ type: "keepAlive", lease }, {
       ...options,
       writeId: null,
-      expect: "lease",
-    });
+    }, "lease");
   }
 
   async timeToLive(
@@ -847,8 +845,7 @@ export class KeyValueService {
         this.#write(request as Request, {
           ...options,
           writeId: null,
-          expect: "done",
-        }),
+        }, "done"),
     );
   }
 
