@@ -146,6 +146,9 @@ export interface CommandBatch extends BatchStamp {
   readonly commands: readonly Command[];
 }
 
+/** The tag and the length of a command in a batch, at most. */
+const FIELD_BYTES = 5;
+
 const writer = new Writer();
 
 /** Encodes message Command of `proto/entry.proto`. */
@@ -358,7 +361,9 @@ export function encodeCommandBatch(
   { clusterVersion = 1, wallTimeMs = 0 }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
-  writer.reset();
+  writer.reset(
+    commands.reduce((sum, { length }) => sum + FIELD_BYTES + length, 0),
+  );
   if (timeMs !== 0) writer.int64(1, timeMs);
   for (const command of commands) writer.bytes(2, command);
   if (clusterVersion > 1) {

@@ -728,6 +728,19 @@ Deno.test("group: a follower with watchers gets the commit index at once", () =>
   assertEquals(revisions, [leader.store.revision - 1]);
 });
 
+Deno.test("group: followers learn at once that a large entry is committed", () => {
+  const { world, leader, follower } = elected();
+  const lagAfter = (valueBytes: number) => {
+    world.tick(5);
+    const value = new Uint8Array(valueBytes);
+    const put = { type: "put", key: "a", value, lease: 0n } as const;
+    world.propose(leader, { ...put, returnPrevious: false });
+    world.run({ announce: false });
+    return leader.store.revision - follower.store.revision;
+  };
+  assertEquals([100, 50_000, 100].map(lagAfter), [1, 0, 1]);
+});
+
 /** A leader whose followers have no waiting clients, after a write that has begun a pause. */
 function pausing() {
   const { world, leader } = elected();

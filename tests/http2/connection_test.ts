@@ -1,4 +1,5 @@
 import { assert, assertEquals, assertLess } from "@std/assert";
+import { allocate, sendOnlyOnce } from "../../base/buffer_pool.ts";
 import { ByteBuffer } from "../../http2/byte_buffer.ts";
 import { Http2Connection } from "../../http2/connection.ts";
 import * as frame from "../../http2/frame.ts";
@@ -439,6 +440,34 @@ Deno.test("http2/connection: 6.9.1: data waits for the windows of the stream and
   assertEquals([bytesOf(second, 1), bytesOf(second, 3)], [32_767, 32_768]);
   const third = peer.send(windowUpdate(3, 10)).frames;
   assertEquals([bytesOf(third, 1), bytesOf(third, 3)], [0, 10]);
+});
+
+Deno.test("http2/connection: 6.9.1: only a piece that is sent once, and has left its queue, lends its memory to the next", () => {
+  const peer = new Peer("server");
+  const { connection } = peer;
+  const [event] = peer.send(headers(1)).events;
+  assert(event?.type === "headers");
+  const received: Uint8Array[] = [];
+  const bytes = 200_003;
+  const [once, shared] = [1, 2].map((seed) =>
+    new Uint8Array(bytes).map((_, at) => seed * at % 251)
+  );
+  const expected = concat(once!, shared!);
+  connection.sendData(event.stream, sendOnlyOnce(once!));
+  connection.sendData(event.stream, shared!);
+  const lent: ArrayBufferLike[] = [];
+  while (connection.queuedBytes > 0) {
+    const { frames } = peer.send(windowUpdate(0, 1000), windowUpdate(1, 1000));
+    received.push(...frames.map(({ payload }) => payload.slice()));
+    lent.push(allocate(bytes).fill(0).buffer);
+  }
+  assertEquals(concat(...received), expected);
+  assert(!lent.includes(shared!.buffer));
+  const other = sendOnlyOnce(new Uint8Array(bytes));
+  peer.send(windowUpdate(0, 2 * bytes), windowUpdate(1, 2 * bytes));
+  connection.sendData(event.stream, other);
+  connection.takeOutput();
+  assert(allocate(bytes).buffer === other.buffer);
 });
 
 Deno.test("http2/connection: 6.9.2: SETTINGS change the windows of open streams, also below 0", () => {

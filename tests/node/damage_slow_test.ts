@@ -3,6 +3,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
+import { connect } from "../../client/client.ts";
 import {
   clusterTest,
   eventually,
@@ -136,6 +137,34 @@ clusterTest(
     flipValue(`${cluster.dataDir("node1")}/g1.db`);
     await assertValues(database, { value, address });
     await replaced(cluster, { before, parts: database.parts });
+  },
+);
+
+clusterTest(
+  "damage: a damaged snapshot is never installed, and its sender stops",
+  { settings: { catchUpEntries: 10 } },
+  async (cluster) => {
+    {
+      await using kv = await connect(cluster.addresses);
+      for (const key of KEYS) await kv.put(key, MARK);
+    }
+    await cluster.agreed();
+    // A node that stops copies SQLite's log into the file.
+    for (const id of cluster.ids) await cluster.stop(id);
+    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    const leader = await cluster.leader();
+    const [wiped = ""] = await cluster.followers();
+    await eventually(
+      "the leader has dropped its first entries",
+      async () => (await cluster.status(leader)).firstIndex > KEYS.length / 2,
+    );
+    await cluster.stop(wiped);
+    Deno.removeSync(cluster.dataDir(wiped), { recursive: true });
+    flipValue(`${cluster.dataDir(leader)}/default.db`);
+    await cluster.restart(wiped);
+    await cluster.node(leader).waitForLine("fails its checksum");
+    await eventually("it stops", () => !cluster.running().includes(leader));
+    assertEquals((await cluster.status(wiped)).keys, 0);
   },
 );
 
