@@ -68,7 +68,7 @@ export class Writer {
     this.#reserve(expectedBytes);
   }
 
-  /** Returns the message. Its bytes never change afterwards. */
+  /** Returns the message. Its bytes never change afterwards, unless the caller recycles them. */
   finish(): Uint8Array<ArrayBuffer> {
     const start = this.#start;
     const message = new Uint8Array(

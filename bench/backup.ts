@@ -93,7 +93,7 @@ async function save(context: Context): Promise<boolean> {
       ],
     });
   const beforeBytes = await memoryOf(...dkv.pids) ?? NaN;
-  record("dkv backup, MiB", await peakMib(backUp()));
+  record("memory of dkv backup, MiB", await peakMib(backUp()));
   record(
     "growth of a node during a backup, MiB",
     await peakMib(backUp(), dkv.pids) - beforeBytes / MIB,
@@ -135,7 +135,7 @@ async function restore(context: Context, hasEtcd: boolean): Promise<void> {
       if (found !== keys) throw new Error(`Restored ${found} of ${keys} keys`);
       return result;
     });
-  record("dkv restore, MiB", await restored(peakMib));
+  record("memory of dkv restore, MiB", await restored(peakMib));
   for (let round = 0; round < rounds; round++) {
     record("dkv restore, s", await restored(seconds));
     if (!hasEtcd) continue;

@@ -65,7 +65,7 @@ export async function comparisonChart({ conditions, rows }: Results) {
       const ratio = median(ratiosOf(rows, { ...row, metric }));
       let text = numberText(value);
       if (row.system === "dkv" && ratio) {
-        text += ` (${numberText(ratio)} × etcd)`;
+        text += ` (${numberText(ratio)} × etcd's unary calls)`;
       }
       return {
         workload: row.workload,
@@ -183,6 +183,7 @@ async function draw(chart: object): Promise<string> {
   const config = {
     range: { category: COLORS, ordinal: COLORS },
     legend: { orient: "top", labelLimit: 0 },
+    axis: { labelLimit: 0 },
     title: { anchor: "start" },
     view: { stroke: null },
   };

@@ -44,7 +44,7 @@ interface KeyCalls<Call> {
 
 const BUCKETS_MIN = 64;
 /** Keys may come from strangers, who must not be able to choose some with one bucket. */
-const SEED = crypto.getRandomValues(new Int32Array(1))[0]!;
+const SEED = Math.random() * 2 ** 32 | 0;
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 

@@ -457,7 +457,7 @@ export class Journal {
     return segment;
   }
 
-  /** A full disk may have cut any segment short, so a segment grows only if no spare follows it. */
+  /** A full disk may have cut any segment short, so a frame goes to the next spare rather than make one grow. */
   #segmentFor(bytes: number): LiveSegment {
     const { end, number, segment } = this.#current;
     const roomBytes = this.#spares.length > 0

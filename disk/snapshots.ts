@@ -6,7 +6,7 @@
  */
 
 import type { ReplicaStorage } from "./replica_storage.ts";
-import { assert, DkvError } from "../base/errors.ts";
+import { assert, DkvError, type ErrorCode } from "../base/errors.ts";
 import type { Scheduler } from "../base/scheduler.ts";
 import { LIMITS } from "../base/limits.ts";
 import { availableBytes, fileBytes } from "./free_space.ts";
@@ -50,6 +50,8 @@ const COPY_TIMEOUT_MS = 10 * 60_000;
 const LOAD_MS_MAX = 30_000;
 /** Starting a worker takes longer than copying a small shard, so one waits this long for more work. */
 const WORKER_IDLE_MS = 3000;
+/** These errors of a receiver say nothing about the snapshot. */
+const OWN_FAILURES: readonly ErrorCode[] = ["DISK_FULL", "SHUTTING_DOWN"];
 const STOPPING = {
   code: "SHUTTING_DOWN",
   message: "The node is stopping",
@@ -111,12 +113,12 @@ export class Snapshots {
   }
 
   /**
-   * Finds out whether a snapshot that its receiver has refused was damaged before it was sent.
+   * Verifies the source of a snapshot that its receiver has refused. Perhaps only the copy was damaged.
    *
-   * @throws {DkvError} DATA_CORRUPT if it was
+   * @throws {DkvError} DATA_CORRUPT
    */
-  verify({ path }: Snapshot): Promise<void> {
-    return this.#options.workers.verify(path);
+  verify(source: string): Promise<void> {
+    return this.#options.workers.verify(source);
   }
 
   /** Creates the file for an incoming snapshot. */
@@ -143,7 +145,9 @@ export class Snapshots {
         if (synced.status === "rejected") throw synced.reason;
         if (loaded.status === "rejected") {
           await remove(path);
-          const text = `The snapshot is unusable: ${loaded.reason.message}`;
+          const { reason } = loaded;
+          if (OWN_FAILURES.includes(reason.code)) throw reason;
+          const text = `The snapshot is unusable: ${reason.message}`;
           throw new DkvError("MALFORMED", text);
         }
         const loader = loaded.value;

@@ -89,7 +89,7 @@ export interface GroupOptions {
   loader?: KeyLoader | undefined;
   /**
    * If false, followers whose clients aren't waiting get the commit index only with the next entry or
-   * heartbeat, which halves the messages of shards. Default: true.
+   * heartbeat, unless they have much to apply. That halves the messages of shards. Default: true.
    */
   announcesCommits?: boolean;
   /** In place of the usual limits. */

@@ -183,7 +183,7 @@ class FileTransfers implements SnapshotTransfers {
       })
         .catch(async (cause) => {
           if (hasCode(cause, "MALFORMED")) {
-            await this.#options.snapshots.verify(snapshot);
+            await this.#options.snapshots.verify(this.#replica.disk.path);
           }
           // Whatever its code, the receiver's error says nothing about this node's disk.
           throw new Error(cause.message, { cause });

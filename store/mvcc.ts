@@ -27,6 +27,8 @@ const HISTORY_SCAN_ROWS = 256;
 const KEYS_PER_ROW = 64;
 /** Removing a row takes about as long as dropping so many versions from the index. */
 const DROPS_PER_ROW = 8;
+/** The memory of a position that waits for the removal of its row. */
+const DROPPED_BYTES = 8;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 /**
@@ -185,7 +187,7 @@ export class Mvcc {
 
   /** See {@linkcode KeyIndex.bytes}. */
   get indexBytes(): number {
-    return this.#keys.bytes;
+    return this.#keys.bytes + DROPPED_BYTES * this.#dropped.size;
   }
 
   get state(): Pick<
@@ -730,8 +732,8 @@ export class Mvcc {
     const positions = dropped.first(rowsMax);
     const count = this.#rows.removeVersions(positions);
     dropped.removeFirst(count);
-    this.#physicalPosition = dropped.isEmpty ? 0 : positions[count - 1]! + 1;
-    return !dropped.isEmpty || target < wanted;
+    this.#physicalPosition = dropped.size === 0 ? 0 : positions[count - 1]! + 1;
+    return dropped.size > 0 || target < wanted;
   }
 
   /** Throws if an invariant is violated. For tests: it checks everything in memory. */

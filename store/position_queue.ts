@@ -14,23 +14,19 @@ export class PositionQueue {
   #order: number[] | null = null;
   /** The lowest positions, which have left their buckets. */
   readonly #sorted: number[] = [];
+  #size = 0;
 
-  get isEmpty(): boolean {
-    return this.#sorted.length + this.#buckets.size === 0;
+  get size(): number {
+    return this.#size;
   }
 
   add(position: number): void {
+    // Only a restore adds positions after the first ones were taken.
     if (position < (this.#sorted.at(-1) ?? 0)) {
-      const at = this.#sorted.findIndex((other) => other > position);
-      return void this.#sorted.splice(at, 0, position);
+      for (const one of this.#sorted.splice(0)) this.#addToBucket(one);
     }
-    const number = Math.floor(position / BUCKET_POSITIONS);
-    let bucket = this.#buckets.get(number);
-    if (bucket === undefined) {
-      this.#buckets.set(number, bucket = []);
-      this.#order = null;
-    }
-    bucket.push(position % BUCKET_POSITIONS);
+    this.#addToBucket(position);
+    this.#size++;
   }
 
   /** Up to `countMax` of the lowest positions, which stay in the queue. */
@@ -49,6 +45,16 @@ export class PositionQueue {
 
   /** Removes so many of the positions that {@linkcode first} has returned. */
   removeFirst(count: number): void {
-    this.#sorted.splice(0, count);
+    this.#size -= this.#sorted.splice(0, count).length;
+  }
+
+  #addToBucket(position: number): void {
+    const number = Math.floor(position / BUCKET_POSITIONS);
+    let bucket = this.#buckets.get(number);
+    if (bucket === undefined) {
+      this.#buckets.set(number, bucket = []);
+      this.#order = null;
+    }
+    bucket.push(position % BUCKET_POSITIONS);
   }
 }

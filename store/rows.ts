@@ -86,8 +86,8 @@ export interface StoreState extends UserState, CatalogueState {
    */
   readonly physicalRevision: number;
   /**
-   * The position at which the removal continues; 0 if it has reached `physicalRevision`. Differs
-   * between replicas.
+   * The position after the last removed row; 0 if the removal has reached `physicalRevision`. Differs
+   * between replicas. A backup notices a removal by it, and dkv 0.1.0 continues its scan from there.
    */
   readonly physicalPosition: number;
   /** Log time, in milliseconds. */

@@ -162,7 +162,7 @@ clusterTest(
     Deno.removeSync(cluster.dataDir(wiped), { recursive: true });
     flipValue(`${cluster.dataDir(leader)}/default.db`);
     await cluster.restart(wiped);
-    await cluster.node(leader).waitForLine("fails its checksum");
+    await cluster.node(leader).waitForLine("default.db is damaged");
     await eventually("it stops", () => !cluster.running().includes(leader));
     assertEquals((await cluster.status(wiped)).keys, 0);
   },

@@ -16,7 +16,7 @@ Deno.test("position queue: returns the lowest positions, also of those that arri
         model.sort((a, b) => a - b);
         assertEquals(queue.first(count), model.slice(0, count));
         queue.removeFirst(model.splice(0, count >> 1).length);
-        assertEquals(queue.isEmpty, model.length === 0);
+        assertEquals(queue.size, model.length);
       }
     }),
     runs(200),
