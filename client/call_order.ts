@@ -137,9 +137,10 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     const old = this.#buckets;
     this.#buckets = emptyBuckets(4 * old.length);
     for (let calls of old) {
-      for (let next; calls !== null; calls = next) {
-        next = calls.next;
+      while (calls !== null) {
+        const { next } = calls;
         this.#link(calls);
+        calls = next;
       }
     }
   }
