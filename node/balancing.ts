@@ -89,8 +89,8 @@ export class Balancing {
   readonly #fullDisks = new Set<HostId>();
   /** Nodes that are down, and since when. */
   readonly #downSinceMs = new Map<HostId, number>();
-  /** How much each replica had done at the time of the last report. */
-  #done = new Map<string, { writes: number; reads: number }>();
+  /** How much each replica had done at the time of the last report. A new replica of a group counts from 0. */
+  readonly #done = new WeakMap<Group, { writes: number; reads: number }>();
 
   constructor(options: BalancingOptions) {
     this.#options = options;
@@ -172,13 +172,12 @@ export class Balancing {
   #measure(): GroupLoad[] {
     const { groups, readsOf, tickMs } = this.#options;
     const seconds = REPORT_TICKS * tickMs / 1000;
-    const done = new Map<string, { writes: number; reads: number }>();
     const loads: GroupLoad[] = [];
     for (const { group, disk } of groups()) {
       const { id, commandsApplied: writes } = group;
       const now = { writes, reads: readsOf(group) };
-      const before = this.#done.get(id) ?? now;
-      done.set(id, now);
+      const before = this.#done.get(group) ?? now;
+      this.#done.set(group, now);
       if (group.core.role !== "leader") continue;
       const { voters, votersOutgoing } = group.configuration;
       loads.push({
@@ -189,7 +188,6 @@ export class Balancing {
         voters: [...voters, ...votersOutgoing],
       });
     }
-    this.#done = done;
     return loads;
   }
 

@@ -53,6 +53,10 @@ for (const [groups, only] of MIXES) {
   });
 }
 
+Deno.test("sim: a node reports the load of a group whose replica it has just replaced", () => {
+  mustPass(164124523, { safetyMs: 28_000 });
+});
+
 Deno.test("sim: other seeds", () => {
   // New ones in each run find new bugs over time.
   let seed = SEED;
