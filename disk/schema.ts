@@ -203,6 +203,11 @@ export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
 const EVENT_RANGE = "FROM event WHERE position BETWEEN " +
   "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) AND ? ORDER BY position LIMIT ?";
 
+/** See `packedBlocks`. One blob for many rows takes half the time of reading them one by one. */
+const PACKED_BLOCK =
+  "unhex(printf('%016x%08x%08x%08x%08x', position, crc, value_crc, " +
+  "length(meta), length(value))) || meta || value";
+
 function rowStatements({ write, rows }: {
   write(text: string): WriteStatement;
   rows(text: string): StatementSync;
@@ -224,10 +229,13 @@ function rowStatements({ write, rows }: {
       "SELECT count(*), total(bytes), max(position) FROM " +
         `(SELECT position, length(meta) + length(value) AS bytes ${EVENT_RANGE})`,
     ),
-    // See `packedBlocks`. One blob for many rows takes half the time of reading them one by one.
     eventRangePacked: rows(
-      "SELECT CAST(group_concat(unhex(printf('%016x%08x%08x%08x%08x', position, crc, value_crc, " +
-        `length(meta), length(value))) || meta || value, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
+      `SELECT CAST(group_concat(${PACKED_BLOCK}, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
+    ),
+    // For each position in a JSON array its block, unless that is so large that copying it would cost more.
+    eventsPacked: rows(
+      `SELECT CAST(group_concat((SELECT CASE WHEN length(value) < ${PAGE_BYTES} THEN ${PACKED_BLOCK} END ` +
+        "FROM event WHERE position <= atom ORDER BY position DESC LIMIT 1), '') AS BLOB) FROM json_each(?)",
     ),
     eventNext: rows("SELECT min(position) FROM event WHERE position > ?"),
     eventRemove: write("DELETE FROM event WHERE position = ?"),

@@ -40,6 +40,8 @@ export type BlockColumns = [...BlockMetaColumns, value: Uint8Array];
 const BLOCK_BYTES = 2000;
 /** The usual maximum size of a version, besides its key and value. */
 const VERSION_OVERHEAD_BYTES = 20;
+/** Versions that are so many positions apart are in different blocks. */
+export const BLOCK_VERSIONS_MAX = BLOCK_BYTES / VERSION_OVERHEAD_BYTES;
 const PACKED_PREFIX_BYTES = 24;
 
 // Tagged fields, which follow a version's untagged numbers.

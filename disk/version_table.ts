@@ -12,6 +12,7 @@
 
 import {
   Block,
+  BLOCK_VERSIONS_MAX,
   type BlockColumns,
   BlockMeta,
   type BlockMetaColumns,
@@ -37,6 +38,8 @@ const BUFFER_BYTES_MAX = 1024 * 1024;
 const FLUSH_VERSIONS = 16;
 const FLUSH_BYTES = 2000;
 const PAGE_BLOCKS_MAX = 128;
+/** How many blocks one statement looks up. For fewer, a statement for each is as fast. */
+const SCATTERED_BLOCKS = { min: 4, max: 50 } as const;
 /** Removing a version reads its block, so a removal ends after so many bytes. */
 const REMOVAL_BYTES_MAX = 1024 * 1024;
 
@@ -141,14 +144,42 @@ export class VersionTable {
     });
     // In the order of the file, so that each block is read and verified once.
     missing.sort((a, b) => positions[a]! - positions[b]!);
+    const ahead = this.#scatteredBlocks(missing.map((at) => positions[at]!));
+    let next = ahead.next().value;
     for (const at of missing) {
       const position = positions[at]!;
+      for (; next && next.position <= position; next = ahead.next().value) {
+        this.#block = next;
+      }
       const block = position < buffered ? this.#blockOf(position) : null;
       const value = block?.value(position) ?? this.read(position).value;
       this.#cache?.offer(this.#cached, { position, value });
       values[at] = value;
     }
+    // The block may be a view of many others.
+    if (missing.length >= SCATTERED_BLOCKS.min) this.#block = null;
     return values;
+  }
+
+  /** Reads most of the blocks of ascending positions that are far apart, with one statement for many. */
+  *#scatteredBlocks(positions: readonly number[]): Generator<Block, undefined> {
+    const buffered = this.#buffer[0]?.position ?? Infinity;
+    const apart: number[] = [];
+    for (const position of positions) {
+      const isApart =
+        position - (apart.at(-1) ?? -Infinity) >= BLOCK_VERSIONS_MAX;
+      if (isApart && position < buffered) apart.push(position);
+    }
+    if (apart.length < SCATTERED_BLOCKS.min) return;
+    for (let at = 0; at < apart.length; at += SCATTERED_BLOCKS.max) {
+      const some = JSON.stringify(apart.slice(at, at + SCATTERED_BLOCKS.max));
+      const [packed] = this.#sql.eventsPacked.get(some) as unknown as [
+        Uint8Array | null,
+      ];
+      for (const columns of packed === null ? [] : packedBlocks(packed)) {
+        yield new Block(columns, this.#path);
+      }
+    }
   }
 
   /** See {@linkcode VersionRows.removeVersions}. */

@@ -129,8 +129,7 @@ export interface Change {
 
 /** The entry after a put. */
 export function entryAfter(event: WatchEvent): StoredEntry {
-  const { key, value, createRevision, modRevision, version, lease } = event;
-  return { key, value, createRevision, modRevision, version, lease };
+  return entryWith(event, event.value);
 }
 
 export class Mvcc {
@@ -394,6 +393,8 @@ export class Mvcc {
       : this.#readable(options.revision);
     if (options.isPinned) this.#checkKept({ revision });
     const entries: StoredEntry[] = [];
+    /** The index knows all but the values of these entries, which are read together. */
+    const unread: { at: number; position: number }[] = [];
     let bytes = 0;
     let more = false;
     const visit = (id: number): boolean => {
@@ -401,17 +402,28 @@ export class Mvcc {
       if (position === 0) return true;
       more = limit > 0 && entries.length >= limit || bytes >= bytesMax;
       if (more) return false;
-      const entry = keysOnly
-        ? this.#entryWithoutValue(id, position)
+      const newest = this.#keys.meta(id);
+      const isNewest = newest.position === position;
+      const isUnread = isNewest && !keysOnly;
+      const entry = isNewest
+        ? entryWith(newest, EMPTY_VALUE)
+        : keysOnly
+        ? entryWith(this.#metaOf(id, position), EMPTY_VALUE)
         : this.read(position);
-      bytes += entryBytes(entry);
+      bytes += entryBytes(entry) + (isUnread ? newest.valueBytes : 0);
       more = bytes > bytesMax && entries.length > 0;
-      if (!more) entries.push(entry);
-      return !more;
+      if (more) return false;
+      if (isUnread) unread.push({ at: entries.length, position });
+      entries.push(entry);
+      return true;
     };
     const onlyLive = revision === this.#revision;
     if (reverse) this.#keys.visitReverse(range, visit, { onlyLive });
     else this.#keys.visit(range, visit, { onlyLive });
+    const values = this.#rows.readValues(unread.map((one) => one.position));
+    unread.forEach(({ at }, i) =>
+      entries[at] = entryWith(entries[at]!, values[i]!)
+    );
     return { entries, more, revision };
   }
 
@@ -557,15 +569,6 @@ export class Mvcc {
       position,
       valueBytes,
     };
-  }
-
-  #entryWithoutValue(id: number, position: number): StoredEntry {
-    const { key, createRevision, modRevision, version, lease } = this.#metaOf(
-      id,
-      position,
-    );
-    const value = EMPTY_VALUE;
-    return { key, value, createRevision, modRevision, version, lease };
   }
 
   /** Reads changes from the history, for watchers that are behind. */
@@ -740,6 +743,16 @@ export class Mvcc {
   assertInvariants(): void {
     this.#keys.assertInvariants();
   }
+}
+
+function entryWith(
+  { key, createRevision, modRevision, version, lease }: Omit<
+    StoredEntry,
+    "value"
+  >,
+  value: Uint8Array,
+): StoredEntry {
+  return { key, value, createRevision, modRevision, version, lease };
 }
 
 function toEntry(row: VersionRow): StoredEntry {

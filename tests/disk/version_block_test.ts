@@ -19,6 +19,7 @@ import {
   blocksOf,
 } from "../../disk/version_block.ts";
 import { ReplicaStorage } from "../../disk/replica_storage.ts";
+import { SqliteRows } from "../../disk/sqlite.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import { runs } from "../store/arbitrary.ts";
@@ -168,6 +169,38 @@ const anyStep = fc.record({
   count: fc.integer({ min: 1, max: 300 }),
   at: fc.nat(),
   bytes: fc.nat({ max: 900 }),
+});
+
+Deno.test("version block: reads the values of scattered, adjacent, large and buffered versions together", () => {
+  const rows = new SqliteRows({ path: ":memory:" });
+  const valueAt = (position: number) =>
+    new Uint8Array(position % 707 === 0 ? 20_000 : position % 90).fill(
+      position,
+    );
+  const last = 30_000;
+  for (let position = 1; position <= last; position++) {
+    rows.appendVersion({
+      position,
+      revision: position,
+      key: "key",
+      type: "put",
+      createRevision: 1,
+      version: position,
+      lease: 0n,
+      value: valueAt(position),
+    });
+  }
+  for (const gap of [7, 101, 707, 9999]) {
+    const positions = [1, 2, last - 1, last];
+    for (let position = gap; position < last - 1; position += gap) {
+      positions.unshift(position);
+    }
+    assertEquals(rows.readValues(positions), positions.map(valueAt));
+  }
+  rows.removeVersions([505]);
+  const withRemoved = [101, 202, 303, 404, 505, 606];
+  assertThrows(() => rows.readValues(withRemoved), DkvError, "is missing");
+  rows.close();
 });
 
 Deno.test("version block: a disk returns the same versions as a list", () => {
