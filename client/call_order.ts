@@ -43,7 +43,7 @@ interface KeyCalls<Call> {
 }
 
 const BUCKETS_MIN = 64;
-/** Keys may come from strangers, who must not be able to choose some with one bucket. */
+/** A random seed keeps an attacker from choosing keys whose hashes collide. */
 const SEED = Math.random() * 2 ** 32 | 0;
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });

@@ -232,7 +232,7 @@ function rowStatements({ write, rows }: {
     eventRangePacked: rows(
       `SELECT CAST(group_concat(${PACKED_BLOCK}, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
     ),
-    // For each position in a JSON array its block, unless that is so large that copying it would cost more.
+    // Returns the block of each position in a JSON array. It skips large blocks, which are slow to copy.
     eventsPacked: rows(
       `SELECT CAST(group_concat((SELECT CASE WHEN length(value) < ${PAGE_BYTES} THEN ${PACKED_BLOCK} END ` +
         "FROM event WHERE position <= atom ORDER BY position DESC LIMIT 1), '') AS BLOB) FROM json_each(?)",

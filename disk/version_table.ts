@@ -156,7 +156,7 @@ export class VersionTable {
       this.#cache?.offer(this.#cached, { position, value });
       values[at] = value;
     }
-    // The block may be a view of many others.
+    // The last block may share its buffer with many others, and would keep them in memory.
     if (missing.length >= SCATTERED_BLOCKS.min) this.#block = null;
     return values;
   }

@@ -20,7 +20,7 @@
 import { assert } from "../base/errors.ts";
 import { NumberTable } from "./number_table.ts";
 
-/** The number of a version in the queue. 0 and the numbers of removed versions stand for none. */
+/** Identifies a version in the queue. A link that is 0, or whose version was removed, ends its chain. */
 export type Link = number;
 
 /** A version that has been replaced. */
@@ -90,17 +90,17 @@ export class OlderVersions {
     return { link, place, deletedId };
   }
 
-  /** 1 for the link that has started its chain, and 0 for none. */
+  /** Counts from 1 at the start of a chain. Returns 0 if the queue doesn't have the link. */
   depth(link: Link): number {
     return this.has(link) ? this.#table.get(link, DEPTH) : 0;
   }
 
-  /** 0 for none. */
+  /** Returns 0 if the queue doesn't have the link. */
   revision(link: Link): number {
     return this.has(link) ? this.#table.get(link, REVISION) : 0;
   }
 
-  /** See {@linkcode OlderVersion.place}. 0 for none. */
+  /** See {@linkcode OlderVersion.place}. Returns 0 if the queue doesn't have the link. */
   place(link: Link): number {
     const place = this.has(link) ? this.#table.get(link, PLACE) : 0;
     return place % 2 === 0 ? place / 2 : (1 - place) / 2;
@@ -130,7 +130,7 @@ export class OlderVersions {
     }
   }
 
-  /** Throws unless the revisions of a chain fall, from below `revision`. For tests. */
+  /** Throws unless each version of a chain precedes the one that replaced it. For tests. */
   assertInvariants(newest: Link, revision: number): void {
     for (let link = newest; this.has(link);) {
       const replacedAt = this.#table.get(link, REPLACED_AT);

@@ -87,7 +87,7 @@ export interface StoreState extends UserState, CatalogueState {
   readonly physicalRevision: number;
   /**
    * The position after the last removed row; 0 if the removal has reached `physicalRevision`. Differs
-   * between replicas. A backup notices a removal by it, and dkv 0.1.0 continues its scan from there.
+   * between replicas. A backup uses it to detect a removal, and dkv 0.1.0 continues its scan from there.
    */
   readonly physicalPosition: number;
   /** Log time, in milliseconds. */
