@@ -258,15 +258,14 @@ async function fullWithUsers(directory: string): Promise<void> {
   await users.grantPermission("all", "readWrite", { prefix: "" });
   await users.add("ann", "secret");
   await users.grantRole("ann", "all");
-  const value = new Uint8Array(512 * 1024);
-  // The node may notice the ballast before the first put that follows it.
-  await root.put("big", value);
-  disks.addBallast("node1", FREE_BYTES);
+  // The node has too little data to make space by itself, so it stays full.
+  await root.put("big", new Uint8Array(512 * 1024));
+  disks.addBallast("node1", 0);
   const codeOf = (call: Promise<unknown>) =>
     call.then(() => "", (error) => (error as { code?: string }).code);
   await eventually(
     "the disk is full",
-    async () => await codeOf(root.put("big", value)) === "DISK_FULL",
+    async () => await codeOf(root.put("small", "x")) === "DISK_FULL",
   );
 
   const login = { tls: { ca: tls.ca }, user: "ann", password: "secret" };

@@ -12,6 +12,8 @@
  */
 
 import { assert } from "@std/assert";
+import { statfsSync } from "node:fs";
+import { isNoSpace } from "../../base/files.ts";
 import { has } from "./needs.ts";
 
 const MIB = 1024 * 1024;
@@ -48,7 +50,6 @@ export function mayMount(): boolean {
 export class SmallDisks implements Disposable {
   readonly #directory: string;
   readonly #ids: readonly string[];
-  readonly #bytes: number;
 
   /** Mounts a file system of `bytes` for each node, in `directory`. */
   constructor(
@@ -57,7 +58,6 @@ export class SmallDisks implements Disposable {
   ) {
     this.#directory = directory;
     this.#ids = ids;
-    this.#bytes = bytes;
     try {
       for (const id of ids) assert(mount(this.#path(id), bytes), id);
     } catch (error) {
@@ -71,20 +71,24 @@ export class SmallDisks implements Disposable {
     return `${this.#path(id)}/data`;
   }
 
-  /** Fills the disk of a node, except for `freeBytes`. */
+  /**
+   * Fills the disk of a node, except for `freeBytes`. Not even for a moment is less free: a node that
+   * noticed it would refuse a write, and accept the next one.
+   */
   addBallast(id: string, freeBytes: number): void {
     const piece = new Uint8Array(MIB).fill(1);
-    using file = Deno.openSync(this.#ballast(id), {
-      create: true,
-      write: true,
-    });
-    let size = 0;
-    try {
-      while (size < this.#bytes) size += file.writeSync(piece);
-    } catch {
-      // The disk is full.
+    const path = this.#ballast(id);
+    using file = Deno.openSync(path, { create: true, append: true });
+    for (;;) {
+      const { bavail, bsize } = statfsSync(path);
+      const bytes = bavail * bsize - freeBytes;
+      if (bytes <= 0) return;
+      try {
+        file.writeSync(piece.subarray(0, bytes));
+      } catch (error) {
+        if (!isNoSpace(error)) throw error; // Otherwise, the node was faster.
+      }
     }
-    file.truncateSync(Math.max(0, size - freeBytes));
   }
 
   /** Undoes {@linkcode addBallast}. */
