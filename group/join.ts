@@ -92,9 +92,11 @@ export function promotableLearners(
   const { learners } = configuration;
   if (isJoint(configuration) || learners.length === 0) return [];
   const followers = core.progress();
-  const complete = learners.filter((learner) =>
-    (followers.get(learner)?.match ?? 0) >= lastIndex - PROMOTION_LAG_MAX
-  );
+  const complete = learners.filter((learner) => {
+    const progress = followers.get(learner);
+    return progress?.state === "replicate" && progress.isActive &&
+      progress.match >= lastIndex - PROMOTION_LAG_MAX;
+  });
   return votersAmong(complete, configuration);
 }
 

@@ -6,6 +6,7 @@ import {
   type JoinRequest,
   promotableLearners,
 } from "../../group/join.ts";
+import type { MemberProgress } from "../../replicate/leader.ts";
 import {
   changeConfiguration,
   simpleConfiguration,
@@ -116,18 +117,18 @@ Deno.test("join: a member that lost its disk does not use up an invitation by ad
 });
 
 /** The learners that are promoted once they have `match` of 5000 entries. */
-function promoted(configuration: Configuration, match: number): MemberId[] {
-  const one = { match, state: "replicate", active: true } as const;
-  return promotableLearners(
-    {
-      configuration,
-      lastIndex: 5000,
-      progress: () =>
-        new Map(
-          configuration.learners.map((id) => [id, { ...one, next: match }]),
-        ),
-    } as unknown as Parameters<typeof promotableLearners>[0],
-  );
+function promoted(
+  configuration: Configuration,
+  match: number,
+  changes: Partial<MemberProgress> = {},
+): MemberId[] {
+  const one = { match, next: match + 1, state: "replicate" } as const;
+  const progress = { ...one, isActive: true, ...changes };
+  return promotableLearners({
+    configuration,
+    lastIndex: 5000,
+    progress: () => new Map(configuration.learners.map((id) => [id, progress])),
+  });
 }
 
 Deno.test("join: a learner is promoted if it has joined, has caught up and is not held back", () => {
@@ -138,6 +139,9 @@ Deno.test("join: a learner is promoted if it has joined, has caught up and is no
   });
   assertEquals(promoted(learner, 5000), ["node4/7f3a"]);
   assertEquals(promoted(learner, 10), []);
+  // The core would refuse these, and the leader would log that twice a second.
+  assertEquals(promoted(learner, 4990, { state: "snapshot" }), []);
+  assertEquals(promoted(learner, 5000, { isActive: false }), []);
   const invited = changeConfiguration(THREE, {
     addLearners: ["node4/invited"],
   });
