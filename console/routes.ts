@@ -55,7 +55,6 @@ const METHODS: Readonly<Record<string, readonly string[]>> = {
     "Count",
     "Delete",
     "Transact",
-    "TimeToLive",
     "ListLocks",
   ],
   History: ["Locate", "LastChange", "Versions", "Diff", "Revert"],
