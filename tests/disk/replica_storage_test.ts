@@ -1,5 +1,5 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { existsSync } from "node:fs";
+import { cpSync, existsSync } from "node:fs";
 import { crc32 } from "node:zlib";
 import { PAGE_BYTES } from "../../disk/schema.ts";
 import { metaOf, SqliteRows } from "../../disk/sqlite.ts";
@@ -351,6 +351,37 @@ needs(
     disk.commit();
     assertEquals(isReleased(), false);
     await eventually("the journal is released", isReleased);
+    disk.close();
+  },
+);
+
+needs(
+  ["read", "write"],
+  "ReplicaStorage: a power loss during the sync of a commit loses no entry",
+  async () => {
+    await using temp = await tempDir();
+    const live = `${temp.path}/live`;
+    Deno.mkdirSync(live);
+    const { disk, isReleased } = withDroppedEntries(`${live}/group.db`);
+    const walBytes = () => Deno.statSync(`${live}/group.db-wal`).size;
+    const syncedBytes = walBytes();
+    disk.commit({ inBackground: true });
+    // Nothing is awaited from here on, so the storage never learns that the sync has ended.
+    const cuts = [syncedBytes, walBytes() - 1, walBytes()];
+    const states = cuts.map((bytes) => {
+      const copy = `${temp.path}/${bytes}`;
+      cpSync(live, copy, { recursive: true });
+      Deno.truncateSync(`${copy}/group.db-wal`, bytes);
+      const path = `${copy}/group.db`;
+      const again = new TestStorage({ path, bootstrap: BOOTSTRAP });
+      const applied = again.storeState.appliedIndex;
+      const logged = again.entries(applied + 1, 11, Infinity).length;
+      again.close();
+      return { applied, logged };
+    });
+    const lost = { applied: 0, logged: 10 };
+    assertEquals(states, [lost, lost, { applied: 10, logged: 0 }]);
+    await eventually("the sync ends", isReleased);
     disk.close();
   },
 );

@@ -5,16 +5,16 @@
  */
 
 import type { SqliteRows } from "../../disk/sqlite.ts";
+import type { VersionRow } from "../../store/rows.ts";
 
 /** How often {@linkcode commitRow} has committed to the file, according to the file itself. */
 export function countOf(rows: SqliteRows): number {
   return rows.saved<number>("store") ?? 0;
 }
 
-/** Adds a row with a random value and commits. */
-export function commitRow(rows: SqliteRows, bytes: number): void {
-  const position = countOf(rows) + 1;
-  rows.appendVersion({
+/** The version of one key that is written at this position. */
+export function versionAt(position: number, value: Uint8Array): VersionRow {
+  return {
     position,
     revision: position,
     key: "key",
@@ -22,8 +22,15 @@ export function commitRow(rows: SqliteRows, bytes: number): void {
     createRevision: 1,
     version: position,
     lease: 0n,
-    value: crypto.getRandomValues(new Uint8Array(bytes)),
-  });
+    value,
+  };
+}
+
+/** Adds a row with a random value and commits. */
+export function commitRow(rows: SqliteRows, bytes: number): void {
+  const position = countOf(rows) + 1;
+  const value = crypto.getRandomValues(new Uint8Array(bytes));
+  rows.appendVersion(versionAt(position, value));
   rows.save("store", position);
   rows.commit();
 }

@@ -23,6 +23,7 @@ import { SqliteRows } from "../../disk/sqlite.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import { runs } from "../store/arbitrary.ts";
+import { versionAt } from "./sqlite_rows.ts";
 
 const PATH = "group.db";
 const BOOTSTRAP = {
@@ -179,16 +180,7 @@ Deno.test("version block: reads the values of scattered, adjacent, large and buf
     );
   const last = 30_000;
   for (let position = 1; position <= last; position++) {
-    rows.appendVersion({
-      position,
-      revision: position,
-      key: "key",
-      type: "put",
-      createRevision: 1,
-      version: position,
-      lease: 0n,
-      value: valueAt(position),
-    });
+    rows.appendVersion(versionAt(position, valueAt(position)));
   }
   for (const gap of [7, 101, 707, 9999]) {
     const positions = [1, 2, last - 1, last];
