@@ -396,6 +396,10 @@ function noLeaderReason(condition: NodeCondition): string {
 }
 
 function behindReason({ appliedIndex, commitIndex }: NodeCondition): string {
+  // Until a snapshot has arrived, an empty node knows of no committed entry.
+  if (commitIndex === 0) {
+    return "the node is catching up: it waits for the leader's data";
+  }
   if (appliedIndex >= commitIndex) {
     return "the leader doesn't respond to reads in time";
   }

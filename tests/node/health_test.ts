@@ -81,6 +81,11 @@ const CASES: readonly [string, Partial<NodeCondition>][] = [
     { hasRead: false, appliedIndex: 999, commitIndex: 1000 },
   ],
   ["the leader doesn't respond to reads in time", { hasRead: false }],
+  ["the node is catching up: it waits for the leader's data", {
+    hasRead: false,
+    appliedIndex: 0,
+    commitIndex: 0,
+  }],
   ["writes are lost", { hasRead: false, conflict: "writes are lost" }],
   ["", { conflict: "writes are lost" }],
 ];
