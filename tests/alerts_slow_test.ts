@@ -256,7 +256,6 @@ if (mayMount()) {
     });
     const load = { id: "node1", count: 20, valueBytes: MIB };
     await write(cluster, load);
-    const fill = () => write(cluster, load);
     const available = () => cluster.metric("node1", "dkv_disk_available_bytes");
     await assertAlerts(cluster, "a disk that fills up", async () => {
       // The node reuses space of its journal, so not every write takes new space.
@@ -266,12 +265,12 @@ if (mayMount()) {
         return await available() < wanted;
       });
     });
-    disks.addBallast("node1", 0);
-    await eventually("the disk is full", async () => {
-      await fill();
-      return (await cluster.status("node1")).writeRefusal !== "";
-    });
-    await assertAlerts(cluster, "a full disk", () => Promise.resolve());
+    // The node may make space by dropping its log before the second scrape.
+    await eventually("the alerts for a full disk fire", async () => {
+      disks.addBallast("node1", 0);
+      await assertAlerts(cluster, "a full disk", () => Promise.resolve());
+      return true;
+    }, 90_000);
   });
 }
 

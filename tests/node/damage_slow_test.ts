@@ -153,19 +153,24 @@ clusterTest(
     // A node that stops copies SQLite's log into the file.
     for (const id of cluster.ids) await cluster.stop(id);
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    const leader = await cluster.leader();
-    const [wiped = ""] = await cluster.followers();
-    await eventually(
-      "the leader has dropped its first entries",
-      async () => (await cluster.status(leader)).firstIndex > KEYS.length / 2,
-    );
+    const [wiped, ...others] = ["node3", "node1", "node2"] as const;
+    for (const id of others) {
+      await eventually(
+        `${id} has dropped its first entries`,
+        async () => (await cluster.status(id)).firstIndex > KEYS.length / 2,
+      );
+    }
     await cluster.stop(wiped);
     Deno.removeSync(cluster.dataDir(wiped), { recursive: true });
-    flipValue(`${cluster.dataDir(leader)}/default.db`);
+    // Either may lead by the time that the snapshot is due.
+    for (const id of others) flipValue(`${cluster.dataDir(id)}/default.db`);
     await cluster.restart(wiped);
     await cluster.node(wiped).waitForLine("The snapshot is unusable");
-    await cluster.node(leader).waitForLine("default.db is damaged");
-    await eventually("it stops", () => !cluster.running().includes(leader));
+    const sender = await eventually(
+      "the sender stops",
+      () => others.find((id) => !cluster.running().includes(id)),
+    );
+    await cluster.node(sender).waitForLine("default.db is damaged");
     assertEquals((await cluster.status(wiped)).keys, 0);
   },
 );
@@ -197,18 +202,23 @@ clusterTest(
       async () => (await statusOf("node3")).keys > KEYS.length,
       60_000,
     );
+    const hasLogged = (text: string) =>
+      cluster.node("node3").lines.some((line) => line.includes(text));
     // After an election on a busy machine, the intact replica may have sent the first snapshot.
-    const { lines } = cluster.node("node3");
-    if (lines.some((line) => line.includes("The snapshot is unusable"))) {
+    if (hasLogged("The snapshot is unusable")) {
       await eventually(
         "the damaged file is set aside",
         () => existsSync(`${cluster.dataDir(leader)}/g1.db.damaged`),
         60_000,
       );
     }
+    // A node verifies its files when it starts.
+    await cluster.stop("node3");
+    await cluster.restart("node3");
     for (const address of cluster.addresses) {
       await assertValues(database, { value: MARK.repeat(100), address });
     }
+    assert(!hasLogged("g1.db is damaged"));
     assertEquals(cluster.running(), [...cluster.ids]);
   },
 );

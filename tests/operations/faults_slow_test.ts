@@ -1,6 +1,6 @@
 /** The sections of docs/operations.md about nodes, disks and certificates that fail. */
 
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals } from "@std/assert";
 import { hasCode } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
@@ -92,11 +92,15 @@ needs(
     const value = new Uint8Array(MIB / 2).fill(1);
     const put = () => kv.put(`logs/${crypto.randomUUID()}`, value);
     for (let puts = 0; puts < 80; puts++) await put();
-    disks.addBallast("node1", 0);
-    await eventually(
-      "the disk is full",
-      () => put().then(() => false, (error) => hasCode(error, "DISK_FULL")),
-    );
+    // At first, the node makes space by dropping its log. Another program takes that, too.
+    let refusals = 0;
+    await eventually("the disk stays full", async () => {
+      disks.addBallast("node1", 0);
+      const isFull = (await cluster.status("node1")).writeRefusal !== "";
+      refusals = isFull ? refusals + 1 : 0;
+      return refusals === 100;
+    }, 60_000);
+    assert(await put().then(() => false, (one) => hasCode(one, "DISK_FULL")));
     await new OperationsPage(cluster).section("A disk is full").rest();
     await eventually("the node accepts writes", put);
   },
