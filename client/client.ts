@@ -12,8 +12,9 @@
  *
  * The client sends writes to the leader and distributes reads over the other nodes. It batches the
  * operations that a program issues together, so use `Promise.all` or `batch` instead of awaiting
- * each one. Calls on the same key still take effect in the order in which they were made. If a node fails, the client retries the operation on another node until the timeout; a
- * write that it retries is applied only once. Errors are {@linkcode DkvError}s with stable codes.
+ * each one. Calls on the same key still take effect in the order in which they were made. If a node
+ * fails, the client retries the operation on another node until the timeout; a write that it retries is
+ * applied only once. Errors are {@linkcode DkvError}s with stable codes.
  *
  * @module
  */
