@@ -357,10 +357,7 @@ export class Group {
         return this.#out.wake();
       case "forwardRefused":
         if (message.origin !== this.#options.origin) return;
-        for (const id of message.ids) {
-          this.#proposals.settle(id, refusalError(message.code));
-        }
-        return;
+        return this.#proposals.refused(message, refusalError(message.code));
       case "configure": {
         const { type, change } = message;
         const refused = (refusal: ChangeRefusal) =>

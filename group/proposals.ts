@@ -206,6 +206,19 @@ export class Proposals {
     proposal.waiter.settle(outcome);
   }
 
+  /**
+   * Ends the proposals that the leader of `term` has refused. The refusal can arrive after a proposal has
+   * gone to the next leader. Then it doesn't count, because that leader may append the proposal.
+   */
+  refused(
+    { ids, term }: { ids: readonly number[]; term: Term },
+    error: DkvError,
+  ): void {
+    for (const id of ids) {
+      if (this.#all.get(id)?.term === term) this.settle(id, error);
+    }
+  }
+
   /** Call when an entry of `term` is applied: requeues the proposals submitted in earlier terms. */
   requeueBefore(term: Term): void {
     const lost: Proposal[] = [];

@@ -458,6 +458,23 @@ Deno.test("group: a write that a full disk refused is not applied later", () => 
   assertEquals([world.version("a"), world.version("kept")], [0, 0]);
 });
 
+Deno.test("group: a late refusal doesn't count for a write that has gone to the next leader", () => {
+  const { world, leader, follower } = elected();
+  const next = world.followers.find((one) => one !== follower)!;
+  world.full.add(leader.member);
+  world.lost = ({ type }) => type === "forwardRefused";
+  const write = world.put(follower, "a");
+  world.run();
+  const refusal = world.sent.find(({ type }) => type === "forwardRefused")!;
+  world.lost = ({ type }) => type === "forward";
+  leader.transferLeadership(next.member);
+  world.tickUntil(() => world.forwards().at(-1)?.to === next.member);
+  follower.receive(refusal);
+  next.receive(world.forwards().at(-1)!);
+  world.run();
+  assertEquals([write.outcome, world.version("a")], ["done", 1]);
+});
+
 Deno.test("group: the leader refuses writes if the disks of most voters are full", () => {
   const { world, leader, follower } = elected();
   const [one, other] = world.followers;
