@@ -98,10 +98,28 @@ async function isThere(rpc: Rpc, key: string): Promise<boolean> {
   return entry !== null;
 }
 
+/**
+ * Waits until the whole cluster has space again. One accepted write doesn't show that: a new leader
+ * accepts writes until its followers have reported their disks.
+ */
+async function recovered(small: SmallCluster, key: string): Promise<void> {
+  const { cluster } = small;
+  await eventually("every node accepts writes again", async () => {
+    for (const id of cluster.ids) {
+      assertEquals((await cluster.status(id)).writeRefusal, "", id);
+      await put(small.rpc(id), key);
+    }
+    return true;
+  });
+  for (const id of cluster.ids) assert(await isThere(small.rpc(id), key));
+  await cluster.agreed();
+  assertEquals(cluster.running(), [...cluster.ids]);
+}
+
 async function allFull(small: SmallCluster): Promise<void> {
   const { cluster, disks } = small;
   const rpc = small.rpc("node1");
-  await put(rpc, "kept");
+  await recovered(small, "kept");
   for (const id of cluster.ids) disks.addBallast(id, FREE_BYTES);
   const refusal = await eventually(
     "the disks are full",
@@ -144,13 +162,7 @@ async function allFull(small: SmallCluster): Promise<void> {
 
   for (const id of cluster.ids) disks.dropBallast(id);
   await eventually("the alarms end", () => hasAlarms(0));
-  await eventually("the cluster accepts writes again", async () => {
-    await put(rpc, "after");
-    return true;
-  });
-  for (const id of cluster.ids) assert(await isThere(small.rpc(id), "after"));
-  await cluster.agreed();
-  assertEquals(cluster.running(), [...cluster.ids]);
+  await recovered(small, "after all disks");
 }
 
 async function oneFull(small: SmallCluster): Promise<void> {
@@ -168,11 +180,7 @@ async function oneFull(small: SmallCluster): Promise<void> {
   await put(small.rpc(full), "through-the-full-one");
   assertEquals(cluster.running(), [...cluster.ids]);
   disks.dropBallast(full);
-  await eventually("the node accepts writes again", async () => {
-    const { writeRefusal } = await cluster.status(full);
-    return writeRefusal === "";
-  });
-  await cluster.agreed();
+  await recovered(small, "after one disk");
   assert(await isThere(small.rpc(full), "one/19"));
 }
 
@@ -189,12 +197,7 @@ async function followersFull(small: SmallCluster): Promise<void> {
   assertEquals((await cluster.status(leader)).writeRefusal, "");
   await small.rpc(leader).call("KeyValue.Delete", { key: bytes("fill/0") });
   for (const id of followers) disks.dropBallast(id);
-  await eventually("the cluster accepts writes again", async () => {
-    await put(small.rpc(leader), "after");
-    return true;
-  });
-  await cluster.agreed();
-  assertEquals(cluster.running(), [...cluster.ids]);
+  await recovered(small, "after two disks");
 }
 
 /** The disks are filled by data alone. Deleting it makes space. */
@@ -212,12 +215,7 @@ async function fullOfData(small: SmallCluster): Promise<void> {
     { range: { start: bytes("fill/"), end: bytes("fill0") } },
   );
   await rpc.call("KeyValue.Compact", { revision });
-  await eventually("the cluster accepts writes again", async () => {
-    await put(rpc, "after the deletion");
-    return true;
-  });
-  await cluster.agreed();
-  assertEquals(cluster.running(), [...cluster.ids]);
+  await recovered(small, "after the deletion");
 }
 
 /** After a start, the index of the write-ahead log is small. It must not need space later. */
@@ -234,11 +232,7 @@ async function allFullAfterStart(small: SmallCluster): Promise<void> {
   assertEquals(refusal.code, "DISK_FULL", refusal.message);
   assertEquals(cluster.running(), [...cluster.ids]);
   for (const id of cluster.ids) disks.dropBallast(id);
-  await eventually("the cluster accepts writes again", async () => {
-    await put(rpc, "after the start");
-    return true;
-  });
-  await cluster.agreed();
+  await recovered(small, "after the start");
 }
 
 /** With TLS and users: whoever may free space can log in and do so. */
