@@ -12,7 +12,12 @@ import type { Key, KeyRange, StoredEntry } from "./command.ts";
 import { KeyIndex, type KeyRecord } from "./key_index.ts";
 import type { KeyLoader } from "./key_loader.ts";
 import { PositionQueue } from "./position_queue.ts";
-import { type EntryMeta, keyAfter, type ReadPoint } from "./range.ts";
+import {
+  type EntryMeta,
+  entryWith,
+  keyAfter,
+  type ReadPoint,
+} from "./range.ts";
 import { entryBytes } from "./result.ts";
 import type {
   StoreState,
@@ -402,15 +407,12 @@ export class Mvcc {
       if (position === 0) return true;
       more = limit > 0 && entries.length >= limit || bytes >= bytesMax;
       if (more) return false;
-      const newest = this.#keys.meta(id);
-      const isNewest = newest.position === position;
-      const isUnread = isNewest && !keysOnly;
-      const entry = isNewest
-        ? entryWith(newest, EMPTY_VALUE)
-        : keysOnly
-        ? entryWith(this.#metaOf(id, position), EMPTY_VALUE)
-        : this.read(position);
-      bytes += entryBytes(entry) + (isUnread ? newest.valueBytes : 0);
+      // The index has no sizes of older versions, so their rows are read one by one.
+      const isOlder = position !== this.#keys.positionAt(id, Infinity);
+      const meta = isOlder && !keysOnly ? null : this.#metaOf(id, position);
+      const entry = meta === null ? this.read(position) : entryWith(meta);
+      const isUnread = meta !== null && !keysOnly;
+      bytes += entryBytes(entry) + (isUnread ? meta.valueBytes : 0);
       more = bytes > bytesMax && entries.length > 0;
       if (more) return false;
       if (isUnread) unread.push({ at: entries.length, position });
@@ -743,16 +745,6 @@ export class Mvcc {
   assertInvariants(): void {
     this.#keys.assertInvariants();
   }
-}
-
-function entryWith(
-  { key, createRevision, modRevision, version, lease }: Omit<
-    StoredEntry,
-    "value"
-  >,
-  value: Uint8Array,
-): StoredEntry {
-  return { key, value, createRevision, modRevision, version, lease };
 }
 
 function toEntry(row: VersionRow): StoredEntry {

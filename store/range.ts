@@ -120,6 +120,17 @@ export interface EntryMeta extends Omit<StoredEntry, "value"> {
   readonly valueBytes: number;
 }
 
+const NO_VALUE: Uint8Array = new Uint8Array(0);
+
+/** An entry with these properties and a value; without one for reads of only the keys. */
+export function entryWith(
+  meta: Omit<StoredEntry, "value">,
+  value: Uint8Array = NO_VALUE,
+): StoredEntry {
+  const { key, createRevision, modRevision, version, lease } = meta;
+  return { key, value, createRevision, modRevision, version, lease };
+}
+
 /** A state of the store. It means the same on all replicas. */
 export interface ReadPoint {
   readonly revision: number;

@@ -16,6 +16,7 @@ import type { Steps } from "../base/scheduler.ts";
 import type { Mvcc } from "./mvcc.ts";
 import {
   type EntryMeta,
+  entryWith,
   type Key,
   type KeyRange,
   needsAll,
@@ -32,7 +33,6 @@ export const KEYS_PER_STEP = 1000;
 export const PAGE_BYTES = 256 * 1024;
 /** The memory of a string in an array, besides its characters. */
 const STRING_BYTES = 24;
-const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 /** The part of the store that ranges are read from. */
 export type RangeSource = Pick<
@@ -213,9 +213,10 @@ export class RangeReader {
     parts: Iterable<EntryMeta[]>,
     { at, operation: { keysOnly } }: RangeQuery,
   ): IteratorObject<StoredEntry[]> {
-    return paginate(parts, keysOnly).map((page) =>
-      entriesOf(page, keysOnly ? [] : this.#source().values(page, at))
-    );
+    return paginate(parts, keysOnly).map((page) => {
+      const values = keysOnly ? [] : this.#source().values(page, at);
+      return page.map((meta, i) => entryWith(meta, values[i]));
+    });
   }
 }
 
@@ -235,18 +236,6 @@ function* paginate(
       yield metas.slice(start, end);
     } while (end < metas.length);
   }
-}
-
-function entriesOf(
-  metas: readonly EntryMeta[],
-  values: readonly Uint8Array[],
-): StoredEntry[] {
-  return metas.map(
-    ({ key, createRevision, modRevision, version, lease }, i) => {
-      const value = values[i] ?? EMPTY_VALUE;
-      return { key, value, createRevision, modRevision, version, lease };
-    },
-  );
 }
 
 const sizeInMemory: SizeOf = ({ key }, valueBytes) =>
