@@ -4,8 +4,8 @@
  * @module
  */
 
-import { DkvError, OutcomeUnknownError, unreachable } from "../base/errors.ts";
-import { afterChange } from "../base/outcome.ts";
+import { DkvError, unreachable } from "../base/errors.ts";
+import { afterChange, allWrites } from "../base/outcome.ts";
 import type {
   CallOptions,
   DeleteOptions,
@@ -189,16 +189,7 @@ export async function allDeleted(
   deletes: readonly Promise<DeleteResult>[],
 ): Promise<DeleteResult> {
   if (deletes.length === 1) return await deletes[0]!;
-  const settled = await Promise.allSettled(deletes);
-  const errors = settled.flatMap((one) =>
-    one.status === "rejected" ? [one.reason] : []
-  );
-  if (errors.length === 0) return sumOf(await Promise.all(deletes));
-  const unknown = errors.find((error) => error instanceof OutcomeUnknownError);
-  throw unknown ??
-    (errors.length === deletes.length
-      ? errors[0]
-      : new OutcomeUnknownError(errors[0]));
+  return sumOf(await allWrites(deletes));
 }
 
 function sumOf(results: readonly DeleteResult[]): DeleteResult {

@@ -533,14 +533,13 @@ function statusError(address: string, headers: Headers): DkvError | null {
     case "0":
       return null;
     case "3": // INVALID_ARGUMENT
-    case "8": // RESOURCE_EXHAUSTED
     case "12": // UNIMPLEMENTED
       return new DkvError("MALFORMED", `${address}: ${message}`);
     case "4": // DEADLINE_EXCEEDED
       return noResponse(address);
     case undefined:
       return cannotReach(address, "the response has no gRPC status");
-    default:
+    default: // Also RESOURCE_EXHAUSTED, which a proxy may send after it has passed the request on.
       return cannotReach(address, message);
   }
 }

@@ -96,21 +96,17 @@ const PAUSE_MS_MAX = 500;
 
 /**
  * If a node refuses an operation with these errors, the operation itself is at fault. An earlier attempt
- * was then refused as well, so it certainly had no effect.
+ * was then refused as well, so it certainly had no effect. Limits don't belong here: they depend on the
+ * settings and the version of a node.
  */
 const INVALID_CODES: readonly ErrorCode[] = [
   "KEY_EMPTY",
-  "KEY_TOO_LARGE",
-  "VALUE_TOO_LARGE",
   "VALUE_INVALID",
-  "REQUEST_TOO_LARGE",
   "RANGE_INVERTED",
   "REVISION_INVALID",
   "LEASE_NOT_FOUND",
   "LEASE_INVALID",
-  "TOO_MANY_OPERATIONS",
   "DUPLICATE_KEY",
-  "MALFORMED",
 ];
 
 /** How to submit an operation. */

@@ -5,6 +5,8 @@
  * @module
  */
 
+import { OutcomeUnknownError } from "../base/errors.ts";
+import { allWrites } from "../base/outcome.ts";
 import {
   dueMsOf,
   idOf,
@@ -170,7 +172,7 @@ export class Queue {
    * Makes one dead letter ready again, with all its retries, or all of them with `{ all: true }`. Returns
    * their number. Each one is a write of its own.
    *
-   * @throws {OutcomeUnknownError} if one may or may not have been moved.
+   * @throws {OutcomeUnknownError} if it fails after some have been moved, or may have been.
    */
   async retry(
     which: string | { readonly all: true },
@@ -182,13 +184,18 @@ export class Queue {
     let count = 0;
     const flush = async () => {
       const moves = batch.splice(0).map((one) => this.#revive(one, options));
-      count += (await Promise.all(moves)).filter(Boolean).length;
+      count += (await allWrites(moves)).filter(Boolean).length;
     };
-    for await (const entry of letters) {
-      if (batch.push(entry) === RETRIES_IN_FLIGHT) await flush();
+    try {
+      for await (const entry of letters) {
+        if (batch.push(entry) === RETRIES_IN_FLIGHT) await flush();
+      }
+      await flush();
+      return count;
+    } catch (error) {
+      if (count === 0) throw error;
+      throw new OutcomeUnknownError(error, `At least ${count} were moved`);
     }
-    await flush();
-    return count;
   }
 
   /**

@@ -37,6 +37,15 @@ const CASES: Record<string, Case> = {
   "databases.setQuota": [(kv) => kv.databases.setQuota("a", {}), UNAVAILABLE],
   "databases.drain": [(kv) => kv.databases.drain("a"), UNAVAILABLE],
   "users.add": [(kv) => new Users(kv).add("ann", "secret"), UNAVAILABLE],
+  "a grant that a proxy cuts off": [
+    (kv) => kv.grant({ ttlMs: 5000 }),
+    RESOURCE_EXHAUSTED,
+  ],
+  "a retry at a node with a lower limit": [
+    (kv) => kv.put("a", "b"),
+    UNAVAILABLE,
+    { results: [{ id: 1, error: { code: "REQUEST_TOO_LARGE" } }] },
+  ],
   "a put whose streams break": [
     (kv) => kv.put("a", "b", { timeoutMs: 1000 }),
     ...Array(10_000).fill(RESOURCE_EXHAUSTED),

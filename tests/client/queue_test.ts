@@ -91,6 +91,25 @@ clusterSteps("queue", { nodes: 1 }, {
       );
     },
 
+  "retrying dead letters says so if it fails after it has moved some": async (
+    shared,
+  ) => {
+    await using admin = await open(shared);
+    await admin.databases.create("limited");
+    await using kv = await open(shared, "limited");
+    const queue = kv.queue("mail");
+    await Promise.all(
+      Array.from({ length: 100 }, () => queue.enqueue("", { backoffMs: [] })),
+    );
+    const failing = await queue.listen(() => Promise.reject("no"), quiet);
+    await untilCounts(queue, [0, 0, 0, 100]);
+    await failing.stop();
+    await admin.databases.setQuota("limited", { requestsPerSecond: 10 });
+    await rejectsWith("OUTCOME_UNKNOWN", queue.retry({ all: true }));
+    await admin.databases.setQuota("limited", {});
+    assert((await queue.status()).ready > 0);
+  },
+
   "listeners share messages up to their concurrency, also in a sharded database":
     async (shared) => {
       await using admin = await open(shared);
