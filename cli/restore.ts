@@ -19,6 +19,7 @@ import {
 import { Users } from "../client/users.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import { decodeRow, RECORDS } from "../store/records.ts";
+import { hasCode } from "../base/errors.ts";
 import { Writer } from "../base/protobuf.ts";
 import { ROOT_USER, type User } from "../store/users.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
@@ -73,11 +74,13 @@ export async function restore(invocation: Invocation): Promise<number> {
     },
   }).catch((error) => {
     bar.end();
-    if (versions !== null) {
-      note(
-        "dkv: the restore is unfinished. Repeat the command, or undo it with: dkv restore --cancel",
-      );
-    }
+    if (versions === null) throw error;
+    const state = hasCode(error, "OUTCOME_UNKNOWN")
+      ? "may have finished: then its data is visible, and you may have to log in. Otherwise, repeat"
+      : "is unfinished. Repeat";
+    note(
+      `dkv: the restore ${state} the command, or undo it with: dkv restore --cancel`,
+    );
     throw error;
   });
   if (enablesAuthentication) {
@@ -189,9 +192,10 @@ async function connectGroup(
   return {
     async send(step) {
       writer.bytes(1, RECORDS.encode("RestoreStep", step));
-      // Steps are idempotent, so the client may repeat them like reads.
+      // Steps are idempotent. But the last one may enable authentication, and then its retry is refused.
       await client.request("KeyValue/Restore", {
         request: writer.finish(),
+        write: step.type === "commit" && name === DEFAULT,
         firstAttemptMs: ATTEMPT_MS,
       });
     },

@@ -11,6 +11,7 @@ import { Wire } from "../denokv/wire.ts";
 import { clusterTest, TestCluster } from "../harness/cluster.ts";
 import { endpoints, run, runOn } from "../harness/dkv.ts";
 import { createKinds, KINDS } from "../harness/kinds.ts";
+import { Proxy } from "../harness/proxy.ts";
 
 const ROOT = { user: "root", password: "correct horse battery staple" };
 const TOKEN = "a-token-of-the-configuration";
@@ -205,5 +206,38 @@ clusterTest(
     await asRoot(cluster, "restore", path, "--database=plain");
     assertEquals(await wire.call("snapshot_read", READ), entries);
     assert((await before.put("next", "")).revision > revision + 1000);
+  },
+);
+
+clusterTest(
+  "restore: if the response to its last step is lost, it doesn't claim to be unfinished",
+  { nodes: 1 },
+  async (cluster) => {
+    const path = cluster.path("one.backup");
+    await using source = await TestCluster.start({ nodes: 1 });
+    await using saved = await open(source);
+    await saved.put("a", "1");
+    const users = new Users(saved);
+    await users.add(ROOT.user, ROOT.password);
+    await users.grantRole(ROOT.user, "root");
+    await users.enableAuth();
+    assertEquals((await asRoot(source, "backup", path)).code, 0);
+
+    await using anonymous = await open(cluster);
+    await using proxy = new Proxy(cluster.address("node1"));
+    let isLost = false;
+    proxy.before("back", async () => {
+      const code = await new Users(anonymous).list().then(
+        () => "",
+        ({ code }) => code,
+      );
+      if (isLost || code !== "AUTH_REQUIRED") return;
+      isLost = true;
+      throw new Error("The response is lost");
+    });
+    const env = { DKV_ENDPOINTS: proxy.address };
+    const { err } = await run(["restore", path], { env });
+    assertMatch(err, /may have finished[^]*OUTCOME_UNKNOWN/);
+    assertEquals((await asRoot(cluster, "get", "a")).out, "1");
   },
 );

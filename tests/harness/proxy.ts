@@ -13,10 +13,11 @@ export type Direction = "forward" | "back";
 
 const CHUNK_BYTES = 64 * 1024;
 
-/** Delays or holds back the data of one direction. Nothing is lost. */
+/** Delays or holds back the data of one direction. */
 class Gate {
   #open: PromiseWithResolvers<void> | null = null;
   delayMs = 0;
+  inspect: (() => Promise<void>) | null = null;
 
   pause(): void {
     this.#open ??= Promise.withResolvers<void>();
@@ -32,6 +33,7 @@ class Gate {
       await new Promise((resolve) => setTimeout(resolve, this.delayMs));
     }
     while (this.#open !== null) await this.#open.promise;
+    await this.inspect?.();
   }
 }
 
@@ -81,6 +83,11 @@ export class Proxy implements AsyncDisposable {
   /** Delays each chunk of up to 64 KiB. */
   delay(delayMs: number, ...directions: Direction[]): void {
     for (const gate of this.#gatesOf(directions)) gate.delayMs = delayMs;
+  }
+
+  /** Awaits `inspect` before each chunk. If it throws, the chunk is lost, and its connection closes. */
+  before(direction: Direction, inspect: () => Promise<void>): void {
+    this.#gates[direction].inspect = inspect;
   }
 
   /** Closes all connections. Also closes new ones immediately, until {@linkcode accept}. */
