@@ -11,6 +11,7 @@
 import type * as grpc from "@grpc/grpc-js";
 import { isAddress, isSameAddress } from "../base/address.ts";
 import { hasCode } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
 import { type EtcdContext, memberContext } from "./handler.ts";
 import { type Handlers, unaryHandlers } from "../grpc/handler.ts";
 import { EtcdError } from "./errors.ts";
@@ -58,13 +59,13 @@ const CLUSTER: Handlers<EtcdContext> = {
       address,
       invitedAs: nodeId,
     }, context);
-    return { member, members: await membersOf(context, options) };
+    return { member, members: await changedMembers(context, options) };
   },
 
   async MemberRemove(wire, context, options) {
     const { nodeId } = await memberOf(wire.ID, context, options);
     await context.admin.changeMember(nodeId, { type: "remove" }, options);
-    return { members: await membersOf(context, options) };
+    return { members: await changedMembers(context, options) };
   },
 
   async MemberUpdate(wire, context, options) {
@@ -80,7 +81,7 @@ const CLUSTER: Handlers<EtcdContext> = {
       { type: "move", address },
       options,
     );
-    return { members: await membersOf(context, options) };
+    return { members: await changedMembers(context, options) };
   },
 
   async MemberPromote(wire, context, options) {
@@ -95,19 +96,24 @@ const CLUSTER: Handlers<EtcdContext> = {
         ? new EtcdError("learnerNotReady")
         : error;
     }
-    return { members: await membersOf(context, options) };
+    return { members: await changedMembers(context, options) };
   },
 };
 
-/** By default from this node's own state, which has the change that it has just made. */
+/** From this node's own state, which has the change that it has just made. */
+function changedMembers(
+  context: EtcdContext,
+  options: CallOptions,
+): Promise<object[]> {
+  const members = membersOf(context, { ...options, serializable: true });
+  return afterChange(members, "The members have changed");
+}
+
 async function membersOf(
   context: EtcdContext,
-  options: CallOptions & { serializable?: boolean },
+  options: CallOptions & { serializable: boolean },
 ): Promise<object[]> {
-  const members = await context.admin.members({
-    serializable: true,
-    ...options,
-  });
+  const members = await context.admin.members(options);
   return members.map((member) => wireMember(member, context));
 }
 

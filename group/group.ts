@@ -128,7 +128,7 @@ export class Group {
   readonly #readTimer = new RequestTimer(this.#now);
   readonly watchers: Watchers;
   readonly #endedSessions = new EndedSessions();
-  readonly #changes = new MembershipChanges();
+  readonly #changes: MembershipChanges;
   #store: Store;
 
   /** The number of commands since the start. */
@@ -201,11 +201,10 @@ export class Group {
     });
     this.#forwarded = new ForwardedProposals(budgets.forwardedBytes);
     this.#batches = new Batches(this.#proposals, this.#forwarded);
-    this.#reads = new PendingReads({
-      budget: budgets.reads,
-      // Responses to an earlier process must not confirm reads of this one.
-      firstId: (options.origin % 2 ** 20) * 2 ** 32,
-    });
+    // Responses to an earlier process must not confirm reads of this one, or refuse its changes.
+    const firstId = (origin % 2 ** 20) * 2 ** 32;
+    this.#reads = new PendingReads({ budget: budgets.reads, firstId });
+    this.#changes = new MembershipChanges({ firstId });
     this.#store = new Store(disk.rows, {
       state: disk.storeState,
       limits: LIMITS,

@@ -141,8 +141,12 @@ export interface ChangeRefusal {
 
 /** The changes that this replica has sent to the leader. Only the last one can get a refusal. */
 export class MembershipChanges {
-  #lastId = 0;
+  #lastId: number;
   #refused: (refusal: ChangeRefusal) => void = () => {};
+
+  constructor({ firstId }: { firstId: number }) {
+    this.#lastId = firstId;
+  }
 
   /** Returns the id to send the change with. */
   add(refused: (refusal: ChangeRefusal) => void): number {

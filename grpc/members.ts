@@ -12,6 +12,7 @@ import {
 } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import { isName, LIMITS } from "../base/limits.ts";
+import { afterChange } from "../base/outcome.ts";
 import { printable } from "../group/validate.ts";
 import type { CallOptions } from "../service/admission.ts";
 import type { Context } from "./handler.ts";
@@ -40,7 +41,10 @@ export async function changeMembers(
     await admin.changeMember(nodeId, { type: "remove" }, options);
     return {};
   } else throw new DkvError("MALFORMED", "The request changes nothing");
-  const members = await admin.members({ ...options, serializable: true });
+  const members = await afterChange(
+    admin.members({ ...options, serializable: true }),
+    "The members have changed",
+  );
   // A node that etcd's API has invited by its address has no id yet.
   const nodes = members.filter((one) =>
     one.address !== null && isName(one.nodeId)

@@ -1003,6 +1003,23 @@ Deno.test("group: a refused membership change fails at once, with the reason", a
   }
 });
 
+Deno.test("group: the refusal of another process's membership change is ignored", () => {
+  const { world } = elected();
+  const refused: MemberId[] = [];
+  world.lost = ({ type }) => type === "configureRefused";
+  for (const one of world.followers) {
+    one.configure({ promote: ["n4"] }, () => refused.push(one.member));
+  }
+  world.run();
+  // Both followers stand for processes of one node.
+  const [follower] = world.followers;
+  for (const message of world.sent) {
+    if (message.type !== "configureRefused") continue;
+    follower!.receive({ ...message, to: follower!.member });
+  }
+  assertEquals(refused, [follower!.member]);
+});
+
 Deno.test("group: closing a replica ends its pending writes and reads", () => {
   const { world, leader, follower } = elected();
   world.lost = () => true;
