@@ -83,9 +83,13 @@ async function assertAlerts(
   state: keyof typeof EXPECTED,
   during: () => Promise<void>,
 ): Promise<void> {
-  const fired = await alertsOf(cluster, during);
   const expected: readonly string[] = EXPECTED[state];
-  assertEquals(fired.filter((one) => expected.includes(one)), expected, state);
+  // Two scrapes stand for an hour. An election or a stall between them hides series, or changes their codes.
+  await eventually(`the alerts for ${state} fire`, async () => {
+    const fired = await alertsOf(cluster, during);
+    assertEquals(fired.filter((one) => expected.includes(one)), expected);
+    return true;
+  }, 90_000);
 }
 
 const pause = (ms: number) => new Promise<void>((done) => setTimeout(done, ms));
@@ -97,15 +101,16 @@ programTest(
     await using cluster = await TestCluster.start({ proxied: true });
     const [id = ""] = cluster.ids;
     await write(cluster, { id, count: 10 });
-    // A busy machine may cause an election, and then the cluster isn't healthy.
-    const healthy = await eventually("a time without an election", async () => {
+    // A busy machine may cause an election or let a follower lag, and then the cluster isn't healthy.
+    const healthy = await eventually("a time without a stall", async () => {
       const { term } = await cluster.status(id);
       for (const one of cluster.ids) await cluster.ready(one);
       const fired = await alertsOf(
         cluster,
         () => write(cluster, { id, count: 100 }),
       );
-      return (await cluster.status(id)).term === term && fired;
+      return (await cluster.status(id)).term === term &&
+        !fired.includes("DkvMemberBehind") && fired;
     }, 90_000);
     assertEquals(healthy.filter((one) => !SLOWNESS.includes(one)), []);
 

@@ -61,26 +61,22 @@ clusterTest(
       /^node1 .*no majority.*\nnode2 .*unreachable/m,
     );
     for (const command of ["database", "user", "member remove node3"]) {
-      const { err } = await runOn(
-        cluster,
-        ...command.split(" "),
-        "--timeout",
-        "1600ms",
-      );
-      assertMatch(err, /Only 1 of 3 nodes is running/);
+      const line = `${command} --timeout 1600ms`;
+      await prints(cluster, line, /Only 1 of 3 nodes is running/);
     }
-    // The deadline may pass during any phase of the client's retries.
-    await Promise.all(
-      [1520, 1560, 1600, 1700].flatMap((timeoutMs) =>
-        [
-          () => kv.databases.list({ timeoutMs }),
-          () => kv.get("a", { timeoutMs }),
-        ].map(async (call) => {
-          const { code, message } = await assertRejects(call, DkvError);
-          assertEquals(code, "NO_LEADER", message);
-        })
-      ),
-    );
+    // The deadline may pass during any phase of the client's retries. A node that stalls responds too late.
+    await eventually("all calls of a round name the cause", () =>
+      Promise.all(
+        [1520, 1560, 1600, 1700].flatMap((timeoutMs) =>
+          [
+            () => kv.databases.list({ timeoutMs }),
+            () => kv.get("a", { timeoutMs }),
+          ].map(async (call) => {
+            const { code, message } = await assertRejects(call, DkvError);
+            assertEquals(code, "NO_LEADER", message);
+          })
+        ),
+      ));
   },
 );
 

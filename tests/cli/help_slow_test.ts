@@ -194,7 +194,9 @@ async function interruptNode(cluster: TestCluster): Promise<void> {
 }
 
 terminalTest("cli: transfer-leader in a terminal", async () => {
-  await using cluster = await TestCluster.start();
+  await using cluster = await TestCluster.start({
+    settings: { electionTicksMin: 50, requestTimeoutMs: 10_000 },
+  });
   const [target = ""] = await cluster.followers();
   const move = `dkv transfer-leader ${target}`;
   const moved = await openTerminal(cluster, "transfer", move).end();

@@ -14,6 +14,7 @@ import {
   type TestCluster,
 } from "../harness/cluster.ts";
 import { endpoints, run, runOn, start } from "../harness/dkv.ts";
+import { Proxy } from "../harness/proxy.ts";
 
 clusterTest(
   "cli: export and import",
@@ -172,7 +173,12 @@ async function interrupted(cluster: TestCluster): Promise<void> {
   assertStringIncludes(early.err, "Nothing to resume: ");
 
   const { keys: before } = await cluster.status("node1");
-  const importing = start(["import", path], { env });
+  // The proxy runs in this process, so the import can't finish while the test stalls.
+  await using proxy = new Proxy(cluster.address("node1"));
+  proxy.delay(10, "forward");
+  const importing = start(["import", path], {
+    env: { ...env, DKV_ENDPOINTS: proxy.address },
+  });
   const ended = importing.output();
   await eventually("the first record", async () => {
     const { keys } = await cluster.status("node1");

@@ -86,6 +86,15 @@ async function fill(rpc: Rpc, countMax = 120): Promise<Refusal | null> {
   return null;
 }
 
+/** Elections and snapshots can also make a write fail. */
+function fillUntilFull(rpc: Rpc): Promise<Refusal> {
+  return eventually("the disks are full", async () => {
+    const refusal = await fill(rpc);
+    assertEquals(refusal?.code, "DISK_FULL", refusal?.message);
+    return refusal ?? undefined;
+  });
+}
+
 async function put(rpc: Rpc, key: string): Promise<void> {
   const request = { key: bytes(key), value: bytes("value") };
   await rpc.call("KeyValue.Put", request);
@@ -121,11 +130,7 @@ async function allFull(small: SmallCluster): Promise<void> {
   const rpc = small.rpc("node1");
   await recovered(small, "kept");
   for (const id of cluster.ids) disks.addBallast(id, FREE_BYTES);
-  const refusal = await eventually(
-    "the disks are full",
-    async () => await fill(rpc) ?? undefined,
-  );
-  assertEquals(refusal.code, "DISK_FULL", refusal.message);
+  const refusal = await fillUntilFull(rpc);
   assertEquals(refusal.status, 8);
   assertStringIncludes(refusal.message, "disk");
   assertStringIncludes(refusal.message, "Nothing was changed");
@@ -202,7 +207,6 @@ async function followersFull(small: SmallCluster): Promise<void> {
 
 /** The disks are filled by data alone. Deleting it makes space. */
 async function fullOfData(small: SmallCluster): Promise<void> {
-  const { cluster } = small;
   const rpc = small.rpc("node1");
   // While the disks fill up, dropping the log makes space again and again.
   let refusals = 0;
@@ -225,11 +229,7 @@ async function allFullAfterStart(small: SmallCluster): Promise<void> {
   await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
   for (const id of cluster.ids) disks.addBallast(id, 0);
   const rpc = small.rpc("node1");
-  const refusal = await eventually(
-    "the disks are full",
-    async () => await fill(rpc) ?? undefined,
-  );
-  assertEquals(refusal.code, "DISK_FULL", refusal.message);
+  await fillUntilFull(rpc);
   assertEquals(cluster.running(), [...cluster.ids]);
   for (const id of cluster.ids) disks.dropBallast(id);
   await recovered(small, "after the start");

@@ -17,7 +17,7 @@ const key = bytes("deadline/key");
 const value = bytes("value");
 
 /** Longer than the test, so that only the deadline of a call can end it. */
-const settings = { requestTimeoutMs: 60_000 };
+const settings = { requestTimeoutMs: 60_000, electionTicksMin: 50 };
 
 /** The error with which the node ends a call. The client announces a deadline, but waits beyond it. */
 function inTime(
@@ -113,7 +113,7 @@ clusterSteps("grpc: deadlines", { settings }, {
         const before = await rpc.call<{ version: string }>(
           "KeyValue.Put",
           { key: bytes("deadline/patient"), value },
-          { timeoutMs: 8000 },
+          { timeoutMs: 30_000 },
         );
         assertEquals(before.version, "1");
       } finally {

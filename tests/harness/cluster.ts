@@ -381,7 +381,9 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       const votes = new Map<string, number>();
       for (const state of states) {
         if (state.status === "rejected") continue;
-        const { leader } = state.value;
+        const { header: { nodeId }, leader } = state.value;
+        // For an election timeout, followers still name a leader that has restarted.
+        if (leader !== nodeId) votes.set(nodeId, -Infinity);
         if (leader === "" || leader === except) continue;
         votes.set(leader, (votes.get(leader) ?? 0) + 1);
       }

@@ -206,7 +206,9 @@ clusterTest(
     await cluster.restart("node1");
     await eventually("the status says what happened", async () => {
       const { out } = await runOn(cluster, "status");
-      return /^cannot .*node1 .*lost acknowledged writes/.test(out);
+      // After an election without node2, both histories have the same terms, and only the hashes differ.
+      return /^cannot .*node1 .*(lost acknowledged writes|other data than the majority)/
+        .test(out);
     }, WAIT_MS);
   },
 );

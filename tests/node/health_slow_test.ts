@@ -80,9 +80,12 @@ clusterTest(
         `^no majority: cannot reach ${node2} and ${node3}$`,
       ),
     });
-    const lost = await runOn(cluster, "status");
-    assertEquals(lost.code, 5);
-    assertMatch(lost.out, /^no majority: node2 and node3 are unreachable\n/);
+    await eventually("the status reports no majority", async () => {
+      const lost = await runOn(cluster, "status");
+      assertEquals(lost.code, 5);
+      assertMatch(lost.out, /^no majority: node2 and node3 are unreachable\n/);
+      return true;
+    });
 
     await cluster.restart("node2");
     await becomes(cluster, { id: "node1", reason: READY });

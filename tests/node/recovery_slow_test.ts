@@ -212,7 +212,7 @@ kindsTest(
 );
 
 /** So that a pause of a busy machine neither causes an election nor looks like one. */
-const PATIENT_TICKS = 3 * SETTINGS.electionTicksMin.default;
+const PATIENT_TICKS = 5 * SETTINGS.electionTicksMin.default;
 
 clusterTest(
   "cluster: a connection that fails in one direction doesn't stop the cluster",

@@ -1,6 +1,6 @@
 /** The sections of docs/operations.md about nodes, disks and certificates that fail. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assertEquals } from "@std/assert";
 import { hasCode } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
@@ -98,9 +98,9 @@ needs(
       disks.addBallast("node1", 0);
       const isFull = (await cluster.status("node1")).writeRefusal !== "";
       refusals = isFull ? refusals + 1 : 0;
-      return refusals === 100;
+      return refusals >= 100 &&
+        await put().then(() => false, (one) => hasCode(one, "DISK_FULL"));
     }, 60_000);
-    assert(await put().then(() => false, (one) => hasCode(one, "DISK_FULL")));
     await new OperationsPage(cluster).section("A disk is full").rest();
     await eventually("the node accepts writes", put);
   },

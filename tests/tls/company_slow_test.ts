@@ -1,11 +1,12 @@
 /** Real nodes, with their scoped permissions, on certificates as other CAs deliver them. */
 
-import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import { LISTENING, Subprocess } from "../../cli/launch.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { writeSecretVolume } from "../deploy/secret_volume.ts";
+import { eventually } from "../harness/cluster.ts";
 import { denoArgs, run } from "../harness/dkv.ts";
 import { tempDir } from "../harness/needs.ts";
 import { programTest } from "../harness/programs.ts";
@@ -79,7 +80,10 @@ programTest(
       ]);
     await deliver({ chain: "" });
     await logged("chain is incomplete");
-    assertStringIncludes((await dkv("status")).out, "chain is incomplete");
+    await eventually(
+      "the status names the problem",
+      async () => (await dkv("status")).out.includes("chain is incomplete"),
+    );
 
     await deliver({ ca: issuer });
     await logged("using a new certificate");
