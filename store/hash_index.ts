@@ -71,8 +71,7 @@ export class HashIndex {
   }
 
   /** Returns the id of a key, or 0 if it doesn't exist or didn't fit. */
-  find(key: KeyView): number {
-    const hash = hashOf(key);
+  find(key: KeyView, hash = hashOf(key)): number {
     const at = this.#find(key, hash);
     return at < 0 ? 0 : partOf(this.#parts, hash).slots[at + ID]!;
   }
@@ -90,8 +89,7 @@ export class HashIndex {
   }
 
   /** Adds a key that must not exist yet. Its id must be positive. */
-  add(key: KeyView, id: number): void {
-    const hash = hashOf(key);
+  add(key: KeyView, id: number, hash = hashOf(key)): void {
     const part = partOf(this.#parts, hash);
     const slots = part.slots.length / SLOT_NUMBERS;
     if (part.size >= slots * 3 / 4) this.#grow(part);

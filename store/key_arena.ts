@@ -57,6 +57,16 @@ export class KeyView {
     return this;
   }
 
+  /** Another view of the same bytes. */
+  clone(): KeyView {
+    const view = new KeyView();
+    view.bytes = this.bytes;
+    view.start = this.start;
+    view.headBytes = this.headBytes;
+    view.long = this.long;
+    return view;
+  }
+
   get length(): number {
     return this.long === null ? this.headBytes : this.long.length;
   }

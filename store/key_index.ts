@@ -17,7 +17,7 @@ import { assert } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import { deadlineOf, isLease } from "../base/deadline.ts";
 import { DeadlineHeap } from "./deadline_heap.ts";
-import { sortByKey } from "./key_sort.ts";
+import { inSteps, sortByKey } from "./key_sort.ts";
 import { HashIndex, hashOf } from "./hash_index.ts";
 import { KeyArena, KeyView } from "./key_arena.ts";
 import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
@@ -54,9 +54,6 @@ const CHUNK_BITS = 10;
 const CHUNK_RECORDS = 1 << CHUNK_BITS;
 /** Ids are positive 32-bit integers. Memory runs out long before. */
 const RECORDS_MAX = 2 ** 31 - 1;
-
-/** Takes about a millisecond. */
-const SORT_STEP_IDS = 4096;
 
 /** The columns of a record. */
 const REVISION = 0;
@@ -394,18 +391,20 @@ export class KeyIndex {
     const records = this.#records;
     // No record has been removed yet, so the ids have no gaps.
     const ids = new Int32Array(records.size);
-    for (let at = 0; at < ids.length; at++) ids[at] = at + 1;
+    yield* inSteps(0, ids.length, (start, end) => {
+      for (let at = start; at < end; at++) ids[at] = at + 1;
+    });
     yield* sortByKey(ids, records.keys);
-    for (let at = 0; at < ids.length; at++) {
-      this.#order.push(ids[at]!);
-      if ((at + 1) % SORT_STEP_IDS === 0) yield;
-    }
+    yield* inSteps(0, ids.length, (start, end) => {
+      for (let at = start; at < end; at++) this.#order.push(ids[at]!);
+    });
     // In the order of ids, the records are read without cache misses.
-    for (let id = 1; id <= ids.length; id++) {
-      this.#order.markChanged(id, records.revision(id));
-      if (this.isLive(id)) this.#order.addLive(id, 1);
-      if (id % SORT_STEP_IDS === 0) yield;
-    }
+    yield* inSteps(1, ids.length + 1, (start, end) => {
+      for (let id = start; id < end; id++) {
+        this.#order.markChanged(id, records.revision(id));
+        if (this.isLive(id)) this.#order.addLive(id, 1);
+      }
+    });
     this.#isSorted = true;
   }
 
@@ -435,7 +434,10 @@ export class KeyIndex {
    * several keys overlap, which they do only in short loops.
    */
   prefetch(keys: readonly Key[]): void {
-    const hashes = keys.map((key) => hashOf(sought.ofString(key)));
+    this.#prefetch(keys.map((key) => hashOf(sought.ofString(key))));
+  }
+
+  #prefetch(hashes: readonly number[]): void {
     const ids: number[] = [];
     let touched = 0;
     for (const hash of hashes) touched ^= this.#hashIndex.touch(hash);
@@ -444,7 +446,9 @@ export class KeyIndex {
       if (id !== 0) ids.push(id);
     }
     touched += this.#records.touch(ids);
-    for (const id of ids) touched += this.#order.touch(id);
+    if (this.#isSorted) {
+      for (const id of ids) touched += this.#order.touch(id);
+    }
     prefetched[0] = touched;
   }
 
@@ -478,16 +482,26 @@ export class KeyIndex {
     else this.#append(found.id, next);
   }
 
-  /** Like {@linkcode append}, for a version from the disk. */
-  load(row: VersionView): void {
-    const id = this.#find(row.key);
-    if (id === 0) this.#add(row.key, row);
-    else this.#append(id, row);
+  /**
+   * Like {@linkcode append}, for versions from the disk. Returns how many it has added: all, or those
+   * before {@linkcode mustSort}.
+   */
+  load(rows: readonly VersionView[]): number {
+    const hashes = rows.map(({ key }) => hashOf(key));
+    this.#prefetch(hashes);
+    let at = 0;
+    for (; at < rows.length && !this.mustSort; at++) {
+      const row = rows[at]!;
+      const id = this.#find(row.key, hashes[at]);
+      if (id === 0) this.#add(row.key, row, hashes[at]);
+      else this.#append(id, row);
+    }
+    return at;
   }
 
-  #add(key: KeyView, row: Version): void {
+  #add(key: KeyView, row: Version, hash = hashOf(key)): void {
     const id = this.#records.add(key, row);
-    this.#hashIndex.add(key, id);
+    this.#hashIndex.add(key, id, hash);
     if (row.lease !== 0n) this.deadlines.set(id, deadlineOf(row.lease));
     if (row.version > 0) this.#live++;
     if (!this.#isSorted) return;
@@ -603,8 +617,8 @@ export class KeyIndex {
   }
 
   /** Returns the id of a key, or 0. */
-  #find(key: KeyView): number {
-    const id = this.#hashIndex.find(key);
+  #find(key: KeyView, hash = hashOf(key)): number {
+    const id = this.#hashIndex.find(key, hash);
     if (id !== 0 || this.#hashIndex.overflow === 0) return id;
     const next = this.#order.firstFrom(key);
     return next !== 0 && this.#records.keys.compare(next, key) === 0 ? next : 0;

@@ -59,7 +59,7 @@ export function* sortByKey(
 }
 
 /** Loops in a generator are slow, so `run` gets a whole step. */
-function* inSteps(
+export function* inSteps(
   start: number,
   end: number,
   run: (start: number, end: number) => void,
@@ -121,11 +121,18 @@ class Items {
   }
 
   /** Orders the items by their next character, and adds the parts in which it is the same. */
-  *divide({ start, end, depth, used }: Part, parts: Part[]): Steps<void> {
+  *divide(part: Part, parts: Part[]): Steps<void> {
     const ends = this.#ends.fill(0);
-    yield* inSteps(start, end, (from, to) => {
-      for (let at = from; at < to; at++) ends[this.#digit(at, used)]!++;
+    yield* inSteps(part.start, part.end, (from, to) => {
+      for (let at = from; at < to; at++) ends[this.#digit(at, part.used)]!++;
     });
+    this.#placeBuckets(part, parts);
+    while (this.#moveSome(part.used)) yield;
+  }
+
+  /** Turns the sizes of the buckets into their bounds, and adds those with several items to `parts`. */
+  #placeBuckets({ start, depth, used }: Part, parts: Part[]): void {
+    const ends = this.#ends;
     for (let digit = 0, from = start; digit < BUCKETS; digit++) {
       const to = from + ends[digit]!;
       if (to - from > 1) {
@@ -134,7 +141,6 @@ class Items {
       this.#next[digit] = from;
       ends[digit] = from = to;
     }
-    while (this.#moveSome(used)) yield;
   }
 
   /** Moves a step's worth of items to their buckets. False if all are there. */
