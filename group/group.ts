@@ -463,14 +463,14 @@ export class Group {
 
   /**
    * Calls `done(null)` when this replica has applied every write that any node acknowledged before
-   * this call. Read the store inside the callback.
+   * this call. Read the store inside the callback. A probe of the node itself doesn't count as a slow request.
    *
    * @throws {DkvError} OVERLOADED, SHUTTING_DOWN
    */
-  read(done: ReadCallback, timeoutMs: number): void {
+  read(done: ReadCallback, timeoutMs: number, { isProbe = false } = {}): void {
     this.#admit();
     const read = this.#reads.add(done, this.#deadline(timeoutMs));
-    const stop = this.#readTimer.start();
+    const stop = isProbe ? null : this.#readTimer.start();
     if (stop !== null) read.onEnd = () => this.#out.timed?.("read", stop());
     this.#out.wake();
   }

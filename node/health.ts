@@ -259,14 +259,18 @@ export class NodeHealth {
   #read(): void {
     const beganMs = this.#options.clock.nowMs();
     try {
-      this.#options.group.read((error) => {
-        this.#isReading = false;
-        if (error !== null) return;
-        this.#readMs = beganMs;
-        this.conflict = null;
-        this.#checkReplicas();
-        this.#report();
-      }, this.#readValidMs);
+      this.#options.group.read(
+        (error) => {
+          this.#isReading = false;
+          if (error !== null) return;
+          this.#readMs = beganMs;
+          this.conflict = null;
+          this.#checkReplicas();
+          this.#report();
+        },
+        this.#readValidMs,
+        { isProbe: true },
+      );
       this.#isReading = true;
     } catch (error) {
       // The node has too many reads, or is closing.

@@ -61,6 +61,8 @@ clusterTest(
   {},
   async (cluster) => {
     for (const id of cluster.ids) await becomes(cluster, { id, reason: READY });
+    // The health check has waited for the first leader, but no client has.
+    assert(!cluster.output().includes("request=read"), "a slow read is logged");
     await statusBecomes(cluster, "survives the loss of 1 node\n");
 
     await cluster.kill("node2");
