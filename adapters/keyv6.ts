@@ -5,6 +5,7 @@
  * @module
  */
 
+import { allWrites } from "../base/outcome.ts";
 import { putFor } from "./adapter_keys.ts";
 import { KeyvStore } from "./keyv_store.ts";
 
@@ -30,13 +31,13 @@ export class KeyvDkv extends KeyvStore {
   setMany(
     entries: { key: string; value: string; expires?: number }[],
   ): Promise<boolean[]> {
-    return Promise.all(
+    return allWrites(
       entries.map(({ key, value, expires }) => this.set(key, value, expires)),
     );
   }
 
   /** Like `delete`, for several keys. It is not atomic. */
   deleteMany(keys: string[]): Promise<boolean[]> {
-    return Promise.all(keys.map((key) => this.delete(key)));
+    return allWrites(keys.map((key) => this.delete(key)));
   }
 }

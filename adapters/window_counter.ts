@@ -4,6 +4,7 @@
  * @module
  */
 
+import { afterChange } from "../base/outcome.ts";
 import type { Entry, Keyspace } from "../client/client.ts";
 
 /** The hits of the current window. */
@@ -24,7 +25,7 @@ export async function addHits(
   // The store may have forgotten the results of a write that the client has sent twice.
   const entry = read?.type === "get"
     ? read.entry
-    : await keys.get(key, { revision });
+    : await afterChange(keys.get(key, { revision }), "The hit was counted");
   return entry === null ? { count: by, endMs: Date.now() } : hitsOf(entry);
 }
 

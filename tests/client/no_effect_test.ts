@@ -2,6 +2,8 @@
 
 import type * as Grpc from "@grpc/grpc-js";
 import { assertEquals, assertRejects } from "@std/assert";
+import { KeyvDkv } from "../../adapters/keyv6.ts";
+import { addHits } from "../../adapters/window_counter.ts";
 import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
@@ -46,6 +48,17 @@ const CASES: Record<string, Case> = {
     UNAVAILABLE,
     { results: [{ id: 1, error: { code: "REQUEST_TOO_LARGE" } }] },
   ],
+  "a hit of a rate limiter": [
+    (kv) => addHits(kv, { key: "a", by: 1, windowMs: 0 }),
+    APPLIED,
+  ],
+  "keyv's setMany": [
+    (client) =>
+      new KeyvDkv({ client }).setMany(
+        ["a", "b"].map((key) => ({ key, value: "" })),
+      ),
+    { results: [{ id: 1, put: {} }, { id: 2, error: { code: REFUSAL } }] },
+  ],
   "a put whose streams break": [
     (kv) => kv.put("a", "b", { timeoutMs: 1000 }),
     ...Array(10_000).fill(RESOURCE_EXHAUSTED),
@@ -65,9 +78,10 @@ async function errorOf(run: Case[0], responses: Response[]): Promise<DkvError> {
       if (call.getPath().endsWith("/Status")) {
         return call.write({ role: "leader", leader: "x" });
       }
-      const id = request.operations?.[0].id;
-      const next = responses.shift() ??
-        (id && { results: [{ id, error: { code: REFUSAL } }] });
+      const results = request.operations?.map(({ id }: { id: unknown }) => (
+        { id, error: { code: REFUSAL } }
+      ));
+      const next = responses.shift() ?? (results && { results });
       if (typeof next === "object") return call.write(next);
       return call.emit("error", next ? { code: next } : { code: 7, metadata });
     });

@@ -99,12 +99,15 @@ clusterSteps("queue", { nodes: 1 }, {
     await using kv = await open(shared, "limited");
     const queue = kv.queue("mail");
     await Promise.all(
-      Array.from({ length: 100 }, () => queue.enqueue("", { backoffMs: [] })),
+      Array.from({ length: 400 }, () => queue.enqueue("", { backoffMs: [] })),
     );
-    const failing = await queue.listen(() => Promise.reject("no"), quiet);
-    await untilCounts(queue, [0, 0, 0, 100]);
+    const failing = await queue.listen(() => Promise.reject("no"), {
+      ...quiet,
+      concurrency: 32,
+    });
+    await untilCounts(queue, [0, 0, 0, 400]);
     await failing.stop();
-    await admin.databases.setQuota("limited", { requestsPerSecond: 10 });
+    await admin.databases.setQuota("limited", { requestsPerSecond: 80 });
     await rejectsWith("OUTCOME_UNKNOWN", queue.retry({ all: true }));
     await admin.databases.setQuota("limited", {});
     assert((await queue.status()).ready > 0);
