@@ -30,6 +30,8 @@ export interface RestoreOptions {
   readonly enablesAuthentication: boolean;
   /** Called once the databases are hidden, with 0, and then with the number of versions in each block. */
   readonly onProgress: (versions: number) => void;
+  /** Called before the last step, which shows the databases. */
+  readonly onCommit?: () => void;
 }
 
 /** A replica applies a block in a few milliseconds, during which its other databases wait. */
@@ -162,6 +164,7 @@ export async function restoreBackup(
   for (const some of users.slice(0, -1)) {
     await cluster.send({ type: "addUsers", users: some });
   }
+  options.onCommit?.();
   await cluster.send({
     type: "commit",
     id,

@@ -23,6 +23,7 @@ import type {
   PutOperation,
 } from "../client/client.ts";
 import { hasCode } from "../base/errors.ts";
+import { allWrites } from "../base/outcome.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   connectClient,
@@ -214,6 +215,7 @@ export async function importRecords(invocation: Invocation): Promise<number> {
     // After the first signal, wait for the transactions in flight; exit immediately on the second.
     if (++signals > 1) Deno.exit(exitCodeOf(signal));
   });
+  let isFirst = true;
   try {
     await source.check(stop.abortSignal);
     await using client = await connectClient(args, {
@@ -226,7 +228,6 @@ export async function importRecords(invocation: Invocation): Promise<number> {
       isSharded: shards > 0,
     });
     const progress = new ProgressBar("importing");
-    let isFirst = true;
     await source.each(stop.abortSignal, async (record, line) => {
       if (isFirst) await continueAfter(source.revision, { client, args });
       isFirst = false;
@@ -247,7 +248,7 @@ export async function importRecords(invocation: Invocation): Promise<number> {
     );
     return EXIT.done;
   } catch (error) {
-    if (source.doneLine > 0) note(`dkv: ${source.hint()}`);
+    if (!isFirst) note(`dkv: ${source.hint()}`);
     throw error;
   }
 }
@@ -284,6 +285,8 @@ async function raiseRevision(
       return null;
     }
   } catch (error) {
+    // An earlier attempt has raised it.
+    if (hasCode(error, "REVISION_COMPACTED")) return null;
     if (!hasCode(error, "PERMISSION_DENIED")) throw error;
     obstacle = "this user doesn't administer the cluster";
   }
@@ -452,7 +455,7 @@ class Source {
       this.#file !== null && this.#savesProgress && this.doneLine > 0
         ? "--resume"
         : `--skip-lines ${line}`;
-    return `imported up to line ${line}; continue with: dkv import ${this.#path} ${option}`;
+    return `imported up to line ${line}, and later lines may be imported, too; continue with: dkv import ${this.#path} ${option}`;
   }
 
   /** Deletes FILE.progress after a complete import. */
@@ -590,7 +593,7 @@ class Writer implements AsyncDisposable {
     const keys = [...this.#keys];
     for (const key of keys) this.#busy.add(key);
     const writes = this.#isSharded
-      ? Promise.all(
+      ? allWrites(
         this.#puts.map(({ key, value, ttlMs }) =>
           this.#client.put(key, value, ttlMs ? { ttlMs } : {})
         ),

@@ -64,10 +64,12 @@ export async function restore(invocation: Invocation): Promise<number> {
   const revision = revisionAfter(backup, Date.now());
   const bar = new ProgressBar("restoring");
   let versions: number | null = null;
+  let isCommitting = false;
   await restoreBackup(backup, {
     connect: (name) => connectGroup(args, name),
     revision,
     enablesAuthentication,
+    onCommit: () => isCommitting = true,
     onProgress(more) {
       versions = (versions ?? 0) + more;
       bar.update(versions, versions < keys ? versions / keys : null);
@@ -75,7 +77,7 @@ export async function restore(invocation: Invocation): Promise<number> {
   }).catch((error) => {
     bar.end();
     if (versions === null) throw error;
-    const state = hasCode(error, "OUTCOME_UNKNOWN")
+    const state = isCommitting && hasCode(error, "OUTCOME_UNKNOWN")
       ? "may have finished: then its data is visible, and you may have to log in. Otherwise, repeat"
       : "is unfinished. Repeat";
     note(

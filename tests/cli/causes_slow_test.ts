@@ -64,8 +64,8 @@ clusterTest(
       const line = `${command} --timeout 1600ms`;
       await prints(cluster, line, /Only 1 of 3 nodes is running/);
     }
-    // The deadline may pass during any phase of the client's retries. A node that stalls responds too late.
-    await eventually("all calls of a round name the cause", () =>
+    // The deadline may pass during any phase of the client's retries.
+    const round = () =>
       Promise.all(
         [1520, 1560, 1600, 1700].flatMap((timeoutMs) =>
           [
@@ -76,7 +76,9 @@ clusterTest(
             assertEquals(code, "NO_LEADER", message);
           })
         ),
-      ));
+      );
+    // A node that stalls for a moment responds too late, but hardly twice.
+    await round().catch(round);
   },
 );
 

@@ -24,6 +24,7 @@ clusterTest(
     await roundTrip(cluster);
     await sharded(cluster);
     await interrupted(cluster);
+    await repeated(cluster);
   },
 );
 
@@ -188,7 +189,7 @@ async function interrupted(cluster: TestCluster): Promise<void> {
   const { code, stderr } = await ended;
   const err = new TextDecoder().decode(stderr);
   assertEquals(code, 130, err);
-  const [, upTo = ""] = err.match(/up to line (\d+); .* --resume\n$/) ?? [];
+  const [, upTo = ""] = err.match(/up to line (\d+), .* --resume\n$/) ?? [];
   assertGreater(Number(upTo), 0);
   assertLess(Number(upTo), count);
 
@@ -197,4 +198,25 @@ async function interrupted(cluster: TestCluster): Promise<void> {
   assertEquals(JSON.parse(rest.out).records, count - Number(upTo));
   assertEquals((await cluster.status("node1")).keys, before + count);
   assertEquals((await run(["import", path, "--resume"], { env })).code, 4);
+}
+
+/** The first attempt raises the revision, and then fails before it has written a key. */
+async function repeated(cluster: TestCluster): Promise<void> {
+  const path = cluster.path("repeated.jsonl");
+  await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+  await Promise.all(["again/a", "again/b"].map((key) => kv.put(key, "1")));
+  const exported = await runOn(cluster, "export", "again/");
+  Deno.writeTextFileSync(path, exported.out);
+  await kv.databases.create("again");
+  await kv.databases.setQuota("again", { keys: 1 });
+  const refused = await runOn(cluster, "import", path, "--database=again");
+  assertMatch(refused.err, /may be imported[^]*QUOTA_EXCEEDED/);
+  await kv.databases.setQuota("again", {});
+  const { code, err } = await runOn(
+    cluster,
+    "import",
+    path,
+    "--database=again",
+  );
+  assertEquals(code, 0, err);
 }
