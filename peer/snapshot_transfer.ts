@@ -74,7 +74,6 @@ export interface SendOptions {
 }
 
 /**
-/**
  * Sends a snapshot. Resolves when the receiver has stored it and delivered its message.
  *
  * @throws {DkvError} `CANCELLED` after the signal; `DEADLINE_EXCEEDED` without progress for

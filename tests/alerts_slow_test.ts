@@ -101,16 +101,15 @@ programTest(
     await using cluster = await TestCluster.start({ proxied: true });
     const [id = ""] = cluster.ids;
     await write(cluster, { id, count: 10 });
-    // A busy machine may cause an election or let a follower lag, and then the cluster isn't healthy.
-    const healthy = await eventually("a time without a stall", async () => {
+    // A busy machine may cause an election, and then the cluster isn't healthy.
+    const healthy = await eventually("a time without an election", async () => {
       const { term } = await cluster.status(id);
       for (const one of cluster.ids) await cluster.ready(one);
-      const fired = await alertsOf(
-        cluster,
-        () => write(cluster, { id, count: 100 }),
-      );
-      return (await cluster.status(id)).term === term &&
-        !fired.includes("DkvMemberBehind") && fired;
+      const fired = await alertsOf(cluster, async () => {
+        await write(cluster, { id, count: 100 });
+        await cluster.agreed(); // Otherwise, the lag of a moment would be extrapolated to an hour.
+      });
+      return (await cluster.status(id)).term === term && fired;
     }, 90_000);
     assertEquals(healthy.filter((one) => !SLOWNESS.includes(one)), []);
 

@@ -87,12 +87,14 @@ async function fill(rpc: Rpc, countMax = 120): Promise<Refusal | null> {
 }
 
 /** Elections and snapshots can also make a write fail. */
-function fillUntilFull(rpc: Rpc): Promise<Refusal> {
-  return eventually("the disks are full", async () => {
-    const refusal = await fill(rpc);
-    assertEquals(refusal?.code, "DISK_FULL", refusal?.message);
-    return refusal ?? undefined;
+async function fillUntilFull(rpc: Rpc): Promise<Refusal> {
+  const refusal = await eventually("the disks are full", async () => {
+    const found = await fill(rpc);
+    return found !== null &&
+      !["NO_LEADER", "OUTCOME_UNKNOWN"].includes(found.code) && found;
   });
+  assertEquals(refusal.code, "DISK_FULL", refusal.message);
+  return refusal;
 }
 
 async function put(rpc: Rpc, key: string): Promise<void> {

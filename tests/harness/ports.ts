@@ -16,7 +16,7 @@ const BLOCK_PORTS = 200;
  * its own block of ports, and claims it by listening on the first one.
  */
 const block = claimBlock();
-/** Counts up, so that a test never gets a port twice. */
+/** Counts up, so that a port recurs only after all others of the block. */
 let next = 0;
 
 /** The first port of a block. It is shared if all blocks are taken, or without permission to listen. */
