@@ -103,11 +103,15 @@ async function breakLink(cluster: TestCluster): Promise<void> {
     );
     return true;
   }, 60_000);
-  const { text } = await cluster.page(follower, "/readyz");
-  assert(
-    text.includes(`cannot reach ${leader}`) && !text.includes("election"),
-    text,
-  );
+  // The follower may notice the broken link later than the leader.
+  await eventually("the follower names the broken link", async () => {
+    const { text } = await cluster.page(follower, "/readyz");
+    assert(
+      text.includes(`cannot reach ${leader}`) && !text.includes("election"),
+      text,
+    );
+    return true;
+  });
   cluster.reconnect(follower);
   await cluster.ready(follower);
 }

@@ -185,11 +185,19 @@ clusterTest(
   {},
   async (cluster) => {
     const directory = cluster.dataDir("node3");
-    await cluster.leader();
-    await cluster.stop("node3");
+    await eventually(
+      "node1 leads",
+      () =>
+        cluster.call("node1", "Cluster.TransferLeadership", {
+          nodeId: "node1",
+        }),
+    );
+    await cluster.agreed();
+    // node2 must hear nothing from node3 after the copy, or it would recognize the copy as outdated.
+    cluster.freeze("node3");
     await cluster.copyData("node3", `${directory}-old`);
-    await cluster.restart("node3");
-    await cluster.stop("node2");
+    await cluster.kill("node2");
+    cluster.thaw("node3");
     await cluster.call("node1", "KeyValue.Put", PUT, { timeoutMs: WAIT_MS });
     await cluster.stop("node3");
     await cluster.stop("node1");

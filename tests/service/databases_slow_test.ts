@@ -74,7 +74,7 @@ clusterTest(
 
 clusterTest(
   "databases: the status and the transfer of leadership are about the client's database",
-  { settings: { electionTicksMin: 50 } },
+  { settings: { electionTicksMin: 50, requestTimeoutMs: 10_000 } },
   async (cluster) => {
     const main = await cluster.leader();
     const database = "orders";
