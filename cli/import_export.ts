@@ -24,6 +24,7 @@ import type {
 } from "../client/client.ts";
 import { hasCode } from "../base/errors.ts";
 import { allWrites } from "../base/outcome.ts";
+import { DEFAULT } from "../store/catalogue.ts";
 import { LIMITS } from "../base/limits.ts";
 import {
   connectClient,
@@ -222,7 +223,8 @@ export async function importRecords(invocation: Invocation): Promise<number> {
       timeoutMs: TIMEOUT_MS,
       stop,
     });
-    const { shards } = await client.status();
+    const { shards, database, cluster } = await client.status();
+    source.setTarget(`database ${database || DEFAULT} of cluster ${cluster}`);
     await using writer = new Writer(client, {
       source,
       isSharded: shards > 0,
@@ -300,6 +302,8 @@ interface Progress {
   /** Size and modification time show whether FILE has changed since. */
   readonly bytes: number;
   readonly modifiedMs: number;
+  /** Where the lines went. dkv 0.1.0 didn't save that. */
+  readonly target?: string | undefined;
 }
 
 /** The file or stream to import, and the progress made. */
@@ -313,6 +317,7 @@ class Source {
   doneLine = 0;
   /** The revision of the exported cluster; 0 if the lines read so far don't contain it. */
   revision = 0;
+  #target: string | undefined;
   #readBytes = 0;
   #savedMs = performance.now();
   /** False once saving the progress has failed, or once the import is complete. */
@@ -348,7 +353,19 @@ class Source {
         `${path} has changed since its import was interrupted at line ${line}`,
       );
     }
-    return new Source(path, current, line);
+    const source = new Source(path, current, line);
+    source.doneLine = line;
+    source.#target = saved.target;
+    return source;
+  }
+
+  /** @throws {CommandError} if the interrupted import went elsewhere: the rest could overwrite other data. */
+  setTarget(target: string): void {
+    if ((this.#target ??= target) === target) return;
+    throw new CommandError(
+      `The start of ${this.#path} was imported into ${this.#target}, not into ${target}. ` +
+        "Resume with the options of the first command",
+    );
   }
 
   /** The fraction of the file that was read, from 0 to 1; null for standard input. */
@@ -437,7 +454,11 @@ class Source {
       return;
     }
     this.#savedMs = performance.now();
-    const progress: Progress = { line: this.doneLine, ...this.#file };
+    const progress: Progress = {
+      line: this.doneLine,
+      ...this.#file,
+      target: this.#target,
+    };
     const path = progressPath(this.#path);
     try {
       await Deno.writeTextFile(`${path}.partial`, JSON.stringify(progress));
@@ -455,7 +476,7 @@ class Source {
       this.#file !== null && this.#savesProgress && this.doneLine > 0
         ? "--resume"
         : `--skip-lines ${line}`;
-    return `imported up to line ${line}, and later lines may be imported, too; continue with: dkv import ${this.#path} ${option}`;
+    return `imported up to line ${line}, and later lines may be imported, too; to continue, repeat the command with ${option}`;
   }
 
   /** Deletes FILE.progress after a complete import. */

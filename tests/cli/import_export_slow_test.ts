@@ -193,6 +193,17 @@ async function interrupted(cluster: TestCluster): Promise<void> {
   assertGreater(Number(upTo), 0);
   assertLess(Number(upTo), count);
 
+  await runOn(cluster, "database", "create", "other");
+  const elsewhere = await runOn(
+    cluster,
+    "import",
+    path,
+    "--resume",
+    "--database=other",
+  );
+  assertMatch(elsewhere.err, /was imported into database default/);
+  assertEquals((await runOn(cluster, "list", "--database=other")).out, "");
+
   const rest = await run(["import", path, "--resume", "--json"], { env });
   assertEquals([rest.code, rest.err], [0, ""]);
   assertEquals(JSON.parse(rest.out).records, count - Number(upTo));
