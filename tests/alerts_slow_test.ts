@@ -71,7 +71,7 @@ async function write(
 /** The alerts that fire if what `during` does happens every minute. */
 async function alertsOf(
   cluster: TestCluster,
-  during: () => Promise<void>,
+  during: () => Promise<void> | void,
 ): Promise<string[]> {
   const before = await scrape(cluster);
   await during();
@@ -81,7 +81,7 @@ async function alertsOf(
 async function assertAlerts(
   cluster: TestCluster,
   state: keyof typeof EXPECTED,
-  during: () => Promise<void>,
+  during: () => Promise<void> | void,
 ): Promise<void> {
   const expected: readonly string[] = EXPECTED[state];
   // Two scrapes stand for an hour. An election or a stall between them hides series, or changes their codes.
@@ -186,7 +186,7 @@ programTest(
       `${id} notices it`,
       async () => await cluster.metric(id, "dkv_failures_tolerated") < 0,
     );
-    await assertAlerts(cluster, "a lost database", () => Promise.resolve());
+    await assertAlerts(cluster, "a lost database", () => {});
   },
 );
 
@@ -197,7 +197,7 @@ programTest(["promtool"], "alerts: fire if the data differs", async () => {
     `${id} notices it`,
     async () => (await cluster.status(id)).notReady.includes("other data"),
   );
-  await assertAlerts(cluster, "different data", () => Promise.resolve());
+  await assertAlerts(cluster, "different data", () => {});
 });
 
 programTest(
@@ -226,7 +226,7 @@ programTest(
       "the node has measured the key",
       async () => await cluster.metric("node1", "dkv_index_bytes") > key.length,
     );
-    await assertAlerts(cluster, "many keys", () => Promise.resolve());
+    await assertAlerts(cluster, "many keys", () => {});
   },
 );
 
@@ -269,12 +269,12 @@ if (mayMount()) {
         return await available() < wanted;
       });
     });
-    // The node may make space by dropping its log before the second scrape.
-    await eventually("the alerts for a full disk fire", async () => {
-      disks.addBallast("node1", 0);
-      await assertAlerts(cluster, "a full disk", () => Promise.resolve());
-      return true;
-    }, 90_000);
+    // The node makes space by dropping its log, so each attempt takes that, too.
+    await assertAlerts(
+      cluster,
+      "a full disk",
+      () => disks.addBallast("node1", 0),
+    );
   });
 }
 
