@@ -79,7 +79,6 @@ export interface CheckedReplica {
     readonly appliedIndex: Index;
     hashAt(index: Index): number | null;
   };
-  readonly ticks: number;
 }
 
 /** Exchanges hashes with the other replicas. */
@@ -90,6 +89,8 @@ export class StateCheck {
   #own: StateHash | null = null;
   /** What each voter has sent last. */
   readonly #others = new Map<MemberId, StateHash>();
+  /** Counted here, because the ticks of the group can advance by several at once. */
+  #ticks = 0;
   #verdict: StateVerdict;
   #isDiverged: boolean;
   /** The voters whose hash has differed from that of a majority, and hasn't been the same since. */
@@ -141,8 +142,8 @@ export class StateCheck {
 
   /** Call on each tick. */
   tick(replica: CheckedReplica, send: (message: Message) => void): void {
-    const { member: from, configuration, core, store, ticks } = replica;
-    if (core.role === "leader" && ticks % CHECK_TICKS === 0) {
+    const { member: from, configuration, core, store } = replica;
+    if (++this.#ticks % CHECK_TICKS === 0 && core.role === "leader") {
       this.#next(store.appliedIndex, replica);
     }
     const index = this.#dueIndex;

@@ -526,6 +526,19 @@ Deno.test("group: the preferred replica leads only if it is fit, and ever later 
   assertEquals(transfersIn(2000), 3);
 });
 
+Deno.test("group: hashes are compared if ticks come in pairs, as on an idle node", () => {
+  for (const offset of [0, 1]) {
+    const { world } = elected();
+    world.tick(offset);
+    world.sent.length = 0;
+    for (let pair = 0; pair < 50; pair++) {
+      for (const group of world.groups.values()) group.tick();
+      world.tick();
+    }
+    assert(world.sent.some(({ type }) => type === "stateHash"), `${offset}`);
+  }
+});
+
 Deno.test("group: two replicas that differ notice it before they quiesce, and only the leader serves", () => {
   const world = new World({}, ["a", "b", "a"], { mayQuiesce: true });
   world.dead.add("n3");

@@ -68,7 +68,6 @@ class Follower {
   readonly member = "n1";
   readonly configuration = THREE;
   readonly core = { role: "follower", leader: "n2", term: 1 } as const;
-  readonly ticks = 1;
   /** Its hash after each entry. */
   hash = 1;
   readonly store = {
