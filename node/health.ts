@@ -120,7 +120,10 @@ export class NodeHealth {
       isMember: isLearner || voters.includes(member),
       awaitsVote: !this.#isComplete && this.#awaitsVote,
       awaited: this.#awaited,
-      warning: this.#warning,
+      // A follower that lags behind would report a restore that has finished.
+      warning: core.role === "leader" && store.isRestoring
+        ? RESTORING
+        : this.#warning,
       isDiverged: group.stateCheck.isDiverged,
       hasLeader: core.leader !== null,
       voters: voters.length,
@@ -326,7 +329,7 @@ export interface NodeCondition {
   readonly isDiverged: boolean;
   /** The databases and shards whose replicas the node has waited for since its start; or null. */
   readonly awaited: string | null;
-  /** What is wrong with a database other than `default`; usually empty. */
+  /** An unfinished restore, or what is wrong with a database other than `default`; usually empty. */
   readonly warning: string;
   readonly appliedIndex: number;
   /** The highest index that this node knows to be committed. */
@@ -336,6 +339,9 @@ export interface NodeCondition {
 const OTHER_DATA =
   "the node has other data than the majority, and serves no reads. Stop it, move its data directory " +
   "aside, which may have writes that the others lack, and start it again: it copies their data";
+/** The node stays ready, so that `dkv restore` reaches it through a load balancer. */
+const RESTORING =
+  "the cluster serves no data until dkv restore has finished. If it was interrupted, repeat or cancel it";
 const UNDECIDED =
   "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
   "the nodes that are down. If all are running, see docs/operations.md";

@@ -4,6 +4,7 @@ import { restoreBackup, revisionAfter } from "../../backup/restore.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Writer } from "../../base/protobuf.ts";
+import { EXIT } from "../../cli/arguments.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { RECORDS } from "../../store/records.ts";
@@ -139,6 +140,9 @@ async function assertHidden(cluster: TestCluster): Promise<void> {
     1,
     KINDS.map(({ name }) => name),
   ]);
+  const { code, out } = await runOn(cluster, "status", "--wait", "1ms");
+  assertEquals(code, EXIT.unavailable, out);
+  assertMatch(out, /^node\d: .*dkv restore/);
 }
 
 clusterTest(
@@ -168,6 +172,7 @@ clusterTest(
       const { code, err } = await runOn(cluster, "restore", path);
       assertEquals(code, 0, err);
       assertMatch(err, /user ann/);
+      assertEquals((await asRoot(cluster, "status", "--wait", "30s")).code, 0);
     };
     assertEquals(
       await codeOf(restoreSlowly(cluster, { path, pause })),
