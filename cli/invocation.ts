@@ -6,7 +6,7 @@
  */
 
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
-import type { Client } from "../client/client.ts";
+import type { Client, NodeStatus } from "../client/client.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import { isCommand, specOf } from "./commands.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
@@ -60,12 +60,14 @@ export async function connectClient(
   const identity = await identityOf(args);
   const database = shard ?? databaseOf(args);
   try {
-    return await connect(endpoints, {
+    const client = await connect(endpoints, {
       ...identity,
       ...(database === undefined ? {} : { database }),
       ...(limitMs === undefined ? {} : { timeoutMs: limitMs }),
       ...(stop === undefined ? {} : { signal: stop.abortSignal }),
     });
+    if (timeoutMs !== undefined) explainWait(client);
+    return client;
   } catch (error) {
     if (!hasCode(error, "UNREACHABLE")) throw error;
     const [, silent] = error.message.match(/(\S+) does not respond$/) ?? [];
@@ -74,6 +76,20 @@ export async function connectClient(
       : noResponseText(endpoints, error.message);
     throw new ConnectError("UNREACHABLE", text);
   }
+}
+
+/** How long a command with a long timeout may be silent while the cluster has no leader. */
+const SILENT_MS_MAX = 3000;
+
+/** Soon prints why the client waits, if it is still open and its node has no leader. */
+function explainWait(client: Client): void {
+  const explain = ({ nodeId, leader, notReady }: NodeStatus) => {
+    if (leader !== "" || notReady === "") return;
+    note(`waiting: ${nodeId} is not ready: ${notReady}`);
+  };
+  // The command reports its own errors.
+  const ask = () => client.status().then(explain, () => {});
+  Deno.unrefTimer(setTimeout(ask, SILENT_MS_MAX));
 }
 
 /** No node could be used. The message already says why. */

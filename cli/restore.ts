@@ -32,7 +32,6 @@ import { counted } from "../base/text.ts";
 const TIMEOUT_MS = 60_000;
 /** Sending blocks again sooner would add to the work of a cluster that is already slow. */
 const ATTEMPT_MS = 15_000;
-/** RFC 3339. Without a zone, a time would depend on the machine that runs the command. */
 
 /** `dkv restore`. */
 export async function restore(invocation: Invocation): Promise<number> {
@@ -81,7 +80,7 @@ export async function restore(invocation: Invocation): Promise<number> {
       ? "may have finished: then its data is visible, and you may have to log in. Otherwise, repeat"
       : "is unfinished. Repeat";
     note(
-      `dkv: the restore ${state} the command, or undo it with: dkv restore --cancel`,
+      `dkv: the restore ${state} the command, or undo it with dkv restore --cancel and the same connection options`,
     );
     throw error;
   });

@@ -7,7 +7,7 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { ROOT, runOn } from "../harness/dkv.ts";
+import { endpoints, OutputReader, ROOT, runOn, start } from "../harness/dkv.ts";
 
 clusterTest(
   "causes: a broken link, a stalled disk, lost shards and a lost majority",
@@ -64,6 +64,10 @@ clusterTest(
       const line = `${command} --timeout 1600ms`;
       await prints(cluster, line, /Only 1 of 3 nodes is running/);
     }
+    // This command would wait for half a minute.
+    await using patient = start(["export"], { env: endpoints(cluster) });
+    await new OutputReader(patient.stderr).until(/^waiting: node1 .*node2/);
+    await patient.stdout.cancel();
     // The deadline may pass during any phase of the client's retries.
     const round = () =>
       Promise.all(
