@@ -365,7 +365,7 @@ function failedMove(
 }
 
 function needOf(
-  { available }: PlannedCluster,
+  cluster: PlannedCluster,
   planned: PlannedGroup,
   isTooClose: (planned: PlannedGroup) => boolean,
 ): Need | null {
@@ -380,9 +380,7 @@ function needOf(
       replicas.every((node) => node.host !== host)
     );
     // A node that is back with a new disk comes first: the other replicas may have no node to go to.
-    const replaced = lost.find((host) =>
-      available.some(({ nodeId }) => nodeId === nodeOfMember(host))
-    );
+    const replaced = lost.find((host) => cluster.successorOf(host));
     return need("lost", replaced ?? lost[0]!);
   }
   const dead = replicas.find(({ isUp, mustLeave }) => !isUp && mustLeave);
@@ -418,11 +416,12 @@ function hasMajority(
 
 /** The best node for a new replica, or null if there is none or it has enough to do. */
 function chooseTarget(
-  { available, evenness }: PlannedCluster,
+  cluster: PlannedCluster,
   { planned, from, reason, repairBytesPerNodeMax }:
     & Need
     & Pick<RepairLimits, "repairBytesPerNodeMax">,
 ): PlannedNode | null {
+  const { available, evenness } = cluster;
   const { group, replicas } = planned;
   const others = replicas.filter(({ host }) => host !== from);
   // Also the nodes that have lost their disk since: a group has one replica per node.
@@ -455,5 +454,7 @@ function chooseTarget(
     bestCost = nodeCost;
     bestConflicts = conflicts;
   }
+  // A draining node keeps the replicas that no other node can take, even if it has lost its disk.
+  if (from !== null) best ??= cluster.successorOf(from) ?? null;
   return best !== null && isReady(best) ? best : null;
 }

@@ -37,7 +37,9 @@ export interface PlannedNode extends NodeLocation {
   /** The same for all hosts that the node has been. */
   readonly nodeId: string;
   readonly isUp: boolean;
-  /** True if the node can get more replicas. */
+  /** True if the node is up, and its disk isn't full. */
+  readonly canStore: boolean;
+  /** True if, in addition, the node isn't draining: it may get more replicas. */
   readonly isAvailable: boolean;
   /** True if the node must lose its replicas: it has been down for long, or is draining. */
   readonly mustLeave: boolean;
@@ -82,10 +84,11 @@ export class PlannedCluster {
     this.nodes = new Map(nodes.map((node) => {
       const { host, machine, zone, downSinceMs, isDraining } = node;
       const isUp = downSinceMs === null;
+      const canStore = isUp && !node.isDiskFull;
       const planned: PlannedNode = {
-        ...{ host, machine, zone, isUp },
+        ...{ host, machine, zone, isUp, canStore },
         nodeId: nodeOfMember(host),
-        isAvailable: isUp && !isDraining && !node.isDiskFull,
+        isAvailable: canStore && !isDraining,
         mustLeave: isDraining || !isUp && timeMs - downSinceMs > replaceAfterMs,
         amounts: [0, 0, 0, 0],
         groups: [],
@@ -118,6 +121,14 @@ export class PlannedCluster {
     }
     if (isMoving) this.#countCopy(planned);
     return planned;
+  }
+
+  /** The new data directory of the node of a host, if it can store replicas. The node may be draining. */
+  successorOf(host: HostId): PlannedNode | undefined {
+    const nodeId = nodeOfMember(host);
+    return this.nodes.values().find((node) =>
+      node.nodeId === nodeId && node.host !== host && node.canStore
+    );
   }
 
   /** A copy to a node that is down doesn't use anything. */

@@ -194,7 +194,9 @@ export class ModelCluster {
       return;
     }
     const node = this.nodes.get(host);
-    assert(node?.downSinceMs === null && !node.isDraining, "bad node");
+    const isBack = removed.map(nodeOfMember).includes(nodeOfMember(host));
+    assert(node?.downSinceMs === null, "a replica on a node that is down");
+    assert(!node.isDraining || isBack, "a new replica on a draining node");
     const restMs = CHANGE_MS + group.bytes / COPY_BYTES_PER_MS;
     this.#copies.set(group.id, { host, restMs });
     this.totals.copiedBytes += group.bytes;

@@ -185,6 +185,19 @@ Deno.test("balancer: a node that has lost its disk is replaced at once", () => {
   for (const [host, count] of others) assertEquals(now.get(host), count);
 });
 
+Deno.test("balancer: the new disk of a draining node gets only the replicas that no other node can take", () => {
+  for (const [nodes, replicas] of [[3, 20], [4, 0]] as const) {
+    const cluster = clusterOf({ nodes, groups: 20 });
+    cluster.nodes.delete("node2");
+    cluster.addNode({ host: "node2/7f3a", isDraining: true });
+    cluster.settle();
+    assertEquals(cluster.replicas().get("node2/7f3a"), replicas);
+    for (const { voters } of cluster.groups.values()) {
+      assertEquals(voters.filter((host) => cluster.isUp(host)).length, 3);
+    }
+  }
+});
+
 Deno.test("balancer: many small replicas are repaired at once, but only two large ones", () => {
   for (
     const [bytes, copies] of [[65_536, 64], [8 * MIB, 8], [900 * MIB, 2], [
