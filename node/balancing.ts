@@ -267,14 +267,14 @@ export class Balancing {
     const hosts = replicas.map(({ host }) => host);
     // A new replica gets the data first. It may be on a node that has died since. If the group has no
     // leader now, the last one knew best.
-    const known = replicas.filter(({ id }) =>
+    const voters = [...replicas, ...former].filter(({ id }) =>
       report === undefined || report.voters.includes(id)
     );
     return {
       id,
       hosts,
-      // During a move, the old replicas are members, too.
-      voters: [...known, ...former].map(({ host }) => host),
+      voters: voters.map(({ host }) => host),
+      hasFormer: former.length > 0,
       replicasWanted: catalogue.database(database)!.replicas,
       leader: isCurrent ? report.host : null,
       leaderLoad: (writes * WRITE_COST.leaderUs + reads * READ_US) / 1e6,

@@ -307,19 +307,41 @@ function repairReplicas(
     REASONS.indexOf(a.reason) - REASONS.indexOf(b.reason)
   );
   const repairs: Repair[] = [];
-  for (const { planned, reason, from } of needs) {
+  const isReady = ({ incomingBytes }: PlannedNode) =>
+    incomingBytes < limits.repairBytesPerNodeMax;
+  for (const need of needs) {
+    const { planned, reason, from } = need;
     const { group } = planned;
     const isSurplus = group.hosts.length > group.replicasWanted;
     if (!isSurplus && cluster.copyBytes >= limits.repairBytesMax) break;
-    const to = isSurplus ? null : chooseTarget(cluster, {
-      ...{ planned, from, reason },
-      repairBytesPerNodeMax: limits.repairBytesPerNodeMax,
-    });
-    if (to === null && !isSurplus) continue;
-    const hosts = cluster.replace(planned, { from, to });
-    repairs.push({ group: group.id, hosts, reason });
+    const to = isSurplus ? null : chooseTarget(cluster, need, isReady);
+    if (to !== null && !isReady(to)) continue;
+    const hosts = to === null && !isSurplus
+      ? withoutTarget(cluster, need)
+      : cluster.replace(planned, { from, to });
+    if (hosts !== null) repairs.push({ group: group.id, hosts, reason });
   }
   return repairs;
+}
+
+/** The hosts of a group whose replica no node can take; null if they stay as they are. */
+function withoutTarget(
+  cluster: PlannedCluster,
+  { planned, from }: Need,
+): HostId[] | null {
+  const { group: { hosts, voters }, isMoving } = planned;
+  if (from === null) return null;
+  // A move that can't complete would hold up all other repairs of the group, so it is undone. And a
+  // replica on a removed node would count toward the majority for ever.
+  const isHopeless = isMoving
+    ? !cluster.nodes.get(from)?.canStore
+    : cluster.isRemoved(from);
+  if (!isHopeless) return null;
+  const leaving = voters.filter((host) => !hosts.includes(host));
+  return [
+    ...cluster.replace(planned, { from, to: null }),
+    ...leaving.slice(-1),
+  ];
 }
 
 function needsOf(cluster: PlannedCluster): Need[] {
@@ -348,7 +370,7 @@ function needsOf(cluster: PlannedCluster): Need[] {
   return needs;
 }
 
-/** A move to a node that can't complete it goes to another node instead. */
+/** A move to a node that can't complete it goes to another node instead, or is undone. */
 function failedMove(
   { nodes }: PlannedCluster,
   planned: PlannedGroup,
@@ -410,16 +432,14 @@ function hasMajority(
   { group: { voters } }: PlannedGroup,
 ): boolean {
   const up = voters.filter((host) => nodes.get(host)?.isUp === true).length;
-  // The hosts of a node that has lost its disk again and again have held the same seat.
-  return up * 2 > new Set(voters.map(nodeOfMember)).size;
+  return up * 2 > voters.length;
 }
 
-/** The best node for a new replica, or null if there is none or it has enough to do. */
+/** The best node for a new replica, or null if there is none. It may not be ready for another copy. */
 function chooseTarget(
   cluster: PlannedCluster,
-  { planned, from, reason, repairBytesPerNodeMax }:
-    & Need
-    & Pick<RepairLimits, "repairBytesPerNodeMax">,
+  { planned, from, reason }: Need,
+  isReady: (node: PlannedNode) => boolean,
 ): PlannedNode | null {
   const { available, evenness } = cluster;
   const { group, replicas } = planned;
@@ -428,8 +448,6 @@ function chooseTarget(
   const taken = group.hosts.filter((host) => host !== from).map(nodeOfMember);
   const added = amountsOn(undefined, planned);
   const oldNode = from === null ? null : nodeOfMember(from);
-  const isReady = ({ incomingBytes }: PlannedNode) =>
-    incomingBytes < repairBytesPerNodeMax;
   const cost = (node: PlannedNode): number => {
     // The node that the move should have emptied still has the data.
     if (group.voters.includes(node.host)) return -2;
@@ -456,5 +474,5 @@ function chooseTarget(
   }
   // A draining node keeps the replicas that no other node can take, even if it has lost its disk.
   if (from !== null) best ??= cluster.successorOf(from) ?? null;
-  return best !== null && isReady(best) ? best : null;
+  return best;
 }

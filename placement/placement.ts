@@ -161,12 +161,14 @@ export function placementChange(
   // Held: otherwise, the leader would promote them before it can remove the old ones.
   if (missing.length > 0) return { addLearners: missing, hold: missing };
   const followers = leader.progress();
-  const promote = wanted.filter((id) => configuration.learners.includes(id));
-  const isReady = promote.every((id) =>
+  const learners = wanted.filter((id) => configuration.learners.includes(id));
+  const promote = learners.filter((id) =>
     (followers.get(id)?.match ?? 0) >=
       Math.max(1, lastIndex - PROMOTION_LAG_MAX)
   );
   const remove = members.filter((id) => !wanted.includes(id));
-  if (!isReady || promote.length + remove.length === 0) return null;
+  // Replicas that replace none don't wait for each other.
+  if (promote.length < learners.length && remove.length > 0) return null;
+  if (promote.length + remove.length === 0) return null;
   return { promote, remove };
 }

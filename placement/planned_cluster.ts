@@ -57,7 +57,7 @@ export interface PlannedGroup {
   /** In the order of `group.hosts`, without hosts that have lost their disk. */
   readonly replicas: readonly PlannedNode[];
   readonly leader: PlannedNode | null;
-  /** True while the group has other voters than the catalogue wants. */
+  /** True while the group may have other members than the catalogue wants. */
   readonly isMoving: boolean;
   /** True if the balancer must leave the group alone for now, or has just decided to change it. */
   isFixed: boolean;
@@ -112,7 +112,7 @@ export class PlannedCluster {
     const leader = group.leader === null
       ? null
       : this.nodes.get(group.leader) ?? null;
-    const isMoving = !isSame(group.hosts, group.voters);
+    const isMoving = group.hasFormer || !isSame(group.hosts, group.voters);
     const isFixed = false;
     const planned = { group, replicas, leader, isMoving, isFixed };
     for (const node of replicas) {
@@ -129,6 +129,12 @@ export class PlannedCluster {
     return this.nodes.values().find((node) =>
       node.nodeId === nodeId && node.host !== host && node.canStore
     );
+  }
+
+  /** True if the node of a host is no longer a member, with any data directory. */
+  isRemoved(host: HostId): boolean {
+    const nodeId = nodeOfMember(host);
+    return this.nodes.values().every((node) => node.nodeId !== nodeId);
   }
 
   /** A copy to a node that is down doesn't use anything. */
@@ -245,6 +251,8 @@ export interface BalancerGroup {
   readonly hosts: readonly HostId[];
   /** The hosts of the voters that the group has now. They differ from `hosts` during a move. */
   readonly voters: readonly HostId[];
+  /** True until the leader has reported that the replicas which are no longer wanted have left. */
+  readonly hasFormer?: boolean;
   /** How many replicas the group should have: 3 or 5. */
   readonly replicasWanted: number;
   /** The leader's host, or null while there is none. */

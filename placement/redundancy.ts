@@ -76,10 +76,11 @@ export class Redundancy {
   >();
   /** Groups in which {@linkcode awaitedGroups} has found this node's replica without a vote. */
   readonly #awaited = new Set<GroupId>();
-  /** {@linkcode weakest} visits all groups, so it is kept until the catalogue or a node changes. */
+  /** {@linkcode weakest} visits all groups, so it is kept until the catalogue, the members or a node change. */
   #cached:
     | {
       readonly epoch: number;
+      readonly configuration: Configuration;
       readonly weakest: WeakestGroup | null;
       isReplicated?: boolean;
     }
@@ -127,8 +128,12 @@ export class Redundancy {
   /** Of the groups other than `default`; null if there are none. */
   get weakest(): WeakestGroup | null {
     const { epoch } = this.#catalogue;
-    if (this.#cached?.epoch !== epoch) {
-      this.#cached = { epoch, weakest: this.#findWeakest() };
+    const { configuration } = this.#options.main.core;
+    if (
+      this.#cached?.epoch !== epoch ||
+      this.#cached.configuration !== configuration
+    ) {
+      this.#cached = { epoch, configuration, weakest: this.#findWeakest() };
     }
     return this.#cached.weakest;
   }

@@ -9,8 +9,8 @@ import { planOf } from "../sim/plan.ts";
 
 const NEVER_MS = 1e9;
 
-/** A cluster without random faults. Every node has a replica of the group g1. */
-function clusterOf(nodes: number) {
+/** A cluster without random faults. The first nodes have the replicas of the group g1. */
+function clusterOf(nodes: number, replicas = nodes) {
   const cluster = new Cluster({
     ...planOf(1, {
       only: [],
@@ -46,8 +46,8 @@ function clusterOf(nodes: number) {
     type: "createDatabase",
     name: "orders",
     isSharded: false,
-    replicas: nodes,
-    hosts: [machines.map(({ name }) => name)],
+    replicas,
+    hosts: [machines.slice(0, replicas).map(({ name }) => name)],
     quota: UNLIMITED,
   });
   run(3000);
@@ -59,8 +59,35 @@ function clusterOf(nodes: number) {
     machine.directory.files.delete("g1");
     return file;
   };
-  const [a, b, c] = machines as [Machine, Machine, Machine];
-  return { cluster, group, a, b, c, run, until, takeFile };
+  const [a, b, c, d, e, f] = machines as
+    & Machine[]
+    & Record<0 | 1 | 2 | 3 | 4 | 5, Machine>;
+  /** Stops a node, and removes it from the cluster. */
+  const remove = (machine: Machine) => {
+    machine.crash("it is removed", NEVER_MS);
+    until(() => {
+      for (const { host } of machines) {
+        host?.group.configure({ remove: [machine.name] });
+      }
+      return !cluster.main.has(machine.name);
+    });
+  };
+  /** Moves g1, as the balancer would. */
+  const place = (...to: Machine[]) => {
+    const hosts = to.map(({ name }) => name);
+    until(() => {
+      const { epoch } = cluster.catalogue!;
+      operator.change({ type: "placeGroup", group: "g1", hosts, epoch });
+      run(500);
+      return placement().replicas.map(({ host }) => host).join() ===
+        hosts.join();
+    });
+  };
+  const placement = () => cluster.catalogue!.group("g1")!;
+  return {
+    ...{ cluster, group, a, b, c, d, e, f },
+    ...{ run, until, takeFile, remove, place, placement },
+  };
 }
 
 Deno.test("replicas: a group that has lost two files recovers once either is restored", () => {
@@ -80,15 +107,57 @@ Deno.test("replicas: a group that has lost two files recovers once either is res
 });
 
 Deno.test("replicas: a new disk gets its replica although another lost one has no node to go to", () => {
-  const { cluster, a, b, c, until } = clusterOf(5);
-  a.crash("it is removed", NEVER_MS);
-  until(() => {
-    c.host!.group.configure({ remove: [a.name] });
-    return !cluster.main.has(a.name);
-  });
+  const { a, b, until, remove } = clusterOf(5);
+  remove(a);
   b.replaceDirectory("its disk is replaced");
   until(() => b.isReady);
   assert(b.host!.replicas.votesIn("g1"));
+});
+
+Deno.test("replicas: those of removed nodes no longer count toward the majority", () => {
+  const { a, d, e, until, remove, placement } = clusterOf(5);
+  remove(d);
+  remove(e);
+  until(() => a.host!.redundancy.failuresTolerated === 1);
+  assertEquals(placement().replicas.length, 3);
+});
+
+Deno.test("replicas: a move that fails is undone if it can't go to another node", () => {
+  const { cluster, a, b, c, d, until, remove, place, placement } = clusterOf(
+    4,
+    3,
+  );
+  d.crash("it dies", NEVER_MS);
+  place(a, b, d);
+  cluster.operator.change({
+    type: "drainNode",
+    node: c.name,
+    isDraining: true,
+  });
+  until(() => cluster.catalogue!.isDraining(c.name));
+  remove(d);
+  until(() => placement().former.length === 0);
+  until(() => a.host!.redundancy.failuresTolerated === 1);
+  c.replaceDirectory("its disk is replaced");
+  until(() => c.isReady);
+  assert(c.host!.replicas.votesIn("g1"));
+});
+
+Deno.test("replicas: a move that has failed twice goes to a third node", () => {
+  const { a, b, c, d, e, f, until, remove, place } = clusterOf(6, 3);
+  for (const target of [d, e]) {
+    target.crash("it dies", NEVER_MS);
+    place(a, b, target);
+  }
+  for (const machine of [d, c, e]) remove(machine);
+  until(() => f.host!.replicas.votesIn("g1"));
+});
+
+Deno.test("replicas: an additional replica votes although another one is on a node that is down", () => {
+  const { a, b, c, d, e, until, place } = clusterOf(5, 3);
+  e.crash("it dies", NEVER_MS);
+  place(a, b, c, d, e);
+  until(() => d.host!.replicas.votesIn("g1"));
 });
 
 Deno.test("replicas: wrong data in one database doesn't keep a starting node from serving the others", () => {
