@@ -285,6 +285,14 @@ export class Store {
     return this.#restore.isLoading;
   }
 
+  /** In the group `default`: the databases that an unfinished restore hides. */
+  get restoring(): string[] {
+    return [
+      ...this.isRestoring ? [DEFAULT] : [],
+      ...this.catalogue.restoring(),
+    ];
+  }
+
   /** The id of the restore that has loaded all keys of this store; undefined if none has. */
   get restoredBy(): string | undefined {
     return this.isRestoring ? undefined : this.#restore.state?.id;

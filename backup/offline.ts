@@ -117,7 +117,10 @@ class Salvage {
       using other = isMain ? null : this.#newest(name.group);
       const newest = isMain ? main : other;
       if (newest === null || newest.store.isRestoring) {
-        yield* this.#lost(name, isMain ? settings : null);
+        const reason = newest === null
+          ? "no directory has an intact copy"
+          : "its restore had not finished";
+        yield* this.#lost({ ...name, reason }, isMain ? settings : null);
         continue;
       }
       const { store, copy: { storage } } = newest;
@@ -192,8 +195,10 @@ class Salvage {
   }
 
   /** An empty section, so that the other shards, or the users, can be restored. */
-  *#lost(name: GroupName, settings: Settings | null): Generator<Frame> {
-    const reason = "no directory has an intact copy";
+  *#lost(
+    { reason, ...name }: GroupName & { reason: string },
+    settings: Settings | null,
+  ): Generator<Frame> {
     this.#warnings.add(`All keys of ${name.name} are missing: ${reason}`);
     yield describe("missing", { ...name, isDeleted: false, reason });
     const end = { ...ORIGIN, revision: settings?.state.revision ?? 1 };

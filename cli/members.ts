@@ -245,6 +245,9 @@ class Members {
     let stuck: string[] = [];
     await this.#waitWhile(async () => {
       const list = await this.#client.databases.list();
+      // The list doesn't say where the replicas of these databases are.
+      const [hidden] = list.restoring ?? [];
+      if (hidden !== undefined) return `the restore of ${hidden} is unfinished`;
       const targets = (await this.#members())
         .filter((one) =>
           one.isRunning && !list.drainingNodes.includes(one.nodeId)

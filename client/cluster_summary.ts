@@ -40,7 +40,11 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const view = viewOf(statuses);
   if (view === undefined) return null;
+  const warned = statuses.find(({ warning }) => warning !== "");
+  const warning = warned &&
+    { acceptsWrites: false, text: `${warned.nodeId}: ${warned.warning}` };
   if (isLimited(view)) {
+    if (warning !== undefined) return warning;
     const acceptsWrites = statuses.some(({ notReady }) => notReady === "");
     const verb = acceptsWrites ? "accepts" : "does not accept";
     return { acceptsWrites, text: `${verb} writes; log in to see more` };
@@ -49,13 +53,7 @@ export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
   const [{ weakestShard, spareReplicas } = view] = statuses.filter((one) =>
     one.weakestShard !== "" && (one === view || one.notReady === "")
   ).sort((a, b) => a.spareReplicas - b.spareReplicas);
-  const warned = statuses.find(({ warning }) => warning !== "");
-  if (warned !== undefined && spareReplicas >= 0) {
-    return {
-      acceptsWrites: false,
-      text: `${warned.nodeId}: ${warned.warning}`,
-    };
-  }
+  if (warning !== undefined && spareReplicas >= 0) return warning;
   const members = membersOf(rows);
   const problems = problemText(members);
   const voters = members.filter(({ isVoter }) => isVoter);

@@ -309,8 +309,10 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
         if (mayUse && service.isAllowed({ type: "look" }, caller)) {
           return { ...all, header: { ...header(), revision: all["revision"] } };
         }
-        const { role, leader, notReady, shards, proxies, database } = all;
-        return { role, leader, notReady, shards, proxies, database };
+        // Whoever can connect can read both texts at `/readyz`, too.
+        const { role, leader, notReady, warning } = all;
+        const { shards, proxies, database } = all;
+        return { role, leader, notReady, warning, shards, proxies, database };
       },
     );
     return handler(call, callback);

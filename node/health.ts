@@ -121,9 +121,8 @@ export class NodeHealth {
       awaitsVote: !this.#isComplete && this.#awaitsVote,
       awaited: this.#awaited,
       // A follower that lags behind would report a restore that has finished.
-      warning: core.role === "leader" && store.isRestoring
-        ? RESTORING
-        : this.#warning,
+      warning: core.role === "leader" && restoreWarning(store.restoring) ||
+        this.#warning,
       isDiverged: group.stateCheck.isDiverged,
       hasLeader: core.leader !== null,
       voters: voters.length,
@@ -339,12 +338,18 @@ export interface NodeCondition {
 const OTHER_DATA =
   "the node has other data than the majority, and serves no reads. Stop it, move its data directory " +
   "aside, which may have writes that the others lack, and start it again: it copies their data";
-/** The node stays ready, so that `dkv restore` reaches it through a load balancer. */
-const RESTORING =
-  "the cluster serves no data until dkv restore has finished. If it was interrupted, repeat or cancel it";
 const UNDECIDED =
   "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
   "the nodes that are down. If all are running, see docs/operations.md";
+
+/** Only a warning, so that `dkv restore` reaches the node through a load balancer. Empty without databases. */
+function restoreWarning([first, ...others]: readonly string[]): string {
+  if (first === undefined) return "";
+  const names = others.length === 0
+    ? `${first} is`
+    : `${first} and ${others.length} more are`;
+  return `${names} unavailable until dkv restore has finished. If it was interrupted, repeat or cancel it`;
+}
 
 /** Decides whether a node in this condition is ready. */
 export function readinessOf(condition: NodeCondition): Readiness {

@@ -376,13 +376,10 @@ export class AdminService {
     { databases: DatabaseInfo[]; drainingNodes: string[]; restoring: string[] }
   > {
     await this.#admission.checkNow(LIST, options);
-    const { catalogue } = this.#group.store;
+    const { catalogue, restoring } = this.#group.store;
     const loads = new Map(
       this.#options.state().groups.map((group) => [group.id, group]),
     );
-    const restoring = catalogue.databases().filter((one) =>
-      one.name === DEFAULT ? this.#group.store.isRestoring : one.isRestoring
-    ).map(({ name }) => name);
     const visible = catalogue.databases().filter((one) => !one.isRestoring);
     const databases = visible.map((database) => ({
       ...database,

@@ -136,11 +136,20 @@ export class BackupService {
   }
 
   async *#sections(job: Job): AsyncGenerator<Frame> {
-    const { reader } = this.#options;
+    const { main, reader } = this.#options;
     let groups: GroupName[] = [];
     // The list must be that of the saved catalogue, whatever changes afterwards.
-    const onBegin = () => groups = this.#groups();
+    let hidden: string[] = [];
+    const onBegin = () => {
+      groups = this.#groups();
+      // A followed directory gets these databases later.
+      if (job.round === 0) hidden = main.store.catalogue.restoring();
+    };
     yield* reader.section(this.#nameOf(DEFAULT), { ...job, onBegin });
+    for (const name of hidden) {
+      const text = `Database ${name} is left out: its restore had not finished`;
+      yield describe("warning", text);
+    }
     for (const name of groups) yield* this.#group(name, job);
     const known = new Set([DEFAULT, ...groups.map(({ group }) => group)]);
     for (const group of job.cursors.keys()) {

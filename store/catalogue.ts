@@ -113,6 +113,8 @@ export interface CatalogueReader {
   database(name: string): Database | null;
   /** Sorted by name. */
   databases(): Database[];
+  /** The names of those that are hidden until their restore has finished. */
+  restoring(): string[];
   /** Null if it doesn't exist, and for `default`, which every node belongs to. */
   group(id: GroupId): GroupPlacement | null;
   /** All groups except `default`, in the order of their creation. */
@@ -213,6 +215,11 @@ export class Catalogue implements CatalogueReader {
   databases(): Database[] {
     return [...this.#databases.values()]
       .sort((a, b) => a.name < b.name ? -1 : 1);
+  }
+
+  restoring(): string[] {
+    return this.#databases.values().filter(({ isRestoring }) => isRestoring)
+      .map(({ name }) => name).toArray().sort();
   }
 
   group(id: GroupId): GroupPlacement | null {

@@ -1,6 +1,11 @@
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import type { Backup } from "../../backup/backup.ts";
 import { openBackup } from "../../backup/open.ts";
-import { restoreBackup, revisionAfter } from "../../backup/restore.ts";
+import {
+  onlyDatabase,
+  restoreBackup,
+  revisionAfter,
+} from "../../backup/restore.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Writer } from "../../base/protobuf.ts";
@@ -85,9 +90,12 @@ async function save(path: string) {
 /** Runs a restore, and calls `pause` before its last step. */
 async function restoreSlowly(
   cluster: TestCluster,
-  { path, pause }: { path: string; pause: () => Promise<void> },
+  { backup, pause, login = {} }: {
+    backup: Backup;
+    pause: () => Promise<void>;
+    login?: object;
+  },
 ): Promise<void> {
-  const backup = await openBackup(path);
   await restoreBackup(backup, {
     revision: revisionAfter(backup, Date.now()),
     enablesAuthentication: false,
@@ -97,7 +105,7 @@ async function restoreSlowly(
         async send(step) {
           const isLast = step.type === "commit" && name === "default";
           if (isLast) await pause();
-          await using client = await open(cluster, name, isLast ? ROOT : {});
+          await using client = await open(cluster, name, isLast ? ROOT : login);
           const writer = new Writer();
           writer.bytes(1, RECORDS.encode("RestoreStep", step));
           await client.request("KeyValue/Restore", {
@@ -175,7 +183,9 @@ clusterTest(
       assertEquals((await asRoot(cluster, "status", "--wait", "30s")).code, 0);
     };
     assertEquals(
-      await codeOf(restoreSlowly(cluster, { path, pause })),
+      await codeOf(
+        restoreSlowly(cluster, { backup: await openBackup(path), pause }),
+      ),
       "RESTORE_REFUSED",
     );
     for (const { name } of KINDS) {
@@ -211,6 +221,35 @@ clusterTest(
     await asRoot(cluster, "restore", path, "--database=plain");
     assertEquals(await wire.call("snapshot_read", READ), entries);
     assert((await before.put("next", "")).revision > revision + 1000);
+  },
+);
+
+clusterTest(
+  "restore: status, backup and drain don't overlook a database whose restore is unfinished",
+  { nodes: 1 },
+  async (cluster) => {
+    const path = cluster.path("one.backup");
+    await using kv = await open(cluster);
+    await new Users(kv).add(ROOT.user, ROOT.password);
+    await new Users(kv).grantRole(ROOT.user, "root");
+    await new Users(kv).enableAuth();
+    await asRoot(cluster, "backup", path);
+    const whole = await openBackup(path);
+    const database = whole.databases[0]!;
+    const backup = onlyDatabase(whole, { database, as: "copy" });
+    const pause = async () => {
+      for (const runAs of [asRoot, runOn]) {
+        const { code, out } = await runAs(cluster, "status");
+        assertEquals(code, EXIT.unavailable, out);
+        assertMatch(out, /^node1: copy .*dkv restore/);
+      }
+      const saved = await asRoot(cluster, "backup", cluster.path("two.backup"));
+      assertMatch(saved.err, /warning: .*copy/);
+      const drain = ["member", "drain", "node1", "--wait=1ms"];
+      assertMatch((await asRoot(cluster, ...drain)).err, /restore of copy/);
+    };
+    await restoreSlowly(cluster, { backup, pause, login: ROOT });
+    assertEquals((await asRoot(cluster, "status")).code, EXIT.done);
   },
 );
 
