@@ -176,8 +176,13 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     const to = random.chance(500) ? null : random.pick(group.replicas).member;
     group.on(machine).whenAvailable((own) => own.transferLeadership(to));
   },
-  move({ cluster: { catalogue, operator }, group: { id: group } }) {
-    const count = catalogue?.group(group)?.replicas.length ?? Infinity;
+  move({ cluster: { catalogue, operator }, group: { id: group, damaged } }) {
+    const placement = catalogue?.group(group);
+    // Unlike the balancer, this could put a damaged replica back in the place of an intact one.
+    if (!placement || placement.former.some(({ id }) => damaged.has(id))) {
+      return null;
+    }
+    const count = placement.replicas.length;
     const hosts = operator.hosts(count);
     if (hosts.length < count) return null;
     const { epoch } = catalogue!;
@@ -226,7 +231,9 @@ function closeFile({ cluster, machine, group }: Target) {
 
 function damage(target: Target): string | null {
   const { cluster, machine, machine: { directory }, group, random } = target;
-  const file = closeFile(target);
+  // Only `move` replaces several replicas at once. A damaged one can't leave such a move.
+  const { former = [] } = cluster.catalogue?.group(group.id) ?? {};
+  const file = former.length > 1 ? null : closeFile(target);
   if (file === null) return null;
   group.damaged.add(group.on(machine).member);
   if (group === cluster.main) directory.isDamaged = true;

@@ -176,9 +176,12 @@ export class SimGroup {
       configuration.voters.length,
       placed?.length ?? Infinity,
     );
+    // A change of `default` may be about to remove the node of another replica.
+    const isChanging = [this, this.cluster.main].some((group) =>
+      isJoint(group.configuration) || group.#proposed.length > 0
+    );
     return this.id !== DEFAULT && lost.length === 0 ||
-      !isJoint(configuration) && this.#proposed.length === 0 &&
-        2 * lost.length < voters;
+      !isChanging && 2 * lost.length < voters;
   }
 
   // ---------------------------------------------------------------- checks
