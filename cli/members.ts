@@ -247,7 +247,9 @@ class Members {
       const list = await this.#client.databases.list();
       // The list doesn't say where the replicas of these databases are.
       const [hidden] = list.restoring ?? [];
-      if (hidden !== undefined) return `the restore of ${hidden} is unfinished`;
+      if (hidden !== undefined) {
+        return `the restore of ${hidden} must finish, or be canceled`;
+      }
       const targets = (await this.#members())
         .filter((one) =>
           one.isRunning && !list.drainingNodes.includes(one.nodeId)

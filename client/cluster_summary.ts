@@ -107,7 +107,7 @@ export function membersOf(rows: readonly Row[]): MemberCondition[] {
   return withoutCutLinks(members ?? [], statuses);
 }
 
-/** True if the node reported only its role and whether it is ready, as it does without a login. */
+/** True if the node reported only its role and its health, as it does without a login. */
 export function isLimited({ members }: NodeStatus): boolean {
   return members.length === 0;
 }

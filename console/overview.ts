@@ -178,13 +178,11 @@ function headline(rows: readonly Row[], mayLook: boolean): VNode {
   const { text, acceptsWrites } = summaryOf(rows)!;
   const statuses = rows.flatMap(({ status }) => status ?? []);
   if (!mayLook) {
-    const [title, tone] = acceptsWrites
-      ? ["Accepts writes.", "good"]
-      : ["Does not accept writes.", "bad"];
+    const isReady = statuses.some(({ notReady }) => notReady === "");
     return verdict(
-      tone,
-      title,
-      statuses.flatMap(({ notReady }) => notReady || []),
+      acceptsWrites ? "good" : "bad",
+      isReady ? "Accepts writes." : "Does not accept writes.",
+      statuses.flatMap(({ notReady, warning }) => notReady || warning || []),
     );
   }
   const upgrade = upgradeOf(rows);

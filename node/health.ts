@@ -121,8 +121,8 @@ export class NodeHealth {
       awaitsVote: !this.#isComplete && this.#awaitsVote,
       awaited: this.#awaited,
       // A follower that lags behind would report a restore that has finished.
-      warning: core.role === "leader" && restoreWarning(store.restoring) ||
-        this.#warning,
+      warning: this.#warning ||
+        (core.role === "leader" ? restoreWarning(store.restoring) : ""),
       isDiverged: group.stateCheck.isDiverged,
       hasLeader: core.leader !== null,
       voters: voters.length,
@@ -342,7 +342,7 @@ const UNDECIDED =
   "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
   "the nodes that are down. If all are running, see docs/operations.md";
 
-/** Only a warning, so that `dkv restore` reaches the node through a load balancer. Empty without databases. */
+/** Only a warning, so that `dkv restore` reaches the node through a load balancer. Empty if none is unfinished. */
 function restoreWarning([first, ...others]: readonly string[]): string {
   if (first === undefined) return "";
   const names = others.length === 0

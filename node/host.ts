@@ -253,17 +253,16 @@ export class NodeHost<N extends Network = Network> {
 
   get #locations(): NodeLocation[] {
     const { config, identity: { nodeId: own } } = this.#options;
-    const { voters, learners } = this.group.configuration;
-    return [...voters, ...learners].flatMap((host) => {
+    const members = futureMembersOf(this.group.configuration);
+    return members.filter((host) => !isInvited(host)).map((host) => {
       const nodeId = nodeOfMember(host);
+      // A member without a known address is only down. If it were missing here, it would lose its replicas.
       const address = nodeId === own
         ? nodeOf(config, own).address
-        : this.addressOf(nodeId);
-      if (isInvited(host) || address === undefined) return [];
+        : this.addressOf(nodeId) ?? nodeId;
       const parsed = parseHostPort(address);
       const machine = typeof parsed === "string" ? address : parsed.host;
-      const zone = this.#addresses.zoneOf(nodeId);
-      return [{ host, machine, zone }];
+      return { host, machine, zone: this.#addresses.zoneOf(nodeId) };
     });
   }
 

@@ -101,7 +101,7 @@ export class Balancer {
     this.#options = { ...BALANCER_DEFAULTS, ...options };
   }
 
-  /** Decides what to do next: at most one change per group, and none for groups that are moving. */
+  /** Decides what to do next: at most one change per group, and for a moving group only if its move has failed. */
   decide(state: ClusterState): Decision[] {
     const cluster = new PlannedCluster(state, this.#options);
     const repairs = repairReplicas(cluster, this.#options);
@@ -331,12 +331,14 @@ function withoutTarget(
 ): HostId[] | null {
   const { group: { hosts, voters }, isMoving } = planned;
   if (from === null) return null;
-  // A move that can't complete would hold up all other repairs of the group, so it is undone. And a
-  // replica on a removed node would count toward the majority for ever.
+  // A move to a node that is gone would hold up all other repairs of the group, so it is undone. One to a
+  // full disk waits: undoing it would free the space, and the same move would begin again. And a replica
+  // on a removed node would count toward the majority for ever.
   const isHopeless = isMoving
-    ? !cluster.nodes.get(from)?.canStore
+    ? !cluster.nodes.get(from)?.isUp
     : cluster.isRemoved(from);
   if (!isHopeless) return null;
+  // The last of these is where the move began. Damaged replicas that have left since come before it.
   const leaving = voters.filter((host) => !hosts.includes(host));
   return [
     ...cluster.replace(planned, { from, to: null }),
@@ -402,8 +404,9 @@ function needOf(
       replicas.every((node) => node.host !== host)
     );
     // A node that is back with a new disk comes first: the other replicas may have no node to go to.
-    const replaced = lost.find((host) => cluster.successorOf(host));
-    return need("lost", replaced ?? lost[0]!);
+    const first = lost.find((host) => cluster.successorOf(host)) ??
+      lost.find((host) => cluster.isRemoved(host));
+    return need("lost", first ?? lost[0]!);
   }
   const dead = replicas.find(({ isUp, mustLeave }) => !isUp && mustLeave);
   if (dead !== undefined) return need("lost", dead.host);

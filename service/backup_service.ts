@@ -16,6 +16,7 @@ import {
   describe,
   encodeBackup,
   FORMAT,
+  formatTime,
   type Frame,
   type GroupName,
   groupNames,
@@ -138,16 +139,17 @@ export class BackupService {
   async *#sections(job: Job): AsyncGenerator<Frame> {
     const { main, reader } = this.#options;
     let groups: GroupName[] = [];
-    // The list must be that of the saved catalogue, whatever changes afterwards.
     let hidden: string[] = [];
+    // The lists must be those of the saved catalogue, whatever changes afterwards.
     const onBegin = () => {
       groups = this.#groups();
-      // A followed directory gets these databases later.
-      if (job.round === 0) hidden = main.store.catalogue.restoring();
+      if (job.cursors.size === 0) hidden = main.store.catalogue.restoring();
     };
     yield* reader.section(this.#nameOf(DEFAULT), { ...job, onBegin });
     for (const name of hidden) {
-      const text = `Database ${name} is left out: its restore had not finished`;
+      const text = `Database ${name} was left out at ${
+        formatTime(main.wallMs)
+      }: its restore had not finished`;
       yield describe("warning", text);
     }
     for (const name of groups) yield* this.#group(name, job);

@@ -298,6 +298,21 @@ Deno.test("balancer: a move to a node that dies goes to another node", () => {
   assert(!group.hosts.includes(joining) && !group.hosts.includes(first));
 });
 
+Deno.test("balancer: a move to the only possible node waits for its full disk, but is undone if it dies", () => {
+  const cluster = clusterOf({ nodes: 4, groups: 1 });
+  const group = cluster.groups.get("g1")!;
+  group.bytes = 1e12;
+  const before = group.hosts.toSorted();
+  cluster.nodes.get(before[0]!)!.isDraining = true;
+  cluster.run(10_000);
+  const joining = group.hosts.find((host) => !before.includes(host))!;
+  cluster.nodes.get(joining)!.isDiskFull = true;
+  assertEquals(cluster.run(600_000), []);
+  cluster.stopNode(joining);
+  cluster.settle();
+  assertEquals(group.hosts.toSorted(), before);
+});
+
 Deno.test("balancer: without a majority, a group keeps its replicas", () => {
   const cluster = clusterOf({ nodes: 6, groups: 1 });
   const [first = "", second = ""] = cluster.groups.get("g1")!.hosts;
