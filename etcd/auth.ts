@@ -86,7 +86,9 @@ export function authHandlers(
   const member = memberContext(context);
   return {
     ...unaryHandlers(member, AUTH),
-    ...unaryHandlers(clusterContext(context), {
+    // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if that fails with "no
+    // leader". An election must not end them.
+    ...unaryHandlers({ ...clusterContext(context), needsNoLeader: true }, {
       async Authenticate({ name, password }: WireUser, { admin }, { reader }) {
         const login = { name: toName(name), password, reader };
         const { token, caller } = await admin.authentication.logIn(login);

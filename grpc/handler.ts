@@ -72,6 +72,8 @@ export interface UnaryContext extends ApiOptions {
   readonly service: KeyValueService;
   /** Returns the context for another database. Null if the handlers serve the whole cluster. */
   readonly inDatabase: ((name: string) => UnaryContext) | null;
+  /** True if the handlers run without a leader, even for a client that {@linkcode requiresLeader}. */
+  readonly needsNoLeader?: boolean;
   /** The header of a response, with the current revision. */
   header(revision?: number): object;
   /** Converts anything thrown to the status that the client gets. */
@@ -188,7 +190,8 @@ export function unaryHandler<Request, C extends UnaryContext>(
       const found = contextOrWait(context, call);
       const own = found instanceof Promise ? await found : found;
       const options = optionsOf(call, own);
-      if (own.service.leader === "" && requiresLeader(call)) {
+      const lacksLeader = own.service.leader === "" && !context.needsNoLeader;
+      if (lacksLeader && requiresLeader(call)) {
         throw new DkvError("NO_LEADER", "The node has no leader");
       }
       // Before the call, which may end the caller's own login.

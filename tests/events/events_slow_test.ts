@@ -1,6 +1,6 @@
 /** Every call of `calls.ts`, across every event, in every kind of database. */
 
-import { assert, assertEquals, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { withTimeout } from "../../base/timer.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
@@ -350,6 +350,12 @@ clusterTest(
             ({ details }) => details === "etcdserver: no leader",
           ),
     );
+    // etcd's client logs in whenever it resumes a watch, and gives the watch up if that fails.
+    const login = etcd.unary("Auth.Authenticate", { name: "root", password }, {
+      metadata: { hasleader: "true" },
+      timeoutMs: LONG_MS,
+    });
+    await assertRejects(() => login, Error, "authentication is not enabled");
     const statusOf = async (path: string) =>
       (await cluster.page(cutOff, path)).status;
     await eventually(
