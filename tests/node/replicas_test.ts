@@ -9,16 +9,17 @@ import { planOf } from "../sim/plan.ts";
 
 const NEVER_MS = 1e9;
 
-/** A cluster without random faults. The first nodes have the replicas of the group g1. */
-function clusterOf(nodes: number, replicas = nodes) {
-  const cluster = new Cluster({
-    ...planOf(1, {
-      only: [],
-      groups: 1,
-      clients: 1,
-      watches: 0,
-      isQuiet: true,
-    }),
+/** A cluster without random faults. */
+function quietCluster(nodes: number): Cluster {
+  const changes = {
+    only: [],
+    groups: 1,
+    clients: 1,
+    watches: 0,
+    isQuiet: true,
+  };
+  return new Cluster({
+    ...planOf(1, changes),
     nodes,
     initialMembers: nodes,
     hostNames: nodes,
@@ -29,6 +30,11 @@ function clusterOf(nodes: number, replicas = nodes) {
     settings: { catchUpEntries: 10 },
     balancer: {},
   });
+}
+
+/** A running cluster whose first nodes have the replicas of the group g1. */
+function clusterOf(nodes: number, replicas = nodes) {
+  const cluster = quietCluster(nodes);
   const { clock, machines, operator } = cluster;
   const run = (ms: number) => {
     for (const endMs = clock.nowMs + ms; clock.step(endMs););
