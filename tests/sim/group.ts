@@ -146,6 +146,11 @@ export class SimGroup {
       !this.cluster.main.states.differs(host);
   }
 
+  /** True while a change of the members is incomplete. */
+  get isChanging(): boolean {
+    return isJoint(this.configuration) || this.#proposed.length > 0;
+  }
+
   /** The configurations that are in some log, but not committed. */
   get #proposed(): Configuration[] {
     return this.replicas.filter(({ member }) => this.has(member))
@@ -177,9 +182,7 @@ export class SimGroup {
       placed?.length ?? Infinity,
     );
     // A change of `default` may be about to remove the node of another replica.
-    const isChanging = [this, this.cluster.main].some((group) =>
-      isJoint(group.configuration) || group.#proposed.length > 0
-    );
+    const isChanging = this.isChanging || this.cluster.main.isChanging;
     return this.id !== DEFAULT && lost.length === 0 ||
       !isChanging && 2 * lost.length < voters;
   }
