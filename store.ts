@@ -285,7 +285,7 @@ export class Store {
     return this.#restore.isLoading;
   }
 
-  /** In the group `default`: the databases that an unfinished restore hides. */
+  /** The databases that an unfinished restore hides. Only the store of the group `default` knows them. */
   get restoring(): string[] {
     return [
       ...this.isRestoring ? [DEFAULT] : [],

@@ -78,16 +78,16 @@ export async function connectClient(
   }
 }
 
-/** How long a command with a long timeout may be silent while the cluster has no leader. */
+/** A command with a long timeout waits this long before it reports a missing leader. */
 const SILENT_MS_MAX = 3000;
 
-/** Soon prints why the client waits, if it is still open and its node has no leader. */
+/** After {@linkcode SILENT_MS_MAX}, prints the reason if the client is still open and its node has no leader. */
 function explainWait(client: Client): void {
   const explain = ({ nodeId, leader, notReady }: NodeStatus) => {
     if (leader !== "" || notReady === "") return;
     note(`waiting: ${nodeId} is not ready: ${notReady}`);
   };
-  // The command reports its own errors.
+  // A failed status call needs no message, because the command reports its own errors.
   const ask = () => client.status().then(explain, () => {});
   Deno.unrefTimer(setTimeout(ask, SILENT_MS_MAX));
 }

@@ -245,7 +245,7 @@ class Members {
     let stuck: string[] = [];
     await this.#waitWhile(async () => {
       const list = await this.#client.databases.list();
-      // The list doesn't say where the replicas of these databases are.
+      // The list omits the replicas of a database that is being restored, so this node may still have some.
       const [hidden] = list.restoring ?? [];
       if (hidden !== undefined) {
         return `the restore of ${hidden} must finish, or be canceled`;

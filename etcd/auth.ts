@@ -86,8 +86,8 @@ export function authHandlers(
   const member = memberContext(context);
   return {
     ...unaryHandlers(member, AUTH),
-    // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if that fails with "no
-    // leader". An election must not end them.
+    // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if the login fails with
+    // "no leader". So a node accepts logins during an election.
     ...unaryHandlers({ ...clusterContext(context), needsNoLeader: true }, {
       async Authenticate({ name, password }: WireUser, { admin }, { reader }) {
         const login = { name: toName(name), password, reader };

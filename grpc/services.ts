@@ -309,7 +309,7 @@ function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
         if (mayUse && service.isAllowed({ type: "look" }, caller)) {
           return { ...all, header: { ...header(), revision: all["revision"] } };
         }
-        // Whoever can connect can read both texts at `/readyz`, too.
+        // `notReady` and `warning` need no login, because `/readyz` shows them to everyone.
         const { role, leader, notReady, warning } = all;
         const { shards, proxies, database } = all;
         return { role, leader, notReady, warning, shards, proxies, database };

@@ -120,7 +120,7 @@ export class NodeHealth {
       isMember: isLearner || voters.includes(member),
       awaitsVote: !this.#isComplete && this.#awaitsVote,
       awaited: this.#awaited,
-      // A follower that lags behind would report a restore that has finished.
+      // Only the leader reports a restore, because a lagging follower may not know that it has finished.
       warning: this.#warning ||
         (core.role === "leader" ? restoreWarning(store.restoring) : ""),
       isDiverged: group.stateCheck.isDiverged,
@@ -328,7 +328,10 @@ export interface NodeCondition {
   readonly isDiverged: boolean;
   /** The databases and shards whose replicas the node has waited for since its start; or null. */
   readonly awaited: string | null;
-  /** An unfinished restore, or what is wrong with a database other than `default`; usually empty. */
+  /**
+   * Describes a problem that leaves the node ready: a database other than `default` has a fault, or a
+   * restore hasn't finished. Usually empty.
+   */
   readonly warning: string;
   readonly appliedIndex: number;
   /** The highest index that this node knows to be committed. */
@@ -342,7 +345,10 @@ const UNDECIDED =
   "the nodes have different data, and no majority has the same. Keep all data directories, and start " +
   "the nodes that are down. If all are running, see docs/operations.md";
 
-/** Only a warning, so that `dkv restore` reaches the node through a load balancer. Empty if none is unfinished. */
+/**
+ * Names the databases that a restore still hides; returns "" if there are none. The node stays ready, so that
+ * a load balancer still sends `dkv restore` to it.
+ */
 function restoreWarning([first, ...others]: readonly string[]): string {
   if (first === undefined) return "";
   const names = others.length === 0

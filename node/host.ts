@@ -256,7 +256,7 @@ export class NodeHost<N extends Network = Network> {
     const members = futureMembersOf(this.group.configuration);
     return members.filter((host) => !isInvited(host)).map((host) => {
       const nodeId = nodeOfMember(host);
-      // A member without a known address is only down. If it were missing here, it would lose its replicas.
+      // The list includes members whose address is unknown: the balancer drops the replicas of a missing node.
       const address = nodeId === own
         ? nodeOf(config, own).address
         : this.addressOf(nodeId) ?? nodeId;

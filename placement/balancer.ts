@@ -101,7 +101,7 @@ export class Balancer {
     this.#options = { ...BALANCER_DEFAULTS, ...options };
   }
 
-  /** Decides what to do next: at most one change per group, and for a moving group only if its move has failed. */
+  /** Decides on at most one change per group. It changes a moving group only if the move has failed. */
   decide(state: ClusterState): Decision[] {
     const cluster = new PlannedCluster(state, this.#options);
     const repairs = repairReplicas(cluster, this.#options);
@@ -324,21 +324,21 @@ function repairReplicas(
   return repairs;
 }
 
-/** The hosts of a group whose replica no node can take; null if they stay as they are. */
+/** Returns a group's new hosts when no node can take the replica, or null if the hosts don't change. */
 function withoutTarget(
   cluster: PlannedCluster,
   { planned, from }: Need,
 ): HostId[] | null {
   const { group: { hosts, voters }, isMoving } = planned;
   if (from === null) return null;
-  // A move to a node that is gone would hold up all other repairs of the group, so it is undone. One to a
-  // full disk waits: undoing it would free the space, and the same move would begin again. And a replica
-  // on a removed node would count toward the majority for ever.
+  // The balancer undoes a move to a node that is down or gone, because the move blocks the group's other
+  // repairs. It lets a move to a full disk wait: an undo would free the space, and the move would begin again.
+  // It drops a replica on a removed node, which would otherwise count toward the majority for ever.
   const isHopeless = isMoving
     ? !cluster.nodes.get(from)?.isUp
     : cluster.isRemoved(from);
   if (!isHopeless) return null;
-  // The last of these is where the move began. Damaged replicas that have left since come before it.
+  // The source of the move is the last voter that is leaving. Damaged replicas that left later come before it.
   const leaving = voters.filter((host) => !hosts.includes(host));
   return [
     ...cluster.replace(planned, { from, to: null }),
@@ -372,7 +372,7 @@ function needsOf(cluster: PlannedCluster): Need[] {
   return needs;
 }
 
-/** A move to a node that can't complete it goes to another node instead, or is undone. */
+/** Finds a move whose target can't complete it. The balancer then redirects or undoes the move. */
 function failedMove(
   { nodes }: PlannedCluster,
   planned: PlannedGroup,
@@ -403,7 +403,7 @@ function needOf(
     const lost = hosts.filter((host) =>
       replicas.every((node) => node.host !== host)
     );
-    // A node that is back with a new disk comes first: the other replicas may have no node to go to.
+    // Replicas of nodes that have a new disk or were removed come first: the others may have no node to go to.
     const first = lost.find((host) => cluster.successorOf(host)) ??
       lost.find((host) => cluster.isRemoved(host));
     return need("lost", first ?? lost[0]!);
@@ -438,7 +438,7 @@ function hasMajority(
   return up * 2 > voters.length;
 }
 
-/** The best node for a new replica, or null if there is none. It may not be ready for another copy. */
+/** Returns the best node for a new replica, even if that node is busy with other copies; null if there is none. */
 function chooseTarget(
   cluster: PlannedCluster,
   { planned, from, reason }: Need,

@@ -167,7 +167,7 @@ export function placementChange(
       Math.max(1, lastIndex - PROMOTION_LAG_MAX)
   );
   const remove = members.filter((id) => !wanted.includes(id));
-  // Replicas that replace none don't wait for each other.
+  // If the change removes members, the leader waits for all learners. Otherwise, it promotes each when it is ready.
   if (promote.length < learners.length && remove.length > 0) return null;
   if (promote.length + remove.length === 0) return null;
   return { promote, remove };

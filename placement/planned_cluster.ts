@@ -39,7 +39,7 @@ export interface PlannedNode extends NodeLocation {
   readonly isUp: boolean;
   /** True if the node is up, and its disk isn't full. */
   readonly canStore: boolean;
-  /** True if, in addition, the node isn't draining: it may get more replicas. */
+  /** True if the node can store replicas and isn't draining, so the balancer may give it more. */
   readonly isAvailable: boolean;
   /** True if the node must lose its replicas: it has been down for long, or is draining. */
   readonly mustLeave: boolean;
@@ -123,7 +123,7 @@ export class PlannedCluster {
     return planned;
   }
 
-  /** The new data directory of the node of a host, if it can store replicas. The node may be draining. */
+  /** Returns the same node with a new data directory, if it can store replicas, even while it is draining. */
   successorOf(host: HostId): PlannedNode | undefined {
     const nodeId = nodeOfMember(host);
     return this.nodes.values().find((node) =>
@@ -131,7 +131,7 @@ export class PlannedCluster {
     );
   }
 
-  /** True if the node of a host is no longer a member, with any data directory. */
+  /** True if the host's node has left the cluster, and hasn't returned with a new data directory. */
   isRemoved(host: HostId): boolean {
     const nodeId = nodeOfMember(host);
     return this.nodes.values().every((node) => node.nodeId !== nodeId);
@@ -251,7 +251,7 @@ export interface BalancerGroup {
   readonly hosts: readonly HostId[];
   /** The hosts of the voters that the group has now. They differ from `hosts` during a move. */
   readonly voters: readonly HostId[];
-  /** True until the leader has reported that the replicas which are no longer wanted have left. */
+  /** True while the catalogue lists former replicas, which the group's leader may not have removed yet. */
   readonly hasFormer?: boolean;
   /** How many replicas the group should have: 3 or 5. */
   readonly replicasWanted: number;

@@ -140,7 +140,7 @@ export class BackupService {
     const { main, reader } = this.#options;
     let groups: GroupName[] = [];
     let hidden: string[] = [];
-    // The lists must be those of the saved catalogue, whatever changes afterwards.
+    // Both lists must match the catalogue in the backup, even if the catalogue changes afterwards.
     const onBegin = () => {
       groups = this.#groups();
       if (job.cursors.size === 0) hidden = main.store.catalogue.restoring();

@@ -113,7 +113,7 @@ export interface CatalogueReader {
   database(name: string): Database | null;
   /** Sorted by name. */
   databases(): Database[];
-  /** The names of those that are hidden until their restore has finished. */
+  /** The names of the databases that an unfinished restore hides, sorted. */
   restoring(): string[];
   /** Null if it doesn't exist, and for `default`, which every node belongs to. */
   group(id: GroupId): GroupPlacement | null;

@@ -64,7 +64,7 @@ clusterTest(
       const line = `${command} --timeout 1600ms`;
       await prints(cluster, line, /Only 1 of 3 nodes is running/);
     }
-    // This command would wait for half a minute.
+    // `dkv export` waits 30 seconds for a leader, so it must print the reason earlier.
     await using patient = start(["export"], { env: endpoints(cluster) });
     await new OutputReader(patient.stderr).until(/^waiting: node1 .*node2/);
     await patient.stdout.cancel();

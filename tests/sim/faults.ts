@@ -178,7 +178,7 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
   },
   move({ cluster: { catalogue, operator }, group: { id: group, damaged } }) {
     const placement = catalogue?.group(group);
-    // Unlike the balancer, this could put a damaged replica back in the place of an intact one.
+    // A random move could replace an intact replica with a damaged one, which the balancer never does.
     if (!placement || placement.former.some(({ id }) => damaged.has(id))) {
       return null;
     }
@@ -231,7 +231,7 @@ function closeFile({ cluster, machine, group }: Target) {
 
 function damage(target: Target): string | null {
   const { cluster, machine, machine: { directory }, group, random } = target;
-  // Only `move` replaces several replicas at once. A damaged one can't leave such a move.
+  // A damaged replica can't leave its group while the fault `move` replaces several replicas at once.
   const { former = [] } = cluster.catalogue?.group(group.id) ?? {};
   const file = former.length > 1 ? null : closeFile(target);
   if (file === null) return null;
