@@ -1,6 +1,6 @@
 /**
  * One node of a cluster. It starts and stops its parts in order: the host of its replicas
- * (`node/host.ts`) and the services for clients.
+ * (`cluster/host.ts`) and the services for clients.
  *
  * @module
  */
@@ -20,29 +20,29 @@ import { AssertionError, DkvError, hasCode } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
 import { RELEASE } from "./base/version.ts";
-import { KvConnect } from "./denokv/kv_connect.ts";
-import { EtcdServices } from "./etcd/services.ts";
-import { NodeRoutes } from "./server/node_routes.ts";
-import { consoleApi, consoleFiles } from "./console/routes.ts";
-import { Activity } from "./node/activity.ts";
-import { type Route, textResponse } from "./server/http_routes.ts";
-import type { ProxiedCall } from "./server/proxy.ts";
-import { GrpcServer } from "./server/server.ts";
+import { KvConnect } from "./service/denokv/kv_connect.ts";
+import { EtcdServices } from "./service/etcd/services.ts";
+import { NodeRoutes } from "./service/server/node_routes.ts";
+import { consoleApi, consoleFiles } from "./service/console/routes.ts";
+import { Activity } from "./cluster/activity.ts";
+import { type Route, textResponse } from "./service/server/http_routes.ts";
+import type { ProxiedCall } from "./service/server/proxy.ts";
+import { GrpcServer } from "./service/server/server.ts";
 import { BackupService } from "./service/backup_service.ts";
 import { ReplicaReader } from "./service/replica_reader.ts";
-import { relayBackup } from "./grpc/backup.ts";
-import { GrpcServices } from "./grpc/services.ts";
-import { Bootstrap, type FinalDecision } from "./node/bootstrap.ts";
+import { relayBackup } from "./service/grpc/backup.ts";
+import { GrpcServices } from "./service/grpc/services.ts";
+import { Bootstrap, type FinalDecision } from "./cluster/bootstrap.ts";
 import { DatabaseRouter, type ProxyTarget } from "./service/database_router.ts";
-import type { HostedReplica } from "./node/hosted_replica.ts";
-import { processEnvironment } from "./node/environment.ts";
-import type { Peers } from "./peer/peers.ts";
-import { NodeHost } from "./node/host.ts";
-import { NodeMetrics } from "./node/metrics.ts";
-import { mayReach } from "./node/peer_addresses.ts";
-import { checkRuntime } from "./node/runtime_check.ts";
+import type { HostedReplica } from "./cluster/hosted_replica.ts";
+import { processEnvironment } from "./cluster/environment.ts";
+import type { Peers } from "./cluster/peer/peers.ts";
+import { NodeHost } from "./cluster/host.ts";
+import { NodeMetrics } from "./cluster/metrics.ts";
+import { mayReach } from "./cluster/peer_addresses.ts";
+import { checkRuntime } from "./cluster/runtime_check.ts";
 import { KeyValueService } from "./service/key_value_service.ts";
-import { replicaStatus, statusOf } from "./node/status.ts";
+import { replicaStatus, statusOf } from "./cluster/status.ts";
 import {
   becomeMember,
   type Identity,
@@ -52,12 +52,12 @@ import {
   openIdentity,
   retire,
   saveIdentity,
-} from "./peer/identity.ts";
-import { askWith, serveQuestions } from "./peer/questions.ts";
-import { PEER_SERVICE, quietGrpc } from "./peer/rpc.ts";
-import type { CertificatePaths } from "./tls/certificate_files.ts";
-import { NodeCertificate } from "./tls/node_certificate.ts";
-import { PeerCredentials } from "./tls/peer_credentials.ts";
+} from "./cluster/peer/identity.ts";
+import { askWith, serveQuestions } from "./cluster/peer/questions.ts";
+import { PEER_SERVICE, quietGrpc } from "./cluster/peer/rpc.ts";
+import type { CertificatePaths } from "./base/tls/certificate_files.ts";
+import { NodeCertificate } from "./base/tls/node_certificate.ts";
+import { PeerCredentials } from "./base/tls/peer_credentials.ts";
 import { DEFAULT } from "./store/catalogue.ts";
 import { AdminService } from "./service/admin_service.ts";
 import { Audit } from "./service/audit.ts";

@@ -1,5 +1,5 @@
 /**
- * Raft as a pure, synchronous state machine. `group/group.ts` passes inputs to
+ * Raft as a pure, synchronous state machine. `cluster/group/group.ts` passes inputs to
  * {@linkcode Replica.step} and performs the effects that it returns. It uses no I/O and no clock,
  * and all randomness comes from a seed, so the same inputs always produce the same effects.
  *
@@ -70,7 +70,7 @@ type Received<T extends CoreMessage["type"]> = Extract<
 const SCAN_BYTES_MAX = 1024 * 1024;
 
 /**
- * The Raft state machine of one member. `Group` in `group/group.ts` adds the disk, the network and
+ * The Raft state machine of one member. `Group` in `cluster/group/group.ts` adds the disk, the network and
  * the replicated state.
  */
 export class Replica {

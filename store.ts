@@ -40,20 +40,20 @@ import {
   Mvcc,
   type WatchEvent,
 } from "./store/mvcc.ts";
-import { KeyLoader } from "./store/key_loader.ts";
+import { KeyLoader } from "./store/index/key_loader.ts";
 import { type Access, refusalOf, usesData } from "./store/authorization.ts";
 import type { Caller } from "./store/caller.ts";
 import { Digest, RecentHashes } from "./store/digest.ts";
 import { assert, unreachable } from "./base/errors.ts";
-import type { KeyRecord } from "./store/key_index.ts";
+import type { KeyRecord } from "./store/index/key_index.ts";
 import { type LeaseRow, Leases, unknownLease } from "./store/leases.ts";
-import { applyAtomicWrite } from "./store/denokv_atomic_write_apply.ts";
+import { applyAtomicWrite } from "./store/operations/denokv_atomic_write_apply.ts";
 import {
   deadlineOf,
   isDeadline,
   isLease,
   leaseOfDeadline,
-} from "./base/deadline.ts";
+} from "./proto/formats/deadline.ts";
 import { Renewals } from "./store/renewals.ts";
 import { readOf } from "./store/range.ts";
 import type { RangeSource } from "./store/range_read.ts";
@@ -69,7 +69,7 @@ import {
   responseBytes,
   responseTooLarge,
   type TransactionStore,
-} from "./store/transaction_apply.ts";
+} from "./store/operations/transaction_apply.ts";
 import { limitsAt, type StoreLimits } from "./store/versioned_limits.ts";
 
 export type {

@@ -6,17 +6,17 @@
 
 import { format as formatBytes } from "@std/fmt/bytes";
 import { existsSync, statSync } from "node:fs";
-import { Archive } from "../backup/archive.ts";
-import { isBolt } from "../backup/bbolt.ts";
-import { follow } from "../backup/follower.ts";
-import { formatTime } from "../backup/frame.ts";
+import { Archive } from "../cluster/backup/archive.ts";
+import { isBolt } from "../cluster/backup/bbolt.ts";
+import { follow } from "../cluster/backup/follower.ts";
+import { formatTime } from "../cluster/backup/frame.ts";
 import {
   type BackupRequest,
   decodeBackupResponse,
   encodeBackupRequest,
   FULL_BACKUP,
-} from "../backup/request.ts";
-import { copyBackup, saveBackup, type Saved } from "../backup/save.ts";
+} from "../cluster/backup/request.ts";
+import { copyBackup, saveBackup, type Saved } from "../cluster/backup/save.ts";
 import { DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/files.ts";
 import type { ClientCall } from "../client/channel.ts";
@@ -120,7 +120,7 @@ async function saveDirectories(
   if (!path) throw new UsageError("backup takes FILE");
   checkTarget(path, invocation);
   // Imported dynamically: the other modes don't need the store.
-  const { offlineBackup } = await import("../backup/offline.ts");
+  const { offlineBackup } = await import("../cluster/backup/offline.ts");
   // Next to the backup, because the system's temporary directory is often small.
   using scratch = scratchDirectory(
     path === "-" ? {} : { dir: parentDirectory(path) },
@@ -164,7 +164,7 @@ async function verify(invocation: Invocation): Promise<number> {
   using file = await seekable(invocation.args.expect("FILE")[0]);
   const { path } = file;
   const { backupOf, describePeriods, openBackup } = await import(
-    "../backup/open.ts"
+    "../cluster/backup/open.ts"
   );
   const bar = new ProgressBar("verifying");
   const archive = isBolt(path)

@@ -16,7 +16,7 @@ import {
   createCertificate,
   type KeyPair,
   type Owner,
-} from "../tls/issuer.ts";
+} from "../base/tls/issuer.ts";
 import { isIpAddress } from "../base/address.ts";
 import { parentDirectory } from "../base/files.ts";
 import { existsSync } from "node:fs";
@@ -25,8 +25,8 @@ import {
   certificateWithKey,
   readIfExists,
   ROOT_NAMES_FILE,
-} from "../tls/certificate_files.ts";
-import { subjectOf } from "../tls/subject.ts";
+} from "../base/tls/certificate_files.ts";
+import { subjectOf } from "../base/tls/subject.ts";
 import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
 import { DEFAULT_CERTIFICATES, identityOf } from "./identity.ts";
 import { configOf } from "./node_config.ts";

@@ -8,13 +8,13 @@
 
 import { Buffer } from "node:buffer";
 import { deserialize } from "node:v8";
-import { decodeKey, keyText } from "../base/denokv_key.ts";
-import { parseEntryKey } from "../store/denokv_keys.ts";
+import { decodeKey, keyText } from "../proto/formats/denokv_key.ts";
+import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
   isExpired,
   toDenoKvNumber,
-} from "../base/denokv_value.ts";
+} from "../proto/formats/denokv_value.ts";
 import { printable } from "../base/text.ts";
 
 /** Levels of nested objects to show; deeper ones are abbreviated. */

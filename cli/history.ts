@@ -5,7 +5,7 @@
  */
 
 import { bold, dim, green, red, yellow } from "@std/fmt/colors";
-import { shardKeyOfRange, shardOf } from "../base/shard_key.ts";
+import { shardKeyOfRange, shardOf } from "../proto/formats/shard_key.ts";
 import { counted, printable, shortened } from "../base/text.ts";
 import type { Client } from "../client/client.ts";
 import { toBytes, toRange } from "../client/encode.ts";

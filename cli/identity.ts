@@ -19,7 +19,7 @@ import {
   type PemFile,
   privateKeyIn,
   readIfExists,
-} from "../tls/certificate_files.ts";
+} from "../base/tls/certificate_files.ts";
 import { type Arguments, UsageError } from "./arguments.ts";
 import { note, readVariable } from "./terminal.ts";
 

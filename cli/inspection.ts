@@ -6,7 +6,7 @@
 
 import { Buffer } from "node:buffer";
 import { format } from "@std/fmt/bytes";
-import { deadlineOf, isDeadline } from "../base/deadline.ts";
+import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import { DkvError } from "../base/errors.ts";
 import type { LogEvent } from "../base/log.ts";
 import { ProtoCodec } from "../base/proto_codec.ts";

@@ -11,7 +11,7 @@ import { type Arguments, EXIT, UsageError } from "./arguments.ts";
 import { isCommand, specOf } from "./commands.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { splitHostPort } from "../base/host_port.ts";
-import { STALLED } from "../client/cluster_summary.ts";
+import { STALLED } from "../proto/formats/cluster_summary.ts";
 import { identityOf, targetOf } from "./identity.ts";
 import { typed } from "./installation.ts";
 import {

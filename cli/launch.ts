@@ -19,7 +19,7 @@ import { COMMANDS } from "./commands.ts";
 import {
   type CertificatePaths,
   rootNamesPath,
-} from "../tls/certificate_files.ts";
+} from "../base/tls/certificate_files.ts";
 import {
   certificatesBeside,
   executable,

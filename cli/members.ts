@@ -17,7 +17,7 @@ import {
   isLimited,
   type MemberCondition,
   membersOf,
-} from "../client/cluster_summary.ts";
+} from "../proto/formats/cluster_summary.ts";
 import { typed } from "./installation.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
 import { Monitor } from "./status.ts";

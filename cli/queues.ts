@@ -5,7 +5,10 @@
  */
 
 import { Buffer } from "node:buffer";
-import { DENO_KV_QUEUE, denoKvQueuesPrefix } from "../base/queue_format.ts";
+import {
+  DENO_KV_QUEUE,
+  denoKvQueuesPrefix,
+} from "../proto/formats/queue_format.ts";
 import type { Client, Keyspace, Queue } from "../client/client.ts";
 import { bytesField } from "../client/result.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";

@@ -6,16 +6,16 @@
  */
 
 import { Buffer } from "node:buffer";
-import type { Backup } from "../backup/backup.ts";
-import { isSqlite, openDenoKvFile } from "../backup/denokv_file.ts";
-import { formatTime } from "../backup/frame.ts";
-import { openBackup } from "../backup/open.ts";
+import type { Backup } from "../cluster/backup/backup.ts";
+import { isSqlite, openDenoKvFile } from "../cluster/backup/denokv_file.ts";
+import { formatTime } from "../cluster/backup/frame.ts";
+import { openBackup } from "../cluster/backup/open.ts";
 import {
   type GroupConnection,
   onlyDatabase,
   restoreBackup,
   revisionAfter,
-} from "../backup/restore.ts";
+} from "../cluster/backup/restore.ts";
 import { Users } from "../client/users.ts";
 import { DEFAULT } from "../store/catalogue.ts";
 import { decodeRow, RECORDS } from "../store/records.ts";

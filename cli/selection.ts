@@ -6,9 +6,9 @@
 
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import type { Key, Keys } from "../client/client.ts";
-import { folderRange } from "../store/folder.ts";
+import { folderRange } from "../proto/formats/folder.ts";
 import { type Arguments, UsageError } from "./arguments.ts";
-import { parseDenoKvText } from "../store/denokv_key_text.ts";
+import { parseDenoKvText } from "../proto/formats/denokv_key_text.ts";
 
 /** A binary key of Deno KV is given as `list` prints it. */
 export function keyOf(text: string): Key {

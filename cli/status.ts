@@ -16,7 +16,7 @@ import {
   summaryOf,
   UNREACHABLE,
   upgradeOf,
-} from "../client/cluster_summary.ts";
+} from "../proto/formats/cluster_summary.ts";
 import type { Client, ConnectOptions, NodeStatus } from "../client/client.ts";
 import { Connections } from "../client/connections.ts";
 import { Endpoint } from "../client/endpoints.ts";

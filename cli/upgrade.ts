@@ -7,7 +7,11 @@
 import { DkvError } from "../base/errors.ts";
 import { cannotFinalize, CLUSTER_VERSION_MAX } from "../base/version.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { isLimited, type Row, upgradeOf } from "../client/cluster_summary.ts";
+import {
+  isLimited,
+  type Row,
+  upgradeOf,
+} from "../proto/formats/cluster_summary.ts";
 import { connectClient, type Invocation, printResult } from "./invocation.ts";
 import { pollMembers } from "./status.ts";
 import { table } from "./terminal.ts";

@@ -26,7 +26,7 @@ import {
   MESSAGE_OPTIONS,
   type MessageOptions,
   newMessage,
-} from "./queue_message.ts";
+} from "./recipes/queue_message.ts";
 import type { Entry, TransactResult } from "./result.ts";
 
 /**

@@ -19,12 +19,12 @@ import { clearImmediate, setImmediate } from "node:timers";
 import { splitHostPort } from "../base/host_port.ts";
 import { DkvError } from "../base/errors.ts";
 import { after } from "../base/timer.ts";
-import { Http2Connection } from "../http2/connection.ts";
-import { CANCEL } from "../http2/frame.ts";
-import { headerOf } from "../http2/headers.ts";
-import type { Headers } from "../http2/hpack.ts";
-import { MessageReader, PREFIX_BYTES } from "../http2/message_reader.ts";
-import type { Http2Event, Http2Stream } from "../http2/stream.ts";
+import { Http2Connection } from "../base/http2/connection.ts";
+import { CANCEL } from "../base/http2/frame.ts";
+import { headerOf } from "../base/http2/headers.ts";
+import type { Headers } from "../base/http2/hpack.ts";
+import { MessageReader, PREFIX_BYTES } from "../base/http2/message_reader.ts";
+import type { Http2Event, Http2Stream } from "../base/http2/stream.ts";
 import type { TlsOptions } from "./operation.ts";
 import { wireError } from "./decode.ts";
 

@@ -62,17 +62,25 @@ export type {
   LeaseOptions,
   LeaseStatus,
 } from "./lease.ts";
-export type { CampaignOptions, Election, Leadership } from "./election.ts";
-export type { Holding, WaitOptions } from "./candidate.ts";
-export type { Lock, LockOptions } from "./lock.ts";
-export type { JsonView, SchemaResult, StandardSchema } from "./json_view.ts";
-export type { Queue, QueueStatus } from "./queue.ts";
+export type {
+  CampaignOptions,
+  Election,
+  Leadership,
+} from "./recipes/election.ts";
+export type { Holding, WaitOptions } from "./recipes/candidate.ts";
+export type { Lock, LockOptions } from "./recipes/lock.ts";
+export type {
+  JsonView,
+  SchemaResult,
+  StandardSchema,
+} from "./recipes/json_view.ts";
+export type { Queue, QueueStatus } from "./recipes/queue.ts";
 export type {
   ListenOptions,
   MessageHandler,
   QueueListener,
-} from "./queue_listener.ts";
-export type { MessageOptions, QueueMessage } from "./queue_message.ts";
+} from "./recipes/queue_listener.ts";
+export type { MessageOptions, QueueMessage } from "./recipes/queue_message.ts";
 export {
   DkvError,
   type ErrorCode,

@@ -9,7 +9,7 @@
  */
 
 import { DkvError, unreachable } from "../base/errors.ts";
-import type { DenoKvValue } from "../base/denokv_value.ts";
+import type { DenoKvValue } from "../proto/formats/denokv_value.ts";
 import { Writer } from "../base/protobuf.ts";
 import { MESSAGES } from "./messages.ts";
 import type {

@@ -21,12 +21,12 @@ import {
 } from "./arguments.ts";
 import { Atomic } from "./atomic.ts";
 import { batch, type BatchOperation, deleteMany, getMany } from "./batch.ts";
-import { prefixOf } from "./candidate.ts";
-import { JsonView, type StandardSchema } from "./json_view.ts";
-import { Queue } from "./queue.ts";
-import { checkQueueName } from "./queue_message.ts";
-import { QUEUES } from "../base/queue_format.ts";
-import { Election } from "./election.ts";
+import { prefixOf } from "./recipes/candidate.ts";
+import { JsonView, type StandardSchema } from "./recipes/json_view.ts";
+import { Queue } from "./recipes/queue.ts";
+import { checkQueueName } from "./recipes/queue_message.ts";
+import { QUEUES } from "../proto/formats/queue_format.ts";
+import { Election } from "./recipes/election.ts";
 import {
   GRANT_OPTIONS,
   type GrantOptions,
@@ -54,7 +54,7 @@ import {
   type LockOptions,
   TRY_LOCK_OPTIONS,
   tryAcquire,
-} from "./lock.ts";
+} from "./recipes/lock.ts";
 import type {
   CallOptions,
   DeleteOptions,

@@ -5,7 +5,7 @@
  */
 
 import { Buffer } from "node:buffer";
-import { deadlineOf, isDeadline } from "../base/deadline.ts";
+import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 
 const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
 const strictDecoder = new TextDecoder("utf-8", {

@@ -17,7 +17,11 @@
 
 import { Buffer } from "node:buffer";
 import { DkvError } from "../base/errors.ts";
-import { shardKeyOf, shardKeyOfRange, shardOf } from "../base/shard_key.ts";
+import {
+  shardKeyOf,
+  shardKeyOfRange,
+  shardOf,
+} from "../proto/formats/shard_key.ts";
 import { prefixEnd, toBytes, toRange } from "./encode.ts";
 import { allDeleted } from "./batch.ts";
 import { Endpoints } from "./endpoints.ts";

@@ -1,7 +1,7 @@
 #!/bin/sh
 # Deno 2.9.3: a server of node:net that listens on an address of another machine fails with EINVAL.
 # Deno.listen, like bind(2) and Node 20, reports that the address is not available. So a server that waits
-# for its DNS name or floating IP address must retry after both codes (server/listener.ts).
+# for its DNS name or floating IP address must retry after both codes (service/server/listener.ts).
 #
 # Output seen: AddrNotAvailable EINVAL
 set -eu

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Deno 2.9.3: X509Certificate.verify of node:crypto returns false for valid certificates that are signed
 # with RSA-PSS, or with a hash of another size than the curve. OpenSSL accepts them all. Company CAs issue
-# such certificates, so tls/chain.ts doesn't use this method.
+# such certificates, so base/tls/chain.ts doesn't use this method.
 #
 # Seen: rsa true, rsa-pss false, p384-sha384 true, p384-sha256 false
 set -euo pipefail

@@ -1,7 +1,7 @@
 #!/bin/bash
 # etcd 3.5.30: `etcdutl snapshot restore --bump-revision` adds a record without key and value to the
 # bucket of keys. The server counts it as a key that no range returns, and later snapshots contain it.
-# backup/etcd_snapshot.ts skips it.
+# cluster/backup/etcd_snapshot.ts skips it.
 #
 # Seen, with one key:
 #   before: range 1, etcd_debugging_mvcc_keys_total 1

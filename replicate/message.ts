@@ -167,7 +167,7 @@ export type Message =
       readonly readRound: number;
       /** The follower's disk is nearly full. If most are, the leader refuses writes. */
       readonly diskFull?: true;
-      /** The follower should not become the leader (`group/leadership.ts`). */
+      /** The follower should not become the leader (`cluster/group/leadership.ts`). */
       readonly unfit?: true;
     }
     | {

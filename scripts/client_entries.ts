@@ -6,11 +6,11 @@
 
 export const CLIENT_ENTRIES = {
   "client": "client/client.ts",
-  "kv": "client/denokv.ts",
-  "express-rate-limit": "adapters/express_rate_limit.ts",
-  "express-session": "adapters/express_session.ts",
-  "keyv5": "adapters/keyv5.ts",
-  "keyv6": "adapters/keyv6.ts",
-  "rate-limiter-flexible": "adapters/rate_limiter_flexible.ts",
-  "unstorage": "adapters/unstorage.ts",
+  "kv": "client/denokv/kv.ts",
+  "express-rate-limit": "client/adapters/express_rate_limit.ts",
+  "express-session": "client/adapters/express_session.ts",
+  "keyv5": "client/adapters/keyv5.ts",
+  "keyv6": "client/adapters/keyv6.ts",
+  "rate-limiter-flexible": "client/adapters/rate_limiter_flexible.ts",
+  "unstorage": "client/adapters/unstorage.ts",
 } as const;

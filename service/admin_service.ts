@@ -8,7 +8,7 @@
 import { afterChange } from "../base/outcome.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { nodeOfMember } from "../peer/identity.ts";
+import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
   type Database,
   DEFAULT,
@@ -27,21 +27,21 @@ import {
   sharedCatchUp,
 } from "./admission.ts";
 import { type Audit, describeChange } from "./audit.ts";
-import { placeNewGroups } from "../placement/placement.ts";
+import { placeNewGroups } from "../cluster/placement/placement.ts";
 import type {
   BalancerGroup,
   ClusterState,
-} from "../placement/planned_cluster.ts";
-import type { GroupHealth } from "../placement/redundancy.ts";
+} from "../cluster/placement/planned_cluster.ts";
+import type { GroupHealth } from "../cluster/placement/redundancy.ts";
 import { requireClusterVersion } from "../base/version.ts";
-import { printable } from "../group/validate.ts";
+import { printable } from "../store/operations/validate.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
 import type { RestoreStep } from "../store/restore_step.ts";
 import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/authorization.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
-import type { Group } from "../group/group.ts";
+import type { Group } from "../cluster/group/group.ts";
 import { PasswordHasher, withSecrets } from "./passwords.ts";
 import { expectResult, type Result } from "../store/result.ts";
 import type { PlainUserChange } from "../store/user_change.ts";

@@ -22,8 +22,8 @@ import { type Access, usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
-import type { Group } from "../group/group.ts";
-import type { KnownUsers } from "./known_users.ts";
+import type { Group } from "../cluster/group/group.ts";
+import type { KnownUsers } from "../cluster/known_users.ts";
 import type { CallLimits } from "../base/call.ts";
 
 export interface CallOptions extends CallLimits {

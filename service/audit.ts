@@ -10,7 +10,7 @@ import { DkvError } from "../base/errors.ts";
 import { type Caller, isUnverified } from "../store/caller.ts";
 import type { PlainUserChange } from "../store/user_change.ts";
 import type { CallOptions } from "./admission.ts";
-import { printable } from "../group/validate.ts";
+import { printable } from "../store/operations/validate.ts";
 
 const LOGGED_FAILURES = { perSecond: 1, burst: 60 };
 /** The fields of changes that are logged. */

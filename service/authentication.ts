@@ -33,7 +33,7 @@ import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { ANONYMOUS, type Caller, unverified } from "../store/caller.ts";
 import type { UserDirectory } from "../store/users.ts";
-import type { Subject } from "../tls/subject.ts";
+import type { Subject } from "../base/tls/subject.ts";
 import { LoginQueue } from "./login_queue.ts";
 import { RecentMap } from "../base/recent_map.ts";
 import type { PasswordHasher } from "./passwords.ts";

@@ -20,14 +20,14 @@ import {
   type Frame,
   type GroupName,
   groupNames,
-} from "../backup/frame.ts";
-import { type BackupRequest, cursorOf } from "../backup/request.ts";
+} from "../cluster/backup/frame.ts";
+import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
 import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { RELEASE, requireClusterVersion } from "../base/version.ts";
-import type { Group } from "../group/group.ts";
-import { nodeOfMember } from "../peer/identity.ts";
+import type { Group } from "../cluster/group/group.ts";
+import { nodeOfMember } from "../cluster/peer/identity.ts";
 import { DEFAULT, type HostId } from "../store/catalogue.ts";
 import type { AdminService } from "./admin_service.ts";
 import type { CallOptions } from "./admission.ts";

@@ -10,7 +10,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
-import { nodeOfMember } from "../peer/identity.ts";
+import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
   type CatalogueReader,
   DEFAULT,
@@ -22,7 +22,7 @@ import {
 import { sharedCatchUp } from "./admission.ts";
 import type { Readiness } from "../base/readiness.ts";
 import type { KeyValueService } from "./key_value_service.ts";
-import { printable } from "../group/validate.ts";
+import { printable } from "../store/operations/validate.ts";
 import type { CallLimits } from "../base/call.ts";
 
 /** How often a request checks whether its replica has opened. */

@@ -12,8 +12,8 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
-import type { Group } from "../group/group.ts";
-import { checkRevision } from "../group/validate.ts";
+import type { Group } from "../cluster/group/group.ts";
+import { checkRevision } from "../store/operations/validate.ts";
 import type { Compare, Operation } from "../store/command.ts";
 import {
   diff,

@@ -21,7 +21,7 @@ import {
   type ReadPoint,
 } from "../store/range.ts";
 import { RangeReader } from "../store/range_read.ts";
-import { query } from "../store/query.ts";
+import { query } from "../store/operations/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type {
   AtomicWriteRequest,
@@ -47,8 +47,8 @@ import {
   checkSizes,
   checkTransaction,
   printable,
-} from "../group/validate.ts";
-import { onlyReads } from "../store/transaction_apply.ts";
+} from "../store/operations/validate.ts";
+import { onlyReads } from "../store/operations/transaction_apply.ts";
 import type { Settings } from "../base/config.ts";
 import { type Access, accessOf } from "../store/authorization.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
@@ -60,11 +60,11 @@ import {
   type CallOptions,
 } from "./admission.ts";
 import type { Audit } from "./audit.ts";
-import type { Group } from "../group/group.ts";
-import { nodeOfMember } from "../peer/identity.ts";
+import type { Group } from "../cluster/group/group.ts";
+import { nodeOfMember } from "../cluster/peer/identity.ts";
 import type { CallLimits } from "../base/call.ts";
 import { QuotaCheck, type QuotaCheckOptions, writtenEntries } from "./quota.ts";
-import type { WriteWaiter } from "../group/proposals.ts";
+import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import {
   entryBytes,
   expectResult,
@@ -81,9 +81,9 @@ import type {
 } from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
 import { changesCluster, type RestoreStep } from "../store/restore_step.ts";
-import { deadlineOf, isDeadline, isLease } from "../base/deadline.ts";
+import { deadlineOf, isDeadline, isLease } from "../proto/formats/deadline.ts";
 import { Buffer } from "node:buffer";
-import { shardOf } from "../base/shard_key.ts";
+import { shardOf } from "../proto/formats/shard_key.ts";
 
 /** One shard of a database. */
 interface Shard {

@@ -15,15 +15,19 @@
 import { addressProblem, isSameAddress } from "../base/address.ts";
 import type { NodeConfig } from "../base/config.ts";
 import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
-import type { Group } from "../group/group.ts";
-import { invitedMember, isInvited, nodeOfMember } from "../peer/identity.ts";
+import type { Group } from "../cluster/group/group.ts";
+import {
+  invitedMember,
+  isInvited,
+  nodeOfMember,
+} from "../cluster/peer/identity.ts";
 import {
   changeConfiguration,
   futureMembersOf,
   isJoint,
   placeOf,
 } from "../replicate/members.ts";
-import type { ChangeRefusal } from "../group/join.ts";
+import type { ChangeRefusal } from "../cluster/group/join.ts";
 import type {
   Configuration,
   ConfigurationChange,

@@ -8,12 +8,12 @@
 
 import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
-import { queueFolderOf } from "../base/queue_format.ts";
+import { queueFolderOf } from "../proto/formats/queue_format.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../store/catalogue_change.ts";
 import type { Key, Operation, Request } from "../store/command.ts";
 import type { Store } from "../store.ts";
-import { entryKey } from "../store/denokv_keys.ts";
+import { entryKey } from "../proto/formats/denokv_keys.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;

@@ -5,18 +5,18 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import type { Frame, GroupName } from "../backup/frame.ts";
-import { type BackupRequest, cursorOf } from "../backup/request.ts";
+import type { Frame, GroupName } from "../cluster/backup/frame.ts";
+import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
 import {
   fullSection,
   incrementalSection,
   type SectionSource,
-} from "../backup/section.ts";
+} from "../cluster/backup/section.ts";
 import type { Cancel } from "../base/clock.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Priority, Scheduler } from "../base/scheduler.ts";
-import { ALL_ROWS } from "../group/compaction.ts";
-import type { Group } from "../group/group.ts";
+import { ALL_ROWS } from "../cluster/group/compaction.ts";
+import type { Group } from "../cluster/group/group.ts";
 import type { GroupId } from "../store/catalogue.ts";
 
 /** Compacted rows wait this long for a client to read the next page… */

@@ -20,7 +20,7 @@ import type {
   Operation,
   Request,
 } from "./command.ts";
-import { entryRange } from "./denokv_keys.ts";
+import { entryRange } from "../proto/formats/denokv_keys.ts";
 import { covers, type Grant } from "./grant.ts";
 import type { Key, KeyRange } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";

@@ -13,10 +13,10 @@
  * @module
  */
 
-import { queueFolderOf } from "../base/queue_format.ts";
+import { queueFolderOf } from "../proto/formats/queue_format.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Store } from "../store.ts";
-import { folderOf, folderRange } from "./folder.ts";
+import { folderOf, folderRange } from "../proto/formats/folder.ts";
 import { type EntryMeta, type Key, keyAfter, type KeyRange } from "./range.ts";
 import { KEYS_PER_STEP, PAGE_BYTES, type RangeSource } from "./range_read.ts";
 

@@ -10,7 +10,7 @@ import {
   type DenoKvValue,
   encodingNumber,
   encodingOf,
-} from "../base/denokv_value.ts";
+} from "../proto/formats/denokv_value.ts";
 import type { Reader, Writer } from "../base/protobuf.ts";
 
 /** The key must have a certain versionstamp. */

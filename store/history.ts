@@ -4,7 +4,7 @@
  * @module
  */
 
-import { deadlineOf, isLease } from "../base/deadline.ts";
+import { deadlineOf, isLease } from "../proto/formats/deadline.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Store } from "../store.ts";
 import { VISITED_KEYS_MAX } from "./browse.ts";

@@ -4,12 +4,12 @@
  *
  * Under cluster version 1, a write with a TTL attaches its key to a _private_ lease, which the store
  * creates for it. No other key can be attached to that lease, and it ends when its key is deleted or
- * written without it. Since version 2, such a key has a deadline instead (`base/deadline.ts`).
+ * written without it. Since version 2, such a key has a deadline instead (`proto/formats/deadline.ts`).
  *
  * @module
  */
 import sortedBtree from "sorted-btree";
-import { isLease } from "../base/deadline.ts";
+import { isLease } from "../proto/formats/deadline.ts";
 import { assert } from "../base/errors.ts";
 import type { Key, PutOperation } from "./command.ts";
 import type { Digest } from "./digest.ts";

@@ -6,12 +6,12 @@
  * @module
  */
 import { assert, DkvError } from "../base/errors.ts";
-import { isDeadline } from "../base/deadline.ts";
-import type { DeadlineHeap } from "./deadline_heap.ts";
+import { isDeadline } from "../proto/formats/deadline.ts";
+import type { DeadlineHeap } from "./index/deadline_heap.ts";
 import type { Key, KeyRange, StoredEntry } from "./command.ts";
-import { KeyIndex, type KeyRecord } from "./key_index.ts";
-import type { KeyLoader } from "./key_loader.ts";
-import { PositionQueue } from "./position_queue.ts";
+import { KeyIndex, type KeyRecord } from "./index/key_index.ts";
+import type { KeyLoader } from "./index/key_loader.ts";
+import { PositionQueue } from "./index/position_queue.ts";
 import {
   type EntryMeta,
   entryWith,

@@ -1,5 +1,5 @@
 /**
- * Renewals of TTLs. A version of a key has the deadline with which it was written (`base/deadline.ts`).
+ * Renewals of TTLs. A version of a key has the deadline with which it was written (`proto/formats/deadline.ts`).
  * A renewal writes no version, so that it neither stores the value again nor fails the checks of other
  * clients. Instead, it writes a small row to the table of leases, which lasts as long as the version is
  * the newest one.
@@ -8,9 +8,9 @@
  */
 
 import sortedBtree from "sorted-btree";
-import { deadlineOf, renewalId } from "../base/deadline.ts";
+import { deadlineOf, renewalId } from "../proto/formats/deadline.ts";
 import type { Digest } from "./digest.ts";
-import type { KeyRecord } from "./key_index.ts";
+import type { KeyRecord } from "./index/key_index.ts";
 import type { LeaseRow, LeaseRows } from "./leases.ts";
 
 /** The package is CommonJS, so its default export is nested in another one. */

@@ -1,12 +1,12 @@
 /**
  * The data that the store keeps on disk: rows, and a small state that is committed with them. These
- * are the interfaces that the store uses; `disk/sqlite.ts` implements them.
+ * are the interfaces that the store uses; `cluster/disk/sqlite.ts` implements them.
  *
  * @module
  */
 import type { CatalogueRows, CatalogueState } from "./catalogue.ts";
 import type { Key } from "./command.ts";
-import type { KeyView } from "./key_arena.ts";
+import type { KeyView } from "./index/key_arena.ts";
 import type { LeaseRows } from "./leases.ts";
 import type { SessionRows } from "./sessions.ts";
 import type { UserRows, UserState } from "./users.ts";

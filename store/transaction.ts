@@ -10,7 +10,7 @@ import {
   type AtomicOperation,
   readAtomicOperation,
   writeAtomicOperation,
-} from "./atomic_op.ts";
+} from "./operations/atomic_op.ts";
 import {
   type Key,
   type KeyRange,
@@ -22,7 +22,7 @@ import {
 } from "./range.ts";
 import type { Reader, Writer } from "../base/protobuf.ts";
 
-export type { AtomicOperation } from "./atomic_op.ts";
+export type { AtomicOperation } from "./operations/atomic_op.ts";
 export type { Key, KeyRange, RangeOperation, StoredEntry } from "./range.ts";
 
 export interface PutOperation {

@@ -9,7 +9,7 @@
  */
 import { type Caller, isUnverified } from "./caller.ts";
 import type { Permission, UserChange } from "./command.ts";
-import { entryRange } from "./denokv_keys.ts";
+import { entryRange } from "../proto/formats/denokv_keys.ts";
 import type { Digest } from "./digest.ts";
 import { DkvError, unreachable } from "../base/errors.ts";
 import { Grant } from "./grant.ts";

@@ -1,7 +1,12 @@
 /** Tests of `deno task bench api`: its requests, its table, and a short run. */
 
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
-import { API_WORKLOADS, apiCells, framed, resultOf } from "../bench/api.ts";
+import {
+  API_WORKLOADS,
+  apiCells,
+  framed,
+  resultOf,
+} from "../scripts/bench/api.ts";
 import { ROOT, tempDir } from "./harness/needs.ts";
 import { programTest } from "./harness/programs.ts";
 import { outcomeOf } from "./harness/outcome.ts";

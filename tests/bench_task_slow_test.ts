@@ -11,21 +11,26 @@ import {
   assertStringIncludes,
   assertThrows,
 } from "@std/assert";
-import { GROWTH_CHARTS } from "../bench/charts.ts";
-import { compare, planOf, stepsOf } from "../bench/compare.ts";
-import { growth } from "../bench/growth.ts";
-import { BadOption, Options } from "../bench/options.ts";
-import { median, numberText, pairRatios, spreadText } from "../bench/report.ts";
+import { GROWTH_CHARTS } from "../scripts/bench/charts.ts";
+import { compare, planOf, stepsOf } from "../scripts/bench/compare.ts";
+import { growth } from "../scripts/bench/growth.ts";
+import { BadOption, Options } from "../scripts/bench/options.ts";
+import {
+  median,
+  numberText,
+  pairRatios,
+  spreadText,
+} from "../scripts/bench/report.ts";
 import {
   addRound,
   ratiosOf,
   type Results,
   type Row,
   tablesOf,
-} from "../bench/results.ts";
-import { type System, TITLES } from "../bench/system.ts";
-import { preload, supports, WORKLOADS } from "../bench/workloads.ts";
-import { randomOf, zipfOf } from "../bench/zipf.ts";
+} from "../scripts/bench/results.ts";
+import { type System, TITLES } from "../scripts/bench/system.ts";
+import { preload, supports, WORKLOADS } from "../scripts/bench/workloads.ts";
+import { randomOf, zipfOf } from "../scripts/bench/zipf.ts";
 import type { Sample } from "../cli/load.ts";
 import { ClusterTask } from "./harness/cluster_task.ts";
 import { usageOf } from "./harness/memory.ts";
@@ -107,7 +112,7 @@ Deno.test("bench: systems take turns, and each round starts with a different one
 });
 
 Deno.test("bench: options have defaults, and invalid ones are rejected", () => {
-  assertEquals(optionsOf().out, "bench");
+  assertEquals(optionsOf().out, "scripts/bench");
   for (const partial of ["--quick", "--only=dkv", "--against=old"]) {
     assertEquals(optionsOf(partial).out, ".tmp/bench");
   }
@@ -214,7 +219,7 @@ needs(CLUSTER_NEEDS, "bench: the charts show the saved results", async () => {
   assertEquals(await run.code(), 0, run.output);
   const read = (file: string) => Deno.readTextFileSync(`${dir.path}/${file}`);
   const saved = (name: string) =>
-    JSON.parse(Deno.readTextFileSync(`${ROOT}bench/${name}.json`));
+    JSON.parse(Deno.readTextFileSync(`${ROOT}scripts/bench/${name}.json`));
   for (const { workload, system, perSecond } of saved("results").rows) {
     if (workload !== "put 256") continue;
     assertStringIncludes(read("chart.svg"), TITLES[system as System["name"]]);
@@ -247,7 +252,7 @@ needs(
     const read = (path: string): Lock =>
       JSON.parse(Deno.readTextFileSync(`${ROOT}${path}`));
     const own = read("deno.lock");
-    const bench = read("bench/deno.lock");
+    const bench = read("scripts/bench/deno.lock");
     const more = Object.keys(bench.specifiers).filter((name) =>
       own.specifiers[name] !== bench.specifiers[name]
     );

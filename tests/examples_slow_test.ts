@@ -86,7 +86,7 @@ function exporters(path: string): string[] {
 }
 
 function modules(): string[] {
-  return ["mod.ts", "client/denokv.ts"].flatMap(exporters);
+  return ["mod.ts", "client/denokv/kv.ts"].flatMap(exporters);
 }
 
 function read(path: string): string {

@@ -11,7 +11,7 @@ const FILES = [
   "deno.lock",
   "imports.json",
   ...["std_assert", "std_cli", "std_fmt"].map((link) =>
-    `links/${link}/deno.json`
+    `scripts/links/${link}/deno.json`
   ),
 ];
 

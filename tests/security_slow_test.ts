@@ -35,7 +35,7 @@ clusterTest(
     await cluster.stop("node2");
     const hosts = ["localhost", "127.0.0.1"];
     const owner = { type: "node", id: "node2", hosts } as const;
-    const { createCertificate } = await import("../tls/issuer.ts");
+    const { createCertificate } = await import("../base/tls/issuer.ts");
     const expired = await createCertificate(owner, cluster.authority!, -1);
     const path = `${certs}/node2/node`;
     await Deno.writeTextFile(`${path}.crt`, expired.certificate);

@@ -12,63 +12,93 @@ import { importsOf, withoutComments } from "./harness/imports.ts";
 import { needs, ROOT } from "./harness/needs.ts";
 
 /**
- * Each area of the code, and the areas that its modules may import beside their own and `base`. An
- * area is a folder (`store/`) or an entry point at the top level (`store.ts`); an entry point and the
- * folder of the same name are one area, except for `node`: the parts of a node do not know the whole.
+ * Each area of the code, and the areas that its modules may import beside their own and the
+ * {@linkcode SHARED_AREAS}. An area is a folder with its subfolders, unless a subfolder is listed itself.
+ * An entry point and the folder of the same name (`store.ts` and `store/`) are one area.
  */
 const AREAS: Readonly<Record<string, readonly string[]>> = {
-  base: [],
-  http2: [],
-  replicate: [],
-  store: [],
-  disk: ["replicate", "store"],
-  backup: ["replicate", "store", "disk"],
-  tls: [],
-  peer: ["replicate", "http2", "tls"],
-  group: ["replicate", "store", "disk", "peer"],
-  placement: ["replicate", "store", "peer"],
-  service: [
-    "backup",
+  "base": [],
+  "base/http2": [],
+  "base/tls": [],
+  "proto": ["store", "client"],
+  "replicate": [],
+  "store": [],
+  "cluster/disk": ["replicate", "store"],
+  "cluster/backup": ["replicate", "store", "cluster/disk"],
+  "cluster/peer": ["replicate", "base/http2", "base/tls"],
+  "cluster/group": ["replicate", "store", "cluster/disk", "cluster/peer"],
+  "cluster/placement": ["replicate", "store", "cluster/peer"],
+  "cluster": [
     "replicate",
     "store",
-    "peer",
-    "tls",
-    "group",
-    "placement",
+    "base/tls",
+    "cluster/disk",
+    "cluster/peer",
+    "cluster/group",
+    "cluster/placement",
   ],
-  node: [
+  "service": [
     "replicate",
     "store",
-    "disk",
-    "peer",
-    "tls",
-    "group",
-    "placement",
+    "base/tls",
+    "cluster",
+    "cluster/backup",
+    "cluster/peer",
+    "cluster/group",
+    "cluster/placement",
+  ],
+  "service/server": [
+    "store",
+    "base/http2",
+    "base/tls",
     "service",
+    "service/grpc",
   ],
-  server: ["http2", "tls", "service"],
-  grpc: ["backup", "store", "tls", "group", "service", "server"],
-  etcd: ["store", "backup", "group", "service", "server", "grpc"],
-  denokv: ["store", "tls", "service", "server", "grpc"],
-  console: ["client", "store", "server"],
+  "service/grpc": [
+    "store",
+    "base/tls",
+    "cluster/backup",
+    "cluster/group",
+    "service",
+    "service/server",
+  ],
+  "service/etcd": [
+    "store",
+    "cluster/backup",
+    "cluster/group",
+    "service",
+    "service/server",
+    "service/grpc",
+  ],
+  "service/denokv": [
+    "store",
+    "base/tls",
+    "service",
+    "service/server",
+    "service/grpc",
+  ],
+  "service/console": ["client", "store", "service/server"],
   "node.ts": [
-    "console",
     "store",
-    "disk",
-    "peer",
-    "tls",
+    "base/tls",
+    "cluster",
+    "cluster/disk",
+    "cluster/peer",
     "service",
-    "node",
-    "server",
-    "grpc",
-    "etcd",
-    "denokv",
+    "service/server",
+    "service/grpc",
+    "service/etcd",
+    "service/denokv",
+    "service/console",
   ],
-  client: ["http2"],
-  adapters: ["client"],
-  cli: ["backup", "client", "node.ts", "store", "tls"],
+  "client": ["base/http2"],
+  "client/adapters": ["client"],
+  "cli": ["store", "base/tls", "cluster/backup", "client", "node.ts"],
   "mod.ts": ["client", "node.ts"],
 };
+
+/** Every area may import these areas. */
+const SHARED_AREAS: readonly string[] = ["base", "proto"];
 
 /** The only modules at the top level, where a newcomer looks first. */
 const ENTRY_POINTS: readonly string[] = [
@@ -80,21 +110,21 @@ const ENTRY_POINTS: readonly string[] = [
 
 /**
  * Areas without clocks, random numbers, waiting or system calls: what the simulator can replay. The
- * parts of `node/` that it replays as well are named one by one.
+ * parts of `cluster/` that it replays as well are named one by one.
  */
 const PURE_AREAS: readonly string[] = [
-  "group",
-  "http2",
-  "placement",
+  "base/http2",
+  "cluster/group",
+  "cluster/placement",
   "replicate",
   "store",
 ];
 const PURE_MODULES: readonly string[] = [
   "base/errors.ts",
-  "node/health.ts",
-  "node/ticker.ts",
-  "server/http1_connection.ts",
-  "server/http1_request.ts",
+  "cluster/health.ts",
+  "cluster/ticker.ts",
+  "service/server/http1_connection.ts",
+  "service/server/http1_request.ts",
 ];
 /** `node:zlib` computes checksums. */
 const IMPURE_REGEXP =
@@ -111,7 +141,7 @@ const BARE_FIELDS: Readonly<Record<string, number>> = {
 
 /** Where `any` stands for what a library's types cannot say. */
 const ANY_ALLOWED: readonly string[] = [
-  "server/call.ts",
+  "service/server/call.ts",
 ];
 
 /** Limits that the store and the watchers get with the whole table, not by name. */
@@ -177,10 +207,9 @@ function modules(): Source[] {
 
 /** The key of {@linkcode AREAS} that a module belongs to; undefined for tests, scripts and the like. */
 function areaOf(path: string): string | undefined {
-  const [first = ""] = path.split("/");
-  const area = first in AREAS ? first : first.replace(/\.ts$/, "");
-  const isModule = /^(\w+\/)?\w+\.ts$/.test(path);
-  return isModule && area in AREAS ? area : undefined;
+  const [first = "", second = ""] = path.split("/");
+  return [`${first}/${second}`, first, first.replace(/\.ts$/, "")]
+    .find((area) => area in AREAS);
 }
 
 /** The first cycle among some modules and what they import at run time, or an empty list. */
@@ -273,10 +302,8 @@ Deno.test("style: the counters of this test count", () => {
 needs(["read"], "style: the top level shows the entry points alone", () => {
   const found = sources().filter(({ path }) => /^\w+\.ts$/.test(path));
   assertEquals(found.map(({ path }) => path), ENTRY_POINTS);
-  // Folders of modules do not nest.
-  const nested = sources().filter(({ path }) =>
-    path.split("/").length > 2 && (path.split("/")[0] ?? "") in AREAS
-  );
+  // Folders of modules have one level of subfolders at most.
+  const nested = modules().filter(({ path }) => path.split("/").length > 3);
   assertEquals(nested.map(({ path }) => path), []);
 });
 
@@ -284,7 +311,7 @@ needs(["read"], "style: modules import only what their area may", () => {
   const wrong: string[] = [];
   for (const module of modules()) {
     const own = areaOf(module.path) ?? "";
-    const allowed = [own, "base", ...AREAS[own] ?? []];
+    const allowed = [own, ...SHARED_AREAS, ...AREAS[own] ?? []];
     for (const target of importsOf(module.path, module.text)) {
       const area = areaOf(target) ?? "";
       if (!allowed.includes(area)) {
@@ -328,7 +355,9 @@ needs(
       .map(({ path }) => path);
     // What a test is about stands in its name.
     assertEquals(
-      wrong.filter((path) => !/^(links|examples)\/|_test\.ts$/.test(path)),
+      wrong.filter((path) =>
+        !/^(scripts\/links|examples)\/|_test\.ts$/.test(path)
+      ),
       [],
     );
   },

@@ -166,7 +166,7 @@ clusterTest(
   "tls: nodes report certificates that expire soon, and files that they can't use",
   { secure: true, nodes: 1 },
   async (cluster) => {
-    const { createCertificate } = await import("../tls/issuer.ts");
+    const { createCertificate } = await import("../base/tls/issuer.ts");
     const folder = cluster.path("data/certs/node1");
     const admin = [
       "--certs",
@@ -233,7 +233,7 @@ clusterTest(
   { secure: true },
   async (cluster) => {
     const { createAuthority, createCertificate } = await import(
-      "../tls/issuer.ts"
+      "../base/tls/issuer.ts"
     );
     const logged = (id: string, text: string) =>
       eventually(

@@ -22,17 +22,17 @@ const MODULE = "mod.ts";
 /** The programs of `dkv`, its workers and `startNode`'s node: all that is loaded by its path. */
 const PROGRAMS: readonly string[] = [
   "cli/main.ts",
-  "disk/checkpoint_worker.ts",
-  "disk/snapshot_worker.ts",
+  "cluster/disk/checkpoint_worker.ts",
+  "cluster/disk/snapshot_worker.ts",
   "node.ts",
   "scripts/child_node_main.ts",
   "service/bcrypt_worker.ts",
 ];
 /** The replacements of the packages `@std/…`. */
 const LINKS: Readonly<Record<string, string>> = {
-  "@std/cli/parse-args": `${ROOT}links/std_cli/parse_args.ts`,
-  "@std/fmt/bytes": `${ROOT}links/std_fmt/bytes.ts`,
-  "@std/fmt/colors": `${ROOT}links/std_fmt/colors.ts`,
+  "@std/cli/parse-args": `${ROOT}scripts/links/std_cli/parse_args.ts`,
+  "@std/fmt/bytes": `${ROOT}scripts/links/std_fmt/bytes.ts`,
+  "@std/fmt/colors": `${ROOT}scripts/links/std_fmt/colors.ts`,
 };
 
 const OPTIONS = {
@@ -147,14 +147,14 @@ function declarationsOf(modules: readonly string[]): string[] {
 
 /** The types of the adapters import those of the client: a second copy of a class would be another type. */
 function writeAdapterTypes(dir: string): void {
-  for (const { name } of Deno.readDirSync(`${ROOT}adapters`)) {
+  for (const { name } of Deno.readDirSync(`${ROOT}client/adapters`)) {
     const { outputText, diagnostics = [] } = typescript.transpileDeclaration(
-      Deno.readTextFileSync(`${ROOT}adapters/${name}`),
+      Deno.readTextFileSync(`${ROOT}client/adapters/${name}`),
       { compilerOptions: { stripInternal: true } },
     );
     assert(diagnostics.length === 0, `adapters/${name} lacks a type`);
     const text = outputText.replace(
-      /"(?:\.\.\/client|\.)\/(\w+)\.ts"/g,
+      /"\.\.?\/(\w+)\.ts"/g,
       (_, file: string) => `"./${file.replaceAll("_", "-")}.js"`,
     );
     const file = name.replaceAll("_", "-").replace(/\.ts$/, "");

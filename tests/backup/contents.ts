@@ -6,9 +6,9 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { crc32 } from "node:zlib";
-import type { BackupGroup } from "../../backup/backup.ts";
-import { openBackup, type OpenOptions } from "../../backup/open.ts";
-import { isDeadline } from "../../base/deadline.ts";
+import type { BackupGroup } from "../../cluster/backup/backup.ts";
+import { openBackup, type OpenOptions } from "../../cluster/backup/open.ts";
+import { isDeadline } from "../../proto/formats/deadline.ts";
 import type { Client } from "../../client/client.ts";
 import type { StoredEntry } from "../../store/command.ts";
 

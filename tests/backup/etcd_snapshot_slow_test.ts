@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { createHash, randomBytes } from "node:crypto";
-import { openBackup } from "../../backup/open.ts";
+import { openBackup } from "../../cluster/backup/open.ts";
 import { DkvError } from "../../base/errors.ts";
 import { startEtcd } from "../etcd/real_etcd.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";

@@ -1,8 +1,8 @@
 import { assertEquals } from "@std/assert";
 import { crc32 } from "node:zlib";
-import { offlineBackup } from "../../backup/offline.ts";
-import { openBackup } from "../../backup/open.ts";
-import { saveBackup } from "../../backup/save.ts";
+import { offlineBackup } from "../../cluster/backup/offline.ts";
+import { openBackup } from "../../cluster/backup/open.ts";
+import { saveBackup } from "../../cluster/backup/save.ts";
 import { connect } from "../../client/client.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { KINDS } from "../harness/kinds.ts";

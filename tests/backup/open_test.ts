@@ -3,22 +3,25 @@
 import { assertEquals, assertRejects, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
-import { Archive, archivePath } from "../../backup/archive.ts";
+import { Archive, archivePath } from "../../cluster/backup/archive.ts";
 import {
   encodeBackup,
   FORMAT,
   type Frame,
   type Header,
-} from "../../backup/frame.ts";
-import { FrameReader } from "../../backup/frame_reader.ts";
-import { openBackup } from "../../backup/open.ts";
-import { scan } from "../../backup/scan.ts";
-import { fullSection, incrementalSection } from "../../backup/section.ts";
+} from "../../cluster/backup/frame.ts";
+import { FrameReader } from "../../cluster/backup/frame_reader.ts";
+import { openBackup } from "../../cluster/backup/open.ts";
+import { scan } from "../../cluster/backup/scan.ts";
+import {
+  fullSection,
+  incrementalSection,
+} from "../../cluster/backup/section.ts";
 import { joinBytes, toBuffer } from "../../base/bytes.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { ALL_ROWS, RowRemoval } from "../../group/compaction.ts";
-import { SqliteRows } from "../../disk/sqlite.ts";
+import { ALL_ROWS, RowRemoval } from "../../cluster/group/compaction.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";

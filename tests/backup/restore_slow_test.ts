@@ -1,11 +1,11 @@
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
-import type { Backup } from "../../backup/backup.ts";
-import { openBackup } from "../../backup/open.ts";
+import type { Backup } from "../../cluster/backup/backup.ts";
+import { openBackup } from "../../cluster/backup/open.ts";
 import {
   onlyDatabase,
   restoreBackup,
   revisionAfter,
-} from "../../backup/restore.ts";
+} from "../../cluster/backup/restore.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Writer } from "../../base/protobuf.ts";

@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
-import type { Backup, BackupGroup } from "../../backup/backup.ts";
-import { restoreBackup } from "../../backup/restore.ts";
+import type { Backup, BackupGroup } from "../../cluster/backup/backup.ts";
+import { restoreBackup } from "../../cluster/backup/restore.ts";
 import { UNLIMITED } from "../../store/catalogue_change.ts";
 
 const GROUP: BackupGroup = {

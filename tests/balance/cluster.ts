@@ -12,12 +12,12 @@ import {
   Balancer,
   type BalancerOptions,
   type Decision,
-} from "../../placement/balancer.ts";
+} from "../../cluster/placement/balancer.ts";
 import type {
   BalancerGroup,
   BalancerNode,
-} from "../../placement/planned_cluster.ts";
-import { nodeOfMember } from "../../peer/identity.ts";
+} from "../../cluster/placement/planned_cluster.ts";
+import { nodeOfMember } from "../../cluster/peer/identity.ts";
 import { Random } from "../sim/random.ts";
 
 type Mutable<T> = { -readonly [K in keyof T]: T[K] };

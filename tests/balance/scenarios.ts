@@ -4,7 +4,7 @@
  * @module
  */
 
-import { placeNewGroups } from "../../placement/placement.ts";
+import { placeNewGroups } from "../../cluster/placement/placement.ts";
 import { ModelCluster, type ModelNode, spread } from "./cluster.ts";
 
 export interface Row {

@@ -8,7 +8,7 @@ import {
   readV8Number,
   toDenoKvNumber,
   toVersionstamp,
-} from "../../base/denokv_value.ts";
+} from "../../proto/formats/denokv_value.ts";
 import { runs } from "../store/arbitrary.ts";
 import { hex } from "../harness/bytes.ts";
 

@@ -1,6 +1,10 @@
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { shardKeyOf, shardKeyOfRange, shardOf } from "../../base/shard_key.ts";
+import {
+  shardKeyOf,
+  shardKeyOfRange,
+  shardOf,
+} from "../../proto/formats/shard_key.ts";
 import { prefixEnd } from "../../client/encode.ts";
 
 const bytes = (text: string) => new TextEncoder().encode(text);

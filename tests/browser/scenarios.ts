@@ -6,8 +6,8 @@
 
 import { serialize } from "node:v8";
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
-import { encodeKey } from "../../base/denokv_key.ts";
-import { encodeStoredValue } from "../../base/denokv_value.ts";
+import { encodeKey } from "../../proto/formats/denokv_key.ts";
+import { encodeStoredValue } from "../../proto/formats/denokv_value.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { run } from "../harness/dkv.ts";

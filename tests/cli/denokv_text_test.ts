@@ -1,11 +1,11 @@
 /** Keys and values of Deno KV as text. */
 
 import { assertEquals } from "@std/assert";
-import { entryKey } from "../../store/denokv_keys.ts";
-import { encodeStoredValue } from "../../base/denokv_value.ts";
-import { decodeKey, keyText } from "../../base/denokv_key.ts";
+import { entryKey } from "../../proto/formats/denokv_keys.ts";
+import { encodeStoredValue } from "../../proto/formats/denokv_value.ts";
+import { decodeKey, keyText } from "../../proto/formats/denokv_key.ts";
 import { denoKvText } from "../../cli/denokv_text.ts";
-import { parseDenoKvText } from "../../store/denokv_key_text.ts";
+import { parseDenoKvText } from "../../proto/formats/denokv_key_text.ts";
 import { hex } from "../harness/bytes.ts";
 
 Deno.test("denokv_text: every type of key part", () => {

@@ -11,11 +11,11 @@ import {
 } from "@std/assert";
 import { setImmediate } from "node:timers";
 import { DkvError } from "../../base/errors.ts";
-import type { CandidateStore } from "../../client/candidate.ts";
+import type { CandidateStore } from "../../client/recipes/candidate.ts";
 import { type Client, connect, type Lock } from "../../client/client.ts";
-import { Election } from "../../client/election.ts";
+import { Election } from "../../client/recipes/election.ts";
 import { Lease } from "../../client/lease.ts";
-import { acquire } from "../../client/lock.ts";
+import { acquire } from "../../client/recipes/lock.ts";
 import type {
   CallOptions,
   Key,

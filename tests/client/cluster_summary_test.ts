@@ -1,7 +1,7 @@
 /** The first line of `dkv status`. */
 
 import { assertEquals } from "@std/assert";
-import { type Row, summaryOf } from "../../client/cluster_summary.ts";
+import { type Row, summaryOf } from "../../proto/formats/cluster_summary.ts";
 import type { MemberStatus, NodeStatus } from "../../client/result.ts";
 
 interface Node {

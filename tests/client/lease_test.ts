@@ -5,7 +5,10 @@ import {
   assertRejects,
 } from "@std/assert";
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
-import { Candidate, type CandidateStore } from "../../client/candidate.ts";
+import {
+  Candidate,
+  type CandidateStore,
+} from "../../client/recipes/candidate.ts";
 import { Lease } from "../../client/lease.ts";
 import { eventually } from "../harness/cluster.ts";
 import { aborted } from "./helpers.ts";

@@ -2,8 +2,8 @@
 
 import type * as Grpc from "@grpc/grpc-js";
 import { assertEquals, assertRejects } from "@std/assert";
-import { KeyvDkv } from "../../adapters/keyv6.ts";
-import { addHits } from "../../adapters/window_counter.ts";
+import { KeyvDkv } from "../../client/adapters/keyv6.ts";
+import { addHits } from "../../client/adapters/window_counter.ts";
 import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";

@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { connect } from "../../client/client.ts";
-import { shardOf } from "../../base/shard_key.ts";
+import { shardOf } from "../../proto/formats/shard_key.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { clusterTest } from "../harness/cluster.ts";

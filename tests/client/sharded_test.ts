@@ -1,7 +1,7 @@
 /** A sharded database through the client, on real nodes. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
-import { shardOf } from "../../base/shard_key.ts";
+import { shardOf } from "../../proto/formats/shard_key.ts";
 import { type Change, type Client, connect } from "../../client/client.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { keysOf, open, rejectsWith } from "./helpers.ts";

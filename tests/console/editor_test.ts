@@ -4,8 +4,12 @@ import { serialize } from "node:v8";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { toLatin1 } from "../../base/latin1.ts";
-import { diffLines, editable, indentedJson } from "../../console/editor.ts";
-import { v8Text } from "../../console/v8_text.ts";
+import {
+  diffLines,
+  editable,
+  indentedJson,
+} from "../../service/console/editor.ts";
+import { v8Text } from "../../service/console/v8_text.ts";
 import { latin1, runs } from "../store/arbitrary.ts";
 
 const utf8 = (text: string) => toLatin1(new TextEncoder().encode(text));

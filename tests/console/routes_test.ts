@@ -68,7 +68,7 @@ clusterTest(
     );
     for (
       const path of [
-        "/static/console/routes.ts",
+        "/static/service/console/routes.ts",
         "/static/node.ts",
         "/static/constructor",
       ]

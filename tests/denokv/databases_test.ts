@@ -6,7 +6,10 @@ import {
   assertThrows,
 } from "@std/assert";
 import { type Config, parseConfig } from "../../base/config.ts";
-import { DenoKvDatabases, DEVELOPMENT_TOKEN } from "../../denokv/databases.ts";
+import {
+  DenoKvDatabases,
+  DEVELOPMENT_TOKEN,
+} from "../../service/denokv/databases.ts";
 import { DkvError } from "../../base/errors.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 

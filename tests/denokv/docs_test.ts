@@ -45,7 +45,10 @@ terminalTest("denokv: the steps in docs/denokv.md work", async () => {
     assertStringIncludes(program, "127.0.0.1:");
     const placed = program.replace(`http://${ADDRESS}`, url)
       .replace("127.0.0.1:50051", cluster.address("node1"))
-      .replace("@dkv/client/kv", import.meta.resolve("../../client/denokv.ts"))
+      .replace(
+        "@dkv/client/kv",
+        import.meta.resolve("../../client/denokv/kv.ts"),
+      )
       .replace('"@deno/kv"', JSON.stringify(hasNode ? await packageUrl() : ""));
     Deno.writeTextFileSync(cluster.path(name), placed);
   }

@@ -1,4 +1,4 @@
-/** Compares `denokv/messages.ts` with protobufjs, which reads `proto/kvconnect.proto`. */
+/** Compares `service/denokv/messages.ts` with protobufjs, which reads `proto/kvconnect.proto`. */
 
 import { assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
@@ -12,8 +12,8 @@ import {
   writeEntries,
   writeSnapshotRead,
   writeWatch,
-} from "../../denokv/messages.ts";
-import { encodingNumber } from "../../base/denokv_value.ts";
+} from "../../service/denokv/messages.ts";
+import { encodingNumber } from "../../proto/formats/denokv_value.ts";
 import { latin1, runs } from "../store/arbitrary.ts";
 import { needs } from "../harness/needs.ts";
 import { plain } from "../harness/bytes.ts";

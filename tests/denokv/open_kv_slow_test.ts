@@ -6,7 +6,7 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { openKv } from "../../client/denokv.ts";
+import { openKv } from "../../client/denokv/kv.ts";
 import {
   clusterTest,
   eventually,

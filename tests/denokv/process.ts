@@ -18,7 +18,7 @@ const decoder = new TextDecoder();
 export type Client = "builtin" | "npm" | "node";
 
 /** dkv's own client in this checkout. */
-const OURS = new URL("../../client/denokv.ts", import.meta.url).href;
+const OURS = new URL("../../client/denokv/kv.ts", import.meta.url).href;
 
 export interface ProgramOptions {
   readonly args: readonly string[];

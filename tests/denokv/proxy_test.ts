@@ -27,9 +27,9 @@ const WRITE = {
 
 /** A node whose writes get the given revision. */
 async function start(revision: number, proxyTo: () => string | null) {
-  const { KvConnect } = await import("../../denokv/kv_connect.ts");
-  const { NodeRoutes } = await import("../../server/node_routes.ts");
-  const { GrpcServer } = await import("../../server/server.ts");
+  const { KvConnect } = await import("../../service/denokv/kv_connect.ts");
+  const { NodeRoutes } = await import("../../service/server/node_routes.ts");
+  const { GrpcServer } = await import("../../service/server/server.ts");
   const server = new GrpcServer();
   const onFatalError = (error: unknown) => {
     throw error;

@@ -37,7 +37,8 @@ function variablesOf(text: string): Record<string, string> {
 }
 
 function image() {
-  const value = (name: string) => valuesOf("deploy/Dockerfile", `${name} `);
+  const value = (name: string) =>
+    valuesOf("config/deploy/Dockerfile", `${name} `);
   return {
     entrypoint: JSON.parse(value("ENTRYPOINT")) as string[],
     command: JSON.parse(value("CMD")) as string[],
@@ -47,7 +48,7 @@ function image() {
 }
 
 function unit(name: string): string {
-  return valuesOf("deploy/dkv.service", `${name}=`);
+  return valuesOf("config/deploy/dkv.service", `${name}=`);
 }
 
 /** Runs `dkv` as the administrator, with the certificate that the page has created. */
@@ -70,7 +71,7 @@ needs(
       assertEquals(env, { ...env, ...NODE_VARIABLES });
     }
     const [, version] = read(".ci/run").match(/^version=(.*)$/m)!;
-    assertStringIncludes(read("deploy/Dockerfile"), `deno:${version} `);
+    assertStringIncludes(read("config/deploy/Dockerfile"), `deno:${version} `);
   },
 );
 
@@ -90,7 +91,7 @@ machinesTest(
       await machines.shell(
         `cp -r bin/dkv data/certs/${id} ${
           shellWord(ROOT)
-        }deploy/dkv.service machines/${id}`,
+        }config/deploy/dkv.service machines/${id}`,
       );
       const state = `/var/lib/${unit("StateDirectory")}`;
       const script = `touch /etc/passwd /etc/group
@@ -167,13 +168,13 @@ machinesTest(
       await machines.shell(
         `docker-compose -f ${
           shellWord(ROOT)
-        }deploy/compose.yaml --profile tools config --format json`,
+        }config/deploy/compose.yaml --profile tools config --format json`,
       ),
     ) as { services: Record<string, Service> };
     const container = (name: string, changes: Partial<Service> = {}) =>
       containerOf({ ...services[name]!, ...changes }, machines.directory);
     // Docker creates missing folders, and gives a new volume the owner of its path in the image.
-    const [owned] = read("deploy/Dockerfile").match(/install -d .* /)!;
+    const [owned] = read("config/deploy/Dockerfile").match(/install -d .* /)!;
     await machines.shell(
       `mkdir -p data/backups data/compose/{${IDS}}; ${owned} {${IDS}}`,
     );

@@ -1,9 +1,9 @@
-/** The queries of `deploy/grafana.json`, on a real Prometheus that scrapes a cluster. */
+/** The queries of `config/deploy/grafana.json`, on a real Prometheus that scrapes a cluster. */
 
 import { assertEquals } from "@std/assert";
 import { Subprocess } from "../../cli/launch.ts";
 import { connect } from "../../client/client.ts";
-import DASHBOARD from "../../deploy/grafana.json" with { type: "json" };
+import DASHBOARD from "../../config/deploy/grafana.json" with { type: "json" };
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { programTest } from "../harness/programs.ts";

@@ -77,11 +77,11 @@ export async function startLoadBalancer(
 ): Promise<LoadBalancer> {
   const { file, args, reloadSignal, adapt } = PROGRAMS[name];
   const [tcp = "", grpc = "", denoKv = ""] = freeAddresses(3);
-  const { createCertificate } = await import("../../tls/issuer.ts");
+  const { createCertificate } = await import("../../base/tls/issuer.ts");
   const owner = { type: "node", id: "proxy", hosts: ["127.0.0.1"] } as const;
   const own = await createCertificate(owner, cluster.authority!);
   Deno.writeTextFileSync(cluster.path("proxy.pem"), own.certificate + own.key);
-  const text = Deno.readTextFileSync(`${ROOT}deploy/${file}`)
+  const text = Deno.readTextFileSync(`${ROOT}config/deploy/${file}`)
     .replace("0.0.0.0:50051", tcp)
     .replace("0.0.0.0:443", grpc)
     .replace("0.0.0.0:8051", denoKv)

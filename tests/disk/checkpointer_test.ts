@@ -1,9 +1,9 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { CheckpointThread } from "../../disk/checkpointer.ts";
+import { CheckpointThread } from "../../cluster/disk/checkpointer.ts";
 import type { DkvError } from "../../base/errors.ts";
-import { SqliteRows } from "../../disk/sqlite.ts";
-import { DiskReserve } from "../../disk/reserve.ts";
-import type { Checkpointer } from "../../disk/wal.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
+import { DiskReserve } from "../../cluster/disk/reserve.ts";
+import type { Checkpointer } from "../../cluster/disk/wal.ts";
 import { eventually } from "../harness/cluster.ts";
 import { has, needs, tempDir } from "../harness/needs.ts";
 import { commitRow, countOf } from "./sqlite_rows.ts";

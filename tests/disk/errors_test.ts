@@ -1,7 +1,7 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
 import { DkvError } from "../../base/errors.ts";
-import { translateErrors } from "../../disk/errors.ts";
+import { translateErrors } from "../../cluster/disk/errors.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 
 function codeOf(run: () => unknown): string {

@@ -1,7 +1,7 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
-import { decodeFrame, encodeFrame } from "../../disk/journal_frame.ts";
+import { decodeFrame, encodeFrame } from "../../cluster/disk/journal_frame.ts";
 
 Deno.test("journal frame: a newer format is refused, and doesn't count as damage", () => {
   const records = [{ group: "g1", type: "truncate", index: 3 }] as const;

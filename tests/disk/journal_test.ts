@@ -9,16 +9,16 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
-import type { GroupLog, JournalMark } from "../../disk/group_log.ts";
-import { Journal } from "../../disk/journal.ts";
-import { decodeFrame, encodeFrame } from "../../disk/journal_frame.ts";
+import type { GroupLog, JournalMark } from "../../cluster/disk/group_log.ts";
+import { Journal } from "../../cluster/disk/journal.ts";
+import { decodeFrame, encodeFrame } from "../../cluster/disk/journal_frame.ts";
 import type { Entry } from "../../replicate/message.ts";
 import {
   type Segment,
   SegmentFiles,
   type Segments,
   SegmentsInMemory,
-} from "../../disk/journal_segments.ts";
+} from "../../cluster/disk/journal_segments.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 
 const NEW: JournalMark = { start: 0, frame: 0, voidFrame: 0 };

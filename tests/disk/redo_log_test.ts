@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { DatabaseSync } from "node:sqlite";
-import { RedoLog } from "../../disk/redo_log.ts";
+import { RedoLog } from "../../cluster/disk/redo_log.ts";
 
 Deno.test("redo log: restores blobs of any size after a rollback, also from reused memory", () => {
   using db = new DatabaseSync(":memory:");

@@ -1,8 +1,8 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { cpSync, existsSync } from "node:fs";
 import { crc32 } from "node:zlib";
-import { PAGE_BYTES } from "../../disk/schema.ts";
-import { metaOf, SqliteRows } from "../../disk/sqlite.ts";
+import { PAGE_BYTES } from "../../cluster/disk/schema.ts";
+import { metaOf, SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";

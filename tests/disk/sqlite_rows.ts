@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { SqliteRows } from "../../disk/sqlite.ts";
+import type { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import type { VersionRow } from "../../store/rows.ts";
 
 /** How often {@linkcode commitRow} has committed to the file, according to the file itself. */

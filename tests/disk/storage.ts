@@ -4,12 +4,15 @@
  * @module
  */
 
-import { Journal } from "../../disk/journal.ts";
-import { SegmentFiles, SegmentsInMemory } from "../../disk/journal_segments.ts";
+import { Journal } from "../../cluster/disk/journal.ts";
+import {
+  SegmentFiles,
+  SegmentsInMemory,
+} from "../../cluster/disk/journal_segments.ts";
 import {
   ReplicaStorage,
   type ReplicaStorageOptions,
-} from "../../disk/replica_storage.ts";
+} from "../../cluster/disk/replica_storage.ts";
 
 export class TestStorage extends ReplicaStorage {
   readonly #options: ReplicaStorageOptions & { journal: Journal };

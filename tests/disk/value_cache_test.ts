@@ -1,6 +1,9 @@
 import { assert, assertEquals } from "@std/assert";
-import { SqliteRows } from "../../disk/sqlite.ts";
-import { type CachedValues, ValueCache } from "../../disk/value_cache.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
+import {
+  type CachedValues,
+  ValueCache,
+} from "../../cluster/disk/value_cache.ts";
 
 const value = new Uint8Array(1000);
 

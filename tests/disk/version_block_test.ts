@@ -17,9 +17,9 @@ import {
   BlockMeta,
   blockOf,
   blocksOf,
-} from "../../disk/version_block.ts";
-import { ReplicaStorage } from "../../disk/replica_storage.ts";
-import { SqliteRows } from "../../disk/sqlite.ts";
+} from "../../cluster/disk/version_block.ts";
+import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { VersionRow } from "../../store/rows.ts";
 import { runs } from "../store/arbitrary.ts";

@@ -1,6 +1,6 @@
 import { assert, assertEquals } from "@std/assert";
-import { SqliteRows } from "../../disk/sqlite.ts";
-import type { Checkpointer } from "../../disk/wal.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
+import type { Checkpointer } from "../../cluster/disk/wal.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 import { commitRow, countOf } from "./sqlite_rows.ts";
 

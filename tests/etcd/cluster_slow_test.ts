@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
-import { openBackup } from "../../backup/open.ts";
+import { openBackup } from "../../cluster/backup/open.ts";
 import {
   clusterTest,
   eventually,

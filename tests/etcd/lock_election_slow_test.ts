@@ -1,7 +1,7 @@
 /** Unusual uses of etcd's elections. */
 
 import { assertEquals } from "@std/assert";
-import type { Wire } from "../../server/call.ts";
+import type { Wire } from "../../service/server/call.ts";
 import { connect } from "../../client/client.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";

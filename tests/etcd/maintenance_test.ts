@@ -2,11 +2,11 @@
 
 import { assertEquals, assertGreaterOrEqual } from "@std/assert";
 import { clearImmediate, setImmediate } from "node:timers";
-import { NOBODY } from "../../tls/subject.ts";
+import { NOBODY } from "../../base/tls/subject.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { startSingle } from "../service/single.ts";
-import type { EtcdContext } from "../../etcd/handler.ts";
+import type { EtcdContext } from "../../service/etcd/handler.ts";
 import { needs } from "../harness/needs.ts";
 
 const PAGES = 10;
@@ -15,7 +15,9 @@ needs(
   ["env"],
   "etcd/maintenance: HashKV does not block the event loop",
   async () => {
-    const { maintenanceHandlers } = await import("../../etcd/maintenance.ts");
+    const { maintenanceHandlers } = await import(
+      "../../service/etcd/maintenance.ts"
+    );
     const services = startSingle();
     const value = new Uint8Array(LIMITS.listPageBytes);
     for (let at = 0; at < PAGES; at++) {

@@ -3,7 +3,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
-import type { Wire } from "../../server/call.ts";
+import type { Wire } from "../../service/server/call.ts";
 import { clusterTest, TestCluster } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";

@@ -6,7 +6,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import type { Client } from "../../client/client.ts";
-import type { Wire } from "../../server/call.ts";
+import type { Wire } from "../../service/server/call.ts";
 import { lastLine, start } from "../denokv/process.ts";
 import { GatewayClient } from "../etcd/gateway_client.ts";
 import { eventually } from "../harness/cluster.ts";

@@ -1,5 +1,8 @@
 import { assert, assertEquals } from "@std/assert";
-import { CompactionPolicy, RowRemoval } from "../../group/compaction.ts";
+import {
+  CompactionPolicy,
+  RowRemoval,
+} from "../../cluster/group/compaction.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 
 Deno.test("compaction policy: compacts what is older than historyMs", () => {

@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import { EndedSessions } from "../../group/ended_sessions.ts";
+import { EndedSessions } from "../../cluster/group/ended_sessions.ts";
 
 Deno.test("ended sessions: they wait for other writes, but not for long", () => {
   const ended = new EndedSessions();

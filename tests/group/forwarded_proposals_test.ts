@@ -2,7 +2,7 @@ import { assertEquals } from "@std/assert";
 import fc from "fast-check";
 import { LIMITS } from "../../base/limits.ts";
 import { Budget } from "../../base/budget.ts";
-import { ForwardedProposals } from "../../group/forwarded_proposals.ts";
+import { ForwardedProposals } from "../../cluster/group/forwarded_proposals.ts";
 import { type Command, encodeCommand } from "../../store/command.ts";
 import { anyCommand, runs } from "../store/arbitrary.ts";
 import { emptyStore } from "../store/fake_rows.ts";

@@ -11,17 +11,17 @@ import {
 import type { Request, WriteId } from "../../store/command.ts";
 import { defaultSettings, type Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { KeyLoader } from "../../store/key_loader.ts";
-import { ReplicaStorage } from "../../disk/replica_storage.ts";
+import { KeyLoader } from "../../store/index/key_loader.ts";
+import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../base/errors.ts";
-import { Group } from "../../group/group.ts";
+import { Group } from "../../cluster/group/group.ts";
 import { Membership } from "../../service/membership.ts";
 import { put, putEntry } from "../harness/put_entry.ts";
-import { messageBytes } from "../../peer/message_codec.ts";
+import { messageBytes } from "../../cluster/peer/message_codec.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { Result } from "../../store/result.ts";
-import { statusOf } from "../../node/status.ts";
+import { statusOf } from "../../cluster/status.ts";
 
 const MEMBERS = ["n1", "n2", "n3"] as const;
 const TICKS_MAX = 400;

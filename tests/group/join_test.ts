@@ -5,7 +5,7 @@ import {
   joinChange,
   type JoinRequest,
   promotableLearners,
-} from "../../group/join.ts";
+} from "../../cluster/group/join.ts";
 import type { MemberProgress } from "../../replicate/leader.ts";
 import {
   changeConfiguration,

@@ -1,6 +1,6 @@
 import { assertEquals } from "@std/assert";
 import { encodeCommandBatch } from "../../store/command.ts";
-import { LogClock, newestTimeMs } from "../../group/log_clock.ts";
+import { LogClock, newestTimeMs } from "../../cluster/group/log_clock.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 

@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import { LogRetention } from "../../group/log_retention.ts";
+import { LogRetention } from "../../cluster/group/log_retention.ts";
 
 Deno.test("log retention: keeps the log from the oldest snapshot whose member has not caught up", () => {
   const retention = new LogRetention();

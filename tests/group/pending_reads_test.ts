@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
-import { PendingReads } from "../../group/pending_reads.ts";
+import { PendingReads } from "../../cluster/group/pending_reads.ts";
 
 class Fixture {
   readonly reads: PendingReads;

@@ -12,7 +12,7 @@ import {
   growsStore,
   Proposals,
   type ProposalsOptions,
-} from "../../group/proposals.ts";
+} from "../../cluster/group/proposals.ts";
 import type { Result } from "../../store/result.ts";
 
 const DONE: Result = { type: "done" };

@@ -5,7 +5,7 @@ import {
   compareHashes,
   StateCheck,
   type StateVerdict,
-} from "../../group/state_check.ts";
+} from "../../cluster/group/state_check.ts";
 import {
   changeConfiguration,
   simpleConfiguration,

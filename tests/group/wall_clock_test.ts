@@ -1,5 +1,5 @@
 import { assertEquals } from "@std/assert";
-import { majorityWallMs } from "../../group/wall_clock.ts";
+import { majorityWallMs } from "../../cluster/group/wall_clock.ts";
 
 const NOW_MS = 1_000_000;
 const FAR_MS = 500_000;

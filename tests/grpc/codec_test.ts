@@ -9,13 +9,13 @@ import {
   putCodec,
   type WireGetResponse,
   type WirePutResponse,
-} from "../../grpc/codec.ts";
+} from "../../service/grpc/codec.ts";
 import {
   fromEntry,
   toKey,
   type WireGet,
   type WirePut,
-} from "../../grpc/convert.ts";
+} from "../../service/grpc/convert.ts";
 import type { StoredEntry } from "../../store/command.ts";
 import type { WatchEvent } from "../../store.ts";
 import { needs } from "../harness/needs.ts";

@@ -5,7 +5,7 @@ import { Buffer } from "node:buffer";
 import type { MethodDefinition } from "@grpc/grpc-js";
 import { keyValueMethods } from "./reference_codec.ts";
 import { needs } from "../harness/needs.ts";
-import { encodeResult } from "../../grpc/codec.ts";
+import { encodeResult } from "../../service/grpc/codec.ts";
 import {
   checkWriteId,
   fromEntry,
@@ -22,7 +22,7 @@ import {
   toWriteId,
   type WireCompare,
   type WireOperation,
-} from "../../grpc/convert.ts";
+} from "../../service/grpc/convert.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 

@@ -6,11 +6,13 @@ import type * as grpc from "@grpc/grpc-js";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Writer } from "../../base/protobuf.ts";
-import { PipelineCodec } from "../../grpc/pipeline_codec.ts";
+import { PipelineCodec } from "../../service/grpc/pipeline_codec.ts";
 import { imported, needs } from "../harness/needs.ts";
 import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
 
-const { definitionsOf } = await imported(() => import("../../grpc/proto.ts"));
+const { definitionsOf } = await imported(() =>
+  import("../../service/grpc/proto.ts")
+);
 
 const TREE_PROTO = `syntax = "proto3"; package kvstore.v1;
   message Tree { repeated Tree trees = 1; repeated int32 numbers = 2; int64 id = 3; }

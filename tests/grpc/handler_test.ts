@@ -3,7 +3,9 @@
 import { assert, assertEquals } from "@std/assert";
 import { imported, needs } from "../harness/needs.ts";
 
-const { timeoutOf } = await imported(() => import("../../grpc/handler.ts"));
+const { timeoutOf } = await imported(() =>
+  import("../../service/server/handler.ts")
+);
 
 needs(["env"], "handler: a node gives up before its client does", () => {
   assertEquals(timeoutOf({ getDeadline: () => Infinity }), null);

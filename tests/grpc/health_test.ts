@@ -7,8 +7,8 @@ for (const method of ["Check", "Watch"]) {
     ["env"],
     `health: ${method} fails with the error of a refused request`,
     async () => {
-      const { Health } = await import("../../grpc/health.ts");
-      const { InvalidRequest } = await import("../../server/call.ts");
+      const { Health } = await import("../../service/grpc/health.ts");
+      const { InvalidRequest } = await import("../../service/server/call.ts");
       const codes: number[] = [];
       const fail = ({ code }: { code: number }) => codes.push(code);
       const call = {

@@ -7,7 +7,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
-import type { Owner } from "../../tls/issuer.ts";
+import type { Owner } from "../../base/tls/issuer.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { connect, Users } from "../../mod.ts";
@@ -114,9 +114,9 @@ clusterTest(
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
     const { createAuthority, createCertificate } = await import(
-      "../../tls/issuer.ts"
+      "../../base/tls/issuer.ts"
     );
-    const { PEER_SERVICE } = await import("../../peer/rpc.ts");
+    const { PEER_SERVICE } = await import("../../cluster/peer/rpc.ts");
     const methods = { ...await clientMethods(), ...peerMethods(PEER_SERVICE) };
     const [address = ""] = cluster.addresses;
     const { ca } = cluster.tls;
@@ -228,7 +228,7 @@ type Method = Grpc.MethodDefinition<object, object>;
 
 async function clientMethods(): Promise<Record<string, Method>> {
   const { loadSync } = await import("@grpc/proto-loader");
-  const { Health } = await import("../../grpc/health.ts");
+  const { Health } = await import("../../service/grpc/health.ts");
   const path = (name: string) =>
     decodeURIComponent(
       new URL(`../../proto/${name}`, import.meta.url).pathname,
@@ -361,7 +361,7 @@ clusterTest(
   { secure: true, nodes: 1 },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
-    const { createCertificate } = await import("../../tls/issuer.ts");
+    const { createCertificate } = await import("../../base/tls/issuer.ts");
     const methods = await clientMethods();
     {
       await using root = await connect(cluster.addresses, { tls: cluster.tls });
@@ -425,7 +425,7 @@ clusterTest(
   { secure: true, nodes: 1 },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
-    const { createCertificate } = await import("../../tls/issuer.ts");
+    const { createCertificate } = await import("../../base/tls/issuer.ts");
     const methods = await clientMethods();
     await using root = await connect(cluster.addresses, { tls: cluster.tls });
     const users = new Users(root);

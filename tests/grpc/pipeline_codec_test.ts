@@ -6,14 +6,14 @@ import {
   fromPut,
   toKey,
   toPut,
-} from "../../grpc/convert.ts";
+} from "../../service/grpc/convert.ts";
 import {
   type FallbackCodec,
   PipelineCodec,
   readOperationIds,
   type WirePipelineOperation,
   type WirePipelineResult,
-} from "../../grpc/pipeline_codec.ts";
+} from "../../service/grpc/pipeline_codec.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { needs } from "../harness/needs.ts";
 import {

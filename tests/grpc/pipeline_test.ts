@@ -1,12 +1,12 @@
 /** The `Pipeline` stream, on a single replica in memory. */
 
-import type { DuplexStream } from "../../server/call.ts";
+import type { DuplexStream } from "../../service/server/call.ts";
 import { ANONYMOUS, TRUSTED } from "../../store/caller.ts";
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";
-import type { Context } from "../../grpc/handler.ts";
+import type { Context } from "../../service/server/handler.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 
@@ -14,15 +14,17 @@ import type {
   WirePipelineOperation,
   WirePipelineResponse,
   WirePipelineResult,
-} from "../../grpc/pipeline_codec.ts";
+} from "../../service/grpc/pipeline_codec.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { servicesOf, singleGroup } from "../service/single.ts";
-import { OperationStatistics } from "../../server/call_statistics.ts";
+import { OperationStatistics } from "../../service/server/call_statistics.ts";
 
-const { toError } = await imported(() => import("../../grpc/handler.ts"));
+const { toError } = await imported(() =>
+  import("../../service/server/handler.ts")
+);
 const { servePipeline } = await imported(() =>
-  import("../../grpc/pipeline.ts")
+  import("../../service/grpc/pipeline.ts")
 );
 
 /** The client's end of a stream, and the replica, whose Ready cycles run only in {@linkcode results}. */

@@ -230,7 +230,7 @@ export async function startTestServer(kind: ServerKind): Promise<TestServer> {
   const { methods } = new Handlers(grpc, events);
   const host = "127.0.0.1";
   if (kind === "dkv") {
-    const { GrpcServer } = await import("../../server/server.ts");
+    const { GrpcServer } = await import("../../service/server/server.ts");
     const server = new GrpcServer();
     server.addService(definition, methods);
     const port = await server.listen({ address: host, host, port: 0 });

@@ -4,22 +4,24 @@ import { LIMITS } from "../../base/limits.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import type * as Net from "node:net";
 import { connect, type ConnectOptions } from "../../client/client.ts";
-import { ENHANCE_YOUR_CALM } from "../../http2/frame.ts";
+import { ENHANCE_YOUR_CALM } from "../../base/http2/frame.ts";
 import { eventually } from "../harness/cluster.ts";
 import { needs, type TempDir, tempDir } from "../harness/needs.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 
-/** As in `server/listener.ts`. */
+/** As in `service/server/listener.ts`. */
 const HANDSHAKES_MAX = LIMITS.handshakesMax;
 const HANDSHAKES = HANDSHAKES_MAX + 300;
 /** Much less than the timeout of a handshake. */
 const CLOSE_MS_MAX = 5000;
 
 async function startServer(dir: TempDir) {
-  const { GrpcServer } = await import("../../server/server.ts");
-  const { NodeCertificate } = await import("../../tls/node_certificate.ts");
+  const { GrpcServer } = await import("../../service/server/server.ts");
+  const { NodeCertificate } = await import(
+    "../../base/tls/node_certificate.ts"
+  );
   const { createAuthority, createCertificate } = await import(
-    "../../tls/issuer.ts"
+    "../../base/tls/issuer.ts"
   );
   const authority = await createAuthority("test");
   const use = async (hosts: readonly string[]) => {
@@ -57,9 +59,9 @@ needs(
   async () => {
     await using dir = await tempDir();
     const { server, port, tls, use, authority } = await startServer(dir);
-    const { GrpcServer } = await import("../../server/server.ts");
+    const { GrpcServer } = await import("../../service/server/server.ts");
     const { createAuthority, createCertificate } = await import(
-      "../../tls/issuer.ts"
+      "../../base/tls/issuer.ts"
     );
     const other = await createAuthority("other");
     const plain = new GrpcServer();
@@ -139,7 +141,7 @@ needs(
   "tls: a connection without an address is not served",
   async () => {
     const { connect, TLSSocket } = await import("node:tls");
-    const { Listener } = await import("../../server/listener.ts");
+    const { Listener } = await import("../../service/server/listener.ts");
     await using dir = await tempDir();
     const { server, tls, authority } = await startServer(dir);
     server.destroy();

@@ -17,7 +17,7 @@
  */
 
 import type { PemTls } from "./grpc_client.ts";
-import type { KeyPair } from "../../tls/issuer.ts";
+import type { KeyPair } from "../../base/tls/issuer.ts";
 import { assert } from "@std/assert";
 import { readConfig, type Settings } from "../../base/config.ts";
 import { parentDirectory } from "../../base/files.ts";
@@ -197,7 +197,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 
   async #createCertificates(): Promise<void> {
     const { createAuthority, createCertificate } = await import(
-      "../../tls/issuer.ts"
+      "../../base/tls/issuer.ts"
     );
     const authority = await createAuthority("test");
     await Deno.mkdir(this.path("data/certs/ca"), { recursive: true });

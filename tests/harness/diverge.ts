@@ -4,9 +4,9 @@
  * @module
  */
 
-import { Journal } from "../../disk/journal.ts";
-import { SegmentFiles } from "../../disk/journal_segments.ts";
-import { ReplicaStorage } from "../../disk/replica_storage.ts";
+import { Journal } from "../../cluster/disk/journal.ts";
+import { SegmentFiles } from "../../cluster/disk/journal_segments.ts";
+import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { eventually, type TestCluster } from "./cluster.ts";
 import { putEntry } from "./put_entry.ts";

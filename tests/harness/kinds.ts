@@ -9,7 +9,7 @@
  * @module
  */
 
-import { shardOf } from "../../base/shard_key.ts";
+import { shardOf } from "../../proto/formats/shard_key.ts";
 import {
   type Client,
   connect,

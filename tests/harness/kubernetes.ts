@@ -186,7 +186,7 @@ export class ControlPlane implements AsyncDisposable {
   }
 
   async #writeFiles(): Promise<void> {
-    const issuer = await import("../../tls/issuer.ts");
+    const issuer = await import("../../base/tls/issuer.ts");
     const authority = await issuer.createAuthority("kubernetes");
     const server = await issuer.createCertificate(
       { type: "node", id: "apiserver", hosts: ["127.0.0.1"] },

@@ -9,7 +9,7 @@
  *       await steps.rest();
  *     });
  *
- * The page describes machines that run deploy/dkv.service, and this module stands in for them:
+ * The page describes machines that run config/deploy/dkv.service, and this module stands in for them:
  *
  *     $ dkv …, $ etcdctl …           run in bash, as root, in the directory of the cluster
  *     10.0.0.3:50051                 the address of node3

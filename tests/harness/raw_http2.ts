@@ -6,15 +6,15 @@
  */
 
 import type { PemTls } from "./grpc_client.ts";
-import * as frame from "../../http2/frame.ts";
+import * as frame from "../../base/http2/frame.ts";
 import {
   type Frame,
   FrameReader,
   FrameWriter,
   uint32,
-} from "../../http2/frame.ts";
-import { headerOf } from "../../http2/headers.ts";
-import { HpackDecoder } from "../../http2/hpack.ts";
+} from "../../base/http2/frame.ts";
+import { headerOf } from "../../base/http2/headers.ts";
+import { HpackDecoder } from "../../base/http2/hpack.ts";
 import { toBuffer } from "../../base/bytes.ts";
 
 /** What the server has sent on a stream. */

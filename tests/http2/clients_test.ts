@@ -30,7 +30,7 @@ async function runOnServer(
   program: Program,
   argsOf: (address: { port: number; url: string }) => readonly string[],
 ): Promise<string> {
-  const { GrpcServer } = await import("../../server/server.ts");
+  const { GrpcServer } = await import("../../service/server/server.ts");
 
   const server = new GrpcServer();
   server.addService({ Echo: rawMethod(PATH) }, {

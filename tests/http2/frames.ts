@@ -7,11 +7,11 @@
  * @module
  */
 
-import { ByteBuffer } from "../../http2/byte_buffer.ts";
-import { Http2Connection } from "../../http2/connection.ts";
-import * as frame from "../../http2/frame.ts";
-import { type Headers, HpackEncoder } from "../../http2/hpack.ts";
-import type { Http2Event, Http2Limits } from "../../http2/stream.ts";
+import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
+import { Http2Connection } from "../../base/http2/connection.ts";
+import * as frame from "../../base/http2/frame.ts";
+import { type Headers, HpackEncoder } from "../../base/http2/hpack.ts";
+import type { Http2Event, Http2Limits } from "../../base/http2/stream.ts";
 import { joinBytes } from "../../base/bytes.ts";
 
 export const REQUEST: Headers = [

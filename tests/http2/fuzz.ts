@@ -11,11 +11,11 @@
  */
 
 import { assert } from "@std/assert";
-import { ByteBuffer } from "../../http2/byte_buffer.ts";
-import { Http2Connection } from "../../http2/connection.ts";
-import * as frame from "../../http2/frame.ts";
-import { type Headers, HpackEncoder } from "../../http2/hpack.ts";
-import type { Http2Event, Http2Stream } from "../../http2/stream.ts";
+import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
+import { Http2Connection } from "../../base/http2/connection.ts";
+import * as frame from "../../base/http2/frame.ts";
+import { type Headers, HpackEncoder } from "../../base/http2/hpack.ts";
+import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import { Random } from "../sim/random.ts";
 import * as write from "./frames.ts";
 

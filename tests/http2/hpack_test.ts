@@ -1,11 +1,11 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
-import { ByteBuffer } from "../../http2/byte_buffer.ts";
+import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
 import {
   type Headers,
   HpackDecoder,
   HpackEncoder,
   HpackError,
-} from "../../http2/hpack.ts";
+} from "../../base/http2/hpack.ts";
 import { Random } from "../sim/random.ts";
 import { hex as fromHex } from "../harness/bytes.ts";
 

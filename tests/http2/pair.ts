@@ -6,14 +6,18 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { Http2Connection } from "../../http2/connection.ts";
-import { CANCEL, INITIAL_WINDOW_SIZE, NO_ERROR } from "../../http2/frame.ts";
-import type { Headers } from "../../http2/hpack.ts";
+import { Http2Connection } from "../../base/http2/connection.ts";
+import {
+  CANCEL,
+  INITIAL_WINDOW_SIZE,
+  NO_ERROR,
+} from "../../base/http2/frame.ts";
+import type { Headers } from "../../base/http2/hpack.ts";
 import type {
   Http2Event,
   Http2Limits,
   Http2Stream,
-} from "../../http2/stream.ts";
+} from "../../base/http2/stream.ts";
 import type { Random } from "../sim/random.ts";
 import { REQUEST, RESPONSE, settings } from "./frames.ts";
 

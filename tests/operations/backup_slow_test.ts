@@ -1,5 +1,5 @@
 import { assertEquals, assertRejects } from "@std/assert";
-import { openBackup } from "../../backup/open.ts";
+import { openBackup } from "../../cluster/backup/open.ts";
 import { savedKeys } from "../backup/contents.ts";
 import { eventually } from "../harness/cluster.ts";
 import { operationsTest } from "../harness/operations.ts";

@@ -36,7 +36,7 @@ async function repairNodes(page: OperationsPage): Promise<void> {
 
 async function renewCertificates(page: OperationsPage): Promise<void> {
   const { cluster } = page;
-  const { createAuthority } = await import("../../tls/issuer.ts");
+  const { createAuthority } = await import("../../base/tls/issuer.ts");
   const { certificate } = await createAuthority("other");
   Deno.writeTextFileSync(cluster.path("data/certs/node3/ca.crt"), certificate);
   await cluster.node("node3").waitForLine("incomplete");

@@ -25,12 +25,12 @@ import {
   type Report,
   type SnapshotChunk,
   type SnapshotReply,
-} from "../../peer/frame.ts";
+} from "../../cluster/peer/frame.ts";
 import {
   decodeConfiguration,
   encodeConfiguration,
 } from "../../replicate/entry_codec.ts";
-import { messageBytes } from "../../peer/message_codec.ts";
+import { messageBytes } from "../../cluster/peer/message_codec.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import { needs } from "../harness/needs.ts";
 

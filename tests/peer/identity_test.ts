@@ -22,7 +22,7 @@ import {
   nodeOfMember,
   openIdentity,
   retire,
-} from "../../peer/identity.ts";
+} from "../../cluster/peer/identity.ts";
 import { NodeProcess, type NodeSpec } from "../../cli/launch.ts";
 import { parseConfig } from "../../base/config.ts";
 import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";

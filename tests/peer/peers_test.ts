@@ -21,9 +21,9 @@ import {
   encodeSnapshotChunk,
   type Hello,
   type SnapshotChunk,
-} from "../../peer/frame.ts";
-import { digestOf } from "../../peer/identity.ts";
-import type { PeersOptions } from "../../peer/peers.ts";
+} from "../../cluster/peer/frame.ts";
+import { digestOf } from "../../cluster/peer/identity.ts";
+import type { PeersOptions } from "../../cluster/peer/peers.ts";
 import { type Need, needs } from "../harness/needs.ts";
 import { Proxy } from "../harness/proxy.ts";
 import { eventually } from "../harness/cluster.ts";

@@ -16,7 +16,7 @@ import {
   type Frame,
   type Hello,
   PROTOCOL_VERSION,
-} from "../../peer/frame.ts";
+} from "../../cluster/peer/frame.ts";
 import type { Message } from "../../replicate/message.ts";
 import type {
   Envelope,
@@ -25,7 +25,7 @@ import type {
   PeersOptions,
   SnapshotSink,
   SnapshotSource,
-} from "../../peer/peers.ts";
+} from "../../cluster/peer/peers.ts";
 import { eventually } from "../harness/cluster.ts";
 
 /** Short enough for tests, long enough for a busy machine. */
@@ -68,7 +68,7 @@ export interface Bound {
 
 export async function bind(port = 0): Promise<Bound> {
   const grpc = await import("@grpc/grpc-js");
-  const { Peers } = await import("../../peer/peers.ts");
+  const { Peers } = await import("../../cluster/peer/peers.ts");
   const server = new grpc.Server(Peers.serverOptions());
   const bound = await new Promise<number>((resolve, reject) =>
     server.bindAsync(
@@ -85,7 +85,7 @@ export async function testPeer(
   id: string,
   options: TestPeerOptions,
 ): Promise<TestPeer> {
-  const { Peers } = await import("../../peer/peers.ts");
+  const { Peers } = await import("../../cluster/peer/peers.ts");
   const { server, port } = options.bound ?? await bind();
   const received: TestPeer["received"] = [];
   const logs: TestPeer["logs"] = [];
@@ -231,7 +231,7 @@ export function frameOf(message: Message): Uint8Array {
 
 /** Accepts every connection, but acknowledges nothing. */
 export async function silentServer({ welcomes = true } = {}) {
-  const { PEER_SERVICE } = await import("../../peer/rpc.ts");
+  const { PEER_SERVICE } = await import("../../cluster/peer/rpc.ts");
   const { server, port } = await bind();
   let hellos = 0;
   let messages = 0;
@@ -270,7 +270,7 @@ export async function rawCall(
   credentials?: Grpc.ChannelCredentials,
 ) {
   const grpc = await import("@grpc/grpc-js");
-  const { dial, PEER_LIMITS } = await import("../../peer/rpc.ts");
+  const { dial, PEER_LIMITS } = await import("../../cluster/peer/rpc.ts");
   const { call, close } = dial(`127.0.0.1:${port}`, {
     method,
     limits: PEER_LIMITS,

@@ -1,7 +1,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
-import { Balancer } from "../../placement/balancer.ts";
-import { placeNewGroups } from "../../placement/placement.ts";
+import { Balancer } from "../../cluster/placement/balancer.ts";
+import { placeNewGroups } from "../../cluster/placement/placement.ts";
 import { ModelCluster, type ModelOptions, spread } from "../balance/cluster.ts";
 import { Random } from "../sim/random.ts";
 

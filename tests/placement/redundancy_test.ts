@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
-import { Redundancy } from "../../placement/redundancy.ts";
+import { Redundancy } from "../../cluster/placement/redundancy.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { Catalogue } from "../../store/catalogue.ts";
 import { UNLIMITED } from "../../store/catalogue_change.ts";

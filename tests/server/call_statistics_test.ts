@@ -2,7 +2,7 @@
 
 import { assertEquals, assertGreater } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
-import { BatchClock } from "../../server/call_statistics.ts";
+import { BatchClock } from "../../service/server/call_statistics.ts";
 
 Deno.test("batch clock: a call that ends in a later callback has a duration", async () => {
   const clock = new BatchClock();

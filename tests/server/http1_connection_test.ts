@@ -3,9 +3,9 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
-import { Http1Connection } from "../../server/http1_connection.ts";
-import { headerOf } from "../../http2/headers.ts";
-import type { Http2Event, Http2Stream } from "../../http2/stream.ts";
+import { Http1Connection } from "../../service/server/http1_connection.ts";
+import { headerOf } from "../../base/http2/headers.ts";
+import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 
 const HEAD_BYTES_MAX = 4096;
 const OK = { constant: [":status", "200"] };

@@ -2,19 +2,21 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
-import type { GrpcServerOptions } from "../../server/server.ts";
+import type { GrpcServerOptions } from "../../service/server/server.ts";
 import type {
   AcceptedRequest,
   HttpResponse,
   Route,
-} from "../../server/http_routes.ts";
+} from "../../service/server/http_routes.ts";
 import { eventually } from "../harness/cluster.ts";
 import { openSocket, RawClient } from "../harness/raw_http2.ts";
 import { imported, needs } from "../harness/needs.ts";
 
-const { GrpcServer } = await imported(() => import("../../server/server.ts"));
+const { GrpcServer } = await imported(() =>
+  import("../../service/server/server.ts")
+);
 const { HttpRoutes } = await imported(() =>
-  import("../../server/http_routes.ts")
+  import("../../service/server/http_routes.ts")
 );
 const HOST = "Host: 127.0.0.1\r\n";
 

@@ -2,11 +2,11 @@
 
 import { assertEquals } from "@std/assert";
 import { parseConfig } from "../../base/config.ts";
-import type { HttpRoutes } from "../../server/http_routes.ts";
+import type { HttpRoutes } from "../../service/server/http_routes.ts";
 import { imported, needs } from "../harness/needs.ts";
 
 const { NodeRoutes } = await imported(() =>
-  import("../../server/node_routes.ts")
+  import("../../service/server/node_routes.ts")
 );
 const PATHS = ["/", "/v2/snapshot_read", "/health", "/metrics", "/version"];
 

@@ -5,8 +5,8 @@ import fc from "fast-check";
 import "../harness/seed.ts";
 import protobuf from "protobufjs";
 import { DkvError } from "../../base/errors.ts";
-import { JsonSplitter } from "../../server/json_splitter.ts";
-import { encodeJson, JsonPrinter } from "../../server/proto_json.ts";
+import { JsonSplitter } from "../../service/server/json_splitter.ts";
+import { encodeJson, JsonPrinter } from "../../service/server/proto_json.ts";
 
 const TREE = protobuf.parse(
   `syntax = "proto3";

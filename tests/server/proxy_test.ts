@@ -21,7 +21,7 @@ needs(
   "proxy: calls that need the current state go to the leader",
   async () => {
     const grpc = await import("@grpc/grpc-js");
-    const { GrpcServer } = await import("../../server/server.ts");
+    const { GrpcServer } = await import("../../service/server/server.ts");
     let target: ProxyTarget | null = null;
     const sawHeader: string[] = [];
     const start = async (name: string) => {
@@ -135,7 +135,7 @@ needs(
   "proxy: a slow client gets all responses of a stream that has ended",
   async () => {
     const grpc = await import("@grpc/grpc-js");
-    const { GrpcServer } = await import("../../server/server.ts");
+    const { GrpcServer } = await import("../../service/server/server.ts");
     const path = "/kvstore.v1.KeyValue/List";
     const service = { List: { ...rawMethod(path), responseStream: true } };
     const [host, pages] = ["127.0.0.1", 12];

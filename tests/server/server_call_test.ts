@@ -5,18 +5,20 @@ import { Buffer } from "node:buffer";
 import { ManualClock } from "../harness/manual_clock.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { NodeResources } from "../../base/resources.ts";
-import { BatchClock } from "../../server/call_statistics.ts";
+import { BatchClock } from "../../service/server/call_statistics.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type {
   CallInfo,
   CallSender,
   ServerCall,
-} from "../../server/server_call.ts";
-import type { CallStream } from "../../server/call.ts";
+} from "../../service/server/server_call.ts";
+import type { CallStream } from "../../service/server/call.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { prefixed } from "../harness/raw_http2.ts";
 
-const calls = await imported(() => import("../../server/server_call.ts"));
+const calls = await imported(() =>
+  import("../../service/server/server_call.ts")
+);
 
 /** Each call has its own connection. Streams respond to each request. */
 class Fixture {

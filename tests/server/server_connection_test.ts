@@ -9,22 +9,25 @@ import { Scheduler } from "../../base/scheduler.ts";
 import { NodeResources } from "../../base/resources.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { BatchClock, CallStatistics } from "../../server/call_statistics.ts";
-import { HttpRoutes, textResponse } from "../../server/http_routes.ts";
-import type { ServerMethod } from "../../server/server_call.ts";
-import type { ServerConnection } from "../../server/server_connection.ts";
-import type { CallStream } from "../../server/call.ts";
-import * as frame from "../../http2/frame.ts";
-import { FrameReader, FrameWriter } from "../../http2/frame.ts";
-import { headerOf } from "../../http2/headers.ts";
-import { HpackDecoder } from "../../http2/hpack.ts";
+import {
+  BatchClock,
+  CallStatistics,
+} from "../../service/server/call_statistics.ts";
+import { HttpRoutes, textResponse } from "../../service/server/http_routes.ts";
+import type { ServerMethod } from "../../service/server/server_call.ts";
+import type { ServerConnection } from "../../service/server/server_connection.ts";
+import type { CallStream } from "../../service/server/call.ts";
+import * as frame from "../../base/http2/frame.ts";
+import { FrameReader, FrameWriter } from "../../base/http2/frame.ts";
+import { headerOf } from "../../base/http2/headers.ts";
+import { HpackDecoder } from "../../base/http2/hpack.ts";
 import { ManualClock } from "../harness/manual_clock.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { prefixed, rawMethod } from "../harness/raw_http2.ts";
 
 /** grpc-js reads the environment when it is imported. */
 const grpcModule = await imported(() =>
-  import("../../server/server_connection.ts")
+  import("../../service/server/server_connection.ts")
 );
 const MIB = 1024 * 1024;
 const ECHO = "/test/Echo";
@@ -396,7 +399,9 @@ needs(
   ["env"],
   "server connection: unauthenticated clients who fill the memory are closed first",
   async () => {
-    const { connectionToClose } = await import("../../server/server.ts");
+    const { connectionToClose } = await import(
+      "../../service/server/server.ts"
+    );
     const user = { isUnauthenticated: false, requestBytes: 60 * MIB };
     for (const length of [1, 70]) {
       const others = Array.from(

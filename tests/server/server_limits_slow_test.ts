@@ -7,7 +7,10 @@
 
 import { assert, assertEquals, assertLess } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
-import { INTERNAL_ERROR, WINDOW_BYTES_DEFAULT } from "../../http2/frame.ts";
+import {
+  INTERNAL_ERROR,
+  WINDOW_BYTES_DEFAULT,
+} from "../../base/http2/frame.ts";
 import { bytes } from "../harness/load.ts";
 import { memoryOf } from "../harness/memory.ts";
 import { openSocket, prefixed, RawClient } from "../harness/raw_http2.ts";

@@ -1,5 +1,5 @@
 /**
- * The same definitions and handlers, served by `server/server.ts` and by the server of grpc-js, behave
+ * The same definitions and handlers, served by `service/server/server.ts` and by the server of grpc-js, behave
  * the same to a client. Clients in other languages are in `foreign_clients_test.ts`.
  */
 

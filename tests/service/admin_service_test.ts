@@ -1,6 +1,6 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import type { ClusterState } from "../../placement/planned_cluster.ts";
+import type { ClusterState } from "../../cluster/placement/planned_cluster.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { startSingle } from "./single.ts";
 

@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
-import type { Group } from "../../group/group.ts";
+import type { Group } from "../../cluster/group/group.ts";
 import { Admission } from "../../service/admission.ts";
-import type { AtomicFunction } from "../../store/atomic_op.ts";
+import type { AtomicFunction } from "../../store/operations/atomic_op.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { TransactRequest } from "../../store/command.ts";
 

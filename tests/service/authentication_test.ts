@@ -14,7 +14,7 @@ import {
 import { PasswordHasher } from "../../service/passwords.ts";
 import { Digest } from "../../store/digest.ts";
 import { Users } from "../../store/users.ts";
-import { NOBODY } from "../../tls/subject.ts";
+import { NOBODY } from "../../base/tls/subject.ts";
 
 /** With the user ann, whose password is "right". */
 async function start() {

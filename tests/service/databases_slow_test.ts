@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { shardOf } from "../../base/shard_key.ts";
+import { shardOf } from "../../proto/formats/shard_key.ts";
 import { connect } from "../../client/client.ts";
 import {
   clusterTest,

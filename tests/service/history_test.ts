@@ -8,7 +8,7 @@ import {
   assertRejects,
 } from "@std/assert";
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
-import { encodeKey } from "../../base/denokv_key.ts";
+import { encodeKey } from "../../proto/formats/denokv_key.ts";
 import { Random } from "../sim/random.ts";
 import { call } from "../../cli/inspection.ts";
 import { type Client, connect, DkvError } from "../../client/client.ts";

@@ -15,7 +15,7 @@ import type {
   Request,
 } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
-import type { Group } from "../../group/group.ts";
+import type { Group } from "../../cluster/group/group.ts";
 import type { Result } from "../../store/result.ts";
 import type { Watch } from "../../store/watch.ts";
 import { textOf } from "./checks/states.ts";

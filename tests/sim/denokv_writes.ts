@@ -14,13 +14,13 @@ import {
   entryKey,
   expiredRange,
   parseExpiryKey,
-} from "../../store/denokv_keys.ts";
+} from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
   type DenoKvValue,
   fromDenoKvNumber,
   toVersionstamp,
-} from "../../base/denokv_value.ts";
+} from "../../proto/formats/denokv_value.ts";
 import type { Mutation } from "../../store/denokv_atomic_write.ts";
 import { textOf } from "./checks/states.ts";
 import type { Operation } from "./history.ts";

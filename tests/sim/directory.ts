@@ -1,14 +1,20 @@
 /**
- * A data directory in memory, in place of `disk/data_directory.ts`. The machine may lose power before or
+ * A data directory in memory, in place of `cluster/disk/data_directory.ts`. The machine may lose power before or
  * after each change.
  *
  * @module
  */
 
-import type { OpenOptions, ReplicaFiles } from "../../disk/data_directory.ts";
-import { Journal } from "../../disk/journal.ts";
-import { type Segment, SegmentsInMemory } from "../../disk/journal_segments.ts";
-import type { Identity } from "../../peer/identity.ts";
+import type {
+  OpenOptions,
+  ReplicaFiles,
+} from "../../cluster/disk/data_directory.ts";
+import { Journal } from "../../cluster/disk/journal.ts";
+import {
+  type Segment,
+  SegmentsInMemory,
+} from "../../cluster/disk/journal_segments.ts";
+import type { Identity } from "../../cluster/peer/identity.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import { Crashed, damageIn, type ReplicaFile, SimDisk } from "./disk.ts";

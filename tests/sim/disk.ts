@@ -8,12 +8,12 @@
 
 import { DatabaseSync } from "node:sqlite";
 import { crc32 } from "node:zlib";
-import type { OpenOptions } from "../../disk/data_directory.ts";
-import { SqliteRows } from "../../disk/sqlite.ts";
+import type { OpenOptions } from "../../cluster/disk/data_directory.ts";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { assert } from "../../base/errors.ts";
-import { ReplicaStorage } from "../../disk/replica_storage.ts";
-import { decodeFrame } from "../../disk/journal_frame.ts";
-import type { SegmentsInMemory } from "../../disk/journal_segments.ts";
+import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
+import { decodeFrame } from "../../cluster/disk/journal_frame.ts";
+import type { SegmentsInMemory } from "../../cluster/disk/journal_segments.ts";
 import type { Position } from "../../replicate/log.ts";
 import type {
   Entry,

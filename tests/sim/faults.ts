@@ -5,7 +5,11 @@
  */
 
 import { nodeOf } from "../../base/config.ts";
-import { invitedMember, isInvited, nodeOfMember } from "../../peer/identity.ts";
+import {
+  invitedMember,
+  isInvited,
+  nodeOfMember,
+} from "../../cluster/peer/identity.ts";
 import { membersOf } from "../../replicate/members.ts";
 import type { ConfigurationChange } from "../../replicate/message.ts";
 import type { Cluster } from "./cluster.ts";

@@ -4,7 +4,7 @@
  * @module
  */
 
-import { isInvited } from "../../peer/identity.ts";
+import { isInvited } from "../../cluster/peer/identity.ts";
 import type { Replica } from "../../replicate.ts";
 import {
   hasQuorum,

@@ -10,12 +10,16 @@ import type { Cancel, Clock } from "../../base/clock.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { Logger } from "../../base/log.ts";
 import { Scheduler } from "../../base/scheduler.ts";
-import { Bootstrap, type FinalDecision } from "../../node/bootstrap.ts";
-import { NodeHost } from "../../node/host.ts";
-import { NodeMetrics } from "../../node/metrics.ts";
-import type { Report } from "../../peer/frame.ts";
-import { asMember, KnownMembers, newIdentity } from "../../peer/identity.ts";
-import type { Question } from "../../peer/questions.ts";
+import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
+import { NodeHost } from "../../cluster/host.ts";
+import { NodeMetrics } from "../../cluster/metrics.ts";
+import type { Report } from "../../cluster/peer/frame.ts";
+import {
+  asMember,
+  KnownMembers,
+  newIdentity,
+} from "../../cluster/peer/identity.ts";
+import type { Question } from "../../cluster/peer/questions.ts";
 import type { Cluster } from "./cluster.ts";
 import { type Directory, emptyDirectory, SimFiles } from "./directory.ts";
 import { Crashed, type Phase } from "./disk.ts";

@@ -6,7 +6,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
-import { changeCatalogue } from "../../node/moves.ts";
+import { changeCatalogue } from "../../cluster/moves.ts";
 import { hasQuorum } from "../../replicate/members.ts";
 import {
   type CatalogueChange,

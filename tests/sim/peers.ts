@@ -1,5 +1,5 @@
 /**
- * The connections of a simulated node, in place of `peer/peers.ts`. Both ends check the handshake as real
+ * The connections of a simulated node, in place of `cluster/peer/peers.ts`. Both ends check the handshake as real
  * nodes do, and notice only after a while that the other one is down, paused or cut off. Nodes find each
  * other by id, whatever their addresses are.
  *
@@ -7,14 +7,22 @@
  */
 
 import { type DkvError, hasCode } from "../../base/errors.ts";
-import type { Network, SnapshotTransfers } from "../../node/environment.ts";
-import type { SnapshotOwner } from "../../node/environment.ts";
-import { decodeFrame, encodeFrame, type Hello } from "../../peer/frame.ts";
-import { helloOf, refusalOf, withDigest } from "../../peer/handshake.ts";
-import { nodeOfMember } from "../../peer/identity.ts";
-import type { PeersOptions } from "../../peer/peers.ts";
+import type { Network, SnapshotTransfers } from "../../cluster/environment.ts";
+import type { SnapshotOwner } from "../../cluster/environment.ts";
+import {
+  decodeFrame,
+  encodeFrame,
+  type Hello,
+} from "../../cluster/peer/frame.ts";
+import {
+  helloOf,
+  refusalOf,
+  withDigest,
+} from "../../cluster/peer/handshake.ts";
+import { nodeOfMember } from "../../cluster/peer/identity.ts";
+import type { PeersOptions } from "../../cluster/peer/peers.ts";
 import type { MemberId, Message, Term } from "../../replicate/message.ts";
-import { KeyLoader } from "../../store/key_loader.ts";
+import { KeyLoader } from "../../store/index/key_loader.ts";
 import type { Cluster } from "./cluster.ts";
 import { damageIn } from "./disk.ts";
 import type { Process } from "./machine.ts";

@@ -7,7 +7,7 @@
  */
 
 import type { Settings } from "../../base/config.ts";
-import type { BalancerOptions } from "../../placement/balancer.ts";
+import type { BalancerOptions } from "../../cluster/placement/balancer.ts";
 import type { ClientPlan } from "./clients.ts";
 import type { NetworkPlan } from "./network.ts";
 import { Random } from "./random.ts";

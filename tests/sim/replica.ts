@@ -5,8 +5,8 @@
  * @module
  */
 
-import type { Group } from "../../group/group.ts";
-import type { HostedReplica } from "../../node/hosted_replica.ts";
+import type { Group } from "../../cluster/group/group.ts";
+import type { HostedReplica } from "../../cluster/hosted_replica.ts";
 import type { SimDisk } from "./disk.ts";
 import type { SimGroup } from "./group.ts";
 import type { Machine } from "./machine.ts";

@@ -4,7 +4,7 @@ import {
   applyAtomicOperation,
   type AtomicOperation,
   checkOperand,
-} from "../../store/atomic_op.ts";
+} from "../../store/operations/atomic_op.ts";
 import { runs } from "./arbitrary.ts";
 
 const INT64_MAX = "9223372036854775807";

@@ -15,7 +15,7 @@ import {
   type UserChange,
 } from "../../store/command.ts";
 import { AssertionError, DkvError, unreachable } from "../../base/errors.ts";
-import { encodingNumber } from "../../base/denokv_value.ts";
+import { encodingNumber } from "../../proto/formats/denokv_value.ts";
 import { anyCommand, runs } from "./arbitrary.ts";
 import { needs } from "../harness/needs.ts";
 import { plain } from "../harness/bytes.ts";

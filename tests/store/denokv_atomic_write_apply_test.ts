@@ -6,7 +6,7 @@ import {
   expiredRange,
   expiryKey,
   parseExpiryKey,
-} from "../../store/denokv_keys.ts";
+} from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
   type DenoKvNumber,
@@ -14,8 +14,8 @@ import {
   fromDenoKvNumber,
   toDenoKvNumber,
   toVersionstamp,
-} from "../../base/denokv_value.ts";
-import { evaluateAtomicWrite } from "../../store/denokv_atomic_write_apply.ts";
+} from "../../proto/formats/denokv_value.ts";
+import { evaluateAtomicWrite } from "../../store/operations/denokv_atomic_write_apply.ts";
 import type { AtomicCheck, Mutation } from "../../store/denokv_atomic_write.ts";
 
 const EMPTY = new Uint8Array(0);

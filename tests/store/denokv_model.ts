@@ -6,9 +6,9 @@
  */
 
 import { deserialize, serialize } from "node:v8";
-import { leaseOfDeadline } from "../../base/deadline.ts";
+import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import type { StoredEntry } from "../../store/command.ts";
-import type { DenoKvEncoding } from "../../base/denokv_value.ts";
+import type { DenoKvEncoding } from "../../proto/formats/denokv_value.ts";
 import type {
   AtomicWriteRequest,
   Mutation,

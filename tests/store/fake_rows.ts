@@ -15,7 +15,7 @@ import {
   type StoreLimits,
   type UserRow,
 } from "../../store.ts";
-import { KeyView } from "../../store/key_arena.ts";
+import { KeyView } from "../../store/index/key_arena.ts";
 import type {
   ScannedVersion,
   VersionRow,

@@ -1,8 +1,8 @@
 import { assertEquals, assertLess, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import { AssertionError } from "../../base/errors.ts";
-import { HashIndex } from "../../store/hash_index.ts";
-import { KeyArena, KeyView } from "../../store/key_arena.ts";
+import { HashIndex } from "../../store/index/hash_index.ts";
+import { KeyArena, KeyView } from "../../store/index/key_arena.ts";
 import { latin1, runs } from "./arbitrary.ts";
 import { collidingKeys, hashOfKey as hashOf } from "./collisions.ts";
 

@@ -25,7 +25,7 @@ import {
   deadlineOf,
   isDeadline,
   leaseOfDeadline,
-} from "../../base/deadline.ts";
+} from "../../proto/formats/deadline.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { unreachable } from "../../base/errors.ts";
 import type { RangeResult } from "../../store/range.ts";

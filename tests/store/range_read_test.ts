@@ -8,7 +8,7 @@ import type {
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { allSteps } from "../../base/scheduler.ts";
-import { RowRemoval } from "../../group/compaction.ts";
+import { RowRemoval } from "../../cluster/group/compaction.ts";
 import { rangeOf, type RangeQuery } from "../../store/range.ts";
 import { RangeReader } from "../../store/range_read.ts";
 import { type OperationResult, Store } from "../../store.ts";

@@ -6,7 +6,7 @@ import {
 } from "@std/assert";
 import fc from "fast-check";
 import { DkvError } from "../../base/errors.ts";
-import { RowRemoval } from "../../group/compaction.ts";
+import { RowRemoval } from "../../cluster/group/compaction.ts";
 import { Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import {

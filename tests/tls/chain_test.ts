@@ -1,6 +1,6 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import type { KeyPair } from "../../tls/issuer.ts";
-import { NodeCertificate } from "../../tls/node_certificate.ts";
+import type { KeyPair } from "../../base/tls/issuer.ts";
+import { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { tempDir } from "../harness/needs.ts";
 import { programTest } from "../harness/programs.ts";
 import { createCompanyPki, EXTENSIONS } from "./company_pki.ts";

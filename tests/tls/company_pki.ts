@@ -5,7 +5,7 @@
  */
 
 import { assertEquals } from "@std/assert";
-import type { KeyPair } from "../../tls/issuer.ts";
+import type { KeyPair } from "../../base/tls/issuer.ts";
 import { run } from "../harness/programs.ts";
 
 /** The extensions of a CA, a node and a user. */

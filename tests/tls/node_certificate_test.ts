@@ -1,6 +1,6 @@
 import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
-import { createAuthority, createCertificate } from "../../tls/issuer.ts";
-import { NodeCertificate } from "../../tls/node_certificate.ts";
+import { createAuthority, createCertificate } from "../../base/tls/issuer.ts";
+import { NodeCertificate } from "../../base/tls/node_certificate.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 
 needs(

@@ -2,7 +2,7 @@ import "reflect-metadata";
 import { assertEquals } from "@std/assert";
 import { X509Certificate } from "node:crypto";
 import * as x509 from "@peculiar/x509";
-import { NOBODY, subjectOf } from "../../tls/subject.ts";
+import { NOBODY, subjectOf } from "../../base/tls/subject.ts";
 
 const ALGORITHM = { name: "ECDSA", namedCurve: "P-256", hash: "SHA-256" };
 

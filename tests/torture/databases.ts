@@ -5,7 +5,7 @@
  * @module
  */
 
-import { shardOf as shardOfKey } from "../../base/shard_key.ts";
+import { shardOf as shardOfKey } from "../../proto/formats/shard_key.ts";
 import {
   eventually,
   type Status,

@@ -11,7 +11,7 @@ import {
   encodeFrame,
   type Hello,
   PROTOCOL_VERSION,
-} from "../../peer/frame.ts";
+} from "../../cluster/peer/frame.ts";
 import type { Message } from "../../replicate/message.ts";
 import { openSocket, prefixed, RawClient } from "../harness/raw_http2.ts";
 import type { Random } from "../sim/random.ts";
@@ -93,7 +93,7 @@ async function impersonate(
   random: Random,
 ): Promise<Disposable> {
   const grpc = await import("@grpc/grpc-js");
-  const { dial, PEER_LIMITS } = await import("../../peer/rpc.ts");
+  const { dial, PEER_LIMITS } = await import("../../cluster/peer/rpc.ts");
   const nodeId = random.pick(
     ["node1", "node2", "node3"].filter((one) => one !== id),
   );

@@ -6,7 +6,7 @@
  */
 
 import { assert } from "../../base/errors.ts";
-import { shardOf } from "../../base/shard_key.ts";
+import { shardOf } from "../../proto/formats/shard_key.ts";
 import type { Client, Keyspace } from "../../client/client.ts";
 
 /** The keyspaces of a round with several databases. */

@@ -21,7 +21,7 @@ import { createKinds, type TestDatabase } from "../harness/kinds.ts";
 import { tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 import { checkOutPrevious } from "../versions/releases.ts";
-import { createCertificate } from "../../tls/issuer.ts";
+import { createCertificate } from "../../base/tls/issuer.ts";
 
 /** The options of a cluster for {@linkcode underLoad}. */
 export const LOADED = { secure: true, kvConnect: {} } as const;

@@ -6,7 +6,7 @@
  */
 
 import { DkvError } from "../../../base/errors.ts";
-import type { Group } from "../../../group/group.ts";
+import type { Group } from "../../../cluster/group/group.ts";
 import type { Store } from "../../../store.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";

@@ -1,0 +1,104 @@
+/**
+ * A growing buffer for bytes that are written once and taken as a whole. The memory is reused.
+ *
+ * @module
+ */
+
+import { allocate } from "../buffer_pool.ts";
+
+const NO_BYTES = new Uint8Array(0);
+const BYTES_MIN = 4096;
+/** A larger buffer is released once its bytes were taken: there may be thousands. */
+const KEPT_BYTES_MAX = 16 * 1024;
+
+export class ByteBuffer {
+  #bytes = new Uint8Array(BYTES_MIN);
+  #length = 0;
+
+  get length(): number {
+    return this.#length;
+  }
+
+  /** The size of the buffer in memory. */
+  get capacity(): number {
+    return this.#bytes.length;
+  }
+
+  byte(value: number): void {
+    if (this.#length === this.#bytes.length) this.#grow(1);
+    this.#bytes[this.#length++] = value;
+  }
+
+  uint32(value: number): void {
+    if (this.#length + 4 > this.#bytes.length) this.#grow(4);
+    const bytes = this.#bytes;
+    bytes[this.#length++] = value >>> 24;
+    bytes[this.#length++] = value >>> 16;
+    bytes[this.#length++] = value >>> 8;
+    bytes[this.#length++] = value;
+  }
+
+  append(bytes: Uint8Array): void {
+    if (this.#length + bytes.length > this.#bytes.length) {
+      this.#grow(bytes.length);
+    }
+    this.#bytes.set(bytes, this.#length);
+    this.#length += bytes.length;
+  }
+
+  /** Appends a few bytes of another buffer, which is faster than making a view of them. */
+  appendFrom(other: ByteBuffer, start: number, end: number): void {
+    this.reserve(end - start);
+    const bytes = this.#bytes;
+    for (let at = start; at < end; at++) {
+      bytes[this.#length++] = other.#bytes[at]!;
+    }
+  }
+
+  /** Appends the code units of a latin1 string. */
+  latin1(text: string): void {
+    const { length } = text;
+    if (this.#length + length > this.#bytes.length) this.#grow(length);
+    const bytes = this.#bytes;
+    let at = this.#length;
+    for (let i = 0; i < length; i++) bytes[at++] = text.charCodeAt(i);
+    this.#length = at;
+  }
+
+  /** All bytes, valid until the next change. */
+  view(): Uint8Array {
+    return this.#bytes.subarray(0, this.#length);
+  }
+
+  /** Makes room for more bytes in one step. */
+  reserve(bytes: number): void {
+    if (this.#length + bytes > this.#bytes.length) this.#grow(bytes);
+  }
+
+  /** Returns all bytes, which never change unless the caller recycles them, and empties the buffer. */
+  take(): Uint8Array {
+    if (this.#length === 0) return NO_BYTES;
+    // A large buffer is released anyway, so it needs no copy unless much of it is unused.
+    const isHandedOver = this.capacity > KEPT_BYTES_MAX &&
+      this.#length > this.capacity * 7 / 8;
+    const taken = isHandedOver
+      ? this.view()
+      : this.#bytes.slice(0, this.#length);
+    this.clear();
+    return taken;
+  }
+
+  clear(): void {
+    this.#length = 0;
+    if (this.#bytes.length > KEPT_BYTES_MAX) {
+      this.#bytes = new Uint8Array(BYTES_MIN);
+    }
+  }
+
+  #grow(more: number): void {
+    const needed = this.#length + more;
+    const bytes = allocate(Math.max(needed, 2 * this.#bytes.length));
+    bytes.set(this.#bytes.subarray(0, this.#length));
+    this.#bytes = bytes;
+  }
+}

@@ -1,0 +1,111 @@
+/**
+ * Splits the data of a call into gRPC messages:
+ *
+ *     message   compressed (1 byte) │ length (4 bytes) │ payload
+ *
+ * @module
+ */
+
+import { DkvError } from "../errors.ts";
+import { ByteBuffer } from "./byte_buffer.ts";
+
+export const PREFIX_BYTES = 5;
+/** The reader reserves at most this many bytes for each byte of a message that has arrived. */
+const RESERVED_PER_BYTE = 7;
+
+/** The prefixes of short messages, by length: in Deno 2.9.3, even a tiny array takes 0.6 µs to allocate. */
+const PREFIXES = new Array<Uint8Array | undefined>(2048);
+
+/** What precedes an uncompressed message of so many bytes. It must not be changed. */
+export function prefixOf(length: number): Uint8Array {
+  if (length >= PREFIXES.length) return newPrefix(length);
+  return PREFIXES[length] ??= newPrefix(length);
+}
+
+function newPrefix(length: number): Uint8Array {
+  // `Uint8Array.of` is slow enough to show in profiles.
+  const prefix = new Uint8Array(PREFIX_BYTES);
+  for (let at = 1; at < PREFIX_BYTES; at++) prefix[at] = length >> 32 - 8 * at;
+  return prefix;
+}
+
+/** Decompresses one message after the other. */
+export interface Decompressor {
+  /** @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED */
+  decompress(message: Uint8Array): Uint8Array;
+}
+
+export class MessageReader {
+  readonly #bytesMax: number;
+  readonly #decompressor: Decompressor | null;
+  /** An incomplete message. Copied, because a view would keep everything received with it. */
+  #partial: ByteBuffer | null = null;
+
+  /** Without a decompressor, compressed messages are refused. */
+  constructor(bytesMax: number, decompressor: Decompressor | null = null) {
+    this.#bytesMax = bytesMax;
+    this.#decompressor = decompressor;
+  }
+
+  /** The memory that the incomplete message takes. */
+  get partialBytes(): number {
+    return this.#partial?.capacity ?? 0;
+  }
+
+  /**
+   * Returns the messages that `data` completes; they may be views of it.
+   *
+   * @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED
+   */
+  read(data: Uint8Array): Uint8Array[] {
+    let bytes = data;
+    if (this.#partial !== null) {
+      this.#partial.append(data);
+      const partial = this.#partial.view();
+      if (partial.length < PREFIX_BYTES) return [];
+      const missing = PREFIX_BYTES + this.#lengthAt(partial, 0) -
+        partial.length;
+      if (missing > 0) {
+        // Doubling would copy a large message several times. A mere prefix must not reserve memory.
+        if (missing <= RESERVED_PER_BYTE * partial.length) {
+          this.#partial.reserve(missing);
+        }
+        return [];
+      }
+      bytes = this.#partial.take();
+      this.#partial = null;
+    }
+    const messages: Uint8Array[] = [];
+    let at = 0;
+    while (bytes.length - at >= PREFIX_BYTES) {
+      const end = at + PREFIX_BYTES + this.#lengthAt(bytes, at);
+      if (end > bytes.length) break;
+      const message = bytes.subarray(at + PREFIX_BYTES, end);
+      messages.push(bytes[at] === 0 ? message : this.#decompress(message));
+      at = end;
+    }
+    if (at < bytes.length) {
+      this.#partial = new ByteBuffer();
+      this.#partial.append(bytes.subarray(at));
+    }
+    return messages;
+  }
+
+  #lengthAt(bytes: Uint8Array, at: number): number {
+    const length = (bytes[at + 1]! << 24 | bytes[at + 2]! << 16 |
+      bytes[at + 3]! << 8 | bytes[at + 4]!) >>> 0;
+    if (length <= this.#bytesMax) return length;
+    throw new DkvError(
+      "REQUEST_TOO_LARGE",
+      `The message is too large: ${length} bytes, at most ${this.#bytesMax}`,
+    );
+  }
+
+  #decompress(message: Uint8Array): Uint8Array {
+    if (this.#decompressor !== null) {
+      return this.#decompressor.decompress(message);
+    }
+    const text = "The message is compressed, which is not supported";
+    throw new DkvError("MALFORMED", text);
+  }
+}

@@ -1,0 +1,122 @@
+/**
+ * A store for express-session 1.19. It behaves like connect-redis 11.0.0.
+ * `docs/redis.md` has an example.
+ *
+ * @module
+ */
+
+// @ts-types="@types/express-session"
+import { type SessionData, Store } from "express-session";
+import type { Keyspace } from "../client.ts";
+import {
+  type AdapterOptions,
+  checkNames,
+  keysOf,
+  putFor,
+} from "./adapter_keys.ts";
+
+/** Options of {@linkcode DkvSessionStore}. The default prefix is `sess:`. */
+export interface SessionStoreOptions extends AdapterOptions {
+  /** How long a session whose cookie has no expiry time lasts after its last request. Default: a day. */
+  readonly ttlMs?: number;
+}
+
+/** Gets an error, or null and the result. Without a callback, a method returns the result as a promise. */
+export type Callback<Result> = (error: unknown, result?: Result) => void;
+
+const TTL_MS = 24 * 3600 * 1000;
+
+/** Keeps each session as JSON, until its cookie expires. */
+export class DkvSessionStore extends Store {
+  readonly #keys: Promise<Keyspace>;
+  readonly #ttlMs: number;
+
+  /** @throws {TypeError} without a client, or for an empty prefix or an unknown option. */
+  constructor(options: SessionStoreOptions) {
+    super();
+    checkNames(options, "ttlMs");
+    const { client, prefix = "sess:", ttlMs = TTL_MS } = options;
+    this.#keys = keysOf(client, prefix);
+    this.#ttlMs = ttlMs;
+  }
+
+  /** Null if there is no such session. */
+  override get(
+    id: string,
+    callback?: Callback<SessionData | null>,
+  ): Promise<SessionData | null | void> {
+    return this.#run(
+      callback,
+      async (keys) => (await keys.get(id))?.json<SessionData>() ?? null,
+    );
+  }
+
+  /** Stores a session, or deletes it if its cookie has expired. */
+  override set(
+    id: string,
+    session: SessionData,
+    callback?: Callback<void>,
+  ): Promise<void> {
+    return this.#run(callback, (keys) => {
+      const value = JSON.stringify(session);
+      return putFor(keys, { key: id, value, ttlMs: this.#ttlOf(session) });
+    });
+  }
+
+  /** Prolongs a session without storing it again. It never brings back one that was destroyed. */
+  override touch(
+    id: string,
+    session: SessionData,
+    callback?: Callback<void>,
+  ): Promise<void> {
+    return this.#run(callback, async (keys) => {
+      const ttlMs = this.#ttlOf(session);
+      await (ttlMs > 0 ? keys.expire(id, ttlMs) : keys.delete(id));
+    });
+  }
+
+  /** Deletes a session. */
+  override destroy(id: string, callback?: Callback<void>): Promise<void> {
+    return this.#run(callback, async (keys) => void await keys.delete(id));
+  }
+
+  /** Reads all sessions into memory, each with its `id`. */
+  override all(
+    callback?: Callback<SessionData[]>,
+  ): Promise<SessionData[] | void> {
+    return this.#run(callback, async (keys) => {
+      const sessions = [];
+      for await (const entry of keys.list()) {
+        sessions.push({ ...entry.json<SessionData>(), id: entry.key });
+      }
+      return sessions;
+    });
+  }
+
+  /** Counts the sessions. */
+  override length(callback?: Callback<number>): Promise<number | void> {
+    return this.#run(callback, (keys) => keys.count());
+  }
+
+  /** Deletes all sessions. */
+  override clear(callback?: Callback<void>): Promise<void> {
+    return this.#run(
+      callback,
+      async (keys) => void await keys.delete({ prefix: "" }),
+    );
+  }
+
+  #ttlOf({ cookie }: SessionData): number {
+    const expires = cookie?.expires;
+    return expires ? new Date(expires).getTime() - Date.now() : this.#ttlMs;
+  }
+
+  #run<Result>(
+    callback: Callback<Result> | undefined,
+    action: (keys: Keyspace) => Promise<Result>,
+  ): Promise<Result | void> {
+    const result = this.#keys.then(action);
+    if (callback === undefined) return result;
+    return result.then((value) => callback(null, value), callback);
+  }
+}

@@ -1,0 +1,43 @@
+/**
+ * The counter of a rate limit with fixed windows: the first hit creates it, and its TTL ends the window.
+ *
+ * @module
+ */
+
+import { afterChange } from "../../base/outcome.ts";
+import type { Entry, Keyspace } from "../client.ts";
+
+/** The hits of the current window. */
+export interface Hits {
+  readonly count: number;
+  /** When the window ends, as Unix time in milliseconds; null if it never does. */
+  readonly endMs: number | null;
+}
+
+/** Adds to the counter and reads the end of its window, in one write. A `windowMs` of 0 never ends. */
+export async function addHits(
+  keys: Keyspace,
+  { key, by, windowMs }: { key: string; by: number; windowMs: number },
+): Promise<Hits> {
+  const ttl = windowMs > 0 ? { ttlMs: Math.ceil(windowMs) } : {};
+  const { revision, results: [, read] } = await keys.atomic()
+    .increment(key, { by, ...ttl }).add({ type: "get", key }).commit();
+  // The store may have forgotten the results of a write that the client has sent twice.
+  const entry = read?.type === "get"
+    ? read.entry
+    : await afterChange(keys.get(key, { revision }), "The hit was counted");
+  return entry === null ? { count: by, endMs: Date.now() } : hitsOf(entry);
+}
+
+/** Null if no window has begun. */
+export async function readHits(
+  keys: Keyspace,
+  key: string,
+): Promise<Hits | null> {
+  const entry = await keys.get(key);
+  return entry && hitsOf(entry);
+}
+
+function hitsOf(entry: Entry): Hits {
+  return { count: Number(entry.text()), endMs: entry.expiresAtMs };
+}

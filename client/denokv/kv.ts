@@ -1,0 +1,417 @@
+/**
+ * The API of Deno KV on a dkv cluster, for Deno and Node. It sees the same data as `Deno.openKv` with the
+ * address of a node. Unlike that, it has queues and larger values, uses all nodes, and applies each write
+ * exactly once.
+ *
+ * ```ts
+ * import { openKv } from "@dkv/dkv/kv";
+ *
+ * using kv = await openKv("127.0.0.1:50051");
+ * await kv.set(["users", "ann"], { seats: 2 });
+ * console.log((await kv.get(["users", "ann"])).value);
+ * ```
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import {
+  decodeMessage,
+  DENO_KV_QUEUE,
+  DENO_KV_QUEUES,
+  queuePrefix,
+} from "../../proto/formats/queue_format.ts";
+import { checkArgument, checkOptions, CONNECT_OPTIONS } from "../arguments.ts";
+import { type Client, connect } from "../client.ts";
+import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./atomic.ts";
+import {
+  fromEntry,
+  toKey,
+  versionstampBytes,
+  versionstampOf,
+} from "./codec.ts";
+import { KvListIterator } from "./list.ts";
+import {
+  defaultSerializer,
+  deserializeWith,
+  type KvSerializer,
+} from "./serializer.ts";
+import type {
+  KvCommitResult,
+  KvConsistencyLevel,
+  KvEnqueueOptions,
+  KvEntryMaybe,
+  KvKey,
+  KvListOptions,
+  KvListSelector,
+} from "./types.ts";
+import { isTransient } from "../endpoints.ts";
+import type { Keyspace } from "../keyspace.ts";
+import type { CallOptions, ConnectOptions } from "../operation.ts";
+import type { Claim } from "../recipes/queue_claims.ts";
+import { QueueListener } from "../recipes/queue_listener.ts";
+import type { Watch } from "../watch.ts";
+
+export { KvU64 } from "./codec.ts";
+export type { AtomicOperation } from "./atomic.ts";
+export type { KvListIterator } from "./list.ts";
+export type { KvSerializer } from "./serializer.ts";
+export type * from "./types.ts";
+
+/** Options of {@linkcode openKv}. */
+export interface OpenKvOptions extends ConnectOptions {
+  /** Converts values. Required on Bun. Default: one built on `node:v8`. */
+  readonly serializer?: KvSerializer;
+  /** One of the databases under `kvConnect` in the configuration file. Default: that of the connection. */
+  readonly name?: string;
+  /** How many handlers of each `listenQueue` run at the same time. Default: 1000. */
+  readonly concurrency?: number;
+}
+
+const CONCURRENCY = 1000;
+/** A handler that calls `close` as its last step should still delete its message. */
+const CLOSE_GRACE_MS = 100;
+
+/**
+ * Opens a Deno KV database. It takes what `connect` takes: addresses or a URL, or neither.
+ *
+ * @throws {DkvError} the errors of `connect`; DATABASE_INVALID if the database has shards.
+ * @throws {TypeError} on Bun without a `serializer`.
+ */
+export async function openKv(
+  endpoints?: string | readonly string[],
+  options: OpenKvOptions = {},
+): Promise<Kv> {
+  checkOptions(options, {
+    ...CONNECT_OPTIONS,
+    serializer: "object",
+    name: "text",
+    concurrency: "count",
+  });
+  const {
+    serializer = defaultSerializer(),
+    name,
+    concurrency = CONCURRENCY,
+    ...others
+  } = options;
+  const client = await connect(endpoints, others);
+  try {
+    const { database, shards } = await client.status();
+    if (shards > 0) {
+      throw new DkvError(
+        "DATABASE_INVALID",
+        `Deno KV can't use the sharded database ${database}`,
+      );
+    }
+    return new Kv(client, {
+      name: name ?? (database || "default"),
+      serializer,
+      concurrency,
+    });
+  } catch (error) {
+    await client.close();
+    throw error;
+  }
+}
+
+/**
+ * A database with the methods of `Deno.Kv`. {@linkcode openKv} returns one. Each method throws a `TypeError`
+ * for an invalid key or value, a `DkvError` if the cluster refuses or doesn't respond within the timeout,
+ * and a `BadResource` after `close`. Calls on the same key take effect in the order in which they were made.
+ */
+export class Kv implements Disposable, AsyncDisposable {
+  readonly #client: Client;
+  readonly #options: Required<
+    Pick<OpenKvOptions, "name" | "serializer" | "concurrency">
+  >;
+  readonly #keys: Keyspace;
+  readonly #listeners: Promise<QueueListener>[] = [];
+  readonly #closing = Promise.withResolvers<void>();
+  #closed: Promise<void> | null = null;
+
+  /**
+   * Use {@linkcode openKv}.
+   *
+   * @internal
+   */
+  constructor(
+    client: Client,
+    options: Required<
+      Pick<OpenKvOptions, "name" | "serializer" | "concurrency">
+    >,
+  ) {
+    this.#client = client;
+    this.#options = options;
+    this.#keys = client.prefix(`denokv/${options.name}/`);
+  }
+
+  /** Reads a key. Value and versionstamp are null if it doesn't exist. */
+  async get<T = unknown>(
+    key: KvKey,
+    _options?: { consistency?: KvConsistencyLevel },
+  ): Promise<KvEntryMaybe<T>> {
+    const [entry] = await this.getMany<[T]>([key]);
+    return entry;
+  }
+
+  /** Reads any number of keys, all at one revision. */
+  async getMany<T extends readonly unknown[]>(
+    keys: readonly [...{ [K in keyof T]: KvKey }],
+    _options?: { consistency?: KvConsistencyLevel },
+  ): Promise<{ [K in keyof T]: KvEntryMaybe<T[K]> }> {
+    this.#checkOpen();
+    // The empty key can't be written. Nor can this one.
+    const encoded = keys.map(toKey).map((key) =>
+      key.length > 0 ? key : DENO_KV_QUEUES
+    );
+    const entries = (await this.#keys.getMany(encoded)).map((entry, at) =>
+      entry && fromEntry(entry, this.#options.serializer) ||
+      { key: keys[at]!, value: null, versionstamp: null }
+    );
+    return entries as { [K in keyof T]: KvEntryMaybe<T[K]> };
+  }
+
+  /**
+   * Stores a value of up to 1.5 MiB. With `expireIn`, no call sees it after so many milliseconds.
+   *
+   * @throws {OutcomeUnknownError} if it may or may not have been stored.
+   */
+  async set(
+    key: KvKey,
+    value: unknown,
+    options?: { expireIn?: number },
+  ): Promise<KvCommitResult> {
+    return await this.atomic().set(key, value, options)
+      .commit() as KvCommitResult;
+  }
+
+  /**
+   * Deletes a key, if it exists.
+   *
+   * @throws {OutcomeUnknownError} if it may or may not have been deleted.
+   */
+  async delete(key: KvKey): Promise<void> {
+    await this.atomic().delete(key).commit();
+  }
+
+  /**
+   * Iterates over entries in key order.
+   *
+   * @throws {RangeError} if a value can't be read.
+   */
+  list<T = unknown>(
+    selector: KvListSelector,
+    options: KvListOptions = {},
+  ): KvListIterator<T> {
+    return new KvListIterator<T>(
+      {
+        list: (options) => (this.#checkOpen(), this.#keys.list(options)),
+        decode: (entry) => fromEntry(entry, this.#options.serializer),
+      },
+      selector,
+      options,
+    );
+  }
+
+  /**
+   * Adds a message of up to 1 MiB to the queue of the database.
+   *
+   * @throws {OutcomeUnknownError} if it may or may not have been added.
+   */
+  async enqueue(
+    value: unknown,
+    options?: KvEnqueueOptions,
+  ): Promise<KvCommitResult> {
+    return await this.atomic().enqueue(value, options)
+      .commit() as KvCommitResult;
+  }
+
+  /**
+   * Calls `handler` for messages, at least once for each, and resolves when this is closed. The listeners of
+   * all programs share the messages. A handler keeps its message however long it takes. If it throws, the
+   * message is retried; if its program dies, another listener gets it after ten seconds.
+   */
+  async listenQueue<T = unknown>(
+    handler: (value: T) => Promise<void> | void,
+  ): Promise<void> {
+    if (this.#closed !== null) throw new Error("Queue already closed");
+    checkArgument("handler", { kind: "callback", value: handler });
+    const { serializer, concurrency } = this.#options;
+    const keys = this.#keys.prefix(
+      Buffer.from(DENO_KV_QUEUES + queuePrefix(DENO_KV_QUEUE), "latin1"),
+    );
+    const started = QueueListener.start(keys, {
+      concurrency,
+      handler: ({ value }) => handler(deserializeWith(serializer, value) as T),
+      undelivered: (claim, options) => this.#undelivered(claim, options),
+    });
+    this.#listeners.push(started);
+    await started;
+    await this.#closing.promise;
+  }
+
+  /** Writes the value of a message to its `keysIfUndelivered`, and deletes it. */
+  async #undelivered(claim: Claim, options: CallOptions): Promise<boolean> {
+    const { header: { keysIfUndelivered = [] }, value: data } = decodeMessage(
+      claim.value,
+    );
+    const keys = keysIfUndelivered.filter((one) => one !== "");
+    if (keys.length === 0) return false;
+    const key = Buffer.from(
+      DENO_KV_QUEUES + queuePrefix(DENO_KV_QUEUE) + claim.key,
+      "latin1",
+    );
+    const value = { encoding: "v8", data } as const;
+    try {
+      await this.#client.atomicWrite({
+        database: this.#options.name,
+        checks: [{
+          key,
+          versionstamp: versionstampBytes(versionstampOf(claim.modRevision)),
+        }],
+        mutations: [
+          { kind: "delete", key },
+          ...keys.map((
+            one,
+          ) => ({
+            kind: "set",
+            key: Buffer.from(one, "latin1"),
+            value,
+          } as const)),
+        ],
+      }, options);
+      return true;
+    } catch (error) {
+      if (hasCode(error, "REQUEST_TOO_LARGE")) return false;
+      throw error;
+    }
+  }
+
+  /** Begins a write of several changes and messages, with checks. */
+  atomic(): AtomicOperation {
+    const { name: database, serializer } = this.#options;
+    return new AtomicOperation({
+      serializer,
+      write: (
+        write,
+      ) => (this.#checkOpen(),
+        this.#client.atomicWrite({ ...write, database })),
+    });
+  }
+
+  /**
+   * Yields the entries of any number of keys: at once, and then after changes, of which it may combine
+   * several. It continues on another node if one fails, and ends when this is closed. `raw` has no effect.
+   */
+  watch<T extends readonly unknown[]>(
+    keys: readonly [...{ [K in keyof T]: KvKey }],
+    _options?: { raw?: boolean },
+  ): ReadableStream<{ [K in keyof T]: KvEntryMaybe<T[K]> }> {
+    this.#checkOpen();
+    const stop = new AbortController();
+    const states = this.#states<T>(keys, {
+      encoded: keys.map(toKey),
+      signal: stop.signal,
+    });
+    return new ReadableStream({
+      pull: async (controller) => {
+        const next = await states.next().catch((error) => {
+          if (this.#closed === null && !stop.signal.aborted) throw error;
+          return { value: undefined };
+        });
+        if (stop.signal.aborted) return;
+        if (next.value === undefined) controller.close();
+        else controller.enqueue(next.value);
+      },
+      cancel: () => stop.abort(),
+    }, { highWaterMark: 0 });
+  }
+
+  async *#states<T extends readonly unknown[]>(
+    keys: readonly [...{ [K in keyof T]: KvKey }],
+    { encoded, signal }: {
+      encoded: readonly Uint8Array[];
+      signal: AbortSignal;
+    },
+  ): AsyncGenerator<{ [K in keyof T]: KvEntryMaybe<T[K]> }, undefined> {
+    let last = "";
+    while (keys.length > 0) {
+      const watches = encoded.filter(({ length }) => length > 0)
+        .map((key) => this.#keys.watch({ key, signal }));
+      let changed = Promise.withResolvers<void>();
+      const follow = async (watch: Watch) => {
+        for await (const _ of watch) changed.resolve();
+      };
+      let failure: { error: unknown } | undefined;
+      Promise.all(watches.map(follow)).catch((error) => {
+        failure = { error };
+        changed.resolve();
+      });
+      try {
+        await Promise.all(watches.map((watch) => watch.started()));
+        while (failure === undefined) {
+          changed = Promise.withResolvers();
+          const entries = await this.getMany<T>(keys);
+          const state = entries.map(({ versionstamp }) => versionstamp ?? "-")
+            .join();
+          if (state !== last) yield entries;
+          last = state;
+          await changed.promise;
+        }
+        throw failure.error;
+      } catch (error) {
+        // Only the current state matters, so new watches do without the history.
+        const mayGoOn = error instanceof DkvError &&
+          (error.code === "REVISION_COMPACTED" || isTransient(error) ||
+            error.code === "DEADLINE_EXCEEDED");
+        if (!mayGoOn) throw error;
+      } finally {
+        for (const watch of watches) void watch.return();
+      }
+    }
+  }
+
+  /** Returns a placeholder for the last part of a key. `set` replaces it with the versionstamp of the write. */
+  commitVersionstamp(): symbol {
+    return COMMIT_VERSIONSTAMP;
+  }
+
+  /**
+   * Closes the database in the background, once pending writes have completed. It doesn't wait for
+   * handlers: the messages of those that run for another 100 ms are delivered again.
+   */
+  close(): void {
+    this.#checkOpen();
+    this[Symbol.dispose]();
+  }
+
+  /** Closes the database unless it is closed, for `using`. */
+  [Symbol.dispose](): void {
+    this.#closed ??= this.#close();
+  }
+
+  /** Also waits until it is closed, for `await using`. */
+  async [Symbol.asyncDispose](): Promise<void> {
+    await (this.#closed ??= this.#close());
+  }
+
+  async #close(): Promise<void> {
+    this.#closing.resolve();
+    await Promise.allSettled(
+      this.#listeners.map(async (started) =>
+        (await started).stop({ timeoutMs: CLOSE_GRACE_MS })
+      ),
+    );
+    await this.#client.close();
+  }
+
+  #checkOpen(): void {
+    if (this.#closed === null) return;
+    const { Deno: deno }: { Deno?: Pick<typeof Deno, "errors"> } = globalThis;
+    const error = new (deno?.errors.BadResource ?? Error)(
+      "The database is closed",
+    );
+    throw Object.assign(error, { name: "BadResource" });
+  }
+}

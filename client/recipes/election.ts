@@ -1,0 +1,191 @@
+/**
+ * Elections among programs: one leads, the others wait, and any program can observe the leader. Not
+ * to be confused with the election of the cluster's leader, in `replicate/election.ts`.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { CALL_OPTIONS, checkBytes, checkOptions } from "../arguments.ts";
+import {
+  Candidate,
+  type CandidateStore,
+  Holding,
+  isCandidate,
+  prefixOf,
+  type QueueStore,
+  WAIT_OPTIONS,
+  type WaitOptions,
+} from "./candidate.ts";
+import type { CallOptions, Value } from "../operation.ts";
+import type { Entry } from "../result.ts";
+
+/** Options of {@linkcode Election.campaign}. */
+export type CampaignOptions = WaitOptions;
+
+/**
+ * An election among programs. `Client.election` returns one.
+ *
+ * ```ts
+ * import { connect } from "@dkv/dkv";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * const election = kv.election("leader");
+ * await using leadership = await election.campaign("worker 7");
+ * console.log(`elected, with fencing token ${leadership.token}`);
+ * for await (const leader of election.observe()) {
+ *   console.log(leader === null ? "nobody leads" : `${leader.text()} leads`);
+ *   break;
+ * }
+ * ```
+ */
+export class Election {
+  /** The name that all candidates use. */
+  readonly name: string;
+  readonly #store: CandidateStore;
+
+  /**
+   * Use `Client.election`.
+   *
+   * @internal
+   */
+  constructor(name: string, store: CandidateStore) {
+    this.name = name;
+    this.#store = store;
+  }
+
+  /**
+   * Joins the election and waits until this program leads. `value` describes it to observers, for
+   * example a name or an address.
+   *
+   * @throws {DkvError} DEADLINE_EXCEEDED if it doesn't lead within `waitMs`.
+   */
+  async campaign(
+    value: Value,
+    options: CampaignOptions = {},
+  ): Promise<Leadership> {
+    checkBytes("value", value);
+    checkOptions(options, WAIT_OPTIONS);
+    const { name } = this;
+    const store = this.#store;
+    const candidate = await Candidate.win(store, { name, value, ...options });
+    return new Leadership(store, { name, candidate });
+  }
+
+  /**
+   * Returns the entry of the leader, with its description as the value; null if there is no leader.
+   */
+  async leader(options: CallOptions = {}): Promise<Entry | null> {
+    checkOptions(options, CALL_OPTIONS);
+    let leader: Entry | null = null;
+    const keys = { prefix: prefixOf(this.name), ...options };
+    for await (const entry of this.#store.list(keys)) {
+      if (!isCandidate(entry, this.name)) continue;
+      if (leader === null || entry.createRevision < leader.createRevision) {
+        leader = entry;
+      }
+    }
+    return leader;
+  }
+
+  /**
+   * Yields the entry of the current leader, and then the new entry whenever the leader or its
+   * description changes; null while there is no leader. Leaders that succeed each other quickly may
+   * be skipped. `timeoutMs` applies to each read, not to the iteration.
+   */
+  async *observe(
+    options: CallOptions = {},
+  ): AsyncGenerator<Entry | null, void, undefined> {
+    checkOptions(options, CALL_OPTIONS);
+    let last: Entry | null | undefined;
+    while (true) {
+      try {
+        for await (const leader of this.#leaders(options)) {
+          const isKnown = last !== undefined &&
+            leader?.modRevision === last?.modRevision;
+          if (!isKnown) yield last = leader;
+        }
+        return;
+      } catch (error) {
+        // Only the current leader matters, so a new watch does without the history.
+        if (!hasCode(error, "REVISION_COMPACTED")) throw error;
+      }
+    }
+  }
+
+  /** Yields the leader whenever it may have changed. */
+  async *#leaders(options: CallOptions): AsyncGenerator<Entry | null> {
+    const { signal } = options;
+    const changes = this.#store.watch({
+      prefix: prefixOf(this.name),
+      ...(signal === undefined ? {} : { signal }),
+    });
+    try {
+      await changes.started();
+      let leader = await this.leader(options);
+      yield leader;
+      for await (const { key, revision } of changes) {
+        // Changes of waiting candidates don't matter, nor do changes older than the last read.
+        const isLeader = leader === null || key === leader.key;
+        if (!isLeader || revision <= (leader?.modRevision ?? 0)) continue;
+        leader = await this.leader(options);
+        yield leader;
+      }
+    } finally {
+      await changes.return?.();
+    }
+  }
+}
+
+/**
+ * The leadership of a program that won an election. `Election.campaign` returns it.
+ *
+ * ```ts
+ * import { connect } from "@dkv/dkv";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * const leadership = await kv.election("leader").campaign("worker 7");
+ * await leadership.proclaim("worker 7, busy");
+ * if (!leadership.signal.aborted) {
+ *   await kv.atomic().guard(leadership.guard).put("plan", "…").commit();
+ * }
+ * await leadership.resign();
+ * ```
+ */
+export class Leadership extends Holding {
+  readonly #store: QueueStore;
+
+  /**
+   * Use {@linkcode Election.campaign}.
+   *
+   * @internal
+   */
+  constructor(
+    store: QueueStore,
+    { name, candidate }: { name: string; candidate: Candidate },
+  ) {
+    super(name, candidate);
+    this.#store = store;
+  }
+
+  /**
+   * Changes the description that observers see.
+   *
+   * @throws {DkvError} LEASE_NOT_FOUND if the leadership is lost.
+   */
+  async proclaim(value: Value, options: CallOptions = {}): Promise<void> {
+    checkBytes("value", value);
+    const { succeeded } = await this.#store.transact({
+      compares: [this.guard],
+      then: [{ type: "put", key: this.key, value, lease: this.lease }],
+    }, options);
+    if (succeeded) return;
+    const text = `The leadership of ${this.name} is lost`;
+    throw new DkvError("LEASE_NOT_FOUND", text);
+  }
+
+  /** Ends the leadership; the next candidate becomes the leader. */
+  async resign(options: CallOptions = {}): Promise<void> {
+    await this.leave(options);
+  }
+}

@@ -1,0 +1,85 @@
+/**
+ * Locks: one holder at a time, the others wait in a queue.
+ *
+ * @module
+ */
+
+import type { OptionKinds } from "../arguments.ts";
+import {
+  Candidate,
+  type CandidateStore,
+  Holding,
+  WAIT_OPTIONS,
+  type WaitOptions,
+} from "./candidate.ts";
+import type { CallOptions } from "../operation.ts";
+
+/** Options of {@linkcode Client.lock}. */
+export interface LockOptions extends WaitOptions {
+  /** A text that others can read as the value of the holder's key. Default: empty. */
+  readonly value?: string;
+}
+
+const { waitMs, ...others } = WAIT_OPTIONS;
+
+/** @internal */
+export const TRY_LOCK_OPTIONS = {
+  ...others,
+  value: "text",
+} as const satisfies OptionKinds<Omit<LockOptions, "waitMs">>;
+
+/** @internal */
+export const LOCK_OPTIONS = {
+  ...TRY_LOCK_OPTIONS,
+  waitMs,
+} as const satisfies OptionKinds<LockOptions>;
+
+/**
+ * A lock that this program holds. `Client.lock` acquires one.
+ *
+ * ```ts
+ * import { connect } from "@dkv/dkv";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * const lock = await kv.lock("printer", { ttlMs: 5000, waitMs: 10_000 });
+ * // A transaction with the guard changes nothing once the lock is lost.
+ * await kv.atomic().guard(lock.guard).put("printer/job", "report.pdf").commit();
+ * // Systems outside the store can refuse requests with an older token.
+ * console.log(`X-Fencing-Token: ${lock.token}`);
+ * await lock.release();
+ * ```
+ */
+export class Lock extends Holding {
+  /** Releases the lock; the next in the queue acquires it. */
+  async release(options: CallOptions = {}): Promise<void> {
+    await this.leave(options);
+  }
+}
+
+/**
+ * Waits for a lock.
+ *
+ * @internal
+ */
+export async function acquire(
+  store: CandidateStore,
+  name: string,
+  { value = "", ...options }: LockOptions,
+): Promise<Lock> {
+  const candidate = await Candidate.win(store, { name, value, ...options });
+  return new Lock(name, candidate);
+}
+
+/**
+ * Acquires a lock if it is free; returns null if it isn't.
+ *
+ * @internal
+ */
+export async function tryAcquire(
+  store: CandidateStore,
+  name: string,
+  { value = "", ...options }: Omit<LockOptions, "waitMs">,
+): Promise<Lock | null> {
+  const candidate = await Candidate.tryWin(store, { name, value, ...options });
+  return candidate && new Lock(name, candidate);
+}

@@ -1,0 +1,166 @@
+/**
+ * The verified sections of a backup file, or of a directory that `dkv backup --follow` writes:
+ *
+ * ```text
+ *   000001.base       an ordinary backup
+ *   000001.changes    incremental backups, one after the other, each of which continues the previous one
+ *   000002.base       began at the same time as 000002.changes, so the files before it can be deleted
+ *   000002.changes    the newest such file grows, and may end inside a backup
+ * ```
+ *
+ * @module
+ */
+
+import type { GroupId } from "../../store/catalogue.ts";
+import { type Header, invalidBackup } from "./frame.ts";
+import { FrameReader, TruncatedError } from "./frame_reader.ts";
+import {
+  type Contents,
+  type OnProgress,
+  scan,
+  scanNext,
+  type StoredSection,
+} from "./scan.ts";
+
+/** A search for a time reads the whole timeline of one section, so rounds are merged only for this long. */
+const MERGED_MS = 5 * 60_000;
+
+export interface ArchiveFile {
+  readonly path: string;
+  readonly number: number;
+  readonly kind: "base" | "changes";
+}
+
+export interface ArchivedSection extends StoredSection {
+  /** The Unix time at which its first backup began. */
+  readonly beganMs: number;
+  /** No later entry of the group had been acknowledged by this Unix time. */
+  confirmedMs: number;
+}
+
+export function archivePath(
+  directory: string,
+  { number, kind }: Omit<ArchiveFile, "path">,
+): string {
+  return `${directory}/${String(number).padStart(6, "0")}.${kind}`;
+}
+
+/** The files of a directory, oldest first. */
+export function archiveFiles(directory: string): ArchiveFile[] {
+  return [...Deno.readDirSync(directory)].flatMap(({ name }) => {
+    const [, digits, kind] = name.match(/^(\d{6,})\.(base|changes)$/) ?? [];
+    if (kind !== "base" && kind !== "changes") return [];
+    const path = `${directory}/${name}`;
+    return [{ path, number: Number(digits), kind } as const];
+  }).sort((a, b) => a.number - b.number || a.kind.localeCompare(b.kind));
+}
+
+export class Archive {
+  readonly path: string;
+  /** The sections of each group. */
+  readonly sections = new Map<GroupId, ArchivedSection[]>();
+  /** The sections that the next incremental backup continues. */
+  readonly heads = new Map<GroupId, ArchivedSection>();
+  readonly warnings: string[] = [];
+  /** Of the last backup; null if there is none. */
+  header: Header | null = null;
+  /** The size of the complete backups in the last file with changes. */
+  completeBytes = 0;
+
+  private constructor(path: string) {
+    this.path = path;
+  }
+
+  /**
+   * Reads and verifies a file, or all files of a directory from its oldest base on.
+   *
+   * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
+   */
+  static async read(path: string, onProgress?: OnProgress): Promise<Archive> {
+    const archive = new Archive(path);
+    const files = Deno.statSync(path).isDirectory
+      ? archiveFiles(path)
+      : [{ path, kind: "base" }];
+    for (const file of files) {
+      await using reader = FrameReader.open(file.path);
+      if (file.kind === "base") {
+        archive.#add(await scan(reader, onProgress), file.path);
+      } else if (archive.header !== null) {
+        await archive.#readChanges(reader).catch((error) => {
+          const isGrowing = error instanceof TruncatedError &&
+            file === files.at(-1);
+          if (!isGrowing) throw error;
+          archive.warnings.push(
+            `${file.path} ends with unfinished changes, which are left out`,
+          );
+        });
+      }
+    }
+    return archive;
+  }
+
+  async #readChanges(reader: FrameReader): Promise<void> {
+    this.completeBytes = 0;
+    while (await reader.hasMore()) {
+      this.#add(await scanNext(reader), reader.path);
+      this.completeBytes = reader.offset;
+    }
+  }
+
+  #add({ header, sections, missing, warnings }: Contents, path: string): void {
+    this.#checkContinues(header, path);
+    // The changes run past later bases, so that the time while a base is written is covered.
+    const movesHeads = header.isIncremental || this.header === null;
+    this.header = header;
+    this.warnings.push(...warnings);
+    for (const stored of sections) {
+      const beganMs = header.wallTimeMs;
+      const section = { ...stored, beganMs, confirmedMs: beganMs };
+      const own = this.sections.get(section.group) ?? [];
+      this.sections.set(section.group, own);
+      append(own, section);
+      if (movesHeads) this.heads.set(section.group, own.at(-1)!);
+    }
+    if (!header.isIncremental) return;
+    for (const one of missing) if (one.isDeleted) this.heads.delete(one.group);
+    const unreachable = new Set(missing.map(({ group }) => group));
+    for (const [group, head] of this.heads) {
+      if (unreachable.has(group)) continue;
+      head.confirmedMs = Math.max(head.confirmedMs, header.wallTimeMs);
+    }
+  }
+
+  #checkContinues(header: Header, path: string): void {
+    const previous = this.header;
+    if (previous === null) {
+      if (!header.isIncremental) return;
+      throw invalidBackup(path, "has only changes: name its directory");
+    }
+    if (header.clusterId !== previous.clusterId) {
+      throw invalidBackup(path, "is from another cluster than the other files");
+    }
+    if (header.round === previous.round + Number(header.isIncremental)) return;
+    throw invalidBackup(
+      path,
+      "does not continue the files before it: one of them is missing or truncated",
+    );
+  }
+}
+
+/**
+ * Adds a section to those of its group, as a part of the last one if possible. A day has 300,000 rounds,
+ * and a merged one takes only four numbers.
+ */
+function append(sections: ArchivedSection[], next: ArchivedSection): void {
+  const last = sections.at(-1);
+  const continues = last?.path === next.path && last.sinceIndex !== null &&
+    next.sinceIndex === last.end.appliedIndex &&
+    next.beganMs - last.beganMs < MERGED_MS;
+  if (!continues) return void sections.push(next);
+  for (const type of ["timeline", "versions"] as const) {
+    (last.extents[type] ??= []).push(...next.extents[type] ?? []);
+  }
+  const { end, keys } = next;
+  const confirmedMs = Math.max(last.confirmedMs, next.confirmedMs);
+  sections[sections.length - 1] = { ...last, end, keys, confirmedMs };
+}

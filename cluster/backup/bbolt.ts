@@ -1,0 +1,164 @@
+/**
+ * Reads a file of bbolt, the B+tree in which etcd keeps its state (go.etcd.io/bbolt 1.3 and 1.4, format
+ * 2, little-endian). It holds one page per level of a tree in memory.
+ *
+ * ```text
+ *   page     id u64, flags u16, count u16, overflow pages u32; then `count` elements of 16 bytes
+ *   meta     magic u32, format u32, page size u32, flags u32, root page u64, …, transaction u64
+ *   branch   offset u32, key size u32, child page u64
+ *   leaf     flags u32, offset u32, key size u32, value size u32; the offset counts from the element
+ *   bucket   a value in the root's tree: root page u64, sequence u64; with root 0, its only page follows
+ * ```
+ *
+ * Data pages have no checksums, so the caller must verify the file.
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { statSync } from "node:fs";
+import { DkvError } from "../../base/errors.ts";
+
+const MAGIC = 0xED0CDAED;
+const FORMAT = 2;
+/** The size of a page's header, of an element, and of a bucket's header. */
+const UNIT_BYTES = 16;
+/** Offsets in pages 0 and 1. */
+const META = {
+  magic: 16,
+  format: 20,
+  pageBytes: 24,
+  root: 32,
+  transaction: 64,
+  end: 80,
+} as const;
+const BRANCH = 1;
+const LEAF = 2;
+/** Each branch has at least two children, so no file is large enough for a deeper tree. */
+const DEPTH_MAX = 48;
+
+export interface BoltEntry {
+  readonly key: Buffer;
+  readonly value: Buffer;
+}
+
+/** True if the path is a file that begins like one of bbolt. */
+export function isBolt(path: string): boolean {
+  if (!statSync(path, { throwIfNoEntry: false })?.isFile()) return false;
+  const head = Buffer.alloc(META.end);
+  using file = Deno.openSync(path);
+  file.readSync(head);
+  return head.readUInt32LE(META.magic) === MAGIC;
+}
+
+/**
+ * The entries of a top-level bucket in the order of their keys; none if the bucket doesn't exist.
+ *
+ * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
+ */
+export function* readBucket(path: string, name: string): Generator<BoltEntry> {
+  using file = Deno.openSync(path);
+  const pages = new Pages(file, path);
+  for (const { key, value } of pages.entries(pages.root())) {
+    if (key.toString() !== name) continue;
+    const root = pages.slice(value, 0, UNIT_BYTES).readBigUInt64LE();
+    return yield* pages.entries(
+      root === 0n ? value.subarray(UNIT_BYTES) : pages.read(root),
+    );
+  }
+}
+
+/** The pages of a file, for one pass over a tree. */
+class Pages {
+  readonly #file: Deno.FsFile;
+  readonly #path: string;
+  readonly #fileBytes: number;
+  readonly #pageBytes: number;
+  /** A pass reads no page twice, unless the pages form a cycle. */
+  #passedBytes = 0;
+
+  constructor(file: Deno.FsFile, path: string) {
+    this.#file = file;
+    this.#path = path;
+    this.#fileBytes = file.statSync().size;
+    const meta = this.#bytesAt(0, META.end);
+    const format = meta.readUInt32LE(META.format);
+    if (format !== FORMAT) {
+      throw new DkvError(
+        "FORMAT_UNSUPPORTED",
+        `${path} has format ${format} of bbolt, but dkv reads format ${FORMAT}`,
+      );
+    }
+    this.#pageBytes = meta.readUInt32LE(META.pageBytes);
+    if (this.#pageBytes < META.end) {
+      this.#fail(`its pages have ${this.#pageBytes} bytes`);
+    }
+  }
+
+  /** The root of the tree of buckets. Transactions alternate between the two meta pages. */
+  root(): Buffer {
+    const [even, odd] = [this.read(0n), this.read(1n)];
+    const isOddNewer = odd.readBigUInt64LE(META.transaction) >
+      even.readBigUInt64LE(META.transaction);
+    return this.read((isOddNewer ? odd : even).readBigUInt64LE(META.root));
+  }
+
+  /** A page with its overflow pages. */
+  read(id: bigint): Buffer {
+    const offset = Number(id) * this.#pageBytes;
+    const first = this.#bytesAt(offset, this.#pageBytes);
+    if (first.readBigUInt64LE() !== id) this.#fail(`page ${id} has another id`);
+    const bytes = (1 + first.readUInt32LE(12)) * this.#pageBytes;
+    this.#passedBytes += bytes;
+    if (this.#passedBytes > this.#fileBytes) this.#fail("its pages overlap");
+    return bytes === first.length ? first : this.#bytesAt(offset, bytes);
+  }
+
+  *entries(page: Buffer, depth = 0): Generator<BoltEntry> {
+    const header = this.slice(page, 0, UNIT_BYTES);
+    const flags = header.readUInt16LE(8);
+    if (flags !== BRANCH && flags !== LEAF || depth > DEPTH_MAX) {
+      this.#fail(`page ${header.readBigUInt64LE()} is not part of a tree`);
+    }
+    const { length: end } = this.slice(
+      page,
+      0,
+      (1 + header.readUInt16LE(10)) * UNIT_BYTES,
+    );
+    for (let at = UNIT_BYTES; at < end; at += UNIT_BYTES) {
+      if (flags === BRANCH) {
+        yield* this.entries(this.read(page.readBigUInt64LE(at + 8)), depth + 1);
+        continue;
+      }
+      const start = at + page.readUInt32LE(at + 4);
+      const key = this.slice(page, start, page.readUInt32LE(at + 8));
+      yield {
+        key,
+        value: this.slice(page, start + key.length, page.readUInt32LE(at + 12)),
+      };
+    }
+  }
+
+  slice(page: Buffer, start: number, bytes: number): Buffer {
+    if (start + bytes > page.length) {
+      this.#fail("an entry extends beyond its page");
+    }
+    return page.subarray(start, start + bytes);
+  }
+
+  #bytesAt(offset: number, length: number): Buffer {
+    const endsEarly = () =>
+      this.#fail(`it ends before byte ${offset + length}`);
+    if (offset + length > this.#fileBytes) endsEarly();
+    const bytes = Buffer.alloc(length);
+    this.#file.seekSync(offset, Deno.SeekMode.Start);
+    for (let at = 0; at < length;) {
+      at += this.#file.readSync(bytes.subarray(at)) ?? endsEarly();
+    }
+    return bytes;
+  }
+
+  #fail(reason: string): never {
+    throw new DkvError("BACKUP_INVALID", `${this.#path} is damaged: ${reason}`);
+  }
+}

@@ -1,0 +1,251 @@
+/**
+ * A chain is a full state of a group and the changes that follow it without a gap. Replaying it up to
+ * a time or a revision gives the group's state at that point.
+ *
+ * @module
+ */
+
+import { isLease } from "../../proto/formats/deadline.ts";
+import { Reader } from "../../base/protobuf.ts";
+import {
+  decodeEvents,
+  ORIGIN,
+  type Point,
+  type SettingRow,
+  type TimelineEvent,
+} from "../disk/timeline_block.ts";
+import { Block, packedBlocks } from "../disk/version_block.ts";
+import type { LeaseRow } from "../../store/leases.ts";
+import type { VersionRow } from "../../store/rows.ts";
+import type { ArchivedSection } from "./archive.ts";
+import { FrameReader } from "./frame_reader.ts";
+import type { DataType } from "./scan.ts";
+
+const PAGE_LEASES = 4096;
+
+/** The end of a replay. */
+export interface Stop extends Point {
+  /** True if `revision` is not the last one of the entry at `appliedIndex`. */
+  readonly isInsideEntry?: boolean;
+}
+
+/** The chains in the sections of one group, oldest first. Each runs as far as it can. */
+export function chainsOf(sections: readonly ArchivedSection[]): Chain[] {
+  return sections.filter(({ sinceIndex }) => !sinceIndex)
+    .map((first) => new Chain(first, sections))
+    .sort((a, b) => a.start.appliedIndex - b.start.appliedIndex);
+}
+
+export class Chain {
+  readonly start: Point;
+  /** The chain has the state at every Unix time from `fromMs` to `throughMs`. */
+  readonly fromMs: number;
+  readonly throughMs: number;
+  readonly #sections: ArchivedSection[];
+
+  constructor(first: ArchivedSection, all: readonly ArchivedSection[]) {
+    const isFull = first.sinceIndex === null;
+    this.start = isFull ? first.end : ORIGIN;
+    // Entries from before `dkv upgrade finalize` have no time.
+    this.fromMs = isFull ? first.end.wallTimeMs || first.beganMs : 0;
+    this.#sections = [first];
+    let throughMs = 0;
+    for (const section of all) {
+      const { appliedIndex } = this.end;
+      if (section.end.appliedIndex > appliedIndex) {
+        if ((section.sinceIndex ?? Infinity) > appliedIndex) continue;
+        this.#sections.push(section);
+      }
+      throughMs = Math.max(throughMs, section.confirmedMs);
+    }
+    this.throughMs = Math.max(throughMs, this.end.wallTimeMs);
+  }
+
+  get end(): Point {
+    return this.#sections.at(-1)!.end;
+  }
+
+  /**
+   * The last entry that the leader stamped at or before a time. A wrong clock must spoil only its own
+   * period, so the search goes backwards, and skips the sections that are known to begin later.
+   */
+  async stopAtTime(wallTimeMs: number): Promise<Stop> {
+    const isEarly = (point: Point) => point.wallTimeMs <= wallTimeMs;
+    const sections = this.#sections.filter((_, at, all) =>
+      at === 0 || all[at - 1]!.confirmedMs <= wallTimeMs
+    );
+    const at = sections.findLastIndex(({ end }) => isEarly(end));
+    let stop = sections[at]?.end ?? this.start;
+    for await (const point of pointsOf(sections.slice(at + 1))) {
+      if (point.appliedIndex > stop.appliedIndex && isEarly(point)) {
+        stop = point;
+      }
+    }
+    return stop;
+  }
+
+  /** The moment in which the group reached a revision. */
+  async stopAtRevision(revision: number): Promise<Stop> {
+    if (revision === this.start.revision) return this.start;
+    const section = this.#sections.find(({ end }) => end.revision >= revision);
+    let entry = this.end;
+    for await (const point of pointsOf(section ? [section] : [])) {
+      if (point.revision < revision) continue;
+      entry = point;
+      break;
+    }
+    return { ...entry, revision, isInsideEntry: entry.revision > revision };
+  }
+
+  /** The section in which a replay ends. */
+  sectionOf(stop: Stop): ArchivedSection {
+    return this.#through(stop).at(-1)!;
+  }
+
+  async *versions(stop: Stop): AsyncGenerator<VersionRow[]> {
+    let last = 0;
+    for await (const body of bodies(this.#through(stop), "versions")) {
+      const page: VersionRow[] = [];
+      for (const columns of packedBlocks(body)) {
+        for (const row of new Block(columns, "The backup").versions()) {
+          // Sections overlap where blocks do, and where a base was written meanwhile.
+          if (row.position <= last || row.position > stop.position) continue;
+          last = row.position;
+          if (row.revision <= stop.revision) page.push(row);
+        }
+      }
+      if (page.length > 0) yield page;
+    }
+  }
+
+  /** Users, roles and the catalogue. */
+  async settings(
+    stop: Stop,
+  ): Promise<{ isAuthEnabled: boolean; rows: SettingRow[] }> {
+    const rows = new Map<string, SettingRow>();
+    let isAuthEnabled = false;
+    const apply = (event: TimelineEvent) => {
+      if (event.type === "auth") isAuthEnabled = event.isEnabled;
+      if (event.type !== "putRow" && event.type !== "removeRow") return;
+      const id = `${event.row.kind} ${event.row.name}`;
+      if (event.type === "putRow") rows.set(id, event.row);
+      else rows.delete(id);
+    };
+    for await (const body of bodies(this.#sections, "settings")) {
+      eventsOf(body).forEach(apply);
+    }
+    await this.#replay(stop, apply);
+    return { isAuthEnabled, rows: [...rows.values()] };
+  }
+
+  /** Streams the leases and renewals of a full state. A replay keeps them in memory. */
+  async *leases(stop: Stop): AsyncGenerator<LeaseRow[]> {
+    if (stop.appliedIndex === this.start.appliedIndex) {
+      return yield* this.#firstLeases();
+    }
+    const leases = new Map<bigint, LeaseRow>();
+    for await (const page of this.#firstLeases()) {
+      for (const row of page) leases.set(row.lease, row);
+    }
+    // The timeline doesn't say when in an entry a lease began or ended, but its keys do.
+    const uncertain = new Set<bigint>();
+    await this.#replay(stop, (event, index) => {
+      const isDivided = stop.isInsideEntry && index === stop.appliedIndex;
+      if (event.type === "putLease") {
+        const { lease } = event.row;
+        const isNew = isLease(lease) && !leases.has(lease);
+        if (isDivided && isNew) uncertain.add(lease);
+        leases.set(lease, event.row);
+      } else if (event.type === "removeLease") {
+        // A renewal whose version was replaced does no harm.
+        if (!isDivided) leases.delete(event.lease);
+        else if (isLease(event.lease)) uncertain.add(event.lease);
+      }
+    });
+    for (const id of await this.#withoutKeys(uncertain, stop)) {
+      leases.delete(id);
+    }
+    const rows = [...leases.values()];
+    while (rows.length > 0) yield rows.splice(-PAGE_LEASES);
+  }
+
+  async *#firstLeases(): AsyncGenerator<LeaseRow[]> {
+    for await (const body of bodies(this.#sections, "leases")) {
+      yield eventsOf(body).filter((event) => event.type === "putLease")
+        .map(({ row }) => row).toArray();
+    }
+  }
+
+  async #withoutKeys(leases: Set<bigint>, stop: Stop): Promise<Set<bigint>> {
+    if (leases.size === 0) return leases;
+    const attached = new Map<string, bigint>();
+    for await (const page of this.versions(stop)) {
+      for (const { key, lease } of page) {
+        if (leases.has(lease)) attached.set(key, lease);
+        else attached.delete(key);
+      }
+    }
+    return leases.difference(new Set(attached.values()));
+  }
+
+  /** Calls `apply` once for each effect of the entries after the start, with the index of its entry. */
+  async #replay(
+    stop: Stop,
+    apply: (event: TimelineEvent, index: number) => void,
+  ): Promise<void> {
+    let last = this.start.appliedIndex;
+    let effects: TimelineEvent[] = [];
+    for await (const body of bodies(this.#through(stop), "timeline")) {
+      for (const event of eventsOf(body)) {
+        if (event.type !== "entry") {
+          effects.push(event);
+          continue;
+        }
+        const index = event.point.appliedIndex;
+        if (index > stop.appliedIndex) return;
+        if (index > last) effects.forEach((effect) => apply(effect, index));
+        last = Math.max(last, index);
+        effects = [];
+      }
+    }
+  }
+
+  #through({ appliedIndex }: Stop): ArchivedSection[] {
+    const at = this.#sections.findIndex(({ end }) =>
+      end.appliedIndex >= appliedIndex
+    );
+    return this.#sections.slice(0, at + 1);
+  }
+}
+
+/** The points after the entries of some sections. Sections may overlap. */
+async function* pointsOf(
+  sections: readonly ArchivedSection[],
+): AsyncGenerator<Point> {
+  for await (const body of bodies(sections, "timeline")) {
+    for (const event of eventsOf(body)) {
+      if (event.type === "entry") yield event.point;
+    }
+  }
+}
+
+/** The bodies of the frames of one type, verified again. */
+async function* bodies(
+  sections: readonly ArchivedSection[],
+  wanted: DataType,
+): AsyncGenerator<Uint8Array> {
+  for (const { path, extents: { [wanted]: bounds = [] } } of sections) {
+    for (let at = 0; at < bounds.length; at += 2) {
+      const extent = { start: bounds[at]!, end: bounds[at + 1]! };
+      await using reader = FrameReader.open(path, extent);
+      while (reader.offset < extent.end) {
+        const { type, body } = await reader.frame();
+        if (type === wanted) yield body;
+      }
+    }
+  }
+}
+
+function eventsOf(body: Uint8Array): Generator<TimelineEvent> {
+  return decodeEvents(new Reader(body, "The backup", "BACKUP_INVALID"));
+}

@@ -1,0 +1,252 @@
+/**
+ * Reads a snapshot of etcd as a backup of the database `default`. `etcdctl snapshot save` writes a bbolt
+ * file, followed by its SHA-256 digest. The buckets are those of etcd 3.5.30:
+ *
+ * ```text
+ *   key                    revision u64, "_", index u64, and "t" for a delete ─▶ mvccpb.KeyValue
+ *   lease                  id ─▶ leasepb.Lease
+ *   authUsers, authRoles   name ─▶ authpb.User, authpb.Role
+ *   auth, meta             name ─▶ a flag or a number
+ * ```
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { createHash } from "node:crypto";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { ProtoCodec } from "../../base/proto_codec.ts";
+import { Reader } from "../../base/protobuf.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue_change.ts";
+import { RECORDS } from "../../store/records.ts";
+import type { UserRow } from "../../store/users.ts";
+import {
+  type Backup,
+  type BackupGroup,
+  type BackupLease,
+  type BackupVersion,
+  pagesOf,
+} from "./backup.ts";
+import { readBucket } from "./bbolt.ts";
+
+const DIGEST_BYTES = 32;
+const REVISION_BYTES = 17;
+/** In place of a hash. No password matches it. */
+const NO_MATCH = "!";
+
+/** etcd's messages, with the names that dkv's records have. */
+const MESSAGES = new ProtoCodec({
+  KeyValue: [
+    [1, "key", "latin1"],
+    [2, "createRevision", "int64"],
+    [4, "version", "int64"],
+    [5, "value", "bytes"],
+    [6, "lease", "bigint"],
+  ],
+  Lease: [[1, "lease", "bigint"], [2, "ttlSeconds", "int64"], [
+    3,
+    "remainingSeconds",
+    "int64",
+  ]],
+  User: [
+    [2, "password", "latin1"],
+    [3, "roles", "latin1", "repeated"],
+    [4, "options", "UserOptions"],
+  ],
+  UserOptions: [[1, "noPassword", "bool"]],
+  Role: [[2, "permissions", "Permission", "repeated"]],
+  Permission: [[1, "access", ["read", "write", "readWrite"]], [
+    2,
+    "key",
+    "latin1",
+  ], [3, "rangeEnd", "latin1"]],
+}, { unknownFields: "skip" });
+
+/**
+ * Verifies the digest and decodes every record once. Passwords keep their bcrypt hashes.
+ *
+ * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED, REQUEST_TOO_LARGE
+ */
+export async function openEtcdSnapshot(path: string): Promise<Backup> {
+  const digest = await verifiedDigest(path);
+  // A snapshot records no time.
+  const wallTimeMs = (await Deno.stat(path)).mtime?.getTime() ?? Date.now();
+  const auth = settingsOf(path, "auth");
+  const leases = new Set(leasesOf(path).map(({ lease }) => lease)).add(0n);
+  const { revision, keys } = survey(path);
+  const group: BackupGroup = {
+    id: DEFAULT,
+    revision,
+    newestRevision: revision,
+    keys,
+    wallTimeMs,
+    versions: () =>
+      pagesOf(
+        // etcd keeps a key whose lease is missing, and it never expires.
+        lastPerRevision(versionsOf(path)).map((one) =>
+          leases.has(one.lease) ? one : { ...one, lease: 0n }
+        ),
+        ({ key, value }) => key.length + value.length,
+      ),
+    leases: () => pagesOf(leasesOf(path), () => 0),
+  };
+  return {
+    clusterId: `etcd-${digest.slice(0, 16)}`,
+    wallTimeMs,
+    isAuthEnabled: auth.get("authEnabled")?.[0] === 1,
+    users: [...usersOf(path)],
+    databases: [{
+      name: DEFAULT,
+      isSharded: false,
+      replicas: 0,
+      quota: UNLIMITED,
+      groups: [group],
+    }],
+    warnings: [],
+  };
+}
+
+async function verifiedDigest(path: string): Promise<string> {
+  const file = await Deno.open(path);
+  let left = (await file.stat()).size - DIGEST_BYTES;
+  const hash = createHash("sha256");
+  let stored = "";
+  for await (const piece of file.readable) {
+    const data = piece.subarray(0, Math.max(0, left));
+    left -= data.length;
+    hash.update(data);
+    stored += Buffer.from(piece.subarray(data.length)).toString("hex");
+  }
+  if (hash.digest("hex") === stored) return stored;
+  throw new DkvError(
+    "BACKUP_INVALID",
+    `${path} is a file of etcd, but doesn't end with its checksum. It is truncated, damaged, or ` +
+      'copied from a data directory: make a snapshot with "etcdctl snapshot save"',
+  );
+}
+
+/** Finds the revision and the number of keys, in constant memory. */
+function survey(path: string): { revision: number; keys: number } {
+  const meta = settingsOf(path, "meta");
+  const compacted = numberOf(meta.get("finishedCompactRev"));
+  let revision = 1;
+  let keys = 0;
+  for (const one of versionsOf(path)) {
+    if (one.revision < revision) {
+      throw new DkvError(
+        "BACKUP_INVALID",
+        `${path} is damaged: revision ${one.revision} follows ${revision}`,
+      );
+    }
+    revision = one.revision;
+    // etcd accepts more with a higher --max-request-bytes.
+    const bytes = one.key.length + one.value.length;
+    if (bytes > LIMITS.commandBytesMax) {
+      throw new DkvError(
+        "REQUEST_TOO_LARGE",
+        `${path} has ${bytes} bytes in the key ${
+          JSON.stringify(one.key.slice(0, 200))
+        } at revision ${revision}, ` +
+          `at most ${LIMITS.commandBytesMax}: delete it in etcd, and compact`,
+      );
+    }
+    // Compaction leaves one put of each key that existed then.
+    if (one.type === "delete") keys -= Number(revision > compacted);
+    else if (revision <= compacted || one.version === 1) keys++;
+  }
+  // Compaction may have removed the newest revision, if that was a delete.
+  revision = Math.max(
+    revision,
+    compacted,
+    numberOf(meta.get("scheduledCompactRev")),
+  );
+  return { revision, keys };
+}
+
+function* versionsOf(path: string): Generator<BackupVersion> {
+  type Stored = Omit<BackupVersion, "revision" | "type">;
+  for (const { key, value } of readBucket(path, "key")) {
+    // `etcdutl snapshot restore --bump-revision` writes a revision without a record, and compacts up to it.
+    if (value.length === 0) continue;
+    yield {
+      revision: numberOf(key),
+      type: key.length > REVISION_BYTES ? "delete" : "put",
+      ...MESSAGES.read<Stored>(readerOf(path, value), "KeyValue"),
+    };
+  }
+}
+
+/**
+ * Keeps the last change of each key in a revision, because the store allows only one. etcd 3.5.30 accepts a
+ * put and a delete of the same key if they are in two nested transactions.
+ */
+function* lastPerRevision(
+  versions: Iterable<BackupVersion>,
+): Generator<BackupVersion> {
+  const byKey = new Map<string, BackupVersion>();
+  let revision = 0;
+  for (const one of versions) {
+    if (one.revision !== revision) {
+      yield* byKey.values();
+      byKey.clear();
+      revision = one.revision;
+    }
+    byKey.set(one.key, one);
+  }
+  yield* byKey.values();
+}
+
+function* leasesOf(path: string): Generator<BackupLease> {
+  type Stored = { lease: bigint; ttlSeconds: number; remainingSeconds: number };
+  for (const { value } of readBucket(path, "lease")) {
+    const { lease, ttlSeconds, remainingSeconds } = MESSAGES.read<Stored>(
+      readerOf(path, value),
+      "Lease",
+    );
+    // etcd stores the remaining time only if it was started with lease checkpoints.
+    const remainingMs = 1000 * (remainingSeconds || ttlSeconds);
+    yield { lease, ttlMs: 1000 * ttlSeconds, remainingMs, isPrivate: false };
+  }
+}
+
+function* usersOf(path: string): Generator<UserRow> {
+  type Stored = { password?: string; options?: { noPassword: boolean } | null };
+  for (const [kind, message] of [["role", "Role"], ["user", "User"]] as const) {
+    for (const { key, value } of readBucket(path, `auth${message}s`)) {
+      const fields = MESSAGES.read<Stored>(readerOf(path, value), message);
+      // In dkv, a user without a hash can never get a password. In etcd, only one with this option.
+      if (!fields.options?.noPassword) fields.password ||= NO_MATCH;
+      const data = RECORDS.encode(message, fields);
+      if (
+        key.length > LIMITS.userNameBytesMax ||
+        data.length > LIMITS.userBytesMax
+      ) {
+        throw new DkvError(
+          "REQUEST_TOO_LARGE",
+          `${path} has a ${kind} with ${key.length} bytes in its name and ${data.length} in its record, ` +
+            `at most ${LIMITS.userNameBytesMax} and ${LIMITS.userBytesMax}: delete it in etcd`,
+        );
+      }
+      yield { kind, name: key.toString("latin1"), data };
+    }
+  }
+}
+
+function settingsOf(path: string, bucket: string): Map<string, Buffer> {
+  return new Map(
+    readBucket(path, bucket).map(({ key, value }) => [key.toString(), value]),
+  );
+}
+
+/** The big-endian number in the first 8 bytes; 0 if there is none. */
+function numberOf(bytes: Buffer | undefined): number {
+  return bytes === undefined || bytes.length < 8
+    ? 0
+    : Number(bytes.readBigUInt64BE());
+}
+
+function readerOf(path: string, record: Buffer): Reader {
+  return new Reader(record, `record of ${path}`, "BACKUP_INVALID");
+}

@@ -1,0 +1,241 @@
+/**
+ * Keeps a directory (`archive.ts`) up to date: appends an incremental backup several times a second,
+ * writes a new base now and then, and deletes the files that the retention period no longer needs.
+ *
+ * @module
+ */
+
+import { setTimeout as delay } from "node:timers/promises";
+import { DkvError } from "../../base/errors.ts";
+import { syncDirectory } from "../../base/files.ts";
+import type { GroupId } from "../../store/catalogue.ts";
+import { Archive, archiveFiles, archivePath } from "./archive.ts";
+import { formatTime } from "./frame.ts";
+import { type BackupRequest, FULL_BACKUP } from "./request.ts";
+import { copyBackup, FILE_MODE, saveBackup, type Saved } from "./save.ts";
+import type { Cursor } from "./section.ts";
+
+/** The pause between two rounds. It grows with their duration, which grows with the number of groups. */
+const PAUSE_MS = { min: 250, max: 2000 };
+/** A new base is written this many times per retention period. */
+const BASES_PER_RETENTION = 4;
+const BASE_RETRY_MS = 60_000;
+
+export interface FollowOptions {
+  /** Every moment of this period before now stays restorable. */
+  readonly retainMs: number;
+  /** Requests a backup from the cluster. */
+  fetch(
+    request: BackupRequest,
+    signal?: AbortSignal,
+  ): AsyncIterable<Uint8Array>;
+  /** True if a later request may succeed after this error. */
+  isTransient(error: DkvError): boolean;
+  log(text: string): void;
+  /** Stops following, after a last round. */
+  readonly signal: AbortSignal;
+}
+
+/**
+ * Creates the directory or resumes it, and returns after the signal. It outlasts outages of the cluster.
+ *
+ * @throws {DkvError} CONFIG_INVALID if another process writes to the directory; BACKUP_INVALID if it is
+ * damaged; IDENTITY_MISMATCH if it belongs to another cluster; UPGRADE_REQUIRED; any error of the first base
+ */
+export async function follow(
+  directory: string,
+  options: FollowOptions,
+): Promise<void> {
+  Deno.mkdirSync(directory, { recursive: true, mode: 0o700 });
+  using lock = openForAppend(`${directory}/lock`);
+  if (!lock.tryLockSync(true)) {
+    const text = `Another dkv backup --follow is writing to ${directory}`;
+    throw new DkvError("CONFIG_INVALID", text);
+  }
+  for (const { name } of Deno.readDirSync(directory)) {
+    if (/^\d+\.base\.\w+\.partial$/.test(name)) {
+      Deno.removeSync(`${directory}/${name}`);
+    }
+  }
+  const files = archiveFiles(directory);
+  if (!files.some(({ kind }) => kind === "base")) {
+    const number = (files.at(-1)?.number ?? 0) + 1;
+    const path = archivePath(directory, { number, kind: "base" });
+    await saveBackup(options.fetch(FULL_BACKUP, options.signal), { path });
+    options.log(`saved the base ${path}`);
+  }
+  await using follower = new Follower(await Archive.read(directory), options);
+  await follower.run();
+}
+
+class Follower implements AsyncDisposable {
+  readonly #directory: string;
+  readonly #options: FollowOptions;
+  readonly #clusterId: string;
+  readonly #cursors = new Map<GroupId, Cursor>();
+  /** The cluster forgets the name of a deleted group. */
+  readonly #names = new Map<GroupId, string>();
+  readonly #disposed = new AbortController();
+  #round: number;
+  /** The file that gets the changes, its number, and the size of its complete backups. */
+  #file: Deno.FsFile;
+  #number: number;
+  #bytes: number;
+  #nextBaseMs: number;
+  #base: Promise<void> = Promise.resolve();
+  #status = "";
+
+  constructor(archive: Archive, options: FollowOptions) {
+    this.#directory = archive.path;
+    this.#options = options;
+    ({ clusterId: this.#clusterId, round: this.#round } = archive.header!);
+    for (const [group, { name, end }] of archive.heads) {
+      this.#cursors.set(group, end);
+      this.#names.set(group, name);
+    }
+    const files = archiveFiles(archive.path);
+    const last = files.at(-1)!;
+    this.#number = last.number;
+    this.#bytes = last.kind === "changes" ? archive.completeBytes : 0;
+    this.#file = this.#openChanges();
+    this.#file.truncateSync(this.#bytes);
+    const base = files.findLast(({ kind }) => kind === "base")!;
+    this.#nextBaseMs = completedMs(base.path) + this.#baseIntervalMs;
+  }
+
+  async run(): Promise<void> {
+    const { signal } = this.#options;
+    while (!signal.aborted) {
+      const startMs = performance.now();
+      if (await this.#appendRound()) {
+        if (Date.now() >= this.#nextBaseMs) this.#beginBase();
+        this.#prune();
+      }
+      const tookMs = performance.now() - startMs;
+      const pauseMs = Math.min(Math.max(PAUSE_MS.min, tookMs), PAUSE_MS.max);
+      await delay(pauseMs, null, { signal }).catch(() => {});
+    }
+    await this.#appendRound();
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#disposed.abort();
+    await this.#base;
+    this.#file.close();
+  }
+
+  /** Returns true if the round reached all groups. */
+  async #appendRound(): Promise<boolean> {
+    const { fetch, isTransient } = this.#options;
+    let saved: Saved;
+    try {
+      const request = { ...this.#request, cursors: this.#cursors };
+      const chunks = fetch({ ...request, round: this.#round + 1 });
+      saved = await copyBackup(chunks, { sink: this.#file });
+    } catch (error) {
+      await this.#file.truncate(this.#bytes);
+      if (!(error instanceof DkvError && isTransient(error))) throw error;
+      this.#report("waiting for the cluster", error.message);
+      return false;
+    }
+    await this.#file.syncData();
+    this.#advance(saved);
+    const waiting = saved.missing.filter(({ isDeleted }) => !isDeleted);
+    const names = waiting.map(({ name }) => name).join(", ");
+    if (names === "") this.#report("following");
+    else this.#report(`waiting for ${names}`, waiting[0]!.reason);
+    return names === "";
+  }
+
+  #advance({ bytes, sections, missing }: Saved): void {
+    this.#round++;
+    this.#bytes += bytes;
+    for (const { group, name, sinceIndex, end } of sections) {
+      const cursor = this.#cursors.get(group);
+      if (sinceIndex === null && cursor !== undefined) {
+        this.#options.log(
+          `gap: the cluster no longer has the changes of ${name} after revision ${cursor.revision}. ` +
+            `It was copied again at revision ${end.revision}, ${
+              formatTime(end.wallTimeMs)
+            }`,
+        );
+      }
+      this.#cursors.set(group, end);
+      this.#names.set(group, name);
+    }
+    for (const { group, isDeleted } of missing) {
+      const cursor = this.#cursors.get(group);
+      if (!isDeleted || cursor === undefined) continue;
+      const name = this.#names.get(group);
+      this.#options.log(
+        `${name} was deleted. It is saved up to revision ${cursor.revision}`,
+      );
+      this.#cursors.delete(group);
+      this.#names.delete(group);
+    }
+  }
+
+  /** The rounds continue meanwhile, in a new file. */
+  #beginBase(): void {
+    const { fetch, log } = this.#options;
+    this.#file.close();
+    const number = ++this.#number;
+    this.#file = this.#openChanges();
+    this.#bytes = 0;
+    this.#nextBaseMs = Infinity;
+    const path = archivePath(this.#directory, { number, kind: "base" });
+    const { signal } = this.#disposed;
+    this.#base = saveBackup(fetch(this.#request, signal), { path }).then(() => {
+      log(`saved the base ${path}`);
+      this.#nextBaseMs = Date.now() + this.#baseIntervalMs;
+    }, ({ message }: Error) => {
+      if (!signal.aborted) log(`could not save a new base: ${message}`);
+      const retryMs = Math.min(BASE_RETRY_MS, this.#baseIntervalMs);
+      this.#nextBaseMs = Date.now() + retryMs;
+    });
+  }
+
+  /** Deletes the files before the newest base that is older than the retention period. */
+  #prune(): void {
+    const horizonMs = Date.now() - this.#options.retainMs;
+    const files = archiveFiles(this.#directory);
+    const first = files.findLastIndex(({ kind, path }) =>
+      kind === "base" && completedMs(path) <= horizonMs
+    );
+    // Oldest first, so that a crash leaves no hole.
+    for (const { path } of files.slice(0, Math.max(0, first))) {
+      Deno.removeSync(path);
+      syncDirectory(this.#directory);
+    }
+  }
+
+  #report(status: string, reason?: string): void {
+    if (status === this.#status) return;
+    this.#status = status;
+    this.#options.log(reason === undefined ? status : `${status}: ${reason}`);
+  }
+
+  #openChanges(): Deno.FsFile {
+    const name = { number: this.#number, kind: "changes" } as const;
+    const file = openForAppend(archivePath(this.#directory, name));
+    syncDirectory(this.#directory);
+    return file;
+  }
+
+  get #request(): BackupRequest {
+    return { ...FULL_BACKUP, clusterId: this.#clusterId, round: this.#round };
+  }
+
+  get #baseIntervalMs(): number {
+    return this.#options.retainMs / BASES_PER_RETENTION;
+  }
+}
+
+function openForAppend(path: string): Deno.FsFile {
+  return Deno.openSync(path, { create: true, append: true, mode: FILE_MODE });
+}
+
+/** Copying a directory can only make its bases seem newer, which keeps them longer. */
+function completedMs(basePath: string): number {
+  return Deno.statSync(basePath).mtime?.getTime() ?? Date.now();
+}

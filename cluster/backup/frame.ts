@@ -1,0 +1,188 @@
+/**
+ * The format of a backup.
+ *
+ * ```text
+ *   backup    "dkv backup\n" │ header │ (section │ missing │ warning)… │ trailer │ etcd's digest, if any
+ *   section   section │ (settings │ leases │ timeline │ versions)… │ sectionEnd
+ *   frame     type (1 byte) │ length (4) │ CRC-32 of the body (4) │ CRC-32 of these 9 bytes (4) │ body
+ * ```
+ *
+ * A section holds one group: its full state, or its changes since an earlier section. A section without
+ * an end is void, so a node can start over with another replica in the middle of a stream.
+ *
+ * Descriptions are JSON. Data keeps the encoding of the nodes' files (`cluster/disk/version_block.ts`,
+ * `cluster/disk/timeline_block.ts`), so a node does no work per key. Integers in the prefix are big-endian.
+ *
+ * @module
+ */
+
+import { crc32 } from "node:zlib";
+import { toBuffer } from "../../base/bytes.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { Writer } from "../../base/protobuf.ts";
+import type { Point } from "../disk/timeline_block.ts";
+import type { GroupId } from "../../store/catalogue.ts";
+
+/** Every later format must keep the magic, the header frame and its `format`. */
+export const FORMAT = 1;
+export const MAGIC: Uint8Array = new TextEncoder().encode("dkv backup\n");
+export const PREFIX_BYTES = 13;
+/** Offsets in the prefix. It has its own checksum, so that a damaged length never looks like a truncation. */
+const AT = { type: 0, length: 1, bodyCrc: 5, prefixCrc: 9 } as const;
+/**
+ * etcdctl 3.5 accepts a snapshot only if it has a multiple of this size, followed by 32 bytes: its
+ * SHA-256 (`hasChecksum` in client/v3/snapshot).
+ */
+const SECTOR_BYTES = 512;
+
+export interface Header {
+  readonly format: number;
+  /** The release of dkv that wrote the backup. */
+  readonly release: string;
+  readonly clusterId: string;
+  /** The backup has every write that was acknowledged before this Unix time. */
+  readonly wallTimeMs: number;
+  /** The number of groups, for progress bars. */
+  readonly groups: number;
+  /** True if it continues an earlier backup. It then omits the groups that haven't changed. */
+  readonly isIncremental: boolean;
+  /** Numbers the incremental backups of a directory. A base has the number of the last one before it. */
+  readonly round: number;
+  /** True if padding and a SHA-256 follow the trailer. */
+  readonly hasDigest: boolean;
+}
+
+/** Names a group for programs and for people: `g7` and `events#3`. */
+export interface GroupName {
+  readonly group: GroupId;
+  readonly name: string;
+}
+
+export interface Section extends GroupName {
+  /** The section has the changes after this log index; null if it has the full state. */
+  readonly sinceIndex: number | null;
+  /** The last entry that the section includes. */
+  readonly end: Point;
+  readonly keys: number;
+}
+
+/** A group that was deleted, or that an incremental or offline backup could not read. */
+export interface Missing extends GroupName {
+  readonly isDeleted: boolean;
+  readonly reason: string;
+}
+
+/** The frames with a JSON body. */
+export interface Descriptions {
+  readonly header: Header;
+  readonly section: Section;
+  readonly sectionEnd: null;
+  readonly missing: Missing;
+  readonly warning: string;
+  /** The CRC-32 of the prefixes of all earlier frames, which detects lost and reordered ones. */
+  readonly trailer: number;
+}
+
+/** The type byte is the index in this list. */
+const TYPES = [
+  "header",
+  "section",
+  "sectionEnd",
+  "missing",
+  "warning",
+  "trailer",
+  "settings",
+  "leases",
+  "timeline",
+  "versions",
+] as const;
+
+export type FrameType = typeof TYPES[number];
+
+/** An encoded frame with its prefix. */
+export type Frame = Uint8Array;
+
+const BLANK_PREFIX = new Uint8Array(PREFIX_BYTES);
+const writer = new Writer();
+const encoder = new TextEncoder();
+
+export function describe<Type extends keyof Descriptions>(
+  type: Type,
+  description: Descriptions[Type],
+): Frame {
+  return frameOf(type, encoder.encode(JSON.stringify(description)));
+}
+
+export function frameOf(type: FrameType, body: Uint8Array): Frame {
+  writer.reset(PREFIX_BYTES + body.length);
+  writer.raw(BLANK_PREFIX);
+  writer.raw(body);
+  const frame = toBuffer(writer.finish());
+  frame.writeUInt8(TYPES.indexOf(type), AT.type);
+  frame.writeUInt32BE(frame.length - PREFIX_BYTES, AT.length);
+  frame.writeUInt32BE(crc32(frame.subarray(PREFIX_BYTES)), AT.bodyCrc);
+  frame.writeUInt32BE(prefixCrc(frame), AT.prefixCrc);
+  return frame;
+}
+
+/** The checksum of a frame's prefix. For the trailer, it continues the one of the earlier frames. */
+export function prefixCrc(frame: Frame, earlier = 0): number {
+  return crc32(frame.subarray(0, AT.prefixCrc), earlier);
+}
+
+/** Null if the prefix is damaged. */
+export function decodePrefix(
+  bytes: Uint8Array,
+): { type: FrameType; bodyBytes: number; bodyCrc: number } | null {
+  const prefix = toBuffer(bytes);
+  const type = TYPES[prefix.readUInt8(AT.type)];
+  const bodyBytes = prefix.readUInt32BE(AT.length);
+  const isValid = type !== undefined &&
+    bodyBytes <= LIMITS.backupFrameBytesMax &&
+    prefixCrc(prefix) === prefix.readUInt32BE(AT.prefixCrc);
+  if (!isValid) return null;
+  return { type, bodyBytes, bodyCrc: prefix.readUInt32BE(AT.bodyCrc) };
+}
+
+/** The bytes of a backup with these frames, without etcd's digest. */
+export async function* encodeBackup(
+  header: Header,
+  frames: AsyncIterable<Frame> | Iterable<Frame>,
+): AsyncGenerator<Uint8Array> {
+  let checksum = 0;
+  const counted = (frame: Frame) => {
+    checksum = prefixCrc(frame, checksum);
+    return frame;
+  };
+  yield MAGIC;
+  yield counted(describe("header", header));
+  for await (const frame of frames) yield counted(frame);
+  yield describe("trailer", checksum);
+}
+
+/** The number of zeros between a backup of this size and etcd's digest. */
+export function paddingBytes(backupBytes: number): number {
+  return (SECTOR_BYTES - backupBytes % SECTOR_BYTES) % SECTOR_BYTES;
+}
+
+/** The groups of a database with their names. */
+export function groupNames(
+  database: { name: string; isSharded: boolean; groups: readonly GroupId[] },
+): GroupName[] {
+  const { name, isSharded, groups } = database;
+  return groups.map((group, shard) => ({
+    group,
+    name: isSharded ? `${name}#${shard}` : name,
+  }));
+}
+
+/** `problem` completes a sentence that begins with the path. */
+export function invalidBackup(path: string, problem: string): DkvError {
+  return new DkvError("BACKUP_INVALID", `${path} ${problem}`);
+}
+
+/** A Unix time as `--at` takes it. */
+export function formatTime(wallTimeMs: number): string {
+  return new Date(wallTimeMs).toISOString();
+}

@@ -1,0 +1,242 @@
+/**
+ * Makes a backup from the data directories of stopped nodes: the newest copy of each group, with a
+ * warning for everything that is or may be missing. The warnings stay in the backup.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { RELEASE } from "../../base/version.ts";
+import { ORIGIN, type SettingRow } from "../disk/timeline_block.ts";
+import type { Store } from "../../store.ts";
+import {
+  DEFAULT,
+  type GroupId,
+  type GroupPlacement,
+} from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue_change.ts";
+import { decodeRow, RECORDS } from "../../store/records.ts";
+import {
+  describe,
+  encodeBackup,
+  FORMAT,
+  formatTime,
+  type Frame,
+  type GroupName,
+  groupNames,
+} from "./frame.ts";
+import { databasesIn } from "./open.ts";
+import { fullSection, settingsFrames } from "./section.ts";
+import {
+  type ReplicaCopy,
+  type Settings,
+  StoppedNode,
+} from "./stopped_node.ts";
+
+/** The newest copy of a group, after its replay. */
+interface Newest extends Disposable {
+  readonly copy: ReplicaCopy;
+  readonly store: Store;
+  /** The hosts whose copies have their logs. */
+  readonly witnesses: readonly string[];
+}
+
+/**
+ * Yields the bytes of the backup. A group without an intact copy is saved as empty, and listed as missing.
+ * The memory is that of a node with `default` and the largest other group.
+ *
+ * @param scratch An empty directory with space for those two groups, the larger one twice.
+ * @throws {DkvError} CONFIG_INVALID if a directory is not that of a stopped node; IDENTITY_MISMATCH if they
+ * are from different clusters; BACKUP_INCOMPLETE if they have no data; FORMAT_UNSUPPORTED
+ */
+export async function* offlineBackup(
+  directories: readonly string[],
+  scratch: string,
+): AsyncGenerator<Uint8Array> {
+  using cleanup = new DisposableStack();
+  const warnings = new Set<string>();
+  const nodes = directories.map((path) =>
+    cleanup.use(
+      new StoppedNode(path, {
+        scratch: Deno.makeTempDirSync({ dir: scratch }),
+        warn: (text) => warnings.add(text),
+      }),
+    )
+  );
+  if (nodes.every(({ groups }) => groups.length === 0)) {
+    const text = `There is no data in ${directories.join(", ")}`;
+    throw new DkvError("BACKUP_INCOMPLETE", text);
+  }
+  yield* new Salvage(nodes, warnings).bytes();
+}
+
+class Salvage {
+  readonly #nodes: readonly StoppedNode[];
+  readonly #outdated: ReadonlySet<StoppedNode>;
+  readonly #warnings: Set<string>;
+
+  constructor(nodes: readonly StoppedNode[], warnings: Set<string>) {
+    this.#nodes = nodes;
+    this.#outdated = new Set(
+      nodes.filter((one) => nodes.some((other) => one.isOutdatedFor(other))),
+    );
+    this.#warnings = warnings;
+  }
+
+  async *bytes(): AsyncGenerator<Uint8Array> {
+    using main = this.#newest(DEFAULT);
+    const known = this.#settingsOf(main);
+    const settings = {
+      ...known,
+      rows: [...known.rows, ...this.#orphans(known)],
+    };
+    const groups = databasesIn(settings.rows).flatMap(groupNames);
+    yield* encodeBackup({
+      format: FORMAT,
+      release: RELEASE,
+      clusterId: settings.state.clusterId,
+      wallTimeMs: Math.max(...this.#nodes.map(({ writtenMs }) => writtenMs)),
+      groups: groups.length,
+      isIncremental: false,
+      round: 0,
+      hasDigest: false,
+    }, this.#frames(groups, { main, settings }));
+  }
+
+  *#frames(
+    groups: readonly GroupName[],
+    { main, settings }: { main: Newest | null; settings: Settings },
+  ): Generator<Frame> {
+    const placements = new Map(
+      settings.rows.filter(({ kind }) => kind === "group").map((
+        row,
+      ) => [row.name, row.data]),
+    );
+    for (const name of groups) {
+      const isMain = name.group === DEFAULT;
+      using other = isMain ? null : this.#newest(name.group);
+      const newest = isMain ? main : other;
+      if (newest === null || newest.store.isRestoring) {
+        const reason = newest === null
+          ? "no directory has an intact copy"
+          : "its restore had not finished";
+        yield* this.#lost({ ...name, reason }, isMain ? settings : null);
+        continue;
+      }
+      const { store, copy: { storage } } = newest;
+      const { voters, votersOutgoing } = storage.configuration.configuration;
+      const hosts = isMain
+        ? [voters, votersOutgoing]
+        : hostsOf(placements.get(name.group));
+      this.#checkWitnesses(newest, { ...name, hosts });
+      const source = { ...name, store, rows: storage.rows };
+      yield* fullSection(source, isMain ? settings.rows : []);
+    }
+    for (const node of this.#nodes) node.checkUnchanged();
+    for (const text of this.#warnings) yield describe("warning", text);
+  }
+
+  #newest(group: GroupId): Newest | null {
+    let best = null as ReplicaCopy | null;
+    const witnesses: string[] = [];
+    for (const node of this.#nodes) {
+      const copy = node.open(group);
+      if (copy === null) continue;
+      if (copy.hasLog && !this.#outdated.has(node)) witnesses.push(node.host);
+      const isNewer = best === null ||
+        (copy.last.term - best.last.term || copy.last.index - best.last.index) >
+          0;
+      using older = isNewer ? best : copy;
+      if (isNewer) best = copy;
+      if (older !== null) checkSameCluster(older, best!);
+    }
+    if (best === null) return null;
+    const copy = best;
+    const dispose = () => copy[Symbol.dispose]();
+    return { copy, store: copy.replay(), witnesses, [Symbol.dispose]: dispose };
+  }
+
+  #settingsOf(main: Newest | null): Settings {
+    if (main !== null) {
+      const { rows } = main.copy.storage;
+      const { state } = main.store;
+      return { rows: [...rows.users(), ...rows.catalogueRows()], state };
+    }
+    const [settings] = this.#nodes.map((node) => node.salvageSettings())
+      .sort((a, b) => b.state.appliedIndex - a.state.appliedIndex);
+    this.#warnings.add(
+      settings!.rows.some(({ kind }) => kind === "user")
+        ? "Users and roles come from a damaged file, and may lack their last changes"
+        : "No users or roles were found",
+    );
+    return settings!;
+  }
+
+  /** A database for each group that is newer than the catalogue. Older unlisted ones were deleted. */
+  #orphans({ rows, state }: Settings): SettingRow[] {
+    const listed = rows.filter(({ kind }) => kind === "group").map(({ name }) =>
+      name
+    );
+    const unlisted = new Set(this.#nodes.flatMap(({ groups }) => groups))
+      .difference(new Set([DEFAULT, ...listed]));
+    return [...unlisted].filter((id) => Number(id.slice(1)) > state.lastGroup)
+      .map((id) => {
+        const name = `recovered-${id}`;
+        this.#warnings.add(
+          `The name of the database or shard in ${id}.db is lost: it is saved as ${name}`,
+        );
+        const database = { groups: [id], replicas: 3, quota: UNLIMITED };
+        return {
+          kind: "database",
+          name,
+          data: RECORDS.encode("Database", database),
+        };
+      });
+  }
+
+  /** An empty section, so that the other shards, or the users, can be restored. */
+  *#lost(
+    { reason, ...name }: GroupName & { reason: string },
+    settings: Settings | null,
+  ): Generator<Frame> {
+    this.#warnings.add(`All keys of ${name.name} are missing: ${reason}`);
+    yield describe("missing", { ...name, isDeleted: false, reason });
+    const end = { ...ORIGIN, revision: settings?.state.revision ?? 1 };
+    yield describe("section", { ...name, sinceIndex: null, end, keys: 0 });
+    if (settings !== null) yield* settingsFrames(settings.rows, settings.state);
+    yield describe("sectionEnd", null);
+  }
+
+  /** Warns if the absent replicas were a majority, which could acknowledge writes by itself. */
+  #checkWitnesses(
+    { store, copy, witnesses }: Newest,
+    { name, hosts }: GroupName & { hosts: readonly (readonly string[])[] },
+  ): void {
+    const absent = new Set(hosts.flat()).difference(new Set(witnesses));
+    const [voters = []] = hosts;
+    if (voters.length > 0 && 2 * absent.size <= voters.length) return;
+    const { revision, wallTimeMs } = store.state;
+    const time = wallTimeMs === 0 ? "" : ` (${formatTime(wallTimeMs)})`;
+    const others = [...absent].sort().join(", ") || "other nodes";
+    this.#warnings.add(
+      `${name} may lack writes after revision ${revision}${time}: ${copy.node.path} ends there, ` +
+        `and the logs of ${others} are not available`,
+    );
+  }
+}
+
+/** The current and the former hosts in the row of a group. */
+function hostsOf(row: Uint8Array | undefined): string[][] {
+  if (row === undefined) return [];
+  const { replicas, former } = decodeRow<GroupPlacement>("GroupPlacement", row);
+  return [replicas, former].map((some) => some.map(({ host }) => host));
+}
+
+function checkSameCluster(a: ReplicaCopy, b: ReplicaCopy): void {
+  const [one, other] = [a, b].map(({ storage }) =>
+    storage.storeState.clusterId
+  );
+  if (one === other || one === "" || other === "") return;
+  const text = `${a.node.path} and ${b.node.path} are from different clusters`;
+  throw new DkvError("IDENTITY_MISMATCH", text);
+}

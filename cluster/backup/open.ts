@@ -1,0 +1,288 @@
+/**
+ * Opens a backup file, a snapshot of etcd, or a directory of `dkv backup --follow` at a point in time.
+ *
+ * @module
+ */
+
+import {
+  isLease,
+  leaseOfDeadline,
+  renewedPosition,
+} from "../../proto/formats/deadline.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import type { SettingRow } from "../disk/timeline_block.ts";
+import { type Database, DEFAULT } from "../../store/catalogue.ts";
+import { UNLIMITED } from "../../store/catalogue_change.ts";
+import { decodeRow } from "../../store/records.ts";
+import type { UserRow } from "../../store/users.ts";
+import { Archive } from "./archive.ts";
+import type {
+  Backup,
+  BackupDatabase,
+  BackupGroup,
+  BackupVersion,
+} from "./backup.ts";
+import { isBolt } from "./bbolt.ts";
+import { openEtcdSnapshot } from "./etcd_snapshot.ts";
+import { type Chain, chainsOf, type Stop } from "./chain.ts";
+import {
+  formatTime,
+  type GroupName,
+  groupNames,
+  invalidBackup,
+} from "./frame.ts";
+
+/** Default: the newest state of all databases. */
+export interface OpenOptions {
+  /** Unix time. Each group ends with the last entry that its leader stamped at or before it. */
+  readonly atMs?: number | undefined;
+  /** A revision of `database`, or of `default`. The other groups end at the time of that revision. */
+  readonly atRevision?: number | undefined;
+  /** Leaves out the other databases. */
+  readonly database?: string | undefined;
+}
+
+/** The end of one group's replay. */
+interface Target {
+  readonly chain: Chain;
+  readonly stop: Stop;
+}
+
+const MAIN: GroupName = { group: DEFAULT, name: DEFAULT };
+
+/**
+ * Verifies all checksums, and returns the contents.
+ *
+ * @throws {DkvError} BACKUP_INVALID if it is damaged or truncated; FORMAT_UNSUPPORTED if it is too new;
+ * BACKUP_INCOMPLETE if it lacks the time or revision; DATABASE_NOT_FOUND; DATABASE_INVALID for a revision
+ * of a sharded database
+ */
+export async function openBackup(
+  path: string,
+  options: OpenOptions = {},
+): Promise<Backup> {
+  if (!isBolt(path)) return await backupOf(await Archive.read(path), options);
+  const { atMs, atRevision, database = DEFAULT } = options;
+  if ((atMs ?? atRevision) === undefined && database === DEFAULT) {
+    return await openEtcdSnapshot(path);
+  }
+  throw new DkvError(
+    "BACKUP_INCOMPLETE",
+    `${path} is a snapshot of etcd, with one state of the database ${DEFAULT}`,
+  );
+}
+
+/** Like {@linkcode openBackup}, for an archive that has been read. */
+export async function backupOf(
+  archive: Archive,
+  options: OpenOptions = {},
+): Promise<Backup> {
+  const { path, header } = archive;
+  if (header === null) throw invalidBackup(path, "has no complete backup");
+  const { atRevision, database: only } = options;
+  const exact = atRevision === undefined
+    ? null
+    : await findRevision(archive, { name: only ?? DEFAULT, atRevision });
+  const atMs = exact?.atMs ?? options.atMs;
+  const targetOf = async (name: GroupName) =>
+    name.group === exact?.group
+      ? exact
+      : await findTime(archive, { ...name, atMs });
+  const warnings = [...archive.warnings];
+  const main = await targetOf(MAIN).catch((error) => {
+    // A gap in `default` must not prevent the restore of another database.
+    const chain = chainsOf(archive.sections.get(DEFAULT) ?? []).findLast((
+      { fromMs },
+    ) => fromMs <= (atMs ?? 0));
+    const isOther = (only ?? DEFAULT) !== DEFAULT;
+    if (!hasCode(error, "BACKUP_INCOMPLETE") || !isOther || !chain) throw error;
+    warnings.push(
+      `Settings and users are those of ${formatTime(chain.throughMs)}`,
+    );
+    return { chain, stop: chain.end };
+  });
+  const { rows, isAuthEnabled } = await main.chain.settings(main.stop);
+  const databases: BackupDatabase[] = [];
+  for (const database of databasesIn(rows)) {
+    if (only !== undefined && database.name !== only) continue;
+    const isSaved = database.groups.every((id) => archive.sections.has(id));
+    if (!isSaved && atMs === undefined) {
+      warnings.push(`Database ${database.name} is not in the backup`);
+      continue;
+    }
+    const groups: BackupGroup[] = [];
+    for (const name of groupNames(database)) {
+      const target = await targetOf(name);
+      const { throughMs } = target.chain;
+      if (atMs === undefined && throughMs < header.wallTimeMs) {
+        warnings.push(`${name.name} ends early, at ${formatTime(throughMs)}`);
+      }
+      groups.push(groupOf(archive, target));
+    }
+    databases.push({ ...database, groups });
+  }
+  const namesakes = periodsNamed(archive, only);
+  const periods = namesakes.join(", and another one ");
+  if (databases.length === 0) {
+    const time = atMs === undefined ? "" : ` at ${formatTime(atMs)}`;
+    const advice = periods && `, only ${periods}. Choose a moment with --at`;
+    const text = `${path} has no database ${only}${time}${advice}`;
+    throw new DkvError("DATABASE_NOT_FOUND", text);
+  }
+  if (namesakes.length > 1 && options.atMs === undefined) {
+    warnings.push(
+      `Several databases had the name ${only}: one ${periods}. To choose one, use --at`,
+    );
+  }
+  return {
+    isAuthEnabled,
+    clusterId: header.clusterId,
+    wallTimeMs: atMs ?? header.wallTimeMs,
+    users: rows.filter((row): row is UserRow => /^(user|role)$/.test(row.kind)),
+    databases,
+    warnings,
+  };
+}
+
+/** The databases in the rows of a catalogue, sorted by name, without those of unfinished restores. */
+export function databasesIn(rows: readonly SettingRow[]): Database[] {
+  const databases = rows.filter(({ kind }) => kind === "database")
+    .map(({ name, data }) => ({
+      ...decodeRow<Database>("Database", data),
+      name,
+    }));
+  // `default` has a row only if it has had a quota.
+  if (!databases.some(({ name }) => name === DEFAULT)) {
+    const settings = { isSharded: false, replicas: 0, quota: UNLIMITED };
+    databases.push({ name: DEFAULT, groups: [DEFAULT], ...settings });
+  }
+  return databases.filter(({ isRestoring }) => !isRestoring).sort((a, b) =>
+    a.name < b.name ? -1 : 1
+  );
+}
+
+/** The periods to which a group can be restored, for people. */
+export function describePeriods(archive: Archive, group: string): string {
+  const periods: [fromMs: number, throughMs: number][] = [];
+  for (const chain of chainsOf(archive.sections.get(group) ?? [])) {
+    const { fromMs, throughMs } = chain;
+    const last = periods.at(-1);
+    if (last && fromMs <= last[1]) last[1] = Math.max(last[1], throughMs);
+    else periods.push([fromMs, throughMs]);
+  }
+  return periods.map(([fromMs, throughMs]) => {
+    const from = fromMs === 0 ? "its creation" : formatTime(fromMs);
+    return `from ${from} to ${formatTime(throughMs)}`;
+  }).join(" and ");
+}
+
+/** The periods of each database that has had a name. */
+function periodsNamed(archive: Archive, name: string | undefined): string[] {
+  return [...archive.sections]
+    .filter(([, [first]]) => first?.name.replace(/#0$/, "") === name)
+    .map(([group]) => describePeriods(archive, group));
+}
+
+async function findTime(
+  archive: Archive,
+  { group, name, atMs }: GroupName & { atMs: number | undefined },
+): Promise<Target> {
+  const chain = chainsOf(archive.sections.get(group) ?? []).findLast((one) =>
+    atMs === undefined || one.fromMs <= atMs && atMs <= one.throughMs
+  );
+  if (chain) return { chain, stop: await chain.stopAtTime(atMs ?? Infinity) };
+  const periods = describePeriods(archive, group);
+  throw new DkvError(
+    "BACKUP_INCOMPLETE",
+    atMs === undefined || periods === ""
+      ? `${archive.path} does not have ${name}`
+      : `${archive.path} does not have ${name} at ${
+        formatTime(atMs)
+      }, only ${periods}. Choose another moment, or another database with --database`,
+  );
+}
+
+/** If several databases have had the name, this takes the newest one with the revision. */
+async function findRevision(
+  archive: Archive,
+  { name, atRevision }: { name: string; atRevision: number },
+): Promise<Target & { group: string; atMs: number }> {
+  const named = (wanted: string) =>
+    [...archive.sections.values()].filter(([first]) => first?.name === wanted);
+  const chains = named(name).flatMap(chainsOf);
+  if (chains.length === 0) {
+    throw named(`${name}#0`).length === 0
+      ? new DkvError(
+        "DATABASE_NOT_FOUND",
+        `${archive.path} has no database ${name}`,
+      )
+      : new DkvError(
+        "DATABASE_INVALID",
+        `Each shard of ${name} has its own revisions: choose a time instead`,
+      );
+  }
+  const chain = chains.findLast(({ start, end }) =>
+    start.revision <= atRevision && atRevision <= end.revision
+  );
+  if (chain === undefined) {
+    const ranges = chains.map((one) =>
+      `${one.start.revision} to ${one.end.revision}`
+    );
+    throw new DkvError(
+      "BACKUP_INCOMPLETE",
+      `${archive.path} does not have revision ${atRevision} of ${name}, only ${
+        ranges.join(" and ")
+      }`,
+    );
+  }
+  const stop = await chain.stopAtRevision(atRevision);
+  const { group, beganMs } = chain.sectionOf(stop);
+  // The revision of a base can be much older than the bases of the other groups.
+  const atMs = Math.max(stop.wallTimeMs, stop === chain.start ? beganMs : 0);
+  return { chain, stop, group, atMs };
+}
+
+function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
+  const { group: id, keys, beganMs } = chain.sectionOf(stop);
+  return {
+    id,
+    keys,
+    revision: stop.revision,
+    newestRevision: archive.sections.get(id)!
+      .reduce((newest, { end }) => Math.max(newest, end.revision), 0),
+    wallTimeMs: stop.wallTimeMs || beganMs,
+    versions: () => renewedVersions(chain, stop),
+    async *leases() {
+      for await (const page of chain.leases(stop)) {
+        yield page.filter(({ lease }) => isLease(lease)).map(
+          ({ lease, ttlMs, deadlineMs, isPrivate }) => {
+            const remainingMs = Math.max(0, deadlineMs - stop.timeMs);
+            return { lease, ttlMs, remainingMs, isPrivate };
+          },
+        );
+      }
+    },
+  };
+}
+
+/** The versions of a replay, each with its last deadline. A restore gives them new positions. */
+async function* renewedVersions(
+  chain: Chain,
+  stop: Stop,
+): AsyncGenerator<BackupVersion[]> {
+  const renewals = new Map<number, number>();
+  for await (const page of chain.leases(stop)) {
+    for (const { lease, deadlineMs } of page) {
+      const position = renewedPosition(lease);
+      if (position !== null) renewals.set(position, deadlineMs);
+    }
+  }
+  for await (const page of chain.versions(stop)) {
+    yield page.map((row) => {
+      const deadlineMs = renewals.get(row.position);
+      return deadlineMs === undefined
+        ? row
+        : { ...row, lease: leaseOfDeadline(deadlineMs) };
+    });
+  }
+}

@@ -1,0 +1,276 @@
+/**
+ * Sends a backup to a running cluster, as the steps of `store/restore.ts`. Only a few blocks are in
+ * memory at a time.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { KIB, MIB } from "../../base/limits.ts";
+import { randomHex } from "../../base/random.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import { swapDatabases } from "../../proto/formats/denokv_keys.ts";
+import { decodeRow } from "../../store/records.ts";
+import { encodeVersions } from "../../store/restore_block.ts";
+import type { RestoreStep, StepOf } from "../../store/restore_step.ts";
+import type { User, UserRow } from "../../store/users.ts";
+import type { Backup, BackupDatabase, BackupGroup } from "./backup.ts";
+
+/** The connection to one group. */
+export interface GroupConnection extends AsyncDisposable {
+  /** Resolves when the group has applied the step. Retries while a node or a leader is missing. */
+  send(step: RestoreStep): Promise<void>;
+}
+
+export interface RestoreOptions {
+  /** Connects to a database, or to a shard such as `events#3`. */
+  readonly connect: (name: string) => Promise<GroupConnection>;
+  /** The revision from which all groups continue: see {@linkcode revisionAfter}. */
+  readonly revision: number;
+  readonly enablesAuthentication: boolean;
+  /** Called once the databases are hidden, with 0, and then with the number of versions in each block. */
+  readonly onProgress: (versions: number) => void;
+  /** Called before the last step, which shows the databases. */
+  readonly onCommit?: () => void;
+}
+
+/** A replica applies a block in a few milliseconds, during which its other databases wait. */
+const BLOCK_BYTES = 256 * KIB;
+/** An upper bound for the encoding of a lease, or of a version or user besides its name and value. */
+const RECORD_OVERHEAD_BYTES = 48;
+const BLOCKS_IN_FLIGHT = 4;
+const GROUPS_IN_FLIGHT = 4;
+const USER_BYTES_PER_STEP = MIB;
+
+const CLOCK_ORIGIN_MS = Date.UTC(2020, 0);
+/** More than a group can make. The store accepts the resulting revisions until 2091. */
+const REVISIONS_PER_MS = 1000;
+/** The distance that etcd's documentation suggests for `etcdutl snapshot restore --bump-revision`. */
+const REVISION_GAP = 1_000_000_000;
+
+/**
+ * The revision from which a restored cluster continues. Clients may have seen revisions that the backup
+ * doesn't have, even those of an earlier restore of the same file. No fixed distance covers these, so the
+ * revision is the time in microseconds, which advances faster than any group.
+ */
+export function revisionAfter(backup: Backup, nowMs: number): number {
+  const newest = backup.databases.flatMap(({ groups }) => groups)
+    .reduce((max, { newestRevision }) => Math.max(max, newestRevision), 0);
+  const byClock = (nowMs - CLOCK_ORIGIN_MS) * REVISIONS_PER_MS;
+  if (byClock > newest) return byClock;
+  // This clock is slow, or the revisions have been raised beyond it.
+  const ageMs = Math.max(0, Math.floor(nowMs - backup.wallTimeMs));
+  return newest + REVISION_GAP + ageMs * REVISIONS_PER_MS;
+}
+
+/**
+ * Reduces a backup to one of its databases, under the name `as`. Users and roles belong to the whole
+ * cluster, so only the access tokens of the database remain, and only if it keeps its name.
+ *
+ * @throws {DkvError} DATABASE_INVALID
+ */
+export function onlyDatabase(
+  backup: Backup,
+  { database, as }: { database: BackupDatabase; as: string },
+): Backup {
+  const { name, isSharded } = database;
+  const users = backup.users.filter(({ kind, data }) => {
+    if (kind !== "user" || as !== name) return false;
+    const access = decodeRow<User>("User", data).databaseAccess;
+    return access !== undefined &&
+      (access.isInCatalogue ? access.database : DEFAULT) === name;
+  });
+  if (isSharded && as === DEFAULT) {
+    throw new DkvError(
+      "DATABASE_INVALID",
+      `Database ${name} has shards, which ${DEFAULT} can't have`,
+    );
+  }
+  // Deno KV can't use a sharded database.
+  const groups = as === name || isSharded
+    ? database.groups
+    : database.groups.map((group) => withSwappedKeys(group, [name, as]));
+  const databases = [{ ...database, name: as, groups }];
+  return { ...backup, databases, users, isAuthEnabled: false };
+}
+
+/** The keys of Deno KV contain the name of their database. */
+function withSwappedKeys(
+  group: BackupGroup,
+  names: readonly [string, string],
+): BackupGroup {
+  return {
+    ...group,
+    leases: () => group.leases(),
+    async *versions() {
+      for await (const page of group.versions()) {
+        yield page.map((one) => ({
+          ...one,
+          key: swapDatabases(one.key, names),
+        }));
+      }
+    },
+  };
+}
+
+/**
+ * Restores all databases and users of a backup. After a failure the databases stay hidden, and another
+ * call starts over.
+ *
+ * @throws {DkvError} RESTORE_REFUSED if it would overwrite data, or another restore takes over
+ */
+export async function restoreBackup(
+  backup: Backup,
+  options: RestoreOptions,
+): Promise<void> {
+  const { connect, revision, onProgress } = options;
+  const id = randomHex(16);
+  const own = backup.databases.find(({ name }) => name === DEFAULT);
+  const others = backup.databases.filter((one) => one !== own);
+  await using cluster = await connect(DEFAULT);
+  const databases = others.map((one) => ({
+    ...one,
+    shards: one.groups.map(() => ({ hosts: [] })),
+  }));
+  await cluster.send({ type: "begin", id, databases, ...own && { revision } });
+  onProgress(0);
+  const shards = others.flatMap(({ name, groups }) =>
+    groups.map((group, at) => ({ name: `${name}#${at}`, group, blocks: 0 }))
+  );
+  const main = own && { group: own.groups[0]!, blocks: 0 };
+  await forEachShard(shards, async (shard) => {
+    await using to = await connect(shard.name);
+    await to.send({ type: "begin", id, revision, databases: [] });
+    await load(shard, { to, id, onProgress, contents: versionBlocks });
+  });
+  if (main) {
+    await load(main, { to: cluster, id, onProgress, contents: versionBlocks });
+  }
+  // Leases come last: they run once they are loaded, and nobody can renew them until the end.
+  await forEachShard(shards, async (shard) => {
+    await using to = await connect(shard.name);
+    await load(shard, { to, id, onProgress, contents: leaseBlocks });
+    await to.send({ ...BARE_COMMIT, id, blocks: shard.blocks });
+  });
+  if (main) {
+    await load(main, { to: cluster, id, onProgress, contents: leaseBlocks });
+  }
+  const users = [
+    ...divide(backup.users, {
+      bytesMax: USER_BYTES_PER_STEP,
+      bytesOf: userBytes,
+    }),
+  ];
+  for (const some of users.slice(0, -1)) {
+    await cluster.send({ type: "addUsers", users: some });
+  }
+  options.onCommit?.();
+  await cluster.send({
+    type: "commit",
+    id,
+    ...main && { blocks: main.blocks },
+    databases: others.map(({ name }) => name),
+    users: users.at(-1) ?? [],
+    secret: options.enablesAuthentication ? randomHex(32) : "",
+    quota: own?.quota ?? null,
+  });
+}
+
+const BARE_COMMIT = {
+  type: "commit",
+  databases: [],
+  users: [],
+  secret: "",
+  quota: null,
+} as const;
+
+async function forEachShard<Shard>(
+  shards: readonly Shard[],
+  visit: (shard: Shard) => Promise<void>,
+): Promise<void> {
+  const shared = shards.values();
+  await Promise.all(Array.from({ length: GROUPS_IN_FLIGHT }, async () => {
+    for (const shard of shared) await visit(shard);
+  }));
+}
+
+/** The contents of blocks, each with its number of versions. */
+type Blocks = AsyncGenerator<
+  Pick<StepOf<"load">, "value" | "leases"> & { versions: number }
+>;
+
+/** Sends the next blocks of a group, a few at a time, and counts them in `target`. */
+async function load(
+  target: { readonly group: BackupGroup; blocks: number },
+  { to, id, onProgress, contents }:
+    & { to: GroupConnection; id: string; contents(group: BackupGroup): Blocks }
+    & Pick<RestoreOptions, "onProgress">,
+): Promise<void> {
+  const inFlight: Promise<void>[] = [];
+  for await (const { versions, ...content } of contents(target.group)) {
+    const block = target.blocks++;
+    const step = { type: "load", id, block, ...content } as const;
+    const previous = inFlight.at(-1);
+    const loaded = to.send(step).catch(async (error) => {
+      if (!hasCode(error, "SEQUENCE_STALE")) throw error;
+      await previous; // This block has overtaken it.
+      await to.send(step);
+    }).then(() => onProgress(versions));
+    loaded.catch(() => {}); // It is awaited below, in the order of the blocks.
+    if (inFlight.push(loaded) === BLOCKS_IN_FLIGHT) await inFlight.shift();
+  }
+  for (const loaded of inFlight) await loaded;
+}
+
+async function* versionBlocks(group: BackupGroup): Blocks {
+  const bytesOf = ({ key, value }: { key: string; value: Uint8Array }) =>
+    key.length + value.length;
+  for await (const page of group.versions()) {
+    for (const some of divide(page, { bytesMax: BLOCK_BYTES, bytesOf })) {
+      yield { value: encodeVersions(some), leases: [], versions: some.length };
+    }
+  }
+}
+
+async function* leaseBlocks(group: BackupGroup): Blocks {
+  for await (const page of group.leases()) {
+    // A key's TTL ends at its original time. Other leases wait, so that their holders can renew them.
+    const ageMs = Math.max(0, Date.now() - group.wallTimeMs);
+    const aged = page.map((one) =>
+      one.isPrivate
+        ? { ...one, remainingMs: Math.max(0, one.remainingMs - ageMs) }
+        : one
+    );
+    // A lease takes longer to apply than a version, because it has a row of its own.
+    for (const leases of divide(aged, { bytesMax: BLOCK_BYTES / 4 })) {
+      yield { value: new Uint8Array(0), leases, versions: 0 };
+    }
+  }
+}
+
+function userBytes({ name, data }: UserRow): number {
+  return name.length + data.length;
+}
+
+/** Divides records into parts of at most `bytesMax`. A larger record gets a part of its own. */
+function* divide<Item>(
+  records: readonly Item[],
+  { bytesMax, bytesOf = () => 0 }: {
+    bytesMax: number;
+    bytesOf?: (record: Item) => number;
+  },
+): Generator<Item[]> {
+  let part: Item[] = [];
+  let bytes = 0;
+  for (const record of records) {
+    const size = bytesOf(record) + RECORD_OVERHEAD_BYTES;
+    if (bytes + size > bytesMax && part.length > 0) {
+      yield part;
+      part = [];
+      bytes = 0;
+    }
+    part.push(record);
+    bytes += size;
+  }
+  if (part.length > 0) yield part;
+}

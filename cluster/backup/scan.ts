@@ -1,0 +1,135 @@
+/**
+ * Verifies a backup in one pass, with constant memory, and returns its table of contents.
+ *
+ * @module
+ */
+
+import { createHash, type Hash } from "node:crypto";
+import { toBuffer } from "../../base/bytes.ts";
+import { DkvError } from "../../base/errors.ts";
+import { packedBlocks } from "../disk/version_block.ts";
+import {
+  type Descriptions,
+  FORMAT,
+  type Header,
+  invalidBackup,
+  MAGIC,
+  type Missing,
+  paddingBytes,
+  prefixCrc,
+  type Section,
+} from "./frame.ts";
+import type { DecodedFrame, FrameReader } from "./frame_reader.ts";
+
+const SHA256_BYTES = 32;
+
+/** A complete section, and where its data is. */
+export interface StoredSection extends Section {
+  readonly path: string;
+  /** For each type of frame, the parts of the file that include all such frames: start, end, start, … */
+  readonly extents: Partial<Record<DataType, number[]>>;
+}
+
+export type DataType = Exclude<DecodedFrame["type"], keyof Descriptions>;
+
+export interface Contents {
+  readonly header: Header;
+  readonly sections: StoredSection[];
+  readonly missing: Missing[];
+  readonly warnings: string[];
+}
+
+/** Gets estimates of the keys so far, and of their share of the backup from 0 to 1. */
+export type OnProgress = (keys: number, fraction: number) => void;
+
+/** Like {@linkcode scanNext}, for a stream with exactly one backup. */
+export async function scan(
+  reader: FrameReader,
+  onProgress?: OnProgress,
+): Promise<Contents> {
+  const contents = await scanNext(reader, onProgress);
+  if (!await reader.hasMore()) return contents;
+  throw reader.damaged(`data follows its end at byte ${reader.offset}`);
+}
+
+/**
+ * Reads the next backup of a stream.
+ *
+ * @throws {DkvError} BACKUP_INVALID, FORMAT_UNSUPPORTED
+ */
+export async function scanNext(
+  reader: FrameReader,
+  onProgress?: OnProgress,
+): Promise<Contents> {
+  const { header, prefix, body } = await readHeader(reader);
+  const digest = header.hasDigest
+    ? createHash("sha256").update(MAGIC).update(prefix).update(body)
+    : null;
+  const found: Contents = { header, sections: [], missing: [], warnings: [] };
+  let checksum = prefixCrc(prefix);
+  let open: StoredSection | null = null;
+  let keys = 0;
+  for (;;) {
+    const { path, offset } = reader;
+    const { type, prefix, body } = await reader.frame();
+    digest?.update(prefix).update(body);
+    if (type === "trailer") {
+      if (parse(body, reader) === checksum) break;
+      throw reader.damaged("frames are missing or out of order");
+    }
+    checksum = prefixCrc(prefix, checksum);
+    if (type === "missing") found.missing.push(parse(body, reader));
+    else if (type === "warning") found.warnings.push(parse(body, reader));
+    else if (type === "section") {
+      open = { ...parse<Section>(body, reader), path, extents: {} };
+    } else if (open === null || type === "header") {
+      throw reader.damaged(`the frame at byte ${offset} is out of order`);
+    } else if (type === "sectionEnd") {
+      found.sections.push(open);
+      keys += open.keys;
+      open = null;
+    } else {
+      const start = open.extents[type]?.[0] ?? offset;
+      open.extents[type] = [start, reader.offset];
+      if (type !== "versions" || onProgress === undefined) continue;
+      const [[position] = [0]] = packedBlocks(body);
+      const share = position / open.end.position;
+      const groups = found.sections.length + share;
+      onProgress(keys + share * open.keys, groups / header.groups);
+    }
+  }
+  if (digest !== null) await checkDigest(reader, digest);
+  return found;
+}
+
+async function readHeader(reader: FrameReader) {
+  const { path, offset } = reader;
+  if (!toBuffer(await reader.bytes(MAGIC.length)).equals(MAGIC)) {
+    throw offset === 0
+      ? invalidBackup(path, "is not a backup of dkv")
+      : reader.damaged(`no backup begins at byte ${offset}`);
+  }
+  const { type, prefix, body } = await reader.frame();
+  if (type !== "header") throw reader.damaged("its header is missing");
+  const header = parse<Header>(body, reader);
+  if (header.format === FORMAT) return { header, prefix, body };
+  throw new DkvError(
+    "FORMAT_UNSUPPORTED",
+    `${path} has format ${header.format}, and this version of dkv reads format ${FORMAT}: ` +
+      `use dkv ${header.release} or newer`,
+  );
+}
+
+async function checkDigest(reader: FrameReader, digest: Hash): Promise<void> {
+  digest.update(await reader.bytes(paddingBytes(reader.offset)));
+  if (digest.digest().equals(await reader.bytes(SHA256_BYTES))) return;
+  throw reader.damaged("it fails its SHA-256");
+}
+
+function parse<Description>(body: Uint8Array, reader: FrameReader) {
+  try {
+    return JSON.parse(toBuffer(body).toString()) as Description;
+  } catch {
+    throw reader.damaged(`the frame before byte ${reader.offset} is not JSON`);
+  }
+}

@@ -1,0 +1,147 @@
+/**
+ * Turns a replica into a section of a backup while the replica keeps applying entries.
+ *
+ * Versions and the timeline are only appended to, so their ends at the first step define a consistent
+ * state. Leases are a copy-on-write view. The section needs no copy of the file and no open transaction;
+ * it only needs compacted rows to stay until it is done (`RowRemoval.pin`).
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import type { SqliteRows } from "../disk/sqlite.ts";
+import {
+  encodeEvents,
+  type Point,
+  type SettingRow,
+  type TimelineEvent,
+} from "../disk/timeline_block.ts";
+import type { Store } from "../../store.ts";
+import type { UserState } from "../../store/users.ts";
+import { describe, type Frame, frameOf, type GroupName } from "./frame.ts";
+
+/** A replica to read from. */
+export interface SectionSource extends GroupName {
+  readonly store: Store;
+  readonly rows: SqliteRows;
+}
+
+/** The end of an earlier section. It is valid on every replica of the group. */
+export type Cursor = Pick<Point, "appliedIndex" | "position" | "revision">;
+
+/** Each page takes about a millisecond. With its prefixes, it fits a receiver's buffer of 256 KiB. */
+const PAGE_BYTES = 240 * 1024;
+const PAGE_LEASES = 4096;
+
+/**
+ * The state of the replica at the first step. Returns false, and leaves the section void, if the replica
+ * removes rows meanwhile.
+ *
+ * @param otherSettings In place of the replica's users and catalogue.
+ * @throws {DkvError} DATA_CORRUPT
+ */
+export function* fullSection(
+  source: SectionSource,
+  otherSettings?: readonly SettingRow[],
+): Generator<Frame, boolean> {
+  const { store, store: { state }, rows } = source;
+  const settings = otherSettings ?? [...rows.users(), ...rows.catalogueRows()];
+  const leases = store.leaseRows();
+  yield begin(source, null);
+  yield* settingsFrames(settings, state);
+  const isUnchanged = () =>
+    store.state.restore === state.restore &&
+    store.state.physicalRevision === state.physicalRevision &&
+    store.state.physicalPosition === state.physicalPosition;
+  const range = { after: 0, last: state.position, isIntact: isUnchanged };
+  if (!(yield* versionFrames(rows, range))) return false;
+  const page: TimelineEvent[] = [];
+  for (const row of leases) {
+    if (page.push({ type: "putLease", row }) < PAGE_LEASES) continue;
+    yield frameOf("leases", encodeEvents(page.splice(0)));
+  }
+  if (page.length > 0) yield frameOf("leases", encodeEvents(page));
+  yield describe("sectionEnd", null);
+  return true;
+}
+
+/**
+ * The changes from a cursor to the first step; nothing if there are none. Returns false, and leaves the
+ * section void, if the replica no longer has all of them. The first blocks may begin before the cursor.
+ *
+ * @throws {DkvError} DATA_CORRUPT; IDENTITY_MISMATCH if the cursor is ahead of the replica
+ */
+export function* incrementalSection(
+  source: SectionSource,
+  since: Cursor,
+): Generator<Frame, boolean> {
+  const { store, store: { state }, rows } = source;
+  if (state.appliedIndex === since.appliedIndex) return true;
+  if (state.appliedIndex < since.appliedIndex) {
+    throw new DkvError(
+      "IDENTITY_MISMATCH",
+      `The backup has entry ${since.appliedIndex} of ${source.name}, but the cluster is at entry ` +
+        `${state.appliedIndex}: use a new directory`,
+    );
+  }
+  yield begin(source, since.appliedIndex);
+  for (let index = since.appliedIndex; index < state.appliedIndex;) {
+    const block = rows.timelineAfter(index);
+    if (block === null || block.afterIndex > index) return false;
+    index = block.lastIndex;
+    yield frameOf("timeline", block.data);
+  }
+  const isComplete = yield* versionFrames(rows, {
+    after: since.position,
+    last: state.position,
+    isIntact: () =>
+      store.state.restore === state.restore &&
+      store.state.physicalRevision <= since.revision,
+  });
+  if (isComplete) yield describe("sectionEnd", null);
+  return isComplete;
+}
+
+/** Users, roles and the catalogue, for a full section. */
+export function* settingsFrames(
+  rows: readonly SettingRow[],
+  state: UserState,
+): Generator<Frame> {
+  const page: TimelineEvent[] = [];
+  let bytes = 0;
+  for (const row of rows) {
+    page.push({ type: "putRow", row });
+    bytes += row.name.length + row.data.length;
+    if (bytes < PAGE_BYTES) continue;
+    yield frameOf("settings", encodeEvents(page.splice(0)));
+    bytes = 0;
+  }
+  page.push({ type: "auth", isEnabled: state.tokenSecret !== "" });
+  yield frameOf("settings", encodeEvents(page));
+}
+
+function begin(
+  { group, name, store, rows }: SectionSource,
+  sinceIndex: number | null,
+): Frame {
+  rows.endBlocks();
+  const { appliedIndex, position, revision, timeMs, wallTimeMs } = store.state;
+  const end = { appliedIndex, position, revision, timeMs, wallTimeMs };
+  const { keys } = store.metrics;
+  return describe("section", { group, name, sinceIndex, end, keys });
+}
+
+/** The blocks with a range of positions. Returns false as soon as rows of it may have been removed. */
+function* versionFrames(
+  rows: SqliteRows,
+  range: { after: number; last: number; isIntact(): boolean },
+): Generator<Frame, boolean> {
+  const { last, isIntact } = range;
+  for (let { after } = range; after < last;) {
+    if (!isIntact()) return false;
+    const page = rows.versionBlocks({ after, last, bytesMax: PAGE_BYTES });
+    after = page.last;
+    if (page.packed.length > 0) yield frameOf("versions", page.packed);
+  }
+  return true;
+}

@@ -1,0 +1,266 @@
+/**
+ * Reads the data directory of a stopped node without changing it. SQLite writes next to a file even to
+ * read its write-ahead log, so each replica is opened as a temporary copy.
+ *
+ * @module
+ */
+
+import { existsSync } from "node:fs";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { readJson } from "../../base/files.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { NodeDamageError } from "../disk/errors.ts";
+import { Journal } from "../disk/journal.ts";
+import { SegmentFiles } from "../disk/journal_segments.ts";
+import { ReplicaStorage } from "../disk/replica_storage.ts";
+import { SqliteRows } from "../disk/sqlite.ts";
+import type { SettingRow } from "../disk/timeline_block.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+import type { Configuration } from "../../replicate/message.ts";
+import { EMPTY_STATE, Store, type StoreState } from "../../store.ts";
+import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import { decodeCommandBatch } from "../../store/command.ts";
+
+/** Users, roles and the catalogue. */
+export interface Settings {
+  readonly rows: readonly SettingRow[];
+  readonly state: StoreState;
+}
+
+export interface StoppedNodeOptions {
+  /** An existing directory for the temporary copies. */
+  readonly scratch: string;
+  /** Gets a sentence for each damaged file. */
+  warn(text: string): void;
+}
+
+export class StoppedNode implements Disposable {
+  readonly path: string;
+  /** Its member id in `default`; empty if that is unknown. */
+  readonly host: string;
+  /** The groups of which it has a file. */
+  readonly groups: readonly GroupId[];
+  readonly #options: StoppedNodeOptions;
+  readonly #bootstrap: Configuration;
+  readonly #listing: string;
+  /** Null if it is damaged or missing. */
+  readonly #journal: Journal | null;
+
+  /** @throws {DkvError} CONFIG_INVALID if this is not a data directory; FORMAT_UNSUPPORTED */
+  constructor(path: string, options: StoppedNodeOptions) {
+    this.path = path;
+    this.#options = options;
+    this.#listing = listingOf(path);
+    this.groups = [...Deno.readDirSync(path)]
+      .flatMap(({ name }) => name.match(/^(default|g\d+)\.db$/)?.[1] ?? []);
+    const identity = this.#unlessDamaged(() =>
+      readJson(`${path}/identity.json`)
+    ) as { memberId?: string; founders?: string[] } | null | undefined;
+    if (!identity && this.groups.length === 0) {
+      const text = `${path} is not the data directory of a node`;
+      throw new DkvError("CONFIG_INVALID", text);
+    }
+    this.host = identity?.memberId ?? "";
+    this.#bootstrap = simpleConfiguration(identity?.founders ?? [], []);
+    const main = `${path}/${DEFAULT}.db`;
+    const segments = new SegmentFiles(main, { isReadOnly: true });
+    this.#journal = segments.list().length === 0
+      ? null
+      : this.#unlessDamaged(() => new Journal({ path: main, segments }));
+  }
+
+  /**
+   * The most that the directory has of a group: its file and its log, or else the file alone, or else a
+   * log that is still complete. Null if it has none of these.
+   */
+  open(group: GroupId): ReplicaCopy | null {
+    using cleanup = new DisposableStack();
+    const path = this.#copy(group, cleanup);
+    const isIntact = path !== null &&
+      this.#readRows(path, (rows) => (rows.verify(), true));
+    const options = {
+      group,
+      bootstrap: this.#bootstrap,
+      path: isIntact ? path : ":memory:",
+    };
+    const journal = this.#journal;
+    const withLog = journal && this.#unlessDamaged(
+      () => new ReplicaStorage({ ...options, journal }),
+      { isQuiet: !isIntact },
+    );
+    const storage = withLog ??
+      this.#unlessDamaged(() =>
+        new ReplicaStorage({ ...options, isCopy: true })
+      );
+    if (storage === null) return null;
+    cleanup.defer(() => storage.abandon());
+    if (storage.lastIndex + storage.storeState.appliedIndex === 0) return null;
+    return new ReplicaCopy(storage, {
+      node: this,
+      hasLog: withLog !== null,
+      cleanup: cleanup.move(),
+    });
+  }
+
+  /** Unix time of the last write to a file with data. */
+  get writtenMs(): number {
+    return dataFilesOf(this.path).reduce(
+      (max, { timeMs }) => Math.max(max, timeMs),
+      0,
+    );
+  }
+
+  /** True if another node has seen a later state of this directory: it is an older copy. */
+  isOutdatedFor(other: StoppedNode): boolean {
+    const peers = other.#unlessDamaged(() =>
+      readJson(`${other.path}/peers.json`)
+    ) as Record<string, { position?: number }> | null | undefined;
+    return (peers?.[this.host]?.position ?? 0) > (this.#journal?.frame ?? 0);
+  }
+
+  /** The intact tables of a damaged `default.db`. They are small, so most damage misses them. */
+  salvageSettings(): Settings {
+    using cleanup = new DisposableStack();
+    const path = this.#copy(DEFAULT, cleanup);
+    if (path === null) return { rows: [], state: EMPTY_STATE };
+    const saved = this.#readRows(
+      path,
+      (rows) => rows.saved<StoreState>("store"),
+    );
+    const users = saved && this.#readRows(path, (rows) => rows.users());
+    const catalogue = this.#readRows(path, (rows) => rows.catalogueRows());
+    return {
+      rows: [...users ?? [], ...catalogue ?? []],
+      state: {
+        ...EMPTY_STATE,
+        ...saved,
+        ...!users && { tokenSecret: "" },
+        ...!catalogue && { lastGroup: 0 },
+      },
+    };
+  }
+
+  /** @throws {DkvError} CONFIG_INVALID if a file has changed since the constructor */
+  checkUnchanged(): void {
+    if (listingOf(this.path) === this.#listing) return;
+    const text = `${this.path} changed while it was read: stop its node first`;
+    throw new DkvError("CONFIG_INVALID", text);
+  }
+
+  [Symbol.dispose](): void {
+    this.#journal?.close();
+  }
+
+  #copy(group: GroupId, cleanup: DisposableStack): string | null {
+    if (!this.groups.includes(group)) return null;
+    const { scratch } = this.#options;
+    cleanup.defer(() => {
+      for (const { name } of Deno.readDirSync(scratch)) {
+        if (name.startsWith(`${group}.db`)) {
+          Deno.removeSync(`${scratch}/${name}`);
+        }
+      }
+    });
+    for (const name of [`${group}.db`, `${group}.db-wal`]) {
+      if (!existsSync(`${this.path}/${name}`)) continue;
+      Deno.copyFileSync(`${this.path}/${name}`, `${scratch}/${name}`);
+      Deno.chmodSync(`${scratch}/${name}`, 0o600); // The original may be read-only.
+    }
+    return `${scratch}/${group}.db`;
+  }
+
+  #readRows<T>(path: string, read: (rows: SqliteRows) => T): T | null {
+    return this.#unlessDamaged(() => {
+      const rows = new SqliteRows({ path });
+      try {
+        return read(rows);
+      } finally {
+        rows.abandon();
+      }
+    });
+  }
+
+  #unlessDamaged<T>(run: () => T, { isQuiet = false } = {}): T | null {
+    const { scratch, warn } = this.#options;
+    try {
+      return run();
+    } catch (error) {
+      if (!hasCode(error, "DATA_CORRUPT")) throw error;
+      // Without the advice for a node whose cluster still runs.
+      const { message } = error instanceof NodeDamageError
+        ? error.cause as Error
+        : error;
+      if (!isQuiet) warn(message.replace(scratch, this.path));
+      return null;
+    }
+  }
+}
+
+/** A verified, temporary copy of a replica. */
+export class ReplicaCopy implements Disposable {
+  readonly storage: ReplicaStorage;
+  readonly node: StoppedNode;
+  /** False if the entries after the file's last commit are lost. */
+  readonly hasLog: boolean;
+  /** The last entry. Raft elects by the same two numbers, so the highest copy has the most. */
+  readonly last: { readonly term: number; readonly index: number };
+  readonly #cleanup: Disposable;
+
+  constructor(
+    storage: ReplicaStorage,
+    parts: { node: StoppedNode; hasLog: boolean; cleanup: Disposable },
+  ) {
+    this.storage = storage;
+    this.node = parts.node;
+    this.hasLog = parts.hasLog;
+    this.#cleanup = parts.cleanup;
+    const { lastIndex, storeState } = storage;
+    this.last = this.hasLog
+      ? { term: storage.term(lastIndex), index: lastIndex }
+      : { term: storeState.appliedTerm, index: storeState.appliedIndex };
+  }
+
+  /**
+   * Applies the whole log. The leader may have acknowledged entries before this replica learned that they
+   * were committed, so the commit index is not a safe place to stop.
+   */
+  replay(): Store {
+    const { storage, storage: { rows } } = this;
+    const store = Store.load(rows, storage.storeState, LIMITS);
+    for (
+      let index = store.appliedIndex + 1;
+      index <= this.last.index;
+      index++
+    ) {
+      const entry = storage.entries(index, index + 1, Infinity)[0]!;
+      if (entry.type === "configuration") {
+        storage.saveConfiguration(entry.configuration, index);
+      }
+      const batch = entry.type === "batch"
+        ? decodeCommandBatch(entry.data)
+        : null;
+      store.apply({ index, term: entry.term, batch });
+      // `storage.commit` would release segments of the journal.
+      if (rows.isCommitOverdue) rows.commit();
+    }
+    return store;
+  }
+
+  [Symbol.dispose](): void {
+    this.#cleanup[Symbol.dispose]();
+  }
+}
+
+/** The SQLite files and the journal. */
+function dataFilesOf(directory: string) {
+  return [...Deno.readDirSync(directory)]
+    .filter(({ name }) => /^(default|g\d+)\.db/.test(name)).map(({ name }) => {
+      const { size, mtime } = Deno.statSync(`${directory}/${name}`);
+      return { name, size, timeMs: mtime?.getTime() ?? 0 };
+    });
+}
+
+function listingOf(directory: string): string {
+  return dataFilesOf(directory).map((file) => JSON.stringify(file)).sort()
+    .join();
+}

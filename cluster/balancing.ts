@@ -1,0 +1,301 @@
+/**
+ * Gives the balancer what it needs to know, and carries out what it decides.
+ *
+ * ```text
+ *   every node            which of its replicas don't vote ──▶ every node (`cluster/placement/redundancy.ts`)
+ *   every node            load of the groups that it leads ──▶ leader of `default`
+ *   leader of `default`   all reports, catalogue ──▶ balancer ──▶ changes of the catalogue
+ *   leader of a group     catalogue ──▶ changes of its members (`moves.ts`)
+ * ```
+ *
+ * @module
+ */
+
+import { nodeOfMember } from "./peer/identity.ts";
+import type { MemberId, Message } from "../replicate/message.ts";
+import type { GroupPlacement, HostId } from "../store/catalogue.ts";
+import type { CatalogueChange } from "../store/catalogue_change.ts";
+import {
+  Balancer,
+  type BalancerOptions,
+  type Decision,
+} from "./placement/balancer.ts";
+import type { Group } from "./group/group.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
+import type {
+  BalancerGroup,
+  BalancerNode,
+  ClusterState,
+  NodeLocation,
+} from "./placement/planned_cluster.ts";
+import { Redundancy } from "./placement/redundancy.ts";
+import { futureMembersOf } from "../replicate/members.ts";
+
+const REPORT_TICKS = 40;
+/** How often a node looks for news about its replicas, which it reports at once. */
+const NEWS_TICKS = 5;
+const DECIDE_TICKS = REPORT_TICKS;
+/** A report that is older than this doesn't count: the group has another leader, or none. */
+const REPORT_TICKS_MAX = 3 * REPORT_TICKS;
+/** Measured with small values: what a write costs the nodes of the leader and of each follower. */
+const WRITE_COST = { leaderUs: 30, followerUs: 15 } as const;
+/** What a read costs the node of the leader. */
+const READ_US = 15;
+/** What a group had to do is averaged over about this many reports. */
+const REPORTS_AVERAGED = 5;
+
+/** What a node reports about a group that it leads. */
+type GroupLoad = (Message & { type: "load" })["groups"][number];
+
+export interface BalancingOptions {
+  readonly host: HostId;
+  /** The group `default`. */
+  readonly main: Group;
+  readonly groups: () => Iterable<HostedReplica>;
+  /** How many reads of clients the replica on this node has served. */
+  readonly readsOf: (group: Group) => number;
+  readonly tickMs: number;
+  /** All members of `default`, also those that are down. */
+  readonly locations: () => readonly NodeLocation[];
+  readonly isUp: (host: HostId) => boolean;
+  /** Whether this node's replica of a group votes, and has the right data. */
+  readonly votesIn: (group: string) => boolean;
+  readonly isDiskFull: () => boolean;
+  readonly send: (message: Message) => void;
+  readonly change: (change: CatalogueChange) => void;
+  /** Other times than the usual ones, for tests. */
+  readonly balancer?: Partial<BalancerOptions>;
+}
+
+interface Report {
+  readonly host: HostId;
+  readonly tick: number;
+  readonly writes: number;
+  readonly reads: number;
+  readonly bytes: number;
+  readonly voters: readonly MemberId[];
+}
+
+export class Balancing {
+  readonly redundancy: Redundancy;
+  readonly #options: BalancingOptions;
+  #ticks = 0;
+  /** The other nodes must also learn that the disk has space again. */
+  #wasDiskFull = false;
+  /** Null while this node doesn't lead `default`. */
+  #balancer: Balancer | null = null;
+  /** The last report about each group. */
+  readonly #reports = new Map<string, Report>();
+  readonly #fullDisks = new Set<HostId>();
+  /** Nodes that are down, and since when. */
+  readonly #downSinceMs = new Map<HostId, number>();
+  /** How much each replica had done at the time of the last report. A new replica of a group counts from 0. */
+  readonly #done = new WeakMap<Group, { writes: number; reads: number }>();
+
+  constructor(options: BalancingOptions) {
+    this.#options = options;
+    this.redundancy = new Redundancy(options);
+  }
+
+  /** Call on every tick. */
+  tick(): void {
+    const { main, isDiskFull } = this.#options;
+    this.#ticks++;
+    const hasNewPeer = this.redundancy.tick();
+    // A node with an older version, without databases, doesn't understand the report.
+    this.#wasDiskFull ||= isDiskFull();
+    // Since version 2, followers also learn each other's clocks from it (`peer_clocks.ts`).
+    const isUseful = main.clusterVersion >= 2 ||
+      main.store.catalogue.epoch > 0 || this.#wasDiskFull;
+    if (isUseful && (hasNewPeer || this.#ticks % NEWS_TICKS === 0)) {
+      this.#report({ hasNewPeer });
+    }
+    if (main.core.role !== "leader") {
+      this.#balancer = null;
+      this.#downSinceMs.clear();
+      this.#reports.clear();
+      return;
+    }
+    this.#noteDown();
+    if (this.#ticks % DECIDE_TICKS === 0) this.#decide();
+  }
+
+  #report({ hasNewPeer }: { hasNewPeer: boolean }): void {
+    const { main, host, send, isUp, isDiskFull } = this.#options;
+    const own = this.redundancy.ownReport;
+    const isNews = this.redundancy.receive(host, own);
+    const isDue = this.#ticks % REPORT_TICKS === 0;
+    if (!isDue && !isNews && !hasNewPeer) return;
+    const { leader, term, configuration } = main.core;
+    const loads = isDue ? this.#measure() : [];
+    for (const to of futureMembersOf(configuration).filter(isUp)) {
+      const report = {
+        type: "load",
+        from: host,
+        to,
+        term,
+        isDiskFull: isDiskFull(),
+        epoch: own.epoch,
+        notVoting: [...own.notVoting],
+        groups: to === leader ? loads : [],
+      } as const;
+      if (to === host) this.receive(report);
+      else send(report);
+    }
+  }
+
+  /** Takes the report of a node. */
+  receive(
+    { from, groups, isDiskFull, epoch, notVoting }: Message & { type: "load" },
+  ): void {
+    const { main } = this.#options;
+    if (epoch > 0) {
+      this.redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
+    }
+    if (isDiskFull) this.#fullDisks.add(from);
+    else this.#fullDisks.delete(from);
+    for (const { group, writes, reads, bytes, voters } of groups) {
+      if (main.store.catalogue.group(group) === null) continue;
+      // A new leader has only a part of the first period.
+      const before = this.#reports.get(group) ?? { writes, reads };
+      this.#reports.set(group, {
+        host: from,
+        tick: main.ticks,
+        writes: before.writes + (writes - before.writes) / REPORTS_AVERAGED,
+        reads: before.reads + (reads - before.reads) / REPORTS_AVERAGED,
+        bytes,
+        voters,
+      });
+    }
+  }
+
+  #measure(): GroupLoad[] {
+    const { groups, readsOf, tickMs } = this.#options;
+    const seconds = REPORT_TICKS * tickMs / 1000;
+    const loads: GroupLoad[] = [];
+    for (const { group, disk } of groups()) {
+      const { id, commandsApplied: writes } = group;
+      const now = { writes, reads: readsOf(group) };
+      const before = this.#done.get(group) ?? now;
+      this.#done.set(group, now);
+      if (group.core.role !== "leader") continue;
+      const { voters, votersOutgoing } = group.configuration;
+      loads.push({
+        group: id,
+        writes: Math.round((now.writes - before.writes) / seconds),
+        reads: Math.round((now.reads - before.reads) / seconds),
+        bytes: disk.rows.usedBytes,
+        voters: [...voters, ...votersOutgoing],
+      });
+    }
+    return loads;
+  }
+
+  #noteDown(): void {
+    const { main, locations, isUp } = this.#options;
+    const nodes = new Set(locations().map(({ host }) => host));
+    for (const host of nodes) {
+      if (isUp(host)) this.#downSinceMs.delete(host);
+      else if (!this.#downSinceMs.has(host)) {
+        this.#downSinceMs.set(host, main.logTimeMs);
+      }
+    }
+    for (const host of this.#downSinceMs.keys()) {
+      if (!nodes.has(host)) this.#downSinceMs.delete(host);
+    }
+  }
+
+  /** On other nodes than the leader of `default`, without the loads. */
+  get state(): ClusterState {
+    const { main, locations } = this.#options;
+    const groups = main.store.catalogue.groups();
+    return {
+      timeMs: main.logTimeMs,
+      nodes: locations().map((location) => this.#nodeAt(location)),
+      groups: groups.map((group) => this.#groupAt(group)),
+    };
+  }
+
+  #decide(): void {
+    const { main, change } = this.#options;
+    const { catalogue } = main.store;
+    for (const group of this.#reports.keys()) {
+      if (catalogue.group(group) === null) this.#reports.delete(group);
+    }
+    const { state } = this;
+    if (state.groups.length === 0) return;
+    this.#balancer ??= new Balancer(this.#options.balancer);
+    const groups = state.groups.map((group) => this.#afterTransfer(group));
+    const decisions = this.#balancer.decide({ ...state, groups });
+    const { epoch } = catalogue;
+    for (const decision of decisions) {
+      const { group } = decision;
+      const hosts = hostsAfter(decision, catalogue.group(group)!);
+      change({ type: "placeGroup", group, hosts, epoch });
+    }
+  }
+
+  /**
+   * The group with the leader that it will soon have. Transfers take seconds to be reported, and the
+   * balancer would meanwhile correct the same imbalance again.
+   */
+  #afterTransfer(group: BalancerGroup): BalancerGroup {
+    const { hosts: [first = ""], leader } = group;
+    const willLead = leader !== null && this.#options.isUp(first) &&
+      !this.#fullDisks.has(first);
+    return willLead ? { ...group, leader: first } : group;
+  }
+
+  #nodeAt(location: NodeLocation): BalancerNode {
+    const { host } = location;
+    const { isUp, main: { logTimeMs: timeMs, store: { catalogue } } } =
+      this.#options;
+    return {
+      ...location,
+      downSinceMs: isUp(host) ? null : this.#downSinceMs.get(host) ?? timeMs,
+      isDraining: catalogue.isDraining(nodeOfMember(host)),
+      isDiskFull: this.#fullDisks.has(host),
+    };
+  }
+
+  #groupAt({ id, database, replicas, former }: GroupPlacement): BalancerGroup {
+    const { catalogue } = this.#options.main.store;
+    const report = this.#reports.get(id);
+    const isCurrent = report !== undefined &&
+      this.#options.main.ticks - report.tick <= REPORT_TICKS_MAX;
+    const { writes, reads } = isCurrent ? report : { writes: 0, reads: 0 };
+    const hosts = replicas.map(({ host }) => host);
+    // A new replica gets the data first. It may be on a node that has died since. If the group has no
+    // leader now, the last one knew best.
+    const voters = [...replicas, ...former].filter(({ id }) =>
+      report === undefined || report.voters.includes(id)
+    );
+    return {
+      id,
+      hosts,
+      voters: voters.map(({ host }) => host),
+      hasFormer: former.length > 0,
+      replicasWanted: catalogue.database(database)!.replicas,
+      leader: isCurrent ? report.host : null,
+      leaderLoad: (writes * WRITE_COST.leaderUs + reads * READ_US) / 1e6,
+      followerLoad: writes * WRITE_COST.followerUs / 1e6,
+      bytes: report?.bytes ?? 0,
+    };
+  }
+}
+
+/** The first host is the one that should lead. */
+function hostsAfter(
+  decision: Decision,
+  { replicas }: GroupPlacement,
+): readonly MemberId[] {
+  const before = replicas.map(({ host }) => host);
+  if (decision.type === "transferLeadership") {
+    const { target } = decision;
+    return [target, ...before.filter((host) => host !== target)];
+  }
+  // The new host is the last one. The balancer expects it to lead if it replaces the leader.
+  const { hosts, reason } = decision;
+  const replacesLeader = reason === "balance" && hosts[0] !== before[0];
+  return replacesLeader ? [...hosts.slice(-1), ...hosts.slice(0, -1)] : hosts;
+}

@@ -1,0 +1,383 @@
+/**
+ * Finds out how this node starts: asks the other nodes, and answers them.
+ * {@linkcode decideStart} decides.
+ *
+ * @module
+ */
+
+import type { Clock } from "../base/clock.ts";
+import { type Config, nodeOf } from "../base/config.ts";
+import { DkvError } from "../base/errors.ts";
+import {
+  clusterVersionsOf,
+  type Hello,
+  protocolVersionsAt,
+  type Report,
+} from "./peer/frame.ts";
+import { withDigest } from "./peer/handshake.ts";
+import { digestOf, type Identity, type KnownMembers } from "./peer/identity.ts";
+import type { Ask, Question } from "./peer/questions.ts";
+import { membersOf } from "../replicate/members.ts";
+import type { NodeHost } from "./host.ts";
+import {
+  type Answer,
+  decideStart,
+  hasData,
+  initialClusterVersion,
+  lostMajority,
+  type StartDecision,
+} from "./start_decision.ts";
+
+/**
+ * How long another node has to answer. A node that has waited for long is more patient, because the
+ * others may be busy.
+ */
+const ANSWER_MS_MIN = 1000;
+const ANSWER_MS_MAX = 8000;
+/** The share of its waiting time that a node adds. */
+const PATIENCE = 0.25;
+/** Reasons to wait are logged after this time: the nodes of a cluster rarely start at once. */
+const QUIET_MS = 2000;
+/** How often the others are asked. A node asks again at once when another one has news. */
+const RETRY_MS = 500;
+/**
+ * How often nodes without data are asked again, for each node in the file. So the number of questions
+ * per second grows with the number of nodes, not with its square.
+ */
+const REFRESH_MS_PER_NODE = 500;
+
+export interface BootstrapOptions {
+  readonly config: Config;
+  readonly identity: () => Identity;
+  /** Nodes that the operator has declared to be without data. */
+  readonly absent: readonly string[];
+  readonly known: KnownMembers;
+  /** The version of dkv. */
+  readonly version: string;
+  /** Null while the data directory is empty. */
+  readonly host: () => NodeHost | null;
+  readonly clock: Clock;
+  readonly ask: Ask;
+  /** Called when a node without data learns that another one has data. */
+  readonly onData: () => void;
+  /** Called whenever the node has to wait for others. */
+  readonly onWaiting: (reason: string) => void;
+  /** Called with each new reason, unless the node waits only shortly. */
+  readonly log: (reason: string) => void;
+}
+
+/** How the node starts, once it needn't wait any longer. */
+export type FinalDecision = Exclude<StartDecision, { type: "wait" | "stop" }>;
+
+interface Outcome {
+  resolve(decision: FinalDecision | null): void;
+  reject(error: unknown): void;
+}
+
+export class Bootstrap {
+  readonly #options: BootstrapOptions;
+  /** The last hello of each node that has asked this one, and has confirmed it. */
+  readonly #seen = new Map<string, Hello>();
+  /** Nodes whose hello has changed since they were asked. */
+  readonly #news = new Set<string>();
+  /** Who waits for the current hello of each node. */
+  readonly #checks = new Map<string, Question["respond"][]>();
+  readonly #answers = new Map<string, Answer>();
+  #startMs = 0;
+  #refreshMs = 0;
+  #isStopped = false;
+  #reason = "";
+  /** Ends the pause before the next question. */
+  #askAgain = () => {};
+
+  constructor(options: BootstrapOptions) {
+    this.#options = options;
+  }
+
+  /**
+   * Asks the other nodes until it is clear how this one starts. `resolve` gets null if it was stopped
+   * before, and `reject` a {@linkcode DkvError} if the node can't start with its data directory.
+   */
+  decide(outcome: Outcome): void {
+    this.#startMs = this.#options.clock.nowMs();
+    this.#askAll(outcome);
+  }
+
+  #askAll(outcome: Outcome): void {
+    const addresses = this.#addresses();
+    const nowMs = this.#options.clock.nowMs();
+    const isRefresh = nowMs >= this.#refreshMs;
+    const timeoutMs = Math.min(
+      ANSWER_MS_MIN + PATIENCE * (nowMs - this.#startMs),
+      ANSWER_MS_MAX,
+    );
+    if (isRefresh) {
+      this.#refreshMs = nowMs + REFRESH_MS_PER_NODE * addresses.size;
+    }
+    const due = [...addresses].filter(([nodeId]) =>
+      this.#news.has(nodeId) || isRefresh || !isEmpty(this.#answers.get(nodeId))
+    );
+    this.#news.clear();
+    let open = due.length;
+    for (const [nodeId, address] of due) {
+      const respond = (response: Report | DkvError) => {
+        this.#answers.set(nodeId, answerOf(response, { nodeId, address }));
+        if (--open === 0) this.#conclude(addresses, outcome);
+      };
+      const hello = this.#hello();
+      this.#options.ask({ nodeId, address }, { hello, timeoutMs, respond });
+    }
+    if (due.length === 0) this.#conclude(addresses, outcome);
+  }
+
+  #conclude(asked: ReadonlyMap<string, string>, outcome: Outcome): void {
+    if (this.#isStopped) return outcome.resolve(null);
+    try {
+      const decision = this.#decide(asked, this.#answers);
+      if (decision.type === "stop") outcome.reject(decision.error);
+      else if (decision.type === "wait") this.#wait(decision.reason, outcome);
+      else outcome.resolve(decision);
+    } catch (error) {
+      outcome.reject(error);
+    }
+  }
+
+  #wait(reason: string, outcome: Outcome): void {
+    const { clock, identity, log, onData, onWaiting } = this.#options;
+    if (!identity().hasSeenData && hasData(this.#answers)) onData();
+    onWaiting(reason);
+    if (clock.nowMs() - this.#startMs >= QUIET_MS && reason !== this.#reason) {
+      this.#reason = reason;
+      log(reason);
+    }
+    const cancel = clock.after(RETRY_MS, () => this.#askAgain());
+    this.#askAgain = () => {
+      cancel();
+      this.#askAgain = () => {};
+      if (this.#isStopped) outcome.resolve(null);
+      else this.#askAll(outcome);
+    };
+    if (this.#news.size > 0) this.#askAgain();
+  }
+
+  /** The cluster version for an empty data directory, once the node has decided how to start. */
+  get clusterVersion(): number {
+    return initialClusterVersion(this.#answers);
+  }
+
+  /** Describes a problem that only an operator can solve; null if there is none. */
+  problem(): string | null {
+    const { storage, group } = this.#options.host() ?? {};
+    if (storage === undefined || group?.core.leader !== null) return null;
+    const { founders } = this.#options.known;
+    // An initial member that hasn't heard yet that the cluster is bootstrapped has lost nothing.
+    const empty = [...this.#seen.values()]
+      .filter(({ memberId, nodeId, incarnation }) =>
+        memberId === "" && founders.get(nodeId) !== incarnation
+      )
+      .map(({ nodeId }) => nodeId);
+    return lostMajority(storage.configuration.configuration.voters, empty);
+  }
+
+  /** Tells the other nodes that this one has bootstrapped the cluster, so that they needn't wait. */
+  announce(): void {
+    for (const [nodeId, address] of this.#addresses()) {
+      this.#options.ask({ nodeId, address }, {
+        hello: this.#hello(),
+        timeoutMs: ANSWER_MS_MIN,
+        respond: () => {},
+      });
+    }
+  }
+
+  stop(): void {
+    this.#isStopped = true;
+    this.#askAgain();
+  }
+
+  #decide(
+    asked: ReadonlyMap<string, string>,
+    answers: ReadonlyMap<string, Answer>,
+  ): StartDecision {
+    const { absent, host } = this.#options;
+    const identity = this.#options.identity();
+    const { storage } = host() ?? {};
+    const self = {
+      ...identity,
+      incarnation: digestOf(identity.incarnation),
+      absent,
+      seen: new Map(
+        [...this.#seen].map(([nodeId, hello]) => [nodeId, hello.incarnation]),
+      ),
+      member: storage === undefined || identity.memberId === null ? null : {
+        memberId: identity.memberId,
+        position: host()!.position,
+        members: membersOf(storage.configuration.configuration),
+        configurationIndex: storage.configuration.index,
+      },
+    };
+    return decideStart(self, { asked, answers });
+  }
+
+  /** The other members, or without data, the other nodes in the configuration file. */
+  #addresses(): ReadonlyMap<string, string> {
+    const { config, identity, host } = this.#options;
+    const { nodeId } = identity();
+    return host()?.addresses ?? new Map(
+      config.nodes.filter(({ id }) => id !== nodeId)
+        .map(({ id, address }) => [id, address]),
+    );
+  }
+
+  /**
+   * Remembers the hello of a node that asks. Anyone who reaches this port can send one. So this node
+   * first asks at the node's address whether it is right. If it isn't, or if the node doesn't respond,
+   * `done` gets an error.
+   */
+  #remember(
+    { hello, timeoutMs }: Question,
+    done: (error?: DkvError) => void,
+  ): void {
+    const { nodeId, incarnation, memberId } = hello;
+    const isSame = (other: Hello | undefined) =>
+      other?.nodeId === nodeId && other.memberId === memberId &&
+      other.incarnation === incarnation;
+    if (isSame(this.#seen.get(nodeId))) return done();
+    const address = this.#addresses().get(nodeId) ?? "";
+    // Questions at the same time share one response.
+    const waiting = this.#checks.get(nodeId) ?? [];
+    this.#checks.set(nodeId, waiting);
+    waiting.push((response) => {
+      if (response instanceof DkvError) {
+        const text =
+          `it cannot reach ${nodeId} at ${address}: ${response.message}`;
+        return done(new DkvError(response.code, text));
+      }
+      if (!isSame(response.hello)) {
+        const text =
+          `the node at ${address}, the address of ${nodeId}, is another one`;
+        return done(new DkvError("IDENTITY_MISMATCH", text));
+      }
+      this.#seen.set(nodeId, hello);
+      this.#news.add(nodeId);
+      done();
+      this.#askAgain();
+    });
+    if (waiting.length > 1) return;
+    this.#options.ask({ nodeId, address }, {
+      hello: { ...this.#hello(), nodeId: "" },
+      timeoutMs,
+      respond: (response) => {
+        this.#checks.delete(nodeId);
+        for (const check of waiting) check(response);
+      },
+    });
+  }
+
+  #hello(): Hello {
+    const { config, host, version } = this.#options;
+    const identity = this.#options.identity();
+    const { address } = nodeOf(config, identity.nodeId);
+    return {
+      ...protocolVersionsAt(host()?.version.current ?? identity.format),
+      clusterName: config.cluster,
+      fingerprint: identity.fingerprint,
+      clusterId: host()?.group.store.state.clusterId ?? "",
+      nodeId: identity.nodeId,
+      memberId: identity.memberId ?? "",
+      incarnation: identity.incarnation,
+      softwareVersion: version,
+      address,
+      position: host()?.position ?? 0,
+    };
+  }
+
+  /** Answers the question of another node. */
+  answer({ hello, timeoutMs: leftMs, respond }: Question): void {
+    const { config, identity, host } = this.#options;
+    // The rest is for the response.
+    const timeoutMs = Math.max(1, Math.min(leftMs, ANSWER_MS_MAX) / 2);
+    const question = { hello: withDigest(hello), timeoutMs, respond };
+    const { nodeId, clusterName } = hello;
+    if (clusterName !== config.cluster) {
+      const text = `it belongs to the cluster ${config.cluster}`;
+      return respond(new DkvError("IDENTITY_MISMATCH", text));
+    }
+    if (nodeId === identity().nodeId) {
+      const text = `it also has the id ${nodeId}, or its address is wrong`;
+      return respond(new DkvError("IDENTITY_MISMATCH", text));
+    }
+    const report = () => this.#report(question);
+    if (!config.nodes.some(({ id }) => id === nodeId)) report();
+    else if (host() === null) {
+      // The other node may rely on the answer that this one has no data. Then this one must know of it.
+      this.#remember(question, (error) => error ? respond(error) : report());
+    } else {
+      this.#remember(question, () => {}); // The node may have moved.
+      report();
+    }
+  }
+
+  #report({ hello: asking, timeoutMs, respond }: Question): void {
+    const { known, host } = this.#options;
+    const { nodeId, incarnation } = asking;
+    const { storage, group } = host() ?? {};
+    const isInitialMember = known.founders.get(nodeId) === incarnation;
+    const members = storage === undefined
+      ? [...known.founders.keys()]
+      : membersOf(storage.configuration.configuration);
+    // An initial member only needs the list of initial members. There is no leader without it, so it must not wait.
+    const mayJoin = nodeId !== "" && asking.memberId === "" &&
+      !(isInitialMember && members.includes(nodeId));
+    const finish = (isLed: boolean) => {
+      // The leader checks again when it changes the members. Here, the node learns the reason.
+      const joinRefusal = isLed
+        ? host()!.redundancy.refusalToReplace(nodeId)
+        : "";
+      respond({
+        hello: { ...withDigest(this.#hello()), clusterId: "" },
+        founders: isInitialMember ? known.founders : new Map(),
+        members,
+        learners: storage?.configuration.configuration.learners ?? [],
+        configurationIndex: storage?.configuration.index ?? 0,
+        hasLeader: isLed && joinRefusal === "",
+        joinRefusal,
+        position: known.positionOf(incarnation),
+      });
+    };
+    if (group === undefined || !mayJoin) return finish(false);
+    try {
+      // A majority must confirm the leader, which may just have lost it.
+      group.read((error) => finish(error === null), timeoutMs);
+    } catch {
+      finish(false); // The node is overloaded or stopping.
+    }
+  }
+}
+
+/** True if the node has responded that it has no data. */
+function isEmpty(answer: Answer | undefined): boolean {
+  return typeof answer === "object" && answer.memberId === "";
+}
+
+function answerOf(
+  response: Report | DkvError,
+  { nodeId, address }: { nodeId: string; address: string },
+): Answer {
+  if (response instanceof DkvError) return response.message;
+  const { hello, ...report } = response;
+  if (hello.nodeId !== nodeId) {
+    return `${address} is the address of ${hello.nodeId}`;
+  }
+  const { fingerprint, memberId, incarnation } = hello;
+  const { current, max } = clusterVersionsOf(hello);
+  const clusterVersion = memberId === "" ? max : current;
+  return {
+    ...report,
+    nodeId,
+    incarnation,
+    fingerprint,
+    memberId,
+    clusterVersion,
+  };
+}

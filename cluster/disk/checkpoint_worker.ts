@@ -1,0 +1,66 @@
+/**
+ * The worker of `checkpointer.ts`: copies a write-ahead log into its SQLite file, on its own thread
+ * and connection.
+ *
+ * @module
+ */
+
+import { DatabaseSync } from "node:sqlite";
+import {
+  type CheckpointProblem,
+  type CheckpointRequest,
+  FAILED,
+  IDLE,
+} from "./checkpointer.ts";
+import type { DkvError } from "../../base/errors.ts";
+import { translateErrors } from "./errors.ts";
+
+const scope = self as unknown as {
+  onmessage: (event: MessageEvent<CheckpointRequest>) => void;
+  postMessage(problem: CheckpointProblem): void;
+};
+
+/** Each pass copies the pages committed during the previous one, so a few are enough. */
+const PASSES_MAX = 8;
+
+scope.onmessage = ({ data: { path, state } }) => {
+  let outcome = FAILED;
+  try {
+    translateErrors(path, () => copyLog(path));
+    outcome = IDLE;
+  } catch (error) {
+    const { code, message } = error as DkvError;
+    // After these two, the next commit makes the checkpoint and handles the error itself.
+    if (code !== "DISK_FULL" && code !== "CONFIG_INVALID") {
+      scope.postMessage({ path, code, message });
+    }
+  } finally {
+    Atomics.store(state, 0, outcome);
+    Atomics.notify(state, 0);
+  }
+};
+
+/**
+ * Copies until a pass reaches the end of the log. Only then does SQLite sync the file; otherwise, a
+ * commit would have to.
+ */
+function copyLog(path: string): void {
+  const db = new DatabaseSync(path);
+  try {
+    db.exec(
+      "PRAGMA cache_size=10; PRAGMA synchronous=FULL; PRAGMA wal_autocheckpoint=0",
+    );
+    const pass = db.prepare("PRAGMA wal_checkpoint(PASSIVE)");
+    const look = db.prepare("PRAGMA wal_checkpoint(NOOP)");
+    let copied = -1;
+    for (let passes = 0; passes < PASSES_MAX; passes++) {
+      pass.get();
+      const now = look.get() as { log: number; checkpointed: number };
+      const isStuck = now.checkpointed === copied; // A reader still needs the next pages.
+      if (now.checkpointed === now.log || isStuck) return;
+      copied = now.checkpointed;
+    }
+  } finally {
+    db.close();
+  }
+}

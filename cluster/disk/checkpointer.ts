@@ -1,0 +1,135 @@
+/**
+ * Makes the checkpoints of a replica's SQLite file in a worker, so that commits don't wait for
+ * them.
+ *
+ * ```text
+ *   node     commit  commit  commit  commit  commit  commit + the last few pages  commit
+ *               │ begin        ▲                ▲ idle: SQLite can restart the log
+ *   worker      └── copy, sync ┴── …            │
+ * ```
+ *
+ * The worker's state is a number in shared memory: the node reads it at each commit, and waits for
+ * it to change when the worker has to finish first.
+ *
+ * @module
+ */
+
+import { assert, DkvError, type ErrorCode } from "../../base/errors.ts";
+import type { Checkpointer } from "./wal.ts";
+
+/** States of the worker, in the shared number. */
+export const IDLE = 0;
+export const WORKING = 1;
+/** The log could not be copied: the disk is full, or there is a {@linkcode CheckpointProblem}. */
+export const FAILED = 2;
+
+/** What to copy. The worker replaces WORKING in `state` when it is done. */
+export interface CheckpointRequest {
+  readonly path: string;
+  readonly state: Int32Array;
+}
+
+/** An error that must stop the replica or the node. */
+export interface CheckpointProblem {
+  readonly path: string;
+  readonly code: ErrorCode;
+  readonly message: string;
+}
+
+/** After this time, the worker is considered hung: a checkpoint takes milliseconds. */
+const SETTLE_TIMEOUT_MS = 10_000;
+
+/** How to make a {@linkcode CheckpointThread}. */
+export interface CheckpointThreadOptions {
+  /** The file is damaged or the disk has failed. */
+  readonly onProblem: (error: DkvError, path: string) => void;
+  /** The worker cannot run, for this reason. From now on, commits make the checkpoints. */
+  readonly onLost: (reason: string) => void;
+  /** Replaces the worker in tests. Default: `checkpoint_worker.ts`. */
+  readonly startWorker?: () => Worker;
+}
+
+/** Makes the checkpoints of one file. */
+class FileCheckpointer implements Checkpointer {
+  readonly #thread: CheckpointThread;
+  readonly #shared = new Int32Array(new SharedArrayBuffer(4));
+  #isClosed = false;
+
+  constructor(thread: CheckpointThread) {
+    this.#thread = thread;
+  }
+
+  get state(): Checkpointer["state"] {
+    if (this.#isClosed || this.#thread.isLost) return "absent";
+    const state = Atomics.load(this.#shared, 0);
+    return state === WORKING ? "working" : state === FAILED ? "failed" : "idle";
+  }
+
+  begin(path: string): void {
+    assert(this.state === "idle", `The checkpointer is ${this.state}`);
+    Atomics.store(this.#shared, 0, WORKING);
+    this.#thread.begin({ path, state: this.#shared });
+  }
+
+  settle(): void {
+    if (this.state === "absent") return;
+    const outcome = Atomics.wait(this.#shared, 0, WORKING, SETTLE_TIMEOUT_MS);
+    if (outcome === "timed-out") {
+      return this.#thread.lose("a checkpoint did not finish within 10 seconds");
+    }
+    Atomics.store(this.#shared, 0, IDLE);
+  }
+
+  close(): void {
+    if (this.#isClosed) return;
+    this.settle();
+    this.#isClosed = true;
+  }
+}
+
+/** The worker of a node, which copies one file at a time. It starts with the first checkpoint. */
+export class CheckpointThread {
+  isLost = false;
+  readonly #options: CheckpointThreadOptions;
+  #worker: Worker | null = null;
+
+  constructor(options: CheckpointThreadOptions) {
+    this.#options = options;
+  }
+
+  /** A checkpointer for one file. */
+  forFile(): Checkpointer {
+    return new FileCheckpointer(this);
+  }
+
+  begin(request: CheckpointRequest): void {
+    this.#worker ??= this.#start();
+    this.#worker.postMessage(request);
+  }
+
+  end(): void {
+    this.isLost = true;
+    this.#worker?.terminate();
+  }
+
+  lose(reason: string): void {
+    if (this.isLost) return;
+    this.end();
+    this.#options.onLost(reason);
+  }
+
+  #start(): Worker {
+    const worker = this.#options.startWorker?.() ?? new Worker(
+      new URL("./checkpoint_worker.ts", import.meta.url),
+      { type: "module" },
+    );
+    worker.onmessage = ({ data }: MessageEvent<CheckpointProblem>) => {
+      this.#options.onProblem(new DkvError(data.code, data.message), data.path);
+    };
+    worker.onerror = (event) => {
+      event.preventDefault();
+      this.lose(event.message);
+    };
+    return worker;
+  }
+}

@@ -1,0 +1,274 @@
+/**
+ * The files of a node's replicas, and what they share: the journal, the reserve, the checkpointer and a cache.
+ *
+ * ```text
+ *   default.db, g1.db, …     one SQLite file per replica
+ *   g1.db.damaged            a damaged one that was set aside
+ *   default.db-log.1, …      the journal of all replicas
+ *   groups.json              the replicas that the node has created for the catalogue
+ *   groups.reserve           space for commits on a full disk
+ * ```
+ *
+ * @module
+ */
+
+import { type DkvError, hasCode } from "../../base/errors.ts";
+import {
+  damaged,
+  isNoSpace,
+  readJson,
+  syncDirectory,
+  writeJson,
+} from "../../base/files.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { Logger } from "../../base/log.ts";
+import type { Histogram } from "../../base/metrics.ts";
+import type { MemberId } from "../../replicate/message.ts";
+import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import { CheckpointThread } from "./checkpointer.ts";
+import { NodeDamageError, translateErrors } from "./errors.ts";
+import { availableBytes, fileBytes, removeIfPresent } from "./free_space.ts";
+import { Journal } from "./journal.ts";
+import { SegmentFiles } from "./journal_segments.ts";
+import {
+  ReplicaStorage,
+  type ReplicaStorageOptions,
+} from "./replica_storage.ts";
+import { DiskReserve } from "./reserve.ts";
+import { checkFileFormat } from "./schema.ts";
+import { Snapshots, SnapshotWorkers } from "./snapshots.ts";
+import { SqliteRows } from "./sqlite.ts";
+import { ValueCache } from "./value_cache.ts";
+
+/** Verifying this much takes a few milliseconds. A worker verifies larger files. */
+const VERIFY_AT_ONCE_BYTES = 2 * 1024 * 1024;
+const REPLICA_REGEXP = /^(default|g\d+)\.db$/;
+
+/** How to open the file of a replica. */
+export type OpenOptions = Omit<ReplicaStorageOptions, "path"> & {
+  /** Called with an error that work in the background has found. */
+  readonly onFailure: (error: DkvError) => void;
+};
+
+/** A data directory, real or simulated. */
+export interface ReplicaFiles {
+  readonly journal: Journal;
+  /** Free space besides the reserve; negative while a part of the reserve is missing. */
+  readonly spareBytes: number;
+  /** The replicas that were saved last; null if the list is missing. */
+  loadList(): Map<GroupId, MemberId> | null;
+  /** Replaces the list durably. False if the disk is full. */
+  saveList(created: ReadonlyMap<GroupId, MemberId>): boolean;
+  exists(id: GroupId): boolean;
+  /**
+   * Opens the file of a replica, or creates it.
+   *
+   * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
+   */
+  open(id: GroupId, options: OpenOptions): ReplicaStorage;
+  /** Reads a whole file. Calls `done` with the error or null, at once or later. */
+  verify(storage: ReplicaStorage, done: (error: unknown) => void): void;
+  /** Keeps a closed file under another name, durably. It no longer `exists`. */
+  setAside(id: GroupId): void;
+  /** Deletes a closed file. */
+  remove(id: GroupId): void;
+  /** Call when all replicas are closed. It writes nothing. */
+  close(): void;
+}
+
+/** How long writes to the disk take, in seconds. */
+export interface DiskTimes {
+  /** Log entries, with one fsync. */
+  readonly sync: Histogram;
+  /** SQLite's commits. */
+  readonly commit: Histogram;
+}
+
+export interface DataDirectoryOptions {
+  readonly logger: Logger;
+  readonly times: DiskTimes;
+}
+
+export class DataDirectory implements ReplicaFiles {
+  readonly path: string;
+  readonly journal: Journal;
+  readonly workers = new SnapshotWorkers();
+  readonly #options: DataDirectoryOptions;
+  readonly #reserve: DiskReserve;
+  readonly #checkpoints: CheckpointThread;
+  readonly #valueCache = new ValueCache(LIMITS.valueCacheBytes);
+  /** By the path of the file. */
+  readonly #onFailure = new Map<string, OpenOptions["onFailure"]>();
+  /** Resolves when the worker has verified all files so far. */
+  #verified: Promise<void> = Promise.resolve();
+
+  /**
+   * @throws {DkvError} FORMAT_UNSUPPORTED before anything changes; CONFIG_INVALID if another process
+   * uses the directory; DATA_CORRUPT, DISK_FULL, DISK_FAILED
+   */
+  constructor(path: string, options: DataDirectoryOptions) {
+    this.path = path;
+    this.#options = options;
+    for (const { name } of Deno.readDirSync(path)) {
+      if (!REPLICA_REGEXP.test(name)) continue;
+      const file = `${path}/${name}`;
+      translateErrors(file, () => checkFileFormat(file));
+    }
+    this.#reserve = new DiskReserve(
+      `${path}/groups.reserve`,
+      LIMITS.commitReserveBytes,
+    );
+    this.journal = this.#openJournal();
+    Snapshots.removeOld(path);
+    this.#checkpoints = new CheckpointThread({
+      onProblem: (error, file) => this.#onFailure.get(file)?.(error),
+      onLost: (reason) =>
+        options.logger.warn("checkpoints now run in the main thread", {
+          reason,
+        }),
+    });
+  }
+
+  get spareBytes(): number {
+    return availableBytes(this.path) - this.#reserve.missingBytes;
+  }
+
+  loadList(): Map<GroupId, MemberId> | null {
+    const json = readJson(this.#listPath);
+    if (json === undefined) return null;
+    const isValid = typeof json === "object" && json !== null &&
+      Object.values(json).every((id) => typeof id === "string");
+    if (!isValid) throw damaged(this.#listPath, "it has no replicas");
+    return new Map(Object.entries(json as Record<string, string>));
+  }
+
+  saveList(created: ReadonlyMap<GroupId, MemberId>): boolean {
+    try {
+      writeJson(this.#listPath, Object.fromEntries(created));
+      return true;
+    } catch (error) {
+      if (isNoSpace(error)) return false;
+      throw error;
+    }
+  }
+
+  exists(id: GroupId): boolean {
+    return fileBytes(this.#pathOf(id)) > 0;
+  }
+
+  open(id: GroupId, options: OpenOptions): ReplicaStorage {
+    const path = this.#pathOf(id);
+    const open = () =>
+      new ReplicaStorage({
+        ...options,
+        path,
+        group: id,
+        journal: this.journal,
+        reserve: this.#reserve,
+        valueCache: this.#valueCache,
+        checkpointer: this.#checkpoints.forFile(),
+        commitTimes: this.#options.times.commit,
+      });
+    const storage = options.ifEmpty === "new"
+      ? open()
+      : this.#usingReserve(open);
+    this.#onFailure.set(path, options.onFailure);
+    this.#reserve.refill();
+    return storage;
+  }
+
+  verify(storage: ReplicaStorage, done: (error: unknown) => void): void {
+    if (storage.bytes > VERIFY_AT_ONCE_BYTES) {
+      this.#verified = this.#verified.then(() =>
+        this.workers.verify(storage.path)
+      ).then(() => done(null), (error) => {
+        if (hasCode(error, "DATA_CORRUPT") || hasCode(error, "DISK_FAILED")) {
+          return done(error);
+        }
+        // The worker could not run, which says nothing about the file.
+        if (!hasCode(error, "SHUTTING_DOWN")) {
+          this.#options.logger.warn(`${storage.path} was not verified`, {
+            reason: String(error),
+          });
+        }
+        done(null);
+      });
+      return;
+    }
+    try {
+      storage.verify();
+    } catch (error) {
+      return done(error);
+    }
+    done(null);
+  }
+
+  setAside(id: GroupId): void {
+    const path = this.#pathOf(id);
+    if (!this.exists(id)) return;
+    removeSqliteFile(`${path}.damaged`);
+    for (const suffix of ["", "-wal"]) {
+      if (fileBytes(path + suffix) === 0) continue;
+      Deno.renameSync(path + suffix, `${path}.damaged${suffix}`);
+    }
+    syncDirectory(this.path);
+  }
+
+  remove(id: GroupId): void {
+    removeSqliteFile(this.#pathOf(id));
+    this.#onFailure.delete(this.#pathOf(id));
+  }
+
+  close(): void {
+    this.workers.close();
+    this.#checkpoints.end();
+    this.journal.abandon();
+  }
+
+  /** A running node locks the file of `default`. Its journal would look damaged, and must not be touched. */
+  #openJournal(): Journal {
+    const path = this.#pathOf(DEFAULT);
+    let lock: SqliteRows;
+    try {
+      lock = this.#usingReserve(() => new SqliteRows({ path }));
+    } catch (error) {
+      throw NodeDamageError.from(error);
+    }
+    try {
+      const segments = new SegmentFiles(path);
+      const reserveBytes = LIMITS.journalReserveBytes;
+      const syncTimes = this.#options.times.sync;
+      return translateErrors(
+        path,
+        () => new Journal({ path, segments, reserveBytes, syncTimes }),
+      );
+    } finally {
+      lock.abandon();
+    }
+  }
+
+  /** SQLite needs a little space even to read a file. */
+  #usingReserve<T>(open: () => T): T {
+    for (;;) {
+      try {
+        return open();
+      } catch (error) {
+        if (!hasCode(error, "DISK_FULL") || !this.#reserve.release()) {
+          throw error;
+        }
+      }
+    }
+  }
+
+  get #listPath(): string {
+    return `${this.path}/groups.json`;
+  }
+
+  #pathOf(id: GroupId): string {
+    return `${this.path}/${id}.db`;
+  }
+}
+
+function removeSqliteFile(path: string): void {
+  for (const suffix of ["", "-wal", "-shm"]) removeIfPresent(path + suffix);
+}

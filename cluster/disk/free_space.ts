@@ -1,0 +1,51 @@
+/**
+ * How much space the file system has left, and how much a file takes.
+ *
+ * @module
+ */
+
+import { statfsSync } from "node:fs";
+import { isNoSpace } from "../../base/files.ts";
+
+/** More than SQLite writes at a time. */
+const PROBE_BYTES = 128 * 1024;
+
+/** In bytes; Infinity without the permission to find out, which isn't requested. */
+export function availableBytes(path: string): number {
+  const { state } = Deno.permissions.querySync({ name: "sys", kind: "statfs" });
+  if (state !== "granted") return Infinity;
+  const { bavail, bsize } = statfsSync(path);
+  return bavail * bsize;
+}
+
+/** 0 if the file doesn't exist. */
+export function fileBytes(path: string): number {
+  try {
+    return Deno.statSync(path).size;
+  } catch (error) {
+    if (error instanceof Deno.errors.NotFound) return 0;
+    throw error;
+  }
+}
+
+/** True if a small file next to `path` finds no space: the disk is full, or a quota is used up. */
+export function lacksSpace(path: string): boolean {
+  try {
+    try {
+      Deno.writeFileSync(`${path}-probe`, new Uint8Array(PROBE_BYTES));
+    } finally {
+      removeIfPresent(`${path}-probe`);
+    }
+    return false;
+  } catch (error) {
+    return isNoSpace(error);
+  }
+}
+
+export function removeIfPresent(path: string): void {
+  try {
+    Deno.removeSync(path);
+  } catch (error) {
+    if (!(error instanceof Deno.errors.NotFound)) throw error;
+  }
+}

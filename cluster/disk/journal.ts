@@ -1,0 +1,622 @@
+/**
+ * The journal of a node: the logs, terms and votes of all its groups, in files that are only appended
+ * to. One write and one fsync make all changes of a Ready cycle durable. The rows in SQLite are committed
+ * later; after a crash, the stores apply the entries in the journal again.
+ *
+ * ```text
+ *   segment 4              segment 5                        segment 6 (spare)
+ *   [frame 71 │ … │ 98 │]  [frame 99 │ … │ 120 │ 0000000…]  [old frames, or zeros]
+ *    └ all entries dropped:                     └ frame 121 goes here
+ *      becomes segment 7
+ * ```
+ *
+ * Segments are allocated in advance and reused. A write into allocated space doesn't change file
+ * system metadata, and succeeds even when the disk is full, which terms, votes and deletes depend
+ * on.
+ *
+ * The fsync runs in the background, unless the disk is fast and the frame is small. Records that arrive
+ * meanwhile share the next frame.
+ *
+ * A frame is written only after the frame before it has been synced. So a broken frame at the end
+ * was interrupted by a crash and never acknowledged, while a broken frame before an intact one is
+ * damage.
+ *
+ * The journal releases a segment once all groups have committed its records to SQLite. Each segment
+ * begins with every group's last frame and index, so the journal detects a file that loses commits.
+ *
+ * @module
+ */
+
+import { type DkvError, hasCode } from "../../base/errors.ts";
+import type { Histogram } from "../../base/metrics.ts";
+import {
+  decodeFrame,
+  encodeFrame,
+  type EntryLocation,
+  hasLaterFrame,
+  type JournalFrame,
+  type JournalRecord,
+  locateEntries,
+  type SegmentUse,
+} from "./journal_frame.ts";
+import { entryBytes } from "../../replicate/log.ts";
+import type { Index } from "../../replicate/message.ts";
+import type { Segment, Segments } from "./journal_segments.ts";
+import { corruptError, NodeDamageError } from "./errors.ts";
+import {
+  GroupLog,
+  type JournalMark,
+  type ReplayedRecord,
+} from "./group_log.ts";
+
+/** How to open a {@linkcode Journal}. */
+export interface JournalOptions {
+  /** The SQLite file of the group `default`, for error messages. */
+  readonly path: string;
+  readonly segments: Segments;
+  /** When a segment has reached this size, the next one is started. */
+  readonly segmentBytes?: number | undefined;
+  /** How much space to allocate in advance. Default: none. */
+  readonly reserveBytes?: number | undefined;
+  /** Gets the duration of each sync, in seconds. */
+  readonly syncTimes?: Histogram | undefined;
+}
+
+/** Gets null once records are durable, or the error of the disk. */
+export type OnDurable = (error: unknown) => void;
+
+interface NumberedSegment {
+  readonly number: number;
+  readonly segment: Segment;
+}
+
+/** A segment that holds frames. */
+interface LiveSegment extends NumberedSegment {
+  /** Where the next frame goes. */
+  end: number;
+  /** What each group has written to it. */
+  readonly uses: Map<string, SegmentUse>;
+}
+
+const SEGMENT_BYTES = 8 * 1024 * 1024;
+/** No record is added to a frame that has reached this size. */
+const FRAME_BYTES_MAX = 2 * 1024 * 1024;
+/** Space is allocated in steps of this size, so that no step takes long. */
+const EXTENSION = new Uint8Array(1024 * 1024);
+/**
+ * The journal keeps so many used segments as spares, and more until twice the reserve is allocated. With less
+ * room for what a commit releases, a busy journal would fill new segments with zeros, and so write everything twice.
+ */
+const SPARES_MIN = 2;
+
+/** See the drawing in the module comment. */
+export class Journal {
+  /** The format of new frames, which is the cluster version. */
+  format = 1;
+  readonly #path: string;
+  readonly #segments: Segments;
+  readonly #segmentBytes: number;
+  readonly #reserveBytes: number;
+  /** In ascending order; the last one is being written. */
+  readonly #live: LiveSegment[] = [];
+  /** The segments after those, in ascending order. */
+  #spares: NumberedSegment[] = [];
+  /** The number of the last frame that was written. */
+  #lastFrame = 0;
+  /** At most one less than `#lastFrame`. */
+  #durableFrame = 0;
+  readonly #logs = new Map<string, GroupLog>();
+  /** The records of groups that have not been opened yet. */
+  readonly #unopened = new Map<string, ReplayedRecord[]>();
+  /** The last frame and index that each group has written. */
+  readonly #lastUses = new Map<string, SegmentUse>();
+  /** The same for the segments that had been released when the journal was opened. */
+  readonly #releasedUses = new Map<string, SegmentUse>();
+  #unwritten: JournalRecord[] = [];
+  /** Callers that wait for `#unwritten`, and earlier ones that wait for the sync in the background. */
+  #waitingForWrite: OnDurable[] = [];
+  #waitingForSync: OnDurable[] = [];
+  #isSyncing = false;
+  #isReleaseDue = false;
+  /** After a failed fsync, the next one may succeed although data is lost. So none may follow. */
+  #failure: { readonly error: unknown } | null = null;
+  #isFull = false;
+  #isClosed = false;
+  readonly #syncTimes: Histogram | undefined;
+
+  /** @throws {DkvError} DATA_CORRUPT if frames are damaged or missing; FORMAT_UNSUPPORTED */
+  constructor(options: JournalOptions) {
+    const { path, segments, segmentBytes, reserveBytes } = options;
+    this.#path = path;
+    this.#segments = segments;
+    this.#segmentBytes = segmentBytes ?? SEGMENT_BYTES;
+    this.#reserveBytes = reserveBytes ?? 0;
+    this.#syncTimes = options.syncTimes;
+    this.#load();
+    // A killed process may have left its last frame in the cache of the operating system.
+    this.#syncWritten();
+    while (this.reserve());
+  }
+
+  // ---------------------------------------------------------------- groups
+
+  /**
+   * Opens the log of a group.
+   *
+   * @throws {DkvError} DATA_CORRUPT if frames are missing
+   */
+  open(group: string, mark: JournalMark, path = this.#path): GroupLog {
+    const fail = (what: string) => {
+      throw corruptError(path, what);
+    };
+    if (this.#lastFrame < mark.frame) {
+      // The lost frames may have held votes of any group.
+      throw this.#corrupt(
+        `its journal ends at frame ${this.#lastFrame}, but the last commit of ${group} was made after frame ` +
+          `${mark.frame}`,
+      );
+    }
+    const released = this.#releasedUses.get(group);
+    if (released !== undefined && !covers(mark, released)) {
+      fail(
+        `it has lost its last commits, or its journal has lost frame ${released.frame}`,
+      );
+    }
+    const log = new GroupLog(this.#unopened.get(group) ?? [], {
+      group,
+      mark,
+      write: (record) => this.#unwritten.push(record),
+      fail,
+    });
+    this.#unopened.delete(group);
+    this.#logs.set(group, log);
+    return log;
+  }
+
+  /** Discards the records of a group that this node no longer has. */
+  remove(group: string): void {
+    this.giveUp(group);
+    this.#lastUses.delete(group);
+  }
+
+  /** Like {@linkcode remove}, but {@linkcode open} later refuses a file that needs the records. */
+  giveUp(group: string): void {
+    this.#unwritten = this.#unwritten.filter((one) => one.group !== group);
+    this.#logs.delete(group);
+    this.#unopened.delete(group);
+    for (const { uses } of this.#live) uses.delete(group);
+  }
+
+  /** The groups with records in the journal that have not been opened. */
+  get unopened(): readonly string[] {
+    return [...this.#unopened.keys()];
+  }
+
+  /** The number of the last durable frame. */
+  get frame(): number {
+    return this.#durableFrame;
+  }
+
+  // ---------------------------------------------------------------- durability
+
+  /** True if something is waiting for a sync. */
+  get dirty(): boolean {
+    return this.#unwritten.length > 0 || this.#durableFrame < this.#lastFrame;
+  }
+
+  /**
+   * Calls `done` when all records so far are durable, at once or later, in the order of the calls. After
+   * an error, the journal must not be used.
+   */
+  afterSync(done: OnDurable): void {
+    const isWritten = this.#unwritten.length + this.#waitingForWrite.length ===
+      0;
+    (isWritten ? this.#waitingForSync : this.#waitingForWrite).push(done);
+    this.#continueSyncing();
+  }
+
+  /**
+   * Makes all records durable before it returns.
+   *
+   * @throws {DkvError} DISK_FULL, or any error of the file system. The journal must not be used
+   * afterwards.
+   */
+  sync(): void {
+    this.#syncWritten();
+    while (this.#unwritten.length > 0) {
+      this.#writeFrame();
+      this.#syncWritten();
+    }
+  }
+
+  /** Makes the last frame durable without waiting for the sync in the background. */
+  #syncWritten(): void {
+    if (this.#failure !== null) throw this.#failure.error;
+    if (this.#durableFrame === this.#lastFrame) return;
+    const beganMs = performance.now();
+    try {
+      this.#current.segment.sync();
+    } catch (error) {
+      this.#failure = { error };
+      throw error;
+    }
+    this.#syncTimes?.observe((performance.now() - beganMs) / 1000);
+    this.#durableFrame = this.#lastFrame;
+  }
+
+  /**
+   * Notifies the callers whose records are durable, and starts the next sync. Even after a blocking sync,
+   * they wait for the one in the background: only one of two concurrent fsyncs gets an error.
+   */
+  #continueSyncing(): void {
+    if (this.#isSyncing || this.#isClosed) return;
+    const finished = this.#waitingForSync.splice(0);
+    if (this.#unwritten.length === 0 || this.#failure !== null) {
+      finished.push(...this.#waitingForWrite.splice(0));
+    }
+    for (const done of finished) done(this.#failure?.error ?? null);
+    if (this.#waitingForWrite.length === 0) return;
+    try {
+      this.#startSync();
+    } catch (error) {
+      this.#endSync(error);
+    }
+  }
+
+  #startSync(): void {
+    this.#isSyncing = true;
+    this.#writeFrame();
+    if (this.#unwritten.length === 0) {
+      this.#waitingForSync = this.#waitingForWrite.splice(0);
+    }
+    const frame = this.#lastFrame;
+    this.#current.segment.startSync((error, durationMs) => {
+      if (error === null && this.#durableFrame < frame) {
+        this.#durableFrame = frame;
+        this.#syncTimes?.observe(durationMs / 1000);
+      }
+      this.#endSync(error);
+    });
+  }
+
+  #endSync(error: unknown): void {
+    if (error !== null) this.#failure ??= { error };
+    this.#isSyncing = false;
+    try {
+      if (this.#isReleaseDue && !this.#isClosed) this.release();
+    } catch (error) {
+      this.#failure ??= { error };
+    }
+    this.#continueSyncing();
+  }
+
+  /**
+   * Writes the next records, usually all. Several megabytes are split, because a frame must fit into the
+   * space that is allocated in one segment.
+   */
+  #writeFrame(): void {
+    let bytes = 0;
+    const last = this.#unwritten.findIndex((record) => {
+      if (record.type === "entry") bytes += entryBytes(record.entry);
+      return bytes >= FRAME_BYTES_MAX;
+    });
+    const records = this.#unwritten.splice(0, last < 0 ? Infinity : last + 1);
+    const number = this.#lastFrame + 1;
+    let frame = encodeFrame(number, records, this.format);
+    const live = this.#segmentFor(frame.length);
+    const { segment, end } = live;
+    if (end === 0) {
+      const lastUses = [...this.#lastUses]
+        .map(([group, use]) => ({ group, type: "lastUse", use } as const));
+      frame = encodeFrame(number, [...lastUses, ...records], this.format);
+    }
+    segment.write(end, frame);
+    live.end += frame.length;
+    this.#lastFrame++;
+    this.#noteLocations(records, locateEntries(frame, { segment, start: end }));
+    // While clients are always waiting, nobody calls `reserve`.
+    const lowBytes = this.#reserveBytes * 3 / 4;
+    while (!this.#isFull && this.#allocatedBytes < lowBytes) this.reserve();
+  }
+
+  /**
+   * Removes or reuses the segments that no group needs: the SQLite files have what they contain. Call
+   * it after a group's {@linkcode GroupLog.mark} has changed.
+   */
+  release(): void {
+    // Only the end of the sync in the background shows whether the last frame is durable.
+    this.#isReleaseDue = this.#isSyncing;
+    if (this.#isReleaseDue) return;
+    while (this.#live.length > 1 && !this.#isNeeded(this.#live[0]!)) {
+      this.#syncWritten(); // The last frame may be the only one that remains.
+      this.#recycle(this.#live.shift()!);
+    }
+  }
+
+  #isNeeded({ uses }: LiveSegment): boolean {
+    return [...uses].some(([group, use]) => this.#isNeededBy(group, use));
+  }
+
+  #isNeededBy(group: string, use: SegmentUse): boolean {
+    const mark = this.#logs.get(group)?.mark;
+    return mark === undefined || !covers(mark, use);
+  }
+
+  /** The groups that keep the journal from releasing segments which more than `bytesMax` follow. */
+  holders(bytesMax: number): ReadonlySet<string> {
+    const uses = this.#outdated(bytesMax).flatMap((live) => [...live.uses]);
+    const needed = uses.filter(([group, use]) => this.#isNeededBy(group, use));
+    return new Set(needed.map(([group]) => group));
+  }
+
+  /** The last entry of a group in these segments; 0 if there is none. */
+  outdated(group: string, bytesMax: number): Index {
+    return this.#outdated(bytesMax).reduce(
+      (index, { uses }) => Math.max(index, uses.get(group)?.index ?? 0),
+      0,
+    );
+  }
+
+  #outdated(bytesMax: number): LiveSegment[] {
+    let laterBytes = 0;
+    return this.#live.toReversed().filter(({ end }) => {
+      const isOutdated = laterBytes > bytesMax;
+      laterBytes += end;
+      return isOutdated;
+    });
+  }
+
+  /**
+   * Allocates the next step of the reserve. Call it while no client is waiting. Returns true if
+   * more steps are needed.
+   */
+  reserve(): boolean {
+    if (!this.lacksReserve) {
+      this.#isFull = false;
+      return false;
+    }
+    const segment = this.#segmentToExtend();
+    try {
+      segment.write(segment.bytes, EXTENSION);
+      segment.sync();
+      this.#isFull = false;
+    } catch (error) {
+      if (!hasCode(error, "DISK_FULL")) {
+        throw error;
+      }
+      this.#isFull = true;
+      return false;
+    }
+    return true;
+  }
+
+  get lacksReserve(): boolean {
+    return this.#allocatedBytes < this.#reserveBytes;
+  }
+
+  /** Returns the spare segments that the reserve doesn't need to the file system. */
+  trim(): void {
+    for (let last; (last = this.#spares.at(-1)) !== undefined;) {
+      if (this.#allocatedBytes - last.segment.bytes < this.#reserveBytes) {
+        return;
+      }
+      this.#discard(this.#spares.pop()!);
+    }
+  }
+
+  /** True if the disk has no space for the reserve. */
+  get full(): boolean {
+    return this.#isFull;
+  }
+
+  /**
+   * True if, in addition, half of the reserve is used up. The rest is for entries that have already
+   * been sent to this replica, and for terms and votes.
+   */
+  get exhausted(): boolean {
+    return this.#isFull && this.#allocatedBytes < this.#reserveBytes / 2;
+  }
+
+  /** Closes the files after an error, ignoring further errors. */
+  abandon(): void {
+    try {
+      this.close();
+    } catch {
+      // The first error has been reported, and the process is about to end.
+    }
+  }
+
+  /** Callers that still wait for a sync are not called. */
+  close(): void {
+    this.#isClosed = true;
+    for (const { segment } of [...this.#live, ...this.#spares]) segment.close();
+  }
+
+  // ---------------------------------------------------------------- private
+
+  get #current(): LiveSegment {
+    return this.#live.at(-1)!;
+  }
+
+  /** Bytes that can be written without new space from the file system. */
+  get #allocatedBytes(): number {
+    const { segment, end } = this.#current;
+    return this.#spares.reduce(
+      (sum, spare) => sum + spare.segment.bytes,
+      Math.max(0, segment.bytes - end),
+    );
+  }
+
+  /** The segment that the next step of the reserve extends. */
+  #segmentToExtend(): Segment {
+    const last = this.#spares.at(-1) ?? this.#current;
+    if (last.segment.bytes < this.#segmentBytes) return last.segment;
+    const number = last.number + 1;
+    const segment = this.#segments.open(number);
+    this.#spares.push({ number, segment });
+    return segment;
+  }
+
+  /** A full disk may have cut any segment short, so a frame goes to the next spare rather than make one grow. */
+  #segmentFor(bytes: number): LiveSegment {
+    const { end, number, segment } = this.#current;
+    const roomBytes = this.#spares.length > 0
+      ? Math.min(segment.bytes, this.#segmentBytes)
+      : this.#segmentBytes;
+    if (end === 0 || end + bytes <= roomBytes) return this.#current;
+    const frameBytes = Math.min(bytes, this.#segmentBytes / 2);
+    while (
+      this.#spares.length > 1 && this.#spares[0]!.segment.bytes < frameBytes
+    ) this.#discard(this.#spares.shift()!);
+    const next = this.#spares.shift() ??
+      { number: number + 1, segment: this.#segments.open(number + 1) };
+    this.#live.push({ ...next, end: 0, uses: new Map() });
+    return this.#current;
+  }
+
+  /** Records where the entries of the last frame were written. */
+  #noteLocations(
+    records: readonly JournalRecord[],
+    locations: readonly EntryLocation[],
+  ): void {
+    let next = 0;
+    for (const record of records) {
+      const use = this.#noteUse(this.#current, record.group);
+      if (record.type !== "entry") continue;
+      const { index } = record.entry;
+      const location = locations[next++]!;
+      this.#logs.get(record.group)?.written(record.entry, location);
+      use.index = Math.max(use.index, index);
+    }
+  }
+
+  /** Records that a group has written to the last frame. */
+  #noteUse({ uses }: LiveSegment, group: string): SegmentUse {
+    let use = uses.get(group);
+    if (use === undefined) {
+      use = { frame: 0, index: 0 };
+      uses.set(group, use);
+      this.#lastUses.set(group, use);
+    }
+    use.frame = this.#lastFrame;
+    return use;
+  }
+
+  #discard({ number, segment }: NumberedSegment): void {
+    segment.close();
+    this.#segments.remove(number);
+  }
+
+  #recycle({ number, segment }: NumberedSegment): void {
+    const isWanted = this.#spares.length < SPARES_MIN ||
+      this.#allocatedBytes < 2 * this.#reserveBytes;
+    if (!isWanted || segment.bytes > 2 * this.#segmentBytes) {
+      return this.#discard({ number, segment });
+    }
+    const next = (this.#spares.at(-1) ?? this.#current).number + 1;
+    this.#segments.renumber(number, next);
+    this.#spares.push({ number: next, segment });
+  }
+
+  // ---------------------------------------------------------------- start
+
+  /** Reads all segments and verifies every frame. */
+  #load(): void {
+    const numbers = this.#segments.list();
+    for (const number of numbers.length > 0 ? numbers : [1]) {
+      const segment = this.#segments.open(number);
+      const bytes = segment.read(0, segment.bytes);
+      if (this.#isSpare(bytes)) this.#spares.push({ number, segment });
+      else this.#loadSegment({ number, segment, bytes });
+    }
+  }
+
+  /** True if the segment doesn't continue the previous one: its frames are old. */
+  #isSpare(bytes: Uint8Array): boolean {
+    if (this.#live.length === 0) return false;
+    const frame = decodeFrame(bytes, 0);
+    if (frame !== null && frame.number === this.#lastFrame + 1) return false;
+    this.#checkInterrupted(bytes, 0);
+    return true;
+  }
+
+  #loadSegment(
+    { number, segment, bytes }: {
+      number: number;
+      segment: Segment;
+      bytes: Uint8Array;
+    },
+  ): void {
+    const live: LiveSegment = { number, segment, end: 0, uses: new Map() };
+    this.#live.push(live);
+    for (;;) {
+      const frame = decodeFrame(bytes, live.end);
+      const isNext = frame !== null &&
+        (this.#lastFrame === 0 || frame.number === this.#lastFrame + 1);
+      if (!isNext) break;
+      const start = live.end;
+      live.end += frame.bytes;
+      this.#lastFrame = frame.number;
+      const locations = locateEntries(bytes.subarray(start), {
+        segment,
+        start,
+      });
+      this.#replay(frame, { locations, live });
+    }
+    this.#checkInterrupted(bytes, live.end);
+  }
+
+  /**
+   * The next frame is missing or broken. Throws if there is a later one, because then the next
+   * frame was once synced, not interrupted by a crash.
+   */
+  #checkInterrupted(bytes: Uint8Array, from: number): void {
+    const number = this.#lastFrame + 1;
+    if (!hasLaterFrame(bytes, { from, number })) return;
+    throw this.#corrupt(`frame ${number} of its journal fails its checksum`);
+  }
+
+  /** Keeps the records until their group is opened. */
+  #replay(
+    { number: frame, records }: JournalFrame,
+    { locations, live }: {
+      locations: readonly EntryLocation[];
+      live: LiveSegment;
+    },
+  ): void {
+    let next = 0;
+    for (const record of records) {
+      const { group } = record;
+      let replayed = this.#unopened.get(group);
+      if (replayed === undefined) {
+        replayed = [];
+        this.#unopened.set(group, replayed);
+      }
+      if (record.type === "lastUse") {
+        this.#lastUses.set(group, record.use);
+        if (live === this.#live[0]) this.#releasedUses.set(group, record.use);
+        continue;
+      }
+      const use = this.#noteUse(live, group);
+      if (record.type !== "entry") {
+        replayed.push({ ...record, frame });
+        continue;
+      }
+      const { index, term } = record.entry;
+      const bytes = entryBytes(record.entry);
+      const location = locations[next++]!;
+      replayed.push({ type: "entry", frame, index, term, bytes, location });
+      use.index = Math.max(use.index, index);
+    }
+  }
+
+  #corrupt(what: string): DkvError {
+    return new NodeDamageError(corruptError(this.#path, what));
+  }
+}
+
+/** True if a SQLite file with this mark doesn't need these records. */
+function covers(mark: JournalMark, { frame, index }: SegmentUse): boolean {
+  return frame <= mark.frame &&
+    (index <= mark.start || frame <= mark.voidFrame);
+}

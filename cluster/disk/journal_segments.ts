@@ -1,0 +1,289 @@
+/**
+ * The numbered files of a journal, called segments. Simulated disks keep them in memory, where a
+ * crash undoes every write that was not synced.
+ *
+ * @module
+ */
+
+import { assert, DkvError } from "../../base/errors.ts";
+import { isNoSpace, parentDirectory, syncDirectory } from "../../base/files.ts";
+
+/**
+ * Handing a sync to another thread makes a single write an eighth slower on a disk that syncs in 0.5 ms. So
+ * syncs block until so many in a row have taken this long.
+ */
+const SLOW_SYNCS = { count: 4, durationMs: 1 } as const;
+/** A frame of this size means that the node is busy, so its sync runs in the background. */
+const BUSY_BYTES = 4096;
+/** A sync in the background is timed with this precision while the event loop is busy. */
+const TIMING_STEP_MS = 10;
+
+/** One file of a journal. */
+export interface Segment {
+  /** The size of the file. Writes below it need no new space. */
+  readonly bytes: number;
+  /** Reads up to `length` bytes from offset `at` on; fewer at the end of the file. */
+  read(at: number, length: number): Uint8Array;
+  /** @throws {DkvError} DISK_FULL */
+  write(at: number, bytes: Uint8Array): void;
+  /** Makes everything written durable. */
+  sync(): void;
+  /** Like `sync`, but blocks only if that is cheaper. Calls `done` at once or later, with the error or null. */
+  startSync(done: (error: unknown, durationMs: number) => void): void;
+  close(): void;
+}
+
+/** The files of one journal. */
+export interface Segments {
+  /** The numbers of the existing files, in ascending order. */
+  list(): number[];
+  /** Opens a file. Creates it, empty, if it doesn't exist. */
+  open(number: number): Segment;
+  /** Changes the number of a file, durably. */
+  renumber(from: number, to: number): void;
+  remove(number: number): void;
+}
+
+/** The files next to the SQLite file at `path`: `PATH-log.1`, `PATH-log.2` … */
+export class SegmentFiles implements Segments {
+  readonly #folder: string;
+  readonly #name: string;
+  readonly #access: Deno.OpenOptions;
+
+  constructor(path: string, { isReadOnly = false } = {}) {
+    this.#access = { read: true, write: !isReadOnly, create: !isReadOnly };
+    this.#folder = parentDirectory(path);
+    this.#name = `${path.slice(path.lastIndexOf("/") + 1)}-log.`;
+  }
+
+  list(): number[] {
+    const numbers: number[] = [];
+    for (const { name } of Deno.readDirSync(this.#folder)) {
+      if (!name.startsWith(this.#name)) continue;
+      const number = Number(name.slice(this.#name.length));
+      if (Number.isSafeInteger(number)) numbers.push(number);
+    }
+    return numbers.sort((a, b) => a - b);
+  }
+
+  open(number: number): Segment {
+    const segment = new SegmentFile(this.#pathOf(number), this.#access);
+    if (segment.bytes === 0) syncDirectory(this.#folder); // It may have been created.
+    return segment;
+  }
+
+  renumber(from: number, to: number): void {
+    Deno.renameSync(this.#pathOf(from), this.#pathOf(to));
+    syncDirectory(this.#folder);
+  }
+
+  remove(number: number): void {
+    Deno.removeSync(this.#pathOf(number));
+    syncDirectory(this.#folder);
+  }
+
+  #pathOf(number: number): string {
+    return `${this.#folder}/${this.#name}${number}`;
+  }
+}
+
+/** A file of {@linkcode SegmentFiles}. */
+class SegmentFile implements Segment {
+  readonly #path: string;
+  readonly #file: Deno.FsFile;
+  #bytes: number;
+  /** The position in the file. Frames follow each other, so most writes need no seek. */
+  #at = 0;
+  #slowSyncs = 0;
+  #lastWriteBytes = 0;
+
+  constructor(path: string, access: Deno.OpenOptions) {
+    this.#path = path;
+    this.#file = Deno.openSync(path, access);
+    this.#bytes = this.#file.statSync().size;
+  }
+
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  read(at: number, length: number): Uint8Array {
+    const bytes = new Uint8Array(
+      Math.max(0, Math.min(length, this.#bytes - at)),
+    );
+    this.#seek(at);
+    for (let done = 0; done < bytes.length;) {
+      const count = this.#file.readSync(bytes.subarray(done));
+      if (count === null) return bytes.subarray(0, done);
+      done += count;
+      this.#at += count;
+    }
+    return bytes;
+  }
+
+  write(at: number, bytes: Uint8Array): void {
+    this.#seek(at);
+    this.#lastWriteBytes = bytes.length;
+    try {
+      for (let done = 0; done < bytes.length;) {
+        const count = this.#file.writeSync(bytes.subarray(done));
+        done += count;
+        this.#at += count;
+      }
+    } catch (error) {
+      throw isNoSpace(error)
+        ? new DkvError("DISK_FULL", `No space left to write ${this.#path}`, {
+          cause: error,
+        })
+        : error;
+    } finally {
+      this.#bytes = Math.max(this.#bytes, this.#at);
+    }
+  }
+
+  sync(): void {
+    this.#file.syncDataSync();
+  }
+
+  startSync(done: (error: unknown, durationMs: number) => void): void {
+    const beganMs = performance.now();
+    const end = (error: unknown, boundMs = Infinity) => {
+      const durationMs = Math.min(performance.now() - beganMs, boundMs);
+      const isSlow = durationMs >= SLOW_SYNCS.durationMs;
+      this.#slowSyncs = isSlow ? this.#slowSyncs + 1 : 0;
+      done(error, durationMs);
+    };
+    if (
+      this.#slowSyncs < SLOW_SYNCS.count && this.#lastWriteBytes < BUSY_BYTES
+    ) {
+      try {
+        this.sync();
+      } catch (error) {
+        return end(error);
+      }
+      return end(null);
+    }
+    // A busy event loop notices the end late, which must not look like a slow disk. It skips timers, too.
+    let boundMs = TIMING_STEP_MS;
+    const timer = setInterval(() => boundMs += TIMING_STEP_MS, TIMING_STEP_MS);
+    this.#file.syncData().then(() => null, (error) => error).then((error) => {
+      clearInterval(timer);
+      end(error, boundMs);
+    });
+  }
+
+  close(): void {
+    this.#file.close();
+  }
+
+  #seek(at: number): void {
+    if (at === this.#at) return;
+    this.#file.seekSync(at, Deno.SeekMode.Start);
+    this.#at = at;
+  }
+}
+
+/** Reverts one write. */
+interface Undo {
+  readonly at: number;
+  readonly before: Uint8Array;
+  readonly bytes: number;
+}
+
+/** The files of a simulated disk. */
+export class SegmentsInMemory implements Segments {
+  #segments = new Map<number, SegmentInMemory>();
+
+  list(): number[] {
+    return [...this.#segments.keys()].sort((a, b) => a - b);
+  }
+
+  open(number: number): SegmentInMemory {
+    const segment = this.#segments.get(number) ?? new SegmentInMemory();
+    this.#segments.set(number, segment);
+    return segment;
+  }
+
+  renumber(from: number, to: number): void {
+    const segment = this.#segments.get(from);
+    assert(segment !== undefined, `No segment ${from} to renumber to ${to}`);
+    this.#segments.delete(from);
+    this.#segments.set(to, segment);
+  }
+
+  remove(number: number): void {
+    this.#segments.delete(number);
+  }
+
+  /** Reverts every write that was not synced. */
+  crash(): void {
+    for (const segment of this.#segments.values()) segment.crash();
+  }
+
+  /** A copy of the files, without the writes that were not synced. */
+  copy(): SegmentsInMemory {
+    const copy = new SegmentsInMemory();
+    for (const [number, segment] of this.#segments) {
+      copy.#segments.set(number, segment.copy());
+    }
+    return copy;
+  }
+}
+
+/** A file of {@linkcode SegmentsInMemory}. */
+class SegmentInMemory implements Segment {
+  /** The contents, and space to grow. */
+  #data = new Uint8Array(0);
+  #bytes = 0;
+  /** One for each write since the last sync. */
+  #undo: Undo[] = [];
+
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  read(at: number, length: number): Uint8Array {
+    return this.#data.slice(at, Math.min(at + length, this.#bytes));
+  }
+
+  write(at: number, bytes: Uint8Array): void {
+    const end = at + bytes.length;
+    if (end > this.#data.length) {
+      const data = new Uint8Array(Math.max(end, 2 * this.#data.length));
+      data.set(this.#data);
+      this.#data = data;
+    }
+    const before = this.#data.slice(at, end);
+    this.#undo.push({ at, before, bytes: this.#bytes });
+    this.#data.set(bytes, at);
+    this.#bytes = Math.max(this.#bytes, end);
+  }
+
+  sync(): void {
+    this.#undo = [];
+  }
+
+  startSync(done: (error: unknown, durationMs: number) => void): void {
+    this.sync();
+    done(null, 0);
+  }
+
+  close(): void {}
+
+  crash(): void {
+    for (const { at, before, bytes } of this.#undo.toReversed()) {
+      this.#data.set(before, at);
+      this.#bytes = bytes;
+    }
+    this.#undo = [];
+  }
+
+  copy(): SegmentInMemory {
+    const copy = new SegmentInMemory();
+    copy.#data = this.#data.slice();
+    copy.#bytes = this.#bytes;
+    copy.#undo = [...this.#undo];
+    copy.crash();
+    return copy;
+  }
+}

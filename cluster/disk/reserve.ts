@@ -1,0 +1,76 @@
+/**
+ * The disk space that all groups of a node share for commits on a full disk: a file
+ * of zeros, which shrinks when a group needs space.
+ *
+ * Another program can take the released space first. So a group must be able to postpone its commit;
+ * see `redo_log.ts`.
+ *
+ * @module
+ */
+
+import { isNoSpace } from "../../base/files.ts";
+import { fileBytes } from "./free_space.ts";
+
+const ZEROS = new Uint8Array(1024 * 1024);
+/** Enough for a usual commit and its checkpoint. */
+const RELEASE_BYTES = 4 * 1024 * 1024;
+
+export class DiskReserve {
+  readonly #path: string;
+  readonly #fullBytes: number;
+  #wantedBytes: number;
+  #bytes: number;
+
+  /** The first {@linkcode refill} creates the file. */
+  constructor(path: string, bytes: number) {
+    this.#path = path;
+    this.#fullBytes = this.#wantedBytes = bytes;
+    this.#bytes = fileBytes(path);
+  }
+
+  /** Above 0 if the disk had no space for all of it. */
+  get missingBytes(): number {
+    return Math.max(0, this.#wantedBytes - this.#bytes);
+  }
+
+  /** Returns a part to the file system. False if nothing is left. */
+  release(): boolean {
+    if (this.#bytes === 0) return false;
+    this.#resize(Math.max(0, this.#bytes - RELEASE_BYTES));
+    return true;
+  }
+
+  /**
+   * Counts free pages that a file can't return to the file system as up to half of the reserve. dkv 0.1.0
+   * made such a file for `default`; deleting its keys must still end the refusal of writes.
+   */
+  credit(freeBytes: number): void {
+    this.#wantedBytes = Math.max(
+      this.#fullBytes / 2,
+      this.#fullBytes - freeBytes,
+    );
+    if (this.#bytes > this.#wantedBytes) this.#resize(this.#wantedBytes);
+  }
+
+  /** Grows the file to its full size, or until the disk is full. */
+  refill(): void {
+    if (this.missingBytes > 0) this.#resize(this.#wantedBytes);
+  }
+
+  /** Opens the file each time, because an operator may have deleted it to free space. */
+  #resize(bytes: number): void {
+    this.#bytes = 0;
+    try {
+      const options = { write: true, create: true, mode: 0o600 };
+      using file = Deno.openSync(this.#path, options);
+      this.#bytes = Math.min(bytes, file.statSync().size);
+      file.truncateSync(this.#bytes);
+      file.seekSync(0, Deno.SeekMode.End);
+      while (this.#bytes < bytes) {
+        this.#bytes += file.writeSync(ZEROS.subarray(0, bytes - this.#bytes));
+      }
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+    }
+  }
+}

@@ -1,0 +1,128 @@
+/**
+ * The encoding of the SQLite rows of leases, sessions, users and the catalogue, each with a
+ * checksum. `version_block.ts` encodes the versions of keys.
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { crc32 } from "node:zlib";
+import type { CatalogueRow } from "../../store/catalogue.ts";
+import type { LeaseRow } from "../../store/leases.ts";
+import type { SessionRow } from "../../store/sessions.ts";
+import { corruptError } from "./errors.ts";
+import type { UserRow } from "../../store/users.ts";
+
+/** The columns of table `lease`. A private lease has a negative TTL. */
+export type LeaseColumns = [
+  id: string,
+  ttlMs: number,
+  deadlineMs: number,
+  crc: number,
+];
+
+/** The columns of table `session`. */
+export type SessionColumns = [
+  client: Uint8Array,
+  crc: number,
+  data: Uint8Array,
+];
+
+/** The columns of table `user`. */
+export type UserColumns = [
+  kind: string,
+  name: Uint8Array,
+  crc: number,
+  data: Uint8Array,
+];
+
+/** The columns of table `catalogue`. */
+export type CatalogueColumns = [
+  kind: string,
+  name: string,
+  crc: number,
+  data: Uint8Array,
+];
+
+/** Bytes as a string with one latin1 character for each, which sorts in the same order. */
+export function latin1(bytes: Uint8Array): string {
+  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+    .toString("latin1");
+}
+
+/** Reverses {@linkcode latin1}. */
+export function latin1Bytes(text: string): Uint8Array {
+  return Buffer.from(text, "latin1");
+}
+
+/** Damage can change the type of a column, too. */
+export function isBlob(column: unknown): boolean {
+  return column instanceof Uint8Array;
+}
+
+export function leaseColumns(
+  { lease, ttlMs, deadlineMs, isPrivate }: LeaseRow,
+): LeaseColumns {
+  const id = lease.toString();
+  const ttl = isPrivate ? -ttlMs : ttlMs;
+  return [id, ttl, deadlineMs, crc32(`${id} ${ttl} ${deadlineMs}`)];
+}
+
+/** @throws {DkvError} DATA_CORRUPT, naming `path` */
+export function leaseOf(row: LeaseColumns, path: string): LeaseRow {
+  const [id, ttl, deadlineMs, crc] = row;
+  if (crc32(`${id} ${ttl} ${deadlineMs}`) !== crc) {
+    throw corruptError(path, `lease row ${id} fails its checksum`);
+  }
+  const isPrivate = ttl < 0;
+  return { lease: BigInt(id), ttlMs: Math.abs(ttl), deadlineMs, isPrivate };
+}
+
+export function sessionColumns(row: SessionRow): SessionColumns {
+  const client = latin1Bytes(row.client);
+  return [client, crc32(row.data, crc32(client)), row.data];
+}
+
+/** @throws {DkvError} DATA_CORRUPT, naming `path` */
+export function sessionOf(row: SessionColumns, path: string): SessionRow {
+  const [client, crc, data] = row;
+  if (![client, data].every(isBlob) || crc32(data, crc32(client)) !== crc) {
+    throw corruptError(path, "a session row fails its checksum");
+  }
+  return { client: latin1(client), data };
+}
+
+export function userColumns({ kind, name, data }: UserRow): UserColumns {
+  const bytes = latin1Bytes(name);
+  return [kind, bytes, crc32(data, crc32(bytes, crc32(kind))), data];
+}
+
+/** @throws {DkvError} DATA_CORRUPT, naming `path` */
+export function userOf(row: UserColumns, path: string): UserRow {
+  const [kind, name, crc, data] = row;
+  const isSealed = [name, data].every(isBlob) &&
+    crc32(data, crc32(name, crc32(String(kind)))) === crc;
+  if (!isSealed || (kind !== "user" && kind !== "role")) {
+    throw corruptError(path, "the row of a user or role fails its checksum");
+  }
+  return { kind, name: latin1(name), data };
+}
+
+export function catalogueColumns(
+  { kind, name, data }: CatalogueRow,
+): CatalogueColumns {
+  return [kind, name, crc32(data, crc32(`${kind} ${name}`)), data];
+}
+
+/** @throws {DkvError} DATA_CORRUPT, naming `path` */
+export function catalogueOf(row: CatalogueColumns, path: string): CatalogueRow {
+  const [kind, name, crc, data] = row;
+  const isKnown = kind === "database" || kind === "group" ||
+    kind === "drainingNode" || kind === "alarm";
+  if (
+    !isKnown || !isBlob(data) || crc32(data, crc32(`${kind} ${name}`)) !== crc
+  ) {
+    throw corruptError(path, "a row of the catalogue fails its checksum");
+  }
+  return { kind, name, data };
+}

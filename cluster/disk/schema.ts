@@ -1,0 +1,276 @@
+/**
+ * The tables of a replica's SQLite file and the prepared statements on them. `row_codec.ts` and
+ * `version_block.ts` define the contents of the rows.
+ *
+ * @module
+ */
+
+import { DatabaseSync, type StatementSync } from "node:sqlite";
+import { DkvError } from "../../base/errors.ts";
+import {
+  CLUSTER_VERSION_MAX,
+  CLUSTER_VERSION_MIN,
+} from "../../base/version.ts";
+import { corruptError } from "./errors.ts";
+import { fileBytes } from "./free_space.ts";
+import type { RedoLog, WriteStatement } from "./redo_log.ts";
+
+/** The format of a file whose store has this cluster version. Three formats preceded the first release. */
+export function fileFormatAt(clusterVersion: number): number {
+  return clusterVersion + 3;
+}
+
+/** A new file has the oldest format, until its store applies an entry of a later cluster version. */
+const FORMAT_OLDEST = fileFormatAt(CLUSTER_VERSION_MIN);
+const FORMAT_NEWEST = fileFormatAt(CLUSTER_VERSION_MAX);
+/** No release will have a higher format, so a higher number is damage. */
+const FORMAT_MAX = 200;
+/** How a SQLite file begins, and where it has its `user_version` (https://sqlite.org/fileformat2.html). */
+const HEADER = { magic: "SQLite format 3", versionOffset: 60 } as const;
+
+const SCHEMA = `
+CREATE TABLE IF NOT EXISTS state (
+  name TEXT PRIMARY KEY, data TEXT NOT NULL, crc INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS event (
+  position INTEGER PRIMARY KEY, crc INTEGER NOT NULL, value_crc INTEGER NOT NULL,
+  meta BLOB NOT NULL, value BLOB NOT NULL
+) STRICT;
+CREATE TABLE IF NOT EXISTS lease (
+  id TEXT PRIMARY KEY, ttl_ms INTEGER NOT NULL, deadline_ms INTEGER NOT NULL,
+  crc INTEGER NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS session (
+  client BLOB PRIMARY KEY, crc INTEGER NOT NULL, data BLOB NOT NULL
+) STRICT, WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS user (
+  kind TEXT NOT NULL, name BLOB NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL,
+  PRIMARY KEY (kind, name)
+) STRICT, WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS catalogue (
+  kind TEXT NOT NULL, name TEXT NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL,
+  PRIMARY KEY (kind, name)
+) STRICT, WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS timeline (
+  crc INTEGER NOT NULL, data BLOB NOT NULL, last_index INTEGER PRIMARY KEY,
+  after_index INTEGER NOT NULL, revision INTEGER NOT NULL, time_ms INTEGER NOT NULL,
+  offset_bytes INTEGER NOT NULL
+) STRICT;
+`;
+
+/**
+ * Twice SQLite's default. Each page costs a checksum and two system calls in the write-ahead log,
+ * and another call in the file. With half as many pages, a commit and its checkpoint take an eighth
+ * less time, or a fifth less with large values.
+ */
+export const PAGE_BYTES = 8192;
+
+/**
+ * SQLite caches 16 MiB of pages; the operating system caches the rest. With 64 MiB, random reads
+ * among a million keys were no faster, and each node used 50 MB more memory.
+ */
+const CACHE_BYTES = 16 * 1024 * 1024;
+
+/** How many free pages a file returns at a time. As many may have to move, through the write-ahead log. */
+const SHRINK_PAGES = 256;
+
+/** Methods of Deno's `DatabaseSync` that its types lack. */
+interface Serializable {
+  serialize(): Uint8Array;
+  deserialize(image: Uint8Array): void;
+}
+
+/** The whole database as bytes, including the open transaction. */
+export function imageOf(db: DatabaseSync): Uint8Array {
+  return (db as unknown as Serializable).serialize();
+}
+
+/**
+ * Checks the format of a file without changing it. Damage is left for {@linkcode openDatabase} to find.
+ *
+ * @throws {DkvError} FORMAT_UNSUPPORTED
+ */
+export function checkFileFormat(path: string): void {
+  const header = new Uint8Array(HEADER.versionOffset + 4);
+  {
+    using file = Deno.openSync(path);
+    file.readSync(header);
+  }
+  if (!String.fromCharCode(...header).startsWith(HEADER.magic)) return;
+  let format = new DataView(header.buffer).getUint32(HEADER.versionOffset);
+  // After a crash, the newest header may be in the write-ahead log.
+  if (fileBytes(`${path}-wal`) > 0) {
+    try {
+      using db = new DatabaseSync(path, { readOnly: true });
+      format = pragmaOf(db, "user_version") >>> 0;
+    } catch {
+      // Opening the file reports the reason.
+    }
+  }
+  if (format <= FORMAT_MAX) checkFormat(path, format);
+}
+
+function checkFormat(path: string, format: number): void {
+  if (format === 0 || format >= FORMAT_OLDEST && format <= FORMAT_NEWEST) {
+    return;
+  }
+  if (format > FORMAT_MAX) throw corruptError(path, `its format is ${format}`);
+  const advice = format > FORMAT_NEWEST
+    ? "start the node with the newer version of dkv that wrote it. Nothing was changed"
+    : "export the data with the version of dkv that wrote it, and import it into an empty cluster";
+  throw new DkvError(
+    "FORMAT_UNSUPPORTED",
+    `${path} has format ${format}, this version of dkv reads formats ${FORMAT_OLDEST} to ${FORMAT_NEWEST}: ${advice}`,
+  );
+}
+
+/**
+ * Opens a file or creates it with its tables, and begins a transaction. A commit is durable only after
+ * the sync of `wal.ts`, and SQLite's automatic checkpoints are off.
+ *
+ * @throws {DkvError} FORMAT_UNSUPPORTED, or an error of SQLite
+ */
+export function openDatabase(
+  path: string,
+  { image, cacheBytes = CACHE_BYTES }: {
+    /** The initial contents of a database in memory. */
+    readonly image?: Uint8Array | undefined;
+    readonly cacheBytes?: number | undefined;
+  },
+): DatabaseSync {
+  const db = new DatabaseSync(path);
+  try {
+    if (image !== undefined) (db as unknown as Serializable).deserialize(image);
+    db.exec(`PRAGMA page_size=${PAGE_BYTES}`);
+    const format = pragmaOf(db, "user_version") >>> 0;
+    checkFormat(path, format);
+    // So the file can later return its free pages to the file system.
+    if (format === 0) db.exec("PRAGMA auto_vacuum=INCREMENTAL");
+    // Without spills, only a commit writes to the disk, so no other statement can fail for lack of space.
+    db.exec(
+      "PRAGMA journal_mode=WAL; PRAGMA synchronous=NORMAL; PRAGMA wal_autocheckpoint=0; " +
+        "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON; " +
+        `PRAGMA cache_size=-${cacheBytes / 1024}; PRAGMA cache_spill=OFF`,
+    );
+    // Also adds the tables that an older version of dkv didn't have.
+    db.exec(`BEGIN; ${SCHEMA}`);
+    if (format === 0) db.exec(`PRAGMA user_version=${FORMAT_OLDEST}`);
+    db.exec("COMMIT; BEGIN IMMEDIATE");
+    return db;
+  } catch (error) {
+    db.close();
+    throw error;
+  }
+}
+
+/** The value of a numeric pragma. */
+export function pragmaOf(db: DatabaseSync, name: string): number {
+  return Number(Object.values(db.prepare(`PRAGMA ${name}`).get() ?? {})[0]);
+}
+
+/** See {@linkcode prepareStatements}. */
+export type Statements = ReturnType<typeof prepareStatements>;
+
+/** Prepares every statement that runs more than once. */
+export function prepareStatements(db: DatabaseSync, redo: RedoLog) {
+  const write = (text: string) => redo.recording(db.prepare(text));
+  const rows = (text: string): StatementSync => {
+    const statement = db.prepare(text);
+    // Reading a row as an array takes a third less time than as an object.
+    (statement as StatementSync & { setReturnArrays(on: boolean): void })
+      .setReturnArrays(true);
+    return statement;
+  };
+  return {
+    begin: db.prepare("BEGIN IMMEDIATE"),
+    commit: db.prepare("COMMIT"),
+    rollback: db.prepare("ROLLBACK"),
+    checkpoint: rows("PRAGMA wal_checkpoint(PASSIVE)"),
+    truncateWal: rows("PRAGMA wal_checkpoint(TRUNCATE)"),
+    // `run` and `exec` would stop after the first page.
+    shrink: redo.recording({
+      run: () => db.prepare(`PRAGMA incremental_vacuum(${SHRINK_PAGES})`).all(),
+    }),
+    setFormat: redo.recording({
+      run: (format) => db.exec(`PRAGMA user_version=${format}`),
+    }),
+    location: rows("PRAGMA database_list"),
+    walFrames: rows("PRAGMA wal_checkpoint(NOOP)"),
+    ...rowStatements({ write, rows }),
+    stateAll: rows("SELECT name, data, crc FROM state"),
+    statePut: write("INSERT OR REPLACE INTO state VALUES (?, ?, ?)"),
+  };
+}
+
+/** The blocks with the versions from one position to another, up to a number of blocks. */
+const EVENT_RANGE = "FROM event WHERE position BETWEEN " +
+  "ifnull((SELECT max(position) FROM event WHERE position <= ?), 0) AND ? ORDER BY position LIMIT ?";
+
+/** See `packedBlocks`. One blob for many rows takes half the time of reading them one by one. */
+const PACKED_BLOCK =
+  "unhex(printf('%016x%08x%08x%08x%08x', position, crc, value_crc, " +
+  "length(meta), length(value))) || meta || value";
+
+function rowStatements({ write, rows }: {
+  write(text: string): WriteStatement;
+  rows(text: string): StatementSync;
+}) {
+  return {
+    eventInsert: write("INSERT INTO event VALUES (?, ?, ?, ?, ?)"),
+    eventPut: write("INSERT OR REPLACE INTO event VALUES (?, ?, ?, ?, ?)"),
+    eventGet: rows(
+      "SELECT position, crc, value_crc, meta, value FROM event " +
+        "WHERE position <= ? ORDER BY position DESC LIMIT 1",
+    ),
+    eventAt: rows(
+      "SELECT ifnull(max(position), 0) FROM event WHERE position <= ?",
+    ),
+    eventScan: rows(
+      "SELECT position, crc, value_crc, meta FROM event WHERE position >= ? ORDER BY position LIMIT ?",
+    ),
+    eventRangeSize: rows(
+      "SELECT count(*), total(bytes), max(position) FROM " +
+        `(SELECT position, length(meta) + length(value) AS bytes ${EVENT_RANGE})`,
+    ),
+    eventRangePacked: rows(
+      `SELECT CAST(group_concat(${PACKED_BLOCK}, '') AS BLOB) FROM (SELECT * ${EVENT_RANGE})`,
+    ),
+    // Returns the block of each position in a JSON array. It skips large blocks, which are slow to copy.
+    eventsPacked: rows(
+      `SELECT CAST(group_concat((SELECT CASE WHEN length(value) < ${PAGE_BYTES} THEN ${PACKED_BLOCK} END ` +
+        "FROM event WHERE position <= atom ORDER BY position DESC LIMIT 1), '') AS BLOB) FROM json_each(?)",
+    ),
+    eventNext: rows("SELECT min(position) FROM event WHERE position > ?"),
+    eventRemove: write("DELETE FROM event WHERE position = ?"),
+    eventClear: write("DELETE FROM event"),
+    leaseClear: write("DELETE FROM lease"),
+    leasePut: write("INSERT OR REPLACE INTO lease VALUES (?, ?, ?, ?)"),
+    leaseRemove: write("DELETE FROM lease WHERE id = ?"),
+    leasePage: rows(
+      "SELECT id, ttl_ms, deadline_ms, crc FROM lease WHERE id > ? ORDER BY id LIMIT ?",
+    ),
+    leaseAll: rows("SELECT id, ttl_ms, deadline_ms, crc FROM lease"),
+    sessionPut: write("INSERT OR REPLACE INTO session VALUES (?, ?, ?)"),
+    sessionRemove: write("DELETE FROM session WHERE client = ?"),
+    sessionAll: rows("SELECT client, crc, data FROM session"),
+    userPut: write("INSERT OR REPLACE INTO user VALUES (?, ?, ?, ?)"),
+    userRemove: write("DELETE FROM user WHERE kind = ? AND name = ?"),
+    userAll: rows("SELECT kind, name, crc, data FROM user"),
+    cataloguePut: write(
+      "INSERT OR REPLACE INTO catalogue VALUES (?, ?, ?, ?)",
+    ),
+    catalogueRemove: write(
+      "DELETE FROM catalogue WHERE kind = ? AND name = ?",
+    ),
+    catalogueAll: rows("SELECT kind, name, crc, data FROM catalogue"),
+    timelinePut: write("INSERT INTO timeline VALUES (?, ?, ?, ?, ?, ?, ?)"),
+    timelineRemove: write("DELETE FROM timeline WHERE last_index <= ?"),
+    timelineAfter: rows(
+      "SELECT * FROM timeline WHERE last_index > ? ORDER BY last_index LIMIT 1",
+    ),
+    timelineLast: rows(
+      "SELECT * FROM timeline ORDER BY last_index DESC LIMIT 1",
+    ),
+    timelineAll: rows("SELECT * FROM timeline"),
+  };
+}

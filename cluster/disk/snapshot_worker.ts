@@ -1,0 +1,82 @@
+/**
+ * The worker of `snapshots.ts`: copies the committed state of a SQLite file into a new file, and
+ * verifies files, on its own thread and connection.
+ *
+ * It must not import a `.proto` file, even indirectly: in a worker, Deno 2.9.3 requires read permission
+ * for that, and a node may read only its data.
+ *
+ * @module
+ */
+
+import { backup, DatabaseSync } from "node:sqlite";
+import type { DkvError, ErrorCode } from "../../base/errors.ts";
+import { translateError } from "./errors.ts";
+import { metaOf, SqliteRows, verifyDatabase } from "./sqlite.ts";
+import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
+
+export interface CopyRequest {
+  readonly source: string;
+  readonly target: string;
+  /** As in {@linkcode ReplicaStorageOptions}. */
+  readonly bootstrap: Configuration;
+}
+
+/** A copy, or the path of a file that is to be verified. */
+export type WorkerRequest = CopyRequest | string;
+
+/** The state in the copy, if one was requested, or the error. */
+export type WorkerResult =
+  | { readonly meta: SnapshotMeta | null }
+  | { readonly code: ErrorCode; readonly message: string };
+
+const scope = self as unknown as {
+  onmessage: (event: MessageEvent<WorkerRequest>) => void;
+  postMessage(result: WorkerResult): void;
+};
+
+/**
+ * More pages than a file can have. A copy made in one step is consistent, and doesn't have to start
+ * over when the node commits.
+ */
+const ALL_PAGES = 2 ** 31 - 1;
+/** The node locks its file for a moment while it installs a snapshot. */
+const BUSY_MS_MAX = 10_000;
+
+scope.onmessage = async ({ data }) => {
+  try {
+    scope.postMessage({
+      meta: typeof data === "string" ? verify(data) : await copy(data),
+    });
+  } catch (error) {
+    const path = typeof data === "string" ? data : data.source;
+    const { code = "INTERNAL", message } = translateError(
+      path,
+      error,
+    ) as DkvError;
+    scope.postMessage({ code, message });
+  }
+};
+
+function verify(path: string): null {
+  using db = new DatabaseSync(path, { readOnly: true, timeout: BUSY_MS_MAX });
+  verifyDatabase(db, path);
+  return null;
+}
+
+async function copy(
+  { source, target, bootstrap }: CopyRequest,
+): Promise<SnapshotMeta> {
+  {
+    // Deno forbids `VACUUM INTO` without --allow-all, because it attaches a database.
+    using db = new DatabaseSync(source);
+    await backup(db, target, { rate: ALL_PAGES });
+  }
+  const rows = new SqliteRows({ path: target });
+  try {
+    const meta = metaOf(rows, bootstrap);
+    rows.toSingleFile();
+    return meta;
+  } finally {
+    rows.abandon();
+  }
+}

@@ -1,0 +1,619 @@
+/**
+ * The SQLite file of a replica: the rows of the store, and small values that are saved with them.
+ * One transaction is always open; each commit ends it and begins the next one.
+ *
+ * Every row has a checksum, which is verified whenever the row is read.
+ *
+ * @module
+ */
+
+import type { DatabaseSync, StatementSync } from "node:sqlite";
+import { crc32 } from "node:zlib";
+import {
+  type CatalogueColumns,
+  catalogueColumns,
+  catalogueOf,
+  latin1Bytes,
+  type LeaseColumns,
+  leaseColumns,
+  leaseOf,
+  type SessionColumns,
+  sessionColumns,
+  sessionOf,
+  type UserColumns,
+  userColumns,
+  userOf,
+} from "./row_codec.ts";
+import { assert, type DkvError, hasCode } from "../../base/errors.ts";
+import {
+  type Boundary,
+  type TimelineBlock,
+  timelineBlockOf,
+  type TimelineHorizon,
+  TimelineTable,
+} from "./timeline_table.ts";
+import type { Point } from "./timeline_block.ts";
+import {
+  type BlockPage,
+  type BlockRange,
+  VersionTable,
+} from "./version_table.ts";
+import { parentDirectory, syncDirectory } from "../../base/files.ts";
+import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
+import type { CatalogueRow } from "../../store/catalogue.ts";
+import type { LeaseRow } from "../../store/leases.ts";
+import type {
+  Rows,
+  ScannedVersion,
+  StoreState,
+  VersionRow,
+  VersionView,
+} from "../../store/rows.ts";
+import type { SessionRow } from "../../store/sessions.ts";
+import type { UserRow } from "../../store/users.ts";
+import { corruptError, isFull, translateError } from "./errors.ts";
+import { removeIfPresent } from "./free_space.ts";
+import type { OnDurable } from "./journal.ts";
+import { RedoLog } from "./redo_log.ts";
+import type { DiskReserve } from "./reserve.ts";
+import {
+  fileFormatAt,
+  imageOf,
+  openDatabase,
+  pragmaOf,
+  prepareStatements,
+  type Statements,
+} from "./schema.ts";
+import type { ValueCache } from "./value_cache.ts";
+import { type Checkpointer, WriteAheadLog } from "./wal.ts";
+
+/** How to open a {@linkcode SqliteRows}. */
+export interface SqliteRowsOptions {
+  /** The file, or ":memory:". */
+  readonly path: string;
+  /** What a database in memory starts with: the result of {@linkcode SqliteRows.image}. */
+  readonly image?: Uint8Array | undefined;
+  /** Space for commits on a full disk. Once it is used up, commits are postponed. */
+  readonly reserve?: DiskReserve | undefined;
+  /** At this size, SQLite's write-ahead log starts over. Default: 2 MiB. */
+  readonly walBytes?: number | undefined;
+  /** How much of the file SQLite caches. Default: 16 MiB. */
+  readonly cacheBytes?: number | undefined;
+  /** That of the node. Default: none. */
+  readonly valueCache?: ValueCache | undefined;
+  /** Makes the checkpoints. It is closed with the file. Default: commits make them. */
+  readonly checkpointer?: Checkpointer | undefined;
+}
+
+/**
+ * Names of the values saved with the rows, as JSON. `hard` is Raft's term, vote and commit index.
+ */
+export type SavedName = typeof SAVED_NAMES[number];
+const SAVED_NAMES = ["hard", "store", "configuration", "start"] as const;
+
+/** An open SQLite file. */
+export class SqliteRows implements Rows {
+  readonly #options: SqliteRowsOptions;
+  readonly #path: string;
+  #db: DatabaseSync;
+  #sql: Statements;
+  #wal: WriteAheadLog;
+  #versions: VersionTable;
+  #timeline: TimelineTable;
+  /** Sessions to write before the next commit: each changes with every write of its client. */
+  readonly #sessions = new Map<string, () => Uint8Array>();
+  /** Values to write before the next commit. */
+  readonly #unsaved = new Map<SavedName, unknown>();
+  /** True if something was written since the last commit. */
+  #dirty = false;
+  readonly #redo = new RedoLog();
+  #damage: DkvError | null = null;
+  #isCommitPostponed = false;
+
+  /**
+   * Opens or creates the file.
+   *
+   * @throws {DkvError} DATA_CORRUPT if the file is damaged, DISK_FULL, or CONFIG_INVALID if
+   * another process has it open.
+   */
+  constructor(options: SqliteRowsOptions) {
+    this.#options = options;
+    this.#path = options.path;
+    const { db, sql, wal } = this.#open();
+    this.#db = db;
+    this.#sql = sql;
+    this.#wal = wal;
+    this.#versions = new VersionTable(sql, options);
+    this.#timeline = new TimelineTable(sql, this.#path);
+  }
+
+  // ---------------------------------------------------------------- rows
+
+  appendVersion(row: VersionRow): void {
+    this.#versions.append(row);
+    this.#dirty = true;
+    if (this.#versions.mustFlush) this.#flushVersions();
+  }
+
+  get needsMaintenance(): boolean {
+    return this.#versions.shouldFlush;
+  }
+
+  /**
+   * Writes buffered versions to SQLite if they fill a block. Call it while no client is waiting.
+   */
+  maintain(): void {
+    if (this.#versions.shouldFlush) this.#flushVersions();
+  }
+
+  readVersion(position: number): VersionRow {
+    return this.#run(() => this.#versions.read(position));
+  }
+
+  readValues(positions: readonly number[]): Uint8Array[] {
+    return this.#run(() => this.#versions.values(positions));
+  }
+
+  removeVersions(positions: readonly number[]): number {
+    if (positions.length === 0) return 0;
+    this.#dirty = true;
+    return this.#run(() => this.#versions.remove(positions));
+  }
+
+  scanVersions(from: number, limit: number): ScannedVersion[] {
+    return this.#run(() => this.#versions.scan(from, limit));
+  }
+
+  visitVersions(
+    from: number,
+    limit: number,
+    visit: (row: VersionView) => boolean,
+  ): void {
+    this.#run(() => this.#versions.visit(from, limit, visit));
+  }
+
+  clearKeys(): void {
+    this.#versions = new VersionTable(this.#sql, this.#options);
+    this.#write(() => {
+      this.#sql.eventClear.run();
+      this.#sql.leaseClear.run();
+    });
+  }
+
+  putLease(row: LeaseRow): void {
+    this.#write(() => this.#sql.leasePut.run(...leaseColumns(row)));
+    this.#timeline.add({ type: "putLease", row });
+  }
+
+  removeLease(lease: bigint): void {
+    this.#write(() => this.#sql.leaseRemove.run(lease.toString()));
+    this.#timeline.add({ type: "removeLease", lease });
+  }
+
+  leases(after: bigint | null, limit: number): LeaseRow[] {
+    return this.#all<LeaseColumns>(this.#sql.leasePage, [
+      `${after ?? ""}`,
+      limit,
+    ])
+      .map((row) => leaseOf(row, this.#path));
+  }
+
+  putSession(client: string, data: () => Uint8Array): void {
+    this.#sessions.set(client, data);
+    this.#dirty = true;
+  }
+
+  removeSession(client: string): void {
+    this.#sessions.delete(client);
+    this.#write(() => this.#sql.sessionRemove.run(latin1Bytes(client)));
+  }
+
+  sessions(): SessionRow[] {
+    this.#run(() => this.#writeSessions());
+    return this.#all<SessionColumns>(this.#sql.sessionAll)
+      .map((row) => sessionOf(row, this.#path));
+  }
+
+  putUser(row: UserRow): void {
+    this.#write(() => this.#sql.userPut.run(...userColumns(row)));
+    this.#timeline.add({ type: "putRow", row });
+  }
+
+  removeUser({ kind, name }: Pick<UserRow, "kind" | "name">): void {
+    this.#write(() => this.#sql.userRemove.run(kind, latin1Bytes(name)));
+    this.#timeline.add({ type: "removeRow", row: { kind, name } });
+  }
+
+  users(): UserRow[] {
+    return this.#all<UserColumns>(this.#sql.userAll)
+      .map((row) => userOf(row, this.#path));
+  }
+
+  putCatalogueRow(row: CatalogueRow): void {
+    this.#write(() => this.#sql.cataloguePut.run(...catalogueColumns(row)));
+    this.#timeline.add({ type: "putRow", row });
+  }
+
+  removeCatalogueRow({ kind, name }: Pick<CatalogueRow, "kind" | "name">) {
+    this.#write(() => this.#sql.catalogueRemove.run(kind, name));
+    this.#timeline.add({ type: "removeRow", row: { kind, name } });
+  }
+
+  catalogueRows(): CatalogueRow[] {
+    return this.#all<CatalogueColumns>(this.#sql.catalogueAll)
+      .map((row) => catalogueOf(row, this.#path));
+  }
+
+  // ---------------------------------------------------------------- backups
+
+  /** Adds an applied entry to the timeline, with the rows that were written since the previous one. */
+  endEntry(state: StoreState): void {
+    this.#write(() => this.#timeline.endEntry(state));
+  }
+
+  /** Writes the buffers, so that a block of versions and one of the timeline end with the last entry. */
+  endBlocks(): void {
+    this.#flushVersions();
+    this.#run(() => this.#timeline.flush());
+  }
+
+  versionBlocks(range: BlockRange): BlockPage {
+    return this.#run(() => this.#versions.blocks(range));
+  }
+
+  timelineAfter(index: number): TimelineBlock | null {
+    return this.#run(() => this.#timeline.after(index));
+  }
+
+  /** See {@linkcode TimelineTable.search}. */
+  searchTimeline(isReached: (point: Point) => boolean): Boundary {
+    return this.#run(() => this.#timeline.search(isReached));
+  }
+
+  pruneTimeline(horizon: TimelineHorizon): void {
+    if (this.#run(() => this.#timeline.prune(horizon))) this.#dirty = true;
+  }
+
+  // ---------------------------------------------------------------- values saved with the rows
+
+  /** Saves a value. It becomes durable with the next commit. */
+  save(name: SavedName, value: unknown): void {
+    this.#unsaved.set(name, value);
+    this.#dirty = true;
+  }
+
+  /** Gives the file the format of a cluster version, with the next commit. */
+  migrate(clusterVersion: number): void {
+    this.#write(() => this.#sql.setFormat.run(fileFormatAt(clusterVersion)));
+  }
+
+  /** The last committed value; undefined if there is none. */
+  saved<T>(name: SavedName): T | undefined {
+    const rows = this.#all<[SavedName, unknown, number]>(this.#sql.stateAll);
+    // No checksum covers the names, and a vote under a damaged name must not look like no vote.
+    const row = rows.find(([one]) => one === name) ??
+      rows.find(([one]) => !SAVED_NAMES.includes(one));
+    if (row === undefined) return undefined;
+    const [found, data, crc] = row;
+    if (found !== name || typeof data !== "string" || crc32(data) !== crc) {
+      throw corruptError(this.#path, `state row "${name}" fails its checksum`);
+    }
+    return JSON.parse(data) as T;
+  }
+
+  // ---------------------------------------------------------------- durability
+
+  /** True if something was written since the last commit. */
+  get dirty(): boolean {
+    return this.#dirty;
+  }
+
+  /** True if the last commit found no space, not even in the reserve. */
+  get isCommitPostponed(): boolean {
+    return this.#isCommitPostponed;
+  }
+
+  /** About how much space the next commit and checkpoint need. Rows go to the log, and then to the file. */
+  get pendingBytes(): number {
+    return 2 * (this.#redo.bytes + this.#versions.bufferBytes) +
+      this.#wal.restBytes;
+  }
+
+  /** The first damage that any operation has found. Later ones throw the same error. */
+  get damage(): DkvError | null {
+    return this.#damage;
+  }
+
+  /** True if the open transaction takes too much memory. */
+  get isCommitOverdue(): boolean {
+    return this.#redo.isFull;
+  }
+
+  /**
+   * Makes everything written so far durable, unless {@linkcode isCommitPostponed} afterwards. Starts or
+   * makes a checkpoint if one is due. With `onDurable`, it doesn't wait for the disk, and calls that at
+   * once or later, unless the commit is postponed.
+   */
+  commit(onDurable?: OnDurable): void {
+    this.#run(() => {
+      if (this.#end(onDurable)) {
+        this.#wal.checkpointIfDue();
+        this.#sql.begin.run();
+      }
+      this.#options.reserve?.refill();
+    });
+  }
+
+  /**
+   * Commits, and copies SQLite's write-ahead log into the file if the disk has space for it. Returns the
+   * space of the log, and some free pages, to the other files.
+   */
+  checkpoint(): void {
+    const { reserve } = this.#options;
+    this.#run(() => {
+      if (pragmaOf(this.#db, "auto_vacuum") === 0) {
+        reserve?.credit(this.freeBytes);
+      } else if (!this.#isCommitPostponed && this.freeBytes > 0) {
+        this.#sql.shrink.run();
+      }
+      if (this.#end()) {
+        this.#wal.truncate();
+        this.#sql.begin.run();
+      }
+      reserve?.refill();
+    });
+  }
+
+  /** Discards everything written since the last commit. */
+  rollback(): void {
+    this.#run(() => {
+      if (this.#db.isTransaction) this.#sql.rollback.run();
+      this.#sql.begin.run();
+      this.#forget();
+    });
+  }
+
+  /** Closes the file. Uncommitted changes are lost. */
+  close(): void {
+    this.#run(() => {
+      this.#options.checkpointer?.close();
+      this.#sql.rollback.run();
+      this.#wal.close();
+      this.#db.close();
+    });
+  }
+
+  /** Closes the file after an error, ignoring further errors. */
+  abandon(): void {
+    try {
+      this.#wal.close();
+      this.#options.checkpointer?.close();
+      this.#db.close();
+    } catch {
+      // The first error has been reported, and the process is about to end.
+    }
+  }
+
+  /** Size of the file, including free pages. */
+  get bytes(): number {
+    return pragmaOf(this.#db, "page_count") * pragmaOf(this.#db, "page_size");
+  }
+
+  /** Size of the data, including the versions that wait in the buffer, but not the timeline. */
+  get usedBytes(): number {
+    return this.bytes - this.freeBytes + this.#versions.bufferBytes -
+      this.#run(() => this.#timeline.bytes);
+  }
+
+  /** Size of the free pages. */
+  get freeBytes(): number {
+    return pragmaOf(this.#db, "freelist_count") *
+      pragmaOf(this.#db, "page_size");
+  }
+
+  /** True if the disk is full. Commits then use the reserve. */
+  get full(): boolean {
+    return this.#wal.full || this.#isCommitPostponed || this.#isReserveInUse;
+  }
+
+  /** True if, in addition, the reserved space is nearly used up, and no more rows may wait in memory. */
+  get exhausted(): boolean {
+    return this.#isCommitPostponed && this.#redo.isFull;
+  }
+
+  /** See {@linkcode verifyDatabase}. */
+  verify(): void {
+    this.#run(() => verifyDatabase(this.#db, this.#path));
+  }
+
+  // ---------------------------------------------------------------- copies
+
+  /** The committed database as bytes. */
+  image(): Uint8Array {
+    assert(!this.#dirty, "Cannot copy what is not committed");
+    return this.#run(() => {
+      this.#sql.commit.run();
+      const image = imageOf(this.#db);
+      this.#sql.begin.run();
+      return image;
+    });
+  }
+
+  /** Commits and turns off write-ahead logging, so that this one file contains everything. */
+  toSingleFile(): void {
+    this.#run(() => {
+      this.#end();
+      this.#db.exec("PRAGMA journal_mode=DELETE");
+    });
+  }
+
+  /** Atomically replaces the file with one that was closed after {@linkcode toSingleFile}. */
+  replaceWith(path: string): void {
+    this.#run(() => {
+      this.#options.checkpointer?.settle(); // It must not keep the old file open.
+      this.#sql.rollback.run();
+      this.#wal.close();
+      this.#db.close();
+      removeIfPresent(`${this.#path}-wal`);
+      removeIfPresent(`${this.#path}-shm`);
+      Deno.renameSync(path, this.#path);
+      syncDirectory(parentDirectory(this.#path));
+    });
+    ({ db: this.#db, sql: this.#sql, wal: this.#wal } = this.#open());
+    this.#forget();
+  }
+
+  /** Takes over another database in memory. The other object must not be used afterwards. */
+  adopt(other: SqliteRows): void {
+    this.#db.close();
+    this.#db = other.#db;
+    this.#sql = other.#sql;
+    this.#wal = other.#wal;
+    this.#run(() => this.#sql.begin.run());
+    this.#forget();
+  }
+
+  // ---------------------------------------------------------------- private
+
+  #open() {
+    const { walBytes: limitBytes, checkpointer = null } = this.#options;
+    const db = this.#run(() => openDatabase(this.#path, this.#options));
+    const sql = this.#run(() => prepareStatements(db, this.#redo));
+    const wal = this.#run(() =>
+      new WriteAheadLog(this.#path, { sql, limitBytes, checkpointer })
+    );
+    // A killed process may have left its last commit in the cache of the operating system.
+    this.#run(() => wal.sync());
+    return { db, sql, wal };
+  }
+
+  #forget(): void {
+    this.#timeline = new TimelineTable(this.#sql, this.#path);
+    this.#versions = new VersionTable(this.#sql, this.#options);
+    this.#sessions.clear();
+    this.#unsaved.clear();
+    this.#redo.clear();
+    this.#isCommitPostponed = false;
+    this.#dirty = false;
+  }
+
+  get #isReserveInUse(): boolean {
+    return (this.#options.reserve?.missingBytes ?? 0) > 0;
+  }
+
+  /** Writes everything that is buffered and commits. False if the transaction stays open. */
+  #end(onDurable?: OnDurable): boolean {
+    if (this.#isCommitPostponed && this.#isReserveInUse) return false;
+    this.endBlocks();
+    this.#writeSessions();
+    for (const [name, value] of this.#unsaved) {
+      const data = JSON.stringify(value);
+      this.#sql.statePut.run(name, data, crc32(data));
+    }
+    this.#unsaved.clear();
+    while (!this.#tryCommit()) {
+      if (this.#options.reserve?.release()) continue;
+      this.#isCommitPostponed = true;
+      return false;
+    }
+    this.#redo.clear();
+    this.#isCommitPostponed = false;
+    this.#dirty = false;
+    this.#wal.sync(onDurable);
+    return true;
+  }
+
+  /** False if the disk has no space. The transaction is then open as before. */
+  #tryCommit(): boolean {
+    try {
+      this.#sql.commit.run();
+      return true;
+    } catch (error) {
+      if (!isFull(this.#path, error)) throw error;
+      if (this.#db.isTransaction) this.#sql.rollback.run();
+      this.#wal.truncate();
+      this.#sql.begin.run();
+      this.#redo.replay();
+      return false;
+    }
+  }
+
+  #flushVersions(): void {
+    this.#run(() => this.#versions.flush());
+  }
+
+  #writeSessions(): void {
+    for (const [client, data] of this.#sessions) {
+      const row = { client, data: data() };
+      this.#sql.sessionPut.run(...sessionColumns(row));
+    }
+    this.#sessions.clear();
+  }
+
+  #run<T>(run: () => T): T {
+    try {
+      return run();
+    } catch (cause) {
+      const error = translateError(this.#path, cause);
+      throw hasCode(error, "DATA_CORRUPT")
+        ? this.#damage ??= error as DkvError
+        : error;
+    }
+  }
+
+  #write(run: () => void): void {
+    this.#run(run);
+    this.#dirty = true;
+  }
+
+  #all<Columns>(
+    statement: StatementSync,
+    values: (string | number)[] = [],
+  ): Columns[] {
+    return this.#run(() => statement.all(...values)) as unknown as Columns[];
+  }
+}
+
+/**
+ * Reads every page, and verifies the checksums of all rows. It changes nothing.
+ *
+ * @throws {DkvError} DATA_CORRUPT, or an error of SQLite
+ */
+export function verifyDatabase(db: DatabaseSync, path: string): void {
+  const report = db.prepare("PRAGMA quick_check(1)").get()?.["quick_check"];
+  if (report !== "ok") {
+    throw corruptError(path, String(report).replaceAll("\n", " "));
+  }
+  const sql = prepareStatements(db, new RedoLog());
+  const each = <Columns>(
+    all: StatementSync,
+    decode: (row: Columns, path: string) => unknown,
+  ) => {
+    for (const row of all.iterate()) decode(row as Columns, path);
+  };
+  new VersionTable(sql, { path }).verify();
+  each(sql.leaseAll, leaseOf);
+  each(sql.sessionAll, sessionOf);
+  each(sql.userAll, userOf);
+  each(sql.catalogueAll, catalogueOf);
+  each(sql.timelineAll, timelineBlockOf);
+}
+
+/**
+ * Which state a copy of a replica's file contains. It verifies the saved values, which
+ * {@linkcode verifyDatabase} doesn't.
+ *
+ * @throws {DkvError} DATA_CORRUPT
+ */
+export function metaOf(
+  rows: SqliteRows,
+  bootstrap: Configuration,
+): SnapshotMeta {
+  rows.saved("hard");
+  rows.saved("start");
+  const { appliedIndex: index = 0, appliedTerm: term = 0 } =
+    rows.saved<StoreState>("store") ?? {};
+  const { configuration = bootstrap } =
+    rows.saved<Pick<SnapshotMeta, "configuration">>("configuration") ?? {};
+  return { index, term, configuration };
+}

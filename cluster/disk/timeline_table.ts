@@ -1,0 +1,213 @@
+/**
+ * Table `timeline` of a replica's SQLite file, and a buffer for its newest events. It lets a backup
+ * continue from any entry of the retained history, long after the log has dropped that entry.
+ *
+ * The timeline is derived from the replicated state and never affects it. It may have gaps, for example
+ * for entries that dkv 0.1.0 applied, so each block names the entry that precedes it.
+ *
+ * @module
+ */
+
+import { crc32 } from "node:zlib";
+import { LIMITS } from "../../base/limits.ts";
+import { Reader } from "../../base/protobuf.ts";
+import type { StoreState } from "../../store/rows.ts";
+import { corruptError } from "./errors.ts";
+import { isBlob } from "./row_codec.ts";
+import type { Statements } from "./schema.ts";
+import {
+  decodeEvents,
+  encodeEvents,
+  type Point,
+  type TimelineEvent,
+} from "./timeline_block.ts";
+
+/** The events of the entries after `afterIndex`, up to `lastIndex`. */
+export interface TimelineBlock {
+  readonly lastIndex: number;
+  readonly afterIndex: number;
+  /** The revision and the log time after the last entry. */
+  readonly revision: number;
+  readonly timeMs: number;
+  /** The size of all earlier blocks, removed ones included. */
+  readonly offsetBytes: number;
+  readonly data: Uint8Array;
+}
+
+export type TimelineColumns = [
+  crc: number,
+  data: Uint8Array,
+  lastIndex: number,
+  afterIndex: number,
+  revision: number,
+  timeMs: number,
+  offsetBytes: number,
+];
+
+/** Blocks before this revision or this log time are no longer needed. */
+export type TimelineHorizon = Pick<TimelineBlock, "revision" | "timeMs">;
+
+/** The two adjacent points at which a condition becomes true. Null at either end of the timeline. */
+export interface Boundary {
+  readonly before: Point | null;
+  readonly after: Point | null;
+}
+
+const BLOCK_EVENTS = 256;
+/** The approximate size of a row without its data. */
+const ROW_BYTES = 40;
+/** Takes a few milliseconds. */
+const PRUNE_BLOCKS_MAX = 512;
+
+export class TimelineTable {
+  readonly #sql: Statements;
+  readonly #path: string;
+  #events: TimelineEvent[] = [];
+  /** The state after the last buffered entry, and the index before the first one. */
+  #last: StoreState | null = null;
+  #afterIndex = 0;
+  #userRevision = 0;
+  /** Caches of the table; undefined until they are needed. */
+  #oldest: TimelineBlock | null | undefined;
+  #endBytes: number | undefined;
+
+  constructor(sql: Statements, path: string) {
+    this.#sql = sql;
+    this.#path = path;
+  }
+
+  /** Records an effect of the entry that is being applied. */
+  add(event: TimelineEvent): void {
+    this.#events.push(event);
+  }
+
+  endEntry(state: StoreState): void {
+    // A restore replaces all keys, which no event describes. The gap makes a backup copy them.
+    if (state.restore?.isLoading) return this.flush();
+    if (state.userRevision !== this.#userRevision) {
+      this.#userRevision = state.userRevision;
+      this.add({ type: "auth", isEnabled: state.tokenSecret !== "" });
+    }
+    this.add({ type: "entry", point: state });
+    if (this.#last === null) this.#afterIndex = state.appliedIndex - 1;
+    this.#last = state;
+    if (this.#events.length >= BLOCK_EVENTS) this.flush();
+  }
+
+  /** Writes the buffered entries to the table, and discards later effects. */
+  flush(): void {
+    const events = this.#events.splice(0);
+    if (this.#last === null) return;
+    const { appliedIndex, revision, timeMs } = this.#last;
+    this.#last = null;
+    events.length = events.findLastIndex(({ type }) => type === "entry") + 1;
+    const data = encodeEvents(events);
+    // A gap makes a backup copy the group again, which is cheaper after such an entry.
+    if (data.length > LIMITS.backupFrameBytesMax) return;
+    const offset = this.#end;
+    const numbers = [appliedIndex, this.#afterIndex, revision, timeMs, offset];
+    this.#sql.timelinePut.run(checksumOf(data, numbers), data, ...numbers);
+    this.#endBytes = offset + ROW_BYTES + data.length;
+    if (this.#oldest === null) this.#oldest = undefined;
+  }
+
+  /** The first block with a later entry than `index`; null if there is none. */
+  after(index: number): TimelineBlock | null {
+    return this.#decode(this.#sql.timelineAfter.get(index));
+  }
+
+  /** A binary search. Once `isReached` is true for a point, it must be for all later ones. */
+  search(isReached: (point: Point) => boolean): Boundary {
+    let before: Point | null = null;
+    let after: Point | null = null;
+    /** Takes the closest points of a block, and says where to go on. */
+    const narrow = (events: Iterable<TimelineEvent>) => {
+      let isEarly = false;
+      for (const event of events) {
+        if (event.type !== "entry") continue;
+        if (isReached(event.point)) {
+          after = event.point;
+          return isEarly ? "found" : "earlier";
+        }
+        before = event.point;
+        isEarly = true;
+      }
+      return isEarly ? "later" : "earlier";
+    };
+    if (narrow(this.#events) !== "earlier") return { before, after };
+    let low = this.#first?.afterIndex ?? 0;
+    let high = this.#decode(this.#sql.timelineLast.get())?.lastIndex ?? 0;
+    while (low < high) {
+      const middle = Math.floor((low + high) / 2);
+      const block = this.after(middle)!;
+      const reader = new Reader(block.data, this.#path, "DATA_CORRUPT");
+      const side = narrow(decodeEvents(reader));
+      if (side === "found") break;
+      if (side === "later") low = block.lastIndex;
+      else high = Math.min(middle, block.afterIndex);
+    }
+    return { before, after };
+  }
+
+  /** The approximate size of the table. */
+  get bytes(): number {
+    const first = this.#first;
+    return first === null ? 0 : this.#end - first.offsetBytes;
+  }
+
+  /**
+   * Removes some blocks that are too old or too many. The last old one stays, because it says which
+   * revision was current at the horizon. Returns true if it changed the table.
+   */
+  prune({ revision, timeMs }: TimelineHorizon): boolean {
+    const isNeeded = (block: TimelineBlock) =>
+      block.revision >= revision && block.timeMs >= timeMs;
+    let lastIndex = 0;
+    for (let count = 0; count < PRUNE_BLOCKS_MAX; count++) {
+      const first = this.#first;
+      if (first === null) break;
+      const isSmall = this.bytes <= LIMITS.timelineBytesMax;
+      if (isSmall && isNeeded(first)) break;
+      const second = this.after(first.lastIndex);
+      if (isSmall && (second === null || isNeeded(second))) break;
+      lastIndex = first.lastIndex;
+      this.#oldest = second;
+    }
+    if (lastIndex > 0) this.#sql.timelineRemove.run(lastIndex);
+    return lastIndex > 0;
+  }
+
+  get #first(): TimelineBlock | null {
+    if (this.#oldest === undefined) this.#oldest = this.after(0);
+    return this.#oldest;
+  }
+
+  get #end(): number {
+    if (this.#endBytes !== undefined) return this.#endBytes;
+    const last = this.#decode(this.#sql.timelineLast.get());
+    return this.#endBytes = last === null
+      ? 0
+      : last.offsetBytes + ROW_BYTES + last.data.length;
+  }
+
+  #decode(row: unknown): TimelineBlock | null {
+    if (row === undefined) return null;
+    return timelineBlockOf(row as TimelineColumns, this.#path);
+  }
+}
+
+/** @throws {DkvError} DATA_CORRUPT, naming `path` */
+export function timelineBlockOf(
+  [crc, data, ...numbers]: TimelineColumns,
+  path: string,
+): TimelineBlock {
+  if (!isBlob(data) || checksumOf(data, numbers) !== crc) {
+    throw corruptError(path, "a row of the timeline fails its checksum");
+  }
+  const [lastIndex, afterIndex, revision, timeMs, offsetBytes] = numbers;
+  return { lastIndex, afterIndex, revision, timeMs, offsetBytes, data };
+}
+
+function checksumOf(data: Uint8Array, numbers: readonly number[]): number {
+  return crc32(data, crc32(numbers.join()));
+}

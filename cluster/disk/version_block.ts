@@ -1,0 +1,325 @@
+/**
+ * The encoding of key versions in table `event`. Each row of the table is a block of several
+ * versions, because a row in SQLite costs more than the contents of a version.
+ *
+ * ```text
+ *   position          of the first version
+ *   crc               checksum of position, value_crc and meta
+ *   value_crc         checksum of value
+ *   meta              position of the last version; then for each version: position, revision,
+ *                     version number, create revision, length of the value, lease, key
+ *   value             the values of all versions, concatenated
+ * ```
+ *
+ * The values are the last column and have their own checksum, so that a scan of the rest never
+ * reads the overflow pages of long values.
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { crc32 } from "node:zlib";
+import { KeyView } from "../../store/index/key_arena.ts";
+import type {
+  ScannedVersion,
+  VersionRow,
+  VersionView,
+} from "../../store/rows.ts";
+import { corruptError } from "./errors.ts";
+import { isBlob } from "./row_codec.ts";
+import { Reader, Writer } from "../../base/protobuf.ts";
+
+/** The columns of table `event`, without the values. */
+export type BlockMetaColumns = [
+  position: number,
+  crc: number,
+  valueCrc: number,
+  meta: Uint8Array,
+];
+
+/** The columns of table `event`. */
+export type BlockColumns = [...BlockMetaColumns, value: Uint8Array];
+
+/** Four rows of this size fill a page of 8192 bytes. A larger version gets its own block. */
+const BLOCK_BYTES = 2000;
+/** The usual maximum size of a version, besides its key and value. */
+const VERSION_OVERHEAD_BYTES = 20;
+/** Versions that are so many positions apart are in different blocks. */
+export const BLOCK_VERSIONS_MAX = BLOCK_BYTES / VERSION_OVERHEAD_BYTES;
+const PACKED_PREFIX_BYTES = 24;
+
+// Tagged fields, which follow a version's untagged numbers.
+const LEASE = 1;
+const LEASE_TAG = LEASE << 3 | 1;
+const KEY = 2;
+
+const sealed = Buffer.alloc(12);
+const metaWriter = new Writer();
+const valueWriter = new Writer();
+
+/** Packs versions, in the order of their positions, into as few blocks as their sizes allow. */
+export function blocksOf(versions: readonly VersionRow[]): BlockColumns[] {
+  const blocks: BlockColumns[] = [];
+  for (let start = 0; start < versions.length;) {
+    let end = start;
+    let bytes = 0;
+    for (; end < versions.length; end++) {
+      const { key, value } = versions[end]!;
+      bytes += key.length + value.length + VERSION_OVERHEAD_BYTES;
+      if (end > start && bytes > BLOCK_BYTES) break;
+    }
+    const some = versions.slice(start, end);
+    blocks.push(blockOf(some[0]!.position, some));
+    start = end;
+  }
+  return blocks;
+}
+
+/**
+ * Encodes one block. `position` is that of its row: the position of its first version, or of an
+ * earlier one that has been removed since.
+ */
+export function blockOf(
+  position: number,
+  versions: readonly VersionRow[],
+): BlockColumns {
+  metaWriter.reset();
+  metaWriter.packedSint64(versions.at(-1)!.position - position);
+  let revision = 0;
+  for (const row of versions) {
+    metaWriter.packedSint64(row.position - position);
+    metaWriter.packedSint64(row.revision - revision);
+    revision = row.revision;
+    metaWriter.packedSint64(row.version);
+    metaWriter.packedSint64(revision - row.createRevision);
+    metaWriter.packedSint64(row.value.length);
+    if (row.lease !== 0n) metaWriter.sfixed64(LEASE, row.lease);
+    metaWriter.latin1(KEY, row.key);
+  }
+  const meta = metaWriter.finish();
+  const value = valuesOf(versions);
+  const valueCrc = crc32(value);
+  return [position, seal(position, { valueCrc, meta }), valueCrc, meta, value];
+}
+
+function valuesOf(versions: readonly VersionRow[]): Uint8Array {
+  if (versions.length === 1) return versions[0]!.value;
+  valueWriter.reset();
+  for (const { value } of versions) valueWriter.raw(value);
+  return valueWriter.finish();
+}
+
+/** The checksum of everything except the values. */
+function seal(
+  position: number,
+  { valueCrc, meta }: { valueCrc: number; meta: Uint8Array },
+): number {
+  sealed.writeDoubleBE(position, 0);
+  sealed.writeUInt32BE(valueCrc, 8);
+  return crc32(meta, crc32(sealed));
+}
+
+/**
+ * Splits the blocks in a page of a backup. Each has big-endian numbers: its position (8 bytes), `crc`,
+ * `value_crc`, and the lengths of `meta` and `value` (4 bytes each). Those two columns follow.
+ */
+export function* packedBlocks(packed: Uint8Array): Generator<BlockColumns> {
+  const view = new DataView(packed.buffer, packed.byteOffset, packed.length);
+  for (let at = 0; at + PACKED_PREFIX_BYTES <= packed.length;) {
+    const position = view.getUint32(at) * 2 ** 32 + view.getUint32(at + 4);
+    const meta = at + PACKED_PREFIX_BYTES;
+    const value = meta + view.getUint32(at + 16);
+    const end = value + view.getUint32(at + 20);
+    yield [
+      position,
+      view.getUint32(at + 8),
+      view.getUint32(at + 12),
+      packed.subarray(meta, value),
+      packed.subarray(value, end),
+    ];
+    at = end;
+  }
+}
+
+/** Verifies both checksums of a block without decoding it. */
+export function isIntact(
+  [position, crc, valueCrc, meta, value]: BlockColumns,
+): boolean {
+  return seal(position, { valueCrc, meta }) === crc &&
+    crc32(value) === valueCrc;
+}
+
+/** Moves through the versions of a verified block. */
+export class VersionCursor implements VersionView {
+  position = 0;
+  revision = 0;
+  version = 0;
+  createRevision = 0;
+  lease = 0n;
+  valueBytes = 0;
+  /** Where the value begins among those of the block. */
+  valueStart = 0;
+  readonly key = new KeyView();
+  readonly #first: number;
+  readonly #meta: Uint8Array;
+  readonly #reader: Reader;
+
+  constructor(position: number, meta: Uint8Array) {
+    this.#first = position;
+    this.#meta = meta;
+    this.#reader = new Reader(meta);
+    this.#reader.packedSint64();
+  }
+
+  /** Moves to the next version from position `from` on. False if there is none. */
+  next(from = 0): boolean {
+    const reader = this.#reader;
+    while (reader.more) {
+      this.position = this.#first + reader.packedSint64();
+      this.revision += reader.packedSint64();
+      this.version = reader.packedSint64();
+      this.createRevision = this.revision - reader.packedSint64();
+      this.valueStart += this.valueBytes;
+      this.valueBytes = reader.packedSint64();
+      const hasLease = reader.tag() === LEASE_TAG;
+      this.lease = hasLease ? reader.sfixed64() : 0n;
+      if (hasLease) reader.tag();
+      const keyBytes = reader.skipBytes();
+      if (this.position < from) continue;
+      this.key.ofBytes(this.#meta, reader.at - keyBytes, keyBytes);
+      return true;
+    }
+    return false;
+  }
+}
+
+/** A copy of a version that stays valid. */
+export function scannedOf(row: VersionView): ScannedVersion {
+  const { position, revision, createRevision, version, lease, valueBytes } =
+    row;
+  const key = row.key.toString();
+  const type = version === 0 ? "delete" : "put";
+  return {
+    position,
+    revision,
+    key,
+    type,
+    createRevision,
+    version,
+    lease,
+    valueBytes,
+  };
+}
+
+/** A decoded block without its values. */
+export class BlockMeta {
+  /** The position of the row. */
+  readonly position: number;
+  /** The position of its last version. */
+  readonly last: number;
+  readonly #meta: Uint8Array;
+
+  /** @throws {DkvError} DATA_CORRUPT, naming `path` */
+  constructor(columns: BlockMetaColumns, path: string) {
+    const [position, crc, valueCrc, meta] = columns;
+    const hasTypes = isBlob(meta) && valueCrc === valueCrc >>> 0;
+    if (!hasTypes || seal(position, { valueCrc, meta }) !== crc) {
+      throw corruptError(
+        path,
+        `row ${position} of table event fails its checksum`,
+      );
+    }
+    this.position = position;
+    this.#meta = meta;
+    this.last = position + new Reader(meta).packedSint64();
+  }
+
+  /** A cursor before the first version. */
+  cursor(): VersionCursor {
+    return new VersionCursor(this.position, this.#meta);
+  }
+}
+
+/** A decoded block. */
+export class Block extends BlockMeta {
+  readonly #value: Uint8Array;
+  #found: VersionCursor | null = null;
+
+  /** @throws {DkvError} DATA_CORRUPT, naming `path` */
+  constructor(columns: BlockColumns, path: string) {
+    const [position, crc, valueCrc, meta, value] = columns;
+    super([position, crc, valueCrc, meta], path);
+    checkValues([position, valueCrc, value], path);
+    this.#value = value;
+  }
+
+  get valueBytes(): number {
+    return this.#value.length;
+  }
+
+  /** The versions in the block, but for those at some positions. Their values are views of the row. */
+  versions(without?: ReadonlySet<number>): VersionRow[] {
+    const versions: VersionRow[] = [];
+    for (const row = this.cursor(); row.next();) {
+      if (!without?.has(row.position)) versions.push(this.#withValue(row));
+    }
+    return versions;
+  }
+
+  /** The version at a position; undefined if the block doesn't have it. */
+  version(position: number): VersionRow | undefined {
+    const row = this.#find(position);
+    return row && this.#withValue(row);
+  }
+
+  /** Like {@linkcode Block.version}, for the value alone. */
+  value(position: number): Uint8Array | undefined {
+    if (position === this.position && position === this.last) {
+      return this.#value;
+    }
+    const row = this.#find(position);
+    return row && this.#valueOf(row);
+  }
+
+  /** Continues from the last version that was found, because ranges read in the order of the file. */
+  #find(position: number): VersionCursor | undefined {
+    let row = this.#found;
+    if (row?.position === position) return row;
+    if (row === null || row.position > position) row = this.cursor();
+    this.#found = row.next(position) ? row : null;
+    return this.#found?.position === position ? row : undefined;
+  }
+
+  #valueOf({ valueStart, valueBytes }: VersionCursor): Uint8Array {
+    return this.#value.subarray(valueStart, valueStart + valueBytes);
+  }
+
+  #withValue(row: VersionCursor): VersionRow {
+    const { position, revision, createRevision, version, lease } = row;
+    const key = row.key.toString();
+    const type = version === 0 ? "delete" : "put";
+    const value = this.#valueOf(row);
+    return {
+      position,
+      revision,
+      key,
+      type,
+      createRevision,
+      version,
+      lease,
+      value,
+    };
+  }
+}
+
+/** @throws {DkvError} DATA_CORRUPT, naming `path` */
+function checkValues(
+  [position, valueCrc, value]: [number, number, Uint8Array],
+  path: string,
+): void {
+  if (isBlob(value) && crc32(value) === valueCrc) return;
+  throw corruptError(
+    path,
+    `a value in row ${position} of table event fails its checksum`,
+  );
+}

@@ -1,0 +1,311 @@
+/**
+ * The versions of all keys in the SQLite file: table `event`, which holds them in blocks, and a
+ * buffer for the newest ones, so that many of them are written as one block.
+ *
+ * ```text
+ *   table `event`   │ 1 … 14 │ 15 … 27 │ 28 │ 29 … 43 │        buffer   44, 45, 46
+ *                                                         flush ◄────────┘
+ * ```
+ *
+ * @module
+ */
+
+import {
+  Block,
+  BLOCK_VERSIONS_MAX,
+  type BlockColumns,
+  BlockMeta,
+  type BlockMetaColumns,
+  blockOf,
+  blocksOf,
+  isIntact,
+  packedBlocks,
+  scannedOf,
+} from "./version_block.ts";
+import { assert } from "../../base/errors.ts";
+import type {
+  ScannedVersion,
+  VersionRow,
+  VersionView,
+} from "../../store/rows.ts";
+import { corruptError } from "./errors.ts";
+import type { Statements } from "./schema.ts";
+import type { CachedValues, ValueCache } from "./value_cache.ts";
+
+/** The buffer is flushed when it holds this many versions, or this many bytes of values. */
+const BUFFER_VERSIONS_MAX = 256;
+const BUFFER_BYTES_MAX = 1024 * 1024;
+/**
+ * Enough to fill a block. Flushing sooner than necessary keeps versions from surviving V8's young
+ * generation.
+ */
+const FLUSH_VERSIONS = 16;
+const FLUSH_BYTES = 2000;
+const PAGE_BLOCKS_MAX = 128;
+/** How many blocks one statement looks up. For fewer, a statement for each is as fast. */
+const SCATTERED_BLOCKS = { min: 4, max: 50 } as const;
+/** Removing a version reads its block, so a removal ends after so many bytes. */
+const REMOVAL_BYTES_MAX = 1024 * 1024;
+
+/** The positions above `after`, up to `last`. A page has at most `bytesMax` bytes, or one block. */
+export interface BlockRange {
+  readonly after: number;
+  readonly last: number;
+  readonly bytesMax: number;
+}
+
+/** Verified blocks with all versions up to position `last`. The first may begin before the range. */
+export interface BlockPage {
+  /** See {@linkcode packedBlocks}. */
+  readonly packed: Uint8Array;
+  readonly last: number;
+}
+
+export class VersionTable {
+  readonly #sql: Statements;
+  /** For error messages. */
+  readonly #path: string;
+  /** The buffer: the newest versions, at consecutive positions. */
+  #buffer: VersionRow[] = [];
+  /** Size of the values in `#buffer`. */
+  #bufferBytes = 0;
+  /** The block that was read last. Most reads go through versions in order. */
+  #block: Block | null = null;
+  readonly #cache: ValueCache | undefined;
+  readonly #cached: CachedValues = new Map();
+
+  constructor(
+    sql: Statements,
+    { path, valueCache }: { path: string; valueCache?: ValueCache | undefined },
+  ) {
+    this.#sql = sql;
+    this.#path = path;
+    this.#cache = valueCache;
+  }
+
+  /** Adds a version to the buffer. The caller flushes it when {@linkcode VersionTable.mustFlush}. */
+  append(row: VersionRow): void {
+    const last = this.#buffer.at(-1);
+    // Checked before `assert`, so that the message isn't built for each version.
+    if (last !== undefined && row.position !== last.position + 1) {
+      assert(
+        false,
+        `Version ${row.position} does not follow ${last.position}`,
+      );
+    }
+    this.#buffer.push(row);
+    this.#bufferBytes += row.value.length;
+  }
+
+  get bufferBytes(): number {
+    return this.#bufferBytes;
+  }
+
+  /** True if the buffer has reached its limit. */
+  get mustFlush(): boolean {
+    return this.#buffer.length >= BUFFER_VERSIONS_MAX ||
+      this.#bufferBytes >= BUFFER_BYTES_MAX;
+  }
+
+  /** True if the buffer fills a block, so that a flush is worthwhile. */
+  get shouldFlush(): boolean {
+    return this.#buffer.length >= FLUSH_VERSIONS ||
+      this.#bufferBytes >= FLUSH_BYTES;
+  }
+
+  /** Writes the buffer to the table. */
+  flush(): void {
+    if (this.#buffer.length === 0) return;
+    for (const columns of blocksOf(this.#buffer)) {
+      this.#sql.eventInsert.run(...columns);
+    }
+    this.#buffer = [];
+    this.#bufferBytes = 0;
+  }
+
+  /** @throws {DkvError} DATA_CORRUPT if the version is missing or fails its checksum */
+  read(position: number): VersionRow {
+    const [first] = this.#buffer;
+    const row = first !== undefined && position >= first.position
+      ? this.#buffer[position - first.position]
+      : this.#blockOf(position)?.version(position);
+    if (row !== undefined) return row;
+    throw corruptError(
+      this.#path,
+      `the version at position ${position} is missing`,
+    );
+  }
+
+  /** The values at these positions. Throws like {@linkcode VersionTable.read}. */
+  values(positions: readonly number[]): Uint8Array[] {
+    const buffered = this.#buffer[0]?.position ?? Infinity;
+    const values = new Array<Uint8Array>(positions.length);
+    const missing: number[] = [];
+    positions.forEach((position, at) => {
+      const value = this.#cached.get(position);
+      if (value === undefined) missing.push(at);
+      else values[at] = value;
+    });
+    // In the order of the file, so that each block is read and verified once.
+    missing.sort((a, b) => positions[a]! - positions[b]!);
+    const ahead = this.#scatteredBlocks(missing.map((at) => positions[at]!));
+    let next = ahead.next().value;
+    for (const at of missing) {
+      const position = positions[at]!;
+      for (; next && next.position <= position; next = ahead.next().value) {
+        this.#block = next;
+      }
+      const block = position < buffered ? this.#blockOf(position) : null;
+      const value = block?.value(position) ?? this.read(position).value;
+      this.#cache?.offer(this.#cached, { position, value });
+      values[at] = value;
+    }
+    // The last block may share its buffer with many others, and would keep them in memory.
+    if (missing.length >= SCATTERED_BLOCKS.min) this.#block = null;
+    return values;
+  }
+
+  /** Reads most of the blocks of ascending positions that are far apart, with one statement for many. */
+  *#scatteredBlocks(positions: readonly number[]): Generator<Block, undefined> {
+    const buffered = this.#buffer[0]?.position ?? Infinity;
+    const apart: number[] = [];
+    for (const position of positions) {
+      const isApart =
+        position - (apart.at(-1) ?? -Infinity) >= BLOCK_VERSIONS_MAX;
+      if (isApart && position < buffered) apart.push(position);
+    }
+    if (apart.length < SCATTERED_BLOCKS.min) return;
+    for (let at = 0; at < apart.length; at += SCATTERED_BLOCKS.max) {
+      const some = JSON.stringify(apart.slice(at, at + SCATTERED_BLOCKS.max));
+      const [packed] = this.#sql.eventsPacked.get(some) as unknown as [
+        Uint8Array | null,
+      ];
+      for (const columns of packed === null ? [] : packedBlocks(packed)) {
+        yield new Block(columns, this.#path);
+      }
+    }
+  }
+
+  /** See {@linkcode VersionRows.removeVersions}. */
+  remove(positions: readonly number[]): number {
+    this.flush();
+    let at = 0;
+    for (let bytes = 0; at < positions.length && bytes < REMOVAL_BYTES_MAX;) {
+      const block = this.#blockOf(positions[at]!);
+      assert(
+        block !== null && positions[at]! <= block.last,
+        `Version ${positions[at]} was removed before`,
+      );
+      const gone = new Set<number>();
+      while (positions[at]! <= block.last) gone.add(positions[at++]!);
+      this.#shrink(block, gone);
+      bytes += block.valueBytes;
+    }
+    return at;
+  }
+
+  /** Up to `limit` versions from position `from` on, in order and without their values. */
+  scan(from: number, limit: number): ScannedVersion[] {
+    const versions: ScannedVersion[] = [];
+    this.visit(from, limit, (row) => versions.push(scannedOf(row)) > 0);
+    return versions;
+  }
+
+  /** Visits up to `limit` versions from position `from` on, until `visit` returns false. */
+  visit(
+    from: number,
+    limit: number,
+    visit: (row: VersionView) => boolean,
+  ): void {
+    this.flush();
+    const { eventAt, eventScan } = this.#sql;
+    let [first] = eventAt.get(from) as unknown as [number];
+    for (let left = limit; left > 0;) {
+      // Fetching many rows at once takes half the time of iterating over them.
+      const count = Math.min(
+        left,
+        PAGE_BLOCKS_MAX,
+        Math.ceil(left / FLUSH_VERSIONS) + 2,
+      );
+      const blocks = eventScan.all(
+        first,
+        count,
+      ) as unknown as BlockMetaColumns[];
+      for (const columns of blocks) {
+        const row = new BlockMeta(columns, this.#path).cursor();
+        while (row.next(from)) if (!visit(row) || --left === 0) return;
+      }
+      if (blocks.length < count) return;
+      const last = blocks.at(-1)![0];
+      // A file may be read before it is verified.
+      if (last < first) {
+        throw corruptError(this.#path, "its rows are out of order");
+      }
+      first = last + 1;
+    }
+  }
+
+  /** @throws {DkvError} DATA_CORRUPT unless all blocks pass their checksums */
+  verify(): void {
+    const last = Number.MAX_SAFE_INTEGER;
+    for (let after = 0; after < last;) {
+      after = this.blocks({ after, last, bytesMax: BUFFER_BYTES_MAX }).last;
+    }
+  }
+
+  /** Reads blocks without decoding their versions. It doesn't see the buffer. */
+  blocks({ after, last, bytesMax }: BlockRange): BlockPage {
+    const { eventNext, eventRangePacked, eventRangeSize } = this.#sql;
+    const measure = (limit: number) =>
+      eventRangeSize.get(after + 1, last, limit) as unknown as [
+        number,
+        number,
+        number,
+      ];
+    let [count, bytes, end] = measure(PAGE_BLOCKS_MAX);
+    while (count > 1 && bytes > bytesMax) {
+      [count, bytes, end] = measure(Math.floor(count * bytesMax / bytes) || 1);
+    }
+    if (count === 0) return { packed: new Uint8Array(0), last };
+    const [packed] = eventRangePacked.get(
+      after + 1,
+      last,
+      count,
+    ) as unknown as [Uint8Array | null];
+    let intact = 0;
+    let position = 0;
+    for (const block of packed === null ? [] : packedBlocks(packed)) {
+      if (block[0] > position && isIntact(block)) intact++;
+      position = block[0];
+    }
+    if (packed === null || intact !== count) {
+      throw corruptError(
+        this.#path,
+        `a row of table event up to ${end} fails its checksum`,
+      );
+    }
+    const [next] = eventNext.get(end) as unknown as [number | null];
+    return { packed, last: Math.min(last, (next ?? Infinity) - 1) };
+  }
+
+  #shrink(block: Block, gone: ReadonlySet<number>): void {
+    this.#block = null;
+    const left = block.versions(gone);
+    if (left.length === 0) this.#sql.eventRemove.run(block.position);
+    else this.#sql.eventPut.run(...blockOf(block.position, left));
+  }
+
+  /** The block whose range of positions includes this one; null if there is none. */
+  #blockOf(position: number): Block | null {
+    const known = this.#block;
+    const isKnown = known !== null && position >= known.position &&
+      position <= known.last;
+    if (isKnown) return known;
+    const columns = this.#sql.eventGet.get(position) as unknown as
+      | BlockColumns
+      | undefined;
+    if (columns === undefined) return null;
+    this.#block = new Block(columns, this.#path);
+    return this.#block;
+  }
+}

@@ -1,0 +1,177 @@
+/**
+ * The write-ahead log (WAL) of a replica's SQLite file: syncs it, and decides when it is copied into the
+ * file, which SQLite calls a checkpoint.
+ *
+ * SQLite could sync the log itself, but only inside a commit, which blocks the node. With `synchronous=NORMAL`,
+ * it leaves out just that sync (https://sqlite.org/wal.html#performance_considerations).
+ *
+ * A checkpoint of a whole log takes tens of milliseconds, and all replicas would stop for it at the
+ * same time, because their logs are equally large. So a {@linkcode Checkpointer} copies the log in
+ * parts while commits continue. SQLite restarts the log from its beginning only if all of it has
+ * been copied when a commit begins, so the commit that reaches the limit copies the small remainder
+ * itself.
+ *
+ * @module
+ */
+
+import { hasCode } from "../../base/errors.ts";
+import { translateErrors } from "./errors.ts";
+import type { OnDurable } from "./journal.ts";
+import { PAGE_BYTES, type Statements } from "./schema.ts";
+
+/** Makes checkpoints while commits continue. */
+export interface Checkpointer {
+  /**
+   * After `failed`, the next commit makes the checkpoint. `absent` is final: from then on, commits
+   * make all of them.
+   */
+  readonly state: "idle" | "working" | "failed" | "absent";
+  /** Starts copying the committed pages. Call it only when idle. */
+  begin(path: string): void;
+  /** Blocks while a checkpoint is running; clears a failure. */
+  settle(): void;
+  /** Settles, then becomes absent. */
+  close(): void;
+}
+
+/** The default limit of the log: earlier checkpoints aren't worth their cost. */
+const LIMIT_BYTES = 2 * 1024 * 1024;
+/**
+ * The checkpointer copies the log in this many parts. They are small because a commit waits while
+ * the disk writes the bytes of a checkpoint.
+ */
+const PARTS = 4;
+/** A commit copies the remainder of the log if it is at most this fraction of the limit. */
+const REST_PARTS = 64;
+/** The log may exceed its limit by this fraction while the checkpointer is behind. */
+const LATE_PARTS = 4;
+/** A page in the log, with its header. */
+const FRAME_BYTES = PAGE_BYTES + 24;
+
+/** The log of an open file. */
+export class WriteAheadLog {
+  readonly #path: string;
+  /** Null in memory. SQLite has no locks on this file that closing it could release. */
+  #file: Deno.FsFile | null;
+  readonly #sql: Statements;
+  readonly #limitBytes: number;
+  readonly #checkpointer: Checkpointer | null;
+  /** Size of the log since SQLite last restarted it. */
+  #bytes = 0;
+  #restBytes = 0;
+  /** The size up to which the checkpointer has been started. */
+  #begunBytes = 0;
+  /** True if the last checkpoint failed because the file couldn't grow. */
+  #full = false;
+
+  constructor(
+    path: string,
+    { sql, limitBytes = LIMIT_BYTES, checkpointer }: {
+      readonly sql: Statements;
+      readonly limitBytes: number | undefined;
+      readonly checkpointer: Checkpointer | null;
+    },
+  ) {
+    this.#path = path;
+    this.#sql = sql;
+    this.#limitBytes = limitBytes;
+    this.#checkpointer = checkpointer;
+    // If `path` is a symbolic link, the log is next to its target.
+    const [, , file] = sql.location.get() as unknown as [
+      number,
+      string,
+      string,
+    ];
+    const isFile = path !== ":memory:";
+    this.#file = isFile ? Deno.openSync(`${file}-wal`, { write: true }) : null;
+  }
+
+  /** True if the file has no space to take in the log. */
+  get full(): boolean {
+    return this.#full;
+  }
+
+  /** How much of the log is not in the file yet, as of the last commit or checkpoint. */
+  get restBytes(): number {
+    return this.#restBytes;
+  }
+
+  /** Makes the commits so far durable. Blocks unless `onDurable` is given. */
+  sync(onDurable?: OnDurable): void {
+    if (onDurable === undefined) this.#file?.syncDataSync();
+    else if (this.#file === null) onDurable(null);
+    else this.#file.syncData().then(() => onDurable(null), onDurable);
+  }
+
+  close(): void {
+    this.#file?.close();
+    this.#file = null;
+  }
+
+  /** Starts or makes a checkpoint if the log has grown enough. Call it between two transactions. */
+  checkpointIfDue(): void {
+    const restBytes = this.#measure();
+    // On a full disk, only `ReplicaStorage.makeSpace` retries, because a checkpoint costs more than a commit.
+    if (this.#full) return;
+    const limitBytes = this.#limitBytes;
+    const isLate = this.#bytes >= limitBytes + limitBytes / LATE_PARTS;
+    switch (this.#checkpointer?.state) {
+      case undefined:
+      case "absent":
+        if (this.#bytes >= limitBytes) this.checkpoint();
+        return;
+      case "failed":
+        return this.checkpoint();
+      case "working":
+        if (isLate) this.checkpoint();
+        return;
+      case "idle": {
+        const isRestSmall = restBytes <= limitBytes / REST_PARTS;
+        if (isLate || this.#bytes >= limitBytes && isRestSmall) {
+          return this.checkpoint();
+        }
+        if (this.#bytes < this.#begunBytes) this.#begunBytes = 0; // SQLite restarted the log.
+        if (this.#bytes - this.#begunBytes < limitBytes / PARTS) return;
+        this.#begunBytes = this.#bytes;
+        this.#checkpointer?.begin(this.#path);
+      }
+    }
+  }
+
+  /** Copies the log into the file. Call it between two transactions. Without space, sets `full`. */
+  checkpoint(): void {
+    this.#checkpointer?.settle(); // SQLite allows one checkpoint at a time.
+    try {
+      const row = translateErrors(
+        this.#path,
+        () => this.#sql.checkpoint.get(),
+      );
+      const [busy] = row as unknown as [number, number, number];
+      if (busy !== 0) return; // A checkpointer that timed out is still copying.
+      this.#full = false;
+      this.#measure();
+    } catch (error) {
+      if (!hasCode(error, "DISK_FULL")) throw error;
+      this.#full = true;
+    }
+  }
+
+  /** Makes a checkpoint, and then returns the space of the log to the file system. */
+  truncate(): void {
+    this.checkpoint();
+    if (!this.#full && this.#measure() === 0) this.#sql.truncateWal.get();
+  }
+
+  /** Measures the log and returns how many of its bytes are not in the file yet. */
+  #measure(): number {
+    const row = this.#sql.walFrames.get() as unknown as [
+      busy: number,
+      frames: number,
+      copied: number,
+    ];
+    const [, frames, copied] = row; // Both are -1 for a database in memory, which has no log.
+    this.#bytes = Math.max(0, frames) * FRAME_BYTES;
+    this.#restBytes = Math.max(0, frames - copied) * FRAME_BYTES;
+    return this.#restBytes;
+  }
+}

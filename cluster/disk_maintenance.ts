@@ -1,0 +1,153 @@
+/**
+ * The disk work of a node that no client waits for: commits of the SQLite files, releasing the journal,
+ * and noticing when the disk becomes full or has space again.
+ *
+ * Shards with equal load are all due at once, and their commits together would block the node for so long
+ * that its groups elect other leaders. So commits are background jobs of the scheduler.
+ *
+ * @module
+ */
+
+import type { Logger } from "../base/log.ts";
+import type { Steps } from "../base/scheduler.ts";
+import { translateErrors } from "./disk/errors.ts";
+import { journalBytesMax } from "./group/log_retention.ts";
+import type { Environment } from "./environment.ts";
+import type { HostedReplica } from "./hosted_replica.ts";
+import type { Replicas } from "./replicas.ts";
+
+/** How often groups are made to release old parts of the journal. */
+const RELEASE_TICKS = 100;
+/** How often an idle node checks its free space, and a full one tries to make some. */
+const SPACE_RETRY_TICKS = 10;
+/** Room for the writes in flight. A full disk needs twice as much, so that it does not flap. */
+const SPARE_BYTES_MIN = 4 * 1024 * 1024;
+
+export interface DiskMaintenanceOptions {
+  readonly environment: Environment;
+  readonly directory: string;
+  readonly logger: Logger;
+}
+
+export class DiskMaintenance {
+  readonly #replicas: Replicas;
+  readonly #options: DiskMaintenanceOptions;
+  /** The replicas that have a job in the scheduler. */
+  readonly #scheduled = new WeakSet<HostedReplica>();
+  #ticks = 0;
+  #isFull = false;
+
+  constructor(replicas: Replicas, options: DiskMaintenanceOptions) {
+    this.#replicas = replicas;
+    this.#options = options;
+  }
+
+  /** Why this node refuses writes; null if it accepts them. */
+  get writeRefusal(): string | null {
+    return this.#isFull
+      ? `no space left on the disk of ${this.#options.directory}`
+      : null;
+  }
+
+  /** Call on every tick. */
+  tick(): void {
+    const { all } = this.#replicas;
+    this.#ticks++;
+    const isCheckDue = this.#ticks % SPACE_RETRY_TICKS === 0;
+    if (isCheckDue || this.#isFull || all.some(({ disk }) => disk.dirty)) {
+      this.#checkSpace(all);
+    }
+    if (this.#ticks % RELEASE_TICKS === 0) {
+      // Idle groups must not keep the log entries of all others on the disk.
+      const { journal } = this.#options.environment.files;
+      this.#replicas.releaseJournal(
+        journal.holders(journalBytesMax(this.#isFull)),
+      );
+    }
+    const isRetryDue = this.#isFull && isCheckDue;
+    for (const replica of all) {
+      if (isRetryDue || replica.disk.isCommitDue) this.#schedule(replica);
+    }
+  }
+
+  hasIdleWork(replicas: readonly HostedReplica[]): boolean {
+    return this.#options.environment.files.journal.lacksReserve ||
+      replicas.some(({ disk }) => disk.rows.needsMaintenance);
+  }
+
+  /** Call while no client is waiting, with the replicas that have just worked. */
+  onIdle(replicas: readonly HostedReplica[]): void {
+    const { environment: { files: { journal } }, directory } = this.#options;
+    // On a full disk, only `makeSpace` retries this, because it costs more than a sync.
+    if (!journal.full) translateErrors(directory, () => journal.reserve());
+    for (const replica of replicas) {
+      replica.guard(() => replica.disk.rows.maintain());
+    }
+  }
+
+  /** Deletes the compacted rows of all replicas, and returns their free pages to the file system. */
+  async defragment(): Promise<void> {
+    const { scheduler } = this.#options.environment;
+    for (const replica of [...this.#replicas.all]) {
+      await scheduler.complete(defragment(replica), { priority: "bulk" });
+    }
+  }
+
+  #schedule(replica: HostedReplica): void {
+    if (this.#scheduled.has(replica)) return;
+    this.#scheduled.add(replica);
+    const { disk } = replica;
+    this.#options.environment.scheduler.schedule(() => {
+      this.#scheduled.delete(replica);
+      replica.guard(() =>
+        this.#isFull ? disk.makeSpace() : disk.commit({ inBackground: true })
+      );
+      return false;
+    }, { priority: "background" });
+  }
+
+  #checkSpace(all: readonly HostedReplica[]): void {
+    const { environment: { files }, logger } = this.#options;
+    // Many groups have more to commit than the reserve holds. Without these commits, the journal could
+    // release nothing, and deleting keys would free no space.
+    const pendingBytes = all.reduce(
+      (sum, { disk }) => sum + disk.rows.pendingBytes,
+      0,
+    );
+    const isFull = this.#replicas.lacksSpace ||
+      all.some(({ disk }) => disk.full) ||
+      pendingBytes + SPARE_BYTES_MIN * (this.#isFull ? 2 : 1) >
+        files.spareBytes;
+    if (isFull === this.#isFull) return;
+    this.#isFull = isFull;
+    if (isFull) {
+      logger.warn("the disk is full: refusing writes until it has space");
+    } else logger.info("the disk has space again: accepting writes");
+  }
+}
+
+function* defragment(replica: HostedReplica): Steps<void> {
+  const { group, disk } = replica;
+  yield* repeat(replica, () => {
+    if (disk.rows.isCommitOverdue) disk.makeSpace();
+    // On a full disk, the open transaction must not grow.
+    if (disk.rows.isCommitOverdue) return false;
+    group.rowRemoval.force();
+    const hasMore = group.rowRemoval.step(group.store);
+    disk.saveStoreState(group.store.state);
+    return hasMore;
+  });
+  yield* repeat(replica, () => {
+    const before = disk.freeBytes;
+    if (before > 0) disk.makeSpace();
+    return disk.freeBytes < before;
+  });
+}
+
+/** Runs steps until one returns false, or the replica stops. */
+function* repeat(replica: HostedReplica, step: () => boolean): Steps<void> {
+  for (let hasMore = true; hasMore; yield) {
+    hasMore = false;
+    replica.guard(() => hasMore = step());
+  }
+}

@@ -1,0 +1,207 @@
+/**
+ * Everything outside of a node's logic: time, random numbers, files and the network. This module has the
+ * interface and the implementation for a real process; the simulator has the other one.
+ *
+ * @module
+ */
+
+import { setTimeout as delay } from "node:timers/promises";
+import { getHeapStatistics } from "node:v8";
+import { Budget } from "../base/budget.ts";
+import type { Clock } from "../base/clock.ts";
+import { hasCode } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import { randomHex } from "../base/random.ts";
+import type { Scheduler } from "../base/scheduler.ts";
+import {
+  DataDirectory,
+  type DataDirectoryOptions,
+  type ReplicaFiles,
+} from "./disk/data_directory.ts";
+import {
+  type IncomingSnapshot,
+  readPieces,
+  removeSnapshot,
+  Snapshots,
+} from "./disk/snapshots.ts";
+import { nodeOfMember } from "./peer/identity.ts";
+import { Peers, type PeersOptions } from "./peer/peers.ts";
+import type {
+  Configuration,
+  Index,
+  MemberId,
+  SnapshotMeta,
+  Term,
+} from "../replicate/message.ts";
+import type { KeyLoader } from "../store/index/key_loader.ts";
+import type { Logger } from "../base/log.ts";
+import type { ReplicaStorage } from "./disk/replica_storage.ts";
+import type { Group } from "./group/group.ts";
+import { mayReach } from "./peer_addresses.ts";
+
+/** The pause after a snapshot that had no space. */
+const SPACE_RETRY_MS = 5000;
+
+/** The connections to the other nodes. */
+export type Network = Omit<Peers, "addTo" | "outbound" | "sendSnapshot">;
+
+/** What its snapshots need from a `HostedReplica`. */
+export interface SnapshotOwner {
+  readonly group: Group;
+  readonly disk: ReplicaStorage;
+  readonly isHalted: boolean;
+  fail(error: unknown): void;
+}
+
+/** The snapshots of one replica, for members that need entries which the leader has dropped. */
+export interface SnapshotTransfers {
+  /** Makes a snapshot, sends it with `Group.snapshotMessage`, and then calls `Group.snapshotSent`. */
+  send(to: MemberId, term: Term): void;
+  receive(meta: SnapshotMeta): IncomingSnapshot;
+  /** Replaces the state on disk with the snapshot that was received for `meta`. */
+  install(meta: SnapshotMeta): KeyLoader;
+}
+
+export interface Environment<N extends Network = Network> {
+  readonly clock: Clock;
+  readonly scheduler: Scheduler;
+  readonly files: ReplicaFiles;
+  /** The process ends when its heap reaches this size. Default: no limit. */
+  readonly heapBytesMax?: number;
+  /** Twice as many hexadecimal digits as `bytes`. */
+  randomHex(bytes: number): string;
+  /** Whether the process is permitted to connect to an address. */
+  readonly mayReach: (address: string) => boolean;
+  /** Called once. */
+  connect(options: PeersOptions): N;
+  snapshotsOf(
+    replica: SnapshotOwner,
+    options: { readonly bootstrap: Configuration; readonly logger: Logger },
+  ): SnapshotTransfers;
+}
+
+/**
+ * Opens a data directory.
+ *
+ * @throws {DkvError} as {@linkcode DataDirectory}
+ */
+export function processEnvironment(
+  directory: string,
+  options: DataDirectoryOptions & { readonly scheduler: Scheduler },
+): Environment<Peers> {
+  const { scheduler } = options;
+  const files = new DataDirectory(directory, options);
+  const slots = new Map<string, Budget>();
+  let peers: Peers;
+  return {
+    clock: scheduler.clock,
+    scheduler,
+    files,
+    heapBytesMax: getHeapStatistics().heap_size_limit,
+    randomHex,
+    mayReach,
+    connect: (options) => peers = new Peers(options),
+    snapshotsOf: (replica, { bootstrap, logger }) =>
+      new FileTransfers(replica, {
+        snapshots: new Snapshots(directory, {
+          bootstrap,
+          scheduler,
+          workers: files.workers,
+        }),
+        peers: () => peers,
+        slots,
+        logger,
+      }),
+  };
+}
+
+interface FileTransfersOptions {
+  readonly logger: Logger;
+  readonly snapshots: Snapshots;
+  readonly peers: () => Peers;
+  /** By node, for all groups: another node accepts one snapshot at a time. */
+  readonly slots: Map<string, Budget>;
+}
+
+class FileTransfers implements SnapshotTransfers {
+  readonly #replica: SnapshotOwner;
+  readonly #options: FileTransfersOptions;
+  /** Members whose snapshot waits for its slot, or is being sent. */
+  readonly #sending = new Set<MemberId>();
+
+  constructor(replica: SnapshotOwner, options: FileTransfersOptions) {
+    this.#replica = replica;
+    this.#options = options;
+  }
+
+  receive(meta: SnapshotMeta): IncomingSnapshot {
+    return this.#options.snapshots.receive(meta);
+  }
+
+  install(meta: SnapshotMeta): KeyLoader {
+    return this.#options.snapshots.install(this.#replica.disk, meta);
+  }
+
+  send(to: MemberId, term: Term): void {
+    if (this.#sending.has(to)) return;
+    this.#sending.add(to);
+    const { slots } = this.#options;
+    const slot = slots.get(nodeOfMember(to)) ?? new Budget(1);
+    slots.set(nodeOfMember(to), slot);
+    slot.acquire(1, async () => {
+      const index = await this.#send(to, term)
+        .finally(() => slot.release(1))
+        .catch((error) => this.#report(to, error));
+      // First, because the core may request the next snapshot immediately.
+      this.#sending.delete(to);
+      this.#replica.group.snapshotSent(to, {
+        ok: index !== null,
+        index: index ?? 0,
+      });
+    });
+  }
+
+  /** Returns the index of the snapshot; null if this node no longer leads in `term`. */
+  async #send(to: MemberId, term: Term): Promise<Index | null> {
+    const { peers, logger } = this.#options;
+    const { group } = this.#replica;
+    if (this.#replica.isHalted || group.core.term !== term) return null;
+    const snapshot = await this.#options.snapshots.make(
+      this.#replica.disk.path,
+    );
+    try {
+      const { meta, bytes } = snapshot;
+      const message = group.snapshotMessage(to, { term, meta });
+      if (message === null) return null;
+      logger.info("sending a snapshot", { to, index: meta.index, bytes });
+      const source = readPieces(snapshot.path, LIMITS.snapshotChunkBytes);
+      await peers().sendSnapshot(nodeOfMember(to), {
+        group: group.id,
+        message,
+        bytes,
+        source,
+      })
+        .catch(async (cause) => {
+          if (hasCode(cause, "MALFORMED")) {
+            await this.#options.snapshots.verify(this.#replica.disk.path);
+          }
+          // Whatever its code, the receiver's error says nothing about this node's disk.
+          throw new Error(cause.message, { cause });
+        });
+      return meta.index;
+    } finally {
+      await removeSnapshot(snapshot);
+    }
+  }
+
+  async #report(to: MemberId, error: Error): Promise<null> {
+    if (this.#replica.isHalted) return null; // Its file may have been deleted during the copy.
+    const { message: reason, cause } = error;
+    this.#options.logger.warn("cannot send a snapshot", { to, reason });
+    if (hasCode(error, "DATA_CORRUPT")) this.#replica.fail(error);
+    else if (hasCode(cause ?? error, "DISK_FULL")) {
+      await delay(SPACE_RETRY_MS, undefined, { ref: false });
+    }
+    return null;
+  }
+}

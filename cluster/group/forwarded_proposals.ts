@@ -1,0 +1,193 @@
+/**
+ * Proposals that other nodes have forwarded to this leader, waiting for its next log entry.
+ *
+ * A node forwards a proposal again if it gets no response, so the leader remembers which ones it
+ * has accepted or refused in this term and ignores duplicates. A refusal is final: the client may
+ * already have been told that nothing was changed.
+ *
+ * Commands are checked like requests of clients: once in the log, a broken one stops every replica.
+ *
+ * @module
+ */
+
+import { type Command, decodeCommand } from "../../store/command.ts";
+import type { Budget } from "../../base/budget.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { MemberId, Message } from "../../replicate/message.ts";
+import { growsStore, type Proposal, type Proposals } from "./proposals.ts";
+import { checkCommand } from "../../store/operations/validate.ts";
+import { LIMITS } from "../../base/limits.ts";
+
+/** A forwarded proposal. */
+export interface ForwardedProposal {
+  readonly from: MemberId;
+  /** Identifies the process that forwarded it; see `cluster/group/proposals.ts`. */
+  readonly origin: number;
+  /** Unique within its origin. */
+  readonly id: number;
+  /** The command, encoded. */
+  readonly data: Uint8Array;
+}
+
+/** The proposals of a message that the leader refused. */
+export interface Refusal {
+  readonly ids: readonly number[];
+  readonly code: "OVERLOADED" | "DISK_FULL" | "MALFORMED";
+}
+
+/** The forwarded proposals of one term as leader. */
+export class ForwardedProposals {
+  /** Oldest first. */
+  #queue: ForwardedProposal[] = [];
+  readonly #bytes: Budget;
+  /** By origin: the ids accepted or refused. The sender has settled all ids below `floor`. */
+  readonly #seen = new Map<number, { floor: number; ids: Set<number> }>();
+
+  constructor(bytes: Budget) {
+    this.#bytes = bytes;
+  }
+
+  /** How many wait for the next entry. */
+  get size(): number {
+    return this.#queue.length;
+  }
+
+  /**
+   * Queues the proposals of a message, except duplicates and those that it refuses. With `isFull`,
+   * it refuses those that need disk space.
+   */
+  accept(
+    message: Message & { type: "forward" },
+    { isFull }: { isFull: boolean },
+  ): Refusal[] {
+    const { from, origin, settledBelow } = message;
+    const seen = this.#seenOf(origin, settledBelow);
+    const refused = new Map<Refusal["code"], number[]>();
+    for (const { id, data } of message.commands) {
+      if (id < seen.floor || seen.ids.has(id)) continue;
+      seen.ids.add(id);
+      const proposal = { from, origin, id, data };
+      const code = this.#refusalOf(proposal, isFull);
+      if (code === null) {
+        this.#queue.push(proposal);
+        this.#bytes.charge(data.length);
+      } else refused.set(code, [...refused.get(code) ?? [], id]);
+    }
+    return [...refused].map(([code, ids]) => ({ code, ids }));
+  }
+
+  #refusalOf(
+    { origin, id, data }: ForwardedProposal,
+    isFull: boolean,
+  ): Refusal["code"] | null {
+    let command: Command;
+    try {
+      command = decodeCommand(data);
+      checkCommand(command, data.length);
+    } catch (error) {
+      if (error instanceof DkvError) return "MALFORMED";
+      throw error;
+    }
+    if (command.origin !== origin || command.id !== id) return "MALFORMED";
+    if (isFull && growsStore(command.request)) return "DISK_FULL";
+    return this.#bytes.lacking(data.length) === null ? null : "OVERLOADED";
+  }
+
+  /**
+   * The oldest queued ones, up to `bytesMax` but at least one, or none if `bytesMax` isn't positive.
+   * They stay queued.
+   */
+  next(bytesMax: number): ForwardedProposal[] {
+    if (bytesMax <= 0) return [];
+    let bytes = 0;
+    const end = this.#queue.findIndex(({ data }, at) => {
+      bytes += data.length;
+      return at > 0 && bytes > bytesMax;
+    });
+    return end === -1 ? this.#queue : this.#queue.slice(0, end);
+  }
+
+  /** Removes what {@linkcode next} returned: it is in the log. */
+  appended(proposals: readonly ForwardedProposal[]): void {
+    this.#queue = this.#queue.slice(proposals.length);
+    for (const { data } of proposals) this.#bytes.release(data.length);
+  }
+
+  /** Call when the role or the term changes: the senders submit their proposals again. */
+  clear(): void {
+    for (const { data } of this.#queue) this.#bytes.release(data.length);
+    this.#queue = [];
+    this.#seen.clear();
+  }
+
+  #seenOf(
+    origin: number,
+    settledBelow: number,
+  ): { floor: number; ids: Set<number> } {
+    const seen = this.#seen.get(origin) ?? { floor: 0, ids: new Set() };
+    this.#seen.set(origin, seen);
+    seen.floor = Math.max(seen.floor, settledBelow);
+    for (const id of seen.ids) {
+      if (id >= seen.floor) break;
+      seen.ids.delete(id);
+    }
+    return seen;
+  }
+}
+
+/** The error for a client whose write the leader refused. */
+export function refusalError(code: Refusal["code"]): DkvError {
+  switch (code) {
+    case "DISK_FULL":
+      return new DkvError(
+        "DISK_FULL",
+        "The disk of the leader or those of most nodes are nearly full. Nothing was changed. Deletes " +
+          "are still accepted, other writes once there is free space",
+      );
+    case "OVERLOADED":
+      return new DkvError(
+        "OVERLOADED",
+        "Too many writes are pending on the leader. Nothing was changed",
+      );
+    case "MALFORMED":
+      return new DkvError(
+        "MALFORMED",
+        "The leader does not accept the write, for example because it runs another version of dkv. " +
+          "Nothing was changed",
+      );
+  }
+}
+
+// ------------------------------------------------------------------ batches
+// Chooses the writes of a leader's next log entry from its own queue and that of forwarded ones.
+//
+// An entry must fit into one message to a follower. It has at most `batchBytesMax` of commands and a
+// larger one, because none is added once that size is reached.
+
+export class Batches {
+  readonly #own: Proposals;
+  readonly #forwarded: ForwardedProposals;
+  /** The queues take turns at being first, so that neither has to wait for the other to end. */
+  #isOwnFirst = false;
+
+  constructor(own: Proposals, forwarded: ForwardedProposals) {
+    this.#own = own;
+    this.#forwarded = forwarded;
+  }
+
+  /** The writes of the next entry. They stay queued. */
+  next(): { own: Proposal[]; forwarded: ForwardedProposal[] } {
+    const { batchBytesMax: bytesMax } = LIMITS;
+    this.#isOwnFirst = !this.#isOwnFirst;
+    if (this.#isOwnFirst) {
+      const own = this.#own.next(bytesMax);
+      return { own, forwarded: this.#forwarded.next(bytesMax - bytesOf(own)) };
+    }
+    const forwarded = this.#forwarded.next(bytesMax);
+    return { own: this.#own.next(bytesMax - bytesOf(forwarded)), forwarded };
+  }
+}
+
+function bytesOf(proposals: readonly { readonly data: Uint8Array }[]): number {
+  return proposals.reduce((sum, { data }) => sum + data.length, 0);
+}

@@ -1,0 +1,141 @@
+/**
+ * What a group gets from the node that it runs on.
+ *
+ * @module
+ */
+
+import type { GroupBudgets } from "../../base/resources.ts";
+import type { Priority, Step } from "../../base/scheduler.ts";
+import type { Settings } from "../../base/config.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { Moment, RequestTimes } from "./request_timer.ts";
+import type { ChangeRefusal } from "./join.ts";
+import type { Input, ReplicaOptions } from "../../replicate/effect.ts";
+import type {
+  MemberId,
+  Message,
+  SnapshotMeta,
+  Term,
+} from "../../replicate/message.ts";
+import type { KeyLoader } from "../../store/index/key_loader.ts";
+
+/** How a group reaches the network, timers and files. */
+export interface GroupOutputs {
+  /** Sends a message, which may get lost. */
+  send(message: Message): void;
+  /** Schedules a Ready cycle. */
+  wake(): void;
+  /**
+   * Runs long work with `Scheduler.run`, and returns true if it is done already. Absent in tests without
+   * a clock, where all steps run at once.
+   */
+  runJob?(step: Step, priority: Priority): boolean;
+  /** Whole milliseconds since the last tick. Absent in tests without a clock. */
+  sinceTickMs?(): number;
+  /** See `ClockReadings` in `wall_clock.ts`. Absent in tests without a clock. */
+  wallMsOf?(member: MemberId): number | null;
+  /** Absent in tests without a clock. */
+  now?(): Moment;
+  /** Called with the times of some requests, among them the slowest. */
+  timed?(request: string, times: RequestTimes): void;
+  /** The cluster version that the node knows. Default: the newest. */
+  clusterVersion?(): number;
+  /** Calls `run` after a delay. A group has one such timer at a time. Absent in tests without a clock. */
+  after?(delayMs: number, run: () => void): void;
+  /** Makes a snapshot, sends it with `snapshotMessage`, and then calls `snapshotSent`. */
+  sendSnapshot(to: MemberId, term: Term): void;
+  /** Replaces the state on disk with the snapshot that was received for `meta`, and returns its keys. */
+  installSnapshot(disk: ReplicaStorage, meta: SnapshotMeta): KeyLoader;
+  /** Whether the node of a member is up. Absent for a group that never quiesces. */
+  isReachable?(member: MemberId): boolean;
+  /** Called when users or roles may have changed. Only `default` has any. */
+  usersChanged?(): void;
+  /** Called for a message that no correct replica sends. It has no effect. */
+  refused(message: Message, reason: string): void;
+  /** The reason if the disk is full and the leader must refuse writes, otherwise null. */
+  writeRefusal(): string | null;
+  /** True if the disk is so full that this replica cannot even accept entries from a leader. */
+  diskExhausted(): boolean;
+  /** True if another replica should lead, because the disk is slow or the node is stopping. */
+  isUnfit?(): boolean;
+  /** Why the leader must not remove these members; null if it may. Only for `default`. */
+  refusalToRemove?(members: readonly MemberId[]): ChangeRefusal | null;
+  log(
+    level: "debug" | "info" | "warn",
+    text: string,
+    fields?: Record<string, unknown>,
+  ): void;
+}
+
+export interface GroupOptions {
+  id: string;
+  member: MemberId;
+  disk: ReplicaStorage;
+  settings: Settings;
+  /** For random election timeouts. */
+  seed: number;
+  /** Identifies this process in its proposals: random, below 2^48. */
+  origin: number;
+  /** A random id for the cluster, used if this node becomes its first leader. */
+  clusterId: string;
+  /**
+   * If this replica leads a new cluster, it enables authentication with this secret; empty to leave it
+   * disabled.
+   */
+  tokenSecret: string;
+  outputs: GroupOutputs;
+  /** May have read the keys on the disk already. */
+  loader?: KeyLoader | undefined;
+  /**
+   * If false, followers whose clients aren't waiting get the commit index only with the next entry or
+   * heartbeat, unless they have much to apply. That halves the messages of shards. Default: true.
+   */
+  announcesCommits?: boolean;
+  /** In place of the usual limits. */
+  raft?:
+    | Partial<
+      Pick<
+        ReplicaOptions,
+        "recentBytesMax" | "appendBytesMax" | "inflightMessagesMax"
+      >
+    >
+    | undefined;
+  /** Shared with the other shards of its database. */
+  budgets?: GroupBudgets | undefined;
+}
+
+/** The options of the group's Raft core, which continues from the disk. */
+export function replicaOptions(
+  { member, disk, seed, settings, raft }: GroupOptions,
+): ReplicaOptions {
+  return {
+    id: member,
+    storage: disk,
+    hardState: disk.hardState,
+    applied: disk.storeState.appliedIndex,
+    configuration: disk.configuration.configuration,
+    // No applied entry has a later configuration, so the core needn't read those.
+    configurationIndex: disk.storeState.appliedIndex,
+    seed,
+    electionTicksMin: settings.electionTicksMin,
+    heartbeatTicks: settings.heartbeatTicks,
+    appendBytesMax: LIMITS.appendBytesMax,
+    inflightMessagesMax: LIMITS.inflightMessagesMax,
+    inflightBytesMax: LIMITS.inflightBytesMax,
+    uncommittedBytesMax: LIMITS.uncommittedBytesMax,
+    applyBytesMax: LIMITS.applyBytesMax,
+    ...raft,
+  };
+}
+
+/** An input of the next Ready cycle: for the core, or a message with forwarded proposals. */
+export type GroupInput =
+  | Exclude<Input, { type: "configure" }>
+  | Extract<Input, { type: "configure" }> & {
+    readonly refused: (refusal: ChangeRefusal) => void;
+  }
+  | {
+    readonly type: "forward";
+    readonly message: Message & { type: "forward" };
+  };

@@ -1,0 +1,136 @@
+/**
+ * Decides when a leader hands its group to another replica.
+ *
+ * A replica is _unfit_ to lead if its disk is full or slow, or if its data is wrong. Followers say so in
+ * their responses to heartbeats. An unfit leader steps down in favor of a fit follower, and a leader
+ * hands over to the replica that the balancer prefers only if that one is fit.
+ *
+ * @module
+ */
+
+import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
+import type { MemberId, Message } from "../../replicate/message.ts";
+import type { Replica } from "../../replicate.ts";
+
+/** The part of a group that {@linkcode Leadership} needs. */
+export interface LedGroup {
+  readonly core: Pick<
+    Replica,
+    "role" | "configuration" | "lastIndex" | "progress"
+  >;
+  readonly ticks: number;
+  readonly stateCheck: { isOutvoted(member: MemberId): boolean };
+  transferLeadership(target: MemberId): void;
+}
+
+/** The pause between two transfers, each of which holds up writes. */
+const PAUSE_TICKS_MIN = 40;
+/**
+ * A node can also lose its groups again and again for a reason that it doesn't report, such as a lack of
+ * CPU time. So each further transfer to the same replica waits longer by this factor.
+ */
+const BACKOFF_FACTOR = 8;
+const PAUSE_TICKS_MAX = 6000;
+/** The pause between the attempts of a node that stops. */
+const RESIGN_TICKS = 10;
+
+export class Leadership {
+  readonly #group: LedGroup;
+  readonly #isUnfit: () => boolean;
+  /** The voters that have told this leader that they could lead. */
+  readonly #fit = new Set<MemberId>();
+  /** When this replica became the leader, or last tried a transfer. */
+  #sinceTick = 0;
+  /** The last transfer, and the pause before the next one to the same replica. */
+  #last = { target: "", tick: -Infinity, pauseTicks: 0 };
+
+  constructor(group: LedGroup, isUnfit: () => boolean) {
+    this.#group = group;
+    this.#isUnfit = isUnfit;
+  }
+
+  /** Call for every message to another member: adds this replica's fitness if it belongs there. */
+  report(message: Message): Message {
+    return message.type === "heartbeatReply" && this.#isUnfit()
+      ? { ...message, unfit: true }
+      : message;
+  }
+
+  /** Call for every message from another member. */
+  received(message: Message): void {
+    if (message.type !== "heartbeatReply") return;
+    const { from, unfit, diskFull } = message;
+    // A follower that has just restarted may not know yet that its data is wrong.
+    const isWrong = this.#group.stateCheck.isOutvoted(from);
+    if (unfit || diskFull || isWrong) this.#fit.delete(from);
+    else if (this.#group.core.configuration.voters.includes(from)) {
+      this.#fit.add(from);
+    }
+  }
+
+  roleChanged(): void {
+    this.#fit.clear();
+    this.#sinceTick = this.#group.ticks;
+  }
+
+  /** Call regularly on the leader. If all followers are unfit, too, it stays. */
+  stepDownIfUnfit(): void {
+    if (!this.#isUnfit()) return;
+    if (this.#group.ticks - this.#last.tick < PAUSE_TICKS_MIN) return;
+    const target = [...this.#fit].find((id) => this.#mayTransferTo(id));
+    if (target !== undefined) this.#transfer(target);
+  }
+
+  /** Call regularly on the leader, with the replica that should lead. */
+  prefer(target: MemberId): void {
+    // Right after an election, the reason for it may persist.
+    if (this.#group.ticks - this.#sinceTick < PAUSE_TICKS_MIN) return;
+    if (this.#mayTransferTo(target)) this.#transfer(target);
+  }
+
+  /**
+   * Call regularly on the leader while its node stops. Chooses a fit voter if there is one, and then the
+   * longest log. False if no voter can take over.
+   */
+  resign(isConnected: (member: MemberId) => boolean): boolean {
+    const { core, stateCheck, ticks } = this.#group;
+    const fitness = (id: MemberId) => Number(this.#fit.has(id));
+    const [best] = [...core.progress()]
+      .filter(([id, { isActive }]) =>
+        isActive && core.configuration.voters.includes(id) &&
+        isConnected(id) && !stateCheck.isOutvoted(id)
+      )
+      .sort(([a, one], [b, other]) =>
+        fitness(b) - fitness(a) || other.match - one.match
+      );
+    if (best === undefined) return false;
+    // A second target would compete with the first.
+    if (ticks - this.#last.tick >= RESIGN_TICKS) this.#transfer(best[0]);
+    return true;
+  }
+
+  #mayTransferTo(target: MemberId): boolean {
+    const { core, ticks } = this.#group;
+    const last = this.#last;
+    if (!this.#fit.has(target)) return false;
+    if (target === last.target && ticks - last.tick < last.pauseTicks) {
+      return false;
+    }
+    const follower = core.progress().get(target);
+    return follower?.isActive === true &&
+      follower.match >= core.lastIndex - PROMOTION_LAG_MAX;
+  }
+
+  #transfer(target: MemberId): void {
+    const { ticks: tick } = this.#group;
+    const last = this.#last;
+    const isRepeated = target === last.target &&
+      tick - last.tick < BACKOFF_FACTOR * last.pauseTicks;
+    const pauseTicks = isRepeated
+      ? Math.min(BACKOFF_FACTOR * last.pauseTicks, PAUSE_TICKS_MAX)
+      : PAUSE_TICKS_MIN;
+    this.#last = { target, tick, pauseTicks };
+    this.#sinceTick = tick;
+    this.#group.transferLeadership(target);
+  }
+}

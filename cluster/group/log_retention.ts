@@ -1,0 +1,108 @@
+/**
+ * Keeps log entries for the members that a snapshot was made for, until they have caught up.
+ *
+ * Usually, only the newest applied entries stay in the log: at most `catchUpEntries`, and at most
+ * `catchUpBytesMax`. Sending a snapshot may take longer than writing that many entries. The entries after the snapshot would then be gone by
+ * the time it is installed, and the member would need one snapshot after another.
+ *
+ * ```text
+ *   ──[ dropped ········ | kept for the member ········ | kept for every follower ]── applied index
+ *                snapshot was made here              `target`
+ * ```
+ *
+ * @module
+ */
+
+import { LIMITS } from "../../base/limits.ts";
+import type { ReplicaStorage } from "../disk/replica_storage.ts";
+import type { Index, MemberId } from "../../replicate/message.ts";
+
+/**
+ * After this many ticks, a member that hasn't caught up no longer holds entries: disks could fill
+ * up.
+ */
+const HOLD_TICKS_MAX = 1200;
+
+/** On a full disk, this is enough for the followers that are up. */
+const FULL_BYTES = 1024 * 1024;
+
+/** A group drops an entry once the journal has this many newer bytes. */
+export function journalBytesMax(isFull: boolean): number {
+  return isFull ? FULL_BYTES : LIMITS.logBytesMax;
+}
+
+/** Which entries to keep for which member. Leader only. */
+export class LogRetention {
+  readonly #held = new Map<MemberId, { index: Index; untilTick: number }>();
+
+  /**
+   * Keeps the entries after `index` for a member that is sent a snapshot at that index or later.
+   */
+  hold(
+    member: MemberId,
+    { index, tick }: { index: Index; tick: number },
+  ): void {
+    this.#held.set(member, { index, untilTick: tick + HOLD_TICKS_MAX });
+  }
+
+  /** Call when the role changes. */
+  clear(): void {
+    this.#held.clear();
+  }
+
+  /** The index up to which the log may be dropped. */
+  target(
+    disk: Pick<
+      ReplicaStorage,
+      | "beforeNewest"
+      | "firstIndex"
+      | "logBytes"
+      | "outdatedIndex"
+      | "storeState"
+    >,
+    { progress, entriesMax, isFull, tick }: {
+      progress: ReadonlyMap<MemberId, { readonly match: Index }>;
+      entriesMax: number;
+      /** True if the disk is full: then the cluster needs the space. */
+      isFull: boolean;
+      tick: number;
+    },
+  ): Index {
+    const spaceBytes = isFull ? FULL_BYTES : Infinity;
+    const bytesMax = Math.min(LIMITS.catchUpBytesMax, spaceBytes);
+    const target = this.limit(disk.beforeNewest({ entriesMax, bytesMax }), {
+      matchOf: (member) => progress.get(member)?.match,
+      tick,
+    });
+    const { firstIndex, storeState: { appliedIndex } } = disk;
+    // An idle group must not keep the entries of all others on the disk.
+    const outdated = disk.outdatedIndex(journalBytesMax(isFull));
+    if (disk.logBytes <= LIMITS.logBytesMax) {
+      return Math.max(target, Math.min(outdated, appliedIndex));
+    }
+    const quarter = Math.floor((appliedIndex - firstIndex) / 4);
+    return Math.max(target, firstIndex + quarter);
+  }
+
+  /**
+   * The index up to which the log may be dropped: `target` or less. A member that has reached
+   * `target` has caught up, since the entries after it are kept for every follower.
+   */
+  limit(
+    target: Index,
+    { matchOf, tick }: {
+      /** The last entry that a member has; undefined if it is no longer a member. */
+      matchOf: (member: MemberId) => Index | undefined;
+      tick: number;
+    },
+  ): Index {
+    let limit = target;
+    for (const [member, { index, untilTick }] of this.#held) {
+      const match = matchOf(member);
+      if (match === undefined || match >= target || tick > untilTick) {
+        this.#held.delete(member);
+      } else limit = Math.min(limit, index);
+    }
+    return limit;
+  }
+}

@@ -1,0 +1,343 @@
+/**
+ * This node's proposals: writes of its clients whose results aren't known yet.
+ *
+ * ```text
+ *              submit(term)                     settle(id)
+ *   add ─▶ queued ────────▶ submitted in term T ──────────▶ the client gets the result
+ *             ▲                  │
+ *             └──────────────────┘ an entry of a later term was applied before this proposal
+ * ```
+ *
+ * Submitting a proposal again is safe. A leader appends a forwarded proposal only in the term given
+ * in the message, and once an entry of a later term is committed, no further entry of term T can be
+ * committed. So an election delays a write instead of making it fail, and no write is applied
+ * twice.
+ *
+ * @module
+ */
+
+import type { GroupBudgets } from "../../base/resources.ts";
+import type { Caller } from "../../store/caller.ts";
+import {
+  encodeCommand,
+  type Request,
+  type WriteId,
+} from "../../store/command.ts";
+import { assert, DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { Term } from "../../replicate/message.ts";
+import type { Result } from "../../store/result.ts";
+import { SlidingMap } from "../../base/sliding_map.ts";
+import type { CallHandle } from "../../base/call.ts";
+
+/** The options of a write and the callback for its result. */
+export interface WriteWaiter {
+  /** Who sent the write. */
+  readonly caller: Caller;
+  /** Null means the default, `requestTimeoutMs`. */
+  readonly timeoutMs: number | null;
+  /** Identifies the write, so that a retry is not applied again. Null: there are no retries. */
+  readonly writeId: WriteId | null;
+  /** The call of the client, if the write returns entries. */
+  readonly reader?: CallHandle | undefined;
+  /** Called once, usually during a Ready cycle. Must not throw. */
+  settle(outcome: Result | Error): void;
+}
+
+/** A write without a result. */
+export interface Proposal {
+  readonly id: number;
+  /** True if it needs disk space; see {@linkcode growsStore}. */
+  readonly grows: boolean;
+  /** The command, encoded. */
+  readonly data: Uint8Array;
+  readonly waiter: WriteWaiter;
+  readonly deadlineTick: number;
+  /** The term in which it was submitted; null while it is queued. */
+  term: Term | null;
+  /** When it was last sent to the leader. */
+  sentTick: number;
+  /** Set if the proposal is timed. */
+  onEnd: (() => void) | null;
+}
+
+export interface ProposalsOptions {
+  /** Identifies this process in every command. */
+  origin: number;
+  budgets: Pick<GroupBudgets, "proposals" | "proposalBytes">;
+  /** The maximum size of an encoded command, which must fit into one message between nodes. */
+  commandBytesMax: number;
+}
+
+/** The writes of this node's clients that have no result yet. */
+export class Proposals {
+  readonly #options: ProposalsOptions;
+  /** All of them by id. Ids increase, so the first is the oldest. */
+  readonly #all = new SlidingMap<Proposal>();
+  /** The queued ones, in the order of submission. */
+  #queue: Proposal[] = [];
+  /** No deadline is earlier than this. */
+  #dueTick = Infinity;
+  #lastId = 0;
+  #bytes = 0;
+  /** Counts failed proposals, for example those made while there was no leader. */
+  failed = 0;
+
+  constructor(options: ProposalsOptions) {
+    this.#options = options;
+  }
+
+  get size(): number {
+    return this.#all.size;
+  }
+
+  /** The total size of their commands. */
+  get bytes(): number {
+    return this.#bytes;
+  }
+
+  /** How many are not submitted yet. */
+  get queued(): number {
+    return this.#queue.length;
+  }
+
+  /** All proposals with a lower id have a result. */
+  get settledBelow(): number {
+    return this.#all.first ?? this.#lastId + 1;
+  }
+
+  /** @throws {DkvError} REQUEST_TOO_LARGE, OVERLOADED */
+  add(
+    request: Request,
+    { waiter, deadlineTick }: { waiter: WriteWaiter; deadlineTick: number },
+  ): Proposal {
+    const { origin, budgets } = this.#options;
+    const commandBytesMax = request.type === "restore"
+      ? LIMITS.restoreBytesMax
+      : this.#options.commandBytesMax;
+    budgets.proposals.check(1, "writes are pending on this node");
+    const id = this.#lastId + 1;
+    const { writeId, caller } = waiter;
+    const data = encodeCommand({ origin, id, writeId, caller, request });
+    if (data.length > commandBytesMax) {
+      throw new DkvError(
+        "REQUEST_TOO_LARGE",
+        `The write is too large: ${data.length} bytes, at most ${commandBytesMax}`,
+      );
+    }
+    budgets.proposalBytes.check(
+      data.length,
+      "bytes are pending in writes on this node",
+    );
+    this.#lastId = id;
+    this.#bytes += data.length;
+    budgets.proposals.charge(1);
+    budgets.proposalBytes.charge(data.length);
+    const grows = growsStore(request);
+    const proposal = {
+      id,
+      grows,
+      data,
+      waiter,
+      deadlineTick,
+      term: null,
+      sentTick: 0,
+      onEnd: null,
+    };
+    this.#all.set(id, proposal);
+    this.#queue.push(proposal);
+    if (deadlineTick < this.#dueTick) this.#dueTick = deadlineTick;
+    return proposal;
+  }
+
+  /**
+   * The oldest queued ones, up to `bytesMax` but at least one, or none if `bytesMax` isn't positive.
+   * They stay queued.
+   */
+  next(bytesMax: number): Proposal[] {
+    if (bytesMax <= 0) return [];
+    let bytes = 0;
+    const end = this.#queue.findIndex(({ data }, at) => {
+      bytes += data.length;
+      return at > 0 && bytes > bytesMax;
+    });
+    return end === -1 ? this.#queue : this.#queue.slice(0, end);
+  }
+
+  /**
+   * Removes the proposals returned by {@linkcode next} from the queue: they were submitted in
+   * `term`.
+   */
+  submitted(
+    proposals: readonly Proposal[],
+    { term, tick }: { term: Term; tick: number },
+  ): void {
+    const last = proposals.length - 1;
+    assert(
+      proposals[last] === this.#queue[last],
+      () => `${proposals.length} writes were submitted out of order`,
+    );
+    this.#queue = this.#queue.slice(proposals.length);
+    for (const proposal of proposals) {
+      proposal.term = term;
+      proposal.sentTick = tick;
+    }
+  }
+
+  /** The proposals submitted in `term` and last sent before the tick `before`, up to `bytesMax`. */
+  overdue(
+    term: Term,
+    { before, bytesMax }: { before: number; bytesMax: number },
+  ): Proposal[] {
+    const found: Proposal[] = [];
+    let bytes = 0;
+    for (const proposal of this.#all.values()) {
+      if (proposal.term !== term || proposal.sentTick >= before) continue;
+      bytes += proposal.data.length;
+      if (found.length > 0 && bytes > bytesMax) break;
+      found.push(proposal);
+    }
+    return found;
+  }
+
+  /** Gives a client its result. Ignores proposals that already have one, such as expired ones. */
+  settle(id: number, outcome: Result | DkvError): void {
+    const proposal = this.#all.get(id);
+    if (proposal === undefined) return;
+    this.#forget(proposal);
+    if (proposal.term === null) this.#pruneQueue();
+    if (outcome instanceof DkvError) this.failed++;
+    proposal.waiter.settle(outcome);
+  }
+
+  /**
+   * Ends the proposals that the leader of `term` has refused. The refusal can arrive after a proposal has
+   * gone to the next leader. Then it doesn't count, because that leader may append the proposal.
+   */
+  refused(
+    { ids, term }: { ids: readonly number[]; term: Term },
+    error: DkvError,
+  ): void {
+    for (const id of ids) {
+      if (this.#all.get(id)?.term === term) this.settle(id, error);
+    }
+  }
+
+  /** Call when an entry of `term` is applied: requeues the proposals submitted in earlier terms. */
+  requeueBefore(term: Term): void {
+    const lost: Proposal[] = [];
+    for (const proposal of this.#all.values()) {
+      if (proposal.term === null || proposal.term >= term) continue;
+      proposal.term = null;
+      lost.push(proposal);
+    }
+    if (lost.length > 0) this.#queue = [...lost, ...this.#queue];
+  }
+
+  /** Ends the proposals whose deadline has passed. */
+  expire(tick: number): void {
+    if (tick < this.#dueTick) return;
+    const expired: Proposal[] = [];
+    this.#dueTick = Infinity;
+    for (const proposal of this.#all.values()) {
+      const { deadlineTick } = proposal;
+      if (deadlineTick <= tick) expired.push(proposal);
+      else if (deadlineTick < this.#dueTick) this.#dueTick = deadlineTick;
+    }
+    this.#settleAll(expired, ({ term }) =>
+      term === null
+        ? new DkvError(
+          "NO_LEADER",
+          "The write was not submitted before its deadline: this node cannot reach a leader, or " +
+            "the leader is overloaded. Nothing was changed",
+        )
+        : new DkvError(
+          "OUTCOME_UNKNOWN",
+          "The write was submitted but not confirmed before its deadline: it may or may not " +
+            "take effect",
+        ));
+  }
+
+  /**
+   * Call after installing a snapshot: it may include the submitted proposals, but not their
+   * results.
+   */
+  settleSubmittedUnknown(): void {
+    const submitted = this.#all.values().filter(({ term }) => term !== null);
+    this.#settleAll(submitted, () =>
+      new DkvError(
+        "OUTCOME_UNKNOWN",
+        "This node fell behind and received a snapshot: the write may or may not have taken effect",
+      ));
+  }
+
+  /** Ends all of them, because this replica serves no more requests. */
+  close(
+    { code, message } = new DkvError("SHUTTING_DOWN", "The node is stopping"),
+  ): void {
+    this.#settleAll(
+      this.#all.values(),
+      ({ term }) =>
+        term === null
+          ? new DkvError(code, `${message}. Nothing was changed`)
+          : new DkvError(
+            "OUTCOME_UNKNOWN",
+            `${message}: the write was submitted and may or may not take effect`,
+          ),
+    );
+  }
+
+  #settleAll(
+    proposals: readonly Proposal[],
+    outcome: (proposal: Proposal) => DkvError,
+  ): void {
+    this.failed += proposals.length;
+    for (const proposal of proposals) this.#forget(proposal);
+    if (proposals.some(({ term }) => term === null)) this.#pruneQueue();
+    for (const proposal of proposals) {
+      proposal.waiter.settle(outcome(proposal));
+    }
+  }
+
+  #forget({ id, data, onEnd }: Proposal): void {
+    onEnd?.();
+    this.#all.delete(id);
+    this.#bytes -= data.length;
+    this.#options.budgets.proposals.release(1);
+    this.#options.budgets.proposalBytes.release(data.length);
+  }
+
+  /** Removes the settled ones from the queue. */
+  #pruneQueue(): void {
+    this.#queue = this.#queue.filter(({ id }) =>
+      this.#all.get(id) !== undefined
+    );
+  }
+}
+
+/**
+ * True if a leader with a full disk refuses the request. Other requests free space or need little.
+ */
+export function growsStore(request: Request): boolean {
+  switch (request.type) {
+    case "put":
+    case "transact":
+    case "atomicWrite":
+    case "grant":
+      return true;
+    case "delete":
+    case "revoke":
+    case "keepAlive":
+    case "compact":
+    case "identify":
+    case "endSessions":
+      return false;
+    case "restore":
+      return request.step.type !== "cancel";
+    case "changeUsers":
+      return !/^(delete|revoke)/.test(request.change.type);
+    case "changeCatalogue":
+      // The others move groups away from full disks, among other things.
+      return request.change.type === "createDatabase";
+  }
+}

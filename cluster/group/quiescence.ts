@@ -1,0 +1,148 @@
+/**
+ * Lets an idle group quiesce, so that thousands of them cost nothing: its replicas have no Ready cycles, send
+ * no heartbeats, and start no elections.
+ *
+ * ```text
+ *   leader      idle for a while, and all running followers have the whole log
+ *               sleep ──▶ followers
+ *   anyone      gets a request or a message: it is awake, and so are the others once it sends them one
+ *   follower    loses the connection to the leader's node: it is awake, and soon campaigns
+ *   leader      loses the connections to a majority: it is awake, and soon steps down
+ * ```
+ *
+ * @module
+ */
+
+import { hasQuorum, isJoint, membersOf } from "../../replicate/members.ts";
+import type { MemberId, Message } from "../../replicate/message.ts";
+import type { Replica } from "../../replicate.ts";
+import type { GroupOutputs } from "./group_options.ts";
+import type { StateCheck } from "./state_check.ts";
+
+/** How long a group must be idle. */
+const IDLE_TICKS = 60;
+/** How often a quiescent replica checks its connections. */
+const LEADER_CHECK_TICKS = 4;
+/** How often a quiescent replica looks for old versions and uncommitted rows. */
+const HOUSEKEEPING_TICKS = 20;
+/** Messages that an idle group exchanges, too. */
+const ROUTINE: ReadonlySet<Message["type"]> = new Set([
+  "appendReply",
+  "heartbeat",
+  "heartbeatReply",
+  "stateHash",
+]);
+
+/** The replica that may quiesce. */
+export interface QuiescingReplica {
+  readonly member: MemberId;
+  readonly core: Pick<
+    Replica,
+    | "role"
+    | "term"
+    | "leader"
+    | "commit"
+    | "applied"
+    | "lastIndex"
+    | "configuration"
+    | "progress"
+  >;
+  readonly pending: { readonly proposals: number; readonly reads: number };
+  readonly stateCheck: Pick<StateCheck, "hasCompared">;
+  readonly store: { readonly nextLeaseDeadlineMs: number | null };
+}
+
+export class Quiescence {
+  readonly #group: QuiescingReplica;
+  readonly #out: Pick<GroupOutputs, "isReachable" | "send">;
+  #isQuiescent = false;
+  #idleTicks = 0;
+
+  constructor(
+    group: QuiescingReplica,
+    out: Pick<GroupOutputs, "isReachable" | "send">,
+  ) {
+    this.#group = group;
+    this.#out = out;
+  }
+
+  /** Call on each tick. Returns true if the group skips it. */
+  tick(): boolean {
+    const { role } = this.#group.core;
+    this.#idleTicks++;
+    if (this.#isQuiescent) {
+      const isDue = this.#idleTicks % LEADER_CHECK_TICKS === 0;
+      if (isDue && !this.#isConnected()) this.disturb();
+    } else if (role === "leader" && this.#mayBegin()) this.#begin();
+    return this.#isQuiescent;
+  }
+
+  /** True if a follower reaches its leader, or a leader a majority. Otherwise, watches may miss changes. */
+  #isConnected(): boolean {
+    const { member, core: { leader, configuration } } = this.#group;
+    const reaches = (id: MemberId) =>
+      id === member || this.#out.isReachable?.(id) === true;
+    if (leader === member) return hasQuorum(configuration, reaches);
+    return leader !== null && reaches(leader);
+  }
+
+  get isQuiescent(): boolean {
+    return this.#isQuiescent;
+  }
+
+  get isHousekeepingDue(): boolean {
+    return this.#idleTicks % HOUSEKEEPING_TICKS === 0;
+  }
+
+  /** Call when there is work to do. */
+  disturb(): void {
+    this.#isQuiescent = false;
+    this.#idleTicks = 0;
+  }
+
+  /** Call for each message from another replica. */
+  received(message: Message): void {
+    const isRoutine = ROUTINE.has(message.type) ||
+      message.type === "append" && message.entries.length === 0;
+    if (isRoutine) this.#isQuiescent = false;
+    else this.disturb();
+  }
+
+  /** The leader quiesces. If this replica can't, it soon campaigns, which wakes the leader. */
+  requested({ from, term, index }: Message & { type: "sleep" }): void {
+    const { core } = this.#group;
+    this.#isQuiescent = from === core.leader && term === core.term &&
+      index === core.lastIndex && this.#hasNothingPending;
+  }
+
+  /** True if the leader has nothing left to do, and every running follower has the whole log. */
+  #mayBegin(): boolean {
+    if (this.#idleTicks < IDLE_TICKS || !this.#out.isReachable) return false;
+    const { core, store, member, stateCheck } = this.#group;
+    const { configuration, lastIndex } = core;
+    // A quiescent group compares no hashes, but still serves reads.
+    const isCompared = (id: MemberId) =>
+      id === member || !configuration.voters.includes(id) ||
+      stateCheck.hasCompared(id, lastIndex);
+    return !isJoint(configuration) && this.#hasNothingPending &&
+      store.nextLeaseDeadlineMs === null &&
+      [...core.progress()].every(([id, { isActive, match }]) =>
+        !isActive || match === lastIndex && isCompared(id)
+      );
+  }
+
+  get #hasNothingPending(): boolean {
+    const { core: { commit, applied, lastIndex }, pending } = this.#group;
+    return commit === lastIndex && applied === lastIndex &&
+      pending.proposals + pending.reads === 0;
+  }
+
+  #begin(): void {
+    const { core: { term, lastIndex: index, configuration }, member: from } =
+      this.#group;
+    for (const to of membersOf(configuration)) {
+      if (to !== from) this.#out.send({ type: "sleep", from, to, term, index });
+    }
+    this.#isQuiescent = true;
+  }
+}

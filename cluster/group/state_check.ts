@@ -1,0 +1,203 @@
+/**
+ * Notices if the replicas have different data. Raft can't: it compares only the index and the term of
+ * log entries. Two different entries can have the same ones if older copies of data directories were
+ * restored while a node with newer data was down.
+ *
+ * So the replicas regularly send each other the hash of their state. All of them send the one after
+ * the same log entry, which the leader chooses, so the hashes differ only if the data does:
+ *
+ * ```text
+ *   leader        hash after entry 70 ─▶ all
+ *   others                               hash after entry 70 ─▶ all
+ *   all           compare, as soon as a majority has sent the same hash
+ *   leader        hash after entry 95 ─▶ all: without such a majority by now, it is undecided
+ * ```
+ *
+ * @module
+ */
+
+import type { Role } from "../../replicate/effect.ts";
+import { hasQuorum, isVoter, membersOf } from "../../replicate/members.ts";
+import type {
+  Configuration,
+  Index,
+  MemberId,
+  Message,
+  Term,
+} from "../../replicate/message.ts";
+
+/** How often the leader chooses another entry. */
+const CHECK_TICKS = 40;
+
+/** How the data of a replica compares with that of the voters. */
+export type StateVerdict =
+  /** A majority has the same data. */
+  | "same"
+  /** A majority has the same data, and this replica has other data. */
+  | "minority"
+  /** A voter has other data, and no majority has the same. */
+  | "undecided";
+
+/** The hash of a replica's state after a log entry. */
+interface StateHash {
+  readonly index: Index;
+  readonly hash: number;
+}
+
+/**
+ * Compares the hash of a replica with those of the voters after the same entry; null if too few are
+ * known.
+ *
+ * A member may send any hash. That is one vote, so it takes a majority to declare the data of a
+ * replica wrong.
+ */
+export function compareHashes(
+  own: number,
+  { configuration, hashes }: {
+    readonly configuration: Configuration;
+    readonly hashes: ReadonlyMap<MemberId, number>;
+  },
+): StateVerdict | null {
+  const isMajority = (hash: number) =>
+    hasQuorum(configuration, (id) => hashes.get(id) === hash);
+  if (isMajority(own)) return "same";
+  const different = [...hashes.values()].filter((hash) => hash !== own);
+  if (different.some(isMajority)) return "minority";
+  return different.length > 0 ? "undecided" : null;
+}
+
+/** The replica whose state is compared. */
+export interface CheckedReplica {
+  readonly member: MemberId;
+  readonly configuration: Configuration;
+  readonly core: {
+    readonly role: Role;
+    readonly leader: MemberId | null;
+    readonly term: Term;
+  };
+  readonly store: {
+    readonly appliedIndex: Index;
+    hashAt(index: Index): number | null;
+  };
+}
+
+/** Exchanges hashes with the other replicas. */
+export class StateCheck {
+  /** The entry that the leader has chosen, until this replica has sent its hash. */
+  #dueIndex: Index | null = null;
+  /** What this replica has sent last. */
+  #own: StateHash | null = null;
+  /** What each voter has sent last. */
+  readonly #others = new Map<MemberId, StateHash>();
+  /** Counted here, because the ticks of the group can advance by several at once. */
+  #ticks = 0;
+  #verdict: StateVerdict;
+  #isDiverged: boolean;
+  /** The voters whose hash has differed from that of a majority, and hasn't been the same since. */
+  readonly #outvoted = new Set<MemberId>();
+  readonly #onChange: () => void;
+
+  /** `onChange` is called when {@linkcode verdict} or {@linkcode isDiverged} has changed. */
+  constructor(onChange: () => void = () => {}, { wasOutvoted = false } = {}) {
+    this.#verdict = wasOutvoted ? "minority" : "same";
+    this.#isDiverged = wasOutvoted;
+    this.#onChange = onChange;
+  }
+
+  /**
+   * True if this replica must not serve clients. While no majority decides, the leader's data counts: all
+   * clients then see the same, and a follower can't stop the group with a false hash.
+   */
+  get isDiverged(): boolean {
+    return this.#isDiverged;
+  }
+
+  /** True if another voter is known to have wrong data. */
+  isOutvoted(member: MemberId): boolean {
+    return this.#outvoted.has(member);
+  }
+
+  /** True if the hash of another voter after this entry has arrived, and any difference is reported. */
+  hasCompared(member: MemberId, index: Index): boolean {
+    const other = this.#others.get(member);
+    return other?.index === index &&
+      (other.hash === this.#own?.hash || this.#outvoted.has(member) ||
+        this.#verdict !== "same");
+  }
+
+  /** The last result. It stays the same while too few other replicas are running. */
+  get verdict(): StateVerdict {
+    return this.#verdict;
+  }
+
+  receive(
+    { from, index, hash }: Message & { type: "stateHash" },
+    replica: CheckedReplica,
+  ): void {
+    if (!isVoter(replica.configuration, from)) return;
+    if (from === replica.core.leader) this.#next(index, replica);
+    this.#others.set(from, { index, hash });
+    this.#compare(replica, { isFinal: false });
+  }
+
+  /** Call on each tick. */
+  tick(replica: CheckedReplica, send: (message: Message) => void): void {
+    const { member: from, configuration, core, store } = replica;
+    if (++this.#ticks % CHECK_TICKS === 0 && core.role === "leader") {
+      this.#next(store.appliedIndex, replica);
+    }
+    const index = this.#dueIndex;
+    const hash = index === null ? null : store.hashAt(index);
+    if (index === null || hash === null) return;
+    this.#dueIndex = null;
+    this.#own = { index, hash };
+    const { term } = core;
+    for (const to of membersOf(configuration)) {
+      if (to !== from) send({ type: "stateHash", from, to, term, index, hash });
+    }
+    this.#compare(replica, { isFinal: false });
+  }
+
+  /** Compares the last hashes, and continues with those after another entry. */
+  #next(index: Index, replica: CheckedReplica): void {
+    this.#dueIndex = index;
+    this.#compare(replica, { isFinal: true });
+  }
+
+  /** `isFinal`: no more hashes after this entry are expected. */
+  #compare(
+    { member, configuration, core }: CheckedReplica,
+    { isFinal }: { isFinal: boolean },
+  ): void {
+    const own = this.#own;
+    if (own === null) return;
+    const hashes = new Map([[member, own.hash]]);
+    for (const [id, other] of this.#others) {
+      if (!isVoter(configuration, id)) {
+        this.#others.delete(id);
+        this.#outvoted.delete(id);
+      } else if (other.index === own.index) hashes.set(id, other.hash);
+    }
+    const verdict = compareHashes(own.hash, { configuration, hashes });
+    if (verdict === null) return;
+    if (verdict === "undecided") {
+      // With fewer replicas than before, those in the minority are still wrong.
+      const isNews = [...hashes].some(([id, hash]) =>
+        hash !== own.hash && !this.#outvoted.has(id)
+      );
+      if (!isFinal || !isNews || this.#verdict === "minority") return;
+    } else {
+      for (const [id, hash] of hashes) {
+        if (verdict === "same" && hash !== own.hash) this.#outvoted.add(id);
+        else this.#outvoted.delete(id);
+      }
+    }
+    const leaderHash = hashes.get(core.leader ?? member) ?? own.hash;
+    const isDiverged = verdict === "minority" ||
+      verdict === "undecided" && leaderHash !== own.hash;
+    if (verdict === this.#verdict && isDiverged === this.#isDiverged) return;
+    this.#verdict = verdict;
+    this.#isDiverged = isDiverged;
+    this.#onChange();
+  }
+}

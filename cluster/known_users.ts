@@ -1,0 +1,86 @@
+/**
+ * The users as this node knows them. They belong to the group `default`, and the other databases need
+ * them, too. So a node that has lost contact with the leader of `default` could serve another database
+ * with permissions that have been revoked. Instead, it asks that leader regularly, and soon stops to
+ * serve users if there is no answer:
+ *
+ * ```text
+ *   read of `default`   begins ──▶ ends: this node knows all changes from before it began
+ *                       │◀─ at most LIMITS.permissionAgeMsMax ─▶│ other databases serve users
+ * ```
+ *
+ * @module
+ */
+
+import { LIMITS } from "../base/limits.ts";
+import { type Caller, isRootCertificate } from "../store/caller.ts";
+import { DEFAULT } from "../store/catalogue.ts";
+import type { Grant } from "../store/grant.ts";
+import { type ErrorResult, errorResult } from "../store/result.ts";
+import type { UserDirectory } from "../store/users.ts";
+import type { ReadCallback } from "./group/pending_reads.ts";
+
+/** How often the leader is asked. */
+const RENEW_MS = 1000;
+
+/** The part of the group `default` that has the users. */
+export interface UserGroup {
+  readonly store: { readonly users: UserDirectory };
+  read(done: ReadCallback, timeoutMs: number): void;
+}
+
+export class KnownUsers {
+  readonly #group: UserGroup;
+  readonly #nowMs: () => number;
+  /** This node knows all changes that were acknowledged before this time. */
+  #knownMs = -Infinity;
+  #askedMs = -Infinity;
+
+  constructor(group: UserGroup, nowMs = () => performance.now()) {
+    this.#group = group;
+    this.#nowMs = nowMs;
+  }
+
+  get directory(): UserDirectory {
+    return this.#group.store.users;
+  }
+
+  /** Like that of the directory. An error for users whose permissions may be outdated for too long. */
+  grantOf(caller: Caller): Grant | ErrorResult {
+    // The certificate of root is always valid, so that an administrator can still save data.
+    const isExempt = caller.type !== "user" || isRootCertificate(caller);
+    if (isExempt || this.#isCurrent) return this.directory.grantOf(caller);
+    return errorResult(
+      "NO_LEADER",
+      "This node can't check permissions: it has had no contact with the leader of the database " +
+        `${DEFAULT} for ${LIMITS.permissionAgeMsMax} ms`,
+    );
+  }
+
+  get #isCurrent(): boolean {
+    return this.directory.tokenSecret === "" ||
+      this.#nowMs() - this.#knownMs < LIMITS.permissionAgeMsMax;
+  }
+
+  /** Resolves when this node knows every change that was acknowledged before this call. */
+  async ready(timeoutMs: number): Promise<void> {
+    const sinceMs = this.#nowMs();
+    this.#askedMs = sinceMs;
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    this.#group.read(
+      (error) => error === null ? resolve() : reject(error),
+      timeoutMs,
+    );
+    await promise;
+    this.#knownMs = Math.max(this.#knownMs, sinceMs);
+  }
+
+  /** Call on every tick. Returns false if the permissions may be outdated for too long. */
+  tick(): boolean {
+    const isDue = this.#nowMs() - this.#askedMs >= RENEW_MS;
+    if (this.directory.tokenSecret !== "" && isDue) {
+      this.ready(LIMITS.permissionAgeMsMax).catch(() => {}); // The next one follows soon.
+    }
+    return this.#isCurrent;
+  }
+}

@@ -1,0 +1,449 @@
+/**
+ * The identity of a data directory, and the data directories of the other members.
+ *
+ * A replica that has lost its disk has also lost its votes and acknowledgements. If it continued
+ * under the same member id, it could vote twice in one term, and committed entries could be lost.
+ * So each data directory gets an incarnation, a random id. Every node remembers the incarnation of
+ * each member, and refuses a member whose incarnation has changed. The node joins as a new member
+ * instead (`cluster/start_decision.ts`):
+ *
+ * ```text
+ *   node id   member id          incarnation
+ *   node2                        5d41…         an empty directory
+ *   node2     node2              5d41…         the same one, once the cluster is bootstrapped
+ *   node2     node2/7f3a…        7f3a…         the node after it lost its disk
+ * ```
+ *
+ * For the same reason, every node remembers how far the journal of each member has come. A lower
+ * position means that its data directory is an older copy.
+ *
+ * A program that knows a member's incarnation can pose as that member. Therefore, a node sends its
+ * incarnation only to nodes that it connects to, and a digest to nodes that connect to it. This doesn't
+ * protect a node that may connect to any address: an unauthenticated client can give it the address of a false peer.
+ *
+ * @module
+ */
+
+import { createHash } from "node:crypto";
+import { randomHex } from "../../base/random.ts";
+import { fingerprint } from "../../base/config.ts";
+import { DkvError, isErrorCode } from "../../base/errors.ts";
+import { damaged, isNoSpace, readJson, writeJson } from "../../base/files.ts";
+import type { MemberId } from "../../replicate/message.ts";
+import {
+  CLUSTER_VERSION_MAX,
+  CLUSTER_VERSION_MIN,
+  RELEASE,
+} from "../../base/version.ts";
+
+/** Only this user may read the data. */
+const DIRECTORY_MODE = 0o700;
+
+/** The contents of `identity.json`. */
+export interface Identity {
+  /** The cluster version that the node knows. No file in the directory has a newer format. */
+  readonly format: number;
+  readonly cluster: string;
+  /** Hash of the cluster's name and initial members. */
+  readonly fingerprint: string;
+  /** The initial members in the configuration file at the time the directory was created. */
+  readonly founders: readonly string[];
+  readonly nodeId: string;
+  /** Null until the node has bootstrapped a cluster or joined one. */
+  readonly memberId: MemberId | null;
+  /** The random id of this data directory: 32 hexadecimal digits. */
+  readonly incarnation: string;
+  /** True if another node had data while this directory was empty. */
+  readonly hasSeenData: boolean;
+}
+
+/** The identity of a data directory with data. */
+export type MemberIdentity = Identity & { readonly memberId: MemberId };
+
+export interface IdentityOptions {
+  directory: string;
+  cluster: string;
+  /** The nodes in the configuration file that bootstrap a new cluster. */
+  founders: readonly string[];
+  nodeId: string;
+}
+
+/** Identifies a data directory without revealing its incarnation. */
+export function digestOf(incarnation: string): string {
+  return createHash("sha256").update(incarnation).digest("hex");
+}
+
+/** The id of the node that a member runs on. */
+export function nodeOfMember(member: MemberId): string {
+  const slash = member.indexOf("/");
+  return slash === -1 ? member : member.slice(0, slash);
+}
+
+/**
+ * The placeholder for an invited node in the replicated configuration. The node replaces it when it
+ * joins.
+ */
+export function invitedMember(nodeId: string): MemberId {
+  return `${nodeId}/invited`;
+}
+
+/** True for the result of {@linkcode invitedMember}. */
+export function isInvited(member: MemberId): boolean {
+  return member.endsWith("/invited");
+}
+
+/**
+ * True for an {@linkcode invitedMember} with an address in place of the node id, because the id
+ * isn't known yet. Only an address has a colon.
+ */
+export function isInvitedByAddress(member: MemberId): boolean {
+  return isInvited(member) && member.includes(":");
+}
+
+/** True for a member that joined after the cluster was bootstrapped. */
+export function isRejoined(member: MemberId): boolean {
+  return member.includes("/");
+}
+
+/** SQLite files and journals. A directory with any of them isn't new. */
+const DATA_REGEXP = /\.db(-log\.\d+)?$/;
+
+/** Someone else may have created the directory, for example to mount a disk there. */
+function keepOthersOut(directory: string): void {
+  const { mode } = Deno.statSync(directory);
+  if (((mode ?? 0) & 0o077) === 0) return;
+  try {
+    Deno.chmodSync(directory, DIRECTORY_MODE);
+  } catch (error) {
+    // It belongs to another user, who decides who may read it.
+    if (!(error instanceof Deno.errors.PermissionDenied)) throw error;
+  }
+}
+
+/**
+ * Reads the identity of a data directory, or creates the directory and its identity.
+ *
+ * @throws {DkvError} IDENTITY_MISMATCH if the directory belongs to another node or another cluster,
+ * DATA_CORRUPT if it is damaged.
+ */
+export function openIdentity(options: IdentityOptions): Identity {
+  const { directory } = options;
+  Deno.mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
+  keepOthersOut(directory);
+  refuseRetired(directory);
+  const path = pathIn(directory);
+  const known = readJson(path);
+  const isEmpty = isRecord(known) && known["memberId"] === null;
+  if (known !== undefined && !isEmpty) {
+    return checkIdentity(known, { ...options, path });
+  }
+  for (const { name } of Deno.readDirSync(directory)) {
+    if (DATA_REGEXP.test(name)) {
+      throw new DkvError(
+        "DATA_CORRUPT",
+        `${directory} contains ${name}, but its identity.json is missing or incomplete. Restore ` +
+          "that file, or move the directory away and start the node again",
+      );
+    }
+  }
+  // An empty directory keeps its incarnation, which other initial members may have saved. The rest may
+  // have been corrected in the configuration file.
+  const incarnation = isEmpty && isText(known["incarnation"])
+    ? known["incarnation"]
+    : randomHex(16);
+  const hasSeenData = isEmpty && known["hasSeenData"] === true;
+  const identity = { ...newIdentity(options, incarnation), hasSeenData };
+  writeJson(path, identity);
+  return identity;
+}
+
+/** The identity of an empty directory. */
+export function newIdentity(
+  options: Omit<IdentityOptions, "directory">,
+  incarnation: string,
+): Identity {
+  const founders = options.founders.toSorted();
+  return {
+    format: CLUSTER_VERSION_MIN,
+    cluster: options.cluster,
+    fingerprint: fingerprint(options.cluster, founders),
+    founders,
+    nodeId: options.nodeId,
+    memberId: null,
+    incarnation,
+    hasSeenData: false,
+  };
+}
+
+/** Remembers that another node has data: from now on, this directory never bootstraps a cluster. */
+export function noteData(directory: string, identity: Identity): Identity {
+  const noted = { ...identity, hasSeenData: true };
+  saveIdentity(directory, noted);
+  return noted;
+}
+
+/** Replaces `identity.json` durably. */
+export function saveIdentity(directory: string, identity: Identity): void {
+  writeJson(pathIn(directory), identity);
+}
+
+interface MemberOptions {
+  readonly isInitialMember: boolean;
+  /** Default: the newest. */
+  readonly clusterVersion?: number;
+}
+
+/** Makes the node a member of a cluster: an initial member, or a new member in place of its former one. */
+export function becomeMember(
+  directory: string,
+  { identity, ...options }: MemberOptions & { identity: Identity },
+): MemberIdentity {
+  const member = asMember(identity, options);
+  saveIdentity(directory, member);
+  return member;
+}
+
+/** The identity that {@linkcode becomeMember} saves. */
+export function asMember(
+  identity: Identity,
+  { isInitialMember, clusterVersion = CLUSTER_VERSION_MAX }: MemberOptions,
+): MemberIdentity {
+  const { nodeId, incarnation } = identity;
+  const memberId = isInitialMember
+    ? nodeId
+    : `${nodeId}/${incarnation.slice(0, 12)}`;
+  return { ...identity, memberId, format: clusterVersion };
+}
+
+function pathIn(directory: string): string {
+  return `${directory}/identity.json`;
+}
+
+const IDENTITY_TEXTS = [
+  "cluster",
+  "fingerprint",
+  "nodeId",
+  "memberId",
+  "incarnation",
+] as const;
+
+function checkIdentity(
+  json: unknown,
+  options: IdentityOptions & { path: string },
+): MemberIdentity {
+  const { directory, nodeId, cluster, path } = options;
+  // Checked first, because another format may have other fields.
+  if (!isRecord(json) || !Number.isInteger(json["format"])) {
+    throw damaged(path, "it has no format");
+  }
+  const refuse = (reason: string) => {
+    throw new DkvError(
+      "IDENTITY_MISMATCH",
+      `Cannot use data directory ${directory}: ${reason}`,
+    );
+  };
+  const format = Number(json["format"]);
+  if (format < CLUSTER_VERSION_MIN || format > CLUSTER_VERSION_MAX) {
+    throw new DkvError(
+      "FORMAT_UNSUPPORTED",
+      `Cannot use data directory ${directory}: it has format ${format}, dkv ${RELEASE} reads formats ` +
+        `${CLUSTER_VERSION_MIN} to ${CLUSTER_VERSION_MAX}. Start the node with the release that it ran last`,
+    );
+  }
+  for (const name of IDENTITY_TEXTS) {
+    if (isText(json[name])) continue;
+    throw damaged(path, `it has no ${name}`);
+  }
+  const known = withInitialMembers(json, options);
+  const { memberId } = known;
+  if (nodeOfMember(memberId) !== known.nodeId) {
+    throw damaged(
+      path,
+      `member ${memberId} does not run on node ${known.nodeId}`,
+    );
+  }
+  if (known.nodeId !== nodeId) {
+    refuse(
+      `it belongs to node ${known.nodeId}, and this is node ${nodeId}. Each node needs a directory ` +
+        "of its own",
+    );
+  }
+  if (known.cluster !== cluster) {
+    refuse(
+      `it belongs to cluster ${known.cluster}, but the configuration file names cluster ${cluster}`,
+    );
+  }
+  if (known.fingerprint !== fingerprint(cluster, known.founders)) {
+    // A directory of an older version, which didn't save the initial members.
+    if (json["founders"] !== undefined) {
+      throw damaged(path, "its founders do not match its fingerprint");
+    }
+    refuse(
+      `it belongs to a cluster ${cluster} with other nodes than the configuration file lists. Start ` +
+        "the node once with the nodes with which the cluster was bootstrapped",
+    );
+  }
+  // Once the initial members are saved, the configuration file can list more nodes.
+  if (json["founders"] === undefined) writeJson(path, known);
+  return known;
+}
+
+/**
+ * Adds the initial members to the identity of an older version. The configuration file must still list
+ * them.
+ */
+function withInitialMembers(
+  json: Record<string, unknown>,
+  { founders: listed, path }: { founders: readonly string[]; path: string },
+): MemberIdentity {
+  const { founders = listed.toSorted() } = json;
+  if (!Array.isArray(founders) || !founders.every(isText)) {
+    throw damaged(path, "it has no founders");
+  }
+  return { ...json, founders } as unknown as MemberIdentity;
+}
+
+/**
+ * Marks a data directory that no node may start from again: it is damaged or outdated, or the
+ * cluster has removed its member.
+ */
+export function retire(directory: string, { code, message }: DkvError): void {
+  writeJson(`${directory}/RETIRED`, { code, message });
+}
+
+function refuseRetired(directory: string): void {
+  const path = `${directory}/RETIRED`;
+  const json = readJson(path);
+  if (json === undefined) return;
+  const { code, message } = isRecord(json) ? json : {};
+  if (!isText(code) || !isErrorCode(code) || !isText(message)) {
+    throw damaged(path, "it has no code and message");
+  }
+  throw new DkvError(code, message);
+}
+
+/** What a node remembers of another member's data directory. */
+interface KnownDirectory {
+  /** The digest of its incarnation. */
+  readonly incarnation: string;
+  /** How far its journal has come, at least. */
+  position: number;
+}
+
+/** The data directories of the other members, saved in `peers.json`. */
+export class KnownMembers {
+  readonly #path: string;
+  readonly #known: Map<MemberId, KnownDirectory>;
+  readonly #writeJson: typeof writeJson;
+  #isSaved = true;
+
+  constructor(directory: string, files = { readJson, writeJson }) {
+    this.#writeJson = files.writeJson;
+    this.#path = `${directory}/peers.json`;
+    const saved = files.readJson(this.#path);
+    const json = saved === undefined ? {} : saved;
+    if (!isRecord(json)) throw damaged(this.#path, "it is not an object");
+    this.#known = new Map(
+      Object.entries(json).map(([member, value]) => {
+        // Older versions saved the incarnation itself, and no position.
+        const { incarnation, digest, position = 0 } = isRecord(value)
+          ? value
+          : { incarnation: value };
+        const known = isText(incarnation) ? digestOf(incarnation) : digest;
+        if (!isText(known) || !Number.isSafeInteger(position)) {
+          throw damaged(this.#path, `${member} has no digest`);
+        }
+        return [member, { incarnation: known, position: Number(position) }];
+      }),
+    );
+  }
+
+  /** Replaces everything with the initial members of a new cluster. */
+  bootstrap(founders: ReadonlyMap<string, string>): void {
+    this.#known.clear();
+    for (const [nodeId, incarnation] of founders) {
+      this.#known.set(nodeId, { incarnation, position: 0 });
+    }
+    this.#isSaved = false;
+    this.#write();
+  }
+
+  /** The digests of the initial members' data directories that are known. */
+  get founders(): ReadonlyMap<string, string> {
+    return new Map(
+      [...this.#known].filter(([member]) => !isRejoined(member))
+        .map(([member, { incarnation }]) => [member, incarnation]),
+    );
+  }
+
+  /** How far the journal of a data directory has come, at least; 0 if it is not known. */
+  positionOf(incarnation: string): number {
+    const found = [...this.#known.values()]
+      .find((known) => known.incarnation === incarnation);
+    return found?.position ?? 0;
+  }
+
+  /** Call with the position that a member has sent along with its votes and acknowledgements. */
+  advance(member: MemberId, position: number): void {
+    const known = this.#known.get(member);
+    if (known === undefined || position <= known.position) return;
+    known.position = position;
+    this.#isSaved = false;
+  }
+
+  /** A reason to refuse a member because of its data directory, or null. */
+  refusalOf(
+    member: MemberId,
+    { incarnation, position }: KnownDirectory,
+  ): string | null {
+    const known = this.#known.get(member);
+    if (known === undefined) return null;
+    if (known.incarnation !== incarnation) {
+      return `${member} has a new data directory, so the votes and acknowledgements in its old one ` +
+        "are lost. Restore the old directory, or move the new one aside and start the node again";
+    }
+    if (known.position > position) {
+      return `the data directory of ${member} is an older copy, so its latest votes and ` +
+        "acknowledgements are lost. Restore the latest copy, or move this one aside and start the node again";
+    }
+    return null;
+  }
+
+  /** Remembers the first incarnation of a member. */
+  remember(
+    member: MemberId,
+    { incarnation, position }: KnownDirectory,
+  ): void {
+    if (this.#known.has(member)) return;
+    this.#known.set(member, { incarnation, position });
+    this.#isSaved = false;
+    this.#write();
+  }
+
+  /** Saves what is new, unless the disk is full: then, a later call does it. */
+  save(): void {
+    try {
+      this.#write();
+    } catch (error) {
+      if (!isNoSpace(error)) throw error;
+    }
+  }
+
+  #write(): void {
+    if (this.#isSaved) return;
+    const saved = [...this.#known].map(([member, known]) => {
+      const { incarnation: digest, position } = known;
+      return [member, { digest, position }];
+    });
+    this.#writeJson(this.#path, Object.fromEntries(saved));
+    this.#isSaved = true;
+  }
+}
+
+function isRecord(value: unknown): value is Record<string, unknown> {
+  return typeof value === "object" && value !== null && !Array.isArray(value);
+}
+
+function isText(value: unknown): value is string {
+  return typeof value === "string" && value !== "";
+}

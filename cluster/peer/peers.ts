@@ -1,0 +1,513 @@
+/**
+ * The connections between nodes. Each node opens one stream to each other node, for the messages of
+ * all groups.
+ *
+ * ```text
+ * node1 ── hello ─────────────────────► node2     `Outbound` at node1, `Inbound` at node2
+ *       ◄──────────────────── welcome ──
+ *       ── messages, pings ───────────►
+ *       ◄── acknowledged bytes, pongs ──
+ *
+ * node1 ◄─────────────────────── hello ── node2   the same in the other direction
+ * ```
+ *
+ * Messages of one stream arrive in order and at most once. They may be lost: a message is dropped
+ * if the other node is not connected or too far behind. The sender is informed, and Raft resends
+ * what is needed. Each snapshot has its own call; see `snapshot_transfer.ts`.
+ *
+ * @module
+ */
+
+import type * as grpc from "@grpc/grpc-js";
+import type { Message, SnapshotMeta } from "../../replicate/message.ts";
+import { assert, DkvError } from "../../base/errors.ts";
+import type { Hello } from "./frame.ts";
+import {
+  helloOf,
+  type NodeId,
+  type PeerIdentity,
+  quote,
+  refusalOf,
+  withDigest,
+} from "./handshake.ts";
+import {
+  certificateRefusal,
+  type LogFunction,
+  messageOptions,
+  PEER_LIMITS,
+  PEER_SERVICE,
+  type PeerLimits,
+} from "./rpc.ts";
+import { Inbound, type PeerMessages, type ServerCall } from "./inbound.ts";
+import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
+import { Outbound } from "./outbound.ts";
+import {
+  sendSnapshot,
+  SnapshotReceiver,
+  type SnapshotSink,
+  type SnapshotSource,
+} from "./snapshot_transfer.ts";
+
+export type { Envelope } from "./message_codec.ts";
+export type { Hello } from "./frame.ts";
+export type { NodeId, PeerIdentity } from "./handshake.ts";
+export type { SnapshotSink, SnapshotSource } from "./snapshot_transfer.ts";
+export { type LogFunction, PEER_LIMITS, type PeerLimits } from "./rpc.ts";
+
+/** How many reasons to close connections are logged in a minute. Each is logged only once. */
+const REASONS_MAX = 32;
+const MINUTE_MS = 60_000;
+
+/** How to make {@linkcode Peers}. No callback is called from within `send`. */
+export interface PeersOptions {
+  readonly identity: PeerIdentity;
+  /** `host:port` of every other node. {@linkcode Peers.setAddresses} changes them. */
+  readonly addresses: ReadonlyMap<NodeId, string>;
+  /** Whether a node without an address above may connect. Default: no node may. */
+  readonly invites?: (hello: Hello) => boolean;
+  /** Overrides some of {@linkcode PEER_LIMITS}. */
+  readonly limits?: Partial<PeerLimits>;
+  /** For the connections that this node opens. Default: not encrypted. */
+  readonly credentials?: PeerCredentials | undefined;
+  readonly log: LogFunction;
+  /** Whether this node is permitted to connect to an address that another node has reported. */
+  readonly mayReach?: (address: string) => boolean;
+  /**
+   * Receives the messages from another node, in order. They are acknowledged after this returns. The
+   * handshake has verified its hello, but not the `from` of each message.
+   */
+  readonly onMessages: (from: Hello, messages: PeerMessages) => void;
+  /** Called when this node can send to the other one. */
+  readonly onConnected?: (nodeId: NodeId) => void;
+  /** Called when the other node no longer has a stream to this one. */
+  readonly onInboundClosed?: (nodeId: NodeId) => void;
+  /** Called when messages to the node were dropped, or may have been lost in flight. */
+  readonly onUnreachable: (nodeId: NodeId) => void;
+  /**
+   * The last check of a handshake: a reason to refuse the node, for example a new disk, or null.
+   */
+  readonly admit: (hello: Hello) => string | null;
+  /** Opens the destination of an incoming snapshot. Throws a {@linkcode DkvError} to refuse it. */
+  readonly snapshotSink: (
+    from: NodeId,
+    snapshot: { group: string; meta: SnapshotMeta; bytes: number },
+  ) => SnapshotSink;
+}
+
+/** All connections of one node. */
+export class Peers {
+  readonly #options: PeersOptions;
+  readonly #limits: PeerLimits;
+  readonly #credentials: PeerCredentials;
+  /** To each other node. */
+  readonly #outbound: Map<NodeId, Outbound>;
+  /** Connections to removed nodes that gRPC has not closed yet. */
+  readonly #closing = new Set<Promise<void>>();
+  /** All accepted streams that are open. After the handshake, there is one for each node. */
+  readonly #inbound = new Set<Inbound>();
+  readonly #receivers = new Set<SnapshotReceiver>();
+  /** The current incoming snapshot of each node. */
+  readonly #receiverOf = new Map<NodeId, SnapshotReceiver>();
+  /** Cancel the outgoing snapshots: at most one to each node. */
+  readonly #transfers = new Map<NodeId, AbortController>();
+  /** Resolve when the outgoing snapshots have ended. */
+  readonly #transferEnds = new Set<Promise<void>>();
+  /** Why connections were closed, by the node id that was claimed. It may be false. */
+  readonly #closed = new Map<string, Set<string>>();
+  #loggedReasons = 0;
+  #loggingMs = 0;
+  #flushing: ReturnType<typeof setImmediate> | undefined;
+  #ticking: ReturnType<typeof setInterval> | undefined;
+  #tickedMs = 0;
+  #stopped = false;
+
+  constructor(options: PeersOptions) {
+    this.#options = options;
+    this.#limits = { ...PEER_LIMITS, ...options.limits };
+    this.#credentials = options.credentials ?? new PeerCredentials(null);
+    this.#outbound = new Map(
+      [...options.addresses].map((
+        [nodeId, address],
+      ) => [nodeId, this.#newOutbound(nodeId, address)]),
+    );
+  }
+
+  /**
+   * Options for the server that is passed to {@linkcode addTo}, so that it accepts large messages.
+   */
+  static serverOptions(limits: PeerLimits = PEER_LIMITS): grpc.ServerOptions {
+    return messageOptions(limits);
+  }
+
+  /** Adds the service that the other nodes connect to. */
+  addTo(server: Pick<grpc.Server, "addService">): void {
+    server.addService(PEER_SERVICE, {
+      Exchange: (call: ServerCall) => this.#acceptStream(call),
+      InstallSnapshot: (call: ServerCall) => this.#acceptSnapshot(call),
+    });
+  }
+
+  /** Connects to every other node. */
+  start(): void {
+    this.#tickedMs = performance.now();
+    this.#ticking = setInterval(() => this.#tick(), this.#limits.peerPingMs);
+    for (const outbound of this.#outbound.values()) outbound.start();
+  }
+
+  /**
+   * Changes the addresses of all other nodes. If the address of a node changed, an open connection
+   * is kept until it ends. The connections of missing nodes end immediately.
+   */
+  setAddresses(addresses: ReadonlyMap<NodeId, string>): void {
+    if (this.#stopped) return;
+    for (const [nodeId, address] of addresses) {
+      const known = this.#outbound.get(nodeId);
+      if (known !== undefined) {
+        known.moveTo(address);
+        continue;
+      }
+      const outbound = this.#newOutbound(nodeId, address);
+      this.#outbound.set(nodeId, outbound);
+      if (this.#ticking !== undefined) outbound.start();
+    }
+    for (const nodeId of [...this.#outbound.keys()]) {
+      if (!addresses.has(nodeId)) this.#remove(nodeId);
+    }
+  }
+
+  #remove(nodeId: NodeId): void {
+    const outbound = this.#outboundTo(nodeId);
+    this.#outbound.delete(nodeId);
+    const closed: Promise<void> = outbound.stop().then(() => {
+      this.#closing.delete(closed);
+    });
+    this.#closing.add(closed);
+    this.#transfers.get(nodeId)?.abort();
+    const removed = new DkvError(
+      "UNREACHABLE",
+      `${nodeId} is no longer a node of this cluster`,
+    );
+    this.refuse(nodeId, removed);
+    this.#receiverOf.get(nodeId)?.end(removed);
+  }
+
+  /** True if the node has an address. Only then can messages be sent to it. */
+  has(nodeId: NodeId): boolean {
+    return this.#outbound.has(nodeId);
+  }
+
+  /**
+   * Queues a message for another node. It is sent with the next {@linkcode flush}, or at the latest
+   * at the end of this iteration of the event loop. It is dropped if the node is not connected or
+   * too far behind.
+   */
+  send(nodeId: NodeId, group: string, message: Message): void {
+    if (this.#stopped) return;
+    this.#outboundTo(nodeId).send(group, message);
+    this.#flushing ??= setImmediate(() => this.flush());
+  }
+
+  /** Sends the queued messages. */
+  flush(): void {
+    clearImmediate(this.#flushing);
+    this.#flushing = undefined;
+    for (const outbound of this.#outbound.values()) outbound.flush();
+  }
+
+  /**
+   * Sends a snapshot on its own connection. Resolves when the other node has stored it and received
+   * its message.
+   *
+   * @throws {DkvError} `OVERLOADED` if that node is already receiving one; `SHUTTING_DOWN`;
+   * `UNREACHABLE` if the node has no address; otherwise as {@linkcode sendSnapshot} of
+   * `snapshot_transfer.ts`.
+   */
+  async sendSnapshot(nodeId: NodeId, snapshot: SnapshotSource): Promise<void> {
+    const address = this.#outbound.get(nodeId)?.address;
+    if (address === undefined) {
+      throw new DkvError(
+        "UNREACHABLE",
+        `${nodeId} is not another node of this cluster`,
+      );
+    }
+    if (this.#stopped) throw shuttingDown();
+    if (this.#transfers.has(nodeId)) {
+      throw new DkvError(
+        "OVERLOADED",
+        `A snapshot is already being sent to ${nodeId}, at most 1`,
+      );
+    }
+    const stop = new AbortController();
+    this.#transfers.set(nodeId, stop);
+    const { signal } = snapshot;
+    const sending = sendSnapshot({
+      ...snapshot,
+      signal: signal ? AbortSignal.any([signal, stop.signal]) : stop.signal,
+    }, {
+      address,
+      limits: this.#limits,
+      credentials: this.#credentials.to(nodeId),
+      hello: helloOf(this.#options.identity),
+      refusalOf: (welcome) => this.#refusalOf(welcome, new Set([nodeId])),
+    });
+    const settled = sending.catch(() => {});
+    this.#transferEnds.add(settled);
+    try {
+      await sending;
+    } catch (error) {
+      throw this.#stopped ? shuttingDown() : error;
+    } finally {
+      this.#transfers.delete(nodeId);
+      this.#transferEnds.delete(settled);
+    }
+  }
+
+  /** Closes all connections from a node that has sent invalid messages. */
+  refuse(nodeId: NodeId, error: DkvError): void {
+    for (const inbound of [...this.#inbound]) {
+      if (inbound.nodeId === nodeId) inbound.end(error);
+    }
+  }
+
+  /** True if this node can send to the other one. False for ids without an address. */
+  connected(nodeId: NodeId): boolean {
+    return this.#outbound.get(nodeId)?.open ?? false;
+  }
+
+  /** True if the other node is connected, and has responded to the last ping. Only for messages. */
+  isResponsive(nodeId: NodeId): boolean {
+    return this.#outbound.get(nodeId)?.isResponsive ?? false;
+  }
+
+  /** Why this node and the other one refuse each other; null if they don't. */
+  refusalOf(nodeId: NodeId): string | null {
+    return this.#outbound.get(nodeId)?.refusal ?? null;
+  }
+
+  /** True if the other node can send to this one. */
+  isReachedBy(nodeId: NodeId): boolean {
+    return [...this.#inbound].some((inbound) =>
+      inbound.isOpen && inbound.nodeId === nodeId
+    );
+  }
+
+  /** The connections to the other nodes, for metrics. */
+  get outbound(): ReadonlyMap<
+    NodeId,
+    Pick<Outbound, "open" | "dropped" | "roundTrips">
+  > {
+    return this.#outbound;
+  }
+
+  /** Bytes sent to a node or queued for it, and not acknowledged. */
+  bytesInFlight(nodeId: NodeId): number {
+    return this.#outboundTo(nodeId).unackedBytes;
+  }
+
+  /** Ends all streams and transfers. The caller shuts down the server. */
+  async stop(): Promise<void> {
+    if (this.#stopped) return;
+    this.#stopped = true;
+    clearInterval(this.#ticking);
+    clearImmediate(this.#flushing);
+    for (const transfer of this.#transfers.values()) transfer.abort();
+    for (const inbound of [...this.#inbound]) inbound.end(shuttingDown());
+    for (const receiver of [...this.#receivers]) receiver.end(shuttingDown());
+    await Promise.all([
+      ...this.#transferEnds,
+      ...this.#closing,
+      ...[...this.#outbound.values()].map((outbound) => outbound.stop()),
+    ]);
+  }
+
+  #newOutbound(nodeId: NodeId, address: string): Outbound {
+    const { identity, log } = this.#options;
+    const only = new Set([nodeId]);
+    return new Outbound({
+      nodeId,
+      address,
+      log,
+      limits: this.#limits,
+      credentials: this.#credentials,
+      hello: () => helloOf(identity),
+      position: identity.position,
+      clusterVersion: identity.clusterVersion,
+      refusalOf: (welcome) => this.#refusalOf(welcome, only),
+      onOpen: () => this.#options.onConnected?.(nodeId),
+      onUnreachable: () => this.#options.onUnreachable(nodeId),
+    });
+  }
+
+  #outboundTo(nodeId: NodeId): Outbound {
+    const outbound = this.#outbound.get(nodeId);
+    assert(
+      outbound !== undefined,
+      `${nodeId} is not another node of this cluster`,
+    );
+    return outbound;
+  }
+
+  /** A reason to refuse a node that this one has connected to, or null. */
+  #refusalOf(welcome: Hello, nodes: ReadonlySet<NodeId>): string | null {
+    const { identity, admit } = this.#options;
+    return refusalOf(welcome, { identity, nodes, admit });
+  }
+
+  /** A reason to refuse a node that connects to this one, or null. */
+  #refusalOfDialer(hello: Hello): string | null {
+    const nodes = new Set(this.#outbound.keys());
+    if (this.#options.invites?.(hello)) nodes.add(hello.nodeId);
+    const { identity, admit } = this.#options;
+    return refusalOf(hello, {
+      identity,
+      nodes,
+      admit: (dialer) => admit(withDigest(dialer)),
+    });
+  }
+
+  #acceptStream(call: ServerCall): void {
+    const inbound = new Inbound(call, {
+      limits: this.#limits,
+      hello: () => withDigest(helloOf(this.#options.identity)),
+      refusalOf: (hello) =>
+        certificateRefusal(call, hello.nodeId) ??
+          this.#refusalOfDialer(hello),
+      onOpen: (opened, hello) => this.#replaceInbound(opened, hello),
+      onMessages: (from, messages) => {
+        // Not before this point: after the welcome, the other node may still refuse this one.
+        this.#closed.delete(from.nodeId);
+        if (!this.#stopped) this.#options.onMessages(from, messages);
+      },
+      onEnd: (ended, error) => {
+        this.#inbound.delete(ended);
+        this.#reportClosed(ended.nodeId);
+        if (error !== null) this.#logEnd(ended.claimedId, error);
+      },
+    });
+    this.#inbound.add(inbound);
+    this.#limitHandshakes(inbound);
+  }
+
+  /** A node that connects again has lost its old stream, even if this node hasn't noticed yet. */
+  #replaceInbound(opened: Inbound, { nodeId, address }: Hello): void {
+    for (const other of [...this.#inbound]) {
+      if (other !== opened && other.isOpen && other.nodeId === nodeId) {
+        other.end(
+          new DkvError("UNREACHABLE", `${nodeId} has opened a newer stream`),
+        );
+      }
+    }
+    const mayReach = this.#options.mayReach?.(address) ?? true;
+    this.#outbound.get(nodeId)?.retryNow(mayReach ? address : undefined);
+  }
+
+  #reportClosed(nodeId: NodeId | null): void {
+    if (nodeId === null) return;
+    const isOpen = [...this.#inbound].some((other) => other.nodeId === nodeId);
+    if (!isOpen) this.#options.onInboundClosed?.(nodeId);
+  }
+
+  #acceptSnapshot(call: ServerCall): void {
+    const receiver = new SnapshotReceiver(call, {
+      limits: this.#limits,
+      hello: () => withDigest(helloOf(this.#options.identity)),
+      refusalOf: (hello) =>
+        certificateRefusal(call, hello.nodeId) ??
+          this.#refusalOfDialer(hello),
+      onOpen: (opened, nodeId) => {
+        this.#receiverOf.get(nodeId)?.end(
+          new DkvError("CANCELLED", `${nodeId} has started a newer snapshot`),
+        );
+        this.#receiverOf.set(nodeId, opened);
+      },
+      sink: this.#options.snapshotSink,
+      onDelivered: (from, envelope) => {
+        const messages = { envelopes: [envelope], position: 0 };
+        if (!this.#stopped) this.#options.onMessages(from, messages);
+      },
+      onEnd: (ended, error) => {
+        this.#receivers.delete(ended);
+        if (this.#receiverOf.get(ended.claimedId) === ended) {
+          this.#receiverOf.delete(ended.claimedId);
+        }
+        if (error !== null) this.#logEnd(ended.claimedId, error);
+      },
+    });
+    this.#receivers.add(receiver);
+    this.#limitHandshakes(receiver);
+  }
+
+  /**
+   * Refuses a new call if this node is stopping, or if too many calls are still in their handshake.
+   */
+  #limitHandshakes(accepted: Inbound | SnapshotReceiver): void {
+    const max = this.#limits.peerHandshakesMax;
+    const count = [...this.#inbound].filter(({ isOpen }) => !isOpen).length +
+      [...this.#receivers].filter(({ claimedId }) => claimedId === "").length;
+    if (this.#stopped) accepted.end(shuttingDown());
+    else if (count > max) {
+      accepted.end(
+        new DkvError(
+          "OVERLOADED",
+          `Too many connections without a handshake: ${count}, at most ${max}`,
+        ),
+      );
+    }
+  }
+
+  #tick(): void {
+    const now = performance.now();
+    const wasPaused = now - this.#tickedMs > 2 * this.#limits.peerPingMs;
+    this.#tickedMs = now;
+    for (const outbound of this.#outbound.values()) outbound.tick();
+    for (const inbound of [...this.#inbound]) {
+      if (wasPaused) inbound.resetSilence(now);
+      const silentMs = inbound.silentMs(now);
+      const max = inbound.isOpen
+        ? 2 * this.#limits.peerSilenceMsMax
+        : this.#limits.peerHandshakeMsMax;
+      if (silentMs > max) inbound.end(silent(silentMs));
+    }
+    for (const receiver of [...this.#receivers]) {
+      const stalledMs = receiver.stalledMs(now);
+      if (stalledMs > this.#limits.snapshotStallMsMax && !wasPaused) {
+        receiver.end(silent(stalledMs));
+      }
+    }
+  }
+
+  #logEnd(claimedId: string, { code, message }: DkvError): void {
+    if (code === "SHUTTING_DOWN" || !this.#isNews(claimedId, message)) return;
+    if (code === "IDENTITY_MISMATCH") {
+      return this.#options.log("error", message, { code });
+    }
+    const text = `closed a connection from ${quote(claimedId)}`;
+    this.#options.log("warn", text, { code, reason: message });
+  }
+
+  /** True if this must be logged. Whoever can connect could fill the log otherwise. */
+  #isNews(claimedId: string, reason: string): boolean {
+    const nowMs = performance.now();
+    if (nowMs - this.#loggingMs > MINUTE_MS) {
+      if (this.#loggedReasons >= REASONS_MAX) this.#closed.clear();
+      this.#loggingMs = nowMs;
+      this.#loggedReasons = 0;
+    }
+    const reasons = this.#closed.get(claimedId) ?? new Set();
+    if (reasons.has(reason) || this.#loggedReasons >= REASONS_MAX) return false;
+    this.#loggedReasons++;
+    this.#closed.set(claimedId, reasons.add(reason));
+    return true;
+  }
+}
+
+function shuttingDown(): DkvError {
+  return new DkvError("SHUTTING_DOWN", "This node is shutting down");
+}
+
+function silent(ms: number): DkvError {
+  return new DkvError(
+    "UNREACHABLE",
+    `Nothing was received for ${Math.round(ms)} ms`,
+  );
+}

@@ -1,0 +1,79 @@
+/**
+ * The gRPC method with which a node that starts asks the others about the cluster.
+ *
+ * @module
+ */
+
+import type { Buffer } from "node:buffer";
+import type * as grpc from "@grpc/grpc-js";
+import { toBuffer } from "../../base/bytes.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
+import {
+  decodeHello,
+  decodeReport,
+  encodeHello,
+  encodeReport,
+  type Hello,
+  type Report,
+} from "./frame.ts";
+import {
+  ask,
+  certificateRefusal,
+  PEER_LIMITS,
+  PEER_SERVICE,
+  statusOfError,
+  toDkvError,
+} from "./rpc.ts";
+
+export interface Question {
+  /** Of the node that asks. */
+  readonly hello: Hello;
+  readonly timeoutMs: number;
+  /** Called once. */
+  readonly respond: (response: Report | DkvError) => void;
+}
+
+/** Sends a question to another node. The response comes in a later iteration of the event loop. */
+export type Ask = (
+  to: { readonly nodeId: string; readonly address: string },
+  question: Question,
+) => void;
+
+export function askWith(credentials: PeerCredentials): Ask {
+  return ({ nodeId, address }, { hello, timeoutMs, respond }) =>
+    ask(address, {
+      request: toBuffer(encodeHello(hello)),
+      timeoutMs,
+      limits: PEER_LIMITS,
+      credentials: credentials.to(nodeId),
+    }).then(decodeReport).catch(toDkvError).then(respond);
+}
+
+/** Adds the method to a server. */
+export function serveQuestions(
+  server: Pick<grpc.Server, "addService">,
+  node: { answer(question: Question): void },
+): void {
+  server.addService({ Ask: PEER_SERVICE.Ask }, {
+    Ask: (
+      call: grpc.ServerUnaryCall<Buffer, Buffer>,
+      send: grpc.sendUnaryData<Buffer>,
+    ) => {
+      const respond = (response: Report | DkvError) =>
+        response instanceof DkvError
+          ? send(statusOfError(response))
+          : send(null, toBuffer(encodeReport(response)));
+      try {
+        const hello = decodeHello(call.request);
+        const { nodeId } = hello;
+        const refusal = nodeId === "" ? null : certificateRefusal(call, nodeId);
+        if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
+        const timeoutMs = Number(call.getDeadline()) - Date.now();
+        node.answer({ hello, timeoutMs, respond });
+      } catch (error) {
+        respond(toDkvError(error));
+      }
+    },
+  });
+}

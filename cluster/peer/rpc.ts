@@ -1,0 +1,357 @@
+/**
+ * gRPC between nodes: the service of proto/peer.proto, the options of its connections, their
+ * limits, and errors as gRPC statuses.
+ *
+ * grpc-js gets and returns encoded messages. This way, their size is known before they are sent,
+ * and this node can give a reason when it refuses a malformed one.
+ *
+ * @module
+ */
+
+import { targetOf } from "../../base/name_resolver.ts";
+import type { Buffer } from "node:buffer";
+import * as grpc from "@grpc/grpc-js";
+import { LIMITS } from "../../base/limits.ts";
+import { ERROR_TABLE } from "../../base/error_table.ts";
+import { DkvError, isErrorCode } from "../../base/errors.ts";
+import { SERVER_NAME } from "../../base/tls/peer_credentials.ts";
+import type { Subject } from "../../base/tls/subject.ts";
+
+const KIB = 1024;
+const MIB = 1024 * KIB;
+/** How much larger an encoded frame can be than its estimated size. */
+const FRAME_SLACK_BYTES = 64 * KIB;
+/** The trailer with the error code of dkv. */
+const CODE_TRAILER = "dkv-code";
+/** A status text is sent as a header, so it is cut at this length. */
+const REASON_CHARACTERS_MAX = 1000;
+
+/** Limits of the connections between nodes. */
+export interface PeerLimits {
+  /** The size of the largest message. */
+  readonly peerFrameBytesMax: number;
+  /** Messages are combined into frames of about this size. */
+  readonly peerFrameBytes: number;
+  /**
+   * The maximum number of unacknowledged bytes, sent or queued. Beyond it, messages are dropped.
+   */
+  readonly peerUnackedBytesMax: number;
+  /** The same, as a number of messages. */
+  readonly peerQueueMessagesMax: number;
+  /** A receiver acknowledges after this many bytes, … */
+  readonly peerAcknowledgeBytes: number;
+  /** … after this many frames, or when it receives a ping. */
+  readonly peerAcknowledgeFrames: number;
+  /** How often pings are sent and timeouts are checked. */
+  readonly peerPingMs: number;
+  /** A connection ends after this time without a response. */
+  readonly peerSilenceMsMax: number;
+  /** The maximum time from dialing to the welcome. */
+  readonly peerHandshakeMsMax: number;
+  /** The maximum number of accepted calls without a hello. */
+  readonly peerHandshakesMax: number;
+  /** The time before the first retry. It doubles with each failure … */
+  readonly peerBackoffMsMin: number;
+  /** … up to this. */
+  readonly peerBackoffMsMax: number;
+  /** Failures to connect are logged as warnings after this time: a restart is shorter. */
+  readonly peerQuietMs: number;
+  /** The size of the pieces in which a snapshot is sent. */
+  readonly snapshotChunkBytes: number;
+  /**
+   * The maximum number of bytes of a snapshot that are sent but not yet written by the receiver.
+   */
+  readonly snapshotUnackedBytesMax: number;
+  /** A transfer ends after this time without progress. */
+  readonly snapshotStallMsMax: number;
+  /** The maximum time from the last byte until the receiver has stored the snapshot. */
+  readonly snapshotFinishMsMax: number;
+}
+
+/** The limits of a node. Tests use shorter times. */
+export const PEER_LIMITS: PeerLimits = {
+  peerFrameBytesMax: LIMITS.peerFrameBytesMax,
+  peerFrameBytes: 1 * MIB,
+  peerUnackedBytesMax: LIMITS.peerUnackedBytesMax,
+  peerQueueMessagesMax: 8192,
+  peerAcknowledgeBytes: 256 * KIB,
+  peerAcknowledgeFrames: 256,
+  peerPingMs: 1000,
+  peerSilenceMsMax: 5000,
+  peerHandshakeMsMax: 3000,
+  peerHandshakesMax: 64,
+  peerBackoffMsMin: 50,
+  peerBackoffMsMax: 1000,
+  peerQuietMs: 3000,
+  snapshotChunkBytes: LIMITS.snapshotChunkBytes,
+  snapshotUnackedBytesMax: 4 * MIB,
+  snapshotStallMsMax: 10_000,
+  snapshotFinishMsMax: 60_000,
+};
+
+/** Writes a line to the log. */
+export type LogFunction = (
+  level: "debug" | "info" | "warn" | "error",
+  text: string,
+  fields: Readonly<Record<string, string | number | boolean>>,
+) => void;
+
+/**
+ * Turns off the log of grpc-js, which repeats errors that it also returns, unless an environment
+ * variable sets its level.
+ */
+export function quietGrpc(): void {
+  for (const name of ["GRPC_NODE_VERBOSITY", "GRPC_VERBOSITY"]) {
+    if (Deno.env.get(name)) return;
+  }
+  grpc.setLogVerbosity(grpc.logVerbosity.NONE);
+}
+
+const PACKAGE = "kvstore.peer.v1";
+
+function methodOf(
+  name: string,
+  { isStream }: { isStream: boolean },
+): grpc.MethodDefinition<Buffer, Buffer> {
+  return {
+    path: `/${PACKAGE}.Peer/${name}`,
+    requestStream: isStream,
+    responseStream: isStream,
+    requestSerialize: itself,
+    requestDeserialize: itself,
+    responseSerialize: itself,
+    responseDeserialize: itself,
+  };
+}
+
+/** `kvstore.peer.v1.Peer`, for `server.addService`. */
+export const PEER_SERVICE = {
+  Exchange: methodOf("Exchange", { isStream: true }),
+  InstallSnapshot: methodOf("InstallSnapshot", { isStream: true }),
+  Ask: methodOf("Ask", { isStream: false }),
+} as const;
+
+/** The certificate of a client, as the server of `service/server/server.ts` provides it. */
+interface CertifiedCall {
+  readonly credentials?: Pick<Subject, "nodeId">;
+}
+
+/**
+ * A reason to refuse a node that claims an id, because its certificate belongs to another node; null if
+ * it doesn't. Without TLS, nodes have no certificates.
+ */
+export function certificateRefusal(
+  call: object,
+  nodeId: string,
+): string | null {
+  const certified = (call as CertifiedCall).credentials?.nodeId ?? null;
+  return certified === null || certified === nodeId
+    ? null
+    : `the certificate belongs to ${certified}, not to ${nodeId}`;
+}
+
+/** A call to another node, on its own connection. */
+export interface Dial {
+  readonly call: grpc.ClientDuplexStream<Buffer, Buffer>;
+  /** Ends the call immediately, and closes the connection shortly after. */
+  readonly close: () => void;
+}
+
+interface DialOptions {
+  readonly limits: PeerLimits;
+  readonly credentials: grpc.ChannelCredentials;
+}
+
+/** A new connection, so that a call never waits for the backoff of an earlier one. */
+function clientOf(
+  address: string,
+  { limits, credentials }: DialOptions,
+): grpc.Client {
+  return new grpc.Client(targetOf(address), credentials, {
+    ...messageOptions(limits),
+    ...SERVER_NAME,
+    "grpc.use_local_subchannel_pool": 1,
+    // A failed connection isn't retried; the caller dials again. With a longer backoff, grpc-js
+    // would connect once more after the client was closed, and keep that connection open forever.
+    "grpc.initial_reconnect_backoff_ms": 10,
+    "grpc.max_reconnect_backoff_ms": 10,
+    "grpc.keepalive_time_ms": 10_000,
+    "grpc.keepalive_timeout_ms": 5000,
+    "grpc.enable_retries": 0,
+    "grpc.enable_http_proxy": 0,
+    "grpc.service_config_disable_resolution": 1,
+  });
+}
+
+/** Starts a call on a new connection. */
+export function dial(
+  address: string,
+  { method, ...options }: DialOptions & {
+    method: "Exchange" | "InstallSnapshot";
+  },
+): Dial {
+  const client = clientOf(address, options);
+  const { path, requestSerialize, responseDeserialize } = PEER_SERVICE[method];
+  const call = client.makeBidiStreamRequest(
+    path,
+    requestSerialize,
+    responseDeserialize,
+  );
+  // Each end of the call is also reported as its status. An "error" without a listener would throw.
+  call.on("error", () => {});
+  return {
+    call,
+    close() {
+      call.cancel();
+      closeLater(client);
+    },
+  };
+}
+
+/**
+ * Makes a unary call on a new connection.
+ *
+ * @throws {DkvError} UNREACHABLE, or the error of the other node.
+ */
+export async function ask(
+  address: string,
+  { request, timeoutMs, ...options }: DialOptions & {
+    request: Buffer;
+    timeoutMs: number;
+  },
+): Promise<Buffer> {
+  const client = clientOf(address, options);
+  const { path, requestSerialize, responseDeserialize } = PEER_SERVICE.Ask;
+  const { promise, resolve, reject } = Promise.withResolvers<Buffer>();
+  client.makeUnaryRequest(
+    path,
+    requestSerialize,
+    responseDeserialize,
+    request,
+    { deadline: Date.now() + timeoutMs },
+    (error, response) => {
+      if (response !== undefined) resolve(response);
+      else reject(errorOf(error!));
+    },
+  );
+  try {
+    return await promise;
+  } finally {
+    closeLater(client);
+  }
+}
+
+/**
+ * Not in the same iteration of the event loop as the dial: grpc-js 1.14 resolves the address in the
+ * next one, and would then try to connect forever, although the client was closed.
+ */
+function closeLater(client: grpc.Client): void {
+  setImmediate(() => client.close());
+}
+
+/** Options for a server with {@linkcode PEER_SERVICE}, in addition to those for its clients. */
+export function messageOptions(limits: PeerLimits = PEER_LIMITS) {
+  return {
+    "grpc.max_receive_message_length": limits.peerFrameBytesMax +
+      FRAME_SLACK_BYTES,
+    "grpc.max_send_message_length": limits.peerFrameBytesMax +
+      FRAME_SLACK_BYTES,
+  };
+}
+
+/** The gRPC status that tells another node about an error. */
+export function statusOfError(
+  { code, message }: DkvError,
+): Omit<grpc.StatusObject, "cause"> {
+  const metadata = new grpc.Metadata();
+  metadata.set(CODE_TRAILER, code);
+  const details = message.slice(0, REASON_CHARACTERS_MAX);
+  return { code: ERROR_TABLE[code].grpc, details, metadata };
+}
+
+/** Ends a call from another node with an error. Everything written before still arrives. */
+export function refuse(
+  call: grpc.ServerDuplexStream<Buffer, Buffer>,
+  error: DkvError,
+): void {
+  call.emit("error", statusOfError(error));
+}
+
+/** The error with which a call ended, from the other node or from the connection. */
+export function errorOf(status: grpc.StatusObject): DkvError {
+  const [code] = status.metadata.get(CODE_TRAILER);
+  const details = status.details.slice(0, REASON_CHARACTERS_MAX);
+  if (typeof code === "string" && isErrorCode(code)) {
+    return new DkvError(code, details || `status ${status.code}`);
+  }
+  return new DkvError(
+    "UNREACHABLE",
+    plainReason(details) || `status ${status.code}`,
+    { cause: status },
+  );
+}
+
+/** Explanations of the system's error codes. */
+const SYSTEM_REASONS: Readonly<Record<string, string>> = {
+  ECONNREFUSED: "connection refused, nothing is listening at its address",
+  ECONNRESET: "the connection was reset",
+  EPIPE: "the connection was reset",
+  ENOTFOUND: "its host name does not exist",
+  EAI_AGAIN: "its host name cannot be resolved at the moment",
+  ETIMEDOUT: "the connection timed out",
+  EHOSTUNREACH: "there is no route to its host",
+  ENETUNREACH: "its network is unreachable",
+};
+
+/** Explanations of the errors of TLS, and of grpc-js if a node with TLS ends a connection without it. */
+const TLS_REASONS: readonly (readonly [error: RegExp, reason: string])[] = [
+  [
+    /wrong version number/,
+    "it has no certificate, and this node has one",
+  ],
+  [
+    /Failed to connect$/,
+    "it closed the connection. Perhaps this node needs a certificate, too",
+  ],
+  [
+    /self-signed certificate/,
+    "its certificate is from another CA than that of this node",
+  ],
+  // Deno reports this also if the CA is another one with the same name.
+  [
+    /unable to verify the first certificate/,
+    "its certificate has expired, or is from another CA than that of this node",
+  ],
+];
+
+/**
+ * Removes the phrases and times that grpc-js adds to a reason, so that equal reasons are equal
+ * texts.
+ */
+function plainReason(details: string): string {
+  const [system = ""] = details.match(/\bE[A-Z_]{3,}\b/) ?? [];
+  const known = SYSTEM_REASONS[system];
+  if (known !== undefined) return known;
+  if (/^Deadline exceeded/.test(details)) return "it did not respond in time";
+  if (/Connection dropped|closed|write after end/i.test(details)) {
+    return "the connection was closed";
+  }
+  const reason = details.replace(
+    /^No connection established\. Last error: /,
+    "",
+  )
+    .replace(/\. Resolution note:.*$/s, "")
+    .replace(/ \(\d{4}-\d\d-\d\dT[^)]*\)/g, "");
+  return TLS_REASONS.find(([error]) => error.test(reason))?.[1] ?? reason;
+}
+
+/** The error itself if it is a `DkvError`, otherwise an INTERNAL error with its message. */
+export function toDkvError(error: unknown): DkvError {
+  if (error instanceof DkvError) return error;
+  const text = error instanceof Error ? error.message : String(error);
+  return new DkvError("INTERNAL", text, { cause: error });
+}
+
+function itself(bytes: Buffer): Buffer {
+  return bytes;
+}

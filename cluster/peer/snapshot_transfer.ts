@@ -1,0 +1,462 @@
+/**
+ * Transfers a snapshot from one node to another, in an `InstallSnapshot` call:
+ * {@linkcode sendSnapshot} is the sender, {@linkcode SnapshotReceiver} the receiver.
+ *
+ * ```text
+ * header: hello, group, message, size ──►
+ *                                     ◄── welcome          (or an error that ends the call)
+ * data at 0, data at 256 KiB, … ────────►  sink.write
+ *                                     ◄── written bytes    (at most 4 MiB are in flight)
+ * sha256 ───────────────────────────────►  verify, sink.finish, deliver the message
+ *                                     ◄── done
+ * ```
+ *
+ * After a failure, the receiver aborts its sink and the sender gets an error. A transfer cannot be
+ * resumed; the next one starts from the beginning.
+ *
+ * @module
+ */
+
+import { toBuffer } from "../../base/bytes.ts";
+import { createHash } from "node:crypto";
+import type { Buffer } from "node:buffer";
+import type * as grpc from "@grpc/grpc-js";
+import type { SnapshotMeta } from "../../replicate/message.ts";
+import { assert, AssertionError, DkvError } from "../../base/errors.ts";
+import {
+  decodeSnapshotChunk,
+  decodeSnapshotReply,
+  encodeSnapshotChunk,
+  encodeSnapshotReply,
+  type Hello,
+  type SnapshotChunk,
+  type SnapshotMessage,
+  type SnapshotReply,
+} from "./frame.ts";
+import type { NodeId } from "./handshake.ts";
+import { dial, errorOf, type PeerLimits, refuse, toDkvError } from "./rpc.ts";
+import type { ServerCall } from "./inbound.ts";
+
+/** How much larger the encoded chunks in flight can be than their data. */
+const HEADERS_BYTES_MAX = 64 * 1024;
+
+/** The destination of an incoming snapshot. After `finish` or `abort`, no method is called. */
+export interface SnapshotSink {
+  /** Writes the next bytes. The sink may keep the view. */
+  write(bytes: Uint8Array): void | Promise<void>;
+  /** Makes the snapshot durable. By then, all bytes are written, and their checksum is correct. */
+  finish(): Promise<void>;
+  /** Removes everything written, because the transfer failed. Must not throw. */
+  abort(): void | Promise<void>;
+}
+
+/** A snapshot to send. */
+export interface SnapshotSource {
+  readonly group: string;
+  /** Delivered to the group at the receiver, once the snapshot is stored. */
+  readonly message: SnapshotMessage;
+  /** The content, in pieces of any size. It is read only as fast as it is sent. */
+  readonly source: AsyncIterable<Uint8Array>;
+  /** The size of the content. */
+  readonly bytes: number;
+  /** Cancels the transfer. */
+  readonly signal?: AbortSignal;
+}
+
+/** Where to send a snapshot, and how. */
+export interface SendOptions {
+  readonly address: string;
+  readonly limits: PeerLimits;
+  readonly credentials: grpc.ChannelCredentials;
+  readonly hello: Hello;
+  /** A reason to refuse the node that responded, or null. */
+  readonly refusalOf: (welcome: Hello) => string | null;
+}
+
+/**
+ * Sends a snapshot. Resolves when the receiver has stored it and delivered its message.
+ *
+ * @throws {DkvError} `CANCELLED` after the signal; `DEADLINE_EXCEEDED` without progress for
+ * `snapshotStallMsMax`; `UNREACHABLE`; `IDENTITY_MISMATCH`; or the receiver's error.
+ */
+export async function sendSnapshot(
+  snapshot: SnapshotSource,
+  options: SendOptions,
+): Promise<void> {
+  const transfer = new SnapshotSender(snapshot, options);
+  try {
+    await transfer.run();
+  } finally {
+    await transfer.close();
+  }
+}
+
+/** The sender of one snapshot. */
+class SnapshotSender {
+  readonly #snapshot: SnapshotSource;
+  readonly #options: SendOptions;
+  readonly #dial: ReturnType<typeof dial>;
+  /** Rejects when the transfer fails; never resolves. */
+  readonly #failure = Promise.withResolvers<never>();
+  readonly #ended = Promise.withResolvers<void>();
+  /** Resolves with the next reply, and is then replaced. */
+  #reply = Promise.withResolvers<void>();
+  #welcomed = false;
+  #done = false;
+  #sentBytes = 0;
+  /** How many bytes the receiver has written, according to its last reply. */
+  #writtenBytes = 0;
+  readonly #abort = () =>
+    this.#failure.reject(
+      new DkvError("CANCELLED", "Sending the snapshot was canceled"),
+    );
+
+  constructor(snapshot: SnapshotSource, options: SendOptions) {
+    this.#snapshot = snapshot;
+    this.#options = options;
+    this.#failure.promise.catch(() => {});
+    const { address, limits, credentials } = options;
+    this.#dial = dial(address, {
+      method: "InstallSnapshot",
+      limits,
+      credentials,
+    });
+    const { call } = this.#dial;
+    call.on("data", (bytes: Buffer) => this.#receive(bytes));
+    call.on("status", (status: grpc.StatusObject) => {
+      this.#ended.resolve();
+      this.#failure.reject(errorOf(status));
+    });
+    snapshot.signal?.addEventListener("abort", this.#abort);
+    if (snapshot.signal?.aborted) this.#abort();
+  }
+
+  async run(): Promise<void> {
+    const { group, message, bytes, source } = this.#snapshot;
+    const { limits, hello } = this.#options;
+    this.#write({ type: "header", hello, group, message, bytes });
+    await this.#until(() => this.#welcomed, limits.snapshotStallMsMax);
+    const hash = createHash("sha256");
+    const iterator = source[Symbol.asyncIterator]();
+    try {
+      while (true) {
+        const next = await this.#within(
+          iterator.next(),
+          limits.snapshotStallMsMax,
+        );
+        if (next.done) break;
+        hash.update(next.value);
+        await this.#sendPiece(next.value);
+      }
+    } finally {
+      // Not awaited, because a source that hangs would delay the end of the transfer.
+      iterator.return?.().catch(() => {});
+    }
+    if (this.#sentBytes !== bytes) {
+      throw new DkvError(
+        "INTERNAL",
+        `The snapshot has ${this.#sentBytes} bytes, but ${bytes} were announced`,
+      );
+    }
+    this.#write({ type: "end", sha256: hash.digest() });
+    const all = () => this.#writtenBytes === bytes || this.#done;
+    await this.#until(all, limits.snapshotStallMsMax);
+    await this.#until(() => this.#done, limits.snapshotFinishMsMax);
+  }
+
+  /** Ends the call. Resolves when gRPC reports its end. */
+  async close(): Promise<void> {
+    this.#snapshot.signal?.removeEventListener("abort", this.#abort);
+    this.#dial.close();
+    await this.#ended.promise;
+  }
+
+  async #sendPiece(piece: Uint8Array): Promise<void> {
+    const { limits } = this.#options;
+    for (let at = 0; at < piece.length; at += limits.snapshotChunkBytes) {
+      const data = piece.subarray(at, at + limits.snapshotChunkBytes);
+      await this.#until(
+        () =>
+          this.#sentBytes - this.#writtenBytes + data.length <=
+            limits.snapshotUnackedBytesMax,
+        limits.snapshotStallMsMax,
+      );
+      this.#write({ type: "data", offset: this.#sentBytes, data });
+      this.#sentBytes += data.length;
+    }
+  }
+
+  #write(chunk: SnapshotChunk): void {
+    this.#dial.call.write(toBuffer(encodeSnapshotChunk(chunk)));
+  }
+
+  #receive(bytes: Buffer): void {
+    try {
+      this.#take(decodeSnapshotReply(bytes));
+    } catch (error) {
+      this.#failure.reject(error);
+    }
+  }
+
+  #take(reply: SnapshotReply): void {
+    if (reply.type === "welcome") {
+      const refusal = this.#options.refusalOf(reply.hello);
+      if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
+      this.#welcomed = true;
+    } else {
+      if (reply.bytes < this.#writtenBytes || reply.bytes > this.#sentBytes) {
+        throw new DkvError(
+          "MALFORMED",
+          `The receiver reports ${reply.bytes} written bytes, after ${this.#writtenBytes} of ${this.#sentBytes}`,
+        );
+      }
+      this.#writtenBytes = reply.bytes;
+      this.#done ||= reply.done;
+    }
+    const woken = this.#reply;
+    this.#reply = Promise.withResolvers();
+    woken.resolve();
+  }
+
+  /** Waits for replies until the condition holds. The time limit applies to each reply. */
+  async #until(condition: () => boolean, msMax: number): Promise<void> {
+    // Throws if the transfer has failed, even if the condition already holds.
+    await this.#within(Promise.resolve(), msMax);
+    while (!condition()) await this.#within(this.#reply.promise, msMax);
+  }
+
+  async #within<Value>(promise: Promise<Value>, msMax: number): Promise<Value> {
+    let timer: ReturnType<typeof setTimeout> | undefined;
+    const late = new Promise<never>((_, reject) => {
+      timer = setTimeout(() => {
+        reject(
+          new DkvError(
+            "DEADLINE_EXCEEDED",
+            `The snapshot made no progress for ${msMax} ms: ` +
+              `${this.#writtenBytes} of ${this.#snapshot.bytes} bytes are written`,
+          ),
+        );
+      }, msMax);
+    });
+    try {
+      return await Promise.race([this.#failure.promise, promise, late]);
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+}
+
+/** How to make a {@linkcode SnapshotReceiver}. */
+export interface SnapshotReceiverOptions {
+  readonly limits: PeerLimits;
+  readonly hello: () => Hello;
+  /** A reason to refuse the sender, or null. */
+  readonly refusalOf: (hello: Hello) => string | null;
+  /**
+   * Called when the sender has been accepted. An earlier transfer from the same node must end now.
+   */
+  readonly onOpen: (receiver: SnapshotReceiver, nodeId: NodeId) => void;
+  /** Opens the destination. Throws to refuse the snapshot. */
+  readonly sink: (
+    nodeId: NodeId,
+    snapshot: { group: string; meta: SnapshotMeta; bytes: number },
+  ) => SnapshotSink;
+  /** Delivers the snapshot's message. Called once the snapshot is stored. */
+  readonly onDelivered: (
+    from: Hello,
+    envelope: { group: string; message: SnapshotMessage },
+  ) => void;
+  /**
+   * Called once. The error is null if the snapshot was delivered, or if the sender ended the call.
+   */
+  readonly onEnd: (receiver: SnapshotReceiver, error: DkvError | null) => void;
+}
+
+/** The receiver of one snapshot. */
+export class SnapshotReceiver {
+  readonly #call: ServerCall;
+  readonly #options: SnapshotReceiverOptions;
+  readonly #hash = createHash("sha256");
+  /** Chunks that are not handled yet. */
+  readonly #queue: { chunk: SnapshotChunk; bytes: number }[] = [];
+  /** Encoded size of the chunks in the queue and of the one that is being handled. */
+  #queueBytes = 0;
+  #draining = false;
+  #header: (SnapshotChunk & { type: "header" }) | null = null;
+  /** Null before the header, and after the sink has finished or was aborted. */
+  #sink: SnapshotSink | null = null;
+  #receivedBytes = 0;
+  /** True while the sink stores the complete snapshot. There is no time limit for this here. */
+  #finishing = false;
+  /** True if the sender has ended its side of the call. */
+  #inputEnded = false;
+  #ended = false;
+  #claimedId = "";
+  #movedMs = performance.now();
+
+  constructor(call: ServerCall, options: SnapshotReceiverOptions) {
+    this.#call = call;
+    this.#options = options;
+    call.on("data", (bytes: Buffer) => this.#receive(bytes));
+    call.on("end", () => {
+      this.#inputEnded = true;
+      if (!this.#draining) this.#drain();
+    });
+    call.on("cancelled", () => this.#close(null));
+    call.on("error", () => this.#close(null));
+  }
+
+  /** The node id that the sender claims to have; empty before the header. */
+  get claimedId(): string {
+    return this.#claimedId;
+  }
+
+  /** The time since the last progress; 0 while the sink finishes. */
+  stalledMs(nowMs: number): number {
+    return this.#finishing ? 0 : nowMs - this.#movedMs;
+  }
+
+  /** Ends the transfer, sends the error to the sender and aborts the sink. */
+  end(error: DkvError): void {
+    if (!this.#close(error)) return;
+    refuse(this.#call, error);
+  }
+
+  #receive(bytes: Buffer): void {
+    if (this.#ended) return;
+    this.#movedMs = performance.now();
+    try {
+      const chunk = decodeSnapshotChunk(bytes);
+      const { limits } = this.#options;
+      this.#queueBytes += bytes.length;
+      // A correct sender stays below this limit, because it waits for the written bytes.
+      const max = limits.snapshotUnackedBytesMax + HEADERS_BYTES_MAX;
+      if (this.#queueBytes > max) {
+        throw new DkvError(
+          "OVERLOADED",
+          `The snapshot is ${this.#queueBytes} bytes ahead of the disk, at most ${max}`,
+        );
+      }
+      this.#queue.push({ chunk, bytes: bytes.length });
+    } catch (error) {
+      return this.end(toDkvError(error));
+    }
+    if (!this.#draining) this.#drain();
+  }
+
+  /**
+   * Handles all queued chunks. An {@linkcode AssertionError} is not caught, so that it stops the
+   * node.
+   */
+  async #drain(): Promise<void> {
+    this.#draining = true;
+    try {
+      while (!this.#ended) {
+        const next = this.#queue.shift();
+        if (next === undefined) {
+          if (!this.#inputEnded) break;
+          throw new DkvError(
+            "MALFORMED",
+            `The snapshot ends early, after ${this.#receivedBytes} bytes`,
+          );
+        }
+        await this.#handle(next.chunk);
+        this.#queueBytes -= next.bytes;
+        this.#movedMs = performance.now();
+      }
+    } catch (error) {
+      if (error instanceof AssertionError) throw error;
+      this.end(toDkvError(error));
+    } finally {
+      this.#draining = false;
+      if (this.#ended) await this.#abortSink();
+    }
+  }
+
+  async #handle(chunk: SnapshotChunk): Promise<void> {
+    if ((chunk.type === "header") !== (this.#header === null)) {
+      throw new DkvError(
+        "MALFORMED",
+        `The snapshot's ${chunk.type} is out of order`,
+      );
+    }
+    if (chunk.type === "header") this.#open(chunk);
+    else if (chunk.type === "data") await this.#take(chunk);
+    else await this.#complete(chunk.sha256);
+  }
+
+  #open(header: SnapshotChunk & { type: "header" }): void {
+    const { hello, refusalOf, onOpen, sink } = this.#options;
+    const { nodeId } = header.hello;
+    this.#claimedId = nodeId;
+    const refusal = refusalOf(header.hello);
+    if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
+    onOpen(this, nodeId);
+    const { group, message, bytes } = header;
+    this.#sink = sink(nodeId, { group, meta: message.meta, bytes });
+    this.#header = header;
+    this.#write({ type: "welcome", hello: hello() });
+  }
+
+  async #take(
+    { offset, data }: { offset: number; data: Uint8Array },
+  ): Promise<void> {
+    const bytes = this.#header?.bytes ?? 0;
+    if (offset !== this.#receivedBytes || offset + data.length > bytes) {
+      throw new DkvError(
+        "MALFORMED",
+        `The snapshot continues with ${data.length} bytes at ${offset}, ` +
+          `but ${this.#receivedBytes} of ${bytes} bytes were received`,
+      );
+    }
+    this.#hash.update(data);
+    await this.#sink?.write(data);
+    this.#receivedBytes += data.length;
+    this.#write({ type: "written", bytes: this.#receivedBytes, done: false });
+  }
+
+  async #complete(sha256: Uint8Array): Promise<void> {
+    const header = this.#header;
+    assert(header !== null, "A transfer is completed after its header");
+    if (this.#receivedBytes !== header.bytes) {
+      throw new DkvError(
+        "MALFORMED",
+        `The snapshot ends after ${this.#receivedBytes} of ${header.bytes} bytes`,
+      );
+    }
+    if (!this.#hash.digest().equals(sha256)) {
+      throw new DkvError(
+        "DATA_CORRUPT",
+        `The snapshot of ${header.bytes} bytes fails its checksum`,
+      );
+    }
+    this.#finishing = true;
+    await this.#sink?.finish();
+    this.#sink = null;
+    const { hello, group, message } = header;
+    this.#options.onDelivered(hello, { group, message });
+    this.#write({ type: "written", bytes: this.#receivedBytes, done: true });
+    if (this.#close(null)) this.#call.end();
+  }
+
+  #write(reply: SnapshotReply): void {
+    if (!this.#ended) this.#call.write(toBuffer(encodeSnapshotReply(reply)));
+  }
+
+  /** Returns false if the transfer had already ended. */
+  #close(error: DkvError | null): boolean {
+    if (this.#ended) return false;
+    this.#ended = true;
+    this.#queue.length = 0;
+    this.#options.onEnd(this, error);
+    // Otherwise `#drain` aborts the sink, after the chunk that is being written.
+    if (!this.#draining) this.#abortSink();
+    return true;
+  }
+
+  async #abortSink(): Promise<void> {
+    const sink = this.#sink;
+    this.#sink = null;
+    await sink?.abort();
+  }
+}

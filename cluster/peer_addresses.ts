@@ -1,0 +1,364 @@
+/**
+ * The other nodes: their addresses, and whether they may connect to this node and join the cluster.
+ *
+ * Addresses come from these sources, in this order:
+ *
+ * ```text
+ *   the replicated configuration    members that were added or moved while the cluster was running
+ *   the configuration file          the other members
+ *   a connected node's hello        nodes that are not in this node's configuration yet
+ *   the configuration file          nodes that are not members: they may join
+ * ```
+ *
+ * @module
+ */
+
+import { isAddress, isSameAddress } from "../base/address.ts";
+import { type Config, nodeOf } from "../base/config.ts";
+import { DkvError } from "../base/errors.ts";
+import type { Logger } from "../base/log.ts";
+import type { Hello } from "./peer/frame.ts";
+import {
+  invitedMember,
+  isInvited,
+  isInvitedByAddress,
+  isRejoined,
+  type KnownMembers,
+  type MemberIdentity,
+  nodeOfMember,
+} from "./peer/identity.ts";
+import type { NodeId, Peers } from "./peer/peers.ts";
+import { MEMBERS_MAX, membersOf, placeOf } from "../replicate/members.ts";
+import type { Configuration, MemberId } from "../replicate/message.ts";
+import type { Group } from "./group/group.ts";
+import type { CatalogueReader } from "../store/catalogue.ts";
+import { invitationAt } from "./group/join.ts";
+
+/** What {@linkcode PeerAddresses} needs from the node. */
+export interface PeerAddressesOptions {
+  readonly config: Config;
+  readonly identity: MemberIdentity;
+  /** The data directory, for messages. */
+  readonly directory: string;
+  readonly known: Pick<KnownMembers, "refusalOf" | "remember">;
+  readonly group: Pick<Group, "configuration" | "join"> & {
+    readonly core: Pick<Group["core"], "role" | "leader" | "configuration">;
+    readonly store: {
+      readonly state: { readonly clusterId: string };
+      readonly catalogue: Pick<CatalogueReader, "isDraining">;
+    };
+  };
+  readonly logger: Pick<Logger, "warn" | "error">;
+  /** Whether this node has a connection to another one. */
+  readonly isConnected: (nodeId: NodeId) => boolean;
+  /** Whether this process may connect to `host:port`. */
+  readonly mayReach: (address: string) => boolean;
+  /** Called on the leader with a node that an operator has added again after its removal. */
+  readonly onReturn: (nodeId: NodeId) => void;
+}
+
+/** The other nodes of the cluster, and those that may join it. */
+export class PeerAddresses {
+  readonly #options: PeerAddressesOptions;
+  /** The addresses in the configuration file. */
+  readonly #file: ReadonlyMap<NodeId, string>;
+  /** The latest hello of each connected node. */
+  readonly #hellos = new Map<NodeId, Hello>();
+  /** The zone that each node has reported. It stays known while the node is down. */
+  readonly #zones = new Map<NodeId, string>();
+  /** Nodes that connected from an invited address, by the placeholder member of the invitation. */
+  readonly #invited = new Map<MemberId, NodeId>();
+  /**
+   * Connected nodes that are in neither the configuration nor the file, with the address in their
+   * hello.
+   */
+  readonly #unlisted = new Map<NodeId, string>();
+  /** What {@linkcode #current} was computed from; empty if it must be computed again. */
+  #configurations: readonly Configuration[] = [];
+  /** The last result of {@linkcode current}. */
+  #current: ReadonlyMap<NodeId, string> = new Map();
+
+  constructor(options: PeerAddressesOptions) {
+    this.#options = options;
+    this.#file = new Map(
+      options.config.nodes.map(({ id, address }) => [id, address]),
+    );
+  }
+
+  /**
+   * Checks that the address of every member is known. Only for initial members: a node that joined later
+   * may have to learn the addresses from the cluster.
+   *
+   * @throws {DkvError} IDENTITY_MISMATCH
+   */
+  checkMembers(): void {
+    const { identity: { memberId, cluster }, directory, group } = this.#options;
+    if (isRejoined(memberId)) return;
+    const { configuration } = group.core;
+    const unknown = membersOf(configuration).find((member) =>
+      this.#addressOf(configuration, member) === undefined
+    );
+    if (unknown === undefined) return;
+    const nodeId = nodeOfMember(unknown);
+    throw new DkvError(
+      "IDENTITY_MISMATCH",
+      `Cannot use data directory ${directory}: its cluster ${cluster} has the member ${nodeId}, ` +
+        "whose address is unknown because the configuration file does not list it",
+    );
+  }
+
+  /**
+   * The address of every other node. A node that has moved to an address that this process may not
+   * connect to keeps its previous one, where it may still be running.
+   */
+  current(): Map<NodeId, string> {
+    const { config, group, logger, mayReach } = this.#options;
+    this.#configurations = [group.configuration, group.core.configuration];
+    const current = this.#resolve(this.#configurations);
+    for (const [nodeId, address] of current) {
+      if (mayReach(address)) continue;
+      const previous = this.#current.get(nodeId) ?? this.#file.get(nodeId);
+      if (previous === undefined) current.delete(nodeId);
+      else current.set(nodeId, previous);
+      logger.error(
+        `no permission to connect to ${nodeId} at ${address}: add it to allowedPeers in ` +
+          `${config.path || "its options"} and restart this node`,
+      );
+    }
+    this.#current = current;
+    return current;
+  }
+
+  /** The address of the leader; null if it is unknown, or if this node leads. */
+  get leader(): string | null {
+    const { leader } = this.#options.group.core;
+    return leader === null ? null : this.of(nodeOfMember(leader)) ?? null;
+  }
+
+  /** Where this node connects to another one; undefined if the address is unknown. */
+  of(nodeId: NodeId): string | undefined {
+    return this.#current.get(nodeId);
+  }
+
+  /** The zone that a node has reported, or else the one in the configuration file. */
+  zoneOf(nodeId: NodeId): string | null {
+    return this.#zones.get(nodeId) ??
+      this.#options.config.nodes.find(({ id }) => id === nodeId)?.zone ?? null;
+  }
+
+  /** True if the node of another member is connected, and runs with that member's data directory. */
+  isRunning(member: MemberId): boolean {
+    const nodeId = nodeOfMember(member);
+    return this.#hellos.get(nodeId)?.memberId === member &&
+      this.#options.isConnected(nodeId);
+  }
+
+  /** The hello of every other member and every connected node, by node id; null for a member that is down. */
+  get hellos(): ReadonlyMap<NodeId, Hello | null> {
+    const { group, identity } = this.#options;
+    const hellos = new Map<NodeId, Hello | null>(this.#hellos);
+    for (const member of membersOf(group.core.configuration)) {
+      if (member === identity.memberId || isInvited(member)) continue;
+      if (!this.isRunning(member)) hellos.set(nodeOfMember(member), null);
+    }
+    return hellos;
+  }
+
+  /** Updates the connections after a change; call it on every tick. */
+  update(peers: Pick<Peers, "setAddresses">): void {
+    const { group } = this.#options;
+    const [applied, inForce] = this.#configurations;
+    const hasApplied = applied !== group.configuration;
+    if (!hasApplied && inForce === group.core.configuration) return;
+    peers.setAddresses(this.current());
+    if (!hasApplied) return;
+    this.#warnIfMoved();
+    this.#warnIfOutgrown();
+  }
+
+  /** A node with an empty directory asks only the nodes in its file, so it can overlook their cluster. */
+  #warnIfOutgrown(): void {
+    const { config, group, identity, logger } = this.#options;
+    const { voters, votersOutgoing } = group.configuration;
+    if (!voters.includes(identity.memberId) || votersOutgoing.length > 0) {
+      return;
+    }
+    const unlisted = voters.map(nodeOfMember).filter((id) =>
+      !this.#file.has(id)
+    );
+    if (2 * unlisted.length <= voters.length) return;
+    logger.warn(
+      `add ${unlisted.join(", ")} to ${
+        config.path || "--nodes"
+      } before the next start: ` +
+        "if the nodes listed there lose their disks, they start a second cluster",
+    );
+  }
+
+  #warnIfMoved(): void {
+    const { config, group, identity, logger } = this.#options;
+    const place = placeOf(group.configuration, identity.memberId);
+    const { address } = nodeOf(config, identity.nodeId);
+    if (place === undefined || isSameAddress(place.address, address)) return;
+    logger.warn(
+      `the cluster expects this node at ${place.address}: change its address in ${
+        config.path || "its options"
+      } ` +
+        "and restart it",
+    );
+  }
+
+  /** Whether a node that isn't in {@linkcode current} may connect anyway. */
+  mayJoin(hello: Hello): boolean {
+    if (!isRejoined(hello.memberId)) return false;
+    const { configuration } = this.#options.group.core;
+    return invitationAt(configuration, hello.address) !== undefined ||
+      this.#mayBeMember(hello);
+  }
+
+  /**
+   * True if the cluster may have added the node while this one was down. By now, the node may even
+   * be the leader, and the only one that can send this node the current configuration.
+   */
+  #mayBeMember({ clusterId }: Hello): boolean {
+    const { group, identity } = this.#options;
+    // With a leader, this node knows the current members.
+    if (group.core.leader !== null) return false;
+    // The handshake has compared the cluster ids, if both nodes have one.
+    const hasClusterId = group.store.state.clusterId !== "";
+    return clusterId !== "" && (hasClusterId || isRejoined(identity.memberId));
+  }
+
+  /**
+   * Checks a node that connects. Returns null if it may, otherwise the reason. Remembers its hello.
+   */
+  admit(hello: Hello): string | null {
+    const { group, identity, isConnected, known } = this.#options;
+    const { nodeId, memberId } = hello;
+    if (nodeOfMember(memberId) !== nodeId) {
+      return `node ${nodeId} cannot be member ${memberId}`;
+    }
+    const members = membersOf(group.core.configuration);
+    const isMember = members.includes(memberId);
+    if (!isMember && !isRejoined(memberId) && !isRejoined(identity.memberId)) {
+      return `${memberId} is no longer a member: it was replaced. Start it with its newer data directory, and keep this one`;
+    }
+    const last = this.#hellos.get(nodeId);
+    // While a node is connected, messages may have overtaken its hello.
+    const isSame = last?.incarnation === hello.incarnation;
+    const position = isSame ? Infinity : hello.position;
+    const refusal = known.refusalOf(memberId, { ...hello, position });
+    if (refusal !== null) return refusal;
+    const running = last?.memberId ?? "";
+    if (!isMember && members.includes(running) && isConnected(nodeId)) {
+      return `${running} is still running, so ${memberId} cannot replace it`;
+    }
+    if (isMember) known.remember(memberId, hello);
+    this.#hellos.set(nodeId, hello);
+    if (hello.zone) this.#zones.set(nodeId, hello.zone);
+    else this.#zones.delete(nodeId);
+    // The next tick computes the addresses again, and this node connects to the new one.
+    if (this.#learnAddress(hello)) this.#configurations = [];
+    return null;
+  }
+
+  /** Remembers an address that isn't in the configuration yet. Returns false if it is known. */
+  #learnAddress({ nodeId, memberId, address }: Hello): boolean {
+    const { configuration } = this.#options.group.core;
+    const invitation = isRejoined(memberId)
+      ? invitationAt(configuration, address)
+      : undefined;
+    if (
+      invitation !== undefined &&
+      this.#invited.get(invitation.member) !== nodeId
+    ) {
+      this.#invited.set(invitation.member, nodeId);
+      return true;
+    }
+    if (this.#current.has(nodeId)) return false;
+    if (this.#unlisted.get(nodeId) === address) return false;
+    if (this.#unlisted.size >= MEMBERS_MAX) return false;
+    this.#unlisted.set(nodeId, address);
+    return true;
+  }
+
+  /** Call when a node has closed its last connection to this one. */
+  disconnected(nodeId: NodeId): void {
+    this.#hellos.delete(nodeId);
+    if (this.#unlisted.has(nodeId) || !this.#current.has(nodeId)) {
+      this.#zones.delete(nodeId);
+    }
+    if (this.#unlisted.delete(nodeId)) this.#configurations = [];
+  }
+
+  /**
+   * On the leader: lets connected nodes that had no data join, each in the place of its former member
+   * or its invitation, or because the configuration file lists it.
+   *
+   * A node that was removed is draining for good, so it can't return by itself.
+   */
+  joinConnected(peers: Pick<Peers, "connected">): void {
+    const { group, onReturn } = this.#options;
+    const { role, configuration } = group.core;
+    if (role !== "leader") return;
+    const members = membersOf(configuration);
+    for (const { nodeId, memberId: member, address } of this.#hellos.values()) {
+      if (!isRejoined(member) || !peers.connected(nodeId)) continue;
+      if (members.includes(member)) continue;
+      const isDraining = group.store.catalogue.isDraining(nodeId);
+      const isListed = this.#file.has(nodeId) && !isDraining;
+      const hasInvitation = members.includes(invitedMember(nodeId)) ||
+        invitationAt(configuration, address) !== undefined;
+      if (isDraining && hasInvitation) onReturn(nodeId);
+      group.join({ member, address, isListed });
+    }
+  }
+
+  #addressOf(
+    configuration: Configuration,
+    member: MemberId,
+  ): string | undefined {
+    return placeOf(configuration, member)?.address ??
+      this.#file.get(nodeOfMember(member));
+  }
+
+  /**
+   * The address of every other node. Later configurations take precedence. The earlier one still
+   * includes the members that are being removed: they need the entry that commits their removal.
+   */
+  #resolve(configurations: readonly Configuration[]): Map<NodeId, string> {
+    const found = new Map<NodeId, string>();
+    for (const configuration of configurations) {
+      for (const member of membersOf(configuration)) {
+        const address = this.#addressOf(configuration, member);
+        if (isInvitedByAddress(member)) continue;
+        if (address !== undefined) found.set(nodeOfMember(member), address);
+      }
+    }
+    for (const [member, nodeId] of this.#invited) {
+      const address = configurations
+        .map((configuration) => placeOf(configuration, member)?.address)
+        .findLast((place) => place !== undefined);
+      if (address === undefined) this.#invited.delete(member);
+      else if (!found.has(nodeId)) found.set(nodeId, address);
+    }
+    for (const [nodeId, address] of this.#unlisted) {
+      if (found.has(nodeId)) this.#unlisted.delete(nodeId);
+      else found.set(nodeId, address);
+    }
+    for (const [nodeId, address] of this.#file) {
+      const isTaken = found.has(nodeId) ||
+        [...found.values()].some((other) => isSameAddress(other, address));
+      if (!isTaken) found.set(nodeId, address);
+    }
+    found.delete(this.#options.identity.nodeId);
+    return found;
+  }
+}
+
+/** Whether this process has permission to connect to `host:port`. */
+export function mayReach(address: string): boolean {
+  if (!isAddress(address)) return false;
+  const { state } = Deno.permissions.querySync({ name: "net", host: address });
+  return state === "granted";
+}

@@ -1,0 +1,481 @@
+/**
+ * Decides where the replicas and leaders of all groups should be. It runs on the leader of `default`,
+ * which calls it regularly with the state of the cluster and carries out its decisions:
+ *
+ * - `place`: a new list of hosts for a group, which differs from the current one by one replica. If
+ *   it replaces the leader's, the leadership goes to the new replica.
+ * - `transferLeadership`: another replica of a group becomes its leader.
+ *
+ * Repairs come first. Then the balancer makes the nodes more even
+ * (`planned_cluster.ts`), and prefers transfers, which copy nothing. To avoid moves that would soon be
+ * undone, it acts only on nodes that have had too much or too little for a while, and then leaves the
+ * group in peace.
+ *
+ * Like the Raft core, it has no clock, no random numbers and no I/O. What it remembers between two
+ * calls only delays decisions, so a new leader can begin without it.
+ *
+ * @module
+ */
+
+import type { GroupId, HostId } from "../../store/catalogue.ts";
+import { MIB } from "../../base/limits.ts";
+import {
+  addedConflicts,
+  chooseNodes,
+  conflictsAmong,
+  conflictsWith,
+} from "./placement.ts";
+import {
+  amountsOn,
+  type ClusterState,
+  type Evenness,
+  LARGE_COPY_BYTES,
+  leadershipAmounts,
+  PlannedCluster,
+  type PlannedGroup,
+  type PlannedNode,
+} from "./planned_cluster.ts";
+import { nodeOfMember } from "../peer/identity.ts";
+
+export type Decision =
+  | {
+    readonly type: "place";
+    readonly group: GroupId;
+    readonly hosts: readonly HostId[];
+    readonly reason: RepairReason | "balance";
+  }
+  | {
+    readonly type: "transferLeadership";
+    readonly group: GroupId;
+    /** The host of the new leader. */
+    readonly target: HostId;
+  };
+
+export interface BalancerOptions extends RepairLimits {
+  /** A node that is down for longer loses its replicas. */
+  readonly replaceAfterMs: number;
+  /** Nodes must have had too much or too little for this long. */
+  readonly unevenMs: number;
+  /** How long a group isn't balanced again. */
+  readonly restMs: number;
+  /** Balancing isn't urgent: it waits while this many replicas are being copied. */
+  readonly copiesMax: number;
+  /** The same, to one node. */
+  readonly copiesPerNodeMax: number;
+}
+
+export const BALANCER_DEFAULTS: BalancerOptions = {
+  replaceAfterMs: 300_000,
+  unevenMs: 20_000,
+  restMs: 30_000,
+  repairBytesMax: 32 * LARGE_COPY_BYTES,
+  repairBytesPerNodeMax: 2 * LARGE_COPY_BYTES,
+  copiesMax: 16,
+  copiesPerNodeMax: 2,
+};
+
+/** Uneven nodes for which one call looks for moves. */
+const NODES_PER_CALL_MAX = 10;
+/** The fullest and emptiest nodes, which usually have a good move for an uneven node. */
+const FEW_NODES = 10;
+/** Copying a smaller replica costs as much as copying this. */
+const COPY_BYTES_MIN = 16 * MIB;
+
+/** A way to make two nodes more even. */
+interface Move {
+  readonly planned: PlannedGroup;
+  readonly from: PlannedNode;
+  readonly to: PlannedNode;
+  /** Higher is better. */
+  readonly value: number;
+}
+
+export class Balancer {
+  readonly #options: BalancerOptions;
+  /** Nodes with too much or too little, and since when. */
+  readonly #unevenSinceMs = new Map<HostId, number>();
+  /** Groups that were balanced, and until when they rest. */
+  readonly #restUntilMs = new Map<GroupId, number>();
+
+  constructor(options: Partial<BalancerOptions> = {}) {
+    this.#options = { ...BALANCER_DEFAULTS, ...options };
+  }
+
+  /** Decides on at most one change per group. It changes a moving group only if the move has failed. */
+  decide(state: ClusterState): Decision[] {
+    const cluster = new PlannedCluster(state, this.#options);
+    const repairs = repairReplicas(cluster, this.#options);
+    return [
+      ...repairs.map((repair) => ({ type: "place" as const, ...repair })),
+      ...this.#balance(cluster, state.timeMs),
+    ];
+  }
+
+  #balance(cluster: PlannedCluster, timeMs: number): Decision[] {
+    for (const [group, untilMs] of this.#restUntilMs) {
+      if (untilMs <= timeMs) this.#restUntilMs.delete(group);
+    }
+    const nodes = this.#unevenNodes(cluster, timeMs);
+    if (nodes.length === 0) return [];
+    for (const planned of cluster.groups) {
+      if (!this.#mayBalance(planned)) planned.isFixed = true;
+    }
+    const decisions: Decision[] = [];
+    const decided = (decision: Decision) => {
+      this.#restUntilMs.set(decision.group, timeMs + this.#options.restMs);
+      decisions.push(decision);
+    };
+    /** The first node for which the short search finds nothing. */
+    let stuck: PlannedNode | null = null;
+    for (const node of nodes.slice(0, NODES_PER_CALL_MAX)) {
+      const decision = this.#improve(node, { cluster, searched: FEW_NODES });
+      if (decision === "none") stuck ??= node;
+      else if (decision !== "later") decided(decision);
+    }
+    if (stuck === null) return decisions;
+    // One long search per call. If it fails, the other nodes get their turn in the next calls.
+    const decision = this.#improve(stuck, { cluster, searched: Infinity });
+    if (decision === "none") this.#unevenSinceMs.set(stuck.host, timeMs);
+    else if (decision !== "later") decided(decision);
+    return decisions;
+  }
+
+  /** The nodes that have been uneven for long enough, the worst first. */
+  #unevenNodes(cluster: PlannedCluster, timeMs: number): PlannedNode[] {
+    const { available, evenness, nodes } = cluster;
+    const found: { node: PlannedNode; distance: number }[] = [];
+    for (const host of this.#unevenSinceMs.keys()) {
+      if (nodes.get(host)?.isAvailable !== true) {
+        this.#unevenSinceMs.delete(host);
+      }
+    }
+    for (const node of available) {
+      const distance = evenness.distance(node.amounts);
+      if (distance === 0) {
+        this.#unevenSinceMs.delete(node.host);
+        continue;
+      }
+      const sinceMs = this.#unevenSinceMs.get(node.host) ?? timeMs;
+      this.#unevenSinceMs.set(node.host, sinceMs);
+      if (timeMs - sinceMs >= this.#options.unevenMs) {
+        found.push({ node, distance });
+      }
+    }
+    return found.sort((a, b) => b.distance - a.distance)
+      .map(({ node }) => node);
+  }
+
+  #mayBalance({ group, replicas, leader, isMoving }: PlannedGroup): boolean {
+    return !isMoving && leader !== null &&
+      replicas.length === group.hosts.length &&
+      replicas.every(({ isUp }) => isUp) && !this.#restUntilMs.has(group.id);
+  }
+
+  /**
+   * The best change that makes a node more even with the others; "none" if there is none, "later" if
+   * too many replicas are being copied. Considers the `searched` fullest and emptiest nodes.
+   */
+  #improve(
+    node: PlannedNode,
+    { cluster, searched }: { cluster: PlannedCluster; searched: number },
+  ): Decision | "none" | "later" {
+    const { evenness } = cluster;
+    const transfer = bestTransfer(node, evenness);
+    if (transfer !== null) {
+      const { planned, to } = transfer;
+      cluster.transfer(planned, to);
+      const group = planned.group.id;
+      return { type: "transferLeadership", group, target: to.host };
+    }
+    const { copiesMax, copiesPerNodeMax } = this.#options;
+    if (cluster.copies >= copiesMax) return "later";
+    const isReady = ({ incoming }: PlannedNode) => incoming < copiesPerNodeMax;
+    const nodes = emptiestFirst(cluster);
+    const isEmpty = nodes.indexOf(node) < nodes.length / 2;
+    if (isEmpty && !isReady(node)) return "later";
+    const to = nodes.slice(0, searched).filter(isReady);
+    const away = () => bestMove([node], { to, evenness });
+    const from = nodes.toReversed().slice(0, searched);
+    const here = () => bestMove(from, { to: [node], evenness });
+    // A node can have too much to do and too little to store, so the other way can help, too.
+    const move = isEmpty ? here() ?? away() : away() ?? here();
+    if (move === null) return "none";
+    const { planned } = move;
+    const hosts = cluster.replace(planned, {
+      from: move.from.host,
+      to: move.to,
+    });
+    const group = planned.group.id;
+    return { type: "place", group, hosts, reason: "balance" };
+  }
+}
+
+/** The best transfer of leadership away from a node, or to it. */
+function bestTransfer(node: PlannedNode, evenness: Evenness): Move | null {
+  let found: Move | null = null;
+  for (const planned of node.groups) {
+    const { leader, replicas, isFixed } = planned;
+    if (isFixed || leader === null) continue;
+    const moved = leadershipAmounts(planned);
+    for (const to of leader === node ? replicas : [node]) {
+      if (to === leader || !to.isAvailable) continue;
+      const value = evenness.gain(leader.amounts, to.amounts, moved);
+      if (value <= (found?.value ?? 0)) continue;
+      found = { planned, from: leader, to, value };
+    }
+  }
+  return found;
+}
+
+/** The move of a replica that gains the most for the bytes that it copies. */
+function bestMove(
+  sources: readonly PlannedNode[],
+  { to: targets, evenness }: {
+    to: readonly PlannedNode[];
+    evenness: Evenness;
+  },
+): Move | null {
+  let found: Move | null = null;
+  let foundValue = 0;
+  for (const from of sources) {
+    for (const planned of from.groups) {
+      if (planned.isFixed) continue;
+      const moved = amountsOn(from, planned);
+      const copied = planned.group.bytes + COPY_BYTES_MIN;
+      for (const to of targets) {
+        const value = evenness.gain(from.amounts, to.amounts, moved) / copied;
+        if (value <= foundValue || planned.replicas.includes(to)) continue;
+        if (addedConflicts(planned.replicas, { from, to }) > 0) continue;
+        found = { planned, from, to, value };
+        foundValue = value;
+      }
+    }
+  }
+  return found;
+}
+
+function emptiestFirst(
+  { available, evenness }: PlannedCluster,
+): PlannedNode[] {
+  return available
+    .map((node) => ({ node, fullness: evenness.fullness(node.amounts) }))
+    .sort((a, b) => a.fullness - b.fullness)
+    .map(({ node }) => node);
+}
+
+// ---------------------------------------------------------------- repairs
+
+// Decides which groups need a replica on another node, whatever the load:
+//
+// 1. a node has lost its disk, or is down for long
+// 2. the group has fewer or more replicas than it should
+// 3. a node is draining
+// 4. two replicas share a machine or a zone, and the cluster has enough of them
+//
+// A group without a majority can't change its members. It waits until its nodes return.
+
+/** The most urgent first. */
+const REASONS = ["lost", "count", "drain", "apart"] as const;
+export type RepairReason = typeof REASONS[number];
+
+interface Repair {
+  readonly group: GroupId;
+  readonly hosts: readonly HostId[];
+  readonly reason: RepairReason;
+}
+
+export interface RepairLimits {
+  /** No further repair starts while this much is being copied. */
+  readonly repairBytesMax: number;
+  /** The same, to one node. */
+  readonly repairBytesPerNodeMax: number;
+}
+
+/** A replica that must be replaced, added (`from` is null) or removed. */
+interface Need {
+  readonly planned: PlannedGroup;
+  readonly reason: RepairReason;
+  readonly from: HostId | null;
+}
+
+/** Decides on the most urgent repairs, as many as the limits allow. */
+function repairReplicas(
+  cluster: PlannedCluster,
+  limits: RepairLimits,
+): Repair[] {
+  const needs = needsOf(cluster).sort((a, b) =>
+    REASONS.indexOf(a.reason) - REASONS.indexOf(b.reason)
+  );
+  const repairs: Repair[] = [];
+  const isReady = ({ incomingBytes }: PlannedNode) =>
+    incomingBytes < limits.repairBytesPerNodeMax;
+  for (const need of needs) {
+    const { planned, reason, from } = need;
+    const { group } = planned;
+    const isSurplus = group.hosts.length > group.replicasWanted;
+    if (!isSurplus && cluster.copyBytes >= limits.repairBytesMax) break;
+    const to = isSurplus ? null : chooseTarget(cluster, need, isReady);
+    if (to !== null && !isReady(to)) continue;
+    const hosts = to === null && !isSurplus
+      ? withoutTarget(cluster, need)
+      : cluster.replace(planned, { from, to });
+    if (hosts !== null) repairs.push({ group: group.id, hosts, reason });
+  }
+  return repairs;
+}
+
+/** Returns a group's new hosts when no node can take the replica, or null if the hosts don't change. */
+function withoutTarget(
+  cluster: PlannedCluster,
+  { planned, from }: Need,
+): HostId[] | null {
+  const { group: { hosts, voters }, isMoving } = planned;
+  if (from === null) return null;
+  // The balancer undoes a move to a node that is down or gone, because the move blocks the group's other
+  // repairs. It lets a move to a full disk wait: an undo would free the space, and the move would begin again.
+  // It drops a replica on a removed node, which would otherwise count toward the majority for ever.
+  const isHopeless = isMoving
+    ? !cluster.nodes.get(from)?.isUp
+    : cluster.isRemoved(from);
+  if (!isHopeless) return null;
+  // The source of the move is the last voter that is leaving. Damaged replicas that left later come before it.
+  const leaving = voters.filter((host) => !hosts.includes(host));
+  return [
+    ...cluster.replace(planned, { from, to: null }),
+    ...leaving.slice(-1),
+  ];
+}
+
+function needsOf(cluster: PlannedCluster): Need[] {
+  /** For each number of replicas, the conflicts that can't be avoided. */
+  const unavoidable = new Map<number, number>();
+  const isTooClose = ({ replicas }: PlannedGroup): boolean => {
+    const conflicts = conflictsAmong(replicas);
+    if (conflicts === 0) return false;
+    const count = replicas.length;
+    let least = unavoidable.get(count);
+    if (least === undefined) {
+      least = conflictsAmong(
+        chooseNodes(cluster.available, { count, cost: () => 0 }),
+      );
+      unavoidable.set(count, least);
+    }
+    return conflicts > least;
+  };
+  const needs: Need[] = [];
+  for (const planned of cluster.groups) {
+    const need = planned.isMoving
+      ? failedMove(cluster, planned)
+      : needOf(cluster, planned, isTooClose);
+    if (need !== null && hasMajority(cluster, planned)) needs.push(need);
+  }
+  return needs;
+}
+
+/** Finds a move whose target can't complete it. The balancer then redirects or undoes the move. */
+function failedMove(
+  { nodes }: PlannedCluster,
+  planned: PlannedGroup,
+): Need | null {
+  const { hosts, voters } = planned.group;
+  const from = hosts.find((host) => {
+    if (voters.includes(host)) return false;
+    const node = nodes.get(host);
+    // A node that is down may return soon, one with a full disk may not.
+    return node === undefined || node.mustLeave ||
+      node.isUp && !node.isAvailable;
+  });
+  return from === undefined ? null : { planned, reason: "lost", from };
+}
+
+function needOf(
+  cluster: PlannedCluster,
+  planned: PlannedGroup,
+  isTooClose: (planned: PlannedGroup) => boolean,
+): Need | null {
+  const { group: { hosts, replicasWanted }, replicas } = planned;
+  const need = (reason: RepairReason, from: HostId | null): Need => ({
+    planned,
+    reason,
+    from,
+  });
+  if (replicas.length < hosts.length) {
+    const lost = hosts.filter((host) =>
+      replicas.every((node) => node.host !== host)
+    );
+    // Replicas of nodes that have a new disk or were removed come first: the others may have no node to go to.
+    const first = lost.find((host) => cluster.successorOf(host)) ??
+      lost.find((host) => cluster.isRemoved(host));
+    return need("lost", first ?? lost[0]!);
+  }
+  const dead = replicas.find(({ isUp, mustLeave }) => !isUp && mustLeave);
+  if (dead !== undefined) return need("lost", dead.host);
+  // Everything else can wait until a node that has just gone down returns.
+  if (replicas.some(({ isUp }) => !isUp)) return null;
+  const draining = replicas.find(({ mustLeave }) => mustLeave);
+  if (hosts.length > replicasWanted) {
+    return need("count", (draining ?? closest(planned)).host);
+  }
+  if (hosts.length < replicasWanted) return need("count", null);
+  if (draining !== undefined) return need("drain", draining.host);
+  return isTooClose(planned) ? need("apart", closest(planned).host) : null;
+}
+
+/** The replica with the most conflicts; a follower if possible. */
+function closest({ replicas, leader }: PlannedGroup): PlannedNode {
+  const score = (node: PlannedNode) =>
+    conflictsWith(node, replicas) + (node === leader ? 0 : 0.5);
+  return replicas.reduce((best, node) =>
+    score(node) > score(best) ? node : best
+  );
+}
+
+function hasMajority(
+  { nodes }: PlannedCluster,
+  { group: { voters } }: PlannedGroup,
+): boolean {
+  const up = voters.filter((host) => nodes.get(host)?.isUp === true).length;
+  return up * 2 > voters.length;
+}
+
+/** Returns the best node for a new replica, even if that node is busy with other copies; null if there is none. */
+function chooseTarget(
+  cluster: PlannedCluster,
+  { planned, from, reason }: Need,
+  isReady: (node: PlannedNode) => boolean,
+): PlannedNode | null {
+  const { available, evenness } = cluster;
+  const { group, replicas } = planned;
+  const others = replicas.filter(({ host }) => host !== from);
+  // Also the nodes that have lost their disk since: a group has one replica per node.
+  const taken = group.hosts.filter((host) => host !== from).map(nodeOfMember);
+  const added = amountsOn(undefined, planned);
+  const oldNode = from === null ? null : nodeOfMember(from);
+  const cost = (node: PlannedNode): number => {
+    // The node that the move should have emptied still has the data.
+    if (group.voters.includes(node.host)) return -2;
+    // The node that has lost its disk: the others have their share already.
+    if (node.nodeId === oldNode) return -1;
+    // A busy node still counts: it is better to wait for it than to break the rule.
+    return isReady(node) ? evenness.cost(node.amounts, added) : Infinity;
+  };
+  let best: PlannedNode | null = null;
+  let bestCost = Infinity;
+  const leaving = replicas.find(({ host }) => host === from);
+  let bestConflicts = reason === "apart" && leaving !== undefined
+    ? conflictsWith(leaving, others) - 1
+    : Infinity;
+  for (const node of available) {
+    if (taken.includes(node.nodeId) || node.host === from) continue;
+    const conflicts = conflictsWith(node, others);
+    if (conflicts > bestConflicts) continue;
+    const nodeCost = cost(node);
+    if (conflicts === bestConflicts && nodeCost >= bestCost) continue;
+    best = node;
+    bestCost = nodeCost;
+    bestConflicts = conflicts;
+  }
+  // A draining node keeps the replicas that no other node can take, even if it has lost its disk.
+  if (from !== null) best ??= cluster.successorOf(from) ?? null;
+  return best;
+}

@@ -1,0 +1,174 @@
+/**
+ * Where the replicas of a group may be: never two on one machine or in one zone, while the cluster
+ * has enough machines and zones.
+ *
+ * If it has fewer, the replicas are spread as evenly as possible. On three nodes of one laptop, each
+ * node has a replica. Two replicas of a group never share a node, so on two nodes a group has two.
+ *
+ * A zone can be anything that fails as a whole, such as a rack. A machine belongs to one zone, or to
+ * none.
+ *
+ * @module
+ */
+
+import type { HostId } from "../../store/catalogue.ts";
+import {
+  type ClusterState,
+  type NodeLocation,
+  PlannedCluster,
+  type PlannedNode,
+} from "./planned_cluster.ts";
+import { PROMOTION_LAG_MAX } from "../../replicate/leader.ts";
+import { isJoint, membersOf } from "../../replicate/members.ts";
+import type { ConfigurationChange, MemberId } from "../../replicate/message.ts";
+import type { Replica } from "../../replicate.ts";
+
+/** Groups have at most seven replicas, so 21 pairs: one shared machine outweighs all shared zones. */
+const MACHINE_CONFLICT = 100;
+const ZONE_CONFLICT = 1;
+
+/** How badly two replicas of a group on these nodes would break the rule; 0 if they wouldn't. */
+function conflict(a: NodeLocation, b: NodeLocation): number {
+  return (a.machine === b.machine ? MACHINE_CONFLICT : 0) +
+    (a.zone !== null && a.zone === b.zone ? ZONE_CONFLICT : 0);
+}
+
+/** How badly a replica on this node would break the rule, given the nodes of the other replicas. */
+export function conflictsWith(
+  node: NodeLocation,
+  others: readonly NodeLocation[],
+): number {
+  let conflicts = 0;
+  for (const other of others) {
+    if (other !== node) conflicts += conflict(node, other);
+  }
+  return conflicts;
+}
+
+/** How much more conflicts a group has after a replica moves; negative if it has less. */
+export function addedConflicts(
+  nodes: readonly NodeLocation[],
+  { from, to }: { from: NodeLocation; to: NodeLocation },
+): number {
+  return conflictsWith(to, nodes) - conflict(to, from) -
+    conflictsWith(from, nodes);
+}
+
+/** How badly these nodes of one group break the rule together. */
+export function conflictsAmong(nodes: readonly NodeLocation[]): number {
+  let twice = 0;
+  for (const node of nodes) twice += conflictsWith(node, nodes);
+  return twice / 2;
+}
+
+/**
+ * Chooses nodes for the replicas of one group. Of the nodes that break the rule least, it takes the
+ * one with the lowest `cost`. Returns fewer nodes only if there aren't enough.
+ *
+ * Taking the best node at each step gives the best set, because machines are nested in zones.
+ */
+export function chooseNodes<T extends NodeLocation>(
+  nodes: readonly T[],
+  { count, cost }: { count: number; cost: (node: T) => number },
+): T[] {
+  const chosen: T[] = [];
+  while (chosen.length < count) {
+    let best: T | null = null;
+    let bestConflicts = Infinity;
+    let bestCost = Infinity;
+    for (const node of nodes) {
+      if (chosen.includes(node)) continue;
+      const conflicts = conflictsWith(node, chosen);
+      if (conflicts > bestConflicts) continue;
+      const nodeCost = cost(node);
+      if (conflicts === bestConflicts && nodeCost >= bestCost) continue;
+      best = node;
+      bestConflicts = conflicts;
+      bestCost = nodeCost;
+    }
+    if (best === null) break;
+    chosen.push(best);
+  }
+  return chosen;
+}
+
+// ---------------------------------------------------------------- new groups
+
+// Chooses the nodes for the groups of a new database.
+//
+// Nobody knows yet which of its shards will be busy, so each node gets the same number of them. Where
+// that leaves a choice, the nodes with the least to do get more.
+
+/**
+ * Returns the hosts of each new group. The first is the one that should become the leader. If the
+ * cluster has fewer nodes than `replicas`, the groups have fewer, and the balancer adds the others
+ * when there are more nodes.
+ */
+export function placeNewGroups(
+  state: ClusterState,
+  { groups, replicas }: { groups: number; replicas: number },
+): HostId[][] {
+  const { available, evenness } = new PlannedCluster(state, {
+    replaceAfterMs: Infinity,
+  });
+  /** Below 1, so that it only decides between nodes with equally many new replicas. */
+  const fullness = new Map<PlannedNode, number>();
+  for (const node of available) {
+    const sum = evenness.fullness(node.amounts);
+    fullness.set(node, sum / (1 + sum));
+  }
+  const members = new Map(fullness);
+  const leaders = new Map(fullness);
+  const costIn = (counts: Map<PlannedNode, number>) => (node: PlannedNode) =>
+    counts.get(node) ?? 0;
+  return Array.from({ length: groups }, () => {
+    const chosen = chooseNodes(available, {
+      count: replicas,
+      cost: costIn(members),
+    });
+    const cost = costIn(leaders);
+    chosen.sort((a, b) => cost(a) - cost(b));
+    for (const [at, node] of chosen.entries()) {
+      members.set(node, costIn(members)(node) + 1);
+      if (at === 0) leaders.set(node, cost(node) + 1);
+    }
+    return chosen.map(({ host }) => host);
+  });
+}
+
+// ------------------------------------------------------------------ changes of members
+// Moves a group to the replicas that the catalogue wants: computes the next change of its members,
+// which its leader then proposes.
+//
+// ```text
+//   {a b c}  ── d instead of c ──▶  {a b c}, learner d  ── d has the log ──▶  {a b d}
+// ```
+//
+// The old replica stays until the new one can replace it, so the group never has fewer copies than
+// before.
+
+type Leader = Pick<Replica, "configuration" | "lastIndex" | "progress">;
+
+/** Null if the group has the wanted members, or if the leader must wait. */
+export function placementChange(
+  leader: Leader,
+  wanted: readonly MemberId[],
+): ConfigurationChange | null {
+  const { configuration, lastIndex } = leader;
+  if (isJoint(configuration)) return null;
+  const members = membersOf(configuration);
+  const missing = wanted.filter((id) => !members.includes(id));
+  // Held: otherwise, the leader would promote them before it can remove the old ones.
+  if (missing.length > 0) return { addLearners: missing, hold: missing };
+  const followers = leader.progress();
+  const learners = wanted.filter((id) => configuration.learners.includes(id));
+  const promote = learners.filter((id) =>
+    (followers.get(id)?.match ?? 0) >=
+      Math.max(1, lastIndex - PROMOTION_LAG_MAX)
+  );
+  const remove = members.filter((id) => !wanted.includes(id));
+  // If the change removes members, the leader waits for all learners. Otherwise, it promotes each when it is ready.
+  if (promote.length < learners.length && remove.length > 0) return null;
+  if (promote.length + remove.length === 0) return null;
+  return { promote, remove };
+}

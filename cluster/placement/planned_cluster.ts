@@ -1,0 +1,366 @@
+/**
+ * The cluster as it will be when all moves are complete, those in progress and those that the
+ * balancer has just decided. So the balancer doesn't send everything to the same empty node.
+ *
+ * @module
+ */
+
+import { assert } from "../../base/errors.ts";
+import { MIB } from "../../base/limits.ts";
+import { nodeOfMember } from "../peer/identity.ts";
+import type { GroupId, HostId } from "../../store/catalogue.ts";
+
+/** What a copy counts at least: it also costs files, syncs and membership changes. */
+const SMALL_COPY_BYTES = MIB;
+/** What it counts at most, so that one huge replica doesn't hold up all other repairs. */
+export const LARGE_COPY_BYTES = 32 * MIB;
+
+/** Where a node runs. */
+export interface NodeLocation {
+  /** The node's member id in the group `default`. */
+  readonly host: HostId;
+  readonly machine: string;
+  readonly zone: string | null;
+}
+
+export interface ClusterState {
+  /** Log time. */
+  readonly timeMs: number;
+  /** The members of `default`. A replica on any other host has lost its disk. */
+  readonly nodes: readonly BalancerNode[];
+  /** All groups except `default`. */
+  readonly groups: readonly BalancerGroup[];
+}
+
+/** A node with its groups. */
+export interface PlannedNode extends NodeLocation {
+  /** The same for all hosts that the node has been. */
+  readonly nodeId: string;
+  readonly isUp: boolean;
+  /** True if the node is up, and its disk isn't full. */
+  readonly canStore: boolean;
+  /** True if the node can store replicas and isn't draining, so the balancer may give it more. */
+  readonly isAvailable: boolean;
+  /** True if the node must lose its replicas: it has been down for long, or is draining. */
+  readonly mustLeave: boolean;
+  readonly amounts: [number, number, number, number];
+  readonly groups: PlannedGroup[];
+  /** Replicas that are being copied to this node. */
+  incoming: number;
+  /** What they count against the limits, see {@linkcode copyBytesOf}. */
+  incomingBytes: number;
+}
+
+/** A group with its nodes. */
+export interface PlannedGroup {
+  readonly group: BalancerGroup;
+  /** In the order of `group.hosts`, without hosts that have lost their disk. */
+  readonly replicas: readonly PlannedNode[];
+  readonly leader: PlannedNode | null;
+  /** True while the group may have other members than the catalogue wants. */
+  readonly isMoving: boolean;
+  /** True if the balancer must leave the group alone for now, or has just decided to change it. */
+  isFixed: boolean;
+}
+
+export interface PlannedClusterOptions {
+  readonly replaceAfterMs: number;
+}
+
+export class PlannedCluster {
+  readonly nodes: ReadonlyMap<HostId, PlannedNode>;
+  /** The nodes that can get replicas. */
+  readonly available: readonly PlannedNode[];
+  readonly groups: readonly PlannedGroup[];
+  readonly evenness: Evenness;
+  /** Replicas that are being copied. */
+  copies = 0;
+  copyBytes = 0;
+
+  constructor(
+    { nodes, groups, timeMs }: ClusterState,
+    { replaceAfterMs }: PlannedClusterOptions,
+  ) {
+    this.nodes = new Map(nodes.map((node) => {
+      const { host, machine, zone, downSinceMs, isDraining } = node;
+      const isUp = downSinceMs === null;
+      const canStore = isUp && !node.isDiskFull;
+      const planned: PlannedNode = {
+        ...{ host, machine, zone, isUp, canStore },
+        nodeId: nodeOfMember(host),
+        isAvailable: canStore && !isDraining,
+        mustLeave: isDraining || !isUp && timeMs - downSinceMs > replaceAfterMs,
+        amounts: [0, 0, 0, 0],
+        groups: [],
+        incoming: 0,
+        incomingBytes: 0,
+      };
+      return [host, planned];
+    }));
+    this.available = [...this.nodes.values()]
+      .filter(({ isAvailable }) => isAvailable);
+    this.groups = groups.map((group) => this.#add(group));
+    this.evenness = new Evenness(this.available.map(({ amounts }) => amounts));
+  }
+
+  #add(group: BalancerGroup): PlannedGroup {
+    const replicas: PlannedNode[] = [];
+    for (const host of group.hosts) {
+      const node = this.nodes.get(host);
+      if (node !== undefined) replicas.push(node);
+    }
+    const leader = group.leader === null
+      ? null
+      : this.nodes.get(group.leader) ?? null;
+    const isMoving = group.hasFormer || !isSame(group.hosts, group.voters);
+    const isFixed = false;
+    const planned = { group, replicas, leader, isMoving, isFixed };
+    for (const node of replicas) {
+      add(node, amountsOn(node, planned));
+      node.groups.push(planned);
+    }
+    if (isMoving) this.#countCopy(planned);
+    return planned;
+  }
+
+  /** Returns the same node with a new data directory, if it can store replicas, even while it is draining. */
+  successorOf(host: HostId): PlannedNode | undefined {
+    const nodeId = nodeOfMember(host);
+    return this.nodes.values().find((node) =>
+      node.nodeId === nodeId && node.host !== host && node.canStore
+    );
+  }
+
+  /** True if the host's node has left the cluster, and hasn't returned with a new data directory. */
+  isRemoved(host: HostId): boolean {
+    const nodeId = nodeOfMember(host);
+    return this.nodes.values().every((node) => node.nodeId !== nodeId);
+  }
+
+  /** A copy to a node that is down doesn't use anything. */
+  #countCopy({ group, replicas }: PlannedGroup): void {
+    for (const node of replicas) {
+      if (!node.isUp || group.voters.includes(node.host)) continue;
+      this.#addCopy(group, node);
+    }
+  }
+
+  #addCopy(group: BalancerGroup, node: PlannedNode): void {
+    node.incoming++;
+    node.incomingBytes += copyBytesOf(group);
+    this.copies++;
+    this.copyBytes += copyBytesOf(group);
+  }
+
+  /**
+   * Replaces one replica of a group, and returns the hosts of the group's new replicas. Without
+   * `from`, the group gets one more; without `to`, one less. `from` may be a host that has lost its
+   * disk.
+   */
+  replace(
+    planned: PlannedGroup,
+    { from, to }: { from: HostId | null; to: PlannedNode | null },
+  ): HostId[] {
+    const { group } = planned;
+    const old = from === null ? undefined : this.nodes.get(from);
+    // A leader that leaves hands over to the replica that replaces it.
+    const moved = amountsOn(old, planned);
+    if (old !== undefined) remove(old, moved);
+    if (to !== null) {
+      add(to, moved);
+      this.#addCopy(group, to);
+    }
+    planned.isFixed = true;
+    const hosts = group.hosts.filter((host) => host !== from);
+    if (to !== null) {
+      assert(!hosts.includes(to.host), `${group.id} is on ${to.host} already`);
+      hosts.push(to.host);
+    }
+    return hosts;
+  }
+
+  /** Transfers the leadership of a group. */
+  transfer(planned: PlannedGroup, to: PlannedNode): void {
+    const moved = leadershipAmounts(planned);
+    if (planned.leader !== null) remove(planned.leader, moved);
+    add(to, moved);
+    planned.isFixed = true;
+  }
+}
+
+/** What a group costs the node of one of its replicas; for a new replica, `node` is undefined. */
+export function amountsOn(
+  node: PlannedNode | undefined,
+  { group, leader }: PlannedGroup,
+): Amounts {
+  return node !== undefined && node === leader
+    ? [group.leaderLoad, group.bytes, 1, 1]
+    : [group.followerLoad, group.bytes, 1, 0];
+}
+
+/** What a group's leader costs its node more than a follower. */
+export function leadershipAmounts({ group }: PlannedGroup): Amounts {
+  return [group.leaderLoad - group.followerLoad, 0, 0, 1];
+}
+
+/** A group whose size hasn't been reported yet may be large. */
+function copyBytesOf({ bytes }: BalancerGroup): number {
+  if (bytes === 0) return LARGE_COPY_BYTES;
+  return Math.min(Math.max(bytes, SMALL_COPY_BYTES), LARGE_COPY_BYTES);
+}
+
+/** Compares the hosts of two sets of replicas. */
+function isSame(a: readonly HostId[], b: readonly HostId[]): boolean {
+  return a.length === b.length && a.every((host) => b.includes(host));
+}
+
+function add({ amounts }: PlannedNode, added: Amounts): void {
+  for (let at = 0; at < amounts.length; at++) amounts[at]! += added[at]!;
+}
+
+function remove({ amounts }: PlannedNode, removed: Amounts): void {
+  for (let at = 0; at < amounts.length; at++) amounts[at]! -= removed[at]!;
+}
+
+// ---------------------------------------------------------------- evenness
+
+// What each node has to do and to store, and how much more even it would get if a replica moved.
+//
+// The balancer compares nodes by four measures: load, bytes, replicas and leaders. The last two
+// matter for groups that are idle now and could be busy later. A measure is _even_ if all nodes have
+// the mean. The sum of the squared distances from the mean, over all nodes and measures, says how
+// uneven the cluster is. Each move of the balancer lowers it by a minimum amount, so a series of
+// moves can't return to where it began.
+//
+// A node's load is the sum over its groups, so a move changes it at once, while a measurement of the
+// node itself would follow late and cause further moves.
+
+/** A node, as the leader of `default` knows it. */
+export interface BalancerNode extends NodeLocation {
+  /** Log time since when the node is unreachable, or null if it is up. */
+  readonly downSinceMs: number | null;
+  readonly isDraining: boolean;
+  /** The node stores what it has, but accepts no more replicas. */
+  readonly isDiskFull: boolean;
+}
+
+/** A group, as the catalogue places it and its leader reports it. */
+export interface BalancerGroup {
+  readonly id: GroupId;
+  /** The hosts where the catalogue wants the replicas. */
+  readonly hosts: readonly HostId[];
+  /** The hosts of the voters that the group has now. They differ from `hosts` during a move. */
+  readonly voters: readonly HostId[];
+  /** True while the catalogue lists former replicas, which the group's leader may not have removed yet. */
+  readonly hasFormer?: boolean;
+  /** How many replicas the group should have: 3 or 5. */
+  readonly replicasWanted: number;
+  /** The leader's host, or null while there is none. */
+  readonly leader: HostId | null;
+  /**
+   * CPU seconds per second that the group costs its leader's node, averaged over a window. After a
+   * leader change, this is the former leader's value until the new leader has a whole window.
+   */
+  readonly leaderLoad: number;
+  /** The same for the node of each follower. */
+  readonly followerLoad: number;
+  /** The size of one replica. */
+  readonly bytes: number;
+}
+
+interface Measure {
+  /** How much the measure counts, compared with the others. */
+  readonly weight: number;
+  /** If the mean is lower than this, differences are relative to this instead: they don't matter. */
+  readonly unitMin: number;
+  /** A node is uneven if it differs from the mean by this share of the mean, */
+  readonly shareMin: number;
+  /** and by this amount: with 4 replicas on 3 nodes, a node with 2 isn't uneven. */
+  readonly amountMin: number;
+}
+
+const MEASURES: readonly Measure[] = [
+  /* load     */ { weight: 1, unitMin: 0.1, shareMin: 0.1, amountMin: 0 },
+  /* bytes    */
+  { weight: 0.5, unitMin: 256 * MIB, shareMin: 0.2, amountMin: 0 },
+  /* replicas */ { weight: 0.1, unitMin: 1, shareMin: 0.1, amountMin: 0.99 },
+  /* leaders  */ { weight: 0.1, unitMin: 1, shareMin: 0.1, amountMin: 0.99 },
+];
+
+/** An amount for each of {@linkcode MEASURES}. */
+export type Amounts = readonly [
+  load: number,
+  bytes: number,
+  replicas: number,
+  leaders: number,
+];
+
+/** The mean of each measure, and with it the scale on which nodes are compared. */
+export class Evenness {
+  readonly #means: readonly number[];
+  readonly #units: readonly number[];
+  /** What a difference counts, by measure: the weight, divided by the square of the unit. */
+  readonly #factors: readonly number[];
+  /** What each unit of a move must gain at least. */
+  readonly #margins: readonly number[];
+
+  constructor(nodes: readonly Amounts[]) {
+    const count = Math.max(1, nodes.length);
+    this.#means = MEASURES.map((_, at) =>
+      nodes.reduce((sum, amounts) => sum + amounts[at]!, 0) / count
+    );
+    this.#units = MEASURES.map(({ unitMin }, at) =>
+      Math.max(this.#means[at]!, unitMin)
+    );
+    this.#factors = MEASURES.map(({ weight }, at) =>
+      weight / this.#units[at]! ** 2
+    );
+    // Without a margin, two nodes could exchange their roles again and again.
+    this.#margins = MEASURES.map(({ weight, shareMin }, at) =>
+      weight * shareMin / 2 / this.#units[at]!
+    );
+  }
+
+  /**
+   * How far a node is from the mean, as a share of it, in the measure in which it is farthest. 0 if
+   * all measures are close enough.
+   */
+  distance(node: Amounts): number {
+    let farthest = 0;
+    for (const [at, { shareMin, amountMin }] of MEASURES.entries()) {
+      const difference = Math.abs(node[at]! - this.#means[at]!);
+      const share = difference / this.#units[at]!;
+      if (difference < amountMin || share < shareMin) continue;
+      farthest = Math.max(farthest, share);
+    }
+    return farthest;
+  }
+
+  /** How much more even two nodes get if `moved` goes from one to the other; negative if less. */
+  gain(from: Amounts, to: Amounts, moved: Amounts): number {
+    let gain = 0;
+    for (let at = 0; at < moved.length; at++) {
+      const amount = moved[at]!;
+      gain += this.#factors[at]! * amount * (from[at]! - to[at]! - amount) -
+        this.#margins[at]! * Math.abs(amount);
+    }
+    return gain;
+  }
+
+  /** How much less even the cluster gets if `added` comes to a node. */
+  cost(node: Amounts, added: Amounts): number {
+    return added.reduce(
+      (sum, amount, at) =>
+        sum + this.#factors[at]! * amount * (2 * node[at]! + amount),
+      0,
+    );
+  }
+
+  /** How much a node has to do and to store, where 1 in each measure is the mean. */
+  fullness(node: Amounts): number {
+    return MEASURES.reduce(
+      (sum, { weight }, at) => sum + weight * node[at]! / this.#units[at]!,
+      0,
+    );
+  }
+}

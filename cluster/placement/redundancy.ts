@@ -1,0 +1,359 @@
+/**
+ * Counts the replicas that each group can rely on, and answers three questions with the result:
+ *
+ * - How many more nodes may fail before some group loses its majority?
+ * - May a member of `default` be removed or replaced? Its data directory is never accepted again.
+ * - Does a node that has just started still wait for replicas?
+ *
+ * A replica counts if its node runs with the same data directory, and has reported that the replica
+ * votes. Every node reports to every other one, so all nodes can answer, also right after an election.
+ * A report names the epoch of the catalogue that it is about, and ends with the connection: it never
+ * vouches for a newer replica, or for a process that has since restarted.
+ *
+ * @module
+ */
+
+import type { Configuration } from "../../replicate/message.ts";
+import { isInvited, isRejoined, nodeOfMember } from "../peer/identity.ts";
+import { futureMembersOf } from "../../replicate/members.ts";
+import {
+  type CatalogueReader,
+  DEFAULT,
+  epochOf,
+  type GroupId,
+  type GroupPlacement,
+  type HostId,
+  type PlacedReplica,
+} from "../../store/catalogue.ts";
+
+/** A connected node that sends no report for this long has a version that doesn't send any. */
+const SILENT_TICKS_MAX = 100;
+
+/** What a node says about its own replicas. */
+export interface ReplicaReport {
+  /** The epoch of the node's catalogue. */
+  readonly epoch: number;
+  /** Groups whose replica is opening, damaged, still copying the data, or has wrong data. */
+  readonly notVoting: ReadonlySet<GroupId>;
+}
+
+/** The database or shard that can lose the fewest nodes. */
+export interface WeakestGroup {
+  /** Such as `orders` or `events#12`. */
+  readonly name: string;
+  /** How many nodes it can lose before it refuses writes; negative if it already does. */
+  readonly spareReplicas: number;
+}
+
+/** The available replicas of one group. */
+export interface GroupHealth {
+  /** The nodes whose replica is down, lost, damaged or still opening. */
+  readonly unavailable: readonly string[];
+  readonly lacksMajority: boolean;
+}
+
+export interface RedundancyOptions {
+  /** This node's member id in `default`. */
+  readonly host: HostId;
+  /** The group `default`. */
+  readonly main: {
+    readonly ticks: number;
+    readonly core: { readonly configuration: Configuration };
+    readonly store: { readonly catalogue: CatalogueReader };
+  };
+  /** True if the node runs with the data directory of this host, and is connected. */
+  readonly isUp: (host: HostId) => boolean;
+  /** Whether this node's replica of a group votes, and has the right data. */
+  readonly votesIn: (group: GroupId) => boolean;
+}
+
+export class Redundancy {
+  readonly #options: RedundancyOptions;
+  /** The running members of `default`. */
+  readonly #running = new Map<
+    HostId,
+    { readonly sinceTick: number; report: ReplicaReport | null }
+  >();
+  /** Groups in which {@linkcode awaitedGroups} has found this node's replica without a vote. */
+  readonly #awaited = new Set<GroupId>();
+  /** {@linkcode weakest} visits all groups, so it is kept until the catalogue, the members or a node change. */
+  #cached:
+    | {
+      readonly epoch: number;
+      readonly configuration: Configuration;
+      readonly weakest: WeakestGroup | null;
+      isReplicated?: boolean;
+    }
+    | null = null;
+
+  constructor(options: RedundancyOptions) {
+    this.#options = options;
+  }
+
+  /** Call on every tick. Returns true if a node has connected, which then needs a report. */
+  tick(): boolean {
+    const { main: { ticks, core }, isUp } = this.#options;
+    for (const [host, { sinceTick, report }] of this.#running) {
+      if (!isUp(host)) this.#running.delete(host);
+      else if (report || ticks - sinceTick > 2 * SILENT_TICKS_MAX) continue;
+      this.#cached = null;
+    }
+    const connected = futureMembersOf(core.configuration)
+      .filter((host) => !this.#running.has(host) && isUp(host));
+    for (const host of connected) {
+      this.#running.set(host, { sinceTick: ticks, report: null });
+    }
+    return connected.length > 0;
+  }
+
+  /** Takes the report of a node, also of this one. Returns true if it differs from the last one. */
+  receive(from: HostId, report: ReplicaReport): boolean {
+    const { main, isUp } = this.#options;
+    const last = this.#running.get(from)?.report;
+    const isSame = last?.epoch === report.epoch &&
+      last.notVoting.symmetricDifference(report.notVoting).size === 0;
+    if (isSame || !isUp(from)) return false;
+    this.#running.set(from, { sinceTick: main.ticks, report });
+    this.#cached = null;
+    return true;
+  }
+
+  get ownReport(): ReplicaReport {
+    const { host, votesIn } = this.#options;
+    const placed = this.#catalogue.groupsOf(host).map(({ id }) => id);
+    const notVoting = [DEFAULT, ...placed].filter((id) => !votesIn(id));
+    return { epoch: this.#catalogue.epoch, notVoting: new Set(notVoting) };
+  }
+
+  /** Of the groups other than `default`; null if there are none. */
+  get weakest(): WeakestGroup | null {
+    const { epoch } = this.#catalogue;
+    const { configuration } = this.#options.main.core;
+    if (
+      this.#cached?.epoch !== epoch ||
+      this.#cached.configuration !== configuration
+    ) {
+      this.#cached = { epoch, configuration, weakest: this.#findWeakest() };
+    }
+    return this.#cached.weakest;
+  }
+
+  #findWeakest(): WeakestGroup | null {
+    let weakest: GroupId | null = null;
+    let spareReplicas = Infinity;
+    for (const group of this.#catalogue.groups()) {
+      // Until the reports are in, no node may be stopped, but there is no reason for an alarm either.
+      const known = this.#spare(group);
+      const spare = known >= 0
+        ? known
+        : Math.min(0, this.#spare(group, { unknown: true }));
+      if (spare < spareReplicas) [weakest, spareReplicas] = [group.id, spare];
+    }
+    if (weakest === null) return null;
+    return { name: this.nameOf(weakest), spareReplicas };
+  }
+
+  /**
+   * True if waiting makes the stop of a node no safer: every group can lose one, or has all the replicas
+   * that its settings and the number of nodes allow.
+   */
+  get isReplicated(): boolean {
+    if ((this.weakest?.spareReplicas ?? 1) > 0) return true;
+    return this.#cached!.isReplicated ??= this.#catalogue.groups()
+      .every((group) => this.#spare(group) > 0 || this.#isComplete(group));
+  }
+
+  #isComplete(group: GroupPlacement): boolean {
+    const nodes = futureMembersOf(this.#options.main.core.configuration).filter(
+      (host) => !isInvited(host),
+    );
+    const wanted = this.#catalogue.database(group.database)!.replicas;
+    // With one or two replicas, a majority is all of them.
+    const count = group.replicas.length;
+    return count < 3 && count >= Math.min(wanted, nodes.length) &&
+      group.former.length === 0 && this.#spare(group) === 0;
+  }
+
+  /** Replicas count as available until a report or a lost connection shows otherwise. */
+  healthOf(group: GroupPlacement): GroupHealth {
+    const unavailable = [...group.replicas, ...group.former].filter(
+      (replica) => {
+        const { host } = replica;
+        // A replica that is part of a move doesn't vote at its beginning or its end.
+        return isIncoming(replica, group) || group.former.includes(replica)
+          ? !this.#options.isUp(host)
+          : this.#votes(group.id, { host, epoch: epochOf(replica) }) === false;
+      },
+    ).map(({ host }) => nodeOfMember(host));
+    return {
+      unavailable: [...new Set(unavailable)],
+      lacksMajority: unavailable.length > 0 &&
+        this.#spare(group, { unknown: true }) < 0,
+    };
+  }
+
+  /** How many nodes may fail before any group refuses writes; negative if one already does. */
+  get failuresTolerated(): number {
+    const { voters, votersOutgoing } = this.#options.main.core.configuration;
+    const sets = [voters, votersOutgoing].filter(({ length }) => length > 0);
+    return Math.min(
+      spareOf(sets, (host) => this.#votes(DEFAULT, { host }) ?? true),
+      this.weakest?.spareReplicas ?? Infinity,
+    );
+  }
+
+  /** Why the cluster can't do without the data of these hosts; null if it can. */
+  refusalToRemove(
+    hosts: readonly HostId[],
+  ): { reason: string; isBusy: boolean } | null {
+    const endangered = hosts.flatMap((host) => this.#catalogue.groupsOf(host))
+      .filter((group) => this.#spare(group, { without: hosts }) < 0);
+    const [first] = endangered;
+    if (first === undefined) return null;
+    const nodes = hosts.map(nodeOfMember).join(", ");
+    const names = this.namesOf(endangered.map(({ id }) => id));
+    const stays = ({ host }: PlacedReplica) =>
+      this.#options.isUp(host) && !hosts.includes(host);
+    return {
+      reason:
+        `${names} would have no majority without the data directory that ${nodes} has had so far. ` +
+        `Keep that directory. Start the nodes that are down, or run ${nodes} with it until ` +
+        "`dkv status --wait` returns or the node is drained. If that directory is damaged or lost, save " +
+        "what is left in it, or on a stopped node, with `dkv backup FILE --data DIR`. Only then run " +
+        `\`dkv database del ${first.database}\` and \`dkv restore FILE --database ${first.database}\``,
+      // The replicas run, so their reports or the end of a move may change the answer.
+      isBusy: endangered.every(({ replicas }) =>
+        spareOf([replicas], stays) >= 0
+      ),
+    };
+  }
+
+  /** True if a majority of a group votes without this node's replica. */
+  mayLeave(group: GroupPlacement): boolean {
+    return this.#spare(group, { without: [this.#options.host] }) >= 0;
+  }
+
+  /** Why a node must not start over with an empty data directory; empty if it may. */
+  refusalToReplace(nodeId: string): string {
+    const hosts = futureMembersOf(this.#options.main.core.configuration).filter(
+      (host) => nodeOfMember(host) === nodeId,
+    );
+    return this.refusalToRemove(hosts)?.reason ?? "";
+  }
+
+  /**
+   * The groups that a node waits for after its start, until it is ready: an operator takes that as the
+   * signal to stop the next node. Groups that can't be repaired aren't among them, since they would keep
+   * all nodes from serving the other databases.
+   */
+  awaitedGroups(): GroupId[] {
+    const members = futureMembersOf(this.#options.main.core.configuration);
+    const hasDisk = ({ host }: PlacedReplica) => members.includes(host);
+    return this.#catalogue.groups()
+      .filter((group) => this.#awaits(group, hasDisk)).map(({ id }) => id);
+  }
+
+  #awaits(
+    group: GroupPlacement,
+    hasDisk: (one: PlacedReplica) => boolean,
+  ): boolean {
+    const { host, isUp, votesIn } = this.#options;
+    const { id, replicas, former, database } = group;
+    const node = nodeOfMember(host);
+    const isPredecessor = (one: PlacedReplica) =>
+      one.host !== host && nodeOfMember(one.host) === node;
+    // A replacement also waits while nodes are down: the next disk may have the last copy.
+    if (replicas.some(isPredecessor) || former.some(isPredecessor)) {
+      return spareOf(voterSetsOf(group), hasDisk) >= 0;
+    }
+    if (votesIn(id) || this.#spare(group, { unknown: true }) < 0) return false;
+    const isOwn = (one: PlacedReplica) => one.host === host;
+    if (replicas.some(isOwn) || former.some(isOwn)) this.#awaited.add(id);
+    if (replicas.some(isOwn)) {
+      // In an ordinary move, the old replica votes until the new one does.
+      return former.length === 0 || !former.every((one) => isUp(one.host));
+    }
+    // The balancer is about to give the group another replica, perhaps on this node.
+    const wanted = this.#catalogue.database(database)!.replicas;
+    return replicas.filter(hasDisk).length < wanted &&
+      replicas.every((one) => !hasDisk(one) || isUp(one.host)) &&
+      (isRejoined(host) || this.#awaited.has(id)) &&
+      !this.#catalogue.isDraining(node);
+  }
+
+  /** The database or shard of a group: `orders`, `events#12`. */
+  nameOf(id: GroupId): string {
+    const name = this.#catalogue.group(id)?.database ?? id;
+    const database = this.#catalogue.database(name);
+    if (!database?.isSharded) return name;
+    return `${name}#${database.groups.indexOf(id)}`;
+  }
+
+  /** `orders`, `events#0 and 63 more`. */
+  namesOf([first = "", ...others]: readonly GroupId[]): string {
+    const more = others.length === 0 ? "" : ` and ${others.length} more`;
+    return this.nameOf(first) + more;
+  }
+
+  get #catalogue(): CatalogueReader {
+    return this.#options.main.store.catalogue;
+  }
+
+  /** `unknown`: whether to count the replicas that no report covers yet. */
+  #spare(
+    group: GroupPlacement,
+    { without = [], unknown = false }: {
+      without?: readonly HostId[];
+      unknown?: boolean;
+    } = {},
+  ): number {
+    return spareOf(voterSetsOf(group), (replica) => {
+      const { host } = replica;
+      if (without.includes(host)) return false;
+      // The group needs the vote of an incoming replica only once that has the data.
+      if (isIncoming(replica, group)) return this.#options.isUp(host);
+      const epoch = epochOf(replica);
+      return this.#votes(group.id, { host, epoch }) ?? unknown;
+    });
+  }
+
+  /** Whether a replica that was placed in `epoch` votes; null if no report covers it yet. */
+  #votes(
+    group: GroupId,
+    { host, epoch = 0 }: { host: HostId; epoch?: number },
+  ): boolean | null {
+    const { host: own, main, isUp, votesIn } = this.#options;
+    if (!isUp(host)) return false;
+    if (host === own) return votesIn(group);
+    const { sinceTick = main.ticks, report } = this.#running.get(host) ?? {};
+    if (!report) return main.ticks - sinceTick > SILENT_TICKS_MAX || null;
+    return report.epoch < epoch ? null : !report.notVoting.has(group);
+  }
+}
+
+/** True for a replica that takes the place of another one in a move that isn't complete. */
+function isIncoming(replica: PlacedReplica, group: GroupPlacement): boolean {
+  return group.former.length > 0 && epochOf(replica) === group.epoch;
+}
+
+/**
+ * The sets of voters that a group may have. Only its leader knows how far a move has come, so each of
+ * them needs a majority. If a move was redirected, any of the former replicas may hold the seat.
+ */
+function voterSetsOf(group: GroupPlacement): (readonly PlacedReplica[])[] {
+  const { replicas, former } = group;
+  const staying = replicas.filter((one) => !isIncoming(one, group));
+  return [replicas, ...former.map((one) => [...staying, one])];
+}
+
+/** How many more voters count than a majority needs, in the set that has the fewest to spare. */
+function spareOf<Voter>(
+  sets: readonly (readonly Voter[])[],
+  counts: (voter: Voter) => boolean,
+): number {
+  return Math.min(
+    ...sets.map((voters) =>
+      voters.filter(counts).length - Math.floor(voters.length / 2) - 1
+    ),
+  );
+}

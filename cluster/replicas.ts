@@ -1,0 +1,555 @@
+/**
+ * All replicas of a node, with one way to open, verify, load and remove them. `default` opens first,
+ * because its catalogue says which other replicas belong here.
+ *
+ * ```text
+ *   opening ── keys loaded in steps ──▶ running ── left its group ──▶ deleted
+ *      └────────────▶ damaged ◀────────────┘
+ *                        └── left its group ──▶ set aside; the balancer places a new replica
+ * ```
+ *
+ * Invariant: a replica that may have lost a vote or an entry never runs again under its id. So the node
+ * remembers on disk which replicas it has created, and a damaged one stays silent, like one that has
+ * crashed, until a majority has removed it from its group. Until then, its file may be the last copy.
+ *
+ * @module
+ */
+
+import { GroupBudgets } from "../base/resources.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import type { ReplicaFiles } from "./disk/data_directory.ts";
+import { corruptError, NodeDamageError } from "./disk/errors.ts";
+import type {
+  ReplicaStorage,
+  ReplicaStorageOptions,
+} from "./disk/replica_storage.ts";
+import type { Group } from "./group/group.ts";
+import { simpleConfiguration } from "../replicate/members.ts";
+import type { Configuration, MemberId, Message } from "../replicate/message.ts";
+import {
+  DEFAULT,
+  epochOf,
+  type GroupId,
+  type GroupPlacement,
+  type PlacedReplica,
+} from "../store/catalogue.ts";
+import { KeyLoader } from "../store/index/key_loader.ts";
+import type { UserDirectory } from "../store/users.ts";
+import {
+  FAST,
+  FRUGAL,
+  HostedReplica,
+  type HostedReplicaOptions,
+  type ReplicaContext,
+} from "./hosted_replica.ts";
+import { changeCatalogue, Moves } from "./moves.ts";
+
+/** How often a damaged replica asks to leave its group. */
+const LEAVE_TICKS = 10;
+
+export interface ReplicasOptions {
+  /** This node's member id in `default`. */
+  readonly host: MemberId;
+  /** The members with which `default` began. */
+  readonly bootstrap: Configuration;
+  /** See {@linkcode GroupOptions}. */
+  readonly tokenSecret: string;
+  /** For messages. */
+  readonly directory: string;
+  /** See {@linkcode Redundancy.mayLeave}. */
+  readonly mayLeave: (group: GroupPlacement) => boolean;
+  /** Called when the node must stop. */
+  readonly onFailure: (error: unknown) => void;
+}
+
+/** Is told which replicas run on this node. */
+export interface ReplicaObserver {
+  opened(replica: HostedReplica): void;
+  closed(group: Group): void;
+  /** How many reads of clients a replica has served. */
+  readsOf(group: Group): number;
+}
+
+/** Why the cluster can't count on a replica that belongs on this node. */
+export type Unavailability =
+  | { readonly state: "opening" | "verifying" }
+  | { readonly state: "damaged"; readonly reason: string };
+
+type ReplicaSpec =
+  & Omit<HostedReplicaOptions, "disk" | "onFailure">
+  & Required<Pick<ReplicaStorageOptions, "ifEmpty">>;
+
+/** A replica from when the node begins to open it until it deletes it. */
+interface Slot {
+  readonly spec: ReplicaSpec;
+  /** Null until the file is open, and after damage. */
+  disk: ReplicaStorage | null;
+  /** Null until the keys are loaded, and after damage. */
+  replica: HostedReplica | null;
+  isVerified: boolean;
+  damage: Error | null;
+}
+
+export class Replicas {
+  /** The replica of `default`. */
+  readonly main: HostedReplica;
+  readonly #options: ReplicasOptions;
+  readonly #context: ReplicaContext;
+  readonly #files: ReplicaFiles;
+  readonly #slots = new Map<GroupId, Slot>();
+  /** The replicas that have been created for the catalogue, by group. */
+  readonly #created: Map<GroupId, MemberId>;
+  readonly #nodeBudgets = new GroupBudgets();
+  /** By the name of the database. */
+  readonly #budgets = new Map<string, GroupBudgets>();
+  /** Groups whose files could not be opened, because the disk was full. */
+  readonly #withoutSpace = new Set<GroupId>();
+  #observer: ReplicaObserver | null = null;
+  readonly #moves: Moves;
+  /** The epoch of the catalogue that the replicas correspond to; -1 at first. */
+  #epoch = -1;
+  #isReconciling = false;
+  #state: "starting" | "running" | "halted" = "starting";
+
+  /**
+   * Opens `default`. The other replicas follow after the first tick.
+   *
+   * @throws {DkvError} DATA_CORRUPT, DISK_FULL, DISK_FAILED
+   */
+  constructor(options: ReplicasOptions, context: ReplicaContext) {
+    const { environment, logger } = context;
+    this.#options = options;
+    this.#context = context;
+    this.#files = environment.files;
+    const slot = this.#addSlot({
+      id: DEFAULT,
+      database: DEFAULT,
+      member: options.host,
+      bootstrap: options.bootstrap,
+      clusterId: environment.randomHex(16),
+      tokenSecret: options.tokenSecret,
+      ifEmpty: "uncommitted",
+      tuning: FAST,
+      logger,
+    });
+    try {
+      this.#openFile(slot);
+      Array.from(this.#start(slot));
+      this.main = slot.replica!;
+      this.#created = this.#files.loadList() ?? this.#createList();
+    } catch (error) {
+      this.abandon();
+      throw NodeDamageError.from(error);
+    }
+    this.#moves = new Moves(this.main.group);
+    this.#state = "running";
+  }
+
+  /** Also reports the replicas that already run. */
+  observe(observer: ReplicaObserver): void {
+    this.#observer = observer;
+    for (const replica of this.all) observer.opened(replica);
+  }
+
+  /** The running replica of a group. */
+  get(id: GroupId): HostedReplica | undefined {
+    return this.#slots.get(id)?.replica ?? undefined;
+  }
+
+  /** The running replicas. */
+  get all(): HostedReplica[] {
+    const running: HostedReplica[] = [];
+    for (const { replica } of this.#slots.values()) {
+      if (replica !== null) running.push(replica);
+    }
+    return running;
+  }
+
+  /** The replicas that belong here, but don't run, or run while a worker still verifies their file. */
+  get unavailable(): Map<GroupId, Unavailability> {
+    const found = new Map<GroupId, Unavailability>();
+    for (const { id } of [this.main.group, ...this.#placements]) {
+      const slot = this.#slots.get(id);
+      if (slot?.damage) {
+        found.set(id, { state: "damaged", reason: slot.damage.message });
+      } else if (!slot?.replica) found.set(id, { state: "opening" });
+      else if (!slot.isVerified) found.set(id, { state: "verifying" });
+    }
+    return found;
+  }
+
+  /** True if the cluster can count on this node's replica of a group. */
+  votesIn(id: GroupId): boolean {
+    const slot = this.#slots.get(id);
+    return slot?.isVerified === true && slot.replica?.group.isVoting === true;
+  }
+
+  /** True while replicas wait for space on the disk. */
+  get lacksSpace(): boolean {
+    return this.#withoutSpace.size > 0;
+  }
+
+  /** Takes a message from a node, whose member id in `default` is `host`. */
+  receive(id: GroupId, host: MemberId, message: Message): void {
+    // A node speaks only for its own replicas.
+    const isSender = ({ id, host: own }: PlacedReplica) =>
+      id === message.from && own === host;
+    const placement = this.#catalogue.group(id);
+    const isOwn = placement === null
+      ? id === DEFAULT && message.from === host
+      : placement.replicas.some(isSender) || placement.former.some(isSender) ||
+        placement.founders.some(isSender);
+    if (isOwn) this.get(id)?.group.receive(message);
+  }
+
+  /** Call on every tick. */
+  tick(): void {
+    const { ticks, store } = this.main.group;
+    for (const { spec, replica, damage } of this.#slots.values()) {
+      if (replica !== null) replica.guard(() => this.#tick(replica));
+      else if (damage !== null && ticks % LEAVE_TICKS === 0) {
+        this.#leave(spec.id);
+      }
+    }
+    // The first leader of `default` writes the cluster's id soon. The other groups get the same one.
+    const isCurrent = this.#epoch === this.#catalogue.epoch;
+    if (isCurrent || this.#isReconciling || store.state.clusterId === "") {
+      return;
+    }
+    // If the file of `default` has lost commits, the catalogue first catches up from the log.
+    const isNewer = (id: MemberId) =>
+      epochOf({ id, host: "" }) > this.#catalogue.epoch;
+    if (this.#created.values().some(isNewer)) return;
+    this.#isReconciling = true;
+    this.#schedule(this.#reconcile(), this.#slots.get(DEFAULT)!);
+  }
+
+  #tick({ group, disk }: HostedReplica): void {
+    if (disk.rows.damage !== null) throw disk.rows.damage; // A client's read has found it.
+    group.tick();
+    this.#moves.tick(group);
+  }
+
+  /** How many reads of clients a replica has served. */
+  readsOf(group: Group): number {
+    return this.#observer?.readsOf(group) ?? 0;
+  }
+
+  /** Ends the watches of users that have lost their permissions. Call when users have changed. */
+  checkPermissions(users: Pick<UserDirectory, "grantOf">): void {
+    for (const { group, database } of this.all) {
+      // The group that holds the users checks its watches as it applies each change.
+      if (group.id !== DEFAULT) {
+        group.watchers.checkPermissions({ users, database });
+      }
+    }
+  }
+
+  /** Lets the journal release its old records of these groups. */
+  releaseJournal(holders: Iterable<GroupId>): void {
+    for (const id of holders) {
+      const replica = this.get(id);
+      replica?.group.quiescence.disturb(); // It drops its old entries.
+      replica?.disk.releaseJournal();
+      const slot = this.#slots.get(id);
+      if (!slot?.damage) continue;
+      // Without its records, the file must never be opened again.
+      this.#files.setAside(id);
+      this.#files.journal.giveUp(id);
+      slot.spec.logger.warn(
+        `the journal needs space, and drops the log of the damaged replica. Keep ${id}.db.damaged: it may be the last copy`,
+      );
+    }
+  }
+
+  /** Nothing more is written or sent. */
+  halt(): void {
+    this.#state = "halted";
+    for (const replica of this.all) replica.halt();
+  }
+
+  /** Makes everything durable. */
+  close(): void {
+    for (const { disk } of this.#slots.values()) {
+      try {
+        if (disk?.rows.damage === null) disk.close();
+      } catch (error) {
+        // The journal has the entries, and the next start finds the damage.
+        if (!hasCode(error, "DATA_CORRUPT")) throw error;
+      }
+    }
+    this.abandon();
+  }
+
+  /** Closes all files without writing. */
+  abandon(): void {
+    this.halt();
+    for (const { disk } of this.#slots.values()) disk?.abandon();
+    this.#files.close();
+  }
+
+  get #catalogue() {
+    return this.main.group.store.catalogue;
+  }
+
+  get #placements(): GroupPlacement[] {
+    return this.#catalogue.groupsOf(this.#options.host);
+  }
+
+  // ---------------------------------------------------------------- one replica
+
+  #addSlot(spec: ReplicaSpec): Slot {
+    const slot = {
+      spec,
+      disk: null,
+      replica: null,
+      isVerified: false,
+      damage: null,
+    };
+    this.#slots.set(spec.id, slot);
+    return slot;
+  }
+
+  #openFile(slot: Slot): void {
+    const { id, bootstrap, ifEmpty, tuning } = slot.spec;
+    if (ifEmpty === "damaged" && !this.#files.exists(id)) {
+      throw corruptError(
+        `${this.#options.directory}/${id}.db`,
+        "it is missing or empty",
+      );
+    }
+    const onFailure = (error: unknown) => this.#fail(slot, error);
+    slot.disk = this.#files.open(id, {
+      ...tuning.storage,
+      bootstrap,
+      ifEmpty,
+      onFailure,
+    });
+  }
+
+  /** A replica needn't wait for the verification of a large file, because every read checks its rows. */
+  *#start(slot: Slot): Generator<void> {
+    const disk = slot.disk!;
+    const { database } = slot.spec;
+    const onFailure = (error: unknown) => this.#fail(slot, error);
+    this.#files.verify(disk, (error) => {
+      if (error === null) slot.isVerified = true;
+      else onFailure(error);
+    });
+    const loader = new KeyLoader();
+    do yield; while (loader.step(disk.rows));
+    // Full databases must leave room for the users and the catalogue, which all others need.
+    const parent = database === DEFAULT
+      ? new GroupBudgets()
+      : this.#nodeBudgets;
+    const budgets = this.#budgets.get(database) ??
+      new GroupBudgets(parent);
+    this.#budgets.set(database, budgets);
+    slot.replica = new HostedReplica({
+      ...slot.spec,
+      disk,
+      loader,
+      budgets,
+      onFailure,
+    }, this.#context);
+    this.#observer?.opened(slot.replica);
+  }
+
+  /** Runs steps between the node's other work, until the replica stops. */
+  #schedule(steps: Generator<void>, slot: Slot): void {
+    const step = () =>
+      this.#state !== "halted" && slot.disk !== null && !steps.next().done;
+    this.#context.environment.scheduler.schedule(step, {
+      priority: "bulk",
+      onError: (error) => this.#fail(slot, error),
+    });
+  }
+
+  #stop(slot: Slot): void {
+    const { replica, disk } = slot;
+    slot.replica = slot.disk = null;
+    if (replica !== null) {
+      replica.halt();
+      replica.group.close();
+      this.#observer?.closed(replica.group);
+    }
+    disk?.abandon();
+  }
+
+  // ---------------------------------------------------------------- damage
+
+  /** True if an error is the damage of one replica's file. The next tick deals with it. */
+  isDamage(error: unknown): boolean {
+    return this.#slots.values().some(({ disk, damage }) =>
+      error === (damage ?? disk?.rows.damage)
+    );
+  }
+
+  /** Stops a damaged replica. Any other error stops the node. */
+  #fail(slot: Slot, error: unknown): void {
+    const { id, logger } = slot.spec;
+    if (this.#state === "starting") throw error;
+    const isStopped = slot.damage !== null || this.#slots.get(id) !== slot;
+    if (isStopped || this.#state === "halted") return;
+    const isLocal = hasCode(error, "DATA_CORRUPT") &&
+      !(error instanceof NodeDamageError) && id !== DEFAULT;
+    if (!isLocal) return this.#options.onFailure(NodeDamageError.from(error));
+    slot.damage = error as Error;
+    this.#stop(slot);
+    logger.error(
+      `${slot.damage.message}. This replica stops, and the others go on. If its group has a majority ` +
+        "without it, the node sets the file aside and the cluster makes a new copy",
+    );
+  }
+
+  /**
+   * Asks the group of a damaged replica to remove it. The group needs a majority without it, so a file
+   * that may have the only copy of a write stays where it is, and counts again if an operator restores it.
+   */
+  #leave(id: GroupId): void {
+    const placement = this.#catalogue.group(id);
+    if (placement === null || !this.#options.mayLeave(placement)) return;
+    const { replicas, epoch } = placement;
+    const hosts = replicas.map(({ host }) => host).filter((host) =>
+      host !== this.#options.host
+    );
+    if (hosts.length === replicas.length) return;
+    changeCatalogue(this.main.group, {
+      type: "placeGroup",
+      group: id,
+      hosts,
+      epoch,
+    });
+  }
+
+  // ---------------------------------------------------------------- following the catalogue
+
+  /**
+   * The list exists before the first replica does. So if it is missing later, the replicas have lost
+   * the memory of their votes.
+   */
+  #createList(): Map<GroupId, MemberId> {
+    const path = `${this.#options.directory}/groups.json`;
+    if (this.#placements.length > 0) throw corruptError(path, "it is missing");
+    if (this.#files.saveList(new Map())) return new Map();
+    throw new DkvError("DISK_FULL", `No space left to create ${path}`);
+  }
+
+  /** Deletes or opens one replica per step. The catalogue may change between steps. */
+  *#reconcile(): Generator<void> {
+    const { epoch } = this.#catalogue;
+    let isComplete = true;
+    for (const [id, created] of this.#created) {
+      if (this.#ownReplica(id)?.id === created) continue;
+      if (!this.#remove(id)) isComplete = false;
+      yield;
+    }
+    for (const id of this.#withoutSpace) {
+      if (this.#ownReplica(id) === undefined) this.#withoutSpace.delete(id);
+    }
+    for (const placement of this.#placements) {
+      const { id } = placement;
+      if (placement.epoch > this.#epoch) {
+        this.get(id)?.group.quiescence.disturb();
+      }
+      const member = this.#ownReplica(id)?.id;
+      const isReplaced = (this.#created.get(id) ?? member) !== member;
+      if (this.#slots.has(id) || member === undefined || isReplaced) continue;
+      if (this.#open(placement, member)) this.#withoutSpace.delete(id);
+      else this.#withoutSpace.add(id);
+      yield;
+    }
+    this.#isReconciling = false;
+    if (!isComplete || this.lacksSpace) return;
+    this.#epoch = epoch;
+    const { journal } = this.#files;
+    for (const id of journal.unopened) {
+      if (!this.#created.has(id) && !this.#ownReplica(id)) journal.remove(id);
+    }
+  }
+
+  #ownReplica(id: GroupId): PlacedReplica | undefined {
+    const { replicas = [], former = [] } = this.#catalogue.group(id) ?? {};
+    return [...replicas, ...former].find(({ host }) =>
+      host === this.#options.host
+    );
+  }
+
+  /** False if the disk is full. The other replicas of the group serve it until there is space. */
+  #open({ id, database, founders }: GroupPlacement, member: MemberId): boolean {
+    const isNew = !this.#created.has(id);
+    if ((isNew || this.#withoutSpace.has(id)) && !this.#hasSpace) return false;
+    if (isNew && !this.#storeCatalogue()) return false;
+    // An unlisted file is blank, unless the list is an older copy. Then it has votes and entries.
+    if (isNew && !this.#files.exists(id)) this.#files.remove(id);
+    const slot = this.#addSlot({
+      id,
+      database,
+      member,
+      // A replica that was added later receives the configuration from the leader.
+      bootstrap: simpleConfiguration(founders.map(({ id }) => id)),
+      clusterId: this.main.group.store.state.clusterId,
+      tokenSecret: "",
+      ifEmpty: isNew ? "new" : "damaged",
+      tuning: FRUGAL,
+      logger: this.#context.logger.with({ database, group: id }),
+    });
+    try {
+      this.#openFile(slot);
+    } catch (error) {
+      if (!hasCode(error, "DISK_FULL")) this.#fail(slot, error);
+    }
+    // The list changes after the file exists, so that a crash in between doesn't look like its loss,
+    // and before the replica can vote.
+    const isListed = (slot.disk ?? slot.damage) !== null &&
+      (!isNew || this.#files.saveList(new Map(this.#created).set(id, member)));
+    if (!isListed) {
+      this.#stop(slot);
+      this.#slots.delete(id);
+      return false;
+    }
+    this.#created.set(id, member);
+    this.#schedule(this.#start(slot), slot);
+    return true;
+  }
+
+  /** With another replica, the running ones must still be able to copy their write-ahead logs. */
+  get #hasSpace(): boolean {
+    return !this.main.disk.full &&
+      this.#files.spareBytes >= LIMITS.commitReserveBytes;
+  }
+
+  /**
+   * After a crash, the catalogue must not be older than the list. Otherwise, this node would open no
+   * replica until it has caught up, or create deleted ones again. False if the disk is full.
+   */
+  #storeCatalogue(): boolean {
+    this.main.disk.commit();
+    return !this.main.disk.rows.isCommitPostponed;
+  }
+
+  /** Deletes a replica that is no longer a member of its group. False if it must stay in the list for now. */
+  #remove(id: GroupId): boolean {
+    const isStored = this.#storeCatalogue();
+    const slot = this.#slots.get(id);
+    this.#slots.delete(id);
+    if (slot !== undefined) this.#stop(slot);
+    if (slot?.damage && this.#catalogue.group(id) !== null) {
+      this.#files.setAside(id);
+      slot.spec.logger.info(
+        `the group has a majority without the damaged replica, and no longer needs ${id}.db.damaged`,
+      );
+    }
+    this.#files.remove(id);
+    this.#files.journal.remove(id);
+    for (const name of this.#budgets.keys()) {
+      if (this.#catalogue.database(name) === null) this.#budgets.delete(name);
+    }
+    if (!isStored) return false;
+    this.#created.delete(id);
+    // If this fails, the next start removes the replica again.
+    this.#files.saveList(this.#created);
+    return true;
+  }
+}

@@ -1,0 +1,332 @@
+/**
+ * Decides how a node starts, given what the other nodes report. So one command is right for every
+ * node, whether it is new, restarted, or has lost its disk.
+ *
+ * ```text
+ *   data directory   another node reports                          the node
+ *   with data        nothing against it                            continues
+ *                    that it was removed, or that its data is old  stops
+ *   empty            data of this cluster, and it has a leader     joins as a new member
+ *                    data, but no leader                           waits
+ *                    that a group needs the node's former data     waits
+ *                    nothing, and not all nodes have responded     waits
+ *                    like all other nodes: no data                 bootstraps the cluster with them, or
+ *                                                                  waits for it if it is no initial member
+ * ```
+ *
+ * An empty node can't know whether there was a cluster. Two nodes that have lost their disks are a
+ * majority of three, and would bootstrap a second, empty cluster. So a cluster is bootstrapped only when all
+ * nodes of the configuration file are running and none has data. The first seven of them are its
+ * initial members. One of these decides which data directories belong to the cluster, and saves their
+ * incarnations. The others learn them from it, or from each other. An initial member that finds its incarnation
+ * in the list is a member from then on; one that finds another incarnation in its place has lost its
+ * disk. The nodes that aren't initial members join the cluster.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import { CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN } from "../base/version.ts";
+import { isInvited, nodeOfMember } from "./peer/identity.ts";
+import type { Index, MemberId } from "../replicate/message.ts";
+
+/** The incarnations of the initial members' data directories, by node id. Here, only their digests are used. */
+export type Incarnations = ReadonlyMap<string, string>;
+
+/** What a node reports to another one that starts. */
+export interface NodeReport {
+  readonly nodeId: string;
+  readonly incarnation: string;
+  /** Hash of the cluster's name and the initial members in its configuration file. */
+  readonly fingerprint: string;
+  /** Empty if the node has no data. */
+  readonly memberId: MemberId | "";
+  /** Empty unless the data directory of the asking node is one of the initial members'. */
+  readonly founders: Incarnations;
+  /** The committed members, and the index of their configuration. Empty if the node has no data. */
+  readonly members: readonly MemberId[];
+  /** Those that don't vote. */
+  readonly learners: readonly MemberId[];
+  readonly configurationIndex: Index;
+  readonly hasLeader: boolean;
+  /** The cluster version of its data; without data, the newest one that it supports. */
+  readonly clusterVersion?: number;
+  /** Why the asking node must not replace its former member; empty or absent if it may. */
+  readonly joinRefusal?: string;
+  /** The highest position that the asking node's journal is known to have had. */
+  readonly position: number;
+}
+
+/** A report, or the reason why there is none. */
+export type Answer = NodeReport | string;
+
+/** The node that starts. */
+export interface StartingNode {
+  readonly nodeId: string;
+  readonly incarnation: string;
+  readonly fingerprint: string;
+  /** The nodes that bootstrap a new cluster. This one may not be one of them. */
+  readonly founders: readonly string[];
+  /** Nodes that the operator has declared to be without data. */
+  readonly absent: readonly string[];
+  /** Null if the data directory is empty. */
+  readonly member: StartingMember | null;
+  /**
+   * True if another node has had data since this directory was created. Then the node never bootstraps a
+   * cluster, even if that data has gone: only an operator can give it up.
+   */
+  readonly hasSeenData: boolean;
+  /** The newest incarnation of each node that has asked this one since it started. */
+  readonly seen: Incarnations;
+}
+
+export interface StartingMember {
+  readonly memberId: MemberId;
+  /** The position of the journal: the number of syncs so far. */
+  readonly position: number;
+  /** The last configuration that the node has applied, and its index. */
+  readonly members: readonly MemberId[];
+  readonly configurationIndex: Index;
+}
+
+export type StartDecision =
+  | { readonly type: "continue" }
+  | { readonly type: "bootstrap"; readonly founders: Incarnations }
+  | {
+    readonly type: "join";
+    /** True if the node had data before, which the cluster then no longer accepts. */
+    readonly replaces: boolean;
+  }
+  | { readonly type: "wait"; readonly reason: string }
+  | { readonly type: "stop"; readonly error: DkvError };
+
+/** What a node has asked the others, by node id. */
+export interface Inquiry {
+  /** The addresses at which it has asked. */
+  readonly asked: ReadonlyMap<string, string>;
+  /** Without the nodes that have not answered yet. */
+  readonly answers: ReadonlyMap<string, Answer>;
+}
+
+/** Decides how to start. */
+export function decideStart(
+  self: StartingNode,
+  inquiry: Inquiry,
+): StartDecision {
+  const { asked, answers } = inquiry;
+  const reports = [...answers.values()].filter((answer) =>
+    typeof answer !== "string" && isCurrent(answer, self)
+  ) as NodeReport[];
+  const position = Math.max(0, ...reports.map((report) => report.position));
+  if (position > (self.member?.position ?? 0)) {
+    return { type: "stop", error: outdated(self) };
+  }
+  if (self.member === null) return bootstrapOrJoin(self, reports, inquiry);
+  const { member } = self;
+  const later = reports.find((report) => excludes(report, member));
+  if (later !== undefined) {
+    const error = hasMemberOn(later, self.nodeId)
+      ? replaced(self)
+      : removed(member.memberId);
+    return { type: "stop", error };
+  }
+  return [...asked.keys()].every((nodeId) => answers.has(nodeId))
+    ? { type: "continue" }
+    : { type: "wait", reason: "asking the other nodes" };
+}
+
+/**
+ * False for a late answer of a process whose data directory has been replaced. Its successor may
+ * have asked this node, and then relies on the response that this node is empty.
+ */
+function isCurrent({ nodeId, incarnation }: NodeReport, self: StartingNode) {
+  return (self.seen.get(nodeId) ?? incarnation) === incarnation;
+}
+
+/** True if the member was removed after the last configuration that it knows. */
+function excludes(report: NodeReport, member: StartingMember): boolean {
+  return member.members.includes(member.memberId) &&
+    report.configurationIndex > member.configurationIndex &&
+    !report.members.includes(member.memberId);
+}
+
+/** True if the node is a member, and not only invited. */
+function hasMemberOn({ members }: NodeReport, nodeId: string): boolean {
+  return members.some((member) =>
+    nodeOfMember(member) === nodeId && !isInvited(member)
+  );
+}
+
+/** True if another node has data of the cluster. */
+export function hasData(answers: ReadonlyMap<string, Answer>): boolean {
+  return [...answers.values()].some((answer) =>
+    typeof answer !== "string" && answer.memberId !== ""
+  );
+}
+
+/**
+ * The cluster version with which an empty node starts: the lowest one that was reported. If that is too
+ * low, the first message of another member corrects it.
+ */
+export function initialClusterVersion(
+  answers: ReadonlyMap<string, Answer>,
+): number {
+  const versions = [...answers.values()].flatMap((answer) =>
+    typeof answer === "string" ? [] : answer.clusterVersion ?? []
+  );
+  return Math.max(
+    CLUSTER_VERSION_MIN,
+    Math.min(CLUSTER_VERSION_MAX, ...versions),
+  );
+}
+
+function bootstrapOrJoin(
+  self: StartingNode,
+  reports: readonly NodeReport[],
+  inquiry: Inquiry,
+): StartDecision {
+  const withData = reports.filter(({ memberId }) => memberId !== "");
+  const ally = withData.find(({ founders, members }) =>
+    founders.get(self.nodeId) === self.incarnation &&
+    members.includes(self.nodeId)
+  );
+  if (ally !== undefined) return { type: "bootstrap", founders: ally.founders };
+  const refusing = withData.find(({ joinRefusal }) => joinRefusal);
+  if (refusing !== undefined) {
+    const reason =
+      `waiting, because its data directory is empty (is --data right?): ${refusing.joinRefusal}`;
+    return { type: "wait", reason };
+  }
+  const host = withData.find(({ hasLeader }) => hasLeader);
+  if (host !== undefined) {
+    return { type: "join", replaces: hasMemberOn(host, self.nodeId) };
+  }
+  const [newest] = withData.toSorted((a, b) =>
+    b.configurationIndex - a.configurationIndex
+  );
+  if (newest !== undefined) {
+    const empty = reports.filter(({ memberId }) => memberId === "")
+      .map(({ nodeId }) => nodeId);
+    const voters = newest.members
+      .filter((member) => !newest.learners.includes(member));
+    const lost = lostMajority(voters, [self.nodeId, ...empty]);
+    const reason = lost ??
+      `waiting for a leader: ${newest.nodeId} has data of this cluster, but no majority is running`;
+    return { type: "wait", reason };
+  }
+
+  if (!self.hasSeenData) return bootstrapTogether(self, reports, inquiry);
+  const reason =
+    "waiting for a node with data of this cluster, which another node had before. To give it up, " +
+    "stop all nodes, move their data directories aside, and start them again";
+  return { type: "wait", reason };
+}
+
+/** Bootstraps a cluster if all nodes are there and empty. */
+function bootstrapTogether(
+  self: StartingNode,
+  reports: readonly NodeReport[],
+  { asked, answers }: Inquiry,
+): StartDecision {
+  const others = [...asked.keys()].filter((nodeId) =>
+    nodeId !== self.nodeId && !self.absent.includes(nodeId)
+  );
+  const silent = others.filter((nodeId) =>
+    !reports.some((report) => report.nodeId === nodeId)
+  );
+  if (silent.length > 0) {
+    const reasons = silent.flatMap((nodeId) => {
+      const answer = answers.get(nodeId);
+      const isDown = typeof answer !== "string" ||
+        /^connection refused/.test(answer);
+      return isDown ? [] : [`${nodeId}: ${answer}`];
+    });
+    const details = reasons.length === 0 ? "" : ` (${reasons.join("; ")})`;
+    const names = silent.map((nodeId) => `${nodeId} at ${asked.get(nodeId)}`);
+    return {
+      type: "wait",
+      reason: `waiting for ${listed(names)}${details}: a new cluster starts ` +
+        "when all nodes of the configuration file are running",
+    };
+  }
+  const foreign = reports.find(({ fingerprint }) =>
+    fingerprint !== self.fingerprint
+  );
+  if (foreign !== undefined) {
+    return {
+      type: "wait",
+      reason: `waiting, because the configuration file of ${foreign.nodeId} ` +
+        "lists other nodes than the one of this node. Correct one of them",
+    };
+  }
+  const present = self.founders
+    .filter((nodeId) => !self.absent.includes(nodeId)).sort();
+  const [first] = present;
+  const mayBootstrap = present.includes(self.nodeId) && self.absent.length > 0;
+  if (first !== self.nodeId && !mayBootstrap) {
+    return {
+      type: "wait",
+      reason: `waiting for ${first} to bootstrap the cluster`,
+    };
+  }
+  const founders = new Map([[self.nodeId, self.incarnation]]);
+  for (const { nodeId, incarnation } of reports) {
+    if (present.includes(nodeId)) founders.set(nodeId, incarnation);
+  }
+  return { type: "bootstrap", founders };
+}
+
+/**
+ * Why the voters can have no leader any more; null if they can.
+ *
+ * @param empty Nodes that have lost their data.
+ */
+export function lostMajority(
+  voters: readonly MemberId[],
+  empty: readonly string[],
+): string | null {
+  const lost = voters.filter((member) => empty.includes(nodeOfMember(member)));
+  if (2 * (voters.length - lost.length) > voters.length) return null;
+  return `waiting for an operator: ${
+    listed(lost.map(nodeOfMember).sort())
+  } lost the data of this cluster, ` +
+    "and the other nodes are no majority. Restore the data directories. Or stop the other " +
+    "nodes, and save their data with `dkv backup FILE --data DIR…`. Then move all data " +
+    "directories aside, start the nodes, and run `dkv restore FILE`";
+}
+
+function outdated({ nodeId }: StartingNode): DkvError {
+  return new DkvError(
+    "DATA_CORRUPT",
+    `The data directory of ${nodeId} is an older copy: other nodes have received votes or ` +
+      "acknowledgements from it that it doesn't contain. Restore the latest one, or move this one " +
+      "aside and start the node again",
+  );
+}
+
+function replaced({ nodeId }: StartingNode): DkvError {
+  return new DkvError(
+    "MEMBERSHIP_REFUSED",
+    `The data directory of ${nodeId} was replaced: the node has since been started with an empty ` +
+      "one. Use that one. Keep this one until `dkv status --wait` has returned: it may have the last " +
+      "copy of a database",
+  );
+}
+
+/** The error of a node that the cluster has removed. */
+export function removed(memberId: MemberId): DkvError {
+  return new DkvError(
+    "MEMBERSHIP_REFUSED",
+    `${memberId} was removed from the cluster. To bring ${
+      nodeOfMember(memberId)
+    } back, add it again with dkv member add, move its data ` +
+      "directory aside, and start it",
+  );
+}
+
+/** `node1`, `node1 and node2`, `node1, node2 and node3`. */
+export function listed(names: readonly string[]): string {
+  return names.length < 2
+    ? names.join()
+    : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
+}

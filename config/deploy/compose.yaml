@@ -1,0 +1,79 @@
+# Three nodes with TLS on one machine. See docs/deployment.md.
+
+x-cluster: &cluster
+  DKV_NODES: node1=node1:50051,node2=node2:50051,node3=node3:50051
+  DKV_LISTEN_HTTP: 0.0.0.0:8051
+  DKV_CERTS: /etc/dkv/certs
+
+x-image: &image
+  build: { context: ../.., dockerfile: config/deploy/Dockerfile }
+
+x-node: &node
+  <<: *image
+  depends_on:
+    certs: { condition: service_completed_successfully }
+  restart: unless-stopped
+  stop_grace_period: 30s
+  read_only: true
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  healthcheck:
+    test: curl -fsS --cacert /etc/dkv/certs/ca.crt https://localhost:50051/readyz
+    interval: 2s
+    start_period: 10m
+
+services:
+  # Creates the certificates at the first start.
+  certs:
+    <<: *image
+    user: "0:0"
+    environment: *cluster
+    entrypoint: [sh, -ec]
+    command:
+      - test -e /certs/admin/client.key || dkv certs init --certs /certs; chown -R 10001 /certs/node*
+    volumes: ["../../data/compose:/certs"]
+
+  # The command line, as the administrator: docker compose run --rm dkv status
+  dkv:
+    <<: *image
+    profiles: [tools]
+    user: "0:0"
+    environment:
+      DKV_ENDPOINTS: node1,node2,node3
+      DKV_CA: /certs/admin/ca.crt
+      DKV_CERT: /certs/admin/client.crt
+      DKV_KEY: /certs/admin/client.key
+    volumes: ["../../data/compose:/certs", "../../data/backups:/backups"]
+    working_dir: /backups
+
+  node1:
+    <<: *node
+    environment: { <<: *cluster, DKV_ID: node1 }
+    ports: ["127.0.0.1:50051:50051", "127.0.0.1:8051:8051"]
+    volumes: [
+      "node1:/var/lib/dkv",
+      "../../data/compose/node1:/etc/dkv/certs:ro",
+    ]
+
+  node2:
+    <<: *node
+    environment: { <<: *cluster, DKV_ID: node2 }
+    ports: ["127.0.0.1:50052:50051", "127.0.0.1:8052:8051"]
+    volumes: [
+      "node2:/var/lib/dkv",
+      "../../data/compose/node2:/etc/dkv/certs:ro",
+    ]
+
+  node3:
+    <<: *node
+    environment: { <<: *cluster, DKV_ID: node3 }
+    ports: ["127.0.0.1:50053:50051", "127.0.0.1:8053:8051"]
+    volumes: [
+      "node3:/var/lib/dkv",
+      "../../data/compose/node3:/etc/dkv/certs:ro",
+    ]
+
+volumes:
+  node1:
+  node2:
+  node3:

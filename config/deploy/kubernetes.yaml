@@ -1,0 +1,132 @@
+# Three nodes with TLS. Create the Secrets dkv-0, dkv-1 and dkv-2 first: see docs/deployment.md.
+
+# For clients: only nodes that are ready.
+apiVersion: v1
+kind: Service
+metadata: { name: dkv }
+spec:
+  selector: { app: dkv }
+  ports:
+    - { name: grpc, port: 50051 }
+    - { name: deno-kv, port: 8051 }
+---
+# The names of the nodes. They must find each other before they can be ready.
+apiVersion: v1
+kind: Service
+metadata: { name: dkv-nodes }
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: { app: dkv }
+  ports:
+    - { name: grpc, port: 50051 }
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: { name: dkv }
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app: dkv }
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: { name: dkv }
+spec:
+  serviceName: dkv-nodes
+  replicas: 3
+  # No node becomes ready alone. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  minReadySeconds: 10
+  selector:
+    matchLabels: { app: dkv }
+  template:
+    metadata:
+      labels: { app: dkv }
+    spec:
+      automountServiceAccountToken: false
+      # The variables for the Services would start with DKV_, like dkv's own.
+      enableServiceLinks: false
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: { app: dkv }
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: { type: RuntimeDefault }
+      containers:
+        - name: dkv
+          # Build config/deploy/Dockerfile, push it, and put its name here.
+          image: example.org/dkv
+          env:
+            - name: DKV_ID
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: DKV_NODES
+              value: dkv-0=dkv-0.dkv-nodes:50051,dkv-1=dkv-1.dkv-nodes:50051,dkv-2=dkv-2.dkv-nodes:50051
+            - { name: DKV_LISTEN_HTTP, value: "0.0.0.0:8051" }
+            - { name: DKV_HTTP_HOSTS, value: dkv }
+            - { name: DKV_CERTS, value: /etc/dkv/certs/$(DKV_ID) }
+          ports:
+            - { name: grpc, containerPort: 50051 }
+            - { name: deno-kv, containerPort: 8051 }
+          # A starting node verifies its files and loads its keys.
+          startupProbe:
+            httpGet: { scheme: HTTPS, port: 50051, path: /livez }
+            periodSeconds: 2
+            failureThreshold: 900
+          readinessProbe:
+            httpGet: { scheme: HTTPS, port: 50051, path: /readyz }
+            periodSeconds: 2
+            timeoutSeconds: 2
+          # Passes without a majority, because a restart would not help then.
+          livenessProbe:
+            httpGet: { scheme: HTTPS, port: 50051, path: /livez }
+            timeoutSeconds: 10
+            failureThreshold: 6
+          # No CPU limit: a throttled leader misses its heartbeats.
+          resources:
+            requests: { cpu: 500m, memory: 1Gi }
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/dkv }
+            # Without subPath, so that renewed certificates reach a running pod.
+            - { name: certs, mountPath: /etc/dkv/certs, readOnly: true }
+      volumes:
+        - name: certs
+          projected:
+            defaultMode: 0440
+            sources:
+              - secret:
+                  name: dkv-0
+                  items:
+                    - { key: ca.crt, path: dkv-0/ca.crt }
+                    - { key: tls.crt, path: dkv-0/tls.crt }
+                    - { key: tls.key, path: dkv-0/tls.key }
+              - secret:
+                  name: dkv-1
+                  items:
+                    - { key: ca.crt, path: dkv-1/ca.crt }
+                    - { key: tls.crt, path: dkv-1/tls.crt }
+                    - { key: tls.key, path: dkv-1/tls.key }
+              - secret:
+                  name: dkv-2
+                  items:
+                    - { key: ca.crt, path: dkv-2/ca.crt }
+                    - { key: tls.crt, path: dkv-2/tls.crt }
+                    - { key: tls.key, path: dkv-2/tls.key }
+  volumeClaimTemplates:
+    - metadata: { name: data }
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: { storage: 10Gi }

@@ -1,0 +1,283 @@
+/**
+ * The first line of `dkv status` and of the console: whether the cluster accepts writes, and how many nodes it can lose
+ * before it doesn't.
+ *
+ * @module
+ */
+
+import type { MemberStatus, NodeStatus } from "../../client/result.ts";
+import { counted } from "../../base/text.ts";
+
+/** The status of one node, or the reason why it is unknown. */
+export interface Row {
+  readonly address: string;
+  readonly status?: NodeStatus;
+  /** {@linkcode UNREACHABLE}, or what a node without data is waiting for. */
+  readonly error?: string;
+  /** The client's error if the node is unreachable. */
+  readonly cause?: string;
+  /** True if the unreachable node's port accepts connections: its process exists, but doesn't run. */
+  readonly isStalled?: boolean;
+}
+
+export const UNREACHABLE = "unreachable";
+/** A node does nothing else while it syncs, so from outside, these causes look the same. */
+export const STALLED =
+  "stalled (by a hanging disk, or a paused or overloaded process)";
+
+export interface ClusterSummary {
+  readonly acceptsWrites: boolean;
+  /** True if every database keeps its majority when any one node stops, or has too few replicas by design. */
+  readonly mayStopNode?: true;
+  readonly text: string;
+}
+
+/** A node that lacks more log entries is catching up, and doesn't count as a complete copy. */
+const LAG_MAX = 1000;
+
+/** Null if no node has responded. */
+export function summaryOf(rows: readonly Row[]): ClusterSummary | null {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const view = viewOf(statuses);
+  if (view === undefined) return null;
+  const warned = statuses.find(({ warning }) => warning !== "");
+  const warning = warned &&
+    { acceptsWrites: false, text: `${warned.nodeId}: ${warned.warning}` };
+  if (isLimited(view)) {
+    if (warning !== undefined) return warning;
+    const acceptsWrites = statuses.some(({ notReady }) => notReady === "");
+    const verb = acceptsWrites ? "accepts" : "does not accept";
+    return { acceptsWrites, text: `${verb} writes; log in to see more` };
+  }
+  // Nodes differ in which replicas they reach, and in how recent their reports are.
+  const [{ weakestShard, spareReplicas } = view] = statuses.filter((one) =>
+    one.weakestShard !== "" && (one === view || one.notReady === "")
+  ).sort((a, b) => a.spareReplicas - b.spareReplicas);
+  if (warning !== undefined && spareReplicas >= 0) return warning;
+  const members = membersOf(rows);
+  const problems = problemText(members);
+  const voters = members.filter(({ isVoter }) => isVoter);
+  const majority = Math.floor(voters.length / 2) + 1;
+  const missing = voters.filter(({ isRunning }) => !isRunning);
+  if (voters.length - missing.length < majority) {
+    const text = `no majority: ${problemText(missing)}`;
+    return { acceptsWrites: false, text };
+  }
+  const acceptsWrites = view.writeRefusal === "" &&
+    statuses.some(({ notReady }) => notReady === "");
+  if (!acceptsWrites) {
+    const text = `cannot accept writes: ${problems || view.writeRefusal}`;
+    return { acceptsWrites, text };
+  }
+  if (weakestShard !== "" && spareReplicas < 0) {
+    const cause = problems || "its nodes have lost their data";
+    const text = `no majority for ${weakestShard}: ${cause}`;
+    return { acceptsWrites: false, text };
+  }
+  const complete = voters.filter(({ problem }) => problem === "").length;
+  const isReplicated = statuses.every((one) =>
+    one.isReplicated || one.notReady !== ""
+  );
+  if (complete <= majority) {
+    const only = `only ${counted(voters.length, "node")} can vote`;
+    const text = `cannot lose another node: ${problems || only}`;
+    const isFinal = isReplicated && problems === "" && members.length < 3;
+    return { acceptsWrites, text, ...isFinal && { mayStopNode: true } };
+  }
+  const more = problems === "" ? "" : `; ${problems}`;
+  if (weakestShard !== "" && spareReplicas === 0) {
+    const lack = isReplicated
+      ? "was created with fewer than 3 replicas"
+      : "has too few replicas";
+    const text = `cannot lose another node: ${weakestShard} ${lack}${more}`;
+    return { acceptsWrites, text, ...isReplicated && { mayStopNode: true } };
+  }
+  const spare = weakestShard === ""
+    ? complete - majority
+    : Math.min(complete - majority, spareReplicas);
+  const text = `survives the loss of ${counted(spare, "node")}${more}`;
+  return { acceptsWrites, text, mayStopNode: true };
+}
+
+/** All members, as the best informed node knows them. Empty without a response or a login. */
+export function membersOf(rows: readonly Row[]): MemberCondition[] {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const view = viewOf(statuses);
+  const members = view?.members.map((one) => conditionOf(one, { rows, view }));
+  return withoutCutLinks(members ?? [], statuses);
+}
+
+/** True if the node reported only its role and its health, as it does without a login. */
+export function isLimited({ members }: NodeStatus): boolean {
+  return members.length === 0;
+}
+
+/** The status of the leader, which knows most, or else that of the newest node. */
+function viewOf(statuses: readonly NodeStatus[]): NodeStatus | undefined {
+  const rank = ({ role }: NodeStatus) => role === "leader" ? 1 : 0;
+  return statuses.toSorted((a, b) =>
+    rank(b) - rank(a) || b.term - a.term || b.lastIndex - a.lastIndex
+  )[0];
+}
+
+/** True if the node has responded with the reason why it can't take part yet. */
+export function hasReason({ error = UNREACHABLE }: Row): boolean {
+  return error !== UNREACHABLE;
+}
+
+export interface MemberCondition {
+  readonly nodeId: string;
+  readonly address: string;
+  /** False for a node that was added, and hasn't joined yet. */
+  readonly isStarted: boolean;
+  readonly isVoter: boolean;
+  /** True if it responds, or if others are connected to it. */
+  readonly isRunning: boolean;
+  /** Why it isn't a complete copy that can vote; empty if it is. */
+  readonly problem: string;
+  /** The explanation of a node that waits to join. */
+  readonly reason?: string;
+}
+
+function conditionOf(
+  { nodeId, memberId, address, suffrage, connected, matchIndex }: MemberStatus,
+  { rows, view }: {
+    readonly rows: readonly Row[];
+    readonly view: NodeStatus;
+  },
+): MemberCondition {
+  const own = rows.find(({ status }) => status?.nodeId === nodeId)?.status;
+  const isVoter = suffrage === "voter";
+  const row = rows.find((row) => row.address === address);
+  // Only a leader notices at once that a connected node doesn't respond.
+  const isSilent = row?.isStalled && view.role !== "leader";
+  const isRunning = connected && !isSilent || own !== undefined;
+  const isStarted = !memberId.endsWith("/invited");
+  const condition = { nodeId, address, isVoter, isStarted, isRunning };
+  if (!isRunning && row !== undefined && hasReason(row)) {
+    return {
+      ...condition,
+      problem: "waiting, as explained below",
+      reason: row.error!,
+    };
+  }
+  if (!isStarted) return { ...condition, problem: "not started yet" };
+  if (!isRunning) {
+    return { ...condition, problem: row?.isStalled ? STALLED : UNREACHABLE };
+  }
+  if (
+    view.role === "leader" && !connected &&
+    own?.notReady.startsWith("no leader")
+  ) {
+    return {
+      ...condition,
+      problem: `running, but its link to the leader ${view.nodeId} is broken`,
+    };
+  }
+  const index = Math.max(matchIndex, own?.appliedIndex ?? 0);
+  // Only a leader knows the index of a node that doesn't respond to this command.
+  const isKnown = own !== undefined || view.role === "leader";
+  const isBehind = isKnown && own?.notReady !== "" &&
+    view.lastIndex - index > LAG_MAX;
+  const percent = Math.floor(100 * index / view.lastIndex);
+  const problem = isBehind
+    ? `catching up, ${percent} %`
+    : own === undefined || own.notReady === ""
+    ? ""
+    : isVoter
+    ? `not ready (${own.notReady})`
+    : "not a voter yet";
+  return { ...condition, problem };
+}
+
+/**
+ * Of two voters that are not connected, only the first counts as complete: if the other nodes fail,
+ * these two can't replace them.
+ */
+function withoutCutLinks(
+  members: readonly MemberCondition[],
+  statuses: readonly NodeStatus[],
+): MemberCondition[] {
+  const isCut = (from: string, to: string) =>
+    statuses.some((status) =>
+      status.nodeId === from &&
+      status.members.some(({ nodeId, connected }) =>
+        nodeId === to && !connected
+      )
+    );
+  const complete: string[] = [];
+  return members.map((member) => {
+    const { nodeId, isVoter, problem } = member;
+    if (!isVoter || problem !== "") return member;
+    const cut = complete.find((other) =>
+      isCut(nodeId, other) || isCut(other, nodeId)
+    );
+    if (cut !== undefined) {
+      return { ...member, problem: `not connected to ${cut}` };
+    }
+    complete.push(nodeId);
+    return member;
+  });
+}
+
+/** `node2 is catching up, 80 %`, `node2 and node3 are unreachable`. */
+function problemText(members: readonly MemberCondition[]): string {
+  const nodesOf = new Map<string, string[]>();
+  for (const { nodeId, problem } of members) {
+    if (problem === "") continue;
+    nodesOf.set(problem, [...nodesOf.get(problem) ?? [], nodeId]);
+  }
+  return [...nodesOf].map(([problem, nodes]) => {
+    const last = nodes.at(-1);
+    return nodes.length === 1
+      ? `${last} is ${problem}`
+      : `${nodes.slice(0, -1).join(", ")} and ${last} are ${problem}`;
+  }).join(", ");
+}
+
+/** How far an upgrade has come. */
+export interface Upgrade {
+  readonly clusterVersion: number;
+  /** True if a node supports a newer cluster version. */
+  readonly isPending: boolean;
+  /** The release is null, and the version 0, for a member that doesn't respond. */
+  readonly nodes: readonly {
+    readonly nodeId: string;
+    readonly release: string | null;
+    readonly clusterVersionMax: number;
+  }[];
+  /** One line with the next step. */
+  readonly summary: string;
+}
+
+/** dkv 0.1.0 reports no cluster versions, and has only version 1. */
+export function upgradeOf(rows: readonly Row[]): Upgrade {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const ids = statuses.flatMap(({ members }) => members)
+    .filter(({ memberId }) => !memberId.endsWith("/invited"))
+    .map(({ nodeId }) => nodeId);
+  const nodes = [...new Set(ids)].sort().map((nodeId) => {
+    const status = statuses.find((one) => one.nodeId === nodeId);
+    const clusterVersionMax = status ? status.clusterVersionMax || 1 : 0;
+    return { nodeId, release: status?.version ?? null, clusterVersionMax };
+  });
+  const clusterVersion = Math.max(
+    ...statuses.map((one) => one.clusterVersion || 1),
+  );
+  const newest = Math.max(...nodes.map((one) => one.clusterVersionMax));
+  const awaited = nodes.filter((one) => one.clusterVersionMax < newest).map((
+    { nodeId },
+  ) => nodeId);
+  const isPending = newest > clusterVersion;
+  const step = !isPending
+    ? "no upgrade is pending"
+    : awaited.length > 0
+    ? `the upgrade waits for ${awaited.join(", ")}`
+    : "all nodes are upgraded. Finish with: dkv upgrade finalize";
+  return {
+    clusterVersion,
+    isPending,
+    nodes,
+    summary: `cluster version ${clusterVersion}: ${step}`,
+  };
+}

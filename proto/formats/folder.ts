@@ -1,0 +1,47 @@
+/**
+ * The folders in which people browse keys. A folder is a prefix that ends in `/`, or with a part of a Deno KV
+ * key. This module also runs in the console.
+ *
+ * @module
+ */
+
+import { decodeKey, encodeKey, type KeyPart } from "./denokv_key.ts";
+import { fromLatin1, prefixEnd } from "../../base/latin1.ts";
+import { entryPrefixLength, parseEntryKey } from "./denokv_keys.ts";
+import type { Key } from "../../store/range.ts";
+
+/** Twice what Deno KV allows. Decoding a much longer key would take too long. */
+const DECODED_BYTES_MAX = 4096;
+
+/** The parts of a Deno KV key from a position on, by default all; empty for any other key. */
+export function denoKvParts(key: Key, start = 0): KeyPart[] {
+  const entry = parseEntryKey(key);
+  if (entry === null || key.length > DECODED_BYTES_MAX) return [];
+  const rest = key.slice(Math.max(start, entryPrefixLength(entry.database)));
+  return decodeKey(fromLatin1(rest)) ?? [];
+}
+
+/**
+ * Returns the range of the keys below a prefix; `end` is empty if it has no upper bound. Like Deno KV's `list`,
+ * it excludes the keys `["a"]` and `["a\0"]` from the folder `["a"]`, although both begin with its bytes.
+ */
+export function folderRange(prefix: Key): { start: Key; end: Key } {
+  return denoKvParts(prefix).length > 0
+    ? { start: `${prefix}\0`, end: `${prefix}\xff` }
+    : { start: prefix, end: prefixEnd(prefix) };
+}
+
+/** The folder directly below a prefix that contains the key; null if the key is there itself. */
+export function folderOf(key: Key, prefix: Key): Key | null {
+  const parts = parseEntryKey(prefix) ? denoKvParts(key, prefix.length) : [];
+  if (parts.length === 1) return null;
+  const end = parts.length > 1
+    ? prefix.length + encodeKey(parts.slice(0, 1)).length
+    : key.indexOf("/", prefix.length) + 1;
+  const folder = key.slice(0, end);
+  // Browsing goes on after the folder, so bytes that only look like a part must not make it go back.
+  const { start, end: after } = folderRange(folder);
+  return end > 0 && key >= start && (after === "" || key < after)
+    ? folder
+    : null;
+}

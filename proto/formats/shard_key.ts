@@ -1,0 +1,88 @@
+/**
+ * Which shard of a sharded database a key belongs to.
+ *
+ * ```text
+ *   key                 shard key
+ *   ann/orders/7        ann           the part before the first `/`
+ *   cart:{ann}/7        ann           the text in `{…}` in that part, as in Redis Cluster
+ *   ann                 ann           without a `/`, the whole key
+ *   orders/{ann}        orders        braces after the first `/` don't count
+ * ```
+ *
+ * Keys with the same shard key are in the same shard, so a transaction can use them together. The
+ * prefix `ann/` determines the shard, so that its keys can be listed and watched in one shard. That is
+ * why later braces don't count.
+ *
+ * @module
+ */
+
+import { toLatin1 } from "../../base/latin1.ts";
+
+const SLASH = 0x2f;
+const OPEN = 0x7b;
+const CLOSE = 0x7d;
+/** FNV-1a with 32 bits. */
+const HASH_START = 0x811c9dc5;
+const HASH_PRIME = 0x01000193;
+
+const encoder = new TextEncoder();
+
+/** The part of a key that determines its shard. Clients must not change how it is found. */
+export function shardKeyOf(key: Uint8Array): Uint8Array {
+  const slash = key.indexOf(SLASH);
+  const first = slash < 0 ? key : key.subarray(0, slash);
+  const open = first.indexOf(OPEN);
+  const close = open < 0 ? -1 : first.indexOf(CLOSE, open + 1);
+  // As in Redis Cluster, `{}` doesn't count.
+  return close > open + 1 ? first.subarray(open + 1, close) : first;
+}
+
+/**
+ * The shard key of all keys from `start` to `end`, which is exclusive, or empty for no upper bound. Null
+ * if they can have different ones.
+ */
+export function shardKeyOfRange(
+  start: Uint8Array,
+  end: Uint8Array,
+): Uint8Array | null {
+  const shardKey = shardKeyOf(start);
+  const endText = toLatin1(end);
+  if (endText === `${toLatin1(start)}\0`) return shardKey;
+  // All keys that begin like `start`, up to the byte after its shard key, have the same one.
+  const last = shardKey.byteOffset - start.byteOffset + shardKey.length;
+  const byte = start[last];
+  if (byte === undefined || end.length === 0) return null;
+  const after = start.slice(0, last + 1);
+  after[last] = byte + 1;
+  return endText > toLatin1(after) ? null : shardKey;
+}
+
+/** The number of the shard with a key, from 0. Text counts as its UTF-8 bytes. */
+export function shardOf(key: string | Uint8Array, shards: number): number {
+  // Every operation comes here. Most keys are short, in ASCII and without braces, and this takes a tenth
+  // of the time that it takes to encode them.
+  let hash = HASH_START;
+  for (let at = 0; at < key.length; at++) {
+    const byte = typeof key === "string" ? key.charCodeAt(at) : key[at]!;
+    if (byte === SLASH) break;
+    const isText = typeof key === "string" && byte >= 0x80;
+    if (byte === OPEN || isText) return shardOfAny(key, shards);
+    hash = Math.imul(hash ^ byte, HASH_PRIME);
+  }
+  return spread(hash) % shards;
+}
+
+function shardOfAny(key: string | Uint8Array, shards: number): number {
+  const bytes = typeof key === "string" ? encoder.encode(key) : key;
+  let hash = HASH_START;
+  for (const byte of shardKeyOf(bytes)) {
+    hash = Math.imul(hash ^ byte, HASH_PRIME);
+  }
+  return spread(hash) % shards;
+}
+
+/** Spreads the hashes of similar keys over all bits. */
+function spread(hash: number): number {
+  hash = Math.imul(hash ^ hash >>> 16, 0x85ebca6b);
+  return (hash ^ hash >>> 13) >>> 0;
+}

@@ -1,0 +1,273 @@
+/**
+ * Compares the servers of dkv and etcd through etcd's API. The client is h2load, the load generator of
+ * nghttp2: it is written in C and needs far less CPU time per call than the servers.
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { randomBytes } from "node:crypto";
+import { setTimeout as delay } from "node:timers/promises";
+import { DkvError } from "../../base/errors.ts";
+import { randomHex } from "../../base/random.ts";
+import { RELEASE } from "../../base/version.ts";
+import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
+import { cpuMsDuring } from "../../tests/harness/memory.ts";
+import { tempDir } from "../../tests/harness/needs.ts";
+import { outcomeOf } from "../../tests/harness/outcome.ts";
+import type { Program } from "../../tests/harness/programs.ts";
+import { ratioChart } from "./charts.ts";
+import { QUIET_MS, rotated } from "./compare.ts";
+import { deployDkv } from "./dkv.ts";
+import { deployEtcd } from "./etcd.ts";
+import type { Benchmark } from "./options.ts";
+import * as report from "./report.ts";
+import { type EtcdApi, SLOW_DISK, versionOf } from "./system.ts";
+import { VALUE } from "./workloads.ts";
+
+const key = Buffer.from("bench/00000000");
+const PUT = { method: "KV.Put", request: { key, value: VALUE } };
+const GET = { method: "KV.Range", request: { key } };
+const STALE_GET = { method: "KV.Range", request: { key, serializable: true } };
+const LARGE_PUT = {
+  method: "KV.Put",
+  request: { key: Buffer.from("bench/large"), value: randomBytes(10_000) },
+};
+const LIST = {
+  method: "KV.Range",
+  request: { key: Buffer.from("list/"), range_end: Buffer.from("list0") },
+};
+const LISTED = { keys: 500, valueBytes: 2000 };
+const CONNECTION_STREAMS_MAX = 16;
+/** In multiples of a measurement. V8 collects garbage three times in the first 20 s after a load. */
+const IDLE = { settleRounds: 20, measureRounds: 2 } as const;
+
+interface Load {
+  readonly method: string;
+  readonly request: object;
+  readonly inFlight: number;
+}
+
+interface ApiWorkload extends Load {
+  readonly name: string;
+  /** The target for the rate, relative to etcd. */
+  readonly atLeast?: number;
+  readonly isDiskSlow?: boolean;
+  /** How many puts are in flight besides the measured calls. */
+  readonly writers?: number;
+}
+
+const UNDER_WRITES = { isDiskSlow: true, writers: 8, inFlight: 1 };
+
+export const API_WORKLOADS: readonly ApiWorkload[] = [
+  { name: "put 1", ...PUT, inFlight: 1, atLeast: 1 },
+  { name: "put 256", ...PUT, inFlight: 256, atLeast: 3 },
+  { name: "put 10 KB 32", ...LARGE_PUT, inFlight: 32, atLeast: 1.5 },
+  { name: "get 1", ...GET, inFlight: 1, atLeast: 1 },
+  { name: "get 64", ...GET, inFlight: 64, atLeast: 2 },
+  { name: "list 500 of 2 KB 4", ...LIST, inFlight: 4, atLeast: 1.2 },
+  {
+    name: "slow disk: put 256",
+    ...PUT,
+    inFlight: 256,
+    isDiskSlow: true,
+    atLeast: 2.5,
+  },
+  { name: "slow disk: get 1", ...GET, ...UNDER_WRITES, atLeast: 2 },
+  {
+    name: "slow disk: get serializable 1",
+    ...STALE_GET,
+    ...UNDER_WRITES,
+    atLeast: 1,
+  },
+];
+
+/** `cpuMs` is that of all nodes; NaN on systems without `/proc`. */
+type ApiSample = Record<"calls" | "perSecond" | "cpuMs", number>;
+/** A workload with its samples by round. */
+type ApiRow = ApiWorkload & Record<"dkv" | "etcd", ApiSample[]>;
+type Pair = Record<"dkv" | "etcd", EtcdApi>;
+
+export const api: Benchmark = {
+  usage: `dkv next to etcd, both called by h2load (about 6 minutes)
+  --seconds S      duration of each measurement (1.25)
+  --rounds N       number of rounds (9)
+  --workloads A,B  only these workloads: "put 1,slow disk*"
+  --out DIR        directory whose README.md gets the table, and for api.svg (bench)`,
+  async run(options, cleanup) {
+    const seconds = options.number("seconds", 1.25);
+    const rounds = options.number("rounds", 9);
+    const rows = options.select("workloads", API_WORKLOADS)
+      .map((workload): ApiRow => ({ ...workload, dkv: [], etcd: [] }));
+    const isSlow = ({ isDiskSlow = false }: ApiWorkload) => isDiskSlow;
+    const needed: Program[] = ["etcd", "h2load"];
+    if (rows.some(isSlow)) needed.push("strace");
+    const versions = await Promise.all(needed.map(versionOf));
+    if (versions.includes(null)) {
+      return console.log(`Skipped: needs ${needed.join(", ")}`);
+    }
+    const notes = [
+      `dkv ${RELEASE}, ${versions.join(", ")}.`,
+      `${rounds} rounds of ${seconds} s.`,
+    ];
+    const idle: report.Cells[] = [];
+    const folder = (await cleanup.own(tempDir)).path;
+    for (const [isDiskSlow, some] of Map.groupBy(rows, isSlow)) {
+      await cleanup.within(async (own) => {
+        const wrapper = isDiskSlow ? SLOW_DISK : [];
+        const etcd = (await own.own(() => deployEtcd(wrapper)))!;
+        const pair = { etcd, dkv: await own.own(() => deployDkv(wrapper)) };
+        for (const system of Object.values(pair)) await fill(system);
+        await measureRows(some, { pair, rounds, seconds, folder });
+        if (!isDiskSlow) {
+          idle.push(await measureIdle(pair, { rounds, seconds }));
+        }
+      });
+    }
+    const tables = {
+      "etcd's API, a client in C (h2load)": rows.map(apiCells),
+      ...idle.length > 0 && { "CPU time of three idle nodes": idle },
+    };
+    await report.publish(options.out, { name: "api", notes, tables });
+    const bars = rows.map(({ name, dkv, etcd }) => ({
+      workload: name,
+      ratio: report.median(report.pairRatios(ratesOf(dkv), ratesOf(etcd))),
+    }));
+    await report.save(options.out, await ratioChart(bars, notes));
+  },
+};
+
+/** Writes the keys that the workloads read, the listed ones in random order. */
+async function fill({ addresses }: EtcdApi): Promise<void> {
+  using client = await GrpcClient.open(addresses[0]!, ETCD_API);
+  const listed = Array.from({ length: LISTED.keys }, () => ({
+    key: Buffer.from(`list/${randomHex(8)}`),
+    value: randomBytes(LISTED.valueBytes),
+  }));
+  await Promise.all(
+    [PUT.request, ...listed].map((put) => client.unary("KV.Put", put)),
+  );
+}
+
+async function measureRows(
+  rows: readonly ApiRow[],
+  { pair, rounds, ...options }: Measurement & { pair: Pair; rounds: number },
+): Promise<void> {
+  // Round 0 is a warm-up and isn't counted, because V8 first has to optimize dkv's code.
+  for (let round = 0; round <= rounds; round++) {
+    for (const row of rows) {
+      for (const name of rotated(["dkv", "etcd"] as const, round)) {
+        const sample = await measure(pair[name], { ...row, ...options });
+        if (round > 0) row[name].push(sample);
+        console.log(
+          `${round}/${rounds} ${row.name}, ${name}: ${sample.perSecond}/s`,
+        );
+      }
+    }
+  }
+}
+
+/** Both systems are idle at the same time. */
+async function measureIdle(
+  { dkv, etcd }: Pair,
+  { rounds, seconds }: { rounds: number; seconds: number },
+): Promise<report.Cells> {
+  await delay(1000 * seconds * IDLE.settleRounds);
+  const percentOf = async ({ pids }: EtcdApi) => {
+    const wait = () => delay(1000 * seconds * IDLE.measureRounds);
+    const { cpuMs, elapsedMs } = await cpuMsDuring(pids, wait);
+    return 100 * cpuMs / elapsedMs;
+  };
+  const own: number[] = [];
+  const other: number[] = [];
+  while (own.length < rounds) {
+    const [a, b] = await Promise.all([percentOf(dkv), percentOf(etcd)]);
+    own.push(a);
+    other.push(b);
+  }
+  const ratios = report.pairRatios(own, other);
+  return {
+    "dkv, % of a core": report.median(own),
+    "etcd, % of a core": report.median(other),
+    "dkv / etcd": report.spreadText(ratios),
+    ...report.targetCells(ratios, { atMost: 1 }),
+  };
+}
+
+function ratesOf(samples: readonly ApiSample[]): number[] {
+  return samples.map(({ perSecond }) => perSecond);
+}
+
+export function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
+  // The mean over all rounds, because the CPU time of a single one is only known to 10 ms.
+  const cpuUs = (all: ApiSample[]) =>
+    1000 * report.sum(all.map(({ cpuMs }) => cpuMs)) /
+    report.sum(all.map(({ calls }) => calls));
+  const ratios = report.pairRatios(ratesOf(dkv), ratesOf(etcd));
+  return {
+    "Workload": name,
+    "dkv, calls/s": report.median(ratesOf(dkv)),
+    "etcd, calls/s": report.median(ratesOf(etcd)),
+    "dkv / etcd": report.spreadText(ratios),
+    ...report.targetCells(ratios, { atLeast }),
+    "dkv, CPU µs/call": cpuUs(dkv),
+    "etcd, CPU µs/call": cpuUs(etcd),
+  };
+}
+
+interface Measurement {
+  readonly seconds: number;
+  /** For the files with the requests. */
+  readonly folder: string;
+}
+
+/** Sends a workload to the leader of a system. */
+async function measure(
+  { addresses, pids, findLeader }: EtcdApi,
+  { folder, seconds, writers = 0, ...load }: ApiWorkload & Measurement,
+): Promise<ApiSample> {
+  const address = addresses[await findLeader()]!;
+  using client = await GrpcClient.open(address, ETCD_API);
+  const run = async ({ method, request, inFlight }: Load, end: string) => {
+    const [path, encode] = client.method(method);
+    const body = `${folder}/${method}`;
+    await Deno.writeFile(body, framed(encode(request)));
+    const streams = Math.min(inFlight, CONNECTION_STREAMS_MAX);
+    const { stdout } = await outcomeOf([
+      ...["-H", "content-type: application/grpc", "-H", "te: trailers"],
+      ...["-t1", `-c${inFlight / streams}`, `-m${streams}`, end],
+      ...["-d", body, `http://${address}${path}`],
+    ], { command: "h2load" });
+    return resultOf(stdout);
+  };
+  await delay(QUIET_MS);
+  const one = await run({ ...load, inFlight: 1 }, "-n1");
+  const end = `-D${Math.ceil(1000 * seconds)}ms`;
+  const { cpuMs, result: [all] } = await cpuMsDuring(pids, () =>
+    Promise.all([
+      run(load, end),
+      writers > 0 && run({ ...PUT, inFlight: writers }, end),
+    ]));
+  // h2load doesn't read the gRPC status. A failed call has no response message, so failures show
+  // as missing bytes. The responses don't shrink, because revisions only grow.
+  if (one.bytes === 0 || all.bytes < all.calls * one.bytes) {
+    throw new DkvError("INTERNAL", `Some calls of ${load.name} failed`);
+  }
+  return { ...all, cpuMs };
+}
+
+/** Returns a gRPC message with its prefix: a flag for compression, and the length. */
+export function framed(message: Uint8Array): Uint8Array {
+  const bytes = Buffer.concat([Buffer.alloc(5), message]);
+  bytes.writeUint32BE(message.length, 1);
+  return bytes;
+}
+
+/** Parses the output of h2load. `bytes` is the size of all responses. Throws if requests failed. */
+export function resultOf(output: string) {
+  const [, perSecond = 0, calls = 0, bytes] = output.match(
+    /, ([\d.]+) req\/s.* (\d+) succeeded, 0 failed, 0 errored.*\((\d+)\) data/s,
+  )?.map(Number) ?? [];
+  if (bytes !== undefined) return { calls, perSecond, bytes };
+  throw new DkvError("INTERNAL", `h2load failed:\n${output}`);
+}

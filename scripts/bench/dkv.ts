@@ -1,0 +1,162 @@
+/**
+ * Runs dkv for the benchmarks: three nodes with the permissions that the launcher grants, called
+ * through the client library or through plain gRPC.
+ *
+ * @module
+ */
+
+import { pathToFileURL } from "node:url";
+import { type Client, connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
+import { TestCluster } from "../../tests/harness/cluster.ts";
+import { GrpcClient } from "../../tests/harness/grpc_client.ts";
+import { deploy, type System, type SystemName } from "./system.ts";
+import { type Dialect, unarySystem, type WireEntry } from "./unary.ts";
+
+/** Long enough for an operation that waits under load. */
+export const timeoutMs = 60_000;
+export const SHARDS = 64;
+
+type Got = { entry: WireEntry | null };
+
+const DIALECT: Dialect = {
+  name: "dkv-unary",
+  methods: {
+    put: "KeyValue.Put",
+    status: "Cluster.Status",
+    watch: "KeyValue.Watch",
+  },
+  get: async (to, get) => (await to.unary<Got>("KeyValue.Get", get)).entry,
+  async replace(to, { key, value, mod_revision }) {
+    type Done = { succeeded: boolean; results: { get: Got }[] };
+    const { succeeded, results } = await to.unary<Done>("KeyValue.Transact", {
+      compares: [{ key, mod_revision }],
+      then: [{ put: { key, value } }],
+      else: [{ get: { key } }],
+    });
+    return succeeded ? "replaced" : results[0]?.get.entry;
+  },
+  async list(to, range) {
+    const pages = await to.stream("KeyValue.List", { range }).toArray();
+    return pages.flatMap(({ entries }) => entries);
+  },
+  watchRequest: (range, watch_id) => ({ create: { watch_id, range } }),
+  changesOf: ({ events }: { events?: { events: Got[] } }) =>
+    events?.events.map(({ entry }) => entry!) ?? [],
+};
+
+/** Uses the client library. */
+export function librarySystem(kv: Client, name: SystemName = "dkv") {
+  return {
+    name,
+    put: (key, value) => kv.put(key, value),
+    get: (key) => kv.get(key),
+    getSerializable: (key) => kv.get(key, { serializable: true }),
+    async update(key, value) {
+      for (let found = await kv.get(key);;) {
+        const { succeeded, results: [result] } = await kv.transact({
+          compares: [{ key, modRevision: found?.modRevision ?? 0 }],
+          then: [{ type: "put", key, value }],
+          else: [{ type: "get", key }],
+        });
+        if (succeeded) return;
+        if (result?.type !== "get") throw new Error("No result of the get");
+        found = result.entry;
+      }
+    },
+    list: (prefix) => Array.fromAsync(kv.list({ prefix }), (one) => one.value),
+    async watch(prefix, { count, onChange }) {
+      const watches = Array.from({ length: count }, () => kv.watch({ prefix }));
+      await Promise.all(watches.map((watch) => watch.started()));
+      const taken = Promise.allSettled(watches.map(async (watch) => {
+        for await (const { key } of watch) onChange(key);
+      }));
+      const stack = new AsyncDisposableStack();
+      stack.defer(async () => void await taken);
+      for (const watch of watches) stack.use(watch);
+      return stack;
+    },
+  } satisfies System;
+}
+
+export function connectTo(cluster: TestCluster, database = "default") {
+  return connect(cluster.addresses, { database, timeoutMs });
+}
+
+/** Default settings, with the client library and with unary calls. */
+export const deployDkv = (wrapper: readonly string[] = []) =>
+  deploy(async (stack) => {
+    const cluster = stack.use(await TestCluster.start({ wrapper }));
+    const kv = stack.use(await connectTo(cluster));
+    const { addresses, ids } = cluster;
+    const all: GrpcClient[] = [];
+    for (const address of addresses) {
+      all.push(stack.use(await GrpcClient.open(address, { keepCase: true })));
+    }
+    const findLeader = async () => ids.indexOf(await cluster.leader());
+    const bulk = [librarySystem(kv)];
+    const systems = [...bulk, unarySystem(DIALECT, { all, findLeader })];
+    return { ...await about(cluster), systems, bulk, addresses, findLeader };
+  });
+
+/** The client library of a checkout. Default: this one. */
+export async function connectOf(dir?: string): Promise<typeof connect> {
+  if (dir === undefined) return connect;
+  return (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
+}
+
+/** `default` and a sharded database, with the nodes and the client of a checkout. Default: this one. */
+export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
+  deploy(async (stack) => {
+    const name = dir === undefined ? "dkv" : "other";
+    const open = await connectOf(dir);
+    const cluster = stack.use(
+      await TestCluster.start({ wrapper, checkout: () => dir }),
+    );
+    const kv = stack.use(await open(cluster.addresses, { timeoutMs }));
+    await kv.databases.create("events", { shards: SHARDS });
+    const options = { database: "events", timeoutMs };
+    const events = stack.use(await open(cluster.addresses, options));
+    const systems: System[] = [librarySystem(kv, name), {
+      name: `${name}-shards`,
+      // Without a slash, each key is its own shard key.
+      put: (key, value) => events.put(key.replace("/", "-"), value),
+      get: (key) => events.get(key.replace("/", "-")),
+    }];
+    return { ...await about(cluster, name), systems, bulk: systems };
+  });
+
+/** TLS, for a client without authentication and for a user with a password. */
+export const deploySecure = (wrapper: readonly string[]) =>
+  deploy(async (stack) => {
+    const cluster = stack.use(
+      await TestCluster.start({ wrapper, secure: true }),
+    );
+    const open = async (options: object) => {
+      const tls = { ca: cluster.tls.ca };
+      return stack.use(await connect(cluster.addresses, { tls, ...options }));
+    };
+    const root = await open({ tls: cluster.tls });
+    const users = new Users(root);
+    await users.addRole("keys");
+    await users.grantPermission("keys", "readWrite", { prefix: "bench/" });
+    await users.add("ann", "secret");
+    await users.grantRole("ann", "keys");
+    const ann = await open({ user: "ann", password: "secret" });
+    const guest = await open({});
+    const systems = [
+      {
+        ...librarySystem(guest, "dkv-tls"),
+        prepare: () => users.disableAuth(),
+      },
+      { ...librarySystem(ann, "dkv-user"), prepare: () => users.enableAuth() },
+    ];
+    const bulk = [librarySystem(root)];
+    return { ...await about(cluster, "With TLS, dkv"), systems, bulk };
+  });
+
+async function about(cluster: TestCluster, name = "dkv") {
+  const { version } = await cluster.status("node1");
+  const pids = cluster.ids.map((id) => cluster.node(id).pid);
+  return { version: `${name} ${version}`, pids };
+}

@@ -1,0 +1,57 @@
+/**
+ * `deno task bench`: the command line of all benchmarks. See README.md.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { subcommandOf } from "../../cli/launch.ts";
+import { api } from "./api.ts";
+import { backup } from "./backup.ts";
+import { charts } from "./charts.ts";
+import { withCleanup } from "./cleanup.ts";
+import { compare, tls } from "./compare.ts";
+import { compaction } from "./compaction.ts";
+import { large } from "./large.ts";
+import { growth } from "./growth.ts";
+import { BadOption, Options } from "./options.ts";
+import { queue } from "./queue.ts";
+import { shards } from "./shards.ts";
+import { failover, stall } from "./stall.ts";
+import { thresholds } from "./thresholds.ts";
+
+const BENCHMARKS = new Map(
+  Object.entries({
+    compare,
+    api,
+    growth,
+    large,
+    compaction,
+    tls,
+    shards,
+    stall,
+    thresholds,
+    failover,
+    backup,
+    queue,
+    charts,
+  }),
+);
+const USAGE = [
+  "Usage: deno task bench [SUBCOMMAND] [OPTIONS]",
+  ...BENCHMARKS.entries().map(([name, { usage }]) => `${name}: ${usage}`),
+].join("\n\n");
+
+const { name = "compare", args } = subcommandOf(Deno.args);
+try {
+  const benchmark = BENCHMARKS.get(name);
+  if (!benchmark) throw new BadOption(`Unknown subcommand: ${name}`);
+  const options = new Options(args, benchmark.usage);
+  if (options.flag("help")) console.log(USAGE);
+  else Deno.exit(await withCleanup((all) => benchmark.run(options, all)));
+} catch (error) {
+  if (error instanceof BadOption) console.error(`${error.message}\n\n${USAGE}`);
+  // The message of a DkvError is meant for users. Other errors are bugs and need a stack trace.
+  else console.error(error instanceof DkvError ? error.message : error);
+  Deno.exit(error instanceof BadOption ? 2 : 1);
+}

@@ -1,0 +1,626 @@
+/**
+ * The History page. It shows a key or prefix at an earlier moment, compares two moments, and reverts the
+ * differences.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h, type VNode } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { counted, formatCount } from "../../base/text.ts";
+import { folderRange } from "../../proto/formats/folder.ts";
+import { type Action, actionButton } from "./action.ts";
+import {
+  type Bytes,
+  call,
+  type Entry,
+  keyRange,
+  type Range,
+  shardsOf,
+  stream,
+} from "./api.ts";
+import {
+  commandText,
+  databaseOption,
+  keyOf,
+  keyText,
+  keyWord,
+  preview,
+  withOptions,
+} from "./display.ts";
+import { durationText, timeText } from "./units.ts";
+import { href, hrefWith } from "./location.ts";
+import { ValueDiff, ValueView } from "./value.ts";
+import {
+  badge,
+  card,
+  empty,
+  entryField,
+  grid,
+  type Loaded,
+  type PageProps,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const {
+  a,
+  button,
+  code,
+  details,
+  div,
+  input,
+  label,
+  output,
+  p,
+  section,
+  span,
+  summary,
+} = tags;
+
+interface Moment {
+  readonly revision: number;
+  readonly oldestMs: number;
+  readonly nowMs: number;
+}
+
+interface Difference {
+  readonly from: Entry | null;
+  readonly to: Entry | null;
+  readonly mayRevert: boolean;
+}
+
+type Counts = Record<"created" | "changed" | "deleted", number>;
+
+/** Two states of some keys. */
+interface Span {
+  readonly range: Range;
+  /** For each shard, its revisions at both moments. */
+  readonly shards: readonly {
+    database: string;
+    fromRevision: number;
+    toRevision: number;
+  }[];
+  /** The keys and the first moment, as the page displays them. */
+  readonly keysText: string;
+  readonly fromText: string;
+  /** The arguments of `dkv diff` and `dkv revert`. */
+  readonly words: readonly string[];
+}
+
+const PAGE_KEYS = 100;
+
+/** The keys and moments that the URL selects. Times are in Unix milliseconds. */
+interface Selection {
+  /** Undefined for a prefix. */
+  readonly key: Bytes | undefined;
+  readonly prefix: Bytes;
+  readonly range: Range;
+  readonly shards: readonly string[];
+  readonly atMs: number;
+  /** Replaces `atMs` unless it is 0. */
+  readonly revision: number;
+  /** 0 for now. */
+  readonly untilMs: number;
+}
+
+type Bounds = Omit<Moment, "revision">;
+
+function locate(
+  shards: readonly string[],
+  timeMs: number,
+  signal: AbortSignal,
+): Promise<Moment[]> {
+  return Promise.all(
+    shards.map((database) =>
+      call<Moment>("History/Locate", { timeMs }, { database, signal })
+    ),
+  );
+}
+
+export function History(
+  { parameters, database }: PageProps,
+): ComponentChildren {
+  const { key, prefix = "", view } = parameters;
+  const range = key === undefined ? folderRange(prefix) : keyRange(key);
+  const shards = shardsOf(database, range);
+  const bounds = useLoad(async (signal): Promise<Bounds> => {
+    const all = await locate(shards, 0, signal);
+    return {
+      oldestMs: Math.max(...all.map((one) => one.oldestMs)),
+      nowMs: all[0]!.nowMs,
+    };
+  }, [range]);
+  const { nowMs = 0 } = bounds.data ?? {};
+  const hasMoment = !!(parameters["at"] ?? parameters["revision"]);
+  const selection: Selection = {
+    ...{ key, prefix, range, shards },
+    atMs: Number(parameters["at"]) || nowMs,
+    revision: shards.length === 1 && Number(parameters["revision"]) || 0,
+    untilMs: Number(parameters["until"]) || 0,
+  };
+  const loaded = useLoad(async (signal) => {
+    if (bounds.data === undefined) return;
+    const span = await spanOf(selection, signal);
+    // If the URL names no moment, the page shows the last change.
+    return !hasMoment && await stepBack(span, signal) ? undefined : span;
+  }, [selection, nowMs, hasMoment]);
+  const main = bounds.data &&
+    when(
+      loaded,
+      (span) =>
+        span && h(view === "state" ? State : Changes, { span, selected: key }),
+    );
+  return [
+    controls(selection, { bounds, span: loaded.data }),
+    key === undefined ? main : div(
+      { class: "columns" },
+      h(Versions, { selected: key, shard: shards[0]! }),
+      main,
+    ),
+  ];
+}
+
+async function spanOf(
+  selection: Selection,
+  signal: AbortSignal,
+): Promise<Span> {
+  const { key, prefix, range, shards, atMs, revision, untilMs } = selection;
+  const [from, to] = await Promise.all(
+    [revision ? 0 : atMs, untilMs].map((timeMs) =>
+      locate(shards, timeMs, signal)
+    ),
+  );
+  return {
+    range,
+    shards: shards.map((database, at) => (
+      {
+        database,
+        fromRevision: revision || from![at]!.revision,
+        toRevision: to![at]!.revision,
+      }
+    )),
+    keysText: `${
+      key !== undefined
+        ? keyText(key)
+        : prefix
+        ? `the keys that start with ${keyText(prefix)}`
+        : "all keys"
+    } in ${shards[0]!.split("#")[0]}`,
+    fromText: revision ? `revision ${revision}` : timeText(atMs),
+    words: withOptions(key === undefined ? [] : [keyWord(key)], [
+      ...key === undefined ? [`--prefix=${keyWord(prefix)}`] : [],
+      ...revision
+        ? ["--revision", String(revision)]
+        : ["--at", new Date(atMs).toJSON()],
+      ...["--until", new Date(untilMs || to![0]!.nowMs).toJSON()],
+      ...databaseOption(shards[0]!),
+    ]),
+  };
+}
+
+/** Moves the first moment to just before the previous change of the keys. False if there is none. */
+async function stepBack(
+  { range, shards }: Span,
+  signal = new AbortController().signal,
+): Promise<boolean> {
+  const changes = await Promise.all(
+    shards.map(({ database, fromRevision: revision }) =>
+      call<{ revision: number; timeMs: number }>("History/LastChange", {
+        range,
+        revision,
+      }, { database, signal })
+    ),
+  );
+  const { revision, timeMs } = changes.sort((a, b) => b.timeMs - a.timeMs)[0]!;
+  if ((shards.length === 1 ? revision : timeMs) === 0) return false;
+  location.replace(hrefWith({
+    at: timeMs ? String(timeMs - 1) : undefined,
+    revision: shards.length === 1 ? String(revision - 1) : undefined,
+  }));
+  return true;
+}
+
+function EarlierButton({ span }: { span: Span | undefined }): VNode {
+  const [problem, setProblem] = useState("");
+  const onClick = () =>
+    span &&
+    stepBack(span).then(
+      (isFound) =>
+        setProblem(isFound ? "" : "The history has no earlier change."),
+      (error) => setProblem(error.message),
+    );
+  return div(
+    { class: "tools" },
+    button({ onClick }, "One change earlier"),
+    p({ class: "note", role: "status" }, problem),
+  );
+}
+
+function controls(
+  { key, prefix, atMs, revision, untilMs }: Selection,
+  { bounds, span }: { bounds: Loaded<Bounds>; span: Span | undefined },
+): VNode {
+  const go = (name: string) => (text: string) =>
+    location.assign(
+      hrefWith({
+        key: undefined,
+        prefix: undefined,
+        at: undefined,
+        revision: undefined,
+        [name]: keyOf(text),
+      }),
+    );
+  return section(
+    { class: "card", "aria-label": "Selection" },
+    div(
+      { class: "bar fields" },
+      entryField("Prefix", {
+        value: keyText(prefix),
+        hint: key === undefined ? "all keys" : "",
+        onEnter: go("prefix"),
+      }),
+      entryField("Or one key", {
+        value: keyText(key ?? ""),
+        hint: "",
+        onEnter: go("key"),
+      }),
+    ),
+    when(bounds, (bounds) => [
+      h(Slider, {
+        ...bounds,
+        name: "From",
+        parameter: "at",
+        valueMs: atMs,
+        exact: revision,
+      }),
+      h(Slider, {
+        ...bounds,
+        name: "Until",
+        parameter: "until",
+        valueMs: untilMs || bounds.nowMs,
+      }),
+      h(EarlierButton, { span }),
+    ]),
+  );
+}
+
+interface SliderProps extends Bounds {
+  readonly name: string;
+  readonly parameter: "at" | "until";
+  readonly valueMs: number;
+  /** The revision that is selected instead of a time, if any. */
+  readonly exact?: number;
+}
+
+function Slider(
+  { name, parameter, valueMs, oldestMs, nowMs, exact }: SliderProps,
+): VNode {
+  const [draggedMs, drag] = useState<number | null>(null);
+  useEffect(() => drag(null), [valueMs]);
+  const shownMs = draggedMs ?? valueMs;
+  const read = ({ target }: Event) =>
+    Math.round(Number((target as HTMLInputElement).value));
+  const onChange = (event: Event) => {
+    const isNow = parameter === "until" && read(event) >= nowMs;
+    const at = { [parameter]: isNow ? undefined : String(read(event)) };
+    location.replace(
+      hrefWith(parameter === "at" ? { ...at, revision: undefined } : at),
+    );
+  };
+  const text = exact && draggedMs === null
+    ? `revision ${exact}`
+    : shownMs >= nowMs
+    ? "now"
+    : `${timeText(shownMs)}, ${durationText(nowMs - shownMs)} ago`;
+  return label(
+    { class: "slider" },
+    span(null, name),
+    input({
+      type: "range",
+      min: oldestMs || nowMs,
+      max: nowMs,
+      step: "any",
+      value: shownMs,
+      "aria-label": name,
+      "aria-valuetext": text,
+      onInput: (event) => drag(read(event)),
+      onChange,
+    }),
+    output(null, text),
+  );
+}
+
+function viewSwitch(current: "state" | undefined): VNode {
+  const link = (text: string, view: typeof current) =>
+    a({ href: hrefWith({ view }), "aria-current": view === current }, text);
+  return div(
+    { class: "switch" },
+    link("Changes", undefined),
+    link("As it was", "state"),
+  );
+}
+
+/** Calls a method for all pages of all shards. */
+async function* pagesOf<Page>(
+  method: "History/Diff" | "History/Revert",
+  { span, countOnly = false, signal }: {
+    span: Span;
+    countOnly?: boolean;
+    signal: AbortSignal;
+  },
+): AsyncGenerator<Page & { next: Bytes }> {
+  for (const { database, ...revisions } of span.shards) {
+    let { start } = span.range;
+    do {
+      const request = {
+        ...revisions,
+        range: { ...span.range, start },
+        countOnly,
+      };
+      const page = await call<Page & { next: Bytes }>(method, request, {
+        database,
+        signal,
+      });
+      yield page;
+      start = page.next;
+    } while (start !== "");
+  }
+}
+
+interface SpanProps {
+  readonly span: Span;
+  /** The key, if the page is about only one. */
+  readonly selected: Bytes | undefined;
+}
+
+function Changes({ span, selected }: SpanProps): VNode {
+  const [limit, setLimit] = useState(PAGE_KEYS);
+  const inputs = [span.range, span.shards];
+  const list = useLoad(async (signal) => {
+    const all: Difference[] = [];
+    for await (
+      const page of pagesOf<{ differences: Difference[] }>("History/Diff", {
+        span,
+        signal,
+      })
+    ) {
+      if (all.push(...page.differences) >= limit) break;
+    }
+    return all;
+  }, [...inputs, limit]);
+  const { data: counts, error } = useLoad(
+    (signal) => countChanges(span, signal),
+    inputs,
+  );
+  const total = counts ? counts.created + counts.changed + counts.deleted : 0;
+  if (span.shards.some((one) => one.fromRevision > one.toRevision)) {
+    return card("Changes", null, empty("From must not be later than Until."));
+  }
+  const tools = [
+    viewSwitch(undefined),
+    total > 0 && actionButton("Revert", revertAction(span, counts!), "primary"),
+  ];
+  return card(
+    `Changes since ${span.fromText}`,
+    tools,
+    when({ ...list, error: list.error ?? error }, (all) => {
+      if (all.length === 0) {
+        return empty(
+          "Nothing differs between these moments.",
+        );
+      }
+      return [
+        counts && selected === undefined &&
+        p(
+          { class: "note" },
+          Object.entries(counts).map(([name, count]) =>
+            `${formatCount(count)} ${name}`
+          ).join(", "),
+        ),
+        all.map((one, at) =>
+          h(DifferenceRow, {
+            ...one,
+            key: (one.from ?? one.to)!.key,
+            isOpen: at === 0,
+          })
+        ),
+        total > all.length &&
+        button({
+          class: "quiet",
+          onClick: () => setLimit(all.length + PAGE_KEYS),
+        }, "Show more"),
+      ];
+    }),
+  );
+}
+
+async function countChanges(span: Span, signal: AbortSignal): Promise<Counts> {
+  const sums = { created: 0, changed: 0, deleted: 0 };
+  for await (
+    const page of pagesOf<Counts>("History/Diff", {
+      span,
+      countOnly: true,
+      signal,
+    })
+  ) {
+    for (const name of ["created", "changed", "deleted"] as const) {
+      sums[name] += page[name];
+    }
+  }
+  return sums;
+}
+
+function DifferenceRow(
+  { from, to, mayRevert, isOpen }: Difference & { isOpen: boolean },
+): VNode {
+  const [open, setOpen] = useState(isOpen);
+  const entry = (to ?? from)!;
+  return details(
+    { open, onToggle: (event) => setOpen(event.currentTarget.open) },
+    summary(
+      null,
+      from === null
+        ? badge("created", "good")
+        : to === null
+        ? badge("deleted", "bad")
+        : badge("changed", "warn"),
+      code(null, keyText(entry.key)),
+      span(
+        { class: "note preview" },
+        mayRevert
+          ? preview(entry)
+          : "can't be reverted: it has a lease, or its TTL has ended",
+      ),
+    ),
+    open && h(ValueDiff, { from, to }),
+  );
+}
+
+function revertAction(
+  span: Span,
+  { created, changed, deleted }: Counts,
+): Action {
+  const effects = [
+    deleted > 0 && `brings back ${counted(deleted, "deleted key")}`,
+    changed > 0 && `overwrites ${counted(changed, "changed key")}`,
+    created > 0 &&
+    `deletes up to ${counted(created, "key")} that didn't exist then`,
+  ];
+  return {
+    title: `Revert to ${span.fromText}`,
+    verb: "Revert",
+    about:
+      `For ${span.keysText}, this ${
+        effects.filter(Boolean).join(", ")
+      }. Keys that have changed since this preview stay as they are, ` +
+      "as do those with a lease or an ended TTL.",
+    isDestructive: true,
+    ...span.range.start === "" && { confirmation: "all" },
+    command: () => commandText("revert", span.words),
+    async run(_, { signal, report }) {
+      const sums = { reverted: 0, conflicts: 0, skipped: 0 };
+      for await (
+        const page of pagesOf<typeof sums>("History/Revert", { span, signal })
+      ) {
+        for (const name of ["reverted", "conflicts", "skipped"] as const) {
+          sums[name] += page[name];
+        }
+        report(`${counted(sums.reverted, "key")} so far`);
+      }
+      return p(
+        null,
+        `${counted(sums.reverted, "key")} reverted.`,
+        sums.conflicts > 0 &&
+          ` ${sums.conflicts} left alone because of later changes.`,
+        sums.skipped > 0 &&
+          ` ${sums.skipped} left alone because of a lease, a TTL or their size.`,
+      );
+    },
+  };
+}
+
+function State({ span, selected }: SpanProps): VNode {
+  const [limit, setLimit] = useState(PAGE_KEYS);
+  const loaded = useLoad(async (signal) => {
+    const all: Entry[] = [];
+    await Promise.all(
+      span.shards.map(async ({ database, fromRevision: revision }) => {
+        const request = {
+          range: span.range,
+          revision,
+          limit: limit + 1,
+          keysOnly: selected === undefined,
+        };
+        for await (
+          const page of stream<{ entries: Entry[] }>("KeyValue/List", request, {
+            database,
+            signal,
+          })
+        ) {
+          all.push(...page.entries);
+        }
+      }),
+    );
+    return all.sort((a, b) => a.key < b.key ? -1 : 1);
+  }, [span.range, span.shards, limit]);
+  return card(
+    `As it was at ${span.fromText}`,
+    viewSwitch("state"),
+    when(loaded, (all) => {
+      if (all.length === 0) {
+        return empty(
+          selected === undefined
+            ? "There were no such keys."
+            : "The key didn't exist.",
+        );
+      }
+      if (selected !== undefined) return h(ValueView, { entry: all[0]! });
+      const rows = all.slice(0, limit).map(({ key, version, modRevision }) => [
+        a(
+          { href: hrefWith({ key, prefix: undefined }) },
+          code(null, keyText(key)),
+        ),
+        formatCount(version),
+        modRevision,
+      ]);
+      return [
+        grid(["Key", "#Version", "#Revision"], rows),
+        all.length > limit && button({
+          class: "quiet",
+          onClick: () => setLimit(limit + PAGE_KEYS),
+        }, "Show more"),
+      ];
+    }),
+  );
+}
+
+function Versions(
+  { selected: key, shard: database }: { selected: Bytes; shard: string },
+): VNode {
+  const [first, setFirst] = useState({ key, revision: 0 });
+  const revision = first.key === key ? first.revision : 0;
+  type Page = {
+    versions: { revision: number; timeMs: number; entry: Entry | null }[];
+    more: boolean;
+  };
+  const loaded = useLoad(
+    (signal) =>
+      call<Page>("History/Versions", { key, revision }, { database, signal }),
+    [key, revision],
+  );
+  const tools = a(
+    { class: "button", href: href("keys", { key }) },
+    "Current value",
+  );
+  return card(
+    "Versions",
+    tools,
+    when(loaded, ({ versions, more }) => {
+      if (versions.length === 0) return empty("The history has no such key.");
+      const rows = versions.map(({ revision, timeMs, entry }) => [
+        a({
+          href: hrefWith({
+            revision: String(revision),
+            at: timeMs ? String(timeMs) : undefined,
+          }),
+        }, revision),
+        timeMs ? timeText(timeMs) : "earlier",
+        entry
+          ? code({ class: "preview" }, preview(entry))
+          : badge("deleted", "bad"),
+      ]);
+      const page = (text: string, revision: number) =>
+        button(
+          { class: "quiet", onClick: () => setFirst({ key, revision }) },
+          text,
+        );
+      return [
+        grid(["Revision", "Time", "Value"], rows),
+        revision > 0 && page("Newest", 0),
+        more && page("Older", versions.at(-1)!.revision - 1),
+      ];
+    }),
+  );
+}

@@ -1,0 +1,485 @@
+/**
+ * The page with the tree of keys, and the selected key or folder beside it.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h, type VNode } from "preact";
+import { useState } from "preact/hooks";
+import { prefixEnd } from "../../base/latin1.ts";
+import { counted, formatCount } from "../../base/text.ts";
+import type { TreeNode } from "../../store/browse.ts";
+import { folderRange } from "../../proto/formats/folder.ts";
+import { type Action, actionButton } from "./action.ts";
+import {
+  type Bytes,
+  call,
+  type Database,
+  type Entry,
+  hasCode,
+  keyRange,
+  session,
+  shardsOf,
+  type UserList,
+} from "./api.ts";
+import {
+  bytesOf,
+  commandText,
+  databaseOption,
+  expiryText,
+  keyOf,
+  keyText,
+  keyWord,
+  lineOf,
+  withOptions,
+} from "./display.ts";
+import { sizeText } from "./units.ts";
+import { href, hrefWith } from "./location.ts";
+import { EDITED_BYTES_MAX, ValueEditor, ValueView } from "./value.ts";
+import {
+  badge,
+  card,
+  empty,
+  entryField,
+  focus,
+  type PageProps,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const { a, button, code, dd, div, dl, dt, li, p, section, span, ul } = tags;
+
+interface Query {
+  readonly prefix: Bytes;
+  readonly search?: Bytes;
+  /** Default: the first page. */
+  readonly start?: Bytes;
+}
+
+const PAGE_NODES = 200;
+
+/** One page of a level of the tree, from all shards. `next` is empty after the last one. */
+export async function browse(
+  { database, isStale }: Pick<PageProps, "database" | "isStale">,
+  query: Query,
+  signal: AbortSignal,
+): Promise<{ nodes: TreeNode[]; next: Bytes }> {
+  const pages = await Promise.all(
+    shardsOf(database, folderRange(query.prefix)).map(async (database) => {
+      let page = { nodes: [] as TreeNode[], next: query.start ?? "" };
+      do {
+        const request = { ...query, start: page.next, serializable: isStale };
+        page = await call("KeyValue/Browse", request, { database, signal });
+      } while (page.nodes.length === 0 && page.next !== "");
+      return page;
+    }),
+  );
+  const nodes = pages.flatMap(({ nodes }) => nodes).sort((a, b) =>
+    a.key < b.key ? -1 : 1
+  );
+  // Beyond the end of any shard's page, keys may be missing.
+  const [next = ""] = [
+    ...pages.map(({ next }) => next),
+    nodes[PAGE_NODES]?.key ?? "",
+  ].filter(Boolean).sort();
+  return { nodes: nodes.filter(({ key }) => next === "" || key < next), next };
+}
+
+/** The folders and keys that the user's roles allow reading. They replace a top level that is forbidden. */
+async function permitted(
+  { name }: Database,
+  signal: AbortSignal,
+): Promise<TreeNode[]> {
+  const { roles } = await call<UserList>("Users/ListUsers", {
+    user: session.user,
+  }, { signal });
+  const ranges = roles.flatMap(({ permissions }) => permissions)
+    .filter(({ access, database }) =>
+      access !== "WRITE" && (database || "default") === name
+    );
+  const nodes = ranges.flatMap(({ range }) => {
+    const { start: key = "", end = "" } = range ?? {};
+    const isFolder = end === prefixEnd(key);
+    return isFolder || end === `${key}\0`
+      ? { key, isFolder, keys: 0, bytes: 0, isEstimate: false, lease: 0n }
+      : [];
+  });
+  return [...new Map(nodes.map((node) => [node.key, node])).values()];
+}
+
+export function Keys(props: PageProps): ComponentChildren {
+  const { prefix = "", search = "", key, folder } = props.parameters;
+  const go = (name: string) => (text: string) =>
+    location.assign(hrefWith({ [name]: keyOf(text) }));
+  return div(
+    { class: "columns browser" },
+    section(
+      { class: "card", "aria-label": "Tree" },
+      div(
+        { class: "bar fields" },
+        entryField("Prefix", {
+          value: keyText(prefix),
+          hint: "all keys",
+          onEnter: go("prefix"),
+        }),
+        entryField("Search", {
+          value: lineOf(search),
+          hint: "part of a key",
+          onEnter: go("search"),
+        }),
+        actionButton(
+          "New key",
+          createAction(props.database, folder ?? prefix),
+          "primary",
+        ),
+      ),
+      div(
+        { class: "tree" },
+        ul(null, h(Level, { ...props, prefix, search, isTop: true })),
+      ),
+    ),
+    key !== undefined
+      ? h(KeyPanel, { ...props, key, selected: key })
+      : folder !== undefined
+      ? h(FolderPanel, { ...props, selected: folder })
+      : section(
+        { class: "card hint" },
+        empty("Select a key to see its value."),
+      ),
+  );
+}
+
+type LevelProps = PageProps & Query & { readonly isTop?: boolean };
+
+/** One page of the children of a folder, and the next pages once the user asks for them. */
+function Level(props: LevelProps): ComponentChildren {
+  const { prefix, search = "", start = "", isTop = false, database, isStale } =
+    props;
+  const id = JSON.stringify([prefix, search]);
+  const [extended, extend] = useState("");
+  const page = useLoad(async (signal) => {
+    try {
+      return await browse(props, { prefix, search, start }, signal);
+    } catch (error) {
+      if (
+        !hasCode(error, "PERMISSION_DENIED") || prefix + search !== "" ||
+        session.user === ""
+      ) throw error;
+      const nodes = await permitted(database, signal);
+      if (nodes.length === 0) throw error;
+      return { nodes, next: "" };
+    }
+  }, [id, start, isStale]);
+  if (page.error || !page.data) return li(null, when(page, () => null));
+  const { nodes, next } = page.data;
+  if (nodes.length === 0 && next === "") {
+    const text = start !== ""
+      ? "That is all."
+      : prefix + search !== ""
+      ? "No key matches."
+      : "This database has no keys yet.";
+    return li(null, empty(text));
+  }
+  return [
+    nodes.map((node) =>
+      h(Branch, {
+        ...props,
+        key: `${node.isFolder}${node.key}`,
+        node,
+        parent: isTop ? "" : prefix,
+      })
+    ),
+    next !== "" &&
+    (extended === id ? h(Level, { ...props, start: next }) : li(
+      null,
+      button({ class: "quiet", onClick: () => extend(id) }, "Show more"),
+    )),
+  ];
+}
+
+function Branch(
+  { node, parent, ...props }: LevelProps & { node: TreeNode; parent: Bytes },
+): VNode {
+  const { key, folder } = props.parameters;
+  const [isOpen, setOpen] = useState(
+    node.isFolder && (key ?? folder ?? "").startsWith(node.key),
+  );
+  const name = keyText(node.key, parent) || "(this prefix)";
+  const expiry = expiryText(node.lease);
+  const row = a(
+    {
+      href: hrefWith({
+        key: undefined,
+        folder: undefined,
+        [node.isFolder ? "folder" : "key"]: node.key,
+      }),
+      "aria-current": node.key === (node.isFolder ? folder : key),
+      ...node.isFolder &&
+        { "aria-expanded": isOpen, onClick: () => setOpen(!isOpen) },
+    },
+    code(null, name),
+    expiry && badge(expiry),
+    span(
+      { class: "note count" },
+      node.isFolder && node.keys > 0 && counted(node.keys, "key"),
+    ),
+    span(
+      { class: "note size" },
+      node.keys > 0 && `${node.isEstimate ? "~" : ""}${sizeText(node.bytes)}`,
+    ),
+  );
+  return li(
+    null,
+    row,
+    isOpen &&
+      ul(
+        null,
+        h(Level, { ...props, prefix: node.key, start: "", isTop: false }),
+      ),
+  );
+}
+
+function KeyPanel(
+  { database, isStale, selected: key }: PageProps & { selected: Bytes },
+): VNode {
+  /** Null until the first edit. */
+  const [isEditing, setEditing] = useState<boolean | null>(null);
+  const [shard = ""] = shardsOf(database, keyRange(key));
+  const loaded = useLoad(
+    (signal) =>
+      call<{ entry: Entry | null }>("KeyValue/Get", {
+        key,
+        serializable: isStale,
+      }, { database: shard, signal }),
+    [key, shard],
+  );
+  const entry = loaded.data?.entry;
+  const isLarge = (entry?.value.length ?? 0) > EDITED_BYTES_MAX;
+  const tools = !isEditing && [
+    entry && !isLarge &&
+    button({
+      onClick: () => setEditing(true),
+      ref: isEditing === false ? focus : null,
+    }, "Edit"),
+    a({ class: "button", href: href("history", { key }) }, "History"),
+    entry &&
+    actionButton("Delete", deleteKeyAction(entry, { database, shard }), ""),
+  ];
+  const title = code(null, keyText(key));
+  if (isEditing && entry) {
+    return card(
+      title,
+      null,
+      h(ValueEditor, { entry, shard, onClose: () => setEditing(false) }),
+    );
+  }
+  return card(
+    title,
+    tools,
+    when(loaded, ({ entry }) => {
+      if (entry === null) {
+        return empty("This key doesn't exist. Its history may still have it.");
+      }
+      const facts = {
+        Size: sizeText(entry.value.length),
+        Version: formatCount(entry.version),
+        Revision: String(entry.modRevision),
+        Expiry:
+          expiryText(entry.lease).replace(/^lease$/, `lease ${entry.lease}`) ||
+          "never",
+      };
+      return [
+        dl(
+          { class: "facts" },
+          Object.entries(facts).map(([name, text]) =>
+            div(null, dt(null, name), dd(null, text))
+          ),
+        ),
+        h(ValueView, { entry }),
+        isLarge &&
+        p(
+          { class: "note" },
+          "To change a value of this size, use dkv put --file.",
+        ),
+      ];
+    }),
+  );
+}
+
+async function countKeys(
+  prefix: Bytes,
+  { database, isStale, signal }: Pick<PageProps, "database" | "isStale"> & {
+    signal: AbortSignal;
+  },
+): Promise<number> {
+  const range = folderRange(prefix);
+  const counts = await Promise.all(
+    shardsOf(database, range).map((database) =>
+      call<{ count: number }>("KeyValue/Count", {
+        range,
+        serializable: isStale,
+      }, { database, signal })
+    ),
+  );
+  return counts.reduce((sum, { count }) => sum + count, 0);
+}
+
+function FolderPanel(
+  { database, isStale, selected: prefix }: PageProps & { selected: Bytes },
+): VNode {
+  const loaded = useLoad(
+    (signal) => countKeys(prefix, { database, isStale, signal }),
+    [prefix],
+  );
+  const tools = [
+    a({ class: "button", href: href("history", { prefix }) }, "History"),
+    a({ class: "button", href: href("live", { prefix }) }, "Live"),
+    !!loaded.data &&
+    actionButton(
+      "Delete",
+      deleteFolderAction(prefix, { database, keys: loaded.data }),
+      "",
+    ),
+  ];
+  return card(
+    code(null, keyText(prefix)),
+    tools,
+    when(loaded, (keys) => empty(`This folder has ${counted(keys, "key")}.`)),
+  );
+}
+
+function createAction(database: Database, prefix: Bytes): Action {
+  const shown = lineOf(prefix);
+  return {
+    title: "New key",
+    verb: "Create",
+    questions: [
+      { name: "Key", value: bytesOf(shown) === prefix ? shown : "" },
+      { name: "Value", kind: "lines", isOptional: true },
+      { name: "TTL in seconds", kind: "number", isOptional: true },
+    ],
+    command: (answer) => {
+      const seconds = answer("TTL in seconds");
+      const options = [
+        ...seconds ? ["--ttl", `${seconds}s`] : [],
+        ...databaseOption(database.name),
+      ];
+      const operands = answer("Key")
+        ? [answer("Key"), answer("Value")]
+        : ["KEY", "VALUE"];
+      return commandText("put", withOptions(operands, options));
+    },
+    async run(answer) {
+      const key = bytesOf(answer("Key"));
+      const ttlMs = 1000 * Number(answer("TTL in seconds")) || undefined;
+      const { succeeded } = await call<{ succeeded: boolean }>(
+        "KeyValue/Transact",
+        {
+          compares: [{ key, version: 0 }],
+          then: [{ put: { key, value: bytesOf(answer("Value")), ttlMs } }],
+        },
+        { database: shardsOf(database, keyRange(key))[0]! },
+      );
+      if (!succeeded) {
+        throw new Error(
+          "This key already exists. Select it to edit its value.",
+        );
+      }
+      location.assign(hrefWith({ key, folder: undefined }));
+    },
+  };
+}
+
+function deleteKeyAction(
+  { key, modRevision }: Entry,
+  { database, shard }: { database: Database; shard: string },
+): Action {
+  return {
+    title: "Delete this key",
+    verb: "Delete",
+    about: `This removes ${keyText(key)} from the database ${database.name}.`,
+    isDestructive: true,
+    command: () =>
+      commandText(
+        "del",
+        withOptions([keyWord(key)], databaseOption(database.name)),
+      ),
+    async run() {
+      const request = {
+        compares: [{ key, modRevision }],
+        then: [{ delete: { key } }],
+      };
+      const { succeeded } = await call<{ succeeded: boolean }>(
+        "KeyValue/Transact",
+        request,
+        { database: shard },
+      );
+      if (!succeeded) {
+        throw new Error(
+          "Not deleted: somebody has changed this key since you opened it.",
+        );
+      }
+    },
+  };
+}
+
+/** One delete of many more keys would stop the nodes for seconds. */
+const DELETED_KEYS_MAX = 50_000;
+
+function deleteFolderAction(
+  prefix: Bytes,
+  { database, keys }: { database: Database; keys: number },
+): Action {
+  const range = folderRange(prefix);
+  const shards = shardsOf(database, range);
+  return {
+    title: "Delete this folder",
+    verb: `Delete ${counted(keys, "key")}`,
+    about: `This removes all keys that start with ${
+      keyText(prefix)
+    } from the database ${database.name}.`,
+    isDestructive: true,
+    command: () =>
+      commandText(
+        "del",
+        `--prefix=${keyWord(prefix)}`,
+        databaseOption(database.name),
+      ),
+    async run(_, { signal }) {
+      const now = await countKeys(prefix, { database, isStale: false, signal });
+      if (now > 2 * keys) {
+        throw new Error(
+          `Not deleted: the folder has grown to ${counted(now, "key")}.`,
+        );
+      }
+      if (now > DELETED_KEYS_MAX) {
+        const text = `Deleting more than ${
+          formatCount(DELETED_KEYS_MAX)
+        } keys at once can cause elections. Delete smaller folders.`;
+        throw new Error(text);
+      }
+      const results = await Promise.all(
+        shards.map((database) =>
+          call<{ revision: number; deleted: number }>("KeyValue/Delete", {
+            range,
+          }, { database })
+        ),
+      );
+      const deleted = results.reduce((sum, { deleted }) => sum + deleted, 0);
+      const revision = shards.length === 1
+        ? String(results[0]!.revision - 1)
+        : undefined;
+      const link = a(
+        { href: href("history", { prefix, revision }) },
+        "the history",
+      );
+      return p(
+        null,
+        `${counted(deleted, "key")} deleted. You can bring them back from `,
+        link,
+        ".",
+      );
+    },
+  };
+}

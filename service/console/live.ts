@@ -1,0 +1,500 @@
+/**
+ * The Live page. It shows the changes, locks and queues below a prefix.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h, type VNode } from "preact";
+import { useEffect, useState } from "preact/hooks";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import {
+  decodeMessage,
+  DENO_KV_QUEUE,
+  denoKvQueuesPrefix,
+  dueMsOf,
+  idOf,
+  QUEUE_STATES,
+  QUEUES,
+  revivedMessage,
+  waitingKey,
+} from "../../proto/formats/queue_format.ts";
+import { formatCount, shortened } from "../../base/text.ts";
+import type { LockQueue } from "../../store/browse.ts";
+import { folderRange } from "../../proto/formats/folder.ts";
+import { type Action, actionButton } from "./action.ts";
+import {
+  ApiError,
+  type Bytes,
+  call,
+  type Entry,
+  hasCode,
+  lines,
+  type Range,
+  shardsOf,
+  stream,
+} from "./api.ts";
+import {
+  commandText,
+  databaseOption,
+  keyOf,
+  keyText,
+  lineOf,
+  preview,
+} from "./display.ts";
+import { timeText } from "./units.ts";
+import { href, hrefWith } from "./location.ts";
+import { v8Text } from "./v8_text.ts";
+import { browse } from "./keys.ts";
+import {
+  badge,
+  card,
+  empty,
+  entryField,
+  failure,
+  grid,
+  type PageProps,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const { a, button, code, div, label, option, p, select, span } = tags;
+
+interface Change {
+  readonly key: Bytes;
+  readonly revision: number;
+  readonly timeMs: number;
+  /** Null for a delete. */
+  readonly preview: string | null;
+}
+
+/** The part of a `WatchResponse` of etcd that this page uses. */
+interface WatchResponse {
+  readonly header: { revision: string };
+  readonly cancel_reason?: string;
+  readonly canceled?: boolean;
+  readonly events?: {
+    type?: "DELETE";
+    kv: { key: string; value?: string; mod_revision: string };
+  }[];
+}
+
+const CHANGES_MAX = 100;
+/** Above this rate, the page shows samples: a full stream would slow down the node. */
+const BYTES_PER_SECOND_MAX = 64 * 1024;
+const CHANGE_BYTES = 200;
+const PAUSE_MS = 3000;
+const POLL = { everyMs: 3000 };
+const DEAD_LETTERS_MAX = 20;
+const QUEUES_MAX = 50;
+
+export function Live(props: PageProps): ComponentChildren {
+  const { prefix = "", queue } = props.parameters;
+  const onEnter = (text: string) =>
+    location.assign(href("live", { prefix: keyOf(text) }));
+  return [
+    div(
+      { class: "card" },
+      entryField("Prefix", {
+        value: keyText(prefix),
+        hint: "all keys",
+        onEnter,
+      }),
+    ),
+    div(
+      { class: "columns" },
+      h(Locks, { ...props, prefix }),
+      h(Queues, { ...props, prefix }),
+    ),
+    queue !== undefined && h(DeadLetters, { ...props, queue }),
+    h(Changes, {
+      ...props,
+      prefix,
+      key: `${prefix} ${props.parameters["shard"]}`,
+    }),
+  ];
+}
+
+type Props = PageProps & { readonly prefix: Bytes };
+
+// ------------------------------------------------------------------ changes
+
+interface WatchHandlers {
+  onChanges(changes: Change[]): void;
+  /** Called with null once the watch is open. */
+  onState(problem: Error | "sampling" | null): void;
+}
+
+/** Watches until the signal is aborted. After a failure, it continues with the first change that it has missed. */
+async function watch(
+  range: Range,
+  { database, signal, onChanges, onState }: WatchHandlers & {
+    database: string;
+    signal: AbortSignal;
+  },
+): Promise<void> {
+  // In etcd's API, this key is both the first one and the end of all keys.
+  const bounds = {
+    key: btoa(range.start || "\0"),
+    range_end: btoa(range.end || "\0"),
+  };
+  let next = 0;
+  let sampledMs = -Infinity;
+  while (!signal.aborted) {
+    const stop = new AbortController();
+    const request = {
+      create_request: { ...bounds, start_revision: next, fragment: true },
+    };
+    let budget = { endMs: 0, bytes: 0 };
+    try {
+      for await (
+        const line of lines("Watch", request, {
+          database,
+          signal: AbortSignal.any([signal, stop.signal]),
+        })
+      ) {
+        const {
+          header,
+          events = [],
+          canceled,
+          cancel_reason: reason = "The history was compacted",
+        } = line as WatchResponse;
+        next = canceled ? 0 : Number(
+          events.at(-1)?.kv.mod_revision ??
+            (next ? next - 1 : header.revision),
+        ) + 1;
+        if (canceled) {
+          throw /permission/i.test(reason)
+            ? new ApiError(
+              "PERMISSION_DENIED",
+              "You may not read all of these keys.",
+            )
+            : new ApiError("CANCELLED", reason);
+        }
+        onState(
+          performance.now() < sampledMs + 3 * PAUSE_MS ? "sampling" : null,
+        );
+        onChanges(events.slice(-CHANGES_MAX).map(toChange).reverse());
+        if (performance.now() > budget.endMs) {
+          budget = { endMs: performance.now() + 1000, bytes: 0 };
+        }
+        for (const { kv } of events) {
+          budget.bytes += CHANGE_BYTES + (kv.value?.length ?? 0);
+        }
+        if (budget.bytes <= BYTES_PER_SECOND_MAX) continue;
+        [next, sampledMs] = [0, performance.now()];
+        onState("sampling");
+        break;
+      }
+    } catch (error) {
+      if (!signal.aborted) onState(error as Error);
+    }
+    stop.abort();
+    await new Promise((resolve) => setTimeout(resolve, PAUSE_MS));
+  }
+}
+
+function toChange(
+  { type, kv }: NonNullable<WatchResponse["events"]>[number],
+): Change {
+  const key = atob(kv.key);
+  const text = type === "DELETE"
+    ? null
+    : preview({ key, value: atob(kv.value ?? "") });
+  return {
+    key,
+    revision: Number(kv.mod_revision),
+    timeMs: Date.now(),
+    preview: text,
+  };
+}
+
+function Changes({ database, prefix, parameters }: Props): VNode {
+  const [changes, setChanges] = useState<Change[]>([]);
+  const [state, onState] = useState<Error | "sampling" | "connecting" | null>(
+    "connecting",
+  );
+  const [isPaused, setPaused] = useState(false);
+  const range = folderRange(prefix);
+  const shards = shardsOf(database, range);
+  // A browser opens only six connections to a server.
+  const shard = shards.find((one) => one === parameters["shard"]) ?? shards[0]!;
+  useEffect(() => {
+    const stop = new AbortController();
+    const onChanges = (added: Change[]) =>
+      setChanges((old) => [...added, ...old].slice(0, CHANGES_MAX));
+    if (!isPaused) {
+      void watch(range, {
+        database: shard,
+        signal: stop.signal,
+        onChanges,
+        onState,
+      });
+    }
+    return () => stop.abort();
+  }, [shard, isPaused]);
+  const onChange = ({ target }: Event) =>
+    location.assign(hrefWith({ shard: (target as HTMLSelectElement).value }));
+  const tools = [
+    shards.length > 1 &&
+    label(
+      { class: "inline" },
+      span(null, "Shard"),
+      select(
+        { value: shard, onChange },
+        shards.map((one) => option(null, one)),
+      ),
+    ),
+    button(
+      { onClick: () => setPaused(!isPaused) },
+      isPaused ? "Resume" : "Pause",
+    ),
+  ];
+  const rows = changes.map(({ key, revision, timeMs, preview }) => [
+    timeText(timeMs),
+    revision,
+    a(
+      { href: href("history", { key, revision: String(revision - 1) }) },
+      code(null, keyText(key)),
+    ),
+    preview === null
+      ? badge("deleted", "bad")
+      : code({ class: "preview" }, preview),
+  ]);
+  return card(
+    "Changes",
+    tools,
+    state instanceof Error && failure(state),
+    state === "sampling" &&
+      p(
+        { class: "note" },
+        "There are too many changes to show all. Choose a longer prefix, or use dkv watch.",
+      ),
+    rows.length > 0
+      ? grid(["Time", "Revision", "Key", "Value"], rows)
+      : !(state instanceof Error) &&
+        empty(state === "connecting" ? "Connecting…" : "Waiting for changes."),
+  );
+}
+
+// ------------------------------------------------------------------ locks
+
+function Locks({ database, prefix }: Props): VNode {
+  type LockList = { locks: LockQueue[]; more: boolean };
+  const loaded = useLoad(
+    (signal) =>
+      Promise.all(
+        shardsOf(database, folderRange(prefix)).map((database) =>
+          call<LockList>("KeyValue/ListLocks", { prefix }, { database, signal })
+        ),
+      ),
+    [prefix],
+    POLL,
+  );
+  return card(
+    "Locks and elections",
+    null,
+    when(loaded, (lists) => {
+      const rows = lists.flatMap(({ locks }) => locks).flatMap((
+        { name, candidates },
+      ) =>
+        candidates.map(({ lease, revision }, at) => [
+          at === 0
+            ? code(null, keyText(name))
+            : span({ class: "unseen" }, keyText(name)),
+          at === 0 ? badge("holds", "good") : badge("waits"),
+          code(null, String(lease)),
+          revision,
+        ])
+      );
+      return [
+        rows.length === 0
+          ? empty("No lock is held.")
+          : grid(["Name", "State", "Lease", "#Revision"], rows),
+        lists.some(({ more }) => more) &&
+        p(
+          { class: "note" },
+          "This list is incomplete. Choose a longer prefix.",
+        ),
+      ];
+    }),
+  );
+}
+
+// ------------------------------------------------------------------ queues
+
+/** Splits the folder of a queue into the client's prefix and the name of the queue. */
+function partsOf(queue: Bytes): { prefix: Bytes; name: string } {
+  const at = queue.indexOf(
+    QUEUES,
+    queue.lastIndexOf("/", queue.length - 2) + 1,
+  );
+  return {
+    prefix: queue.slice(0, at),
+    name: lineOf(queue.slice(at + QUEUES.length, -1)),
+  };
+}
+
+function Queues(props: Props): VNode {
+  const { database, prefix } = props;
+  const loaded = useLoad(
+    async (signal) => {
+      const places = prefix === ""
+        ? ["", denoKvQueuesPrefix(database.name)]
+        : [prefix];
+      const pages = await Promise.all(places.map((place) =>
+        browse(props, {
+          prefix: place.includes(QUEUES)
+            ? place.replace(/\/$/, "")
+            : place + QUEUES,
+        }, signal)
+          // A role can allow a queue's keys without allowing this shorter prefix.
+          .catch((error) =>
+            hasCode(error, "PERMISSION_DENIED") && place.includes(QUEUES) &&
+              place.endsWith("/")
+              ? { nodes: [{ key: place, isFolder: true }] }
+              : Promise.reject(error)
+          )
+      ));
+      const folders = pages.flatMap(({ nodes }) => nodes).filter((
+        { key, isFolder },
+      ) => isFolder && /queue:[^/]+\/$/.test(key));
+      const queues = await Promise.all(
+        folders.slice(0, QUEUES_MAX).map(async ({ key }) => {
+          const { nodes } = await browse(props, { prefix: key }, signal);
+          return {
+            key,
+            counts: QUEUE_STATES.map((state) =>
+              nodes.find((one) => one.key === `${key}${state}/`)?.keys ?? 0
+            ),
+          };
+        }),
+      );
+      return { queues, more: folders.length > QUEUES_MAX };
+    },
+    [prefix],
+    POLL,
+  );
+  return card(
+    "Queues",
+    null,
+    when(loaded, ({ queues, more }) => {
+      const rows = queues.map((
+        { key, counts: [ready = 0, delayed = 0, running = 0, dead = 0] },
+      ) => [
+        code(null, partsOf(key).name),
+        ...[ready, delayed, running].map(formatCount),
+        dead === 0 ? "0" : a({
+          href: hrefWith({ queue: key }),
+          "aria-label": `${dead} dead letters`,
+        }, formatCount(dead)),
+      ]);
+      return [
+        rows.length === 0
+          ? empty("No queue has messages.")
+          : grid(["Name", "#Ready", "#Delayed", "#Running", "#Dead"], rows),
+        more &&
+        p(
+          { class: "note" },
+          `These are the first ${QUEUES_MAX}. For others, enter a prefix such as queue:m.`,
+        ),
+      ];
+    }),
+  );
+}
+
+function DeadLetters({ database, queue }: PageProps & { queue: Bytes }): VNode {
+  const isDenoKv = partsOf(queue).name === DENO_KV_QUEUE;
+  const range = folderRange(`${queue}dead/`);
+  const [shard = ""] = shardsOf(database, range);
+  const loaded = useLoad(async (signal) => {
+    const request = { range, limit: DEAD_LETTERS_MAX };
+    const pages = await Array.fromAsync(
+      stream<{ entries: Entry[] }>("KeyValue/List", request, {
+        database: shard,
+        signal,
+      }),
+    );
+    return pages.flatMap(({ entries }) => entries);
+  }, [queue]);
+  const tools = a({
+    class: "button quiet",
+    href: hrefWith({ queue: undefined }),
+  }, "Close");
+  return card(
+    `Oldest dead letters of ${partsOf(queue).name}`,
+    tools,
+    when(loaded, (entries) => {
+      const rows = entries.map((entry) => {
+        const { header, value } = decodeMessage(fromLatin1(entry.value));
+        return [
+          timeText(dueMsOf(entry.key)),
+          code(
+            { class: "preview" },
+            shortened(
+              isDenoKv && v8Text(value) || lineOf(toLatin1(value), 100),
+              100,
+            ),
+          ),
+          span({ class: "wraps" }, shortened(String(header.error ?? ""), 200)),
+          [
+            actionButton(
+              "Retry",
+              letterAction("retry", { entry, queue, shard }),
+            ),
+            actionButton("Drop", letterAction("drop", { entry, queue, shard })),
+          ],
+        ];
+      });
+      return rows.length === 0
+        ? empty("This queue has no dead letters.")
+        : grid(["Sent", "Message", "Last error", "_Actions"], rows);
+    }),
+  );
+}
+
+function letterAction(
+  verb: "retry" | "drop",
+  { entry: { key, value, modRevision }, queue, shard }: {
+    entry: Entry;
+    queue: Bytes;
+    shard: string;
+  },
+): Action {
+  const id = idOf(key.slice(queue.length));
+  const { prefix, name } = partsOf(queue);
+  const isRetry = verb === "retry";
+  return {
+    title: `${isRetry ? "Retry" : "Drop"} this message`,
+    verb: isRetry ? "Retry" : "Drop",
+    about: isRetry
+      ? `The message ${lineOf(id)} becomes ready again, with all its retries.`
+      : `This removes the message ${lineOf(id)} from the queue ${name}.`,
+    ...!isRetry && { isDestructive: true },
+    command: () =>
+      commandText(
+        ["queue", verb, name, lineOf(id)],
+        prefix !== "" && name !== DENO_KV_QUEUE && ["--prefix", lineOf(prefix)],
+        databaseOption(shard),
+      ),
+    async run() {
+      const put = {
+        key: queue + waitingKey(id, null),
+        value: toLatin1(revivedMessage(fromLatin1(value))),
+      };
+      const { succeeded } = await call<{ succeeded: boolean }>(
+        "KeyValue/Transact",
+        {
+          compares: [{ key, modRevision }],
+          then: [{ delete: { key } }, ...isRetry ? [{ put }] : []],
+        },
+        { database: shard },
+      );
+      if (!succeeded) {
+        throw new Error(
+          "Somebody else has already retried or dropped this message.",
+        );
+      }
+    },
+  };
+}

@@ -1,0 +1,408 @@
+/**
+ * The page with the state of the cluster. It needs no majority: the node that served it asks each other
+ * node for its own status.
+ *
+ * @module
+ */
+
+import { type ComponentChildren, h, type VNode } from "preact";
+import { useRef } from "preact/hooks";
+import type { LogEvent } from "../../base/log.ts";
+import { formatCount } from "../../base/text.ts";
+import {
+  isLimited,
+  membersOf,
+  type Row,
+  summaryOf,
+  UNREACHABLE,
+  upgradeOf,
+} from "../../proto/formats/cluster_summary.ts";
+import type { NodeStatus } from "../../client/result.ts";
+import { call, type CallOptions, type Database, hasCode } from "./api.ts";
+import { Chart } from "./chart.ts";
+import { durationText, sizeText, timeText } from "./units.ts";
+import {
+  badge,
+  card,
+  empty,
+  grid,
+  type PageProps,
+  tags,
+  useLoad,
+  when,
+} from "./view.ts";
+
+const { div, h1, li, ol, p, span, strong, time } = tags;
+
+interface Sample {
+  readonly timeMs: number;
+  readonly requestsPerSecond: number;
+  readonly medianUs: number;
+  readonly slowUs: number;
+}
+
+/** That of one node. */
+interface Activity {
+  samples: Sample[];
+  events: LogEvent[];
+}
+
+/** As in `dkv status`. */
+const TIMEOUT_MS = 2000;
+export const POLL = { everyMs: 2000 };
+const WINDOW_S = 300;
+const EVENTS_MAX = 200;
+/** A sample is older only if its node was down or stalled. */
+const SAMPLE_AGE_MS_MAX = 2500;
+
+export async function statusOf(options: CallOptions): Promise<NodeStatus> {
+  const { header, ...status } = await call<NodeStatus & { header: NodeStatus }>(
+    "Cluster/Status",
+    {},
+    options,
+  );
+  return { ...status, nodeId: header.nodeId, revision: header.revision };
+}
+
+export function soon(signal: AbortSignal): AbortSignal {
+  return AbortSignal.any([signal, AbortSignal.timeout(TIMEOUT_MS)]);
+}
+
+/** The status of all members, as `dkv status` polls it. */
+export async function pollMembers(signal: AbortSignal): Promise<Row[]> {
+  const database = "default";
+  const own = await statusOf({ database, signal: soon(signal) });
+  const rows = await Promise.all(
+    own.members.map(async ({ nodeId, address, connected }) => {
+      if (nodeId === own.nodeId) return { address, status: own };
+      try {
+        if (connected) {
+          return {
+            address,
+            status: await statusOf({ database, nodeId, signal: soon(signal) }),
+          };
+        }
+      } catch (error) {
+        if (hasCode(error, "NO_LEADER")) {
+          return { address, error: error.message };
+        }
+      }
+      return { address, error: UNREACHABLE };
+    }),
+  );
+  return rows.some(({ status }) => status)
+    ? rows
+    : [{ address: "", status: own }, ...rows];
+}
+
+export function Overview({ databases }: PageProps): ComponentChildren {
+  const members = useLoad(pollMembers, [], POLL);
+  const rows = members.data ?? [];
+  const running = rows.flatMap(({ status }) => status?.nodeId ?? []);
+  // The page keeps the events of a node that has gone down, because they often explain why.
+  const known = useRef(new Map<string, Activity>()).current;
+  const activity = useLoad(
+    async (signal) => {
+      await Promise.all(
+        running.map((nodeId) => addActivity(known, { nodeId, signal })),
+      );
+      return known;
+    },
+    [running.length > 0],
+    POLL,
+  );
+  if (members.error) {
+    return verdict(
+      "bad",
+      hasCode(members.error, "NO_LEADER")
+        ? "This node is not ready."
+        : "No response from this node.",
+      [
+        members.error.message,
+      ],
+    );
+  }
+  if (members.data === undefined) return verdict("plain", "Loading…", []);
+  const mayLook = rows.some(({ status }) => status && !isLimited(status));
+  return [
+    headline(rows, mayLook),
+    div(
+      { class: "columns" },
+      card(
+        "Nodes",
+        null,
+        mayLook
+          ? nodeTable(rows)
+          : empty("Only users of the database default may see the nodes."),
+      ),
+      mayLook && card("Replicas", legend(), replicaMap(rows, databases)),
+    ),
+    activity.error
+      ? card("Activity", null, when(activity, () => null))
+      : when(activity, activityView),
+  ];
+}
+
+async function addActivity(
+  known: Map<string, Activity>,
+  { nodeId, signal }: { nodeId: string; signal: AbortSignal },
+): Promise<void> {
+  const { samples = [], events = [] } = known.get(nodeId) ?? {};
+  const sinceMs = samples.at(-1)?.timeMs ?? 0;
+  const older = <T extends { timeMs: number }>(all: T[]) =>
+    all.filter(({ timeMs }) => timeMs < sinceMs);
+  try {
+    const added = await call<Activity>("Cluster/Activity", { sinceMs }, {
+      nodeId,
+      signal: soon(signal),
+    });
+    known.set(nodeId, {
+      samples: [...older(samples), ...added.samples].slice(-WINDOW_S),
+      events: [...older(events), ...added.events].slice(-EVENTS_MAX),
+    });
+  } catch (error) {
+    // The table of nodes shows all other failures.
+    if (hasCode(error, "PERMISSION_DENIED")) throw error;
+  }
+}
+
+function verdict(tone: string, title: string, notes: readonly string[]): VNode {
+  return div(
+    { class: `verdict ${tone}`, role: "status" },
+    h1(null, title),
+    notes.map((text) => p(null, text)),
+  );
+}
+
+function headline(rows: readonly Row[], mayLook: boolean): VNode {
+  const { text, acceptsWrites } = summaryOf(rows)!;
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  if (!mayLook) {
+    const isReady = statuses.some(({ notReady }) => notReady === "");
+    return verdict(
+      acceptsWrites ? "good" : "bad",
+      isReady ? "Accepts writes." : "Does not accept writes.",
+      statuses.flatMap(({ notReady, warning }) => notReady || warning || []),
+    );
+  }
+  const upgrade = upgradeOf(rows);
+  const down = membersOf(rows).filter(({ isRunning }) => !isRunning).map((
+    { nodeId },
+  ) => nodeId);
+  // One node can't tell whether the others are down, or it is cut off.
+  const advice = acceptsWrites
+    ? `Start ${
+      down.join(" and ")
+    }. If a machine is lost, run: dkv member replace ${down[0]}`
+    : `This node can't reach ${
+      down.join(" or ")
+    }. If they are running, the network has failed: look at their consoles. ` +
+      "Otherwise start them. If their disks are lost, see docs/operations.md.";
+  const notes = [
+    down.length > 0 && advice,
+    ...statuses.flatMap(({ nodeId, diskWarning, certificateWarning }) =>
+      [diskWarning, certificateWarning].map((text) =>
+        text && `${nodeId}: ${text}`
+      )
+    ),
+    upgrade.isPending && upgrade.summary,
+  ].filter((note) => !!note) as string[];
+  const isHealthy = text.startsWith("survives") && notes.length === 0 &&
+    membersOf(rows).every(({ problem }) => problem === "");
+  // A text that begins with the id of a node keeps its spelling.
+  const sentence = `${
+    text.replace(/^(survives|cannot|no) /, (word) =>
+      word[0]!.toUpperCase() + word.slice(1))
+  }.`;
+  if (isHealthy) return verdict("good", `Healthy. ${sentence}`, []);
+  if (!acceptsWrites && notes.length === 0) {
+    notes.push(
+      "The events below may show the cause. docs/operations.md says what to do about each.",
+    );
+  }
+  return verdict(acceptsWrites ? "warn" : "bad", sentence, notes);
+}
+
+function nodeTable(rows: readonly Row[]): VNode {
+  const newest = Math.max(
+    ...rows.map(({ status }) => status?.commitIndex ?? 0),
+  );
+  return grid(
+    ["Node", "State", "#Lag", "#Size", "#Up for"],
+    membersOf(rows).map(({ nodeId, address, problem, reason, isRunning }) => {
+      const status = rows.find(({ status }) => status?.nodeId === nodeId)
+        ?.status;
+      const state = problem === ""
+        ? badge(
+          status?.role ?? "running",
+          status?.role === "leader" ? "good" : "plain",
+        )
+        : badge(
+          problem.replace(/ \(.*|, as .*/, ""),
+          isRunning ? "warn" : "bad",
+        );
+      const detail = reason ?? status?.notReady;
+      return [
+        [
+          strong(null, nodeId),
+          div({ class: "note" }, address, status && ` · ${status.version}`),
+        ],
+        [state, detail && div({ class: "note wraps" }, detail)],
+        status ? formatCount(Math.max(0, newest - status.appliedIndex)) : "–",
+        status ? sizeText(status.diskBytes) : "–",
+        status ? durationText(status.uptimeMs) : "–",
+      ];
+    }),
+  );
+}
+
+function legend(): ComponentChildren {
+  return ["leader", "follower", "missing"].map((kind) =>
+    span({ class: "note" }, span({ class: `replica ${kind}` }), ` ${kind}`)
+  );
+}
+
+/** A square for each replica, by database and node. */
+function replicaMap(
+  rows: readonly Row[],
+  databases: readonly Database[],
+): VNode {
+  const members = membersOf(rows);
+  const nodes = members.map(({ nodeId }) => nodeId);
+  const down = members.filter(({ isRunning }) => !isRunning).map(({ nodeId }) =>
+    nodeId
+  );
+  const leader = rows.find(({ status }) => status?.role === "leader")?.status
+    ?.nodeId;
+  const main = { replicas: nodes, unavailable: down, leader, isMoving: false };
+  const cell = (
+    shards: readonly typeof main[] | Database["shards"],
+    node: string,
+  ) => {
+    const kinds = shards.filter(({ replicas }) => replicas.includes(node)).map((
+      shard,
+    ) =>
+      down.includes(node) || shard.unavailable.includes(node)
+        ? "missing"
+        : shard.leader === node
+        ? "leader"
+        : "follower"
+    );
+    const count = (kind: string) => kinds.filter((one) => one === kind).length;
+    const title = `${kinds.length} replicas: ${count("leader")} leading, ${
+      count("missing")
+    } missing`;
+    return div(
+      { class: "replicas", role: "img", title },
+      kinds.map((kind) => span({ class: `replica ${kind}` })),
+    );
+  };
+  return grid(
+    ["Database", ...nodes],
+    databases.map(({ name, shards }) => [
+      [name, shards.some(({ isMoving }) => isMoving) && [" ", badge("moving")]],
+      ...nodes.map((node) => cell(shards.length === 0 ? [main] : shards, node)),
+    ]),
+  );
+}
+
+function activityView(known: ReadonlyMap<string, Activity>): ComponentChildren {
+  const events = [...known].flatMap(([nodeId, { events }]) =>
+    events.map((event) => ({ nodeId, ...event }))
+  )
+    .sort((a, b) => b.timeMs - a.timeMs).slice(0, EVENTS_MAX);
+  const marks = events.filter(({ level, text }) =>
+    level !== "info" || /^became leader|\bmov(e|ed|ing)\b/.test(text)
+  )
+    .map(({ timeMs }) => timeMs / 1000);
+  const { times, rates, medians, slow } = curvesOf([...known.values()]);
+  const milliseconds = (us: number) =>
+    `${Number((us / 1000).toPrecision(3))} ms`;
+  const lines = events.map(({ timeMs, nodeId, level, text }) =>
+    li(
+      { class: level },
+      time(null, timeText(timeMs)),
+      strong(null, nodeId),
+      span(null, text),
+    )
+  );
+  return [
+    div(
+      { class: "columns" },
+      card(
+        "Throughput",
+        null,
+        h(Chart, {
+          description: `${rates.at(-1) ?? 0} requests per second`,
+          names: ["Requests per second"],
+          data: [times, rates],
+          marks,
+          format: formatCount,
+        }),
+      ),
+      card(
+        "Latency",
+        null,
+        h(Chart, {
+          description: `Half of the requests take at most ${
+            milliseconds(medians.at(-1) ?? 0)
+          }`,
+          names: ["Median", "99th percentile"],
+          data: [times, medians, slow],
+          marks,
+          format: milliseconds,
+          isLogarithmic: true,
+        }),
+      ),
+    ),
+    card(
+      "Events",
+      span(
+        { class: "note" },
+        "Dashed lines above mark elections, moves and warnings",
+      ),
+      lines.length === 0
+        ? empty("Nothing has happened yet.")
+        : ol({ class: "events", tabIndex: 0 }, lines),
+    ),
+  ];
+}
+
+/** For each second: the sum of the nodes' rates, the weighted mean of their medians, and their worst percentile. */
+function curvesOf(nodes: readonly Activity[]) {
+  const lastS = Math.ceil(
+    Math.max(0, ...nodes.map(({ samples }) => samples.at(-1)?.timeMs ?? 0)) /
+      1000,
+  );
+  const firstS = Math.ceil(
+    Math.min(...nodes.map(({ samples }) => samples[0]?.timeMs ?? Infinity)) /
+      1000,
+  );
+  const length = Math.max(30, Math.min(WINDOW_S, lastS - firstS + 1));
+  const times = Array.from(
+    { length },
+    (_, at) => (lastS || Math.ceil(Date.now() / 1000)) - length + 1 + at,
+  );
+  const seconds = times.map((timeS) => {
+    const all = nodes.flatMap(({ samples }) =>
+      samples.findLast(({ timeMs }) => timeMs <= 1000 * timeS) ?? []
+    )
+      .filter(({ timeMs }) => 1000 * timeS - timeMs <= SAMPLE_AGE_MS_MAX);
+    const sum = (part: (one: Sample) => number) =>
+      all.reduce((sum, one) => sum + part(one), 0);
+    const rate = sum((one) => one.requestsPerSecond);
+    return {
+      rate: all.length === 0 ? null : rate,
+      median: rate === 0
+        ? null
+        : sum((one) => one.medianUs * one.requestsPerSecond) / rate,
+      slow: rate === 0 ? null : Math.max(...all.map(({ slowUs }) => slowUs)),
+    };
+  });
+  return {
+    times,
+    rates: seconds.map(({ rate }) => rate),
+    medians: seconds.map(({ median }) => median),
+    slow: seconds.map(({ slow }) => slow),
+  };
+}

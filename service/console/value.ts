@@ -1,0 +1,268 @@
+/**
+ * Shows one value, compares two, and edits one.
+ *
+ * @module
+ */
+
+import { h, type VNode } from "preact";
+import { useState } from "preact/hooks";
+import { fromLatin1 } from "../../base/latin1.ts";
+import { decodeUtf8, printable } from "../../base/text.ts";
+import { commandLine } from "./action.ts";
+import { type Bytes, call, type Entry } from "./api.ts";
+import {
+  bytesOf,
+  commandText,
+  databaseOption,
+  denoKvText,
+  keyText,
+  wholeCharacters,
+} from "./display.ts";
+import { sizeText } from "./units.ts";
+import {
+  type DiffLine,
+  diffLines,
+  editable,
+  hexDump,
+  indentedJson,
+} from "./editor.ts";
+import { download, empty, focus, reload, tags } from "./view.ts";
+
+const { button, div, form, label, p, pre, span, strong, textarea } = tags;
+
+type Value = Pick<Entry, "key" | "value">;
+
+/** More would make the page slow. */
+const SHOWN_BYTES_MAX = 64 * 1024;
+export const EDITED_BYTES_MAX = 256 * 1024;
+const CONTEXT_LINES = 3;
+const DIFF_LINES_MAX = 400;
+
+/** The forms that suit a value, the best first. */
+function formsOf(
+  { key, value }: Value,
+  bytesMax = SHOWN_BYTES_MAX,
+): Map<string, string> {
+  const bytes = fromLatin1(wholeCharacters(value, bytesMax));
+  const text = decodeUtf8(bytes);
+  const forms = Object.entries({
+    "Deno KV": denoKvText({ key, value }),
+    JSON: text && indentedJson(text),
+    Text: text && printable(bytes, { lines: true }),
+    Bytes: hexDump(value.slice(0, bytesMax)),
+  });
+  return new Map(
+    forms.filter((form): form is [string, string] => form[1] !== null),
+  );
+}
+
+export function ValueView({ entry }: { entry: Value }): VNode {
+  const [chosen, choose] = useState("");
+  if (entry.value === "") return empty("The value is empty.");
+  const forms = formsOf(entry);
+  const shown = forms.has(chosen) ? chosen : [...forms.keys()][0]!;
+  const tabs = Array.from(
+    forms.keys(),
+    (name) =>
+      button(
+        { "aria-pressed": name === shown, onClick: () => choose(name) },
+        name,
+      ),
+  );
+  const save = () => download("value", [fromLatin1(entry.value)]);
+  return div(
+    null,
+    div(
+      { class: "bar" },
+      div(
+        { class: "switch", role: "group", "aria-label": "Show the value as" },
+        tabs,
+      ),
+      button({ class: "quiet", onClick: save }, "Download"),
+    ),
+    pre(
+      { class: shown === "Bytes" ? "value dump" : "value", tabIndex: 0 },
+      forms.get(shown),
+    ),
+    entry.value.length > SHOWN_BYTES_MAX &&
+      p(
+        { class: "note" },
+        `These are the first ${sizeText(SHOWN_BYTES_MAX)} of ${
+          sizeText(entry.value.length)
+        }.`,
+      ),
+  );
+}
+
+/** The changed lines, in the best form that suits both values and shows a difference. Null is a missing key. */
+export function ValueDiff(
+  { from, to }: { from: Value | null; to: Value | null },
+): VNode {
+  const [a, b] = [from, to].map((one) => one && formsOf(one, EDITED_BYTES_MAX));
+  const name = [...(a ?? b)?.keys() ?? []].find((name) =>
+    !a || !b || b.has(name) && a.get(name) !== b.get(name)
+  );
+  if (name === undefined) {
+    return empty(
+      from?.value === to?.value
+        ? "The values are equal. Only one of them expires."
+        : `The values differ after the first ${sizeText(EDITED_BYTES_MAX)}.`,
+    );
+  }
+  const all = a && b
+    ? diffLines(a.get(name)!, b.get(name)!)
+    : (a ?? b)!.get(name)!.split("\n").map((
+      text,
+    ): DiffLine => [a ? "-" : "+", text]);
+  const isNear = (at: number) =>
+    all.slice(Math.max(0, at - CONTEXT_LINES), at + CONTEXT_LINES + 1).some((
+      [mark],
+    ) => mark !== " ");
+  const lines = all.flatMap((line, at): DiffLine[] =>
+    isNear(at) ? [line] : isNear(at - 1) ? [[" ", "…"]] : []
+  );
+  return pre(
+    { class: "value diff", tabIndex: 0 },
+    lines.slice(0, DIFF_LINES_MAX).map(([mark, text]) =>
+      span(
+        { class: { " ": "", "-": "removed", "+": "added" }[mark] },
+        `${mark} ${text}`,
+      )
+    ),
+    lines.length > DIFF_LINES_MAX &&
+      span(null, `  and ${lines.length - DIFF_LINES_MAX} more lines`),
+  );
+}
+
+interface EditorProps {
+  readonly entry: Entry;
+  /** The database or shard with the key. */
+  readonly shard: string;
+  readonly onClose: () => void;
+}
+
+/** Writes a value unless the key has changed since it was read, which it returns; null for a missing key. */
+async function save(
+  { key, value }: Value,
+  { seen, shard }: { seen: Entry | null; shard: string },
+) {
+  // Unlike a put, this keeps the lease or the TTL.
+  const write = seen
+    ? { modify: { key, function: "SET", operand: value } }
+    : { put: { key, value } };
+  const { succeeded, results } = await call<
+    { succeeded: boolean; results: { get: { entry: Entry | null } }[] }
+  >(
+    "KeyValue/Transact",
+    {
+      compares: [{ key, modRevision: seen?.modRevision ?? 0 }],
+      then: [write],
+      else: [{ get: { key } }],
+    },
+    { database: shard },
+  );
+  return succeeded ? null : { current: results[0]!.get.entry };
+}
+
+export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {
+  // The page may load the key again, but the edit stays based on what the user has seen.
+  const [original] = useState(() => ({ entry, ...editable(entry.value) }));
+  const [text, setText] = useState(original.text);
+  const [conflict, setConflict] = useState<
+    { current: Entry | null; mine: Value } | null
+  >(null);
+  const [problem, setProblem] = useState("");
+  const [disabled, setSaving] = useState(false);
+  const seen = conflict ? conflict.current : original.entry;
+  const onSubmit = async (event: Event) => {
+    event.preventDefault();
+    try {
+      setProblem("");
+      setSaving(true);
+      const mine = { key: entry.key, value: original.decode(text) };
+      const isDamaged = denoKvText(mine) === null ||
+        mine.value[0] !== entry.value[0];
+      if (denoKvText(entry) !== null && isDamaged) {
+        throw new Error(
+          "Not saved: programs that use Deno KV could not read these bytes as the same kind of value.",
+        );
+      }
+      const refusal = await save(mine, { seen, shard });
+      if (refusal !== null) return setConflict({ ...refusal, mine });
+      reload();
+      onClose();
+    } catch (error) {
+      setProblem((error as Error).message);
+    } finally {
+      setSaving(false);
+    }
+  };
+  const value = original.form === "text" && text.length < 60 ? text : "VALUE";
+  return form(
+    { class: "editor", onSubmit },
+    label(
+      null,
+      span(
+        null,
+        original.form === "hex" ? "Value, as hexadecimal bytes" : "Value",
+      ),
+      textarea({
+        value: text,
+        ref: focus,
+        rows: 10,
+        spellcheck: false,
+        onInput: (event) => setText(event.currentTarget.value),
+      }),
+    ),
+    conflict && conflictView(conflict),
+    problem && p({ class: "state failed", role: "alert" }, problem),
+    commandLine(saveCommand(entry.key, { value, seen, shard })),
+    div(
+      { class: "buttons" },
+      button(
+        { type: "button", onClick: () => (reload(), onClose()) },
+        "Cancel",
+      ),
+      button(
+        { class: conflict ? "danger" : "primary", disabled },
+        conflict ? "Overwrite" : "Save",
+      ),
+    ),
+  );
+}
+
+function saveCommand(
+  key: Bytes,
+  { value, seen, shard }: { value: string; seen: Entry | null; shard: string },
+): string {
+  const word = (text: string) =>
+    /^[\w./:-]+$/.test(text) ? text : JSON.stringify(text);
+  // Unlike other commands, txn doesn't know the keys of Deno KV.
+  const name = bytesOf(keyText(key)) === key ? word(keyText(key)) : "KEY";
+  return commandText(
+    ["txn", "--if", `modRevision(${name}) = ${seen?.modRevision ?? 0}`],
+    [
+      "--then",
+      `put ${name} ${word(value)}${
+        seen?.lease ? ` --lease ${seen.lease}` : ""
+      }`,
+    ],
+    databaseOption(shard),
+  );
+}
+
+function conflictView(
+  { current, mine }: { current: Entry | null; mine: Value },
+): VNode {
+  return div(
+    { class: "conflict", role: "alert" },
+    p(
+      null,
+      strong(null, "Not saved. "),
+      current === null
+        ? "Somebody has deleted this key meanwhile."
+        : `Somebody has changed this key meanwhile, in revision ${current.modRevision}. Their value is marked with −, and yours with +.`,
+    ),
+    current && h(ValueDiff, { from: current, to: mine }),
+  );
+}

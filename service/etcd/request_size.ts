@@ -1,0 +1,51 @@
+/**
+ * etcd's two limits for the size of a request: `requestBytesMax` applies to requests that go through the
+ * log, and its gRPC server refuses any message that is more than 512 KiB larger.
+ *
+ * @module
+ */
+
+import type * as grpc from "@grpc/grpc-js";
+import type { Buffer } from "node:buffer";
+import { DkvError } from "../../base/errors.ts";
+import { KIB } from "../../base/limits.ts";
+import { checkedDefinition } from "../server/handler.ts";
+import { InvalidRequest } from "../server/call.ts";
+import type { WireTxn } from "./convert.ts";
+import { EtcdError } from "./errors.ts";
+
+const OVERHEAD_BYTES = 512 * KIB;
+
+/** A service whose handlers get an {@linkcode InvalidRequest} for a malformed or too large request. */
+export function withSizeLimits(
+  service: grpc.ServiceDefinition,
+  requestBytesMax: number,
+): grpc.ServiceDefinition {
+  const messageBytesMax = requestBytesMax + OVERHEAD_BYTES;
+  const checked = checkedDefinition(service, () => messageBytesMax);
+  const methods = Object.entries(checked).map(([name, method]) => {
+    const requestDeserialize = (bytes: Buffer) => {
+      const request = method.requestDeserialize(bytes);
+      const { length } = bytes;
+      if (length <= requestBytesMax || onlyReads(name, request)) return request;
+      const cause = length > messageBytesMax
+        ? new EtcdError(
+          "messageTooLarge",
+          ` (${length} vs. ${messageBytesMax})`,
+        )
+        : new EtcdError("requestTooLarge");
+      return new InvalidRequest(
+        new DkvError("REQUEST_TOO_LARGE", cause.message, { cause }),
+      );
+    };
+    return [name, { ...method, requestDeserialize }];
+  });
+  return Object.fromEntries(methods);
+}
+
+function onlyReads(method: string, request: unknown): boolean {
+  if (request instanceof InvalidRequest) return false;
+  if (method !== "Txn") return /^(Range|RangeStream|Watch)$/.test(method);
+  const { success, failure } = request as WireTxn;
+  return [...success, ...failure].every((one) => one.request_range);
+}

@@ -1,0 +1,92 @@
+/**
+ * What connections, calls and their handlers know about each other.
+ *
+ * @module
+ */
+
+import * as grpc from "@grpc/grpc-js";
+import { headerOf } from "../../base/http2/headers.ts";
+import type { Headers } from "../../base/http2/hpack.ts";
+import { ERROR_TABLE } from "../../base/error_table.ts";
+import type { DkvError } from "../../base/errors.ts";
+import type { Http2Stream } from "../../base/http2/stream.ts";
+
+export interface StreamOwner {
+  /** The memory that the request takes. */
+  readonly requestBytes: number;
+  /** The part of {@linkcode requestBytes} that the connection has counted. */
+  countedBytes: number;
+  /** True if the call may go on for as long as the client wants. */
+  readonly isStream: boolean;
+  /** Takes data from the client. */
+  receive(data: Uint8Array, isEnd: boolean): void;
+  /** The client has cancelled the call, or is gone. */
+  cancel(): void;
+  /** Call about once per second. */
+  tick(): void;
+  /** Call when queued data has been sent. */
+  onSent(): void;
+  fail(error: DkvError): void;
+}
+
+export type CallStream = Http2Stream<StreamOwner>;
+
+/**
+ * Replaces a call that is over. Its stream stays until the client has read the response, and must not
+ * keep the request in memory, which no longer counts for the limits.
+ */
+export const ENDED_CALL: StreamOwner = {
+  requestBytes: 0,
+  countedBytes: 0,
+  isStream: false,
+  receive() {},
+  cancel() {},
+  tick() {},
+  onSent() {},
+  fail() {},
+};
+
+/** The metadata with the token of a user, as in etcd. */
+export const TOKEN_HEADER = "token";
+
+/** The token of a call. Like etcd 3.5.30, dkv also takes it from `authorization`; like 3.6, after `Bearer`. */
+export function tokenOf(headers: Headers): string | undefined {
+  return headerOf(headers, TOKEN_HEADER) ??
+    headerOf(headers, "authorization")?.replace(/^Bearer /, "");
+}
+
+/** The metadata with which clients of etcd ask for an error while the node has no leader. */
+export const REQUIRE_LEADER_HEADER = "hasleader";
+
+/** The metadata with the name of the database; without it, a call is for `default`. */
+export const DATABASE_HEADER = "dkv-database";
+
+/** The metadata with the id of the node whose `Status` or `Activity` is wanted. A browser reaches only one node. */
+export const NODE_HEADER = "dkv-node";
+
+// deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
+export type Wire = any;
+export type DuplexStream = grpc.ServerDuplexStream<Wire, Wire>;
+
+/** Passed to handlers in place of a request that is too large or cannot be decoded. */
+export class InvalidRequest {
+  readonly error: DkvError;
+  /** The request, if it wasn't decoded only because its client has no valid login. */
+  readonly undecoded: Uint8Array | null;
+
+  constructor(error: DkvError, undecoded: Uint8Array | null = null) {
+    this.undecoded = undecoded;
+    this.error = error;
+  }
+}
+
+/** The gRPC status of an error, with its stable code in the trailer `dkv-code`. */
+export function toStatus(error: DkvError): grpc.ServiceError {
+  const metadata = new grpc.Metadata();
+  metadata.set("dkv-code", error.code);
+  return Object.assign(new Error(error.message), {
+    code: ERROR_TABLE[error.code].grpc as grpc.status,
+    details: error.message,
+    metadata,
+  });
+}

@@ -1,0 +1,373 @@
+/**
+ * The server's end of an HTTP/1.1 connection (RFC 9112) as a synchronous state machine, with the
+ * interface of `Http2Connection`: each request is a stream, and there is one at a time. So the same
+ * server serves both.
+ *
+ * @module
+ */
+
+import { joinBytes } from "../../base/bytes.ts";
+import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
+import { type Http2Event, Http2Stream } from "../../base/http2/stream.ts";
+import {
+  ChunkReader,
+  Http1Error,
+  parseHead,
+  type RequestHead,
+} from "./http1_request.ts";
+
+/** How long the head of a request may take, and how long a connection may be unused. */
+const HEAD_TICKS_MAX = 10;
+const IDLE_TICKS_MAX = 120;
+/** {@linkcode Http1Connection.takeOutput} returns about this much at a time. */
+const OUTPUT_BYTES = 256 * 1024;
+const TAB = 9;
+const LF = 10;
+const CR = 13;
+const SPACE = 32;
+const NOTHING = new Uint8Array(0);
+const NO_WINDOWS = { sendWindow: Infinity, receiveWindow: Infinity };
+
+/** The reason phrases of RFC 9110, by status. */
+export const REASONS: Readonly<Record<string, string>> = {
+  200: "OK",
+  400: "Bad Request",
+  401: "Unauthorized",
+  403: "Forbidden",
+  404: "Not Found",
+  405: "Method Not Allowed",
+  408: "Request Timeout",
+  409: "Conflict",
+  410: "Gone",
+  413: "Content Too Large",
+  415: "Unsupported Media Type",
+  422: "Unprocessable Content",
+  429: "Too Many Requests",
+  431: "Request Header Fields Too Large",
+  500: "Internal Server Error",
+  501: "Not Implemented",
+  503: "Service Unavailable",
+  504: "Gateway Timeout",
+  507: "Insufficient Storage",
+};
+
+export class Http1Connection<Owner> {
+  readonly #headBytesMax: number;
+  /** Bytes that have not been parsed. */
+  #input: Uint8Array = NOTHING;
+  /** No line ends before this position of the input. */
+  #searched = 0;
+  /** The current request, until it and its response are complete. */
+  #stream: Http2Stream<Owner> | null = null;
+  #head: RequestHead | null = null;
+  #lastId = 0;
+  #chunks: ChunkReader | null = null;
+  #bodyLeft = 0;
+  #isChunkedResponse = false;
+  #output: Uint8Array[] = [];
+  #outputBytes = 0;
+  #isClosing = false;
+  /** For how many ticks there has been no request, and its head has been incomplete. */
+  #idleTicks = 0;
+  #headTicks = 0;
+  #events: Http2Event<Owner>[] = [];
+
+  constructor({ headerBytesMax }: { headerBytesMax: number }) {
+    this.#headBytesMax = headerBytesMax;
+  }
+
+  /** Open streams. */
+  get streams(): number {
+    return this.#stream === null ? 0 : 1;
+  }
+
+  /** What an incomplete request takes. */
+  get partialBytes(): number {
+    return this.#input.length;
+  }
+
+  /** What has not been taken as output. */
+  get queuedBytes(): number {
+    return this.#outputBytes;
+  }
+
+  /** True if the connection must be closed after the output. */
+  get isClosing(): boolean {
+    return this.#isClosing && this.#stream === null;
+  }
+
+  /** True if the next request may have arrived: call {@linkcode receive}, even without new bytes. */
+  get hasInput(): boolean {
+    return this.#stream === null && !this.#isClosing &&
+      this.#input.length > this.#searched;
+  }
+
+  /** True if the client takes too long to send a request. */
+  get isLate(): boolean {
+    return this.#headTicks > HEAD_TICKS_MAX || this.#idleTicks > IDLE_TICKS_MAX;
+  }
+
+  /** Call about once per second. */
+  tick(): void {
+    this.#stream?.tick();
+    const hasStream = this.#stream !== null;
+    this.#idleTicks = hasStream ? 0 : this.#idleTicks + 1;
+    const isInHead = !hasStream && this.#input.length > 0;
+    this.#headTicks = isInHead ? this.#headTicks + 1 : 0;
+  }
+
+  forEachStream(visit: (stream: Http2Stream<Owner>) => void): void {
+    if (this.#stream !== null) visit(this.#stream);
+  }
+
+  /** HTTP/1.1 has no pings. */
+  ping(): void {}
+
+  /** The current request is the last one. */
+  goAway(): void {
+    this.#isClosing = true;
+  }
+
+  // ---------------------------------------------------------------- receiving
+
+  /** Takes the next bytes from the client, in pieces of any size. */
+  receive(bytes: Uint8Array): Http2Event<Owner>[] {
+    this.#events = [];
+    if (this.#isClosing && !this.#isReceiving) return [];
+    this.#input = this.#input.length === 0
+      ? bytes
+      : joinBytes([this.#input, bytes]);
+    try {
+      while (this.#isReceiving ? this.#readBody() : this.#readHead());
+    } catch (error) {
+      if (!(error instanceof Http1Error)) throw error;
+      this.#fail(error);
+    }
+    // A view would keep what has been parsed in memory.
+    if (this.#input.length > 0) this.#input = this.#input.slice();
+    return this.#events;
+  }
+
+  get #isReceiving(): boolean {
+    return this.#stream !== null && !this.#stream.isRemoteClosed;
+  }
+
+  /** Reads the head of the next request. False if it isn't complete, or not due. */
+  #readHead(): boolean {
+    if (this.#stream !== null) {
+      // The next request has to wait. A client that sends much more loses the rest.
+      if (this.#input.length > this.#headBytesMax) this.#stopReading();
+      return false;
+    }
+    if (this.#isClosing) return false;
+    while (this.#input[0] === CR && this.#input[1] === LF) this.#consume(2);
+    const end = this.#findHeadEnd();
+    if (
+      end > this.#headBytesMax ||
+      end < 0 && this.#input.length > this.#headBytesMax
+    ) {
+      const text =
+        `The headers are too large: at most ${this.#headBytesMax} bytes`;
+      throw new Http1Error(431, text);
+    }
+    if (end < 0) return false;
+    const head = parseHead(latin1(this.#input.subarray(0, end - 4)));
+    this.#consume(end);
+    this.#accept(head);
+    return true;
+  }
+
+  /** The position after the empty line; -1 if it has not arrived. */
+  #findHeadEnd(): number {
+    const input = this.#input;
+    for (let at = this.#searched; at < input.length; at++) {
+      const byte = input[at]!;
+      if (byte < SPACE && byte !== LF && byte !== CR && byte !== TAB) {
+        throw new Http1Error(400, "Not a request of HTTP/1.1 or HTTP/2");
+      }
+      if (byte !== LF || input[at - 2] !== LF) continue;
+      if (input[at - 1] === CR && input[at - 3] === CR) return at + 1;
+    }
+    this.#searched = input.length;
+    return -1;
+  }
+
+  #consume(bytes: number): void {
+    this.#input = this.#input.subarray(bytes);
+    this.#searched = 0;
+  }
+
+  #accept(head: RequestHead): void {
+    const stream = new Http2Stream<Owner>(++this.#lastId, NO_WINDOWS);
+    this.#stream = stream;
+    this.#head = head;
+    this.#bodyLeft = head.bodyBytes;
+    this.#chunks = head.bodyBytes === Infinity ? new ChunkReader() : null;
+    this.#isClosing ||= !head.isKeptAlive;
+    stream.hasHeaders = true;
+    if (this.#chunks === null) stream.expectedBytes = head.bodyBytes;
+    stream.isRemoteClosed = head.bodyBytes === 0;
+    const { headers } = head;
+    const isEnd = stream.isRemoteClosed;
+    this.#events.push({ type: "headers", stream, headers, isEnd });
+  }
+
+  /** Reads a part of the body. False if nothing more has arrived. */
+  #readBody(): boolean {
+    const stream = this.#stream;
+    if (stream === null || this.#input.length === 0) return false;
+    const parts: Uint8Array[] = [];
+    if (this.#chunks === null) {
+      const data = this.#input.subarray(0, this.#bodyLeft);
+      this.#bodyLeft -= data.length;
+      this.#consume(data.length);
+      parts.push(data);
+    } else {
+      this.#consume(
+        this.#chunks.read(this.#input, (data) => void parts.push(data)),
+      );
+    }
+    const isEnd = this.#chunks?.isDone ?? this.#bodyLeft === 0;
+    stream.isRemoteClosed = isEnd;
+    const data = parts.length === 1 ? parts[0]! : joinBytes(parts);
+    this.#events.push({ type: "data", stream, data, isEnd });
+    return true;
+  }
+
+  #fail({ status, message: reason }: Http1Error): void {
+    const stream = this.#stream;
+    // After a part of another response, the client couldn't tell this one from it.
+    const canRespond = stream === null || this.#head !== null;
+    this.#stopReading();
+    if (stream !== null) {
+      this.#finish(stream);
+      this.#events.push({ type: "reset", stream, code: status });
+    }
+    if (canRespond) {
+      const body = new TextEncoder().encode(`${reason}\n`);
+      this.#push(ascii(headText([":status", String(status)], [
+        ...["content-type", "text/plain; charset=utf-8"],
+        ...["content-length", String(body.length), "connection", "close"],
+      ])));
+      this.#push(body);
+    }
+    this.#events.push({ type: "failed", code: status, reason });
+  }
+
+  /** Ignores everything else that the client sends. */
+  #stopReading(): void {
+    this.#isClosing = true;
+    this.#input = NOTHING;
+    if (this.#stream !== null) this.#stream.isRemoteClosed = true;
+  }
+
+  // ---------------------------------------------------------------- sending
+
+  /** Asks a client that waits for it to send the body. */
+  continue(stream: Http2Stream<Owner>): void {
+    const isWaiting = stream === this.#stream && this.#head?.expectsContinue;
+    if (isWaiting) this.#push(ascii("HTTP/1.1 100 Continue\r\n\r\n"));
+  }
+
+  /** Sends the head of the response, with the pseudo-header `:status` of HTTP/2. */
+  sendHeaders(
+    stream: Http2Stream<Owner>,
+    { constant, variable = [] }: HeaderList,
+    { isEnd = false }: { isEnd?: boolean } = {},
+  ): void {
+    if (stream !== this.#stream || this.#head === null) return;
+    const { isHttp10 } = this.#head;
+    this.#head = null;
+    const hasLength = [...constant, ...variable].includes("content-length");
+    // The rest of the request is not read.
+    if (!stream.isRemoteClosed) this.#stopReading();
+    this.#isChunkedResponse = !hasLength && !isEnd && !isHttp10;
+    const more = [
+      ...isEnd && !hasLength ? ["content-length", "0"] : [],
+      ...this.#isChunkedResponse ? ["transfer-encoding", "chunked"] : [],
+      ...this.#isClosing ? ["connection", "close"] : [],
+    ];
+    this.#push(ascii(headText(constant, [...variable, ...more])));
+    if (isEnd) this.#finish(stream);
+  }
+
+  /** Queues data, which must not be changed afterwards. */
+  sendData(stream: Http2Stream<Owner>, data: Uint8Array): void {
+    if (stream !== this.#stream || data.length === 0) return;
+    if (!this.#isChunkedResponse) return this.#push(data);
+    this.#push(ascii(`${data.length.toString(16)}\r\n`));
+    this.#push(data);
+    this.#push(ascii("\r\n"));
+  }
+
+  end(stream: Http2Stream<Owner>): void {
+    if (stream !== this.#stream) return;
+    if (this.#isChunkedResponse) this.#push(ascii("0\r\n\r\n"));
+    this.#finish(stream);
+  }
+
+  /** Ends the connection in the middle of a response, so that the client notices. */
+  reset(stream: Http2Stream<Owner>): void {
+    if (stream !== this.#stream) return;
+    this.#stopReading();
+    this.#output = [];
+    this.#outputBytes = 0;
+    this.#finish(stream);
+  }
+
+  /** The next bytes for the client; empty if there are none. */
+  takeOutput(): Uint8Array {
+    const pieces: Uint8Array[] = [];
+    let bytes = 0;
+    while (this.#output.length > 0 && bytes < OUTPUT_BYTES) {
+      const piece = this.#output[0]!;
+      const part = piece.subarray(0, OUTPUT_BYTES);
+      if (part.length < piece.length) {
+        this.#output[0] = piece.subarray(part.length);
+      } else this.#output.shift();
+      pieces.push(part);
+      bytes += part.length;
+    }
+    this.#outputBytes -= bytes;
+    if (this.#stream !== null) {
+      this.#stream.queuedBytes = this.#outputBytes;
+      this.#stream.sentBytes += bytes;
+    }
+    return pieces.length === 1 ? pieces[0]! : joinBytes(pieces);
+  }
+
+  #finish(stream: Http2Stream<Owner>): void {
+    stream.isLocalClosed = stream.isRemoteClosed = true;
+    this.#stream = null;
+    this.#head = null;
+  }
+
+  #push(bytes: Uint8Array): void {
+    this.#output.push(bytes);
+    this.#outputBytes += bytes.length;
+    if (this.#stream !== null) this.#stream.queuedBytes = this.#outputBytes;
+  }
+}
+
+/** `first` begins with the status. */
+function headText(first: Headers, more: Headers): string {
+  const [, status = "500", ...headers] = first;
+  let text = `HTTP/1.1 ${status} ${REASONS[status] ?? "Status"}\r\n`;
+  const all = [...headers, ...more];
+  for (let i = 0; i < all.length; i += 2) {
+    text += `${all[i]}: ${all[i + 1]}\r\n`;
+  }
+  return `${text}\r\n`;
+}
+
+function ascii(text: string): Uint8Array {
+  return new TextEncoder().encode(text);
+}
+
+function latin1(bytes: Uint8Array): string {
+  let text = "";
+  for (let at = 0; at < bytes.length; at++) {
+    text += String.fromCharCode(bytes[at]!);
+  }
+  return text;
+}

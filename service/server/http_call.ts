@@ -1,0 +1,268 @@
+/**
+ * A plain HTTP request on a connection of the server: collects the body, lets a route respond, and
+ * sends the response at the pace of the client.
+ *
+ * @module
+ */
+
+import { lengthOf, type Pieces } from "../../base/bytes.ts";
+import type { Cancel } from "../../base/clock.ts";
+import type { Step } from "../../base/scheduler.ts";
+import type { OutputBudgets } from "../../base/resources.ts";
+import { ERROR_TABLE } from "../../base/error_table.ts";
+import type { DkvError } from "../../base/errors.ts";
+import { headerOf } from "../../base/http2/headers.ts";
+import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
+import type { CallHandle } from "../../base/call.ts";
+import type { CallStream, StreamOwner } from "./call.ts";
+import {
+  type AcceptedRequest,
+  type BodySource,
+  type HttpRequest,
+  type HttpResponse,
+  type HttpRoutes,
+  textResponse,
+} from "./http_routes.ts";
+
+/** What a call needs from its connection. */
+export interface HttpSender {
+  /** What the client has not read yet of all responses on its connection. */
+  readonly output: OutputBudgets;
+  /** The address of the client, with its port. */
+  readonly peer: string;
+  hasRoom(stream: CallStream, bytesMax: number): boolean;
+  /** Asks a client that waits for it to send the body. */
+  continue(stream: CallStream): void;
+  sendHeaders(stream: CallStream, headers: HeaderList): void;
+  sendBody(stream: CallStream, data: Uint8Array | Pieces): void;
+  /** See `Scheduler.run`. */
+  runJob(step: Step): Cancel | null;
+  end(stream: CallStream): void;
+  reset(stream: CallStream): void;
+  askToReconnect(): void;
+  onDone(call: StreamOwner): void;
+}
+
+export interface HttpCallOptions {
+  readonly stream: CallStream;
+  readonly sender: HttpSender;
+  readonly routes: HttpRoutes;
+  /** True if the route responds in a time slice, unless the request has a login. */
+  readonly mustWait: boolean;
+}
+
+/** A request without its headers and body, approximately. */
+const CALL_BYTES = 2048;
+/** The memory of a header's name or value besides its characters, approximately. */
+const TEXT_OVERHEAD_BYTES = 16;
+/** In ticks of about a second. */
+const REQUEST_TICKS_MAX = 60;
+/** A stream waits while this much of it is unsent. */
+const QUEUED_BYTES_MAX = 256 * 1024;
+const EMPTY: Uint8Array = new Uint8Array(0);
+
+export class HttpCall implements StreamOwner, CallHandle {
+  cancelled = false;
+  countedBytes = 0;
+  readonly #headers: Headers;
+  readonly #headerBytes: number;
+  readonly #options: HttpCallOptions;
+  #accepted: AcceptedRequest | null = null;
+  /** The header `content-length`; 0 if it is missing. */
+  #announcedBytes = 0;
+  /** One buffer, because an array for each frame can take far more memory than its bytes. */
+  #body = EMPTY;
+  #bodyBytes = 0;
+  #requestTicks = 0;
+  #isRunning = false;
+  #isDone = false;
+  #cancelJob: Cancel | null = null;
+  #source: BodySource | null = null;
+  /** Set while a streamed response waits for the client. */
+  #resume: (() => void) | null = null;
+
+  constructor(headers: Headers, options: HttpCallOptions) {
+    this.#headers = headers;
+    this.#headerBytes = headers.reduce(
+      (sum, text) => sum + TEXT_OVERHEAD_BYTES + text.length,
+      0,
+    );
+    this.#options = options;
+  }
+
+  /** True while the response is a stream, which may go on for as long as the client wants. */
+  get isStream(): boolean {
+    return this.#source !== null && this.#source.bytes === undefined;
+  }
+
+  /** True if the route has found a valid token in the head of the request. */
+  get hasLogin(): boolean {
+    return this.#accepted?.hasLogin ?? false;
+  }
+
+  get requestBytes(): number {
+    return CALL_BYTES + this.#headerBytes + this.#body.length;
+  }
+
+  get output(): OutputBudgets {
+    return this.#options.sender.output;
+  }
+
+  getPeer(): string {
+    return this.#options.sender.peer;
+  }
+
+  /** Begins to collect the body, or responds at once, as the routes have decided. */
+  start(accepted: AcceptedRequest | HttpResponse): void {
+    if ("status" in accepted) return this.#send(accepted);
+    this.#accepted = accepted;
+    const { bytesMax } = accepted;
+    const length = Number(headerOf(this.#headers, "content-length") ?? 0);
+    if (length > bytesMax) return this.#refuseBody(length, bytesMax);
+    this.#announcedBytes = length;
+    this.#options.sender.continue(this.#options.stream);
+  }
+
+  receive(data: Uint8Array, isEnd: boolean): void {
+    const accepted = this.#accepted;
+    if (this.#isDone || this.#isRunning || accepted === null) return;
+    if (data.length > 0) {
+      const { bytesMax } = accepted;
+      const bytes = this.#bodyBytes + data.length;
+      if (bytes > bytesMax) return this.#refuseBody(bytes, bytesMax);
+      if (bytes > this.#body.length) this.#growBody(bytes, bytesMax);
+      this.#body.set(data, this.#bodyBytes);
+      this.#bodyBytes = bytes;
+    }
+    if (!isEnd) return;
+    this.#isRunning = true;
+    const { mustWait, sender } = this.#options;
+    if (!mustWait || this.hasLogin) return void this.#run(accepted);
+    this.#cancelJob = sender.runJob(() => {
+      void this.#run(accepted);
+      return false;
+    });
+  }
+
+  cancel(): void {
+    if (this.#isDone) return;
+    this.cancelled = true;
+    this.#source?.stop();
+    this.#close();
+  }
+
+  tick(): void {
+    this.onSent();
+    if (this.#isRunning || ++this.#requestTicks <= REQUEST_TICKS_MAX) return;
+    const text = `The request is incomplete after ${REQUEST_TICKS_MAX} seconds`;
+    this.#send(textResponse(408, text));
+  }
+
+  onSent(): void {
+    if (this.#resume === null || !this.#hasRoom) return;
+    this.#resume();
+    this.#resume = null;
+  }
+
+  fail(error: DkvError): void {
+    // The response has begun, so it can only be cut off.
+    if (this.#source !== null) return this.#source.stop();
+    this.#send(textResponse(ERROR_TABLE[error.code].http, error.message));
+  }
+
+  get #hasRoom(): boolean {
+    const { sender, stream } = this.#options;
+    return sender.hasRoom(stream, QUEUED_BYTES_MAX);
+  }
+
+  #growBody(bytes: number, bytesMax: number): void {
+    // Larger steps save copies, and waste nothing if the final size is known. But after its first part, a
+    // request may have to wait for memory.
+    const capacity = bytes <= this.#announcedBytes
+      ? Math.min(8 * this.#bodyBytes, this.#announcedBytes)
+      : Math.min(2 * this.#body.length, bytesMax);
+    const body = new Uint8Array(Math.max(bytes, capacity));
+    body.set(this.#body);
+    this.#body = body;
+  }
+
+  async #run(accepted: AcceptedRequest): Promise<void> {
+    const isFull = this.#bodyBytes === this.#body.length;
+    const body = isFull ? this.#body : this.#body.subarray(0, this.#bodyBytes);
+    const { routes } = this.#options;
+    this.#send(await routes.respond(accepted, { body, client: this }));
+  }
+
+  #refuseBody(bytes: number, bytesMax: number): void {
+    const text = `The body is too large: ${bytes} bytes, at most ${bytesMax}`;
+    this.#send(textResponse(413, `${text} (REQUEST_TOO_LARGE)`));
+  }
+
+  #send({ status, type, body, headers = [] }: HttpResponse): void {
+    const isBytes = !("next" in body);
+    if (this.#isDone) {
+      if (!isBytes) body.stop();
+      return;
+    }
+    this.#isRunning = true;
+    const { sender, stream } = this.#options;
+    // Health checks are about this very node.
+    if (status === 503 && !this.#accepted?.hasPriority) sender.askToReconnect();
+    const bytes = isBytes ? lengthOf([body].flat()) : body.bytes;
+    const length = bytes === undefined ? [] : ["content-length", String(bytes)];
+    sender.sendHeaders(stream, {
+      constant: [":status", String(status), "content-type", type],
+      variable: ["date", new Date().toUTCString(), ...length, ...headers],
+    });
+    if (!isBytes) return void this.#sendStream(body);
+    if (headerOf(this.#headers, ":method") !== "HEAD") {
+      sender.sendBody(stream, body);
+    }
+    this.#end();
+  }
+
+  async #sendStream(source: BodySource): Promise<void> {
+    this.#source = source;
+    let missingBytes = source.bytes ?? 0;
+    while (!this.#isDone) {
+      const data = await source.next();
+      if (this.#isDone || data === null) break;
+      this.#options.sender.sendBody(this.#options.stream, data);
+      missingBytes -= data.length;
+      if (!this.#hasRoom) await this.#drained();
+    }
+    if (this.#isDone) return;
+    if (missingBytes <= 0) return this.#end();
+    this.#options.sender.reset(this.#options.stream);
+    this.#close();
+  }
+
+  #drained(): Promise<void> {
+    return new Promise((resolve) => this.#resume = resolve);
+  }
+
+  #end(): void {
+    this.#options.sender.end(this.#options.stream);
+    this.#close();
+  }
+
+  #close(): void {
+    this.#isDone = true;
+    this.#resume?.();
+    this.#cancelJob?.();
+    this.#options.sender.onDone(this);
+  }
+}
+
+export function requestOf(headers: Headers): HttpRequest {
+  const method = headerOf(headers, ":method") ?? "";
+  const [path = ""] = (headerOf(headers, ":path") ?? "").split("?", 1);
+  const host = headerOf(headers, "host") ?? "";
+  return {
+    // The response to HEAD is that to GET, without the body.
+    method: method === "HEAD" ? "GET" : method,
+    path,
+    authority: headerOf(headers, ":authority") ?? host,
+    header: (name) => headerOf(headers, name) ?? null,
+  };
+}

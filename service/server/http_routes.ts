@@ -1,0 +1,229 @@
+/**
+ * What a node serves over plain HTTP: routes for JSON and Deno KV clients, monitoring tools and load balancers.
+ * The same routes work over HTTP/1.1 and HTTP/2.
+ *
+ * @module
+ */
+
+import type protobuf from "protobufjs";
+import type { Pieces } from "../../base/bytes.ts";
+import { isIpAddress, normalHost } from "../../base/address.ts";
+import { parseHostPort } from "../../base/host_port.ts";
+import {
+  Histogram,
+  type MetricsText,
+  REQUEST_BOUNDS_S,
+} from "../../base/metrics.ts";
+import type { CallHandle } from "../../base/call.ts";
+
+export interface HttpRequest {
+  readonly method: string;
+  /** Without the query, and not normalized. */
+  readonly path: string;
+  /** The host and port that the client has connected to, as far as it knows. */
+  readonly authority: string;
+  /** The value of a header; null if it is missing. The name must be in lowercase. */
+  header(name: string): string | null;
+}
+
+/** A body that is created at the pace of the client. */
+export interface BodySource {
+  /** The size, if it is known. The client gets an error if the body ends before. */
+  readonly bytes?: number | undefined;
+  /** Resolves with the next part; null at the end. */
+  next(): Promise<Uint8Array | null>;
+  /** Called if the client is gone. */
+  stop(): void;
+}
+
+export interface HttpResponse {
+  readonly status: number;
+  readonly type: string;
+  readonly body: Uint8Array | Pieces | BodySource;
+  /** Names and values of further headers. */
+  readonly headers?: readonly string[];
+}
+
+/** The client of the console. */
+export interface Browser {
+  readonly acceptsGzip: boolean;
+}
+
+/** A request whose headers are fine. */
+export interface AcceptedRequest {
+  /** A short name for metrics. */
+  readonly name: string;
+  /** The size of the body. */
+  readonly bytesMax: number;
+  /** Set if the request is served even while the node has too many connections. */
+  readonly hasPriority?: true;
+  /** Set for the console, whose connections stay with this node. */
+  readonly browser?: Browser;
+  /** True if the request has a valid token. */
+  readonly hasLogin?: boolean;
+  /** Called with the whole body, and with the request's client. */
+  respond(
+    body: Uint8Array,
+    client: CallHandle,
+  ): Promise<HttpResponse> | HttpResponse;
+}
+
+/** A request that calls a gRPC method of the server with JSON: see `json_call.ts`. */
+export interface JsonMethod {
+  readonly method: protobuf.Method;
+  /** If set, errors have the status 200, as in gRPC-Web: browsers log all others as errors of the page. */
+  readonly browser?: Browser;
+}
+
+type Decision = AcceptedRequest | JsonMethod | HttpResponse;
+
+/** Decides by its head what to do with a request. Null if it isn't for this route. */
+export type Route = (request: HttpRequest) => Decision | null;
+
+export interface HttpRoutesOptions {
+  /** Tried in this order. */
+  readonly routes: readonly Route[];
+  /** Tried first, and under any host name, because they give web pages no data. Default: none. */
+  readonly routesForAnyHost?: readonly Route[];
+  /** The names under which clients may reach the other routes, besides IP addresses and localhost. */
+  readonly hostNames: ReadonlySet<string>;
+  /** True if the port has TLS, so that its own origin begins with `https`. Default: false. */
+  readonly isSecure?: boolean;
+  /** The response if no route takes the request. */
+  readonly notFound: string;
+  /** Called with errors that no route has handled: bugs in dkv. */
+  readonly onFatalError: (error: unknown) => void;
+}
+
+interface RouteStatistics {
+  readonly durations: Histogram;
+  /** By status. */
+  readonly responses: Map<number, number>;
+}
+
+export class HttpRoutes {
+  readonly #options: HttpRoutesOptions;
+  readonly #statistics = new Map<string, RouteStatistics>();
+
+  constructor(options: HttpRoutesOptions) {
+    this.#options = options;
+  }
+
+  /** Decides by its head what to do with a request. */
+  accept(
+    request: HttpRequest,
+    { isSpare }: { isSpare: boolean },
+  ): Decision {
+    const { routes, routesForAnyHost = [] } = this.#options;
+    const accepted = this.#checkOrigin(request) ??
+      decide(request, routesForAnyHost) ?? this.#checkHost(request) ??
+      decide(request, routes);
+    if (accepted !== null && "hasPriority" in accepted) return accepted;
+    if (isSpare) return textResponse(503, "The node has too many connections");
+    return accepted ?? textResponse(404, this.#options.notFound);
+  }
+
+  /** Responds to a complete request. */
+  async respond(
+    { name, respond }: AcceptedRequest,
+    { body, client }: { body: Uint8Array; client: CallHandle },
+  ): Promise<HttpResponse> {
+    const startedMs = performance.now();
+    let response: HttpResponse;
+    try {
+      response = await respond(body, client);
+    } catch (error) {
+      this.#options.onFatalError(error);
+      // Not 5xx: clients would retry a request that may have taken effect.
+      const text = "Internal error: the request may have taken effect";
+      response = textResponse(409, text);
+    }
+    this.#count(name, response.status, performance.now() - startedMs);
+    return response;
+  }
+
+  /** Those of the routes with these names that have been used. */
+  durationsOf(names: readonly string[]): Histogram[] {
+    return names.flatMap((name) => this.#statistics.get(name)?.durations ?? []);
+  }
+
+  writeMetrics(text: MetricsText): void {
+    const all = [...this.#statistics];
+    text.counter("dkv_http_requests_total", {
+      help: "HTTP requests, by route and status.",
+      samples: all.flatMap(([route, { responses }]) =>
+        [...responses].map(([code, value]) => ({
+          labels: { route, code: String(code) },
+          value,
+        }))
+      ),
+    });
+    text.histogram("dkv_http_request_duration_seconds", {
+      help:
+        "The time from a complete HTTP request to the start of its response.",
+      samples: all.map(([route, { durations }]) => ({
+        labels: { route },
+        histogram: durations,
+      })),
+    });
+  }
+
+  #count(name: string, status: number, ms: number): void {
+    let known = this.#statistics.get(name);
+    if (known === undefined) {
+      known = {
+        durations: new Histogram(REQUEST_BOUNDS_S),
+        responses: new Map(),
+      };
+      this.#statistics.set(name, known);
+    }
+    known.durations.observe(ms / 1000);
+    known.responses.set(status, (known.responses.get(status) ?? 0) + 1);
+  }
+
+  /** Refuses a request that a web page of another server has made its visitor's browser send. */
+  #checkOrigin({ header, authority }: HttpRequest): HttpResponse | null {
+    const own = `${this.#options.isSecure ? "https" : "http"}://${authority}`;
+    const origin = header("origin") ?? own;
+    if (origin.toLowerCase() === own.toLowerCase()) return null;
+    const text = "Requests from web pages of other servers are refused";
+    return textResponse(403, text);
+  }
+
+  /** A web page can let its own name point to this node (DNS rebinding), but can't change the header. */
+  #checkHost({ authority }: HttpRequest): HttpResponse | null {
+    const { hostNames } = this.#options;
+    if (authority === "") return null;
+    const parsed = parseHostPort(authority.replace(/:$/, ""), 80);
+    const host = typeof parsed === "string" ? "" : normalHost(parsed.host);
+    if (isIpAddress(host) || host === "localhost" || hostNames.has(host)) {
+      return null;
+    }
+    return textResponse(
+      403,
+      `This node doesn't expect requests for the host ${quoted(host)}. ` +
+        "If it is right, add it to httpHosts in the configuration file",
+    );
+  }
+}
+
+function decide(request: HttpRequest, routes: readonly Route[]) {
+  for (const route of routes) {
+    const decision = route(request);
+    if (decision !== null) return decision;
+  }
+  return null;
+}
+
+/** Part of a response, so it isn't repeated as it is. */
+function quoted(host: string): string {
+  return /^[\w.:-]{1,253}$/.test(host) ? host : "in the request";
+}
+
+export function textResponse(status: number, text: string): HttpResponse {
+  return {
+    status,
+    type: "text/plain; charset=utf-8",
+    body: new TextEncoder().encode(`${text}\n`),
+  };
+}

@@ -1,0 +1,223 @@
+/**
+ * Sends the response of a gRPC call as JSON over plain HTTP, in the format of grpc-gateway:
+ *
+ * ```text
+ *            success                            error
+ *   unary    MESSAGE                            {"error": TEXT, "code": N, "message": TEXT}
+ *   stream   {"result": MESSAGE}, one per line  {"error": {"code": N, "message": TEXT, …}}
+ * ```
+ *
+ * Errors have the fields of both versions of that library, because clients depend on either: Patroni
+ * 4.0.7 reads only those of version 1. For a browser, every error is `{"error": {"code": CODE, "message":
+ * TEXT}}`, with the code of `docs/errors.md`.
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { unescape } from "node:querystring";
+import { gzipSync } from "node:zlib";
+import type protobuf from "protobufjs";
+import { joinBytes, lengthOf } from "../../base/bytes.ts";
+import type { Cancel } from "../../base/clock.ts";
+import { headerOf } from "../../base/http2/headers.ts";
+import type { Headers } from "../../base/http2/hpack.ts";
+import { PREFIX_BYTES } from "../../base/http2/message_reader.ts";
+import type { CallStream } from "./call.ts";
+import { REASONS } from "./http1_connection.ts";
+import type { HttpSender } from "./http_call.ts";
+import type { JsonMethod } from "./http_routes.ts";
+import { JsonPrinter } from "./proto_json.ts";
+
+/** By gRPC status code, as in grpc-gateway 1.16. All others are 500. */
+const HTTP_STATUS: Readonly<Record<number, number>> = {
+  1: 408,
+  3: 400,
+  4: 504,
+  5: 404,
+  6: 409,
+  7: 403,
+  8: 429,
+  9: 400,
+  10: 409,
+  11: 400,
+  12: 501,
+  14: 503,
+  16: 401,
+};
+
+/** The protobuf bytes that are printed in one step. */
+const STEP_BYTES = 32 * 1024;
+/** A unary response begins when it is complete or has this size. Until then, an error can replace it. */
+const BUFFERED_BYTES_MAX = 64 * 1024;
+/** A smaller response, such as that with a token, isn't compressed. Nor is one that has already begun. */
+const GZIPPED_BYTES_MIN = 2048;
+
+export interface JsonResponseOptions extends Pick<JsonMethod, "browser"> {
+  readonly stream: CallStream;
+  readonly sender: HttpSender;
+  /** Called when the data that had to wait has been printed. */
+  readonly onIdle: () => void;
+  /** Called when the response is complete or was cut off. */
+  readonly onEnd: () => void;
+}
+
+export class JsonResponse {
+  readonly #type: protobuf.Type;
+  readonly #isStream: boolean;
+  readonly #options: JsonResponseOptions;
+  /** gRPC messages with their prefixes, in pieces of at most `STEP_BYTES`. They count as unsent. */
+  #input: Uint8Array[] = [];
+  #queuedBytes = 0;
+  #prefix: number[] = [];
+  /** Null between two messages. */
+  #printer: JsonPrinter | null = null;
+  #printed: Uint8Array[] = [];
+  /** Null until the call has ended. */
+  #trailers: Headers | null = null;
+  #cancelJob: Cancel | null = null;
+  #hasSentHeaders = false;
+
+  constructor(method: protobuf.Method, options: JsonResponseOptions) {
+    this.#type = method.resolvedResponseType!;
+    this.#isStream = method.responseStream === true;
+    this.#options = options;
+  }
+
+  /** The size of the data that waits for a time slice. */
+  get queuedBytes(): number {
+    return this.#queuedBytes;
+  }
+
+  get #isBusy(): boolean {
+    return this.#input.length > 0;
+  }
+
+  /** Takes any part of the body of the gRPC response. */
+  write(data: Uint8Array): void {
+    const { sender } = this.#options;
+    const wasBusy = this.#isBusy;
+    for (let at = 0; at < data.length; at += STEP_BYTES) {
+      this.#input.push(data.subarray(at, at + STEP_BYTES));
+    }
+    this.#count(data.length);
+    if (wasBusy || !this.#isBusy) return;
+    this.#cancelJob = sender.runJob(() => this.#step());
+  }
+
+  /** Ends the response after the data, with the status in these gRPC trailers. */
+  end(trailers: Headers): void {
+    this.#trailers = trailers;
+    if (!this.#isBusy) this.#finish(trailers);
+  }
+
+  /** Drops the data that has not been sent. */
+  stop(): void {
+    this.#cancelJob?.();
+    this.#input = [];
+    this.#count(-this.#queuedBytes);
+  }
+
+  #count(bytes: number): void {
+    this.#queuedBytes += bytes;
+    this.#options.sender.output.unsentBytes.charge(bytes);
+  }
+
+  #step(): boolean {
+    const data = this.#input[0]!;
+    try {
+      this.#print(data);
+    } catch {
+      // Only another node can send a malformed message.
+      this.#cutOff();
+      return false;
+    }
+    // This can make the call write more, which must queue behind `data`.
+    this.#count(-data.length);
+    this.#input.shift();
+    if (this.#isBusy) return true;
+    const hasWaited = this.#cancelJob !== null;
+    this.#cancelJob = null;
+    if (this.#trailers !== null) this.#finish(this.#trailers);
+    else if (hasWaited) this.#options.onIdle();
+    return false;
+  }
+
+  #print(data: Uint8Array): void {
+    for (let at = 0; at < data.length;) {
+      if (this.#printer === null) {
+        if (this.#prefix.push(data[at++]!) < PREFIX_BYTES) continue;
+        const bytes = Buffer.from(this.#prefix.splice(0)).readUInt32BE(1);
+        this.#printer = new JsonPrinter(this.#type, bytes);
+        if (this.#isStream) this.#append('{"result":');
+      }
+      const part = data.subarray(at, at + this.#printer.missingBytes);
+      at += part.length;
+      this.#append(this.#printer.print(part));
+      if (this.#printer.missingBytes > 0) continue;
+      this.#printer = null;
+      this.#append(this.#isStream ? "}\n" : "\n");
+      // Clients such as Patroni parse each chunk of HTTP/1.1 as one message.
+      if (this.#isStream) this.#flush();
+    }
+    if (!this.#isStream && lengthOf(this.#printed) > BUFFERED_BYTES_MAX) {
+      this.#flush();
+    }
+  }
+
+  #append(text: string): void {
+    if (text !== "") this.#printed.push(Buffer.from(text));
+  }
+
+  #flush(status = 200, headers: Headers = []): void {
+    const { sender, stream } = this.#options;
+    if (!this.#hasSentHeaders) {
+      this.#hasSentHeaders = true;
+      sender.sendHeaders(stream, {
+        constant: [":status", `${status}`, "content-type", "application/json"],
+        variable: ["date", new Date().toUTCString(), ...headers],
+      });
+    }
+    const body = joinBytes(this.#printed.splice(0));
+    if (body.length > 0) sender.sendBody(stream, body);
+  }
+
+  #finish(trailers: Headers): void {
+    const { sender, stream, onEnd, browser } = this.#options;
+    const code = Number(headerOf(trailers, "grpc-status"));
+    const ownCode = headerOf(trailers, "dkv-code");
+    const status = code === 0 || browser ? 200 : HTTP_STATUS[code] ?? 500;
+    if (code !== 0) {
+      if (this.#hasSentHeaders && !this.#isStream) return this.#cutOff();
+      const message = unescape(headerOf(trailers, "grpc-message") ?? "");
+      const error = browser
+        ? { error: { code: ownCode ?? "UNREACHABLE", message } }
+        : this.#isStream
+        ? { error: streamError({ code, message }, status) }
+        : { error: message, code, message };
+      this.#printed = [Buffer.from(`${JSON.stringify(error)}\n`)];
+    }
+    const isGzipped = browser?.acceptsGzip && !this.#hasSentHeaders &&
+      lengthOf(this.#printed) >= GZIPPED_BYTES_MIN;
+    if (isGzipped) this.#printed = [gzipSync(joinBytes(this.#printed))];
+    this.#flush(status, [
+      ...isGzipped ? ["content-encoding", "gzip"] : [],
+      ...this.#isStream ? [] : ["content-length", `${lengthOf(this.#printed)}`],
+      ...ownCode === undefined ? [] : ["dkv-code", ownCode],
+    ]);
+    sender.end(stream);
+    onEnd();
+  }
+
+  /** The client then can't mistake a part of the response for all of it. */
+  #cutOff(): void {
+    const { sender, stream, onEnd } = this.#options;
+    sender.reset(stream);
+    onEnd();
+  }
+}
+
+function streamError(error: { code: number; message: string }, status: number) {
+  const http = { http_code: status, http_status: REASONS[status] };
+  return { ...error, grpc_code: error.code, ...http };
+}

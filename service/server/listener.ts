@@ -1,0 +1,175 @@
+/**
+ * Accepts connections on one address.
+ *
+ * In Deno 2.9, a server of `node:net` can stop accepting connections without reporting an error, so
+ * {@linkcode Listener.renew} can replace it.
+ *
+ * @module
+ */
+
+import { createServer, type Server, type Socket } from "node:net";
+import {
+  createServer as createTlsServer,
+  type Server as TlsServer,
+  type TLSSocket,
+} from "node:tls";
+import { isIpAddress } from "../../base/address.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
+
+export interface ListenerOptions {
+  /** As in the configuration, for messages. */
+  readonly address: string;
+  readonly host: string;
+  /** 0 for any free port. */
+  readonly port: number;
+  /** The certificate; null for connections without TLS. */
+  readonly tls: NodeCertificate | null;
+  /** Called for each connection as soon as it takes a file descriptor. Returns false if few are left. */
+  readonly onAccept: () => boolean;
+  /** With TLS, called after the handshake. */
+  readonly onConnection: (socket: Socket | TLSSocket) => void;
+}
+
+const HANDSHAKE_MS_MAX = 10_000;
+/** Replaces `LIMITS.handshakesMax` while file descriptors are scarce. */
+const SCARCE_HANDSHAKES_MAX = 256;
+
+export class Listener {
+  readonly #options: ListenerOptions;
+  readonly #tlsServer: TlsServer | null;
+  /** Connections without a complete handshake, by the address of the client. */
+  readonly #handshakes = new Map<string, Socket>();
+  #server: Server | null = null;
+  #port = 0;
+  #isOpening = false;
+  #isClosed = false;
+
+  constructor(options: ListenerOptions) {
+    this.#options = options;
+    this.#tlsServer = options.tls && this.#createTlsServer(options.tls);
+  }
+
+  get port(): number {
+    return this.#port;
+  }
+
+  /**
+   * @throws {DkvError} UNREACHABLE if the host is a name that doesn't resolve to this machine, which may
+   * change; CONFIG_INVALID if it can't listen for another reason.
+   */
+  async open(): Promise<void> {
+    const { host, port, onAccept, onConnection } = this.#options;
+    const server = createServer({ noDelay: true }, (socket) => {
+      const max = onAccept() ? LIMITS.handshakesMax : SCARCE_HANDSHAKES_MAX;
+      if (this.#tlsServer === null) onConnection(socket);
+      else this.#shakeHands(socket, max);
+    });
+    const { promise, resolve, reject } = Promise.withResolvers<void>();
+    server.once("error", reject);
+    server.listen({ host, port: this.#port || port }, resolve);
+    await promise.catch((cause) => {
+      throw listenError(cause, this.#options);
+    });
+    server.on("error", () => {});
+    const bound = server.address();
+    if (typeof bound === "object" && bound !== null) this.#port = bound.port;
+    this.#server = server;
+    if (this.#isClosed) this.close();
+  }
+
+  /** Uses the new certificate for all further connections. */
+  renewCertificate(): void {
+    const { tls } = this.#options;
+    if (tls !== null) this.#tlsServer?.setSecureContext(tls.files);
+  }
+
+  #createTlsServer({ files }: NodeCertificate): TlsServer {
+    const server = createTlsServer({
+      ...files,
+      ALPNProtocols: ["h2", "http/1.1"],
+      handshakeTimeout: HANDSHAKE_MS_MAX,
+      requestCert: true,
+      // Clients may use a password instead, and get a better error than a failed handshake.
+      rejectUnauthorized: false,
+    });
+    server.on("secureConnection", (socket) => {
+      // Handshakes are tracked by address, so a connection without one must not be served.
+      if (socket.remoteAddress === undefined) return socket.destroy();
+      this.#handshakes.delete(addressOf(socket));
+      this.#options.onConnection(socket);
+    });
+    // `node:tls` has already sent an alert that names the error. If the client has closed the
+    // connection, `socket` is undefined.
+    server.on("tlsClientError", (_error, socket) => socket?.destroySoon());
+    return server;
+  }
+
+  #shakeHands(socket: Socket, max: number): void {
+    const address = addressOf(socket);
+    this.#handshakes.set(address, socket);
+    socket.on("error", () => {});
+    socket.on("close", () => this.#handshakes.delete(address));
+    while (this.#handshakes.size > max) this.#abortOldest();
+    this.#tlsServer?.emit("connection", socket);
+  }
+
+  #abortOldest(): void {
+    for (const [address, socket] of this.#handshakes) {
+      // Right away, because "close" follows only after other connections have been accepted.
+      this.#handshakes.delete(address);
+      socket.destroy();
+      return;
+    }
+  }
+
+  /** Replaces the server. Connections that it has accepted stay open. */
+  renew(): void {
+    if (this.#isOpening || this.#isClosed) return;
+    this.#isOpening = true;
+    this.#server?.close();
+    // The address may not be free yet. The next call tries again.
+    this.open().catch(() => {}).finally(() => this.#isOpening = false);
+  }
+
+  close(): void {
+    this.#isClosed = true;
+    for (const socket of this.#handshakes.values()) socket.destroy();
+    this.#server?.close();
+  }
+}
+
+function listenError(
+  cause: NodeJS.ErrnoException,
+  { address, host, port }: ListenerOptions,
+): DkvError {
+  const fail = (code: "UNREACHABLE" | "CONFIG_INVALID", reason: string) =>
+    new DkvError(code, `Cannot listen on ${address}: ${reason}`, { cause });
+  const isName = !isIpAddress(host);
+  if (cause.syscall === "getaddrinfo" && cause.code !== "EPERM") {
+    return fail("UNREACHABLE", `the name ${host} doesn't resolve`);
+  }
+  // Deno 2.9.3 reports EINVAL where the system and Node report EADDRNOTAVAIL.
+  if (cause.code === "EADDRNOTAVAIL" || cause.code === "EINVAL") {
+    return fail(
+      isName ? "UNREACHABLE" : "CONFIG_INVALID",
+      `${host} is not an address of this machine. Behind NAT or a published port, set a listen ` +
+        `address, such as 0.0.0.0:${port}`,
+    );
+  }
+  if (cause.code === "EADDRINUSE") {
+    return fail(
+      "CONFIG_INVALID",
+      "another process uses this address. Stop it, or change the address in the configuration",
+    );
+  }
+  // Deno can't permit all IPv6 addresses that a name may have.
+  const advice =
+    `. For a name with an IPv6 address, set the listen address [::]:${port}`;
+  return fail("CONFIG_INVALID", cause.message + (isName ? advice : ""));
+}
+
+function addressOf({ remoteAddress, remotePort }: Socket): string {
+  return `${remoteAddress}:${remotePort}`;
+}

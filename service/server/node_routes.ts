@@ -1,0 +1,141 @@
+/**
+ * The plain HTTP that a node serves: monitoring on both of its ports, etcd's gateway on the one for gRPC,
+ * and Deno KV and the console on the one for HTTP.
+ *
+ * @module
+ */
+
+import type { Readiness } from "../../base/readiness.ts";
+import { MetricsText } from "../../base/metrics.ts";
+import { type Config, hostNamesOf } from "../../base/config.ts";
+import { type HttpResponse, HttpRoutes, type Route } from "./http_routes.ts";
+import { isProxied } from "./proxy.ts";
+
+export interface MonitoringOptions {
+  readonly health: { readonly readiness: Readiness };
+  /** The types of etcd's alarms that affect this node. Default: none. */
+  readonly alarms?: () => readonly string[];
+  writeMetrics(text: MetricsText): void;
+}
+
+/**
+ * The release of etcd that the tests compare dkv with. The patch number counts: kube-apiserver 1.34 sends
+ * progress requests only from 3.5.13 on, and kubeadm 1.34 requires 3.5.24.
+ */
+export const ETCD_VERSION = "3.5.30";
+/** As in etcd, the version of a cluster has no patch number. */
+export const ETCD_CLUSTER_VERSION = "3.5.0";
+
+/** Patroni 3.0.2 sends `GET /version` with the body `{}`. */
+const IGNORED_BODY_BYTES_MAX = 1024;
+
+export interface NodeRoutesOptions extends MonitoringOptions {
+  readonly config: Config;
+  /** True if the ports have TLS. */
+  readonly isSecure: boolean;
+  readonly gateway: Route;
+  readonly denoKv: Route;
+  /** The console's files and its API. */
+  readonly console: readonly Route[];
+  readonly onFatalError: (error: unknown) => void;
+}
+
+export class NodeRoutes {
+  /** On the port for gRPC clients. Like etcd, it serves monitoring under any host name. */
+  readonly clientPort: HttpRoutes;
+  readonly httpPort: HttpRoutes;
+
+  constructor(options: NodeRoutesOptions) {
+    const { config, isSecure, gateway, denoKv, onFatalError } = options;
+    const shared = { hostNames: hostNamesOf(config), isSecure, onFatalError };
+    const monitoring = monitoringRoute({
+      ...options,
+      writeMetrics: (text) => {
+        options.writeMetrics(text);
+        this.httpPort.writeMetrics(text);
+      },
+    });
+    this.clientPort = new HttpRoutes({
+      ...shared,
+      routes: [gateway],
+      routesForAnyHost: [
+        monitoring,
+        (request) => isProxied(request) ? denoKv(request) : null,
+      ],
+      notFound:
+        "Not found. This port is for gRPC, /v3/, /health, /metrics and /version",
+    });
+    this.httpPort = new HttpRoutes({
+      ...shared,
+      routes: [monitoring, ...options.console, denoKv],
+      notFound: "Not found",
+    });
+  }
+}
+
+/** Responds like etcd to `/health`, `/livez`, `/readyz`, `/metrics` and `/version`. */
+function monitoringRoute(options: MonitoringOptions): Route {
+  const pages: Readonly<Record<string, (query: string) => HttpResponse>> = {
+    "/health": (query) => {
+      const { isReady, reason } = healthOf(options, new URLSearchParams(query));
+      return json(isReady ? 200 : 503, { health: String(isReady), reason });
+    },
+    // A restart helps with nothing that a node can report: after a fatal error, it exits by itself.
+    "/livez": () => probe({ ...options.health.readiness, isReady: true }),
+    "/readyz": () => probe(options.health.readiness),
+    "/metrics": () => {
+      const text = new MetricsText();
+      options.writeMetrics(text);
+      return page(200, { type: MetricsText.type, text: text.toString() });
+    },
+    "/version": () =>
+      json(200, {
+        etcdserver: ETCD_VERSION,
+        etcdcluster: ETCD_CLUSTER_VERSION,
+      }),
+  };
+  return ({ method, path, header }) => {
+    const respond = Object.hasOwn(pages, path) ? pages[path] : undefined;
+    if (respond === undefined || method !== "GET") return null;
+    return {
+      name: path.slice(1),
+      bytesMax: IGNORED_BODY_BYTES_MAX,
+      hasPriority: true,
+      respond: () => respond(header(":path")?.slice(path.length) ?? ""),
+    };
+  };
+}
+
+/** With the parameters of etcd 3.5.30, whose liveness probes use `?exclude=NOSPACE&serializable=true`. */
+function healthOf(
+  { health: { readiness }, alarms }: MonitoringOptions,
+  query: URLSearchParams,
+): Readiness {
+  if (!readiness.isReady && !query.has("serializable", "true")) {
+    return readiness;
+  }
+  const alarm = alarms?.().find((type) => !query.has("exclude", type));
+  return alarm === undefined
+    ? { ...readiness, isReady: true }
+    : { isReady: false, reason: `ALARM ${alarm}` };
+}
+
+/** `ok` or `not ready`, and the reason in a second line if there is one. */
+function probe({ isReady, reason }: Readiness): HttpResponse {
+  const text = `${isReady ? "ok" : "not ready"}\n${reason && `${reason}\n`}`;
+  return page(isReady ? 200 : 503, { type: "text/plain; charset=utf-8", text });
+}
+
+function json(status: number, value: Record<string, string>): HttpResponse {
+  return page(status, {
+    type: "application/json",
+    text: JSON.stringify(value),
+  });
+}
+
+function page(
+  status: number,
+  { type, text }: { type: string; text: string },
+): HttpResponse {
+  return { status, type, body: new TextEncoder().encode(text) };
+}

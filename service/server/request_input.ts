@@ -1,0 +1,149 @@
+/**
+ * What connections and calls have received, and not handled yet because it waits for a time slice.
+ *
+ * @module
+ */
+
+import { gunzipSync, inflateSync } from "node:zlib";
+import { DkvError } from "../../base/errors.ts";
+import { ByteBuffer } from "../../base/http2/byte_buffer.ts";
+import type {
+  Decompressor,
+  MessageReader,
+} from "../../base/http2/message_reader.ts";
+
+/** Data is split into messages in pieces of this size, which may decompress to 1000 times as much. */
+const PIECE_BYTES = 16 * 1024;
+/** The memory of a message besides its bytes, approximately. */
+const MESSAGE_OVERHEAD_BYTES = 100;
+const EMPTY: Uint8Array = new Uint8Array(0);
+
+/** Bytes that arrive in chunks of any size, and are taken in pieces. */
+export class ByteQueue {
+  /** Waits from `#at` on. */
+  #data = EMPTY;
+  #at = 0;
+  /** Follows `#data`. */
+  #later: ByteBuffer | null = null;
+
+  get length(): number {
+    return this.#data.length - this.#at + (this.#later?.length ?? 0);
+  }
+
+  get memoryBytes(): number {
+    return this.#data.length + (this.#later?.capacity ?? 0);
+  }
+
+  push(data: Uint8Array): void {
+    if (data.length === 0) return;
+    if (this.#data === EMPTY) this.#data = data;
+    else (this.#later ??= new ByteBuffer()).append(data);
+  }
+
+  /** Call if the data has to wait: a view would keep everything received with it. */
+  detach(): void {
+    if (this.#data !== EMPTY) this.#data = this.#data.slice();
+  }
+
+  /** A part of a chunk is copied, because a view would keep all of the chunk in memory. */
+  take(bytesMax: number): Uint8Array {
+    const data = this.#data;
+    const isWhole = this.#at === 0 && data.length <= bytesMax;
+    const piece = isWhole ? data : data.slice(this.#at, this.#at + bytesMax);
+    this.#at += piece.length;
+    if (this.#at === data.length) {
+      this.#data = this.#later?.take() ?? EMPTY;
+      this.#later = null;
+      this.#at = 0;
+    }
+    return piece;
+  }
+}
+
+/** The messages of a call. */
+export class RequestQueue {
+  /** Follows the messages. */
+  readonly data = new ByteQueue();
+  readonly #reader: MessageReader;
+  /** The next one is last. */
+  #messages: Uint8Array[] = [];
+  #messageBytes = 0;
+
+  constructor(reader: MessageReader) {
+    this.#reader = reader;
+  }
+
+  /** The memory that it takes, without the reader's. */
+  get bytes(): number {
+    return this.#messageBytes + this.data.memoryBytes;
+  }
+
+  get isEmpty(): boolean {
+    return this.#messages.length === 0 && this.data.length === 0;
+  }
+
+  /**
+   * The next message; undefined if the next piece of data completes none.
+   *
+   * @throws {DkvError} REQUEST_TOO_LARGE, MALFORMED
+   */
+  shift(): Uint8Array | undefined {
+    if (this.#messages.length === 0 && this.data.length > 0) this.#split();
+    const message = this.#messages.pop();
+    if (message !== undefined) {
+      this.#messageBytes -= MESSAGE_OVERHEAD_BYTES + message.length;
+    }
+    return message;
+  }
+
+  #split(): void {
+    this.#messages = this.#reader.read(this.data.take(PIECE_BYTES)).reverse();
+    for (const { length } of this.#messages) {
+      this.#messageBytes += MESSAGE_OVERHEAD_BYTES + length;
+    }
+  }
+}
+
+/** Decompresses the messages of requests. Responses are never compressed. */
+export class RequestDecompressor implements Decompressor {
+  readonly #bytesMax: number;
+  readonly #encoding: string;
+  /** The size of all decompressed messages. */
+  inflatedBytes = 0;
+
+  /** `encoding` is the header `grpc-encoding`. */
+  constructor(bytesMax: number, encoding: string) {
+    this.#bytesMax = bytesMax;
+    this.#encoding = encoding;
+  }
+
+  decompress(message: Uint8Array): Uint8Array {
+    const inflate = this.#encoding === "gzip"
+      ? gunzipSync
+      : this.#encoding === "deflate"
+      ? inflateSync
+      : undefined;
+    if (inflate === undefined) {
+      throw new DkvError(
+        "MALFORMED",
+        `The message is compressed with ${this.#encoding}, which is not supported`,
+      );
+    }
+    try {
+      const inflated = inflate(message, { maxOutputLength: this.#bytesMax });
+      this.inflatedBytes += inflated.length;
+      return inflated;
+    } catch (cause) {
+      if ((cause as { code?: string }).code === "ERR_BUFFER_TOO_LARGE") {
+        throw new DkvError(
+          "REQUEST_TOO_LARGE",
+          `The decompressed message is too large: at most ${this.#bytesMax} bytes`,
+          { cause },
+        );
+      }
+      throw new DkvError("MALFORMED", "The message can't be decompressed", {
+        cause,
+      });
+    }
+  }
+}

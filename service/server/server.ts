@@ -1,0 +1,383 @@
+/**
+ * The server of a node, for gRPC and plain HTTP, on plain sockets. It serves the same definitions and
+ * handlers as the server of grpc-js, on the implementations of HTTP/2 and HTTP/1.1 in `http2/` and
+ * `service/server/http1_connection.ts`, and limits what clients can make a node do.
+ *
+ * @module
+ */
+
+import type * as grpc from "@grpc/grpc-js";
+import type { Socket } from "node:net";
+import { clearImmediate, setImmediate } from "node:timers";
+import { NodeResources } from "../../base/resources.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { Histogram, MetricsText } from "../../base/metrics.ts";
+import { BatchClock, CallStatistics } from "./call_statistics.ts";
+import { HttpRoutes } from "./http_routes.ts";
+import { Listener } from "./listener.ts";
+import {
+  ServerConnection,
+  type ServerConnectionOptions,
+} from "./server_connection.ts";
+import type { Credentials } from "../authentication.ts";
+import type { NodeCertificate } from "../../base/tls/node_certificate.ts";
+import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
+import { CallProxy, type ProxyRoute } from "./proxy.ts";
+import type { CallInfo, ServerMethod } from "./server_call.ts";
+
+/** How often connections are checked for timeouts. */
+const TICK_MS = 1000;
+const DRAIN_POLL_MS = 10;
+const KEY_CALL_REGEXP =
+  /\.(KV|KeyValue)\/(Put|Get|Delete|Transact|List|Count|Range|DeleteRange|Txn)$/;
+
+/** Connections above the limits, for priority calls. */
+const SPARES_MAX = 64;
+/** Descriptors that must stay free for the disk, for other nodes and for spare connections. */
+const FREE_DESCRIPTORS = 128;
+/** How many connections are accepted until the free descriptors are counted again. */
+const DESCRIPTOR_CHECK_INTERVAL = 16;
+
+export interface GrpcServerOptions {
+  /** Default: this node serves all calls. */
+  readonly proxyTo?: ProxyRoute;
+  /** Default: the server has its own. */
+  readonly resources?: NodeResources;
+  /** False once this node has lost its connection to another one. Default: true. */
+  readonly isConnected?: (nodeId: string) => boolean;
+  /** True while this node can't reach a majority. It then asks its clients to reconnect. */
+  readonly isCutOff?: () => boolean;
+  /** Called about once per second. */
+  readonly onTick?: () => void;
+  /** Its methods are served even if there are too many connections: those for other nodes. */
+  readonly priority?: grpc.ServiceDefinition;
+  /** The database for calls that don't name one; undefined for `default`. */
+  readonly databaseOf?: (credentials: Credentials) => string | undefined;
+  /** Default: nobody has to log in. */
+  readonly refusalOfLogin?: ServerConnectionOptions["refusalOfLogin"];
+  /** A file or directory to open, to find out how many descriptors are free. */
+  readonly readable?: string;
+  /** Default: connections without TLS. */
+  readonly tls?: NodeCertificate | null;
+  /** How many connections an address may have. Default: {@linkcode LIMITS}. */
+  readonly connectionsPerAddressMax?: number;
+}
+
+/** What a server offers on one port. */
+export interface PortOptions {
+  /** Default: none. */
+  readonly routes?: HttpRoutes;
+  /** For a port without the gRPC services: the address that has them. */
+  readonly grpcAddress?: string;
+}
+
+const NO_ROUTES = new HttpRoutes({
+  routes: [],
+  hostNames: new Set(),
+  notFound: "Not found",
+  onFatalError: () => {},
+});
+
+export class GrpcServer {
+  readonly #priorityPaths: readonly string[];
+  readonly #readable: string | undefined;
+  readonly proxy: CallProxy;
+  readonly #isCutOff: () => boolean;
+  readonly #onTick: () => void;
+  readonly #databaseOf: NonNullable<GrpcServerOptions["databaseOf"]>;
+  readonly #refusalOfLogin: ServerConnectionOptions["refusalOfLogin"];
+  readonly #tls: NodeCertificate | null;
+  readonly #connectionsPerAddressMax: number;
+  readonly resources: NodeResources;
+  readonly #clock = new BatchClock();
+  readonly #behind = new Set<ServerConnection>();
+  #notReady: string | null = null;
+  #isStarting = false;
+  readonly #methods = new Map<string, ServerMethod>();
+  readonly #connections = new Set<ServerConnection>();
+  readonly #connectionsByAddress = new Map<string, number>();
+  readonly #spares = new Set<ServerConnection>();
+  #accepted = 0;
+  #hasDescriptors = true;
+  /** Connections with responses that are not written yet. */
+  #unsent: ServerConnection[] = [];
+  #flush: ReturnType<typeof setImmediate> | undefined;
+  readonly #listeners: Listener[] = [];
+  #ticker: ReturnType<typeof setInterval> | undefined;
+
+  constructor(
+    {
+      resources = new NodeResources(),
+      priority = {},
+      readable,
+      proxyTo = () => null,
+      isConnected = () => true,
+      isCutOff = () => false,
+      onTick = () => {},
+      databaseOf = () => undefined,
+      refusalOfLogin = () => null,
+      tls = null,
+      connectionsPerAddressMax = LIMITS.connectionsPerAddressMax,
+    }: GrpcServerOptions = {},
+  ) {
+    this.resources = resources;
+    this.#tls = tls;
+    this.#connectionsPerAddressMax = connectionsPerAddressMax;
+    this.proxy = new CallProxy({
+      route: proxyTo,
+      isConnected,
+      credentials: new PeerCredentials(tls),
+    });
+    this.#isCutOff = isCutOff;
+    this.#onTick = onTick;
+    this.#databaseOf = databaseOf;
+    this.#refusalOfLogin = refusalOfLogin;
+    this.#priorityPaths = Object.values(priority).map(({ path }) => path);
+    this.#readable = readable;
+  }
+
+  /** The response to unknown methods while some services are still to be added; null afterwards. */
+  get notReady(): string | null {
+    return this.#notReady;
+  }
+
+  /** With `isBrief`, calls of unknown methods wait for the next change instead of being refused. */
+  setNotReady(reason: string | null, { isBrief = false } = {}): void {
+    this.#notReady = reason;
+    this.#isStarting = isBrief;
+    if (isBrief) return;
+    for (const connection of this.#connections) connection.handleEarlyCalls();
+  }
+
+  /** Like the method of grpc-js's server. */
+  addService(
+    definition: grpc.ServiceDefinition,
+    implementation: grpc.UntypedServiceImplementation,
+  ): void {
+    for (const [name, method] of Object.entries(definition)) {
+      const handler = implementation[name] ??
+        implementation[method.originalName ?? ""];
+      if (handler === undefined) continue;
+      const statistics = new CallStatistics(method);
+      this.#methods.set(method.path, {
+        definition: method,
+        handler,
+        statistics,
+      });
+    }
+  }
+
+  /** Open connections, of clients and other nodes. */
+  get connections(): number {
+    return this.#connections.size;
+  }
+
+  /** Those of the calls that read or write keys once. */
+  get durations(): Histogram[] {
+    return [...this.#methods.values()]
+      .filter(({ definition: { path }, statistics: { started } }) =>
+        started > 0 && KEY_CALL_REGEXP.test(path)
+      ).map(({ statistics }) => statistics.durations);
+  }
+
+  writeMetrics(text: MetricsText): void {
+    const methods = [...this.#methods.values()];
+    CallStatistics.write(text, methods.map(({ statistics }) => statistics));
+  }
+
+  /**
+   * Listens on an address. May be called again for other ports: the limits apply to all together.
+   *
+   * @throws {DkvError} CONFIG_INVALID if it can't listen on the address.
+   */
+  async listen(
+    { address, host, port }: { address: string; host: string; port: number },
+    { routes = NO_ROUTES, grpcAddress }: PortOptions = {},
+  ): Promise<number> {
+    const offer = {
+      methods: this.#methods,
+      noGrpc: grpcAddress !== undefined
+        ? `${address} is only for HTTP: connect to ${grpcAddress} instead`
+        : null,
+      routes,
+    };
+    const listener = new Listener({
+      address,
+      host,
+      port,
+      tls: this.#tls,
+      onAccept: () => this.#checkDescriptors(),
+      onConnection: (socket) => this.#accept(socket, offer),
+    });
+    await listener.open();
+    this.#listeners.push(listener);
+    this.#ticker ??= setInterval(() => this.#tick(), TICK_MS);
+    return listener.port;
+  }
+
+  /** Call when the files of the certificate have changed. */
+  renewCertificate(): void {
+    for (const listener of this.#listeners) listener.renewCertificate();
+  }
+
+  #tick(): void {
+    this.#onTick();
+    this.proxy.tick();
+    for (const connection of this.#connections) connection.tick();
+    // After a stall, the node only seems cut off, and connections idle, until it has read its sockets.
+    if (this.#isCutOff()) {
+      this.resources.scheduler.clock.afterPoll(() => {
+        if (!this.#isCutOff()) return;
+        for (const connection of this.#connections) connection.askToReconnect();
+      });
+    }
+    if (this.#hasDescriptors) return;
+    this.#hasDescriptors = this.#countDescriptors();
+    for (const listener of this.#listeners) listener.renew();
+  }
+
+  /**
+   * Stops listening, sends the clients elsewhere, and waits up to `graceMs` for their calls. The
+   * connections of other nodes stay open, because those calls need Raft.
+   */
+  drain(graceMs: number): Promise<void> {
+    return this.#drain(graceMs, ({ isPeer }) => !isPeer);
+  }
+
+  /** Drains all connections, and closes those that are left after `graceMs`. */
+  async close(graceMs: number): Promise<void> {
+    await this.#drain(graceMs, () => true);
+    this.destroy();
+  }
+
+  async #drain(
+    graceMs: number,
+    includes: (connection: ServerConnection) => boolean,
+  ): Promise<void> {
+    for (const listener of this.#listeners) listener.close();
+    this.setNotReady(this.#notReady);
+    const endMs = performance.now() + graceMs;
+    while (true) {
+      const nowMs = performance.now();
+      const open = [...this.#connections].filter(includes);
+      for (const connection of open) connection.drain(nowMs);
+      if (open.length === 0 || nowMs >= endMs) return;
+      await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
+    }
+  }
+
+  /** Closes everything at once. */
+  destroy(): void {
+    for (const listener of this.#listeners) listener.close();
+    clearInterval(this.#ticker);
+    clearImmediate(this.#flush);
+    this.proxy.close();
+    for (const connection of this.#connections) connection.destroy();
+  }
+
+  #accept(
+    socket: Socket,
+    offer: Pick<ServerConnectionOptions, "methods" | "noGrpc" | "routes">,
+  ): void {
+    const address = socket.remoteAddress ?? "";
+    const sameAddress = this.#connectionsByAddress.get(address) ?? 0;
+    const isSpare = !this.#hasDescriptors ||
+      this.#connections.size >= LIMITS.connectionsMax ||
+      sameAddress >= this.#connectionsPerAddressMax;
+    if (isSpare && this.#spares.size >= SPARES_MAX) {
+      const [oldest] = [...this.#spares].filter((one) => !one.hasPriority);
+      if (oldest === undefined) return void socket.destroy();
+      oldest.destroy();
+      this.#spares.delete(oldest);
+    }
+    this.#connectionsByAddress.set(address, sameAddress + 1);
+    const connection = new ServerConnection(socket, {
+      ...offer,
+      proxy: (info) => this.proxy.route(this.#withDatabase(info)),
+      resources: this.resources,
+      clock: this.#clock,
+      behind: this.#behind,
+      refusalOfLogin: this.#refusalOfLogin,
+      isSpare,
+      hasPriority: (path) => this.#priorityPaths.includes(path),
+      tls: this.#tls,
+      notReady: () => this.#notReady,
+      isStarting: () => this.#isStarting,
+      onOverload: () => connectionToClose(this.#connections)?.destroy(),
+      scheduleFlush: () => {
+        this.#unsent.push(connection);
+        this.#flush ??= setImmediate(() => this.#flushAll());
+      },
+      onClose: () => {
+        this.#connections.delete(connection);
+        this.#spares.delete(connection);
+        const left = (this.#connectionsByAddress.get(address) ?? 1) - 1;
+        if (left > 0) this.#connectionsByAddress.set(address, left);
+        else this.#connectionsByAddress.delete(address);
+      },
+    });
+    this.#connections.add(connection);
+    if (isSpare) this.#spares.add(connection);
+  }
+
+  /** A client that can't name a database, such as those of etcd, uses that of its user. */
+  #withDatabase(info: CallInfo): CallInfo {
+    if (info.database !== undefined) return info;
+    const database = this.#databaseOf(info.credentials);
+    return database === undefined ? info : { ...info, database };
+  }
+
+  /** Also counts connections without a complete handshake, which take descriptors as well. */
+  #checkDescriptors(): boolean {
+    const isDue = this.#accepted++ % DESCRIPTOR_CHECK_INTERVAL === 0;
+    if (isDue || !this.#hasDescriptors) {
+      this.#hasDescriptors = this.#countDescriptors();
+    }
+    return this.#hasDescriptors;
+  }
+
+  /** True if enough descriptors are free. There is no permission to ask for their limit. */
+  #countDescriptors(): boolean {
+    const readable = this.#readable;
+    if (readable === undefined) return true;
+    const files: Deno.FsFile[] = [];
+    try {
+      while (files.length < FREE_DESCRIPTORS) {
+        files.push(Deno.openSync(readable));
+      }
+      return true;
+    } catch {
+      return false;
+    } finally {
+      for (const file of files) file.close();
+    }
+  }
+
+  /** Responses that are ready at the same time leave each connection in one write. */
+  #flushAll(): void {
+    this.#flush = undefined;
+    const connections = this.#unsent;
+    this.#unsent = [];
+    for (const connection of connections) connection.flush();
+  }
+}
+
+/**
+ * The connection whose requests take the most memory. If unauthenticated clients take much of it, that
+ * is one of theirs: otherwise, many small connections could get those of users and nodes closed.
+ */
+export function connectionToClose<
+  T extends Pick<ServerConnection, "requestBytes" | "isUnauthenticated">,
+>(connections: ReadonlySet<T>): T | undefined {
+  let unauthenticatedBytes = 0;
+  for (const one of connections) {
+    if (one.isUnauthenticated) unauthenticatedBytes += one.requestBytes;
+  }
+  const sparesOthers = unauthenticatedBytes > LIMITS.requestBytesMax / 4;
+  let largest: T | undefined;
+  for (const one of connections) {
+    if (sparesOthers && !one.isUnauthenticated) continue;
+    if (one.requestBytes > (largest?.requestBytes ?? 0)) largest = one;
+  }
+  return largest;
+}

@@ -1,0 +1,614 @@
+/**
+ * One gRPC call on the server, with the interface that handlers written for grpc-js expect.
+ *
+ * @module
+ */
+
+import {
+  type ByteStream,
+  type Encoded,
+  type Pieces,
+  toBuffer,
+} from "../../base/bytes.ts";
+import type { Cancel } from "../../base/clock.ts";
+import type { Step } from "../../base/scheduler.ts";
+import type { OutputBudgets } from "../../base/resources.ts";
+import * as grpc from "@grpc/grpc-js";
+import { Buffer } from "node:buffer";
+import { EventEmitter } from "node:events";
+import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
+import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type { Credentials } from "../authentication.ts";
+import type { BatchClock, CallStatistics } from "./call_statistics.ts";
+import { RequestDecompressor, RequestQueue } from "./request_input.ts";
+import {
+  type CallStream,
+  InvalidRequest,
+  type StreamOwner,
+  toStatus,
+} from "./call.ts";
+
+/** A method that the server offers. */
+export interface ServerMethod {
+  readonly definition: grpc.MethodDefinition<unknown, unknown>;
+  readonly handler: grpc.UntypedHandleCall;
+  readonly statistics: CallStatistics;
+}
+
+/** What a request's headers say about the call. Equal calls share one. */
+export interface CallInfo {
+  /** Set if the handler passes the call on to another node: the method that the client has called. */
+  readonly original?: ServerMethod;
+  readonly method: ServerMethod;
+  readonly headers: Headers;
+  readonly encoding: string | undefined;
+  /** The header `grpc-timeout`. */
+  readonly timeout: string | undefined;
+  readonly credentials: Credentials;
+  /** The name in the header `dkv-database`. */
+  readonly database: string | undefined;
+  /** The size of the headers. */
+  readonly bytes: number;
+}
+
+/** Sends what calls respond. */
+export interface CallSender {
+  readonly peer: string;
+  readonly clock: BatchClock;
+  /** What the client has not read yet of all responses on its connection. */
+  readonly output: OutputBudgets;
+  /** False if more than `bytesMax` is queued; or anything, while clients have not read too much. */
+  hasRoom(stream: CallStream, bytesMax: number): boolean;
+  sendHeaders(stream: CallStream, headers: HeaderList): void;
+  sendMessage(stream: CallStream, message: Uint8Array | Pieces): void;
+  sendBody(stream: CallStream, data: Uint8Array): void;
+  end(stream: CallStream, trailers: HeaderList): void;
+  /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
+  mayInflate(bytes: number): boolean;
+  /** True for methods that never wait: those for other nodes. */
+  isPriorityCall(path: string): boolean;
+  /** See `Scheduler.run`. */
+  runJob(step: Step): Cancel | null;
+  /** The error for a large request if nobody has logged in on this connection; otherwise null. */
+  refusalOfUnauthenticated(info: CallInfo): DkvError | null;
+  /** Called when input that had to wait was handled, which changes the memory of the request. */
+  onResumed(stream: CallStream): void;
+  askToReconnect(): void;
+  /** Called once for each call, when it is over. */
+  onDone(call: StreamOwner): void;
+}
+
+type Status = Partial<grpc.StatusObject>;
+
+const RESPONSE_HEADERS: HeaderList = {
+  constant: [":status", "200", "content-type", "application/grpc"],
+};
+/** Methods with one request whose responses never end. */
+const ENDLESS_REGEXP = /\/(Watch|Observe)$/;
+const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
+/** A call without its request, approximately. */
+const CALL_BYTES = 2048;
+/** In ticks of about a second. */
+const REQUEST_TICKS_MAX = 60;
+/** `write` returns false when this much of a call is unsent. */
+const QUEUED_BYTES_MAX = 256 * 1024;
+/** Above this, flow control stops a client whose requests arrive faster than the node handles them. */
+const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
+/** A unary request up to this size costs little more than its call, and never waits. */
+const SMALL_REQUEST_BYTES = 512;
+/** The prefix of a message has four bytes for its size. */
+const GRPC_MESSAGE_BYTES_MAX = 2 ** 32 - 1;
+const MESSAGE_CHARACTERS_MAX = 2048;
+/** Not part of the metadata that handlers get. */
+const PROTOCOL_HEADERS: ReadonlySet<string> = new Set([
+  "accept-encoding",
+  "content-type",
+  "grpc-accept-encoding",
+  "grpc-encoding",
+  "grpc-timeout",
+  "te",
+]);
+const MS_PER_UNIT: Readonly<Record<string, number>> = {
+  H: 3_600_000,
+  M: 60_000,
+  S: 1000,
+  m: 1,
+  u: 0.001,
+  n: 0.000_001,
+};
+
+export class ServerCall extends EventEmitter implements StreamOwner {
+  request: unknown;
+  cancelled = false;
+  /** The part of {@linkcode requestBytes} that the connection has counted. */
+  countedBytes = 0;
+  readonly #info: CallInfo;
+  readonly #stream: CallStream;
+  readonly #sender: CallSender;
+  readonly #reader: MessageReader;
+  readonly #decompressor: RequestDecompressor | null;
+  readonly #deadline: number;
+  readonly #startedMs: number;
+  /** Null while the input is too small to need time slices. */
+  #queue: RequestQueue | null = null;
+  /** Not null while input waits for a time slice. */
+  #cancelJob: Cancel | null = null;
+  /** True once the client has sent everything. */
+  #hasEnd = false;
+  #receivedBytes = 0;
+  /** Requests since the client has fallen behind with reading. */
+  #unreadRequests = 0;
+  /** The message of a unary call, until the request is complete. Decoded, it may be far larger. */
+  #message: Uint8Array | null = null;
+  /** The size of the message of a unary call. */
+  #messageBytes = 0;
+  /** How long the request has been incomplete. */
+  #requestTicks = 0;
+  #isRunning = false;
+  #hasSentHeaders = false;
+  #isDone = false;
+  #needsDrain = false;
+  #isPausedByHandler = false;
+  #hasPausedStream = false;
+
+  constructor(
+    info: CallInfo,
+    { stream, sender, bytesMax }: {
+      stream: CallStream;
+      sender: CallSender;
+      bytesMax: number;
+    },
+  ) {
+    super();
+    this.#info = info;
+    this.#stream = stream;
+    this.#sender = sender;
+    this.#decompressor = info.encoding === undefined
+      ? null
+      : new RequestDecompressor(bytesMax, info.encoding);
+    this.#reader = new MessageReader(bytesMax, this.#decompressor);
+    this.#deadline = info.timeout === undefined
+      ? Infinity
+      : deadlineOf(info.timeout);
+    this.#startedMs = sender.clock.nowMs;
+    info.method.statistics.started++;
+  }
+
+  get info(): CallInfo {
+    return this.#info;
+  }
+
+  /** The database that the client has chosen; undefined for `default`. */
+  get database(): string | undefined {
+    return this.#info.database;
+  }
+
+  /** The memory that the request takes. */
+  get requestBytes(): number {
+    return CALL_BYTES + this.#info.bytes + this.#messageBytes +
+      this.#reader.partialBytes + (this.#queue?.bytes ?? 0);
+  }
+
+  /** What the client has not read yet of all responses on its connection. */
+  get output(): OutputBudgets {
+    return this.#sender.output;
+  }
+
+  /** True if the call may go on for as long as the client wants. */
+  get isStream(): boolean {
+    const { definition } = this.#info.original ?? this.#info.method;
+    return definition.requestStream && definition.responseStream ||
+      ENDLESS_REGEXP.test(definition.path);
+  }
+
+  // ---------------------------------------------------------------- for the server
+
+  /** Starts the handler of a method whose client sends a stream. */
+  start(): void {
+    if (Number.isNaN(this.#deadline)) {
+      return this.fail(new DkvError("MALFORMED", "Invalid grpc-timeout value"));
+    }
+    if (this.#info.method.definition.requestStream) this.#run();
+  }
+
+  /** Takes data from the client. */
+  receive(data: Uint8Array, isEnd: boolean): void {
+    if (this.#isDone) return;
+    this.#receivedBytes += data.length;
+    this.#hasEnd ||= isEnd;
+    const { requestStream, path } = this.#info.method.definition;
+    const isCheap = !requestStream &&
+      this.#receivedBytes <= SMALL_REQUEST_BYTES &&
+      (this.#info.encoding ?? "identity") === "identity";
+    if (isCheap || this.#sender.isPriorityCall(path)) {
+      return this.#receiveNow(data);
+    }
+    const queue = this.#queue ??= new RequestQueue(this.#reader);
+    const wasEmpty = queue.data.length === 0;
+    queue.data.push(data);
+    if (queue.data.length > BACKLOG_BYTES_MAX) {
+      this.#hasPausedStream = this.#stream.isPaused = true;
+    }
+    this.#handleQueue();
+    if (wasEmpty) queue.data.detach();
+  }
+
+  /** Handlers respond to each request, so requests also wait while their client reads nothing. */
+  get #isPaused(): boolean {
+    return this.#isPausedByHandler ||
+      this.#unreadRequests >= LIMITS.unreadRequestsMax;
+  }
+
+  #handleQueue(): void {
+    const queue = this.#queue;
+    if (queue === null || this.#cancelJob !== null || this.#isPaused) return;
+    this.#cancelJob = this.#sender.runJob(() => this.#step(queue));
+  }
+
+  #receiveNow(data: Uint8Array): void {
+    try {
+      if (data.length > 0) {
+        const messages = this.#reader.read(data);
+        this.#limitInflated();
+        for (const message of messages) this.#onMessage(message);
+      }
+      if (this.#hasEnd) this.#onEnd();
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      this.fail(error);
+    }
+  }
+
+  /** Handles at most one message. Returns true if there is more input. */
+  #step(queue: RequestQueue): boolean {
+    const hasWaited = this.#cancelJob !== null;
+    try {
+      const message = queue.shift();
+      this.#limitInflated();
+      if (message !== undefined) this.#onMessage(message);
+      if (this.#hasEnd && queue.isEmpty) {
+        this.#queue = null;
+        this.#onEnd();
+      }
+    } catch (error) {
+      if (!(error instanceof DkvError)) throw error;
+      this.fail(error);
+    }
+    // HTTP/2 flow control stops the client until the queue is empty.
+    const wasPaused = this.#hasPausedStream;
+    this.#hasPausedStream = this.#isPaused || wasPaused && !queue.isEmpty;
+    if (this.#hasPausedStream !== wasPaused) {
+      this.#stream.isPaused = this.#hasPausedStream;
+    }
+    if ((hasWaited || wasPaused) && !this.#isDone) {
+      this.#sender.onResumed(this.#stream);
+    }
+    const hasMore = !queue.isEmpty && !this.#isDone && !this.#isPaused;
+    if (!hasMore) this.#cancelJob = null;
+    return hasMore;
+  }
+
+  /** A few compressed bytes can take long to decompress. */
+  #limitInflated(): void {
+    const bytes = this.#decompressor?.inflatedBytes ?? 0;
+    if (this.#decompressor === null || bytes === 0) return;
+    this.#decompressor.inflatedBytes = 0;
+    if (this.#sender.mayInflate(bytes)) return;
+    const text = "Too many compressed requests per second: at most " +
+      `${LIMITS.inflatedBytesPerSecond} bytes after decompression`;
+    throw new DkvError("OVERLOADED", text);
+  }
+
+  /** The client has cancelled the call, or is gone. */
+  cancel(): void {
+    if (this.#isDone) return;
+    this.#isDone = true;
+    this.cancelled = true;
+    this.emit("cancelled", "cancelled");
+    this.#close(grpc.status.CANCELLED);
+  }
+
+  /** Handlers report an error by emitting it, as with grpc-js. */
+  override emit(event: string, ...args: unknown[]): boolean {
+    if (event === "error") this.#fail(args[0] as Status);
+    const hasListener = this.listenerCount(event) > 0;
+    return hasListener && super.emit(event, ...args);
+  }
+
+  #close(status: number): void {
+    const seconds = (this.#sender.clock.nowMs - this.#startedMs) / 1000;
+    this.#info.method.statistics.handled(status, seconds);
+    this.#message = null;
+    this.#cancelJob?.();
+    this.#queue = this.#cancelJob = null;
+    this.#sender.onDone(this);
+    this.emit("close");
+  }
+
+  /** Call about once per second. */
+  tick(): void {
+    this.onSent();
+    if (Date.now() >= this.#deadline) return this.#expire();
+    if (this.#isRunning || ++this.#requestTicks <= REQUEST_TICKS_MAX) return;
+    const text = `The request is incomplete after ${REQUEST_TICKS_MAX} seconds`;
+    this.fail(new DkvError("DEADLINE_EXCEEDED", text));
+  }
+
+  /** Clients cancel their calls at the deadline. This is for those that don't. */
+  #expire(): void {
+    this.cancelled = true;
+    // Without an error code of dkv, because the call may have had an effect.
+    const code = grpc.status.DEADLINE_EXCEEDED;
+    this.#fail({ code, details: "Deadline exceeded" });
+    this.emit("cancelled", "cancelled");
+  }
+
+  /** Call when queued data has been sent. */
+  onSent(): void {
+    if (
+      !this.#needsDrain ||
+      !this.#sender.hasRoom(this.#stream, QUEUED_BYTES_MAX / 2)
+    ) return;
+    this.#needsDrain = false;
+    this.#unreadRequests = 0;
+    this.emit("drain");
+    if (this.#hasPausedStream) this.#handleQueue();
+  }
+
+  /** Ends the call, and tells its handler to stop. */
+  fail(error: DkvError): void {
+    if (this.#isDone) return;
+    this.cancelled = true;
+    // The other node may still apply the request, so the code must not promise that it had no effect.
+    const code = this.#isRunning && this.#info.original
+      ? "UNREACHABLE"
+      : error.code;
+    this.#fail(toStatus(new DkvError(code, error.message)));
+    this.emit("cancelled", "cancelled");
+  }
+
+  #onMessage(bytes: Uint8Array): void {
+    if (this.#isDone) return;
+    if (this.#message !== null) {
+      throw new DkvError("MALFORMED", "The request has more than one message");
+    }
+    this.#info.method.statistics.received++;
+    if (this.#info.method.definition.requestStream) {
+      if (this.#needsDrain) this.#unreadRequests++;
+      return void this.emit("data", this.#decode(bytes));
+    }
+    this.#message = bytes;
+    this.#messageBytes = bytes.length;
+  }
+
+  #onEnd(): void {
+    if (this.#isDone) return;
+    if (this.#info.method.definition.requestStream) {
+      return void this.emit("end");
+    }
+    if (this.#message === null) {
+      throw new DkvError("MALFORMED", "The request has no message");
+    }
+    this.request = this.#decode(this.#message);
+    this.#message = null;
+    this.#run();
+  }
+
+  #decode(bytes: Uint8Array): unknown {
+    if (bytes.length > LIMITS.unauthenticatedMessageBytesMax) {
+      const refusal = this.#sender.refusalOfUnauthenticated(this.#info);
+      if (refusal !== null) return new InvalidRequest(refusal, bytes);
+    }
+    try {
+      return this.#info.method.definition.requestDeserialize(toBuffer(bytes));
+    } catch (cause) {
+      throw new DkvError("MALFORMED", "The request can't be decoded", {
+        cause,
+      });
+    }
+  }
+
+  #run(): void {
+    const { handler, definition } = this.#info.method;
+    this.#isRunning = true;
+    const respond: grpc.sendUnaryData<unknown> = (error, value, trailer) => {
+      if (error) return this.#fail(error, trailer);
+      // Unlike with grpc-js, a codec may return pieces or a stream.
+      const message = definition.responseSerialize(value) as
+        | Uint8Array
+        | Encoded;
+      if ("next" in message) return void this.#sendStream(message);
+      this.#send(message);
+      this.end(trailer);
+    };
+    try {
+      // Handlers that respond with a stream ignore the callback.
+      (handler as (call: unknown, callback: unknown) => void)(this, respond);
+    } catch {
+      this.#fail({ details: "Unknown error" });
+    }
+  }
+
+  /** Sends one large message at the pace of the client, and ends the call. */
+  async #sendStream(message: ByteStream): Promise<void> {
+    let resume = () => {};
+    this.on("drain", () => resume()).on("close", () => resume());
+    try {
+      if (message.bytes > GRPC_MESSAGE_BYTES_MAX) {
+        const text =
+          `The response has ${message.bytes} bytes, but gRPC allows ${GRPC_MESSAGE_BYTES_MAX}`;
+        return this.#fail({
+          code: grpc.status.RESOURCE_EXHAUSTED,
+          details: text,
+        });
+      }
+      // A variable would keep the last piece in memory during the wait, and no budget would count it.
+      const send = (piece: Uint8Array | null) => {
+        if (piece !== null) this.writeEncoded(piece);
+        return piece !== null;
+      };
+      send(prefixOf(message.bytes));
+      do {
+        if (this.writableNeedDrain) {
+          await new Promise<void>((resolve) => resume = resolve);
+        }
+        if (this.#isDone) return;
+      } while (await message.next().then(send));
+      this.#info.method.statistics.sent++;
+      this.end();
+    } catch (status) {
+      this.#fail(status as Status);
+    } finally {
+      message.stop();
+    }
+  }
+
+  #send(message: Uint8Array | Pieces): void {
+    if (this.#isDone) return;
+    this.sendMetadata();
+    this.#sender.sendMessage(this.#stream, message);
+    this.#info.method.statistics.sent++;
+  }
+
+  #fail(status: Status, trailer = status.metadata): void {
+    if (this.#isDone) return;
+    this.#isDone = true;
+    // Errors of Node.js have texts as codes.
+    const code = status.code !== undefined && Number.isInteger(status.code)
+      ? status.code
+      : grpc.status.UNKNOWN;
+    if (code === grpc.status.UNAVAILABLE) this.#sender.askToReconnect();
+    const details = status.details ?? (status as Error).message ?? "";
+    const trailers = [
+      ...["grpc-status", String(code)],
+      ...["grpc-message", encodeMessage(details)],
+      ...toHeaders(trailer),
+    ];
+    this.#sender.end(
+      this.#stream,
+      this.#hasSentHeaders
+        ? { constant: [], variable: trailers }
+        : { ...RESPONSE_HEADERS, variable: trailers },
+    );
+    this.#close(code);
+  }
+
+  // ---------------------------------------------------------------- for handlers
+
+  get metadata(): grpc.Metadata {
+    const metadata = new grpc.Metadata();
+    for (let i = 0; i < this.#info.headers.length; i += 2) {
+      const name = this.#info.headers[i]!;
+      const value = this.#info.headers[i + 1]!;
+      if (name.startsWith(":") || PROTOCOL_HEADERS.has(name)) continue;
+      if (name.endsWith("-bin")) {
+        for (const one of value.split(",")) {
+          metadata.add(name, Buffer.from(one, "base64"));
+        }
+      } else metadata.add(name, value);
+    }
+    return metadata;
+  }
+
+  /** What the client says about who it is. */
+  get credentials(): Credentials {
+    return this.#info.credentials;
+  }
+
+  /** Call while handling a request: no further ones are emitted until {@linkcode resume}. */
+  pause(): void {
+    this.#isPausedByHandler = true;
+  }
+
+  resume(): void {
+    this.#isPausedByHandler = false;
+    if (this.#hasPausedStream) this.#handleQueue();
+  }
+
+  getDeadline(): grpc.Deadline {
+    return this.#deadline;
+  }
+
+  getPeer(): string {
+    return this.#sender.peer;
+  }
+
+  getPath(): string {
+    return this.#info.method.definition.path;
+  }
+
+  sendMetadata(metadata?: grpc.Metadata): void {
+    if (this.#hasSentHeaders || this.#isDone) return;
+    this.#hasSentHeaders = true;
+    const variable = toHeaders(metadata);
+    this.#sender.sendHeaders(
+      this.#stream,
+      variable.length === 0
+        ? RESPONSE_HEADERS
+        : { ...RESPONSE_HEADERS, variable },
+    );
+  }
+
+  /** Sends a message. False if the client is behind: then "drain" follows once it has caught up. */
+  write(message: unknown): boolean {
+    if (this.#isDone) return false;
+    this.#send(this.#info.method.definition.responseSerialize(message));
+    return !this.writableNeedDrain;
+  }
+
+  /** Like {@linkcode write}, for any part of encoded messages with their prefixes. */
+  writeEncoded(data: Uint8Array): boolean {
+    if (this.#isDone) return false;
+    this.sendMetadata();
+    this.#sender.sendBody(this.#stream, data);
+    return !this.writableNeedDrain;
+  }
+
+  /** True if the client is behind, or if the node has sent too much that nobody has read. */
+  get writableNeedDrain(): boolean {
+    if (this.#isDone) return false;
+    return this.#needsDrain ||= !this.#sender.hasRoom(
+      this.#stream,
+      QUEUED_BYTES_MAX,
+    );
+  }
+
+  /** Ends the call with the status OK. */
+  end(metadata?: grpc.Metadata): void {
+    if (this.#isDone) return;
+    this.sendMetadata();
+    this.#isDone = true;
+    const variable = toHeaders(metadata);
+    this.#sender.end(
+      this.#stream,
+      variable.length === 0 ? OK_TRAILERS : { ...OK_TRAILERS, variable },
+    );
+    this.#close(grpc.status.OK);
+  }
+}
+
+/** As `Date.now()`; NaN if the header is invalid. */
+function deadlineOf(timeout: string): number {
+  const [, digits, unit = ""] = timeout.match(/^(\d{1,8})([HMSmun])$/) ?? [];
+  return Date.now() + Math.ceil(Number(digits) * (MS_PER_UNIT[unit] ?? NaN));
+}
+
+/**
+ * Percent-encodes everything but printable ASCII, as the gRPC protocol requires. Punctuation must
+ * stay, because grpc-js doesn't decode it.
+ */
+export function encodeMessage(text: string): string {
+  const short = text.slice(0, MESSAGE_CHARACTERS_MAX).toWellFormed();
+  return /^[ -$&-~]*$/.test(short)
+    ? short
+    : encodeURI(short).replaceAll("%20", " ");
+}
+
+function toHeaders(metadata: grpc.Metadata | undefined): string[] {
+  if (metadata === undefined) return [];
+  return Object.entries(metadata.toHttp2Headers()).flatMap(([name, values]) =>
+    [values].flat().flatMap((value) => [name, String(value)])
+  );
+}

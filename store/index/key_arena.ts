@@ -1,0 +1,190 @@
+/**
+ * The bytes of all keys of the key index (`key_index.ts`), packed into arrays. A string for each key would
+ * take 26 bytes more, and the garbage collector would have to visit each.
+ *
+ * ```text
+ *   id       1      2        3     4
+ *   span     0, 3   none     7, 1  3, 4       start and length
+ *   bytes    a / 1 a / 2 2 b · · ·            one array for 1,024 ids
+ * ```
+ *
+ * @module
+ */
+
+import { latin1At } from "../../base/latin1.ts";
+import type { Key } from "../command.ts";
+
+/**
+ * Of a key that has so many bytes or more, only these are in the arena. Such a key also stays a string, so
+ * that listing it copies nothing, and comparing it doesn't run in JavaScript.
+ */
+const HEAD_BYTES_MAX = 255;
+const LENGTH_BITS = 8;
+const CHUNK_BITS = 10;
+const CHUNK_KEYS = 1 << CHUNK_BITS;
+/** The room for new keys in a chunk, which bounds how often it is copied. */
+const SPARE_PART = 1 / 8;
+/** A node may have thousands of groups with few keys. */
+const GROWTH_MAX = 8;
+const NO_BYTES = new Uint8Array(0);
+
+/** Points to a key without allocating anything. Each `of…` method replaces the key. */
+export class KeyView {
+  /** Holds the head of the key from `start` on. */
+  bytes: Uint8Array = NO_BYTES;
+  start = 0;
+  headBytes = 0;
+  /** The whole key if it is long; otherwise null. */
+  long: Key | null = null;
+  #copy = NO_BYTES;
+
+  ofString(key: Key): this {
+    if (this.#copy === NO_BYTES) this.#copy = new Uint8Array(HEAD_BYTES_MAX);
+    const copy = this.bytes = this.#copy;
+    const length = this.headBytes = Math.min(key.length, HEAD_BYTES_MAX);
+    for (let at = 0; at < length; at++) copy[at] = key.charCodeAt(at);
+    this.start = 0;
+    this.long = length === HEAD_BYTES_MAX ? key : null;
+    return this;
+  }
+
+  /** The view is valid for as long as the bytes don't change. */
+  ofBytes(bytes: Uint8Array, start: number, length: number): this {
+    this.bytes = bytes;
+    this.start = start;
+    this.headBytes = Math.min(length, HEAD_BYTES_MAX);
+    this.long = length < HEAD_BYTES_MAX ? null : latin1At(bytes, start, length);
+    return this;
+  }
+
+  /** Another view of the same bytes. */
+  clone(): KeyView {
+    const view = new KeyView();
+    view.bytes = this.bytes;
+    view.start = this.start;
+    view.headBytes = this.headBytes;
+    view.long = this.long;
+    return view;
+  }
+
+  get length(): number {
+    return this.long === null ? this.headBytes : this.long.length;
+  }
+
+  /** -1 after the end of the key. */
+  byteAt(at: number): number {
+    if (at < this.headBytes) return this.bytes[this.start + at]!;
+    return at < this.length ? this.long!.charCodeAt(at) : -1;
+  }
+
+  toString(): Key {
+    return this.long ?? latin1At(this.bytes, this.start, this.headBytes);
+  }
+}
+
+class Chunk {
+  bytes: Uint8Array;
+  /** Where the next key goes. */
+  end = 0;
+  /** The start and the length of each head; 0 for an id without a key. */
+  readonly spans = new Int32Array(CHUNK_KEYS);
+  long: Map<number, Key> | null = null;
+
+  constructor(expectedBytes: number) {
+    this.bytes = new Uint8Array(Math.ceil(expectedBytes * (1 + SPARE_PART)));
+  }
+
+  /** Drops the bytes of deleted keys, and makes room for more keys of this size, up to one for each id. */
+  repack(moreBytes: number): void {
+    const { bytes: old, spans } = this;
+    let keys = 1;
+    let total = moreBytes;
+    for (const span of spans) {
+      if (span !== 0) keys++;
+      total += span & HEAD_BYTES_MAX;
+    }
+    const fullBytes = total *
+      Math.max(1, Math.min(GROWTH_MAX, CHUNK_KEYS / keys));
+    const bytes = new Uint8Array(Math.ceil(fullBytes * (1 + SPARE_PART)));
+    let end = 0;
+    for (let at = 0; at < CHUNK_KEYS; at++) {
+      const length = spans[at]! & HEAD_BYTES_MAX;
+      if (length === 0) continue;
+      const start = spans[at]! >> LENGTH_BITS;
+      spans[at] = end << LENGTH_BITS | length;
+      for (let i = 0; i < length; i++) bytes[end++] = old[start + i]!;
+    }
+    this.bytes = bytes;
+    this.end = end;
+  }
+}
+
+/** Keys by id. Ids are small positive integers, and a new one is at most one above the highest so far. */
+export class KeyArena {
+  readonly #chunks: Chunk[] = [];
+
+  /** The id must not have a key. */
+  add(id: number, key: KeyView): void {
+    // The next keys are probably as long as the last ones, which saves growing in steps.
+    const chunk = this.#chunks[id >>> CHUNK_BITS] ??= new Chunk(
+      this.#chunks.at(-1)?.end ?? 0,
+    );
+    const { bytes: from, start, headBytes, long } = key;
+    if (chunk.end + headBytes > chunk.bytes.length) chunk.repack(headBytes);
+    const { bytes, end } = chunk;
+    for (let at = 0; at < headBytes; at++) bytes[end + at] = from[start + at]!;
+    chunk.spans[id % CHUNK_KEYS] = end << LENGTH_BITS | headBytes;
+    chunk.end += headBytes;
+    if (long !== null) (chunk.long ??= new Map()).set(id, long);
+  }
+
+  delete(id: number): void {
+    const { spans, long } = this.#chunks[id >>> CHUNK_BITS]!;
+    spans[id % CHUNK_KEYS] = 0;
+    long?.delete(id);
+  }
+
+  /** Makes `view` point to the key of an id. */
+  view(id: number, view: KeyView): KeyView {
+    const { bytes, spans, long } = this.#chunks[id >>> CHUNK_BITS]!;
+    const span = spans[id % CHUNK_KEYS]!;
+    view.bytes = bytes;
+    view.start = span >> LENGTH_BITS;
+    view.headBytes = span & HEAD_BYTES_MAX;
+    view.long = view.headBytes === HEAD_BYTES_MAX ? long!.get(id)! : null;
+    return view;
+  }
+
+  /** Reads a key into the processor's cache. The result depends on it. */
+  touch(id: number): number {
+    const { bytes, spans } = this.#chunks[id >>> CHUNK_BITS]!;
+    return bytes[spans[id % CHUNK_KEYS]! >> LENGTH_BITS] ?? 0;
+  }
+
+  key(id: number): Key {
+    return this.view(id, stored).toString();
+  }
+
+  /** The approximate memory of a key. */
+  bytesOf(id: number): number {
+    const { headBytes, long } = this.view(id, stored);
+    return headBytes + (long === null ? 0 : long.length);
+  }
+
+  /** Negative if the key of an id comes before another key, 0 if they are equal, otherwise positive. */
+  compare(id: number, other: KeyView): number {
+    const { bytes, start, headBytes, long } = this.view(id, stored);
+    const { bytes: otherBytes, start: otherStart } = other;
+    const shared = Math.min(headBytes, other.headBytes);
+    for (let at = 0; at < shared; at++) {
+      const difference = bytes[start + at]! - otherBytes[otherStart + at]!;
+      if (difference !== 0) return difference;
+    }
+    if (long === null || other.long === null) {
+      return headBytes - other.headBytes;
+    }
+    return long === other.long ? 0 : long < other.long ? -1 : 1;
+  }
+}
+
+const stored = new KeyView();

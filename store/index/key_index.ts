@@ -1,0 +1,660 @@
+/**
+ * The index of all keys, in memory: for each key the revisions and row positions of its versions.
+ * Values stay on disk. A key's record has its newest version, and a link to the others (`older_versions.ts`).
+ *
+ * Each key has an id, a small integer, under which its record is stored. A hash index finds the id
+ * of a single key, and a sorted list contains the ids of a range.
+ *
+ * ```text
+ *   get("b")     ──hash index──▶ 4 ┐   id   key   revision   position   …
+ *                                  ├─▶ 4    "b"   11         10
+ *   visit("a"…)  ──key order───▶ 7, 4  7    "a"   8          7
+ * ```
+ *
+ * @module
+ */
+import { assert } from "../../base/errors.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import { deadlineOf, isLease } from "../../proto/formats/deadline.ts";
+import { DeadlineHeap } from "./deadline_heap.ts";
+import { inSteps, sortByKey } from "./key_sort.ts";
+import { HashIndex, hashOf } from "./hash_index.ts";
+import { KeyArena, KeyView } from "./key_arena.ts";
+import { KeyOrder, type VisitId, type VisitOptions } from "./key_order.ts";
+import { NumberTable } from "./number_table.ts";
+import { type Link, OlderVersions } from "./older_versions.ts";
+import type { Key, KeyRange } from "../command.ts";
+import type { EntryMeta, ReadPoint } from "../range.ts";
+import type { VersionRow, VersionView } from "../rows.ts";
+
+/** What the index keeps of a version besides its key. */
+type Version = Omit<VersionView, "key">;
+
+/** The first `count` versions from a revision and a position on. */
+type FirstVersions = Record<"revision" | "position" | "count", number>;
+
+/** A copy of the newest version of a key. It doesn't reflect later changes. */
+export interface KeyRecord {
+  /** The id of the key in this index. It is reused after the key is removed. */
+  readonly id: number;
+  readonly key: Key;
+  /** The revision of the newest version, which may be a delete. */
+  readonly revision: number;
+  /** The position of its row. */
+  readonly position: number;
+  /** 0 after a delete, like `version` and `lease`. */
+  readonly createRevision: number;
+  readonly version: number;
+  /** The id of a lease, or the current deadline: see `proto/formats/deadline.ts`. */
+  readonly lease: bigint;
+}
+
+/** Leases are allocated for so many records at a time, once one of them has any. */
+const CHUNK_BITS = 10;
+const CHUNK_RECORDS = 1 << CHUNK_BITS;
+/** Ids are positive 32-bit integers. Memory runs out long before. */
+const RECORDS_MAX = 2 ** 31 - 1;
+
+/** The columns of a record. */
+const REVISION = 0;
+const POSITION = 1;
+const CREATE_REVISION = 2;
+const VERSION = 3;
+const VALUE_BYTES = 4;
+const OLDER = 5;
+const RECORD_COLUMNS = 6;
+/** The columns of a delete. */
+const TOMBSTONE = { revision: 0, position: 1, id: 2, columns: 3 } as const;
+
+/** Approximate memory of a key besides its characters, and of its deadline. */
+const KEY_BYTES = 60;
+const DEADLINE_BYTES = 24;
+
+const sought = new KeyView();
+/** The compiler would remove reads whose result isn't stored. */
+const prefetched = new Float64Array(1);
+
+interface LeaseChunk {
+  /** Also has deadlines. */
+  readonly leases: BigInt64Array;
+  /** False if no key has had a lease. */
+  hasLeases: boolean;
+}
+
+/**
+ * The versions of all keys, by their ids.
+ *
+ * Ids start at 1. The records of removed keys form a free list, in which `revision` holds the next
+ * free id, and are reused; their table never shrinks.
+ */
+class Records {
+  readonly keys = new KeyArena();
+  readonly #table = new NumberTable(RECORD_COLUMNS);
+  readonly #older = new OlderVersions();
+  /** All deletes, in the order of their revisions. */
+  readonly #tombstones = new NumberTable(TOMBSTONE.columns);
+  readonly #leases: (LeaseChunk | undefined)[] = [];
+  /** The head of the free list, or 0. */
+  #free = 0;
+  #size = 0;
+  /** The sum of {@linkcode bytesOf} for all keys. */
+  #keyBytes = 0;
+
+  get size(): number {
+    return this.#size;
+  }
+
+  /** See {@linkcode KeyIndex.bytes}. */
+  get bytes(): number {
+    return this.#keyBytes + this.#older.bytes;
+  }
+
+  /** Adds a key with its first version and returns its id. */
+  add(key: KeyView, row: Version): number {
+    let id = this.#free;
+    if (id !== 0) this.#free = this.revision(id);
+    else {
+      id = this.#table.push();
+      assert(id <= RECORDS_MAX, `Too many keys: more than ${RECORDS_MAX}`);
+      if (id >>> CHUNK_BITS === this.#leases.length) {
+        this.#leases.push(undefined);
+      }
+    }
+    this.#size++;
+    this.keys.add(id, key);
+    this.#write(id, row);
+    this.#keyBytes += this.bytesOf(id);
+    return id;
+  }
+
+  /** Adds a newer version of a key. */
+  append(id: number, row: Version): void {
+    const revision = this.revision(id);
+    // `assert` with a condition would build the message for every version.
+    if (row.revision <= revision) {
+      assert(
+        false,
+        `Versions out of order: revision ${row.revision} after ${revision}`,
+      );
+    }
+    if (this.#isGone(id)) this.#keyBytes += this.#bytesOfKey(id);
+    const link = this.#older.push(this.#link(id), {
+      revision,
+      place: this.#place(id),
+      replacedAt: row.revision,
+      deletedId: row.version === 0 ? id : 0,
+    });
+    this.#table.set(id, OLDER, link);
+    this.#write(id, row);
+  }
+
+  /**
+   * A key whose only version is a delete is about to be removed, and doesn't count. A compaction keeps the
+   * deletes of its own revision, and must still make room: a full node has no later revisions.
+   */
+  bytesOf(id: number): number {
+    return this.#isGone(id) ? 0 : this.#bytesOfKey(id);
+  }
+
+  /** Forgets the next version that was replaced up to a revision. Returns its place, or 0 if there is none. */
+  dropReplaced(revision: number): number {
+    const dropped = this.#older.shift(revision);
+    if (dropped === null) return 0;
+    const { link, place, deletedId: id } = dropped;
+    if (id !== 0 && this.#link(id) === link) {
+      this.#keyBytes -= this.#bytesOfKey(id);
+    }
+    return place;
+  }
+
+  /** Forgets the next delete before a revision. `id` is 0 if its key has a later version. */
+  dropTombstone(before: number): { position: number; id: number } | null {
+    const tombstones = this.#tombstones;
+    const { first } = tombstones;
+    if (first === tombstones.end) return null;
+    if (tombstones.get(first, TOMBSTONE.revision) >= before) return null;
+    const position = tombstones.get(first, TOMBSTONE.position);
+    const id = tombstones.get(first, TOMBSTONE.id);
+    tombstones.shift();
+    return { position, id: this.position(id) === position ? id : 0 };
+  }
+
+  /** Removes a key whose only version is a delete. */
+  remove(id: number): void {
+    assert(this.#isGone(id), "A key is removed before its older versions");
+    this.keys.delete(id);
+    this.#table.set(id, REVISION, this.#free);
+    this.#free = id;
+    this.#size--;
+  }
+
+  get(id: number, key = this.keys.key(id)): KeyRecord {
+    const table = this.#table;
+    return {
+      id,
+      key,
+      revision: table.get(id, REVISION),
+      position: table.get(id, POSITION),
+      createRevision: table.get(id, CREATE_REVISION),
+      version: table.get(id, VERSION),
+      lease: this.#lease(id),
+    };
+  }
+
+  meta(id: number): EntryMeta {
+    const table = this.#table;
+    return {
+      key: this.keys.key(id),
+      createRevision: table.get(id, CREATE_REVISION),
+      modRevision: table.get(id, REVISION),
+      version: table.get(id, VERSION),
+      lease: this.#lease(id),
+      position: table.get(id, POSITION),
+      valueBytes: table.get(id, VALUE_BYTES),
+    };
+  }
+
+  /** Reads all parts of these records into the processor's cache. The result depends on all of them. */
+  touch(ids: readonly number[]): number {
+    let sum = 0;
+    for (const id of ids) sum += this.revision(id) + this.#link(id);
+    for (const id of ids) sum += this.keys.touch(id);
+    for (const id of ids) sum += this.#older.depth(this.#link(id));
+    return sum;
+  }
+
+  revision(id: number): number {
+    return this.#table.get(id, REVISION);
+  }
+
+  version(id: number): number {
+    return this.#table.get(id, VERSION);
+  }
+
+  position(id: number): number {
+    return this.#table.get(id, POSITION);
+  }
+
+  setLease(id: number, lease: bigint): void {
+    if (lease === 0n && this.#leases[id >>> CHUNK_BITS] === undefined) return;
+    const chunk = this.#leases[id >>> CHUNK_BITS] ??= {
+      leases: new BigInt64Array(CHUNK_RECORDS),
+      hasLeases: false,
+    };
+    chunk.leases[id % CHUNK_RECORDS] = lease;
+    chunk.hasLeases ||= isLease(lease);
+  }
+
+  /** Negative for a delete, and 0 if the key had no version yet. */
+  positionAt(id: number, revision: number): number {
+    if (this.revision(id) <= revision) return this.#place(id);
+    return this.#older.place(this.#older.at(this.#link(id), revision));
+  }
+
+  /** See {@linkcode KeyIndex.revisionAt}. */
+  revisionAt(id: number, revision: number): number {
+    const newest = this.revision(id);
+    if (newest <= revision) return newest;
+    return this.#older.revision(this.#older.at(this.#link(id), revision));
+  }
+
+  /** Offers the positions of a key's versions that may be among the lowest. */
+  offerPositions(id: number, lowest: LowestPositions): void {
+    if (this.revision(id) < lowest.revision) return;
+    this.#older.visitPositions(this.#link(id), lowest, lowest.offer);
+    lowest.offer(this.position(id));
+  }
+
+  *visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
+    for (const [index, chunk] of this.#leases.entries()) {
+      if (!chunk?.hasLeases) continue;
+      for (const [at, lease] of chunk.leases.entries()) {
+        if (!isLease(lease)) continue;
+        visit(this.keys.key(index * CHUNK_RECORDS + at), lease);
+      }
+      yield;
+    }
+  }
+
+  /** Throws if an invariant is violated. For tests: it visits every free id, and the versions of `ids`. */
+  assertInvariants(ids: readonly number[]): void {
+    let keyBytes = 0;
+    for (const id of ids) {
+      this.#older.assertInvariants(this.#link(id), this.revision(id));
+      keyBytes += this.bytesOf(id);
+    }
+    assert(
+      keyBytes === this.#keyBytes,
+      `${this.#keyBytes} bytes counted, ${keyBytes} found`,
+    );
+    let found = this.#size;
+    for (let id = this.#free; id !== 0; id = this.revision(id)) found++;
+    const made = this.#table.end - 1;
+    assert(found === made, `${found} ids found, ${made} in use or free`);
+  }
+
+  #link(id: number): Link {
+    return this.#table.get(id, OLDER);
+  }
+
+  #lease(id: number): bigint {
+    return this.#leases[id >>> CHUNK_BITS]?.leases[id % CHUNK_RECORDS] ?? 0n;
+  }
+
+  #isGone(id: number): boolean {
+    return this.version(id) === 0 && !this.#older.has(this.#link(id));
+  }
+
+  #bytesOfKey(id: number): number {
+    return KEY_BYTES + this.keys.bytesOf(id);
+  }
+
+  /** The position of the newest version; negative for a delete. */
+  #place(id: number): number {
+    return this.version(id) === 0 ? -this.position(id) : this.position(id);
+  }
+
+  #write(id: number, row: Version): void {
+    const table = this.#table;
+    table.set(id, REVISION, row.revision);
+    table.set(id, POSITION, row.position);
+    table.set(id, CREATE_REVISION, row.createRevision);
+    table.set(id, VERSION, row.version);
+    table.set(id, VALUE_BYTES, row.valueBytes);
+    this.setLease(id, row.lease);
+    if (row.version > 0) return;
+    const tombstones = this.#tombstones;
+    const last = tombstones.push();
+    tombstones.set(last, TOMBSTONE.revision, row.revision);
+    tombstones.set(last, TOMBSTONE.position, row.position);
+    tombstones.set(last, TOMBSTONE.id, id);
+  }
+}
+
+/** Selects the `count` lowest positions from a revision and a position on, in memory for twice as many. */
+class LowestPositions {
+  readonly revision: number;
+  readonly from: number;
+  readonly count: number;
+  /** Enough positions up to this one have been found. */
+  through = Infinity;
+  #found: number[] = [];
+
+  constructor({ revision, position, count }: FirstVersions) {
+    this.revision = revision;
+    this.from = position;
+    this.count = count;
+  }
+
+  readonly offer = (position: number): void => {
+    if (position < this.from || position > this.through) return;
+    if (this.#found.push(position) < 2 * this.count) return;
+    this.#found = Array.from(this.sorted());
+    this.through = this.#found.at(-1)!;
+  };
+
+  sorted(): Float64Array {
+    return new Float64Array(this.#found).sort().subarray(0, this.count);
+  }
+}
+
+export class KeyIndex {
+  readonly #records = new Records();
+  readonly #hashIndex = new HashIndex(this.#records.keys);
+  /**
+   * It is only used for ranges, because finding one of 100,000 keys takes seventeen comparisons, each
+   * with a cache miss.
+   */
+  readonly #order = new KeyOrder({
+    keys: this.#records.keys,
+    isLive: (id) => this.isLive(id),
+  });
+  readonly deadlines = new DeadlineHeap((id) => this.#records.position(id));
+  /** The number of keys whose newest version is a put. */
+  #live = 0;
+  /** While it is false, `#order` is empty. */
+  #isSorted: boolean;
+
+  /** With `isLoading`, only `load` may be called until {@linkcode sort} has run. */
+  constructor({ isLoading = false } = {}) {
+    this.#isSorted = !isLoading;
+  }
+
+  /** True if `load` needs the order already, because the hash index had no room for a key. */
+  get mustSort(): boolean {
+    return !this.#isSorted && this.#hashIndex.overflow > 0;
+  }
+
+  /** Orders the keys that were loaded, which is faster than adding each to the order. */
+  *sort(): Steps<void> {
+    if (this.#isSorted) return;
+    const records = this.#records;
+    // No record has been removed yet, so the ids have no gaps.
+    const ids = new Int32Array(records.size);
+    yield* inSteps(0, ids.length, (start, end) => {
+      for (let at = start; at < end; at++) ids[at] = at + 1;
+    });
+    yield* sortByKey(ids, records.keys);
+    yield* inSteps(0, ids.length, (start, end) => {
+      for (let at = start; at < end; at++) this.#order.push(ids[at]!);
+    });
+    // In the order of ids, the records are read without cache misses.
+    yield* inSteps(1, ids.length + 1, (start, end) => {
+      for (let id = start; id < end; id++) {
+        this.#order.markChanged(id, records.revision(id));
+        if (this.isLive(id)) this.#order.addLive(id, 1);
+      }
+    });
+    this.#isSorted = true;
+  }
+
+  /** The number of keys that exist now. */
+  get live(): number {
+    return this.#live;
+  }
+
+  /** The number of keys with any version, including deleted keys. */
+  get size(): number {
+    return this.#order.size;
+  }
+
+  /** About how much memory the keys and their versions take. That of removed ones is reused. */
+  get bytes(): number {
+    return this.#records.bytes + DEADLINE_BYTES * this.deadlines.size;
+  }
+
+  get(key: Key): KeyRecord | undefined {
+    const id = this.#find(sought.ofString(key));
+    return id === 0 ? undefined : this.#records.get(id, key);
+  }
+
+  /**
+   * Loads the records of keys that are about to change into the processor's cache. Each change
+   * would otherwise wait for about six cache misses, one after the other; here the cache misses of
+   * several keys overlap, which they do only in short loops.
+   */
+  prefetch(keys: readonly Key[]): void {
+    this.#prefetch(keys.map((key) => hashOf(sought.ofString(key))));
+  }
+
+  #prefetch(hashes: readonly number[]): void {
+    const ids: number[] = [];
+    let touched = 0;
+    for (const hash of hashes) touched ^= this.#hashIndex.touch(hash);
+    for (const hash of hashes) {
+      const id = this.#hashIndex.probableId(hash);
+      if (id !== 0) ids.push(id);
+    }
+    touched += this.#records.touch(ids);
+    if (this.#isSorted) {
+      for (const id of ids) touched += this.#order.touch(id);
+    }
+    prefetched[0] = touched;
+  }
+
+  /** Returns the record of an id, as passed by `visit`. */
+  record(id: number): KeyRecord {
+    return this.#records.get(id);
+  }
+
+  key(id: number): Key {
+    return this.#records.keys.key(id);
+  }
+
+  /** True if the newest version of the key is a put. */
+  isLive(id: number): boolean {
+    return this.#records.version(id) > 0;
+  }
+
+  /** Adds the next version of a key; `found` must be the result of `get` for the key. */
+  append(row: VersionRow, found: KeyRecord | undefined): void {
+    const { position, revision, createRevision, version, lease } = row;
+    const valueBytes = row.value.length;
+    const next = {
+      position,
+      revision,
+      createRevision,
+      version,
+      lease,
+      valueBytes,
+    };
+    if (found === undefined) this.#add(sought.ofString(row.key), next);
+    else this.#append(found.id, next);
+  }
+
+  /**
+   * Like {@linkcode append}, for versions from the disk. Returns how many it has added: all, or those
+   * before {@linkcode mustSort}.
+   */
+  load(rows: readonly VersionView[]): number {
+    const hashes = rows.map(({ key }) => hashOf(key));
+    this.#prefetch(hashes);
+    let at = 0;
+    for (; at < rows.length && !this.mustSort; at++) {
+      const row = rows[at]!;
+      const id = this.#find(row.key, hashes[at]);
+      if (id === 0) this.#add(row.key, row, hashes[at]);
+      else this.#append(id, row);
+    }
+    return at;
+  }
+
+  #add(key: KeyView, row: Version, hash = hashOf(key)): void {
+    const id = this.#records.add(key, row);
+    this.#hashIndex.add(key, id, hash);
+    if (row.lease !== 0n) this.deadlines.set(id, deadlineOf(row.lease));
+    if (row.version > 0) this.#live++;
+    if (!this.#isSorted) return;
+    this.#order.add(id);
+    this.#order.markChanged(id, row.revision);
+  }
+
+  #append(id: number, row: Version): void {
+    const change = Number(row.version > 0) - Number(this.isLive(id));
+    this.#records.append(id, row);
+    this.#live += change;
+    if (row.lease !== 0n || this.deadlines.size > 0) {
+      this.deadlines.set(id, deadlineOf(row.lease));
+    }
+    if (!this.#isSorted) return;
+    this.#order.markChanged(id, row.revision);
+    if (change !== 0) this.#order.addLive(id, change as 1 | -1);
+  }
+
+  /** Gives the newest version of a key another deadline. */
+  renew(id: number, lease: bigint): void {
+    this.#records.setLease(id, lease);
+    this.deadlines.set(id, deadlineOf(lease));
+  }
+
+  /** The position of the version that was current at `revision`; 0 if the key did not exist. */
+  positionAt(id: number, revision: number): number {
+    return Math.max(0, this.#records.positionAt(id, revision));
+  }
+
+  /** Like {@linkcode KeyIndex.positionAt}, for a state that may be inside a transaction. */
+  positionIn(id: number, { revision, position }: ReadPoint): number {
+    if (position !== undefined) {
+      const next = this.#records.positionAt(id, revision + 1);
+      if (Math.abs(next) <= position) return Math.max(0, next);
+    }
+    return this.positionAt(id, revision);
+  }
+
+  /** The newest version of a key. */
+  meta(id: number): EntryMeta {
+    return this.#records.meta(id);
+  }
+
+  /**
+   * Visits the ids of the keys of a range in order, until `visit` returns false. It must not add or
+   * remove keys. Deleted keys are included; with `onlyLive`, only some of them.
+   */
+  visit(range: KeyRange, visit: VisitId, options?: VisitOptions): void {
+    this.#order.visit(range, visit, options);
+  }
+
+  /** Like {@linkcode KeyIndex.visit}, in descending order. */
+  visitReverse(range: KeyRange, visit: VisitId, options?: VisitOptions): void {
+    this.#order.visitReverse(range, visit, options);
+  }
+
+  /** Counts the keys of a range that exist now, without visiting each. */
+  count(range: KeyRange): number {
+    return this.#order.count(range);
+  }
+
+  /** The positions of the first versions in a range. */
+  positionsFrom(range: KeyRange, first: FirstVersions): Float64Array {
+    const lowest = new LowestPositions(first);
+    this.visit(range, (id) => {
+      this.#records.offerPositions(id, lowest);
+      return true;
+    }, { changedFrom: first.revision });
+    return lowest.sorted();
+  }
+
+  /** How many keys {@linkcode positionsFrom} visits at most. */
+  countChanged(range: KeyRange, revision: number): number {
+    return this.#order.countChanged(range, revision);
+  }
+
+  /** Visits the keys that are attached to a lease, in steps and in no particular order. */
+  visitLeased(visit: (key: Key, lease: bigint) => void): Generator<void> {
+    return this.#records.visitLeased(visit);
+  }
+
+  /** The revision of the version, put or delete, that was current at `revision`; 0 if none was. */
+  revisionAt(id: number, revision: number): number {
+    return this.#records.revisionAt(id, revision);
+  }
+
+  /**
+   * Forgets up to `countMax` versions that no read or watch from `revision` on needs, and passes the
+   * positions of their rows to `onDropped`. Returns false if none is left.
+   */
+  dropCompacted(
+    revision: number,
+    countMax: number,
+    onDropped: (position: number) => void,
+  ): boolean {
+    const records = this.#records;
+    for (let count = 0; count < countMax; count++) {
+      const place = records.dropReplaced(revision);
+      // The row of a delete goes with its tombstone, whether or not it was replaced.
+      if (place > 0) onDropped(place);
+      if (place !== 0) continue;
+      const tombstone = records.dropTombstone(revision);
+      if (tombstone === null) return false;
+      const { position, id } = tombstone;
+      onDropped(position);
+      if (id === 0) continue;
+      this.#order.delete(id);
+      this.#hashIndex.delete(records.keys.view(id, sought));
+      records.remove(id);
+    }
+    return true;
+  }
+
+  /** Returns the id of a key, or 0. */
+  #find(key: KeyView, hash = hashOf(key)): number {
+    const id = this.#hashIndex.find(key, hash);
+    if (id !== 0 || this.#hashIndex.overflow === 0) return id;
+    const next = this.#order.firstFrom(key);
+    return next !== 0 && this.#records.keys.compare(next, key) === 0 ? next : 0;
+  }
+
+  /** Throws if an invariant is violated. For tests: it checks every version. */
+  assertInvariants(): void {
+    const records = this.#records;
+    let live = 0;
+    const ids: number[] = [];
+    this.#order.assertInvariants();
+    this.#hashIndex.assertInvariants();
+    this.deadlines.assertInvariants();
+    this.visit({ start: "", end: null }, (id) => {
+      const key = this.key(id);
+      assert(
+        this.#find(sought.ofString(key)) === id,
+        `Cannot be found: ${key}`,
+      );
+      if (this.isLive(id)) live++;
+      return ids.push(id) > 0;
+    });
+    records.assertInvariants(ids);
+    assert(
+      live === this.#live,
+      `${this.#live} existing keys counted, ${live} found`,
+    );
+    const { size } = this.#order;
+    const found = this.#hashIndex.size;
+    assert(
+      found === size,
+      `${size} keys in order, ${found} in the hash index`,
+    );
+    assert(
+      records.size === size,
+      `${size} keys in order, ${records.size} records`,
+    );
+  }
+}

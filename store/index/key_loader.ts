@@ -1,0 +1,107 @@
+/**
+ * Builds the indexes of keys and of their leases from the rows. A million keys take seconds, so a node
+ * does this in steps, and serves its other databases in between.
+ *
+ * @module
+ */
+
+import {
+  leaseOfDeadline,
+  renewedPosition,
+} from "../../proto/formats/deadline.ts";
+import { KeyIndex } from "./key_index.ts";
+import { LeaseIndex } from "../leases.ts";
+import { newRenewalIndex } from "../renewals.ts";
+import type { Rows, VersionView } from "../rows.ts";
+
+/** Each takes about a millisecond. */
+const STEP_VERSIONS = 2048;
+const STEP_LEASES = 512;
+/** The cache misses of so many versions overlap. */
+const BATCH_VERSIONS = 128;
+
+export class KeyLoader {
+  readonly keys = new KeyIndex({ isLoading: true });
+  readonly leases = new LeaseIndex();
+  readonly renewals = newRenewalIndex();
+  readonly #steps = this.#load();
+  #rows!: Pick<Rows, "visitVersions" | "leases">;
+  #position = 0;
+
+  /** The position of the last row in the index. */
+  get position(): number {
+    return this.#position;
+  }
+
+  /** Adds the next rows; false after the last ones. All steps must get rows with the same content. */
+  step(rows: Pick<Rows, "visitVersions" | "leases">): boolean {
+    this.#rows = rows;
+    return !this.#steps.next().done;
+  }
+
+  *#load(): Generator<void> {
+    yield* this.#loadLeases();
+    for (; this.#loadVersions(); yield) {
+      if (this.keys.mustSort) yield* this.keys.sort();
+    }
+    yield* this.keys.sort();
+    yield* this.keys.visitLeased((key, lease) =>
+      this.leases.byId.has(lease)
+        ? this.leases.attach(key, lease)
+        : this.leases.addOrphan(key, lease)
+    );
+  }
+
+  /** Returns false if no row was left. */
+  #loadVersions(): boolean {
+    const before = this.#position;
+    const batch: VersionView[] = [];
+    const flush = () => {
+      const count = this.keys.load(batch);
+      if (count > 0) this.#position = batch[count - 1]!.position;
+      batch.length = 0;
+      return !this.keys.mustSort;
+    };
+    this.#rows.visitVersions(
+      before + 1,
+      STEP_VERSIONS,
+      (row) => batch.push(this.#copyOf(row)) < BATCH_VERSIONS || flush(),
+    );
+    flush();
+    return this.#position > before;
+  }
+
+  /** A version that outlives its visit, with the deadline of its last renewal. */
+  #copyOf(row: VersionView): VersionView {
+    const { position, revision, createRevision, version, valueBytes } = row;
+    const renewedMs = row.lease === 0n
+      ? undefined
+      : this.renewals.get(position);
+    const lease = renewedMs === undefined
+      ? row.lease
+      : leaseOfDeadline(renewedMs);
+    const key = row.key.clone();
+    return {
+      position,
+      revision,
+      createRevision,
+      version,
+      valueBytes,
+      lease,
+      key,
+    };
+  }
+
+  *#loadLeases(): Generator<void> {
+    for (let last: bigint | null = null;; yield) {
+      const page = this.#rows.leases(last, STEP_LEASES);
+      for (const row of page) {
+        const position = renewedPosition(row.lease);
+        if (position === null) this.leases.insert(row);
+        else this.renewals.set(position, row.deadlineMs);
+      }
+      if (page.length < STEP_LEASES) return;
+      last = page.at(-1)!.lease;
+    }
+  }
+}

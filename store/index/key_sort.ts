@@ -1,0 +1,211 @@
+/**
+ * Sorts the ids of millions of keys in short steps, with an in-place radix sort (McIlroy, Bostic and McIlroy,
+ * "Engineering Radix Sort", 1993). Reading a key takes several cache misses, so the next characters of each
+ * key move along with its id (Kärkkäinen and Rantala, "Engineering Radix Sort for Strings", 2008).
+ *
+ * ```text
+ *   item   id   word    word    word    a word has three characters of nine bits each:
+ *          7    u s e   r / 4   2 - -   the byte plus 1, or 0 after the end of the key
+ * ```
+ *
+ * @module
+ */
+
+import type { Steps } from "../../base/scheduler.ts";
+import { type KeyArena, KeyView } from "./key_arena.ts";
+
+/** Takes about a millisecond. */
+const STEP_IDS = 8192;
+/** For so few ids, comparing is faster than counting. */
+const INSERTION_IDS_MAX = 16;
+/** A pass skips so much of a common prefix. Without a limit, it could compare long keys again and again. */
+const SKIP_CHARACTERS_MAX = 64;
+/** One for each byte, after one for the key that has ended. */
+const BUCKETS = 257;
+const CHARACTER_BITS = 9;
+const WORD_CHARACTERS = 3;
+const ITEM_NUMBERS = 4;
+const ITEM_CHARACTERS = (ITEM_NUMBERS - 1) * WORD_CHARACTERS;
+
+/** Items whose keys have the same first `depth` characters. */
+interface Part {
+  readonly start: number;
+  readonly end: number;
+  readonly depth: number;
+  /** How many of the characters that the items hold come before `depth`. */
+  readonly used: number;
+}
+
+/** Sorts ids in place by their keys, which must differ. */
+export function* sortByKey(
+  ids: Int32Array,
+  keys: KeyArena,
+): Steps<void> {
+  const { length } = ids;
+  const items = new Items(length, keys);
+  yield* inSteps(0, length, (start, end) => items.setIds(ids, start, end));
+  const parts = [{ start: 0, end: length, depth: 0, used: ITEM_CHARACTERS }];
+  let work = 0;
+  for (let part; (part = parts.pop()) !== undefined;) {
+    if ((work += part.end - part.start) >= STEP_IDS) {
+      work = 0;
+      yield;
+    }
+    if (part.end - part.start <= INSERTION_IDS_MAX) items.sortFew(part);
+    else if (part.used === ITEM_CHARACTERS) parts.push(yield* items.fill(part));
+    else yield* items.divide(part, parts);
+  }
+  yield* inSteps(0, length, (start, end) => items.getIds(ids, start, end));
+}
+
+/** Loops in a generator are slow, so `run` gets a whole step. */
+export function* inSteps(
+  start: number,
+  end: number,
+  run: (start: number, end: number) => void,
+): Steps<void> {
+  for (; end - start > STEP_IDS; start += STEP_IDS) {
+    yield void run(start, start + STEP_IDS);
+  }
+  run(start, end);
+}
+
+class Items {
+  readonly #numbers: Int32Array;
+  readonly #keys: KeyArena;
+  readonly #view = new KeyView();
+  /** For each bucket: its first item that may belong elsewhere, and its end. */
+  readonly #next = new Int32Array(BUCKETS);
+  readonly #ends = new Int32Array(BUCKETS);
+
+  constructor(length: number, keys: KeyArena) {
+    this.#numbers = new Int32Array(length * ITEM_NUMBERS);
+    this.#keys = keys;
+  }
+
+  setIds(ids: Int32Array, start: number, end: number): void {
+    for (let at = start; at < end; at++) {
+      this.#numbers[at * ITEM_NUMBERS] = ids[at]!;
+    }
+  }
+
+  getIds(ids: Int32Array, start: number, end: number): void {
+    for (let at = start; at < end; at++) {
+      ids[at] = this.#numbers[at * ITEM_NUMBERS]!;
+    }
+  }
+
+  /** Skips what the keys have in common, and copies their next characters to the items. */
+  *fill(part: Part): Steps<Part> {
+    const { start, end, depth } = part;
+    const first = this.#key(start, new KeyView());
+    let shared = Math.min(first.length, depth + SKIP_CHARACTERS_MAX);
+    yield* inSteps(start, end, (from, to) => {
+      for (let at = from; at < to; at++) {
+        const key = this.#key(at);
+        let same = depth;
+        while (same < shared && key.byteAt(same) === first.byteAt(same)) {
+          same++;
+        }
+        shared = same;
+        if (shared === depth) return;
+      }
+    });
+    if (shared === depth + SKIP_CHARACTERS_MAX) {
+      return { ...part, depth: shared };
+    }
+    yield* inSteps(start, end, (from, to) => {
+      for (let at = from; at < to; at++) this.#copyCharacters(at, shared);
+    });
+    return { start, end, depth: shared, used: 0 };
+  }
+
+  /** Orders the items by their next character, and adds the parts in which it is the same. */
+  *divide(part: Part, parts: Part[]): Steps<void> {
+    const ends = this.#ends.fill(0);
+    yield* inSteps(part.start, part.end, (from, to) => {
+      for (let at = from; at < to; at++) ends[this.#digit(at, part.used)]!++;
+    });
+    this.#placeBuckets(part, parts);
+    while (this.#moveSome(part.used)) yield;
+  }
+
+  /** Turns the sizes of the buckets into their bounds, and adds those with several items to `parts`. */
+  #placeBuckets({ start, depth, used }: Part, parts: Part[]): void {
+    const ends = this.#ends;
+    for (let digit = 0, from = start; digit < BUCKETS; digit++) {
+      const to = from + ends[digit]!;
+      if (to - from > 1) {
+        parts.push({ start: from, end: to, depth: depth + 1, used: used + 1 });
+      }
+      this.#next[digit] = from;
+      ends[digit] = from = to;
+    }
+  }
+
+  /** Moves a step's worth of items to their buckets. False if all are there. */
+  #moveSome(used: number): boolean {
+    const next = this.#next;
+    let left = STEP_IDS;
+    for (let digit = 0; digit < BUCKETS; digit++) {
+      for (const end = this.#ends[digit]!; next[digit]! < end;) {
+        if (left-- === 0) return true;
+        const at = next[digit]!;
+        this.#swap(at, next[this.#digit(at, used)]!++);
+      }
+    }
+    return false;
+  }
+
+  /** An insertion sort. */
+  sortFew({ start, end }: Part): void {
+    for (let next = start + 1; next < end; next++) {
+      for (let at = next; at > start && this.#isBefore(at, at - 1); at--) {
+        this.#swap(at, at - 1);
+      }
+    }
+  }
+
+  #isBefore(one: number, other: number): boolean {
+    const numbers = this.#numbers;
+    for (let word = 1; word < ITEM_NUMBERS; word++) {
+      const difference = numbers[one * ITEM_NUMBERS + word]! -
+        numbers[other * ITEM_NUMBERS + word]!;
+      if (difference !== 0) return difference < 0;
+    }
+    return this.#keys.compare(numbers[one * ITEM_NUMBERS]!, this.#key(other)) <
+      0;
+  }
+
+  #copyCharacters(at: number, depth: number): void {
+    const key = this.#key(at);
+    for (let word = 1; word < ITEM_NUMBERS; word++) {
+      let digits = 0;
+      for (let count = 0; count < WORD_CHARACTERS; count++) {
+        digits = digits << CHARACTER_BITS | key.byteAt(depth++) + 1;
+      }
+      this.#numbers[at * ITEM_NUMBERS + word] = digits;
+    }
+  }
+
+  #digit(at: number, used: number): number {
+    const word = 1 + (used / WORD_CHARACTERS | 0);
+    const shift = (word * WORD_CHARACTERS - 1 - used) * CHARACTER_BITS;
+    const mask = (1 << CHARACTER_BITS) - 1;
+    return this.#numbers[at * ITEM_NUMBERS + word]! >> shift & mask;
+  }
+
+  #swap(one: number, other: number): void {
+    const numbers = this.#numbers;
+    for (let word = 0; word < ITEM_NUMBERS; word++) {
+      const kept = numbers[one * ITEM_NUMBERS + word]!;
+      numbers[one * ITEM_NUMBERS + word] =
+        numbers[other * ITEM_NUMBERS + word]!;
+      numbers[other * ITEM_NUMBERS + word] = kept;
+    }
+  }
+
+  #key(at: number, view = this.#view): KeyView {
+    return this.#keys.view(this.#numbers[at * ITEM_NUMBERS]!, view);
+  }
+}

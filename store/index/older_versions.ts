@@ -1,0 +1,167 @@
+/**
+ * The versions that newer ones have replaced, for all keys of the key index (`key_index.ts`). They form one
+ * queue, in the order in which they were replaced. So a write only appends, and a compaction removes from
+ * the front, without looking up any key.
+ *
+ * ```text
+ *   link         1      2      3      4           each key's record has its newest link
+ *   version      a@2    b@3    a@4    a@6
+ *   replaced at  4      5      6      9           a compaction to 5 removes links 1 and 2
+ *   previous     -      -      1      3
+ * ```
+ *
+ * The links of a key form a chain from the newest to the oldest. A key may have millions, so each link also
+ * has a jump, which skips as many links as the lowest bit of its depth says (Fenwick, "A New Data Structure
+ * for Cumulative Frequency Tables", 1994). A search among n links takes O(log² n) steps.
+ *
+ * @module
+ */
+
+import { assert } from "../../base/errors.ts";
+import { NumberTable } from "./number_table.ts";
+
+/** Identifies a version in the queue. A link that is 0, or whose version was removed, ends its chain. */
+export type Link = number;
+
+/** A version that has been replaced. */
+export interface OlderVersion {
+  readonly revision: number;
+  /** The position of its row; negative for a delete. */
+  readonly place: number;
+  readonly replacedAt: number;
+  /** The id of the key if a delete has replaced the version; otherwise 0. */
+  readonly deletedId: number;
+}
+
+/** The first three columns grow along a chain. */
+const REVISION = 0;
+/** Twice the position, plus 1 for a delete. */
+const PLACE = 1;
+const DEPTH = 2;
+const PREVIOUS = 3;
+const JUMP = 4;
+const REPLACED_AT = 5;
+const DELETED_ID = 6;
+const COLUMNS = 7;
+
+export class OlderVersions {
+  readonly #table = new NumberTable(COLUMNS);
+
+  get bytes(): number {
+    return this.#table.bytes;
+  }
+
+  has(link: Link): boolean {
+    return link >= this.#table.first;
+  }
+
+  /** Adds a version to the chain that ends with `previous`, and returns its link. */
+  push(previous: Link, version: OlderVersion): Link {
+    const table = this.#table;
+    const depth = this.depth(previous) + 1;
+    let jump = previous;
+    for (let rest = depth; rest % 2 === 0 && this.has(jump); rest /= 2) {
+      jump = table.get(jump, JUMP);
+    }
+    const { place } = version;
+    const link = table.push();
+    table.set(link, REVISION, version.revision);
+    table.set(link, PLACE, place > 0 ? 2 * place : 1 - 2 * place);
+    table.set(link, DEPTH, depth);
+    table.set(link, PREVIOUS, previous);
+    table.set(link, JUMP, jump);
+    table.set(link, REPLACED_AT, version.replacedAt);
+    table.set(link, DELETED_ID, version.deletedId);
+    return link;
+  }
+
+  /** Removes the first version if it was replaced at `revision` or earlier. Returns null if it wasn't. */
+  shift(
+    revision: number,
+  ): { link: Link; place: number; deletedId: number } | null {
+    const table = this.#table;
+    const link = table.first;
+    if (link === table.end || table.get(link, REPLACED_AT) > revision) {
+      return null;
+    }
+    const place = this.place(link);
+    const deletedId = table.get(link, DELETED_ID);
+    table.shift();
+    return { link, place, deletedId };
+  }
+
+  /** Counts from 1 at the start of a chain. Returns 0 if the queue doesn't have the link. */
+  depth(link: Link): number {
+    return this.has(link) ? this.#table.get(link, DEPTH) : 0;
+  }
+
+  /** Returns 0 if the queue doesn't have the link. */
+  revision(link: Link): number {
+    return this.has(link) ? this.#table.get(link, REVISION) : 0;
+  }
+
+  /** See {@linkcode OlderVersion.place}. Returns 0 if the queue doesn't have the link. */
+  place(link: Link): number {
+    const place = this.has(link) ? this.#table.get(link, PLACE) : 0;
+    return place % 2 === 0 ? place / 2 : (1 - place) / 2;
+  }
+
+  /** The link in a chain whose version was current at a revision. */
+  at(newest: Link, revision: number): Link {
+    return this.#newestUpTo(newest, REVISION, revision);
+  }
+
+  /** Visits the positions of the oldest `count` versions of a chain within these bounds, in no particular order. */
+  visitPositions(
+    newest: Link,
+    bounds: Record<"revision" | "from" | "through" | "count", number>,
+    visit: (position: number) => void,
+  ): void {
+    const table = this.#table;
+    const byRevision = this.#oldestAbove(newest, REVISION, bounds.revision - 1);
+    if (byRevision === 0) return;
+    const byPosition = this.#oldestAbove(newest, PLACE, 2 * bounds.from - 1);
+    if (byPosition === 0) return;
+    const oldest = Math.max(byRevision, byPosition);
+    let link = this.#newestUpTo(newest, PLACE, 2 * bounds.through + 1);
+    link = this.#newestUpTo(link, DEPTH, this.depth(oldest) + bounds.count - 1);
+    for (; link >= oldest; link = table.get(link, PREVIOUS)) {
+      visit(Math.abs(this.place(link)));
+    }
+  }
+
+  /** Throws unless each version of a chain precedes the one that replaced it. For tests. */
+  assertInvariants(newest: Link, revision: number): void {
+    for (let link = newest; this.has(link);) {
+      const replacedAt = this.#table.get(link, REPLACED_AT);
+      assert(
+        replacedAt === revision && this.revision(link) < revision,
+        () => `Link ${link} is replaced at ${replacedAt}, not at ${revision}`,
+      );
+      revision = this.revision(link);
+      link = this.#table.get(link, PREVIOUS);
+    }
+  }
+
+  #newestUpTo(newest: Link, column: number, max: number): Link {
+    const above = this.#oldestAbove(newest, column, max);
+    return above === 0 ? newest : this.#table.get(above, PREVIOUS);
+  }
+
+  /** The oldest link of a chain whose number in a column exceeds `bound`; 0 if there is none. */
+  #oldestAbove(newest: Link, column: number, bound: number): Link {
+    if (!this.#isAbove(newest, column, bound)) return 0;
+    for (let link = newest;;) {
+      let next = this.#table.get(link, JUMP);
+      if (!this.#isAbove(next, column, bound)) {
+        next = this.#table.get(link, PREVIOUS);
+        if (!this.#isAbove(next, column, bound)) return link;
+      }
+      link = next;
+    }
+  }
+
+  #isAbove(link: Link, column: number, bound: number): boolean {
+    return this.has(link) && this.#table.get(link, column) > bound;
+  }
+}

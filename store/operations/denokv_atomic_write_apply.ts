@@ -1,0 +1,401 @@
+/**
+ * Executes atomic writes of Deno KV.
+ *
+ * ```text
+ *   checks ──▶ mutations, in order, on an overlay ──▶ one change per key of the store
+ *     └─ one fails: no change                     └─ one fails: no change
+ * ```
+ *
+ * The overlay is necessary because one write may mutate a key several times, while a key of the
+ * store changes at most once per revision.
+ *
+ * @module
+ */
+
+import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
+import type { Key, StoredEntry } from "../command.ts";
+import {
+  commitKey,
+  entryKey,
+  expiryKey,
+} from "../../proto/formats/denokv_keys.ts";
+import {
+  decodeStoredValue,
+  type DenoKvNumber,
+  type DenoKvValue,
+  encodeStoredValue,
+  fromDenoKvNumber,
+  isExpired,
+  readV8Number,
+  type StoredDenoKvValue,
+  toDenoKvNumber,
+  toVersionstamp,
+} from "../../proto/formats/denokv_value.ts";
+import type { AtomicWriteRequest, Mutation } from "../denokv_atomic_write.ts";
+import { type ErrorResult, errorResult, type Result } from "../result.ts";
+import type { TransactionStore } from "./transaction_apply.ts";
+import { rangeOf } from "../range.ts";
+
+/** The part of the store that an atomic write reads. */
+export interface AtomicWriteState {
+  /** The revision of the write. */
+  readonly revision: number;
+  /** Reads the current entry of a key of the store. */
+  read(key: Key): StoredEntry | null;
+  /** For values that the store computes. */
+  readonly valueBytesMax: number;
+  /**
+   * True if entries expire like all keys. Under cluster version 1, their expiry time is part of the value
+   * and of an index instead, and `service/denokv/expiry.ts` deletes them.
+   */
+  readonly hasDeadlines?: boolean;
+}
+
+/** A change to a key of the store. A null value deletes the key, which must exist. */
+export interface KeyChange {
+  readonly key: Key;
+  readonly value: Uint8Array | null;
+  /** The deadline of the key, if it has one. */
+  readonly lease?: bigint;
+}
+
+export type AtomicWriteOutcome =
+  | ErrorResult
+  | {
+    readonly type: "failed";
+    /** The indexes of the failed checks. */
+    readonly checks: readonly number[];
+  }
+  | {
+    readonly type: "changes";
+    /** At most one per key. Can only be empty for writes that delete expired entries. */
+    readonly changes: readonly KeyChange[];
+  };
+
+/** The state of a key of Deno KV during the write. */
+interface Slot {
+  /** The value in the store, which may have expired. */
+  readonly stored: StoredDenoKvValue | null;
+  readonly versionstamp: string;
+  /** The value after the mutations so far. Null if there is none or it has expired. */
+  current: StoredDenoKvValue | null;
+  isChanged: boolean;
+}
+
+/** A longer bigint takes every node too long to decode, add and encode. */
+const SUM_BYTES_MAX = 1024;
+const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
+
+/** Runs an atomic write. If it returns an error or failed checks, nothing was changed. */
+export function applyAtomicWrite(
+  request: AtomicWriteRequest,
+  state: TransactionStore,
+): Result {
+  const { mvcc, valueBytesMax, hasDeadlines } = state;
+  const revision = mvcc.revision + 1;
+  const read = (key: Key) => mvcc.get(key, 0);
+  const outcome = evaluateAtomicWrite(request, {
+    revision,
+    read,
+    valueBytesMax,
+    hasDeadlines,
+  });
+  if (outcome.type === "error") return outcome;
+  if (outcome.type === "failed") {
+    const failedChecks = outcome.checks;
+    return { type: "atomicWrite", revision: mvcc.revision, failedChecks };
+  }
+  for (const { key, value, lease = 0n } of outcome.changes) {
+    if (value === null) {
+      const range = rangeOf(key);
+      state.delete({ type: "delete", range, returnPrevious: false }, revision);
+    } else {
+      const put = { type: "put", key, value, lease } as const;
+      state.put({ ...put, returnPrevious: false }, revision);
+    }
+  }
+  return { type: "atomicWrite", revision: mvcc.revision, failedChecks: [] };
+}
+
+/** Computes the changes of an atomic write without making them. */
+export function evaluateAtomicWrite(
+  request: AtomicWriteRequest,
+  state: AtomicWriteState,
+): AtomicWriteOutcome {
+  const overlay = new Overlay(request, state);
+  const failed: number[] = [];
+  for (const [at, { key, versionstamp }] of request.checks.entries()) {
+    if (overlay.slot(key).versionstamp !== versionstamp) failed.push(at);
+  }
+  if (failed.length > 0) return { type: "failed", checks: failed };
+  for (const mutation of request.mutations) {
+    const error = overlay.mutate(mutation);
+    if (error !== null) return error;
+  }
+  return { type: "changes", changes: overlay.changes() };
+}
+
+class Overlay {
+  readonly #request: AtomicWriteRequest;
+  readonly #state: AtomicWriteState;
+  readonly #slots = new Map<Key, Slot>();
+  /** Keys of the expiry index that must be deleted. */
+  readonly #expiries = new Set<Key>();
+
+  constructor(request: AtomicWriteRequest, state: AtomicWriteState) {
+    this.#request = request;
+    this.#state = state;
+  }
+
+  slot(key: Key): Slot {
+    const known = this.#slots.get(key);
+    if (known !== undefined) return known;
+    const { database, nowMs } = this.#request;
+    const entry = this.#state.read(entryKey(database, key));
+    const stored = entry === null ? null : decodeStoredValue(entry.value);
+    const isSeen = stored !== null && !isExpired(stored, nowMs);
+    const slot = {
+      stored,
+      versionstamp: isSeen && entry !== null
+        ? toVersionstamp(entry.modRevision)
+        : "",
+      current: isSeen ? stored : null,
+      isChanged: false,
+    };
+    this.#slots.set(key, slot);
+    return slot;
+  }
+
+  mutate(mutation: Mutation): ErrorResult | null {
+    switch (mutation.type) {
+      case "set": {
+        const { key, value, expireAtMs } = mutation;
+        this.#put(key, { ...value, expireAtMs });
+        return null;
+      }
+      case "setSuffixed": {
+        const { value, expireAtMs } = mutation;
+        const key = mutation.key + versionSuffix(this.#state.revision);
+        this.#put(key, { ...value, expireAtMs });
+        return null;
+      }
+      case "delete":
+        this.#put(mutation.key, null);
+        return null;
+      case "expire":
+        this.#expire(mutation);
+        return null;
+      case "sum":
+      case "min":
+      case "max": {
+        const { current } = this.slot(mutation.key);
+        const value = mutation.type === "sum"
+          ? sum(current, mutation)
+          : extreme(current, mutation);
+        if ("code" in value) return value;
+        const { valueBytesMax } = this.#state;
+        if (value.data.length > valueBytesMax) {
+          return errorResult(
+            "VALUE_TOO_LARGE",
+            `The result of a ${mutation.type} mutation is too large: ${value.data.length} ` +
+              `bytes, at most ${valueBytesMax}`,
+          );
+        }
+        this.#put(mutation.key, { ...value, expireAtMs: 0 });
+        return null;
+      }
+    }
+  }
+
+  #put(key: Key, current: StoredDenoKvValue | null): void {
+    const slot = this.slot(key);
+    slot.current = current;
+    slot.isChanged = true;
+  }
+
+  #expire({ key, expireAtMs }: { key: Key; expireAtMs: number }): void {
+    const { database, nowMs } = this.#request;
+    const slot = this.slot(key);
+    const isDue = slot.stored?.expireAtMs === expireAtMs &&
+      isExpired(slot.stored, nowMs);
+    if (isDue) this.#put(key, null);
+    // If the entry was written by another API, its expiry in the index may be wrong. It must be
+    // deleted, or the node would try to remove the entry again and again.
+    if (slot.stored?.expireAtMs !== expireAtMs) {
+      this.#expiries.add(expiryKey(database, { key, expireAtMs }));
+    }
+  }
+
+  /** The changes to make in the store. */
+  changes(): KeyChange[] {
+    const { database, mutations } = this.#request;
+    const changes: KeyChange[] = [];
+    for (const [key, { stored, current, isChanged }] of this.#slots) {
+      if (!isChanged) continue;
+      const expireAtMs = current?.expireAtMs ?? 0;
+      const after = this.#state.hasDeadlines ? 0 : expireAtMs;
+      if (current !== null) {
+        changes.push({
+          key: entryKey(database, key),
+          value: encodeStoredValue({ ...current, expireAtMs: after }),
+          ...after !== expireAtMs && { lease: leaseOfDeadline(expireAtMs) },
+        });
+      } else if (stored !== null) {
+        changes.push({ key: entryKey(database, key), value: null });
+      }
+      const before = stored?.expireAtMs ?? 0;
+      if (before === after) continue;
+      if (before !== 0) {
+        this.#expiries.add(expiryKey(database, { key, expireAtMs: before }));
+      }
+      if (after !== 0) {
+        const expiry = expiryKey(database, { key, expireAtMs: after });
+        changes.push({ key: expiry, value: EMPTY_VALUE });
+      }
+    }
+    for (const key of this.#expiries) {
+      if (this.#state.read(key) !== null) changes.push({ key, value: null });
+    }
+    const isExpiry = mutations.some(({ type }) => type === "expire");
+    if (changes.length === 0 && !isExpiry) {
+      changes.push({ key: commitKey(database), value: EMPTY_VALUE });
+    }
+    return changes;
+  }
+}
+
+/** The versionstamp in hexadecimal, encoded as a string part of a Deno KV key. */
+function versionSuffix(revision: number): string {
+  const hex = Array.from(
+    toVersionstamp(revision),
+    (unit) => unit.charCodeAt(0).toString(16).padStart(2, "0"),
+  ).join("");
+  return `\x02${hex}\0`;
+}
+
+// ------------------------------------------------------------------ arithmetic
+
+/** The messages are those of Deno's own store: programs and tests compare them. */
+function invalid(message: string): ErrorResult {
+  return errorResult("VALUE_INVALID", message);
+}
+
+/** What Deno's messages call the types. */
+const TYPE_NAMES = {
+  number: "Number",
+  bigint: "BigInt",
+  u64: "KvU64",
+} as const;
+
+/** Computes `min` and `max`, which only support KvU64. */
+function extreme(
+  current: DenoKvValue | null,
+  mutation: Extract<Mutation, { type: "min" | "max" }>,
+): DenoKvValue | ErrorResult {
+  const { type, value } = mutation;
+  const pair = u64Pair(current, mutation);
+  if ("code" in pair) return pair;
+  const { present, operand } = pair;
+  if (present === null) return value;
+  const isSmaller = operand < present;
+  const isTaken = type === "min" ? isSmaller : !isSmaller;
+  return fromDenoKvNumber({ type: "u64", value: isTaken ? operand : present });
+}
+
+function u64Pair(
+  current: DenoKvValue | null,
+  { type, value }: Extract<Mutation, { type: "sum" | "min" | "max" }>,
+): { present: bigint | null; operand: bigint } | ErrorResult {
+  const refuse = (what: string) =>
+    invalid(`Failed to perform '${type}' mutation on a non-U64 ${what}`);
+  const operand = toDenoKvNumber(value);
+  if (operand?.type !== "u64") return refuse("operand");
+  if (current === null) return { present: null, operand: operand.value };
+  const present = toDenoKvNumber(current);
+  if (present?.type !== "u64") return refuse("value in the database");
+  return { present: present.value, operand: operand.value };
+}
+
+function sum(
+  current: DenoKvValue | null,
+  mutation: Extract<Mutation, { type: "sum" }>,
+): DenoKvValue | ErrorResult {
+  const { value, clamp } = mutation;
+  if (value.encoding === "u64") {
+    const pair = u64Pair(current, mutation);
+    if ("code" in pair) return pair;
+    const total = (pair.present ?? 0n) + pair.operand;
+    return fromDenoKvNumber({ type: "u64", value: BigInt.asUintN(64, total) });
+  }
+  const operand = toDenoKvNumber(value);
+  const min = toLimit(mutation.min);
+  const max = toLimit(mutation.max);
+  if (operand === null || min === null || max === null) {
+    return invalid("Some of the parameters are not valid V8 values");
+  }
+  for (const limit of [min, max]) {
+    if (limit !== undefined && limit.type !== operand.type) {
+      return invalid(
+        "Min/max parameters have different types than the operand",
+      );
+    }
+  }
+  if (current === null) return fromDenoKvNumber(operand);
+  const present = toDenoKvNumber(current);
+  if (present === null) return invalid("unsupported value type");
+  const bytes = Math.max(current.data.length, value.data.length);
+  if (bytes > SUM_BYTES_MAX) {
+    return invalid(
+      `A number of ${bytes} bytes is too large for sum: at most ${SUM_BYTES_MAX}`,
+    );
+  }
+  const isBounded = min !== undefined || max !== undefined || clamp;
+  return fromSum(add(present, { operand, isBounded }), { min, max, clamp });
+}
+
+/** Decodes a limit: undefined if there is none, null if it is invalid. */
+function toLimit(data: Uint8Array): DenoKvNumber | null | undefined {
+  return data.length === 0 ? undefined : readV8Number(data);
+}
+
+function add(
+  present: DenoKvNumber,
+  { operand, isBounded }: { operand: DenoKvNumber; isBounded: boolean },
+): DenoKvNumber | ErrorResult {
+  if (present.type === "number" && operand.type === "number") {
+    return { type: "number", value: present.value + operand.value };
+  }
+  if (present.type === "bigint" && operand.type === "bigint") {
+    return { type: "bigint", value: present.value + operand.value };
+  }
+  // Older clients send a bigint operand for a KvU64, because `sum` once supported no other type.
+  if (
+    present.type === "u64" && operand.type === "bigint" && !isBounded &&
+    BigInt.asUintN(64, operand.value) === operand.value
+  ) {
+    const total = present.value + operand.value;
+    return { type: "u64", value: BigInt.asUintN(64, total) };
+  }
+  const [a, b] = [TYPE_NAMES[present.type], TYPE_NAMES[operand.type]];
+  return invalid(`Cannot sum ${a} with ${b}`);
+}
+
+function fromSum(
+  total: DenoKvNumber | ErrorResult,
+  { min, max, clamp }: {
+    min: DenoKvNumber | undefined;
+    max: DenoKvNumber | undefined;
+    clamp: boolean;
+  },
+): DenoKvValue | ErrorResult {
+  if ("code" in total) return total;
+  let bounded = total;
+  if (min !== undefined && bounded.value < min.value) bounded = min;
+  if (max !== undefined && bounded.value > max.value) bounded = max;
+  if (bounded !== total && !clamp) {
+    return invalid(
+      "The result of a Sum operation would exceed its range limit",
+    );
+  }
+  return fromDenoKvNumber(bounded);
+}

@@ -1,0 +1,141 @@
+/** A node with a failing disk, or with overloaded databases. */
+
+import { assertEquals, assertStringIncludes, assertThrows } from "@std/assert";
+import { SYSTEM_CLOCK } from "../../base/clock.ts";
+import { Scheduler } from "../../base/scheduler.ts";
+import { parseConfig } from "../../base/config.ts";
+import { Logger } from "../../base/log.ts";
+import { breakDisks } from "../harness/broken_disk.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { TRUSTED } from "../../store/caller.ts";
+import { eventually } from "../harness/cluster.ts";
+import { freeAddresses } from "../harness/ports.ts";
+import { CLUSTER_NEEDS, needs, NODE_NEEDS, tempDir } from "../harness/needs.ts";
+import { outcomeOf } from "../harness/outcome.ts";
+
+/** The only node of a new cluster; not started yet. */
+async function openHost(directory: string) {
+  const { NodeHost } = await import("../../cluster/host.ts");
+  const { PeerCredentials } = await import(
+    "../../base/tls/peer_credentials.ts"
+  );
+  const { NodeMetrics } = await import("../../cluster/metrics.ts");
+  const { becomeMember, KnownMembers, openIdentity } = await import(
+    "../../cluster/peer/identity.ts"
+  );
+  const [address = ""] = freeAddresses(1);
+  const nodes = [{ id: "node1", address }];
+  const config = parseConfig(JSON.stringify({ cluster: "c", nodes }), "test");
+  const identity = becomeMember(directory, {
+    identity: openIdentity({
+      directory,
+      cluster: "c",
+      founders: ["node1"],
+      nodeId: "node1",
+    }),
+    isInitialMember: true,
+  });
+  const logger = new Logger({ node: "node1", sink: () => {} });
+  const metrics = new NodeMetrics(config.settings);
+  const { processEnvironment } = await import("../../cluster/environment.ts");
+  const failed = Promise.withResolvers<unknown>();
+  const member = new NodeHost(
+    {
+      config,
+      directory,
+      identity,
+      saveIdentity: () => {},
+      known: new KnownMembers(directory),
+      logger,
+      metrics,
+      version: "0",
+      credentials: new PeerCredentials(null),
+      problem: () => null,
+      onReady: () => {},
+      onFailure: failed.resolve,
+    },
+    processEnvironment(directory, {
+      scheduler: new Scheduler(SYSTEM_CLOCK),
+      logger,
+      times: metrics.diskTimes,
+    }),
+  );
+  return { member, failed };
+}
+
+needs(
+  NODE_NEEDS,
+  "member: after a failed fsync, closing it writes nothing and reports the failure",
+  async () => {
+    await using dir = await tempDir();
+    const { member, failed } = await openHost(dir.path);
+    {
+      using _ = breakDisks();
+      member.start(); // Its first vote needs an fsync.
+      assertStringIncludes(String(await failed.promise), "Input/output error");
+    }
+    await member.disconnect();
+    // The next fsync may succeed although the data are lost.
+    assertThrows(() => member.close(), Error, "Input/output error");
+    member.abandon();
+  },
+);
+
+needs(
+  CLUSTER_NEEDS,
+  "member: if the last commit fails, the node stops, releases its port and files, and reports it",
+  async () => {
+    await using dir = await tempDir();
+    const [address = ""] = freeAddresses(1);
+    const program = "tests/harness/stop_on_broken_disk.ts";
+    const { stdout, stderr } = await outcomeOf([
+      ...["run", "-q", "--lock", "--frozen", "--no-prompt", "-P=dkv"],
+      ...[program, address, `${dir.path}/node1`],
+    ]);
+    const [ended = "", ...rest] = stdout.split("\n");
+    assertStringIncludes(ended, "Input/output error", stderr);
+    assertEquals(rest, ["a: 1", ""], stderr);
+  },
+);
+
+needs(
+  NODE_NEEDS,
+  "member: databases at their limits leave room for the users and the catalogue",
+  async () => {
+    await using dir = await tempDir();
+    const { member } = await openHost(dir.path);
+    member.start();
+    try {
+      for (const name of ["a", "b"]) {
+        const change = {
+          type: "createDatabase",
+          name,
+          isSharded: false,
+          replicas: 1,
+          hosts: [[member.group.member]],
+          quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
+        } as const;
+        member.group.propose({ type: "changeCatalogue", change }, {
+          caller: TRUSTED,
+          timeoutMs: null,
+          writeId: null,
+          settle: () => {},
+        });
+      }
+      await eventually("both are open", () => member.replicas.all.length === 3);
+      for (const { group } of member.replicas.all) {
+        if (group === member.group) continue;
+        while (group.pending.reads < LIMITS.pendingReadsMax - 1) {
+          group.read(
+            () => {},
+            1000,
+          );
+        }
+      }
+      await Promise.all([1, 2, 3].map(() => member.users.ready(10_000)));
+    } finally {
+      await member.disconnect();
+      member.close();
+    }
+  },
+);
