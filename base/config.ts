@@ -159,7 +159,7 @@ export interface Config {
   /**
    * Other addresses that nodes may connect to, so that members can be added there without
    * restarting the cluster: `host:port`, `*.domain:port`, or `10.0.0.0/24:port` for an IPv4 network.
-   * If there are none, `cli/net_permission.ts` derives some from `nodes`.
+   * If there are none, `cli/launch/net_permission.ts` derives some from `nodes`.
    */
   readonly allowedPeers: readonly string[];
   /** Other names, such as that of a load balancer, under which clients reach the `http` addresses. */

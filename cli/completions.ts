@@ -5,7 +5,7 @@
  */
 
 import { lookUp, OPTIONS, type OptionSpec, UsageError } from "./arguments.ts";
-import { type CommandName, COMMANDS, meaningOf, specOf } from "./commands.ts";
+import { type CommandName, COMMANDS, meaningOf, specOf } from "./help.ts";
 
 const NAMES = Object.keys(COMMANDS) as CommandName[];
 

@@ -8,7 +8,7 @@
 import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
 import type { Client, NodeStatus } from "../client/client.ts";
 import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { isCommand, specOf } from "./commands.ts";
+import { isCommand, specOf } from "./help.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { splitHostPort } from "../base/host_port.ts";
 import { STALLED } from "../proto/formats/cluster_summary.ts";

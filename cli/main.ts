@@ -23,7 +23,7 @@ import {
   isCommand,
   specOf,
   SYNONYMS,
-} from "./commands.ts";
+} from "./help.ts";
 import { DkvError } from "../base/errors.ts";
 import { fetchPackages, isLauncher, mayRunDeno } from "./installation.ts";
 import {
@@ -32,7 +32,7 @@ import {
   exitCodeOf,
   type Invocation,
 } from "./invocation.ts";
-import { stopWithParent } from "./parent.ts";
+import { stopWithParent } from "./launch/parent.ts";
 import {
   configureColors,
   note,
@@ -47,46 +47,47 @@ const LAUNCH_FAILED = 1;
 
 /** Handlers are imported on demand, because loading the client takes time. */
 const HANDLERS: Readonly<Record<CommandName, CommandHandler>> = {
-  node: async (run) => (await import("./node.ts")).node(run),
-  cluster: async (run) => (await import("./cluster.ts")).cluster(run),
-  demo: async (run) => (await import("./demo_launcher.ts")).demo(run),
-  put: async (run) => (await import("./keys.ts")).put(run),
-  get: async (run) => (await import("./keys.ts")).get(run),
-  ttl: async (run) => (await import("./keys.ts")).ttl(run),
-  expire: async (run) => (await import("./keys.ts")).expire(run),
-  list: async (run) => (await import("./keys.ts")).list(run),
-  browse: async (run) => (await import("./inspection.ts")).browse(run),
-  locks: async (run) => (await import("./inspection.ts")).locks(run),
-  events: async (run) => (await import("./inspection.ts")).events(run),
-  history: async (run) => (await import("./history.ts")).history(run),
-  diff: async (run) => (await import("./history.ts")).diff(run),
-  revert: async (run) => (await import("./history.ts")).revert(run),
-  watch: async (run) => (await import("./keys.ts")).watch(run),
-  incr: async (run) => (await import("./keys.ts")).incr(run),
-  del: async (run) => (await import("./keys.ts")).del(run),
-  txn: async (run) => (await import("./txn.ts")).txn(run),
-  lease: async (run) => (await import("./locks.ts")).lease(run),
-  lock: async (run) => (await import("./locks.ts")).lock(run),
-  elect: async (run) => (await import("./locks.ts")).elect(run),
-  queue: async (run) => (await import("./queues.ts")).queue(run),
-  status: async (run) => (await import("./status.ts")).status(run),
-  compact: async (run) => (await import("./keys.ts")).compact(run),
+  node: async (run) => (await import("./commands/node.ts")).node(run),
+  cluster: async (run) => (await import("./launch/cluster.ts")).cluster(run),
+  demo: async (run) => (await import("./demo/launcher.ts")).demo(run),
+  put: async (run) => (await import("./commands/keys.ts")).put(run),
+  get: async (run) => (await import("./commands/keys.ts")).get(run),
+  ttl: async (run) => (await import("./commands/keys.ts")).ttl(run),
+  expire: async (run) => (await import("./commands/keys.ts")).expire(run),
+  list: async (run) => (await import("./commands/keys.ts")).list(run),
+  browse: async (run) => (await import("./commands/inspection.ts")).browse(run),
+  locks: async (run) => (await import("./commands/inspection.ts")).locks(run),
+  events: async (run) => (await import("./commands/inspection.ts")).events(run),
+  history: async (run) => (await import("./commands/history.ts")).history(run),
+  diff: async (run) => (await import("./commands/history.ts")).diff(run),
+  revert: async (run) => (await import("./commands/history.ts")).revert(run),
+  watch: async (run) => (await import("./commands/keys.ts")).watch(run),
+  incr: async (run) => (await import("./commands/keys.ts")).incr(run),
+  del: async (run) => (await import("./commands/keys.ts")).del(run),
+  txn: async (run) => (await import("./commands/txn.ts")).txn(run),
+  lease: async (run) => (await import("./commands/locks.ts")).lease(run),
+  lock: async (run) => (await import("./commands/locks.ts")).lock(run),
+  elect: async (run) => (await import("./commands/locks.ts")).elect(run),
+  queue: async (run) => (await import("./commands/queues.ts")).queue(run),
+  status: async (run) => (await import("./commands/status.ts")).status(run),
+  compact: async (run) => (await import("./commands/keys.ts")).compact(run),
   "transfer-leader": async (run) =>
-    (await import("./status.ts")).transferLeader(run),
-  restore: async (run) => (await import("./restore.ts")).restore(run),
-  upgrade: async (run) => (await import("./upgrade.ts")).upgrade(run),
-  backup: async (run) => (await import("./backup.ts")).backup(run),
+    (await import("./commands/status.ts")).transferLeader(run),
+  restore: async (run) => (await import("./commands/restore.ts")).restore(run),
+  upgrade: async (run) => (await import("./commands/upgrade.ts")).upgrade(run),
+  backup: async (run) => (await import("./commands/backup.ts")).backup(run),
   export: async (run) =>
-    (await import("./import_export.ts")).exportRecords(run),
+    (await import("./commands/import_export.ts")).exportRecords(run),
   import: async (run) =>
-    (await import("./import_export.ts")).importRecords(run),
-  database: async (run) => (await import("./databases.ts")).database(run),
-  member: async (run) => (await import("./members.ts")).member(run),
-  certs: async (run) => (await import("./certs.ts")).certs(run),
-  role: async (run) => (await import("./users.ts")).role(run),
-  user: async (run) => (await import("./users.ts")).user(run),
-  auth: async (run) => (await import("./users.ts")).auth(run),
-  bench: async (run) => (await import("./bench.ts")).bench(run),
+    (await import("./commands/import_export.ts")).importRecords(run),
+  database: async (run) =>
+    (await import("./commands/databases.ts")).database(run),
+  member: async (run) => (await import("./commands/members.ts")).member(run),
+  certs: async (run) => (await import("./commands/certs.ts")).certs(run),
+  role: async (run) => (await import("./commands/users.ts")).role(run),
+  user: async (run) => (await import("./commands/users.ts")).user(run),
+  auth: async (run) => (await import("./commands/users.ts")).auth(run),
+  bench: async (run) => (await import("./commands/bench.ts")).bench(run),
   completions: async ({ args, out }) => {
     const [shell] = args.expect("bash, zsh or fish");
     await out.line((await import("./completions.ts")).completions(shell));
@@ -165,7 +166,7 @@ async function explained(error: unknown, args?: Arguments): Promise<unknown> {
     ["NO_LEADER", "OUTCOME_UNKNOWN", "DEADLINE_EXCEEDED", "UNREACHABLE"]
       .includes(error.code);
   if (!isOutage || args === undefined || isLauncher(args.command)) return error;
-  return await (await import("./status.ts")).withCause(error, args);
+  return await (await import("./commands/status.ts")).withCause(error, args);
 }
 
 /** Prints the output that is still buffered, then the error. */

@@ -5,7 +5,7 @@
  * @module
  */
 
-import { runInForeground, subcommandOf } from "../cli/launch.ts";
+import { runInForeground, subcommandOf } from "../cli/launch/launcher.ts";
 
 /** By task and subcommand: a description, then the programs to run, each as `run FILE` or `test FILE`. */
 const TASKS: Record<string, Record<string, readonly string[]>> = {

@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { pathToFileURL } from "node:url";
-import { Subprocess } from "../cli/launch.ts";
+import { Subprocess } from "../cli/launch/launcher.ts";
 import { connect } from "../client/client.ts";
 import { run } from "./denokv/process.ts";
 import { TestCluster } from "./harness/cluster.ts";

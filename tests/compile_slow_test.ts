@@ -1,8 +1,8 @@
 /** What the single binary must hold: every file that the program opens beside its own modules. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { READABLE_VARIABLES } from "../cli/launch.ts";
-import { NODE_V8_FLAGS } from "../cli/node_flags.ts";
+import { READABLE_VARIABLES } from "../cli/launch/launcher.ts";
+import { NODE_V8_FLAGS } from "../cli/launch/node_flags.ts";
 import { importsOf, resolved } from "./harness/imports.ts";
 import { needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";

@@ -9,7 +9,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { ERROR_TABLE } from "../base/error_table.ts";
 import { DkvError, type ErrorCode } from "../base/errors.ts";
-import { READABLE_VARIABLES } from "../cli/launch.ts";
+import { READABLE_VARIABLES } from "../cli/launch/launcher.ts";
 import { clusterTest, type TestCluster } from "./harness/cluster.ts";
 import { freeAddresses } from "./harness/ports.ts";
 import { isRewriting } from "./harness/golden.ts";

@@ -6,7 +6,7 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { LISTENING, Subprocess } from "../cli/launch.ts";
+import { LISTENING, Subprocess } from "../cli/launch/launcher.ts";
 import { freeAddresses } from "./harness/ports.ts";
 import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "./harness/needs.ts";
 import { cannotFetch, type Outcome, outcomeOf } from "./harness/outcome.ts";

@@ -7,7 +7,7 @@
 
 import { assertEquals } from "@std/assert";
 import { LIMITS } from "../base/limits.ts";
-import { READABLE_VARIABLES } from "../cli/launch.ts";
+import { READABLE_VARIABLES } from "../cli/launch/launcher.ts";
 import { importsOf, withoutComments } from "./harness/imports.ts";
 import { needs, ROOT } from "./harness/needs.ts";
 
@@ -382,7 +382,7 @@ needs(
 
 needs(["read"], "style: modules do not print, but for the command line", () => {
   const code = modules().filter(({ path }) =>
-    !/^(cli\/(cluster|demo_\w+)|base\/log)\.ts$/.test(path)
+    !/^(cli\/(launch\/cluster|demo\/\w+)|base\/log)\.ts$/.test(path)
   ).map(({ path, text }) => ({ path, text: withoutComments(text) }));
   assertEquals(hits(code, /\bconsole\.\w+\(/), []);
 });

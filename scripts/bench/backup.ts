@@ -4,7 +4,7 @@
  * @module
  */
 
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { closedLoop } from "../../cli/load.ts";
 import { startEtcd } from "../../tests/etcd/real_etcd.ts";
 import { TestCluster } from "../../tests/harness/cluster.ts";

@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import { subcommandOf } from "../../cli/launch.ts";
+import { subcommandOf } from "../../cli/launch/launcher.ts";
 import { api } from "./api.ts";
 import { backup } from "./backup.ts";
 import { charts } from "./charts.ts";

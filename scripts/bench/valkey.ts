@@ -10,7 +10,7 @@
 
 import { Buffer } from "node:buffer";
 import { setImmediate } from "node:timers/promises";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../../tests/harness/ports.ts";
 import { eventually } from "../../tests/harness/cluster.ts";
 import { tempDir } from "../../tests/harness/needs.ts";

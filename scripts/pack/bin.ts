@@ -21,7 +21,7 @@ import {
   NODE_VARIABLES,
   PARENT_POLL_MS,
   PARENT_VARIABLE,
-} from "../../cli/node_flags.ts";
+} from "../../cli/launch/node_flags.ts";
 import { findDeno, runArguments } from "./packaged_deno.ts";
 
 const ROOT = fileURLToPath(new URL("..", import.meta.url));

@@ -10,7 +10,7 @@ import { once } from "node:events";
 import process from "node:process";
 import { createInterface } from "node:readline";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import { NODE_VARIABLES } from "../../cli/node_flags.ts";
+import { NODE_VARIABLES } from "../../cli/launch/node_flags.ts";
 import { findDeno, runArguments } from "./packaged_deno.ts";
 
 export * from "../../client/client.ts";

@@ -5,7 +5,7 @@
  */
 
 import { createRequire } from "node:module";
-import { NODE_V8_FLAGS } from "../../cli/node_flags.ts";
+import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
 
 /** The path of Deno. The function works even if npm was not allowed to run install scripts. */
 export function findDeno(root: string): string {

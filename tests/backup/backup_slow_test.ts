@@ -16,7 +16,7 @@ import { openBackup } from "../../cluster/backup/open.ts";
 import { FULL_BACKUP } from "../../cluster/backup/request.ts";
 import { saveBackup } from "../../cluster/backup/save.ts";
 import { DkvError } from "../../base/errors.ts";
-import { fetchBackup } from "../../cli/backup.ts";
+import { fetchBackup } from "../../cli/commands/backup.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import {

@@ -15,7 +15,7 @@ import {
   parseLeaseId,
   UsageError,
 } from "../../cli/arguments.ts";
-import { COMMANDS, SYNONYMS } from "../../cli/commands.ts";
+import { COMMANDS, SYNONYMS } from "../../cli/help.ts";
 
 function parse(line: string): Arguments {
   const args = line.split(" ").filter((word) => word !== "");

@@ -8,7 +8,7 @@ import {
   COMMANDS,
   specOf,
   SYNONYMS,
-} from "../../cli/commands.ts";
+} from "../../cli/help.ts";
 import { completions } from "../../cli/completions.ts";
 
 Deno.test("completions: the script for each shell has every command and option", () => {

@@ -1,7 +1,7 @@
 /** `dkv database`, and the option `--database` of other commands. */
 
 import { assertEquals, assertMatch } from "@std/assert";
-import { leaderlessOf, overviewOf } from "../../cli/databases.ts";
+import { leaderlessOf, overviewOf } from "../../cli/commands/databases.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { endpoints, run, runOn } from "../harness/dkv.ts";
 

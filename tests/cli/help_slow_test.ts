@@ -6,8 +6,8 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { COMMANDS, specOf } from "../../cli/commands.ts";
-import type { CommandName } from "../../cli/commands.ts";
+import { COMMANDS, specOf } from "../../cli/help.ts";
+import type { CommandName } from "../../cli/help.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import {
   endpoints,

@@ -23,7 +23,7 @@ import {
   type NodeSpec,
   READABLE_VARIABLES,
   taskArgs,
-} from "../../cli/launch.ts";
+} from "../../cli/launch/launcher.ts";
 import { type Need, needs, type TempDir, tempDir } from "../harness/needs.ts";
 
 const LAUNCH_NEEDS: readonly Need[] = ["read", "write", "run"];

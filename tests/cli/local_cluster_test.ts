@@ -3,7 +3,7 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { parseConfig, readConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
-import { localConfig } from "../../cli/local_cluster.ts";
+import { localConfig } from "../../cli/launch/local_cluster.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 
 const FILE = {

@@ -1,9 +1,9 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { isLocal, nodeOf } from "../../base/config.ts";
 import { parseArguments } from "../../cli/arguments.ts";
-import { COMMANDS } from "../../cli/commands.ts";
-import { permittedAddresses } from "../../cli/net_permission.ts";
-import { configOf } from "../../cli/node_config.ts";
+import { COMMANDS } from "../../cli/help.ts";
+import { permittedAddresses } from "../../cli/launch/net_permission.ts";
+import { configOf } from "../../cli/launch/node_config.ts";
 import { needs } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 

@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../base/host_port.ts";
-import { LISTENING, Subprocess } from "../../cli/launch.ts";
+import { LISTENING, Subprocess } from "../../cli/launch/launcher.ts";
 import { eventually } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { freeNodes, portsClosed } from "../harness/cluster_task.ts";

@@ -4,7 +4,7 @@ import { assertEquals } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
 import { noResponseText } from "../../cli/invocation.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
-import { statusTable } from "../../cli/status.ts";
+import { statusTable } from "../../cli/commands/status.ts";
 
 Deno.test("status: lag is counted from the highest index", () => {
   setColorEnabled(false);

@@ -2,7 +2,7 @@
 
 import { assertEquals, assertMatch, assertThrows } from "@std/assert";
 import { UsageError } from "../../cli/arguments.ts";
-import { parseTransaction } from "../../cli/txn.ts";
+import { parseTransaction } from "../../cli/commands/txn.ts";
 
 const NONE = { if: [], then: [], else: [] };
 

@@ -14,7 +14,7 @@
  */
 
 import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../../cli/launch.ts";
+import { taskArgs } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { Balancer } from "./balancer.ts";

@@ -2,9 +2,9 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { LISTENING, Subprocess } from "../../cli/launch.ts";
+import { LISTENING, Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../harness/ports.ts";
-import { NODE_VARIABLES } from "../../cli/node_flags.ts";
+import { NODE_VARIABLES } from "../../cli/launch/node_flags.ts";
 import { eventually } from "../harness/cluster.ts";
 import { denoArgs, shellWord } from "../harness/dkv.ts";
 import { ControlPlane } from "../harness/kubernetes.ts";

@@ -1,7 +1,7 @@
 /** The queries of `config/deploy/grafana.json`, on a real Prometheus that scrapes a cluster. */
 
 import { assertEquals } from "@std/assert";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import DASHBOARD from "../../config/deploy/grafana.json" with { type: "json" };
 import { eventually, TestCluster } from "../harness/cluster.ts";

@@ -5,7 +5,7 @@
  */
 
 import { assert } from "@std/assert";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { eventually, type TestCluster } from "../harness/cluster.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { ROOT } from "../harness/needs.ts";

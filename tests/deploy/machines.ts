@@ -12,7 +12,7 @@
  */
 
 import { assert, assertEquals } from "@std/assert";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { denoArgs, shellWord } from "../harness/dkv.ts";
 import { ROOT, tempDir } from "../harness/needs.ts";
 import {

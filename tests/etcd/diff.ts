@@ -6,7 +6,7 @@
  */
 
 import { parseArgs } from "@std/cli/parse-args";
-import { taskArgs } from "../../cli/launch.ts";
+import { taskArgs } from "../../cli/launch/launcher.ts";
 import { type Difference, KNOWN_DIFFERENCES } from "./compare.ts";
 import { generate } from "./generate.ts";
 import { Pair } from "./pair.ts";

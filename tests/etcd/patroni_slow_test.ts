@@ -1,7 +1,7 @@
 /** Debian's Patroni manages two PostgreSQL servers through the gateway of three nodes. */
 
 import { assert, assertEquals } from "@std/assert";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs, ROOT } from "../harness/needs.ts";

@@ -7,7 +7,7 @@
  * @module
  */
 
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "../harness/ports.ts";
 import { eventually } from "../harness/cluster.ts";
 import { tempDir } from "../harness/needs.ts";

@@ -27,7 +27,7 @@ import {
   type Exit,
   exitText,
   type NodeSpec,
-} from "../../cli/launch.ts";
+} from "../../cli/launch/launcher.ts";
 import { CLUSTER_NEEDS, needs, type TempDir, tempDir } from "./needs.ts";
 import { freeAddresses, listenAnywhere } from "./ports.ts";
 import { type Direction, Proxy } from "./proxy.ts";

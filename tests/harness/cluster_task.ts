@@ -7,7 +7,7 @@
 import { eventually } from "./cluster.ts";
 import { freeAddresses } from "./ports.ts";
 import { acceptsConnections } from "../../cli/invocation.ts";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { ROOT } from "./needs.ts";
 
 /** Runs `deno task cluster`. */

@@ -9,7 +9,7 @@
 
 import { generateKeyPairSync } from "node:crypto";
 import { setTimeout as delay } from "node:timers/promises";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { freeAddresses } from "./ports.ts";
 import { eventually } from "./cluster.ts";
 import { type TempDir, tempDir } from "./needs.ts";

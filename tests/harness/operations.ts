@@ -23,7 +23,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { parentDirectory } from "../../base/files.ts";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { eventually, TestCluster, type TestClusterOptions } from "./cluster.ts";

@@ -2,7 +2,7 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../base/host_port.ts";
-import { LISTENING } from "../../cli/launch.ts";
+import { LISTENING } from "../../cli/launch/launcher.ts";
 import { eventually } from "../harness/cluster.ts";
 import {
   ANN,

@@ -23,7 +23,7 @@ import {
   openIdentity,
   retire,
 } from "../../cluster/peer/identity.ts";
-import { NodeProcess, type NodeSpec } from "../../cli/launch.ts";
+import { NodeProcess, type NodeSpec } from "../../cli/launch/launcher.ts";
 import { parseConfig } from "../../base/config.ts";
 import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";

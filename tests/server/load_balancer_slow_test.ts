@@ -4,7 +4,7 @@
  */
 
 import { assertEquals, assertRejects } from "@std/assert";
-import { Subprocess } from "../../cli/launch.ts";
+import { Subprocess } from "../../cli/launch/launcher.ts";
 import { start } from "../denokv/process.ts";
 import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";

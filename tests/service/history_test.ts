@@ -10,7 +10,7 @@ import {
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { encodeKey } from "../../proto/formats/denokv_key.ts";
 import { Random } from "../sim/random.ts";
-import { call } from "../../cli/inspection.ts";
+import { call } from "../../cli/commands/inspection.ts";
 import { type Client, connect, DkvError } from "../../client/client.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";

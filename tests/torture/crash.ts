@@ -14,7 +14,7 @@
 import { parseArgs } from "@std/cli/parse-args";
 import { TestCluster } from "../harness/cluster.ts";
 import { Writers } from "../harness/load.ts";
-import { taskArgs } from "../../cli/launch.ts";
+import { taskArgs } from "../../cli/launch/launcher.ts";
 import { Random } from "../sim/random.ts";
 
 /** A new cluster starts after this many runs, so that both short and long logs are tested. */

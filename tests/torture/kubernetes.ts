@@ -11,7 +11,7 @@
 import { assert, assertEquals, assertRejects } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
 import { randomBytes } from "node:crypto";
-import { Subprocess, taskArgs } from "../../cli/launch.ts";
+import { Subprocess, taskArgs } from "../../cli/launch/launcher.ts";
 import { startEtcd } from "../etcd/real_etcd.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";

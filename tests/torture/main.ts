@@ -20,7 +20,7 @@
  */
 
 import { parseArgs } from "@std/cli/parse-args";
-import { onStop, taskArgs } from "../../cli/launch.ts";
+import { onStop, taskArgs } from "../../cli/launch/launcher.ts";
 import { Random } from "../sim/random.ts";
 import { mayMount } from "../harness/small_disks.ts";
 import { checkRecords, type CheckResult, type Violation } from "./checker.ts";

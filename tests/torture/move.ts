@@ -14,7 +14,7 @@ import { assert, assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
 import { Buffer } from "node:buffer";
 import { connect } from "../../client/client.ts";
-import { taskArgs } from "../../cli/launch.ts";
+import { taskArgs } from "../../cli/launch/launcher.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { closedLoop } from "../../cli/load.ts";
 

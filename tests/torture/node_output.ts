@@ -5,7 +5,7 @@
  * @module
  */
 
-import { BECAME_LEADER, exitText } from "../../cli/launch.ts";
+import { BECAME_LEADER, exitText } from "../../cli/launch/launcher.ts";
 import type { TestCluster } from "../harness/cluster.ts";
 
 /** Matches output that only a bug can cause. */

@@ -9,7 +9,7 @@
 
 import { assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
-import { Subprocess, taskArgs } from "../../cli/launch.ts";
+import { Subprocess, taskArgs } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { ROOT } from "../harness/needs.ts";

@@ -15,7 +15,7 @@ import { parseArgs } from "@std/cli/parse-args";
 import { existsSync } from "node:fs";
 import { setTimeout as delay } from "node:timers/promises";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { Subprocess, taskArgs } from "../../cli/launch.ts";
+import { Subprocess, taskArgs } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { isTransient } from "../../client/endpoints.ts";
 import { liveKeys, savedKeys } from "../backup/contents.ts";

@@ -13,7 +13,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
 import { setTimeout as delay } from "node:timers/promises";
-import { taskArgs } from "../../cli/launch.ts";
+import { taskArgs } from "../../cli/launch/launcher.ts";
 import { Users } from "../../client/users.ts";
 import { lastLine, start } from "../denokv/process.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";

@@ -10,7 +10,7 @@
 import { assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
 import { DkvError } from "../../base/errors.ts";
-import { taskArgs } from "../../cli/launch.ts";
+import { taskArgs } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 

@@ -16,7 +16,7 @@
 import { assert, assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
 import { connect } from "../../client/client.ts";
-import { taskArgs } from "../../cli/launch.ts";
+import { taskArgs } from "../../cli/launch/launcher.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { endpoints, run } from "../harness/dkv.ts";
 import { closedLoop } from "../../cli/load.ts";

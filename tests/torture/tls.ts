@@ -14,7 +14,7 @@
 import { assertEquals } from "@std/assert";
 import { parseArgs } from "@std/cli/parse-args";
 import { Writer } from "../../base/protobuf.ts";
-import { LISTENING, taskArgs } from "../../cli/launch.ts";
+import { LISTENING, taskArgs } from "../../cli/launch/launcher.ts";
 import { CANCEL } from "../../base/http2/frame.ts";
 import { connect } from "../../mod.ts";
 import { TestCluster } from "../harness/cluster.ts";

@@ -12,7 +12,7 @@ import {
 } from "../harness/kinds.ts";
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { OperationsPage } from "../harness/operations.ts";
-import { nodeArgs } from "../../cli/launch.ts";
+import { nodeArgs } from "../../cli/launch/launcher.ts";
 import { checkOutPrevious, PREVIOUS } from "./releases.ts";
 
 needs(

@@ -6,26 +6,30 @@
 
 import { format as formatBytes } from "@std/fmt/bytes";
 import { existsSync, statSync } from "node:fs";
-import { Archive } from "../cluster/backup/archive.ts";
-import { isBolt } from "../cluster/backup/bbolt.ts";
-import { follow } from "../cluster/backup/follower.ts";
-import { formatTime } from "../cluster/backup/frame.ts";
+import { Archive } from "../../cluster/backup/archive.ts";
+import { isBolt } from "../../cluster/backup/bbolt.ts";
+import { follow } from "../../cluster/backup/follower.ts";
+import { formatTime } from "../../cluster/backup/frame.ts";
 import {
   type BackupRequest,
   decodeBackupResponse,
   encodeBackupRequest,
   FULL_BACKUP,
-} from "../cluster/backup/request.ts";
-import { copyBackup, saveBackup, type Saved } from "../cluster/backup/save.ts";
-import { DkvError } from "../base/errors.ts";
-import { parentDirectory } from "../base/files.ts";
-import type { ClientCall } from "../client/channel.ts";
-import type { Client } from "../client/client.ts";
-import { type Endpoint, isTransient } from "../client/endpoints.ts";
-import { CommandError, EXIT, UsageError } from "./arguments.ts";
-import { connectClient, type Invocation, printResult } from "./invocation.ts";
-import { note, ProgressBar, StopSignals, table } from "./terminal.ts";
-import { counted, formatCount } from "../base/text.ts";
+} from "../../cluster/backup/request.ts";
+import {
+  copyBackup,
+  saveBackup,
+  type Saved,
+} from "../../cluster/backup/save.ts";
+import { DkvError } from "../../base/errors.ts";
+import { parentDirectory } from "../../base/files.ts";
+import type { ClientCall } from "../../client/channel.ts";
+import type { Client } from "../../client/client.ts";
+import { type Endpoint, isTransient } from "../../client/endpoints.ts";
+import { CommandError, EXIT, UsageError } from "../arguments.ts";
+import { connectClient, type Invocation, printResult } from "../invocation.ts";
+import { note, ProgressBar, StopSignals, table } from "../terminal.ts";
+import { counted, formatCount } from "../../base/text.ts";
 
 const RETAIN_MS = 24 * 3_600_000;
 /** Responses that may wait for the disk. Each has about 256 KiB. */
@@ -120,7 +124,7 @@ async function saveDirectories(
   if (!path) throw new UsageError("backup takes FILE");
   checkTarget(path, invocation);
   // Imported dynamically: the other modes don't need the store.
-  const { offlineBackup } = await import("../cluster/backup/offline.ts");
+  const { offlineBackup } = await import("../../cluster/backup/offline.ts");
   // Next to the backup, because the system's temporary directory is often small.
   using scratch = scratchDirectory(
     path === "-" ? {} : { dir: parentDirectory(path) },
@@ -164,7 +168,7 @@ async function verify(invocation: Invocation): Promise<number> {
   using file = await seekable(invocation.args.expect("FILE")[0]);
   const { path } = file;
   const { backupOf, describePeriods, openBackup } = await import(
-    "../cluster/backup/open.ts"
+    "../../cluster/backup/open.ts"
   );
   const bar = new ProgressBar("verifying");
   const archive = isBolt(path)

@@ -15,25 +15,30 @@
  */
 
 import { Buffer } from "node:buffer";
-import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
+import {
+  type Arguments,
+  CommandError,
+  EXIT,
+  UsageError,
+} from "../arguments.ts";
 import type {
   Client,
   Entry,
   ListOptions,
   PutOperation,
-} from "../client/client.ts";
-import { hasCode } from "../base/errors.ts";
-import { allWrites } from "../base/outcome.ts";
-import { DEFAULT } from "../store/catalogue.ts";
-import { LIMITS } from "../base/limits.ts";
+} from "../../client/client.ts";
+import { hasCode } from "../../base/errors.ts";
+import { allWrites } from "../../base/outcome.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import { LIMITS } from "../../base/limits.ts";
 import {
   connectClient,
   exitCodeOf,
   type Invocation,
   mapShards,
-} from "./invocation.ts";
+} from "../invocation.ts";
 import { openFile } from "./keys.ts";
-import { listedKeys, readOptions } from "./selection.ts";
+import { listedKeys, readOptions } from "../selection.ts";
 import {
   formatRecord,
   formatRevision,
@@ -41,9 +46,9 @@ import {
   type Lines,
   parseRecord,
   readLines,
-} from "./json_lines.ts";
-import { note, Output, ProgressBar, StopSignals } from "./terminal.ts";
-import { formatCount } from "../base/text.ts";
+} from "../json_lines.ts";
+import { note, Output, ProgressBar, StopSignals } from "../terminal.ts";
+import { formatCount } from "../../base/text.ts";
 
 const KIB = 1024;
 /**

@@ -24,7 +24,7 @@ import {
   parseInt64,
   parseLeaseId,
   UsageError,
-} from "./arguments.ts";
+} from "../arguments.ts";
 import type {
   Compare,
   Operation,
@@ -32,14 +32,14 @@ import type {
   Relation,
   Transaction,
   TransactResult,
-} from "../client/client.ts";
-import { bytesField } from "../client/result.ts";
-import { LIMITS } from "../base/limits.ts";
-import { unreachable } from "../base/errors.ts";
-import { connectClient, type Invocation, printResult } from "./invocation.ts";
+} from "../../client/client.ts";
+import { bytesField } from "../../client/result.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { unreachable } from "../../base/errors.ts";
+import { connectClient, type Invocation, printResult } from "../invocation.ts";
 import { openFile } from "./keys.ts";
-import { entryJson, readLines } from "./json_lines.ts";
-import { printable } from "../base/text.ts";
+import { entryJson, readLines } from "../json_lines.ts";
+import { printable } from "../../base/text.ts";
 
 /** The unparsed conditions and operations of a transaction. */
 export interface Clauses {

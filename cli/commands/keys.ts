@@ -12,30 +12,30 @@ import {
   parseDurationMs,
   parseInt64,
   UsageError,
-} from "./arguments.ts";
-import type { Change, Client, Entry, Key } from "../client/client.ts";
-import { LIMITS } from "../base/limits.ts";
-import { assert, DkvError, hasCode } from "../base/errors.ts";
+} from "../arguments.ts";
+import type { Change, Client, Entry, Key } from "../../client/client.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import {
   connectClient,
   type Invocation,
   mapShards,
   notFound,
   printResult,
-} from "./invocation.ts";
-import { denoKvText } from "./denokv_text.ts";
-import { changeJson, entryJson } from "./json_lines.ts";
-import { note, StopSignals, terminalColumns } from "./terminal.ts";
-import { printable, shortened } from "../base/text.ts";
-import type { Target } from "../client/operation.ts";
+} from "../invocation.ts";
+import { denoKvText } from "../denokv_text.ts";
+import { changeJson, entryJson } from "../json_lines.ts";
+import { note, StopSignals, terminalColumns } from "../terminal.ts";
+import { printable, shortened } from "../../base/text.ts";
+import type { Target } from "../../client/operation.ts";
 import {
   keyOf,
   listedKeys,
   readOptions,
   selectsAll,
   targetOf,
-} from "./selection.ts";
-import { joinBytes } from "../base/bytes.ts";
+} from "../selection.ts";
+import { joinBytes } from "../../base/bytes.ts";
 
 const TAB = new Uint8Array([0x09]);
 const NEWLINE = new Uint8Array([0x0a]);

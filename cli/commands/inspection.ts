@@ -6,31 +6,31 @@
 
 import { Buffer } from "node:buffer";
 import { format } from "@std/fmt/bytes";
-import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
-import { DkvError } from "../base/errors.ts";
-import type { LogEvent } from "../base/log.ts";
-import { ProtoCodec } from "../base/proto_codec.ts";
-import { schemaOf, withBigintLeases } from "../base/proto_schema.ts";
-import { formatCount, printable } from "../base/text.ts";
-import type { Method } from "../client/channel.ts";
-import type { Client } from "../client/client.ts";
-import { toBytes } from "../client/encode.ts";
-import { responseReader } from "../client/messages.ts";
-import { bytesField } from "../client/result.ts";
-import type { TreeNode } from "../store/browse.ts";
-import PROTO from "../proto/kvstore.proto" with { type: "text" };
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
+import { DkvError } from "../../base/errors.ts";
+import type { LogEvent } from "../../base/log.ts";
+import { ProtoCodec } from "../../base/proto_codec.ts";
+import { schemaOf, withBigintLeases } from "../../base/proto_schema.ts";
+import { formatCount, printable } from "../../base/text.ts";
+import type { Method } from "../../client/channel.ts";
+import type { Client } from "../../client/client.ts";
+import { toBytes } from "../../client/encode.ts";
+import { responseReader } from "../../client/messages.ts";
+import { bytesField } from "../../client/result.ts";
+import type { TreeNode } from "../../store/browse.ts";
+import PROTO from "../../proto/kvstore.proto" with { type: "text" };
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import {
   connectClient,
   type Invocation,
   mapShards,
   notFound,
   printResult,
-} from "./invocation.ts";
-import { denoKvText } from "./denokv_text.ts";
-import { keyOf } from "./selection.ts";
+} from "../invocation.ts";
+import { denoKvText } from "../denokv_text.ts";
+import { keyOf } from "../selection.ts";
 import { pollMembers } from "./status.ts";
-import { note, oneLine } from "./terminal.ts";
+import { note, oneLine } from "../terminal.ts";
 
 const MESSAGES = new ProtoCodec(
   schemaOf(PROTO, withBigintLeases),

@@ -6,13 +6,13 @@
  */
 
 import { Buffer } from "node:buffer";
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { LIMITS } from "../base/limits.ts";
-import { DkvError } from "../base/errors.ts";
-import { connectClient, exitCodeOf, type Invocation } from "./invocation.ts";
-import { note, oneLine, StopSignals, table } from "./terminal.ts";
-import { formatCount } from "../base/text.ts";
-import { closedLoop, type Sample } from "./load.ts";
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { DkvError } from "../../base/errors.ts";
+import { connectClient, exitCodeOf, type Invocation } from "../invocation.ts";
+import { note, oneLine, StopSignals, table } from "../terminal.ts";
+import { formatCount } from "../../base/text.ts";
+import { closedLoop, type Sample } from "../load.ts";
 
 const CLIENTS = 64;
 const CLIENTS_MAX = 10_000;

@@ -15,8 +15,8 @@ import {
   red,
   yellow,
 } from "@std/fmt/colors";
-import { type Config, readConfig } from "../base/config.ts";
-import { DkvError } from "../base/errors.ts";
+import { type Config, readConfig } from "../../base/config.ts";
+import { DkvError } from "../../base/errors.ts";
 import {
   BECAME_LEADER,
   ClusterLauncher,
@@ -24,11 +24,11 @@ import {
   LISTENING,
   type NodeProcess,
   onStop,
-} from "./launch.ts";
-import { certificatesBeside, defaultConfig, typed } from "./installation.ts";
-import type { Invocation } from "./invocation.ts";
+} from "./launcher.ts";
+import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
+import type { Invocation } from "../invocation.ts";
 import { localConfig } from "./local_cluster.ts";
-import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
+import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
 
 const DEFAULT_DATA = "data";
 

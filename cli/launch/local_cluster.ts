@@ -11,16 +11,16 @@
  * @module
  */
 
-import { joinHostPort } from "../base/host_port.ts";
+import { joinHostPort } from "../../base/host_port.ts";
 import {
   type Config,
   type NodeConfig,
   readConfig,
   readConfigJson,
-} from "../base/config.ts";
-import { DkvError } from "../base/errors.ts";
-import { writeJson } from "../base/files.ts";
-import { LIMITS } from "../base/limits.ts";
+} from "../../base/config.ts";
+import { DkvError } from "../../base/errors.ts";
+import { writeJson } from "../../base/files.ts";
+import { LIMITS } from "../../base/limits.ts";
 
 /** A node as the configuration file lists it. */
 type NodeEntry = Pick<NodeConfig, "id" | "address"> & { http?: string };

@@ -12,17 +12,12 @@ import type {
   Entry,
   NodeStatus,
   Watch,
-} from "../client/client.ts";
-import { assert } from "../base/errors.ts";
-import { Load } from "./demo_load.ts";
-import { counted } from "../base/text.ts";
-import { type Cell, type Report, seconds, tick } from "./demo_report.ts";
-import {
-  type DemoCluster,
-  type DemoNode,
-  statuses,
-  until,
-} from "./demo_cluster.ts";
+} from "../../client/client.ts";
+import { assert } from "../../base/errors.ts";
+import { Load } from "./load.ts";
+import { counted } from "../../base/text.ts";
+import { type Cell, type Report, seconds, tick } from "./report.ts";
+import { type DemoCluster, type DemoNode, statuses, until } from "./cluster.ts";
 
 /** Passed from step to step. */
 export interface DemoContext {

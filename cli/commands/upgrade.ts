@@ -4,17 +4,17 @@
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
-import { cannotFinalize, CLUSTER_VERSION_MAX } from "../base/version.ts";
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+import { DkvError } from "../../base/errors.ts";
+import { cannotFinalize, CLUSTER_VERSION_MAX } from "../../base/version.ts";
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import {
   isLimited,
   type Row,
   upgradeOf,
-} from "../proto/formats/cluster_summary.ts";
-import { connectClient, type Invocation, printResult } from "./invocation.ts";
+} from "../../proto/formats/cluster_summary.ts";
+import { connectClient, type Invocation, printResult } from "../invocation.ts";
 import { pollMembers } from "./status.ts";
-import { table } from "./terminal.ts";
+import { table } from "../terminal.ts";
 
 /** `dkv upgrade [status | finalize]`. */
 export async function upgrade(invocation: Invocation): Promise<number> {

@@ -8,9 +8,9 @@
  * @module
  */
 
-import { isIpAddress, isLoopback } from "../base/address.ts";
-import { type Config, nodeOf } from "../base/config.ts";
-import { type HostPort, joinHostPort, PORT_MAX } from "../base/host_port.ts";
+import { isIpAddress, isLoopback } from "../../base/address.ts";
+import { type Config, nodeOf } from "../../base/config.ts";
+import { type HostPort, joinHostPort, PORT_MAX } from "../../base/host_port.ts";
 
 /** For more nodes on a machine that has several. */
 const NEXT_PORTS = 8;

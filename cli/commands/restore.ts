@@ -6,27 +6,27 @@
  */
 
 import { Buffer } from "node:buffer";
-import type { Backup } from "../cluster/backup/backup.ts";
-import { isSqlite, openDenoKvFile } from "../cluster/backup/denokv_file.ts";
-import { formatTime } from "../cluster/backup/frame.ts";
-import { openBackup } from "../cluster/backup/open.ts";
+import type { Backup } from "../../cluster/backup/backup.ts";
+import { isSqlite, openDenoKvFile } from "../../cluster/backup/denokv_file.ts";
+import { formatTime } from "../../cluster/backup/frame.ts";
+import { openBackup } from "../../cluster/backup/open.ts";
 import {
   type GroupConnection,
   onlyDatabase,
   restoreBackup,
   revisionAfter,
-} from "../cluster/backup/restore.ts";
-import { Users } from "../client/users.ts";
-import { DEFAULT } from "../store/catalogue.ts";
-import { decodeRow, RECORDS } from "../store/records.ts";
-import { hasCode } from "../base/errors.ts";
-import { Writer } from "../base/protobuf.ts";
-import { ROOT_USER, type User } from "../store/users.ts";
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+} from "../../cluster/backup/restore.ts";
+import { Users } from "../../client/users.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import { decodeRow, RECORDS } from "../../store/records.ts";
+import { hasCode } from "../../base/errors.ts";
+import { Writer } from "../../base/protobuf.ts";
+import { ROOT_USER, type User } from "../../store/users.ts";
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import { scratchDirectory, seekable } from "./backup.ts";
-import { connectClient, type Invocation, printResult } from "./invocation.ts";
-import { note, ProgressBar } from "./terminal.ts";
-import { counted } from "../base/text.ts";
+import { connectClient, type Invocation, printResult } from "../invocation.ts";
+import { note, ProgressBar } from "../terminal.ts";
+import { counted } from "../../base/text.ts";
 
 /** For one step. Long enough for an election, or for a node that restarts. */
 const TIMEOUT_MS = 60_000;

@@ -5,15 +5,15 @@
  */
 
 import { bold, dim, green, red, yellow } from "@std/fmt/colors";
-import { shardKeyOfRange, shardOf } from "../proto/formats/shard_key.ts";
-import { counted, printable, shortened } from "../base/text.ts";
-import type { Client } from "../client/client.ts";
-import { toBytes, toRange } from "../client/encode.ts";
-import { keyAfter } from "../client/list.ts";
-import type { Target } from "../client/operation.ts";
-import { bytesField, Entry, type EntryFields } from "../client/result.ts";
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
-import { denoKvText } from "./denokv_text.ts";
+import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
+import { counted, printable, shortened } from "../../base/text.ts";
+import type { Client } from "../../client/client.ts";
+import { toBytes, toRange } from "../../client/encode.ts";
+import { keyAfter } from "../../client/list.ts";
+import type { Target } from "../../client/operation.ts";
+import { bytesField, Entry, type EntryFields } from "../../client/result.ts";
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
+import { denoKvText } from "../denokv_text.ts";
 import { call } from "./inspection.ts";
 import {
   connectClient,
@@ -21,10 +21,10 @@ import {
   mapShards,
   notFound,
   printResult,
-} from "./invocation.ts";
-import { entryJson } from "./json_lines.ts";
-import { keyOf, selectsAll, targetOf } from "./selection.ts";
-import { note } from "./terminal.ts";
+} from "../invocation.ts";
+import { entryJson } from "../json_lines.ts";
+import { keyOf, selectsAll, targetOf } from "../selection.ts";
+import { note } from "../terminal.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;

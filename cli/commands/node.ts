@@ -6,15 +6,19 @@
  * @module
  */
 
-import { nodeOf } from "../base/config.ts";
-import { Logger } from "../base/log.ts";
-import { type Arguments, UsageError } from "./arguments.ts";
-import { certificatesBeside, mayRunDeno } from "./installation.ts";
-import type { Invocation } from "./invocation.ts";
-import { nodeArgs, type NodeSpec, runInForeground } from "./launch.ts";
-import { configOf } from "./node_config.ts";
-import { NODE_VARIABLES } from "./node_flags.ts";
-import { StopSignals } from "./terminal.ts";
+import { nodeOf } from "../../base/config.ts";
+import { Logger } from "../../base/log.ts";
+import { type Arguments, UsageError } from "../arguments.ts";
+import { certificatesBeside, mayRunDeno } from "../installation.ts";
+import type { Invocation } from "../invocation.ts";
+import {
+  nodeArgs,
+  type NodeSpec,
+  runInForeground,
+} from "../launch/launcher.ts";
+import { configOf } from "../launch/node_config.ts";
+import { NODE_VARIABLES } from "../launch/node_flags.ts";
+import { StopSignals } from "../terminal.ts";
 
 const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
 
@@ -48,7 +52,7 @@ async function runInProcess(
   // Created before the node starts: a signal may arrive as soon as the node listens.
   using stop = new StopSignals();
   // Imported dynamically: the launcher doesn't need the server.
-  const { Node } = await import("../node.ts");
+  const { Node } = await import("../../node.ts");
   const running = await Node.start({
     config,
     id,

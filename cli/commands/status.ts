@@ -6,7 +6,7 @@
 
 import { dim, green, red, yellow } from "@std/fmt/colors";
 import { format } from "@std/fmt/bytes";
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import {
   hasReason,
   isLimited,
@@ -16,13 +16,17 @@ import {
   summaryOf,
   UNREACHABLE,
   upgradeOf,
-} from "../proto/formats/cluster_summary.ts";
-import type { Client, ConnectOptions, NodeStatus } from "../client/client.ts";
-import { Connections } from "../client/connections.ts";
-import { Endpoint } from "../client/endpoints.ts";
-import { DkvError, type ErrorCode } from "../base/errors.ts";
+} from "../../proto/formats/cluster_summary.ts";
+import type {
+  Client,
+  ConnectOptions,
+  NodeStatus,
+} from "../../client/client.ts";
+import { Connections } from "../../client/connections.ts";
+import { Endpoint } from "../../client/endpoints.ts";
+import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { leaderlessOf, overviewOf } from "./databases.ts";
-import { identityOf } from "./identity.ts";
+import { identityOf } from "../identity.ts";
 import {
   acceptsConnections,
   connectClient,
@@ -31,14 +35,14 @@ import {
   noResponseText,
   printResult,
   tlsProblemIn,
-} from "./invocation.ts";
+} from "../invocation.ts";
 import {
   isDumbTerminal,
   note,
   oneLine,
   StopSignals,
   table,
-} from "./terminal.ts";
+} from "../terminal.ts";
 
 /** A node that doesn't respond within this time is shown as unreachable. */
 const TIMEOUT_MS = 2000;
@@ -233,7 +237,7 @@ export class Monitor implements AsyncDisposable {
   }
 
   async #statuses(addresses: readonly string[]): Promise<Row[]> {
-    const { connect } = await import("../client/client.ts");
+    const { connect } = await import("../../client/client.ts");
     const timeoutMs = this.#timeoutMs;
     // Outside of `try`: if it fails, the nodes have nothing to do with it.
     const identity = this.#client === null ? await identityOf(this.#args) : {};

@@ -12,20 +12,20 @@ import {
   parseDurationMs,
   parseLeaseId,
   UsageError,
-} from "./arguments.ts";
-import type { Client, Entry, Keyspace, Lock } from "../client/client.ts";
-import { bytesField } from "../client/result.ts";
-import { DkvError, hasCode } from "../base/errors.ts";
+} from "../arguments.ts";
+import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
+import { bytesField } from "../../client/result.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
 import {
   type CommandHandler,
   connectClient,
   type Invocation,
   notFound,
   printResult,
-} from "./invocation.ts";
-import { entryJson } from "./json_lines.ts";
-import { note, oneLine, StopSignals } from "./terminal.ts";
-import { printable } from "../base/text.ts";
+} from "../invocation.ts";
+import { entryJson } from "../json_lines.ts";
+import { note, oneLine, StopSignals } from "../terminal.ts";
+import { printable } from "../../base/text.ts";
 
 /** A command that ignores SIGTERM for this long is killed. */
 const TERMINATE_MS_MAX = 5000;

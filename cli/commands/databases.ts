@@ -5,22 +5,22 @@
  */
 
 import { format } from "@std/fmt/bytes";
-import { DkvError } from "../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import type {
   Client,
   DatabaseInfo,
   DatabaseList,
   Quota,
-} from "../client/client.ts";
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+} from "../../client/client.ts";
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import {
   actionOf,
   type Actions,
   connectClient,
   type Invocation,
   printResult,
-} from "./invocation.ts";
-import { table } from "./terminal.ts";
+} from "../invocation.ts";
+import { table } from "../terminal.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;

@@ -4,26 +4,26 @@
  * @module
  */
 
-import type { Keys } from "../client/operation.ts";
+import type { Keys } from "../../client/operation.ts";
 import {
   type Access,
   type DatabaseOption,
   type Permission,
   type User,
   Users,
-} from "../client/users.ts";
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+} from "../../client/users.ts";
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import {
   actionOf,
   type Actions,
   connectClient,
   type Invocation,
   printResult,
-} from "./invocation.ts";
-import { readPassword } from "./identity.ts";
-import { note, table } from "./terminal.ts";
-import { printable } from "../base/text.ts";
-import { afterChange } from "../base/outcome.ts";
+} from "../invocation.ts";
+import { readPassword } from "../identity.ts";
+import { note, table } from "../terminal.ts";
+import { printable } from "../../base/text.ts";
+import { afterChange } from "../../base/outcome.ts";
 
 interface UserCommand {
   readonly users: Users;

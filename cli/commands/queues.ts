@@ -8,18 +8,23 @@ import { Buffer } from "node:buffer";
 import {
   DENO_KV_QUEUE,
   denoKvQueuesPrefix,
-} from "../proto/formats/queue_format.ts";
-import type { Client, Keyspace, Queue } from "../client/client.ts";
-import { bytesField } from "../client/result.ts";
-import { type Arguments, EXIT, UsageError } from "./arguments.ts";
+} from "../../proto/formats/queue_format.ts";
+import type { Client, Keyspace, Queue } from "../../client/client.ts";
+import { bytesField } from "../../client/result.ts";
+import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import {
   connectClient,
   type Invocation,
   notFound,
   printResult,
-} from "./invocation.ts";
-import { oneLine, table } from "./terminal.ts";
-import { counted, formatDuration, printable, shortened } from "../base/text.ts";
+} from "../invocation.ts";
+import { oneLine, table } from "../terminal.ts";
+import {
+  counted,
+  formatDuration,
+  printable,
+  shortened,
+} from "../../base/text.ts";
 
 /** How much of a value or an error a line shows. */
 const SHOWN_CHARACTERS = 60;

@@ -5,10 +5,10 @@
  * @module
  */
 
-import { checkConfig, type Config, readConfigJson } from "../base/config.ts";
-import { DkvError } from "../base/errors.ts";
-import { type Arguments, UsageError, variableOf } from "./arguments.ts";
-import { defaultConfig } from "./installation.ts";
+import { checkConfig, type Config, readConfigJson } from "../../base/config.ts";
+import { DkvError } from "../../base/errors.ts";
+import { type Arguments, UsageError, variableOf } from "../arguments.ts";
+import { defaultConfig } from "../installation.ts";
 
 const DEFAULT_CLUSTER = "dkv";
 

@@ -4,8 +4,8 @@
  * @module
  */
 
-import { type Client, DkvError } from "../client/client.ts";
-import { closedLoop } from "./load.ts";
+import { type Client, DkvError } from "../../client/client.ts";
+import { closedLoop } from "../load.ts";
 
 /** An acknowledged write. */
 export interface Acknowledged {

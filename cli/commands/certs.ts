@@ -16,22 +16,27 @@ import {
   createCertificate,
   type KeyPair,
   type Owner,
-} from "../base/tls/issuer.ts";
-import { isIpAddress } from "../base/address.ts";
-import { parentDirectory } from "../base/files.ts";
+} from "../../base/tls/issuer.ts";
+import { isIpAddress } from "../../base/address.ts";
+import { parentDirectory } from "../../base/files.ts";
 import { existsSync } from "node:fs";
 import {
   certificatesIn,
   certificateWithKey,
   readIfExists,
   ROOT_NAMES_FILE,
-} from "../base/tls/certificate_files.ts";
-import { subjectOf } from "../base/tls/subject.ts";
-import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
-import { DEFAULT_CERTIFICATES, identityOf } from "./identity.ts";
-import { configOf } from "./node_config.ts";
-import { type Invocation, printResult } from "./invocation.ts";
-import { note, table } from "./terminal.ts";
+} from "../../base/tls/certificate_files.ts";
+import { subjectOf } from "../../base/tls/subject.ts";
+import {
+  type Arguments,
+  CommandError,
+  EXIT,
+  UsageError,
+} from "../arguments.ts";
+import { DEFAULT_CERTIFICATES, identityOf } from "../identity.ts";
+import { configOf } from "../launch/node_config.ts";
+import { type Invocation, printResult } from "../invocation.ts";
+import { note, table } from "../terminal.ts";
 
 const CA = "ca";
 const CA_KEY = `${CA}/ca.key`;

@@ -6,7 +6,7 @@
  */
 
 import { PARENT_POLL_MS, PARENT_VARIABLE } from "./node_flags.ts";
-import { readVariable } from "./terminal.ts";
+import { readVariable } from "../terminal.ts";
 
 /** The process that adopts orphans. */
 const INIT_PID = 1;

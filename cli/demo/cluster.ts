@@ -5,10 +5,10 @@
  * @module
  */
 
-import { type Client, connect, type NodeStatus } from "../client/client.ts";
-import { readConfig } from "../base/config.ts";
-import { assert, DkvError } from "../base/errors.ts";
-import { ClusterLauncher } from "./launch.ts";
+import { type Client, connect, type NodeStatus } from "../../client/client.ts";
+import { readConfig } from "../../base/config.ts";
+import { assert, DkvError } from "../../base/errors.ts";
+import { ClusterLauncher } from "../launch/launcher.ts";
 
 /** A node of the cluster. */
 export interface DemoNode {

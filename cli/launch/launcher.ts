@@ -11,21 +11,21 @@
  * @module
  */
 
-import type { Config } from "../base/config.ts";
-import { assert, DkvError } from "../base/errors.ts";
-import { parentDirectory } from "../base/files.ts";
-import { variableOf } from "./arguments.ts";
-import { COMMANDS } from "./commands.ts";
+import type { Config } from "../../base/config.ts";
+import { assert, DkvError } from "../../base/errors.ts";
+import { parentDirectory } from "../../base/files.ts";
+import { variableOf } from "../arguments.ts";
+import { COMMANDS } from "../help.ts";
 import {
   type CertificatePaths,
   rootNamesPath,
-} from "../base/tls/certificate_files.ts";
+} from "../../base/tls/certificate_files.ts";
 import {
   certificatesBeside,
   executable,
   programOf,
   readableFolders,
-} from "./installation.ts";
+} from "../installation.ts";
 import { permittedAddresses } from "./net_permission.ts";
 import {
   NODE_V8_FLAGS,

@@ -5,14 +5,14 @@
  * @module
  */
 
-import { parseAddresses } from "../client/addresses.ts";
-import { DkvError } from "../base/errors.ts";
-import { defaultConfig, typed } from "./installation.ts";
-import { onStop } from "./launch.ts";
-import { counted } from "../base/text.ts";
-import { Report, seconds, VerificationError } from "./demo_report.ts";
-import { DemoCluster, runningNodes } from "./demo_cluster.ts";
-import * as steps from "./demo_steps.ts";
+import { parseAddresses } from "../../client/addresses.ts";
+import { DkvError } from "../../base/errors.ts";
+import { defaultConfig, typed } from "../installation.ts";
+import { onStop } from "../launch/launcher.ts";
+import { counted } from "../../base/text.ts";
+import { Report, seconds, VerificationError } from "./report.ts";
+import { DemoCluster, runningNodes } from "./cluster.ts";
+import * as steps from "./steps.ts";
 
 const CONFIG = defaultConfig();
 

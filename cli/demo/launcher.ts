@@ -5,15 +5,15 @@
  * @module
  */
 
-import { readConfig } from "../base/config.ts";
-import { DkvError } from "../base/errors.ts";
-import { parseAddresses } from "../client/addresses.ts";
-import { UsageError } from "./arguments.ts";
+import { readConfig } from "../../base/config.ts";
+import { DkvError } from "../../base/errors.ts";
+import { parseAddresses } from "../../client/addresses.ts";
+import { UsageError } from "../arguments.ts";
 import { runDemo } from "./demo.ts";
-import { defaultConfig, programOf, tempDirectory } from "./installation.ts";
-import type { Invocation } from "./invocation.ts";
-import { freeAddresses, runInForeground } from "./launch.ts";
-import { readVariable } from "./terminal.ts";
+import { defaultConfig, programOf, tempDirectory } from "../installation.ts";
+import type { Invocation } from "../invocation.ts";
+import { freeAddresses, runInForeground } from "../launch/launcher.ts";
+import { readVariable } from "../terminal.ts";
 
 const PRIVATE_NODES = 3;
 /** Passes the addresses of the private cluster to the second process. */

@@ -6,22 +6,27 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { addressProblem, isSameAddress } from "../base/address.ts";
-import { DkvError } from "../base/errors.ts";
-import { joinHostPort, splitHostPort } from "../base/host_port.ts";
+import { addressProblem, isSameAddress } from "../../base/address.ts";
+import { DkvError } from "../../base/errors.ts";
+import { joinHostPort, splitHostPort } from "../../base/host_port.ts";
 import { call } from "./inspection.ts";
-import type { Client, DatabaseList } from "../client/client.ts";
-import { type Arguments, CommandError, EXIT, UsageError } from "./arguments.ts";
+import type { Client, DatabaseList } from "../../client/client.ts";
+import {
+  type Arguments,
+  CommandError,
+  EXIT,
+  UsageError,
+} from "../arguments.ts";
 import { provideCertificate } from "./certs.ts";
 import {
   isLimited,
   type MemberCondition,
   membersOf,
-} from "../proto/formats/cluster_summary.ts";
-import { typed } from "./installation.ts";
-import { connectClient, type Invocation, printResult } from "./invocation.ts";
+} from "../../proto/formats/cluster_summary.ts";
+import { typed } from "../installation.ts";
+import { connectClient, type Invocation, printResult } from "../invocation.ts";
 import { Monitor } from "./status.ts";
-import { note, table } from "./terminal.ts";
+import { note, table } from "../terminal.ts";
 
 const POLL_MS = 500;
 /** A change may have to wait for an election, and for the previous change. */
