@@ -226,7 +226,6 @@ export class Node {
     clearInterval(this.#certificateTimer);
     this.#bootstrap.stop();
     this.#host?.health.stop();
-    this.#services?.denoKv.stop();
     if (wasRunning) await this.#host?.transferLeadership();
     this.#services?.etcd.stop();
     await this.#server.drain(STOP_GRACE_MS);
@@ -480,7 +479,6 @@ export class Node {
     host.start();
     this.#services = this.#makeServices(host, identity);
     host.peers.addTo(this.#server);
-    this.#services.denoKv.start();
     this.#state = "running";
     this.#server.setNotReady(null);
     for (const notice of config.notices) logger.info(notice);
@@ -621,7 +619,6 @@ export class Node {
     this.#bootstrap.stop();
     this.#host?.abandon();
     this.#server.destroy();
-    this.#services?.denoKv.stop();
     this.#end(error);
   }
 

@@ -20,6 +20,7 @@ import {
 import {
   type DatabaseUsers,
   type UserDirectory,
+  type UserLimits,
   type UserRow,
   Users,
 } from "./store/users.ts";
@@ -27,6 +28,7 @@ import type { UserChange } from "./store/user_change.ts";
 import type { CatalogueChange } from "./store/catalogue_change.ts";
 import {
   Catalogue,
+  type CatalogueLimits,
   type CatalogueReader,
   type CatalogueRow,
   DEFAULT,
@@ -61,6 +63,7 @@ import { Restore, restoringError } from "./store/restore.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
 import {
   type LogPosition,
+  type SessionLimits,
   type SessionRow,
   Sessions,
 } from "./store/sessions.ts";
@@ -68,9 +71,9 @@ import {
   applyTransaction,
   responseBytes,
   responseTooLarge,
+  type TransactionLimits,
   type TransactionStore,
 } from "./store/operations/transaction_apply.ts";
-import { limitsAt, type StoreLimits } from "./store/versioned_limits.ts";
 
 export type {
   CatalogueRow,
@@ -80,7 +83,6 @@ export type {
   ListOptions,
   ListPage,
   SessionRow,
-  StoreLimits,
   UserRow,
   WatchEvent,
 };
@@ -98,6 +100,12 @@ export const KEY_EXPIRIES_PER_ENTRY_MAX = 4000;
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
 /** The records of more keys would push each other out of the processor's first caches. */
 const PREFETCH_COMMANDS = 32;
+
+/** `apply` depends on these limits: they must be the same on all replicas. */
+export interface StoreLimits
+  extends SessionLimits, UserLimits, CatalogueLimits, TransactionLimits {
+  readonly leasesMax: number;
+}
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -132,7 +140,6 @@ export interface StoreMetrics {
   /** Without deleted keys. */
   readonly keys: number;
   readonly sessions: number;
-  /** Without those that belong to a single key with a TTL. */
   readonly leases: number;
 }
 
@@ -144,9 +151,7 @@ const DIGEST_KIND = { compact: 4, identify: 5 } as const;
 const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
 export class Store {
-  /** Shared with the parts of the store, and changed in place when the cluster version rises. */
   readonly #limits: StoreLimits;
-  readonly #newestLimits: StoreLimits;
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
   readonly #renewals: Renewals;
@@ -180,9 +185,7 @@ export class Store {
       loader?: KeyLoader | undefined;
     },
   ) {
-    const { state, loader = new KeyLoader() } = options;
-    const limits = limitsAt(state.clusterVersion, options.limits);
-    this.#newestLimits = options.limits;
+    const { state, limits, loader = new KeyLoader() } = options;
     this.#limits = limits;
     this.#digest = new Digest(state.hash);
     while (loader.step(rows));
@@ -227,30 +230,14 @@ export class Store {
   }
 
   #makeTransactionStore(): TransactionStore {
-    const limits = this.#limits;
-    const hasDeadlines = () => this.#hasDeadlines;
     return {
       mvcc: this.#mvcc,
-      limits,
-      get responseBytesMax() {
-        return limits.responseBytesMax;
-      },
-      get valueBytesMax() {
-        return limits.valueBytesMax;
-      },
-      get hasDeadlines() {
-        return hasDeadlines();
-      },
+      limits: this.#limits,
       checkPut: (put) => this.#checkPut(put),
       put: (put, revision) => this.#applyPut(put, revision),
       renew: (put) => this.#renew(put),
       delete: (operation, revision) => this.#applyDelete(operation, revision),
     };
-  }
-
-  /** Entries have a time of day from cluster version 2 on. */
-  get #hasDeadlines(): boolean {
-    return this.#wallTimeMs > 0;
   }
 
   /** Must be committed together with the rows, after each `apply` and each `removeCompacted`. */
@@ -404,13 +391,12 @@ export class Store {
    * Follows the clocks and the cluster version of an entry. Only the wall-clock time can go back: otherwise,
    * clocks that were once years ahead would stop it for years.
    */
-  #advance({ timeMs, clusterVersion = 1, wallTimeMs = 0 }: CommandBatch): void {
+  #advance({ timeMs, clusterVersion = 0, wallTimeMs = 0 }: CommandBatch): void {
     if (timeMs > this.#timeMs) this.#timeMs = timeMs;
     if (wallTimeMs > 0) this.#wallTimeMs = wallTimeMs;
     if (clusterVersion <= this.#clusterVersion) return;
     this.#clusterVersion = clusterVersion;
     this.#digest.number(clusterVersion);
-    Object.assign(this.#limits, limitsAt(clusterVersion, this.#newestLimits));
   }
 
   /** Ends expired leases in the order of their deadlines, each in its own revision. */
@@ -545,16 +531,15 @@ export class Store {
 
   #checkPut(put: PutOperation): ErrorResult | null {
     if (put.key === "") return errorResult("KEY_EMPTY", "Key is empty");
-    if (this.#hasDeadlines && isDeadline(put.lease)) return null;
+    if (isDeadline(put.lease)) return null;
     return this.#leases.checkPut(put, this.#timeMs);
   }
 
-  /** The lease or the deadline that a key has after a put. Under cluster version 1, it may create the lease. */
+  /** The lease or the deadline that a key has after a put. */
   #leaseAfter({ lease, ttlMs }: PutOperation): bigint {
-    if (ttlMs === undefined) return lease;
-    if (this.#hasDeadlines) return leaseOfDeadline(this.#wallTimeMs + ttlMs);
-    const position = this.#mvcc.nextPosition;
-    return this.#leases.addPrivate({ ttlMs, timeMs: this.#timeMs, position });
+    return ttlMs === undefined
+      ? lease
+      : leaseOfDeadline(this.#wallTimeMs + ttlMs);
   }
 
   #renew(put: PutOperation): StoredEntry {
@@ -647,10 +632,9 @@ export class Store {
 
   /** Deletes a lease and, in one revision, its keys. Returns the number of keys. */
   #endLease(lease: bigint): number {
-    const keys = this.#leases.detachAll(lease);
+    const keys = this.#leases.end(lease);
     const revision = this.#mvcc.revision + 1;
     for (const key of keys) this.#deleteKey(this.#mvcc.record(key)!, revision);
-    this.#leases.end(lease);
     return keys.length;
   }
 

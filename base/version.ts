@@ -23,24 +23,6 @@ export const CLUSTER_VERSION_MIN = 1;
 /** The newest one, with which new clusters start. */
 export const CLUSTER_VERSION_MAX = 2;
 
-/**
- * Refuses a feature that nodes of an older release would not understand. `feature` is the subject of a
- * sentence, such as "Restoring a backup".
- *
- * @throws {DkvError} UPGRADE_REQUIRED
- */
-export function requireClusterVersion(
-  { clusterVersion }: { readonly clusterVersion: number },
-  { version, feature }: { readonly version: number; readonly feature: string },
-): void {
-  if (clusterVersion >= version) return;
-  throw new DkvError(
-    "UPGRADE_REQUIRED",
-    `${feature} needs cluster version ${version}, but the cluster has version ${clusterVersion}, so ` +
-      `that older nodes still work. When all nodes run dkv ${RELEASE}, run: dkv upgrade finalize`,
-  );
-}
-
 /** The error of `dkv upgrade finalize`, with an obstacle for each node: "node3 is unreachable". */
 export function cannotFinalize(obstacles: readonly string[]): DkvError {
   return new DkvError(

@@ -12,7 +12,7 @@ import { decodeKey, keyText } from "../proto/formats/denokv_key.ts";
 import { parseEntryKey } from "../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
-  isExpired,
+  type DenoKvValue,
   toDenoKvNumber,
 } from "../proto/formats/denokv_value.ts";
 import { printable } from "../base/text.ts";
@@ -26,8 +26,6 @@ export interface DenoKvText {
   readonly key: string;
   /** The value on one line, as `Deno.inspect` prints it. */
   readonly value: string;
-  /** Null if the entry never expires. */
-  readonly expires: Date | null;
 }
 
 /** Formats a Deno KV entry. Returns null if the key doesn't belong to a Deno KV database. */
@@ -39,17 +37,13 @@ export function denoKvText(
   if (entry === null) return null;
   const parts = decodeKey(Buffer.from(entry.key, "latin1"));
   if (parts === null || parts.length === 0) return null;
-  const stored = decodeStoredValue(value);
-  const { expireAtMs } = stored;
-  const suffix = isExpired(stored, Date.now()) ? " (expired)" : "";
   return {
     key: `denokv/${entry.database}/${keyText(parts)}`,
-    value: valueText(stored) + suffix,
-    expires: expireAtMs === 0 ? null : new Date(expireAtMs),
+    value: valueText(decodeStoredValue(value)),
   };
 }
 
-function valueText(stored: ReturnType<typeof decodeStoredValue>): string {
+function valueText(stored: DenoKvValue): string {
   const { encoding, data } = stored;
   if (encoding === "bytes") return inspect(Uint8Array.from(data));
   if (encoding === "u64") return `KvU64 ${toDenoKvNumber(stored)?.value}n`;

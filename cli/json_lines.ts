@@ -59,7 +59,6 @@ export function entryJson(
     ...(denoKv === null ? {} : {
       denoKey: denoKv.key,
       ...(keysOnly ? {} : { denoValue: denoKv.value }),
-      ...(denoKv.expires === null ? {} : { expires: denoKv.expires }),
     }),
     createRevision,
     modRevision,

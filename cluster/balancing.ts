@@ -81,7 +81,6 @@ export class Balancing {
   readonly #options: BalancingOptions;
   #ticks = 0;
   /** The other nodes must also learn that the disk has space again. */
-  #wasDiskFull = false;
   /** Null while this node doesn't lead `default`. */
   #balancer: Balancer | null = null;
   /** The last report about each group. */
@@ -99,15 +98,11 @@ export class Balancing {
 
   /** Call on every tick. */
   tick(): void {
-    const { main, isDiskFull } = this.#options;
+    const { main } = this.#options;
     this.#ticks++;
     const hasNewPeer = this.redundancy.tick();
-    // A node with an older version, without databases, doesn't understand the report.
-    this.#wasDiskFull ||= isDiskFull();
-    // Since version 2, followers also learn each other's clocks from it (`peer_clocks.ts`).
-    const isUseful = main.clusterVersion >= 2 ||
-      main.store.catalogue.epoch > 0 || this.#wasDiskFull;
-    if (isUseful && (hasNewPeer || this.#ticks % NEWS_TICKS === 0)) {
+    // Followers also learn each other's clocks from the reports (`peer_clocks.ts`).
+    if (hasNewPeer || this.#ticks % NEWS_TICKS === 0) {
       this.#report({ hasNewPeer });
     }
     if (main.core.role !== "leader") {

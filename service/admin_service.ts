@@ -33,7 +33,6 @@ import type {
   ClusterState,
 } from "../cluster/placement/planned_cluster.ts";
 import type { GroupHealth } from "../cluster/placement/redundancy.ts";
-import { requireClusterVersion } from "../base/version.ts";
 import { printable } from "../store/operations/validate.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
@@ -286,11 +285,11 @@ export class AdminService {
     options: CallOptions,
   ): Promise<void> {
     const action = `${alarm.isRaised ? "raise" : "disarm"} alarm ${alarm.name}`;
-    await this.#changeCatalogue(action, options, () => {
-      const feature = "Raising an alarm";
-      requireClusterVersion(this.#group, { version: 2, feature });
-      return { type: "setAlarm", ...alarm };
-    });
+    await this.#changeCatalogue(
+      action,
+      options,
+      () => ({ type: "setAlarm", ...alarm }),
+    );
   }
 
   // ---------------------------------------------------------------- members
@@ -476,10 +475,6 @@ export class AdminService {
       if (step.type !== "load") {
         await this.#admission.checkNow(request, options);
       }
-      requireClusterVersion(this.#group, {
-        version: 2,
-        feature: "Restoring a backup",
-      });
       const placed = step.type === "begin"
         ? { ...step, databases: this.#placeRestored(step.databases) }
         : step;

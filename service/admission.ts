@@ -10,12 +10,7 @@ import {
   isRootCertificate,
   isUnverified,
 } from "../store/caller.ts";
-import type {
-  Key,
-  Operation,
-  Request,
-  TransactRequest,
-} from "../store/command.ts";
+import type { Key, Request, TransactRequest } from "../store/command.ts";
 import { keyAfter, type KeyRange } from "../store/range.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { type Access, usesData } from "../store/authorization.ts";
@@ -147,9 +142,6 @@ export class Admission {
    */
   withPermissions(write: Request, caller: Caller): Request {
     const { users, database } = this.#options;
-    if (write.type === "transact" && this.#group.clusterVersion < 2) {
-      return withoutTouch(write);
-    }
     if (write.type !== "revoke" || users === null) return write;
     const grant = users.grantOf(caller);
     if ("type" in grant) throw new DkvError(grant.code, grant.message);
@@ -277,20 +269,6 @@ function targetsOf(request: TransactRequest): (Key | KeyRange)[] {
         : one.range
     ),
   ];
-}
-
-/** The transaction for replicas of dkv 0.1.0, which know only `keep`. */
-function withoutTouch(request: TransactRequest): TransactRequest {
-  const convert = (one: Operation): Operation => {
-    if (one.type === "transact") return withoutTouch(one);
-    const isTouch = one.type === "atomic" && one.function === "touch";
-    return isTouch ? { ...one, function: "keep" } : one;
-  };
-  return {
-    ...request,
-    then: request.then.map(convert),
-    else: request.else.map(convert),
-  };
 }
 
 /** Clients wait a second for the status of a node. */

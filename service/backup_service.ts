@@ -25,7 +25,7 @@ import { type BackupRequest, cursorOf } from "../cluster/backup/request.ts";
 import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
-import { RELEASE, requireClusterVersion } from "../base/version.ts";
+import { RELEASE } from "../base/version.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import { DEFAULT, type HostId } from "../store/catalogue.ts";
@@ -120,10 +120,6 @@ export class BackupService {
       );
     }
     const isIncremental = job.cursors.size > 0;
-    if (isIncremental) {
-      const feature = "Point-in-time recovery";
-      requireClusterVersion(main, { version: 2, feature });
-    }
     yield* encodeBackup({
       format: FORMAT,
       release: RELEASE,

@@ -254,11 +254,6 @@ export class DatabaseRouter {
     return { role, leader, proxies: better !== undefined };
   }
 
-  /** The services of the groups that this node leads. */
-  led(): Iterable<KeyValueService> {
-    return this.#services.values().filter(({ isLeader }) => isLeader);
-  }
-
   /** The number of shards of a database; 0 if it isn't sharded. */
   shardsOf(name: string): number {
     const database = this.#options.catalogue().database(name);

@@ -222,11 +222,6 @@ export class KeyValueService {
     return this.#group.wallMs;
   }
 
-  /** See {@linkcode Group.clusterVersion}. */
-  get clusterVersion(): number {
-    return this.#group.clusterVersion;
-  }
-
   get transactionOperationsMax(): number {
     return this.#settings.transactionOperationsMax;
   }
@@ -285,10 +280,7 @@ export class KeyValueService {
   /** Proposes a write. In `default`, every replica checks the permissions again. */
   #propose(request: Request, waiter: WriteWaiter): void {
     const { caller, timeoutMs } = waiter;
-    checkSizes(request, {
-      bytesMax: this.#settings.requestBytesMax,
-      group: this.#group,
-    });
+    checkSizes(request, this.#settings.requestBytesMax);
     const propose = () => {
       if (this.#shard !== null) checkShard(request, this.#shard);
       const write = this.#admission.withPermissions(request, caller);
@@ -362,7 +354,7 @@ export class KeyValueService {
 
   /**
    * Like `transact` and `delete`, with a response of any size. The result that `layout` gets may have
-   * `deferred` reads. Before cluster version 2, the response to a write has at most `responseBytesMax`.
+   * `deferred` reads.
    */
   async execute(
     request: TransactRequest | DeleteOperation,
@@ -371,8 +363,7 @@ export class KeyValueService {
     if (request.type === "delete") checkOperation(request);
     const isQuery = request.type === "transact" &&
       this.#changesNothing(request);
-    const defers = this.#group.clusterVersion >= 2 &&
-      reservedBytes(request) > 0;
+    const defers = reservedBytes(request) > 0;
     const unpin = this.#pin();
     let result;
     try {
@@ -746,7 +737,7 @@ export class KeyValueService {
         `The TTL of a lease must be ${LIMITS.leaseTtlMsMin} to ${LIMITS.leaseTtlMsMax} ms, not ${ttlMs}`,
       );
     }
-    // The store refuses it, too, but replicas of 0.1.0 would not.
+    // The store refuses such an id, too, but with the misleading LEASE_EXISTS.
     if (lease !== 0n && !isLease(lease)) {
       const text =
         `The lease id ${lease} is reserved for the deadlines of keys`;

@@ -35,7 +35,7 @@ export type CatalogueChange =
     readonly quota: Quota;
   }
   | {
-    /** Raises or disarms an alarm. Since cluster version 2. */
+    /** Raises or disarms an alarm. */
     readonly type: "setAlarm";
     readonly name: string;
     readonly isRaised: boolean;

@@ -113,7 +113,7 @@ export interface WriteId {
   readonly sequence: number;
   /** The client has received the results of all writes with lower sequence numbers. */
   readonly doneBelow: number;
-  /** The write must not take effect before the one with this sequence number. Cluster version 2. */
+  /** The write must not take effect before the one with this sequence number. */
   readonly after?: number;
 }
 
@@ -128,7 +128,7 @@ export interface Command {
   readonly request: Request;
 }
 
-/** The fields that a leader adds to its entries from cluster version 2 on. */
+/** The fields that a leader adds to its entries. */
 export interface BatchStamp {
   /** The store applies this entry and all later ones under at least this version. */
   readonly clusterVersion?: number;
@@ -358,7 +358,7 @@ function readLeaseRequest(
 export function encodeCommandBatch(
   timeMs: number,
   commands: readonly Uint8Array[],
-  { clusterVersion = 1, wallTimeMs = 0 }: BatchStamp = {},
+  { clusterVersion = 0, wallTimeMs = 0 }: BatchStamp = {},
 ): Uint8Array {
   assert(timeMs >= 0, () => `Log time is negative: ${timeMs}`);
   writer.reset(
@@ -366,10 +366,8 @@ export function encodeCommandBatch(
   );
   if (timeMs !== 0) writer.int64(1, timeMs);
   for (const command of commands) writer.bytes(2, command);
-  if (clusterVersion > 1) {
-    writer.int64(3, clusterVersion);
-    if (wallTimeMs > 0) writer.int64(4, wallTimeMs);
-  }
+  writer.nonzero(3, clusterVersion);
+  writer.nonzero(4, wallTimeMs);
   return writer.finish();
 }
 
@@ -380,7 +378,7 @@ export function encodeCommandBatch(
 export function decodeCommandBatch(data: Uint8Array): CommandBatch {
   const reader = new Reader(data, "Command");
   let timeMs = 0;
-  let clusterVersion = 1;
+  let clusterVersion = 0;
   let wallTimeMs = 0;
   const commands: Command[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -398,7 +396,7 @@ export function decodeCommandBatch(data: Uint8Array): CommandBatch {
       `cluster version ${clusterVersion}, at most ${CLUSTER_VERSION_MAX}`,
     );
   }
-  return clusterVersion > 1
+  return clusterVersion > 0
     ? { timeMs, commands, clusterVersion, wallTimeMs }
     : { timeMs, commands };
 }

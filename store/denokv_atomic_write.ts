@@ -46,25 +46,12 @@ export type Mutation =
     readonly type: "min" | "max";
     readonly key: string;
     readonly value: DenoKvValue;
-  }
-  | {
-    /**
-     * Deletes an expired entry, unless its expiry has changed. Only nodes send this, not clients.
-     */
-    readonly type: "expire";
-    readonly key: string;
-    readonly expireAtMs: number;
   };
 
 export interface AtomicWriteRequest {
   readonly type: "atomicWrite";
   /** The name of the database. */
   readonly database: string;
-  /**
-   * Unix time at the node that received the write. Entries that expired before count as absent. All
-   * replicas use this time, because their own clocks differ.
-   */
-  readonly nowMs: number;
   readonly checks: readonly AtomicCheck[];
   readonly mutations: readonly Mutation[];
 }
@@ -77,7 +64,6 @@ const TYPES = [
   "sum",
   "min",
   "max",
-  "expire",
 ] as const;
 
 const EMPTY: Uint8Array = new Uint8Array(0);
@@ -88,10 +74,9 @@ export function writeAtomicWriteRequest(
   field: number,
   request: AtomicWriteRequest,
 ): void {
-  const { database, nowMs, checks, mutations } = request;
+  const { database, checks, mutations } = request;
   const start = writer.open(field);
   if (database !== "") writer.latin1(1, database);
-  if (nowMs !== 0) writer.int64(2, nowMs);
   for (const { key, versionstamp } of checks) {
     const inner = writer.open(3);
     if (key !== "") writer.latin1(1, key);
@@ -130,17 +115,15 @@ function writeMutation(writer: Writer, mutation: Mutation): void {
  */
 export function readAtomicWriteRequest(reader: Reader): AtomicWriteRequest {
   let database = "";
-  let nowMs = 0;
   const checks: AtomicCheck[] = [];
   const mutations: Mutation[] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === (1 << 3 | 2)) database = reader.latin1();
-    else if (tag === 2 << 3) nowMs = reader.int64();
     else if (tag === (3 << 3 | 2)) checks.push(readCheck(reader));
     else if (tag === (4 << 3 | 2)) mutations.push(readMutation(reader));
     else throw reader.unexpected(tag);
   }
-  return { type: "atomicWrite", database, nowMs, checks, mutations };
+  return { type: "atomicWrite", database, checks, mutations };
 }
 
 function readCheck(reader: Reader): AtomicCheck {
@@ -181,7 +164,6 @@ function readMutation(reader: Reader): Mutation {
   const type = TYPES[which];
   if (type === undefined) throw reader.malformed(`mutation ${which}`);
   if (type === "delete") return { type, key };
-  if (type === "expire") return { type, key, expireAtMs };
   const encoding = encodingOf(encodingNumber);
   if (encoding === null) throw reader.malformed(`encoding ${encodingNumber}`);
   const value = { encoding, data };

@@ -2,9 +2,7 @@
  * Leases: keys that expire unless kept alive. This module keeps the deadlines, in log time, and the
  * keys attached to each lease; `store.ts` deletes the keys when a lease ends.
  *
- * Under cluster version 1, a write with a TTL attaches its key to a _private_ lease, which the store
- * creates for it. No other key can be attached to that lease, and it ends when its key is deleted or
- * written without it. Since version 2, such a key has a deadline instead (`proto/formats/deadline.ts`).
+ * A key with a TTL has no lease, but a deadline (`proto/formats/deadline.ts`).
  *
  * @module
  */
@@ -27,8 +25,6 @@ export interface LeaseRow {
   readonly ttlMs: number;
   /** The log time at which the lease expires. */
   readonly deadlineMs: number;
-  /** True if a write with a TTL created the lease for its key. */
-  readonly isPrivate: boolean;
 }
 
 export interface LeaseRows {
@@ -40,8 +36,7 @@ export interface LeaseRows {
 }
 
 interface Lease extends LeaseRow {
-  /** The attached keys. A private lease has only one, which takes much less memory than a set. */
-  keys: Set<Key> | Key;
+  readonly keys: Set<Key>;
   /** Users who may write all of the keys, by name. Some may be missing. */
   writers?: Map<string, Grant>;
 }
@@ -60,8 +55,6 @@ const DIGEST_KIND = { grant: 1, renew: 2, end: 3 } as const;
 const MASK_63 = (1n << 63n) - 1n;
 /** Spreads numbers that follow each other over all ids. */
 const MULTIPLIER = 0x9e3779b97f4a7c15n;
-/** The ids of private leases start here. They ascend, so that SQLite appends their rows. */
-const PRIVATE_ID_MIN = 1n << 62n;
 
 export function unknownLease(lease: bigint): ErrorResult {
   return errorResult("LEASE_NOT_FOUND", `Lease not found: ${lease}`);
@@ -75,7 +68,6 @@ export class LeaseIndex {
     undefined,
     compareDeadlines,
   );
-  privates = 0;
   /** The keys of each lease that a restore has yet to load. A single key takes no set. */
   readonly orphans = new Map<bigint, Set<Key> | Key>();
 
@@ -91,13 +83,10 @@ export class LeaseIndex {
     else this.orphans.delete(lease);
   }
 
-  insert(row: LeaseRow): void {
-    const { lease, ttlMs, deadlineMs, isPrivate } = row;
-    const keys = isPrivate ? "" : new Set<Key>();
-    const added: Lease = { lease, ttlMs, deadlineMs, isPrivate, keys };
+  insert({ lease, ttlMs, deadlineMs }: LeaseRow): void {
+    const added: Lease = { lease, ttlMs, deadlineMs, keys: new Set() };
     this.byId.set(lease, added);
     this.byDeadline.set(added, undefined);
-    if (isPrivate) this.privates++;
   }
 
   attach(key: Key, lease: bigint): void {
@@ -106,16 +95,13 @@ export class LeaseIndex {
     for (const [user, writer] of found.writers ?? []) {
       if (!writer.mayWriteKey(key)) found.writers?.delete(user);
     }
-    if (typeof found.keys !== "string") return void found.keys.add(key);
-    assert(found.keys === "", `Private lease ${lease} already has a key`);
-    found.keys = key;
+    found.keys.add(key);
   }
 }
 
 export class Leases {
   readonly #rows: LeaseRows;
   readonly #digest: Digest;
-  /** The maximum number of leases that clients grant. Private ones are as many as their keys. */
   readonly #limits: { readonly leasesMax: number };
   #index: LeaseIndex;
 
@@ -133,9 +119,8 @@ export class Leases {
     this.#index = index;
   }
 
-  /** The number of leases without private ones. */
   get size(): number {
-    return this.#index.byId.size - this.#index.privates;
+    return this.#index.byId.size;
   }
 
   get(lease: bigint): LeaseRow | undefined {
@@ -151,9 +136,7 @@ export class Leases {
     if (found === undefined || found.writers?.get(grant.user) === grant) {
       return true;
     }
-    const keys = typeof found.keys === "string" ? [found.keys] : found.keys;
-    for (const key of keys) if (!grant.mayWriteKey(key)) return false;
-    if (typeof found.keys === "string") return true;
+    for (const key of found.keys) if (!grant.mayWriteKey(key)) return false;
     found.writers ??= new Map();
     // With more writers than keys, checking the keys costs less than `attach` would for the writers.
     if (found.writers.size > found.keys.size) found.writers.clear();
@@ -178,8 +161,7 @@ export class Leases {
 
   /** The attached keys, sorted. The order of the set would change after a restart. */
   keys(lease: bigint): Key[] {
-    const { keys = [] } = this.#index.byId.get(lease) ?? {};
-    return typeof keys === "string" ? [keys] : [...keys].sort();
+    return [...this.#index.byId.get(lease)?.keys ?? []].sort();
   }
 
   grant(request: { lease: bigint; ttlMs: number }, at: LogPosition): Result {
@@ -201,25 +183,8 @@ export class Leases {
     }
     const lease = request.lease || this.#choose(at);
     const deadlineMs = at.timeMs + ttlMs;
-    this.#add({ lease, ttlMs, deadlineMs, isPrivate: false });
+    this.#add({ lease, ttlMs, deadlineMs });
     return { type: "lease", lease, ttlMs };
-  }
-
-  /**
-   * Adds the private lease of a key and returns its id. `position` is that of the key's new row. The
-   * key must be attached afterwards.
-   */
-  addPrivate(
-    { ttlMs, timeMs, position }: {
-      ttlMs: number;
-      timeMs: number;
-      position: number;
-    },
-  ): bigint {
-    const lease = this.#unused(PRIVATE_ID_MIN + BigInt(position));
-    const deadlineMs = timeMs + ttlMs;
-    this.#add({ lease, ttlMs, deadlineMs, isPrivate: true });
-    return lease;
   }
 
   /** Forgets all leases, whose rows must have been removed. */
@@ -240,7 +205,7 @@ export class Leases {
 
   /** Adds a lease of a backup, and attaches its keys. Returns an error if the lease is invalid. */
   restore(restored: RestoredLease, timeMs: number): ErrorResult | null {
-    const { lease, ttlMs, remainingMs, isPrivate } = restored;
+    const { lease, ttlMs, remainingMs } = restored;
     const orphans = this.#index.orphans.get(lease) ?? [];
     const keys = typeof orphans === "string" ? [orphans] : [...orphans];
     const error = checkTtl(ttlMs, timeMs);
@@ -248,12 +213,8 @@ export class Leases {
     if (!isLease(lease) || this.#index.byId.has(lease)) {
       return errorResult("LEASE_EXISTS", `Lease id is in use: ${lease}`);
     }
-    if (isPrivate && keys.length !== 1) {
-      const text = `Private lease ${lease} has ${keys.length} keys, not 1`;
-      return errorResult("LEASE_INVALID", text);
-    }
     const deadlineMs = timeMs + Math.max(0, Math.min(remainingMs, ttlMs));
-    this.#add({ lease, ttlMs, deadlineMs, isPrivate });
+    this.#add({ lease, ttlMs, deadlineMs });
     this.#index.orphans.delete(lease);
     for (const key of keys) this.attach(key, lease);
     return null;
@@ -261,13 +222,10 @@ export class Leases {
 
   /** Returns the error with which a put would fail because of its lease or its TTL. */
   checkPut(put: PutOperation, timeMs: number): ErrorResult | null {
-    const { key, lease, ttlMs } = put;
+    const { lease, ttlMs } = put;
     if (ttlMs !== undefined) return checkTtl(ttlMs, timeMs);
-    if (lease === 0n) return null;
-    const found = this.#index.byId.get(lease);
-    const isUsable = found !== undefined &&
-      (!found.isPrivate || found.keys === key);
-    return isUsable ? null : unknownLease(lease);
+    const isKnown = lease === 0n || this.#index.byId.has(lease);
+    return isKnown ? null : unknownLease(lease);
   }
 
   /** Renews a lease for its full TTL. */
@@ -281,10 +239,17 @@ export class Leases {
     return { type: "lease", lease, ttlMs };
   }
 
-  /** Removes a lease whose keys have been deleted. A private one has already ended with its key. */
-  end(lease: bigint): void {
+  /** Removes a lease. Returns its keys like {@linkcode Leases.keys}, for the caller to delete. */
+  end(lease: bigint): Key[] {
     const old = this.#index.byId.get(lease);
-    if (old !== undefined) this.#remove(old);
+    assert(old !== undefined, `Unknown lease ended: ${lease}`);
+    const keys = this.keys(lease);
+    this.#index.byId.delete(lease);
+    this.#index.byDeadline.delete(old);
+    this.#rows.removeLease(lease);
+    this.#digest.number(DIGEST_KIND.end);
+    this.#digest.bigint(lease);
+    return keys;
   }
 
   attach(key: Key, lease: bigint): void {
@@ -292,27 +257,8 @@ export class Leases {
   }
 
   detach(key: Key, lease: bigint): void {
-    const found = this.#index.byId.get(lease);
-    const keys = found?.keys ?? "";
-    const isAttached = typeof keys === "string"
-      ? keys === key
-      : keys.delete(key);
-    assert(
-      found !== undefined && isAttached,
-      `Key is not attached to lease ${lease}`,
-    );
-    if (!found.isPrivate) return;
-    found.keys = "";
-    this.#remove(found);
-  }
-
-  /** Detaches all keys of a lease, and returns them like {@linkcode Leases.keys}. */
-  detachAll(lease: bigint): Key[] {
-    const keys = this.keys(lease);
-    const found = this.#index.byId.get(lease);
-    if (typeof found?.keys === "string") this.detach(keys[0]!, lease);
-    else found?.keys.clear();
-    return keys;
+    const wasAttached = this.#index.byId.get(lease)?.keys.delete(key) ?? false;
+    assert(wasAttached, `Key is not attached to lease ${lease}`);
   }
 
   /**
@@ -322,14 +268,8 @@ export class Leases {
    */
   #choose({ index, offset }: LogPosition): bigint {
     const seed = BigInt(index) << 20n | BigInt(offset);
-    return this.#unused((seed * MULTIPLIER) & MASK_63);
-  }
-
-  /**
-   * Returns `lease`, or another id if it is taken. Ids that follow each other can all be taken, because
-   * clients may choose any.
-   */
-  #unused(lease: bigint): bigint {
+    let lease = (seed * MULTIPLIER) & MASK_63;
+    // Clients may choose any id, so ids that follow each other can all be taken.
     while (lease === 0n || this.#index.byId.has(lease)) {
       lease = (lease * MULTIPLIER + 1n) & MASK_63;
     }
@@ -350,20 +290,8 @@ export class Leases {
     const renewed = { ...old, deadlineMs };
     this.#index.byId.set(old.lease, renewed);
     this.#index.byDeadline.set(renewed, undefined);
-    const { lease, ttlMs, isPrivate } = old;
-    this.#rows.putLease({ lease, ttlMs, deadlineMs, isPrivate });
-  }
-
-  #remove(old: Lease): void {
-    const { lease, keys, isPrivate } = old;
-    const left = typeof keys === "string" ? keys.length : keys.size;
-    assert(left === 0, `Lease ${lease} still has keys`);
-    this.#index.byId.delete(lease);
-    this.#index.byDeadline.delete(old);
-    if (isPrivate) this.#index.privates--;
-    this.#rows.removeLease(lease);
-    this.#digest.number(DIGEST_KIND.end);
-    this.#digest.bigint(lease);
+    const { lease, ttlMs } = old;
+    this.#rows.putLease({ lease, ttlMs, deadlineMs });
   }
 }
 

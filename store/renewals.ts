@@ -69,5 +69,5 @@ export class Renewals {
 }
 
 function rowOf([position, deadlineMs]: [number, number]): LeaseRow {
-  return { lease: renewalId(position), ttlMs: 0, deadlineMs, isPrivate: false };
+  return { lease: renewalId(position), ttlMs: 0, deadlineMs };
 }

@@ -13,7 +13,6 @@ export interface RestoredLease {
   readonly ttlMs: number;
   /** Counts from the moment at which the lease is loaded. */
   readonly remainingMs: number;
-  readonly isPrivate: boolean;
 }
 
 /** `id` is random, and new for each run of `dkv restore`. Repeating a step has no further effect. */

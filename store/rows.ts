@@ -87,14 +87,14 @@ export interface StoreState extends UserState, CatalogueState {
   readonly physicalRevision: number;
   /**
    * The position after the last removed row; 0 if the removal has reached `physicalRevision`. Differs
-   * between replicas. A backup uses it to detect a removal, and dkv 0.1.0 continues its scan from there.
+   * between replicas. A backup uses it to detect a removal.
    */
   readonly physicalPosition: number;
   /** Log time, in milliseconds. */
   readonly timeMs: number;
   /** The highest cluster version in the applied entries; see `base/version.ts`. */
   readonly clusterVersion: number;
-  /** The wall-clock time of the last entry that has one, as Unix time in milliseconds; 0 under version 1. */
+  /** The wall-clock time of the last entry that has one, as Unix time in milliseconds. */
   readonly wallTimeMs: number;
   /** The digest of all changes. Equal on all replicas with the same `appliedIndex`. */
   readonly hash: number;
@@ -129,7 +129,7 @@ export const EMPTY_STATE: StoreState = {
   physicalRevision: 0,
   physicalPosition: 0,
   timeMs: 0,
-  clusterVersion: 1,
+  clusterVersion: 0,
   wallTimeMs: 0,
   hash: 0,
   clusterId: "",

@@ -104,7 +104,7 @@ export interface TransactRequest {
   readonly else: readonly Operation[];
   /**
    * The results only say where to read ranges and previous entries. So these can have any size, and only
-   * the client's node reads them. For the outermost transaction, without a write id; cluster version 2.
+   * the client's node reads them. For the outermost transaction, without a write id.
    */
   readonly deferReads?: true;
 }

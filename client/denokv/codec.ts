@@ -16,7 +16,6 @@ import {
   decodeStoredValue,
   type DenoKvValue,
   fromDenoKvNumber,
-  isExpired,
   toDenoKvNumber,
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
@@ -111,17 +110,15 @@ export function toValue(value: unknown, serializer: KvSerializer): DenoKvValue {
 }
 
 /**
- * Null for an entry that has expired under cluster version 1. The key of the entry is without the prefix of
- * its database.
+ * The key of the entry is without the prefix of its database.
  *
  * @throws {RangeError} if the key or the value can't be read.
  */
 export function fromEntry<T>(
   entry: Entry,
   serializer: KvSerializer,
-): KvEntry<T> | null {
+): KvEntry<T> {
   const stored = decodeStoredValue(entry.value);
-  if (isExpired(stored, Date.now())) return null;
   const key = decodeKey(entry.keyBytes);
   if (key === null) throw new RangeError("could not decode key");
   const value = stored.encoding === "v8"

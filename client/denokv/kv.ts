@@ -166,8 +166,9 @@ export class Kv implements Disposable, AsyncDisposable {
       key.length > 0 ? key : DENO_KV_QUEUES
     );
     const entries = (await this.#keys.getMany(encoded)).map((entry, at) =>
-      entry && fromEntry(entry, this.#options.serializer) ||
-      { key: keys[at]!, value: null, versionstamp: null }
+      entry
+        ? fromEntry(entry, this.#options.serializer)
+        : { key: keys[at]!, value: null, versionstamp: null }
     );
     return entries as { [K in keyof T]: KvEntryMaybe<T[K]> };
   }

@@ -21,8 +21,7 @@ const AFTER_ALL_PARTS = Uint8Array.of(0xff);
  */
 export interface ListSource<T> {
   list(options: ListOptions): AsyncIterable<Entry>;
-  /** Null for an entry that doesn't count. */
-  decode(entry: Entry): KvEntry<T> | null;
+  decode(entry: Entry): KvEntry<T>;
 }
 
 /** The keys that are left, and the bytes with which all keys of the selector begin. */
@@ -115,7 +114,6 @@ export class KvListIterator<T> implements AsyncIterableIterator<KvEntry<T>> {
         if (reverse) bounds.end = entry.keyBytes;
         else bounds.start = keyAfter(entry.keyBytes);
         const decoded = source.decode(entry);
-        if (decoded === null) continue;
         this.#cursor = () =>
           cursorOf(entry.keyBytes.subarray(bounds.common.length));
         yield decoded;

@@ -50,7 +50,7 @@ export interface BackupGroup {
    * TTL is its deadline (`proto/formats/deadline.ts`).
    */
   versions(): AsyncIterable<readonly BackupVersion[]>;
-  /** All leases, in pages. Each private lease belongs to exactly one existing key. */
+  /** All leases, in pages. */
   leases(): AsyncIterable<readonly BackupLease[]>;
 }
 
@@ -62,8 +62,6 @@ export interface BackupLease {
   readonly ttlMs: number;
   /** Time until the lease expires; 0 if it is due. */
   readonly remainingMs: number;
-  /** True if a write with a TTL under cluster version 1 created the lease for its key. */
-  readonly isPrivate: boolean;
 }
 
 const PAGE_BYTES = 256 * 1024;

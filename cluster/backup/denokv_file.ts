@@ -177,7 +177,7 @@ function* versionsOf(
       continue;
     }
     yield putOf(toLatin1(row.k), {
-      value: encodeStoredValue({ encoding, data: row.v, expireAtMs: 0 }),
+      value: encodeStoredValue({ encoding, data: row.v }),
       revision: Math.max(1, row.version),
       lease: row.expiration_ms < 0 ? 0n : leaseOfDeadline(row.expiration_ms),
     });

@@ -207,7 +207,7 @@ function* leasesOf(path: string): Generator<BackupLease> {
     );
     // etcd stores the remaining time only if it was started with lease checkpoints.
     const remainingMs = 1000 * (remainingSeconds || ttlSeconds);
-    yield { lease, ttlMs: 1000 * ttlSeconds, remainingMs, isPrivate: false };
+    yield { lease, ttlMs: 1000 * ttlSeconds, remainingMs };
   }
 }
 

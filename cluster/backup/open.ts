@@ -255,9 +255,9 @@ function groupOf(archive: Archive, { chain, stop }: Target): BackupGroup {
     async *leases() {
       for await (const page of chain.leases(stop)) {
         yield page.filter(({ lease }) => isLease(lease)).map(
-          ({ lease, ttlMs, deadlineMs, isPrivate }) => {
+          ({ lease, ttlMs, deadlineMs }) => {
             const remainingMs = Math.max(0, deadlineMs - stop.timeMs);
-            return { lease, ttlMs, remainingMs, isPrivate };
+            return { lease, ttlMs, remainingMs };
           },
         );
       }

@@ -234,15 +234,8 @@ async function* versionBlocks(group: BackupGroup): Blocks {
 
 async function* leaseBlocks(group: BackupGroup): Blocks {
   for await (const page of group.leases()) {
-    // A key's TTL ends at its original time. Other leases wait, so that their holders can renew them.
-    const ageMs = Math.max(0, Date.now() - group.wallTimeMs);
-    const aged = page.map((one) =>
-      one.isPrivate
-        ? { ...one, remainingMs: Math.max(0, one.remainingMs - ageMs) }
-        : one
-    );
     // A lease takes longer to apply than a version, because it has a row of its own.
-    for (const leases of divide(aged, { bytesMax: BLOCK_BYTES / 4 })) {
+    for (const leases of divide(page, { bytesMax: BLOCK_BYTES / 4 })) {
       yield { value: new Uint8Array(0), leases, versions: 0 };
     }
   }

@@ -13,7 +13,7 @@ import type { SessionRow } from "../../store/sessions.ts";
 import { corruptError } from "./errors.ts";
 import type { UserRow } from "../../store/users.ts";
 
-/** The columns of table `lease`. A private lease has a negative TTL. */
+/** The columns of table `lease`. */
 export type LeaseColumns = [
   id: string,
   ttlMs: number,
@@ -61,21 +61,19 @@ export function isBlob(column: unknown): boolean {
 }
 
 export function leaseColumns(
-  { lease, ttlMs, deadlineMs, isPrivate }: LeaseRow,
+  { lease, ttlMs, deadlineMs }: LeaseRow,
 ): LeaseColumns {
   const id = lease.toString();
-  const ttl = isPrivate ? -ttlMs : ttlMs;
-  return [id, ttl, deadlineMs, crc32(`${id} ${ttl} ${deadlineMs}`)];
+  return [id, ttlMs, deadlineMs, crc32(`${id} ${ttlMs} ${deadlineMs}`)];
 }
 
 /** @throws {DkvError} DATA_CORRUPT, naming `path` */
 export function leaseOf(row: LeaseColumns, path: string): LeaseRow {
-  const [id, ttl, deadlineMs, crc] = row;
-  if (crc32(`${id} ${ttl} ${deadlineMs}`) !== crc) {
+  const [id, ttlMs, deadlineMs, crc] = row;
+  if (crc32(`${id} ${ttlMs} ${deadlineMs}`) !== crc) {
     throw corruptError(path, `lease row ${id} fails its checksum`);
   }
-  const isPrivate = ttl < 0;
-  return { lease: BigInt(id), ttlMs: Math.abs(ttl), deadlineMs, isPrivate };
+  return { lease: BigInt(id), ttlMs, deadlineMs };
 }
 
 export function sessionColumns(row: SessionRow): SessionColumns {

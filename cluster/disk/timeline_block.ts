@@ -80,7 +80,7 @@ export function encodeEvents(events: readonly TimelineEvent[]): Uint8Array {
         writer.sfixed64(FIELD, event.row.lease);
         writer.packedInt64(event.row.ttlMs);
         writer.packedInt64(event.row.deadlineMs);
-        writer.packedInt64(Number(event.row.isPrivate));
+        writer.packedInt64(0); // Unused, but part of the format of backups.
         break;
       case "removeLease":
         writer.sfixed64(FIELD, event.lease);
@@ -113,8 +113,8 @@ export function* decodeEvents(reader: Reader): Generator<TimelineEvent> {
         const lease = tagged().sfixed64();
         const ttlMs = reader.int64();
         const deadlineMs = reader.int64();
-        const isPrivate = reader.bool();
-        yield { type, row: { lease, ttlMs, deadlineMs, isPrivate } };
+        reader.int64(); // Unused.
+        yield { type, row: { lease, ttlMs, deadlineMs } };
         break;
       }
       case "removeLease":

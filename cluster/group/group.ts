@@ -268,7 +268,7 @@ export class Group {
   /** Null if it is unknown; 0 if the group has no time of day. */
   #majorityWallMs(): number | null {
     const { wallMsOf } = this.#out;
-    if (wallMsOf === undefined || this.clusterVersion < 2) return 0;
+    if (wallMsOf === undefined) return 0;
     const { wallTimeMs, timeMs } = this.#store;
     return majorityWallMs(this.#core.configuration, {
       own: this.member,

@@ -79,9 +79,9 @@ export type Frame =
     readonly envelopes: readonly Envelope[];
     /** How far the sender's journal has come. It contains the votes and acknowledgements here. */
     readonly position: number;
-    /** The cluster version that the sender knows. Default: 1. */
+    /** The cluster version that the sender knows. */
     readonly clusterVersion?: number;
-    /** The sender's clock, as Unix time in milliseconds. Absent under cluster version 1. */
+    /** The sender's clock, as Unix time in milliseconds. */
     readonly wallMs?: number;
   }
   | { readonly type: "ping"; readonly id: number }
@@ -156,10 +156,8 @@ export function encodeFrame(frame: Frame): Uint8Array {
         writeEnvelope(writer, 2, envelope);
       }
       writer.nonzero(5, frame.position);
-      if (frame.clusterVersion !== 1) {
-        writer.nonzero(6, frame.clusterVersion ?? 0);
-        writer.nonzero(7, frame.wallMs ?? 0);
-      }
+      writer.nonzero(6, frame.clusterVersion ?? 0);
+      writer.nonzero(7, frame.wallMs ?? 0);
       break;
     case "ping":
       writer.uint64(3, frame.id);
@@ -180,7 +178,7 @@ export function decodeFrame(bytes: Uint8Array): Frame {
   const envelopes: Envelope[] = [];
   const others: Frame[] = [];
   let position = 0;
-  let clusterVersion = 1;
+  let clusterVersion = 0;
   let wallMs = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === (1 << 3 | 2)) {
@@ -203,7 +201,7 @@ export function decodeFrame(bytes: Uint8Array): Frame {
   }
   if (envelopes.length > 0) {
     others.push(
-      clusterVersion > 1
+      clusterVersion > 0
         ? { type: "messages", envelopes, position, clusterVersion, wallMs }
         : { type: "messages", envelopes, position },
     );

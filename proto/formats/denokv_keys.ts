@@ -2,9 +2,8 @@
  * How the keys of Deno KV databases map to keys of the store. `NAME` is the name of a database.
  *
  * ```text
- *   denokv/NAME/KEY                entry; KEY as Deno encodes it
- *   denokv.expiry/NAME/MILLIS KEY  index of expiring entries; MILLIS is 8 bytes, big-endian
- *   denokv.commits/NAME            written by atomic writes that change nothing else
+ *   denokv/NAME/KEY      entry; KEY as Deno encodes it
+ *   denokv.commits/NAME  written by atomic writes that change nothing else
  * ```
  *
  * Names don't contain a slash, so the keys of a database never begin with the prefix of another
@@ -13,12 +12,10 @@
  * @module
  */
 
-import type { Key, KeyRange } from "../../store/command.ts";
+import type { Key } from "../../store/command.ts";
 
 const ENTRIES = "denokv/";
-const EXPIRIES = "denokv.expiry/";
 const COMMITS = "denokv.commits/";
-const MILLIS_BYTES = 8;
 
 export function entryKey(database: string, key: Key): Key {
   return `${ENTRIES}${database}/${key}`;
@@ -46,34 +43,6 @@ export function entryPrefixLength(database: string): number {
   return ENTRIES.length + database.length + 1;
 }
 
-/** The key in the expiry index for an entry that expires at `expireAtMs` (Unix time). */
-export function expiryKey(
-  database: string,
-  { key, expireAtMs }: { key: Key; expireAtMs: number },
-): Key {
-  return `${EXPIRIES}${database}/${millis(expireAtMs)}${key}`;
-}
-
-/** The part of the expiry index with entries that have expired at `nowMs`. */
-export function expiredRange(database: string, nowMs: number): KeyRange {
-  const prefix = `${EXPIRIES}${database}/`;
-  return { start: prefix, end: prefix + millis(nowMs + 1) };
-}
-
-/** The inverse of {@linkcode expiryKey}; null for a key that another API has written here. */
-export function parseExpiryKey(
-  database: string,
-  expiry: Key,
-): { key: Key; expireAtMs: number } | null {
-  const start = EXPIRIES.length + database.length + 1;
-  if (expiry.length <= start + MILLIS_BYTES) return null;
-  let expireAtMs = 0;
-  for (let i = start; i < start + MILLIS_BYTES; i++) {
-    expireAtMs = expireAtMs * 256 + expiry.charCodeAt(i);
-  }
-  return { key: expiry.slice(start + MILLIS_BYTES), expireAtMs };
-}
-
 /** An atomic write that changes nothing else writes this key, because it needs its own revision. */
 export function commitKey(database: string): Key {
   return COMMITS + database;
@@ -87,19 +56,9 @@ export function swapDatabases(
   key: Key,
   [a, b]: readonly [string, string],
 ): Key {
-  const kind = [ENTRIES, EXPIRIES, COMMITS].find((one) => key.startsWith(one));
+  const kind = [ENTRIES, COMMITS].find((one) => key.startsWith(one));
   if (kind === undefined) return key;
   const [name = ""] = key.slice(kind.length).split("/", 1);
   if (name !== a && name !== b) return key;
   return kind + (name === a ? b : a) + key.slice(kind.length + name.length);
-}
-
-/** 8 bytes, big-endian. */
-function millis(ms: number): string {
-  let text = "";
-  for (let i = 0, rest = ms; i < MILLIS_BYTES; i++) {
-    text = String.fromCharCode(rest % 256) + text;
-    rest = Math.floor(rest / 256);
-  }
-  return text;
 }

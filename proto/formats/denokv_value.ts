@@ -1,11 +1,6 @@
 /**
- * Encodes the values of Deno KV for the store, and decodes the numbers among them.
- *
- * ```text
- *   byte  0         1 … 8                        …
- *         encoding  Unix time in ms, big-endian  data   if the value expires (bit 7 of byte 0)
- *         encoding  data                                otherwise
- * ```
+ * Encodes the values of Deno KV for the store, and decodes the numbers among them. A stored value is one byte
+ * with the number of its encoding, followed by its data.
  *
  * @module
  */
@@ -23,20 +18,13 @@ export interface DenoKvValue {
   readonly data: Uint8Array;
 }
 
-export interface StoredDenoKvValue extends DenoKvValue {
-  /** Unix time at which the value expires; 0 for never. */
-  readonly expireAtMs: number;
-}
-
 /** A number that mutations can compute with. */
 export type DenoKvNumber =
   | { readonly type: "number"; readonly value: number }
   | { readonly type: "bigint"; readonly value: bigint }
   | { readonly type: "u64"; readonly value: bigint };
 
-const EXPIRES = 0x80;
 const U64_BYTES = 8;
-const EXPIRY_BYTES = 8;
 
 /** The number of an encoding in KV Connect messages. */
 export function encodingNumber(encoding: DenoKvEncoding): number {
@@ -48,40 +36,24 @@ export function encodingOf(number: number): DenoKvEncoding | null {
   return ENCODINGS[number - 1] ?? null;
 }
 
-export function encodeStoredValue(value: StoredDenoKvValue): Uint8Array {
-  const { encoding, data, expireAtMs } = value;
-  const head = expireAtMs === 0 ? 1 : 1 + EXPIRY_BYTES;
-  const stored = new Uint8Array(head + data.length);
+export function encodeStoredValue({ encoding, data }: DenoKvValue): Uint8Array {
+  const stored = new Uint8Array(1 + data.length);
   stored[0] = encodingNumber(encoding);
-  if (expireAtMs !== 0) {
-    stored[0] |= EXPIRES;
-    viewOf(stored).setBigUint64(1, BigInt(expireAtMs));
-  }
-  stored.set(data, head);
+  stored.set(data, 1);
   return stored;
 }
 
 /**
  * Decodes a stored value; its data is a view of `stored`. Values in other formats can exist,
- * because other APIs can write to the same keys: they are treated as `bytes` that never expire.
+ * because other APIs can write to the same keys: they are treated as `bytes`.
  */
-export function decodeStoredValue(stored: Uint8Array): StoredDenoKvValue {
-  const raw = { encoding: "bytes", data: stored, expireAtMs: 0 } as const;
-  const first = stored[0] ?? 0;
-  const encoding = encodingOf(first & ~EXPIRES);
-  const expires = (first & EXPIRES) !== 0;
-  const head = expires ? 1 + EXPIRY_BYTES : 1;
-  if (encoding === null || stored.length < head) return raw;
-  if (encoding === "u64" && stored.length !== head + U64_BYTES) return raw;
-  const expireAtMs = expires ? Number(viewOf(stored).getBigUint64(1)) : 0;
-  if (expires && (!Number.isSafeInteger(expireAtMs) || expireAtMs === 0)) {
-    return raw;
-  }
-  return { encoding, data: stored.subarray(head), expireAtMs };
-}
-
-export function isExpired(value: StoredDenoKvValue, nowMs: number): boolean {
-  return value.expireAtMs !== 0 && value.expireAtMs <= nowMs;
+export function decodeStoredValue(stored: Uint8Array): DenoKvValue {
+  const encoding = encodingOf(stored[0] ?? 0);
+  const isForeign = encoding === null ||
+    encoding === "u64" && stored.length !== 1 + U64_BYTES;
+  return isForeign
+    ? { encoding: "bytes", data: stored }
+    : { encoding, data: stored.subarray(1) };
 }
 
 /** Decodes a number; null if the value isn't one. */

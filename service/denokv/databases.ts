@@ -127,11 +127,6 @@ export class DenoKvDatabases {
     return { name, id, home: name };
   }
 
-  /** The names of those with their data in this database of the catalogue. */
-  namesIn(home: string): string[] {
-    return home === DEFAULT ? this.list.map(({ name }) => name) : [home];
-  }
-
   #addToken(
     token: string,
     rights: Omit<Access, "dataToken">,

@@ -29,7 +29,6 @@ import {
   DenoKvDatabases,
 } from "./databases.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
-import { ExpirySweeper } from "./expiry.ts";
 import {
   type AcceptedRequest,
   type HttpRequest,
@@ -54,7 +53,6 @@ import {
   decodeStoredValue,
   type DenoKvValue,
   encodingOf,
-  type StoredDenoKvValue,
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
@@ -108,32 +106,12 @@ export class KvConnect {
   readonly #options: KvConnectOptions;
   readonly #limits: DenoKvLimits;
   readonly #databases: DenoKvDatabases;
-  readonly #sweeper: ExpirySweeper;
 
   /** @throws {DkvError} CONFIG_INVALID if a token file cannot be read. */
   constructor(options: KvConnectOptions) {
     this.#options = options;
     this.#limits = options.config.denoKv.limits;
     this.#databases = new DenoKvDatabases(options.config);
-    this.#sweeper = new ExpirySweeper({
-      databases: () =>
-        [...options.router.led()].flatMap((service) =>
-          this.#databases.namesIn(service.database).map((name) => ({
-            name,
-            service,
-          }))
-        ),
-      onError: (error) => void toError(error, options),
-    });
-  }
-
-  /** Starts deleting expired entries. */
-  start(): void {
-    this.#sweeper.start();
-  }
-
-  stop(): void {
-    this.#sweeper.stop();
   }
 
   /** The route for the server. Checks the token before it accepts a large body. */
@@ -317,7 +295,6 @@ export class KvConnect {
     const request: AtomicWriteRequest = {
       type: "atomicWrite",
       database: database.name,
-      nowMs: this.#serviceOf(database).wallMs,
       checks: write.checks,
       mutations: write.mutations.map((one) => toMutation(one, this.#limits)),
     };
@@ -378,7 +355,7 @@ export class KvConnect {
       service,
       caller,
       keys: keys.map((key) => entryKey(database.name, key)),
-      read: (key): DenoKvEntry & StoredDenoKvValue | null => {
+      read: (key): DenoKvEntry | null => {
         const entry = service.getNow(key, { caller, revision: 0 });
         if (entry === null) return null;
         const versionstamp = toVersionstamp(entry.modRevision);

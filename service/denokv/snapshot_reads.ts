@@ -1,13 +1,13 @@
 /**
  * Reads ranges for clients of Deno KV, all at one revision. A response has no pages and may be large,
- * so it is read in steps. Its size depends on the expiry times in the values, so the entries of a large
+ * so it is read in steps. Its size depends on the encodings in the values, so the entries of a large
  * response are read twice: to measure them, and to send them.
  *
  * @module
  */
 
 import { sumBytes } from "../../store/result.ts";
-import { rangeAfter, type RangeQuery, readOf } from "../../store/range.ts";
+import { type RangeQuery, readOf } from "../../store/range.ts";
 import type { RangeReader } from "../../store/range_read.ts";
 import type { Steps } from "../../base/scheduler.ts";
 import type { Encoded, Parts } from "../../base/bytes.ts";
@@ -20,7 +20,6 @@ import {
 } from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
-  isExpired,
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
 import {
@@ -41,7 +40,7 @@ interface ReadOptions {
   readonly caller: Caller;
 }
 
-/** A page takes about as long as reading this much, even if it has only a few expired entries. */
+/** A page takes about as long as reading this much, even if it has only a few entries. */
 const PAGE_COST_BYTES = 1024;
 
 /** A response that takes no longer to read than this many bytes is read only once. */
@@ -73,7 +72,7 @@ export function snapshotRead(
     timeoutMs: null,
     serializable: false,
     layout(at, ranges) {
-      const options = { ranges, database, nowMs: service.wallMs };
+      const options = { ranges, database };
       return layoutOf(
         operations.map((operation) => () =>
           pagesOf({ operation, at }, options)
@@ -116,38 +115,20 @@ function readIfSmall(reads: Reads): Uint8Array[][] | null {
   return all;
 }
 
-/** Expired entries don't count for the limit, so a range may need several reads. */
 function* pagesOf(
-  { operation, at }: RangeQuery,
-  { ranges, database, nowMs }: {
-    ranges: RangeReader;
-    database: string;
-    nowMs: number;
-  },
+  query: RangeQuery,
+  { ranges, database }: { ranges: RangeReader; database: string },
 ): Generator<Page> {
   const prefixLength = entryPrefixLength(database);
-  const reverse = operation.sortOrder === "descend";
-  let { range, limit } = operation;
-  for (let hasExpired = true; hasExpired && limit > 0;) {
-    hasExpired = false;
-    const rest = { ...operation, range, limit };
-    for (const rows of ranges.pages({ operation: rest, at })) {
-      const entries: DenoKvEntry[] = [];
-      for (const { key, value, modRevision } of rows) {
-        const stored = decodeStoredValue(value);
-        if (isExpired(stored, nowMs)) continue;
-        const versionstamp = toVersionstamp(modRevision);
-        entries.push({ key: key.slice(prefixLength), ...stored, versionstamp });
-      }
-      limit -= entries.length;
-      hasExpired ||= entries.length < rows.length;
-      if (rows.length > 0) {
-        range = rangeAfter(range, { entries: rows, reverse });
-      }
-      yield {
-        piece: writeEntries(entries),
-        costBytes: PAGE_COST_BYTES + sumBytes(rows),
-      };
-    }
+  for (const rows of ranges.pages(query)) {
+    const entries = rows.map(({ key, value, modRevision }): DenoKvEntry => ({
+      key: key.slice(prefixLength),
+      ...decodeStoredValue(value),
+      versionstamp: toVersionstamp(modRevision),
+    }));
+    yield {
+      piece: writeEntries(entries),
+      costBytes: PAGE_COST_BYTES + sumBytes(rows),
+    };
   }
 }

@@ -9,10 +9,6 @@
  */
 
 import type { Caller } from "../../store/caller.ts";
-import {
-  isExpired,
-  type StoredDenoKvValue,
-} from "../../proto/formats/denokv_value.ts";
 import { type DenoKvEntry, writeWatch } from "./messages.ts";
 import type { BodySource } from "../server/http_routes.ts";
 import type { KeyValueService } from "../key_value_service.ts";
@@ -24,8 +20,7 @@ export interface WatchBodyOptions {
   readonly caller: Caller;
   /** The watched keys, as keys of the store. */
   readonly keys: readonly string[];
-  /** Reads one of the keys, even if the entry has expired. */
-  readonly read: (key: string) => (DenoKvEntry & StoredDenoKvValue) | null;
+  readonly read: (key: string) => DenoKvEntry | null;
   /** Called if a frame can't be created. */
   readonly onError: (error: unknown) => void;
 }
@@ -49,8 +44,6 @@ class KeysWatch implements BodySource {
   /** True if the state has changed since the last frame. */
   #isDirty = true;
   #isEnded = false;
-  /** When the next watched entry expires, in Unix milliseconds. */
-  #nextExpiryMs = Infinity;
   #wake: (() => void) | null = null;
 
   constructor(options: WatchBodyOptions) {
@@ -94,18 +87,13 @@ class KeysWatch implements BodySource {
 
   /** Waits for the next frame; null at the end. */
   async next(): Promise<Uint8Array | null> {
-    if (!this.#isDirty && !this.#isEnded) {
-      const expiryMs = this.#nextExpiryMs - this.#options.service.wallMs;
-      await this.#sleep(Math.max(1, Math.min(PING_MS, expiryMs)));
-      if (this.#options.service.wallMs >= this.#nextExpiryMs) {
-        this.#isDirty = true;
-      }
-    }
+    if (!this.#isDirty && !this.#isEnded) await this.#sleep(PING_MS);
     if (this.#isEnded) return null;
     if (!this.#isDirty) return PING;
     this.#isDirty = false;
     try {
-      return this.#frame();
+      const { keys, read } = this.#options;
+      return writeWatch(keys.map(read));
     } catch (error) {
       this.stop();
       this.#options.onError(error);
@@ -121,20 +109,5 @@ class KeysWatch implements BodySource {
         resolve();
       };
     });
-  }
-
-  #frame(): Uint8Array {
-    const { keys, read } = this.#options;
-    const nowMs = this.#options.service.wallMs;
-    this.#nextExpiryMs = Infinity;
-    const entries = keys.map((key) => {
-      const entry = read(key);
-      if (entry === null || isExpired(entry, nowMs)) return null;
-      if (entry.expireAtMs !== 0) {
-        this.#nextExpiryMs = Math.min(this.#nextExpiryMs, entry.expireAtMs);
-      }
-      return entry;
-    });
-    return writeWatch(entries);
   }
 }

@@ -299,7 +299,6 @@ export function toAtomicWrite(
   return {
     type: "atomicWrite",
     database: toName(wire.database),
-    nowMs,
     checks: wire.checks.map(({ key, versionstamp }) => ({
       key: toKey(key),
       versionstamp: toKey(versionstamp),

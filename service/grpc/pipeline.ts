@@ -71,8 +71,6 @@ interface Sender {
   /** {@linkcode sessionOf} the client. */
   readonly session: string;
   readonly doneBelow: number;
-  /** False under cluster version 1, whose commands can't name an earlier write. */
-  readonly keepsOrder: boolean;
   /** When the request arrived. */
   readonly startedMs: number;
 }
@@ -201,7 +199,6 @@ class PipelineStream {
         client: endsSession ? checkClient(client) : client,
         session: sessionOf(client, this.caller),
         doneBelow: toInteger(request.doneBelow, "done_below"),
-        keepsOrder: this.#context.service.clusterVersion >= 2,
         startedMs: clock.nowMs,
       };
     } catch (error) {
@@ -580,9 +577,7 @@ function toPipelineWriteId(
   if (sequence === 0) return null;
   const { client, session, doneBelow } = sender;
   checkWriteId({ client, sequence, doneBelow });
-  const after = sender.keepsOrder
-    ? toInteger(operation.after ?? 0, "after")
-    : 0;
+  const after = toInteger(operation.after ?? 0, "after");
   return after > 0 && after < sequence
     ? { client: session, sequence, doneBelow, after }
     : { client: session, sequence, doneBelow };

@@ -45,7 +45,7 @@ const ENCODINGS = ["decimal", "uint64le"] as const;
  * How the new value is computed from the current one and the operand. `keep` leaves the value as it
  * is and `set` replaces it, but both fail if the key does not exist: they implement etcd's puts
  * with `ignore_value` and `ignore_lease`. `touch` is `keep` for a caller who doesn't get the value, and so
- * needs no permission to read it. It requires cluster version 2.
+ * needs no permission to read it.
  */
 export type AtomicFunction = typeof FUNCTIONS[number];
 

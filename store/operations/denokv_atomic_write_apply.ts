@@ -14,20 +14,14 @@
 
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import type { Key, StoredEntry } from "../command.ts";
-import {
-  commitKey,
-  entryKey,
-  expiryKey,
-} from "../../proto/formats/denokv_keys.ts";
+import { commitKey, entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
   type DenoKvNumber,
   type DenoKvValue,
   encodeStoredValue,
   fromDenoKvNumber,
-  isExpired,
   readV8Number,
-  type StoredDenoKvValue,
   toDenoKvNumber,
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
@@ -44,11 +38,6 @@ export interface AtomicWriteState {
   read(key: Key): StoredEntry | null;
   /** For values that the store computes. */
   readonly valueBytesMax: number;
-  /**
-   * True if entries expire like all keys. Under cluster version 1, their expiry time is part of the value
-   * and of an index instead, and `service/denokv/expiry.ts` deletes them.
-   */
-  readonly hasDeadlines?: boolean;
 }
 
 /** A change to a key of the store. A null value deletes the key, which must exist. */
@@ -68,17 +57,18 @@ export type AtomicWriteOutcome =
   }
   | {
     readonly type: "changes";
-    /** At most one per key. Can only be empty for writes that delete expired entries. */
+    /** At most one per key, and never empty. */
     readonly changes: readonly KeyChange[];
   };
 
 /** The state of a key of Deno KV during the write. */
 interface Slot {
-  /** The value in the store, which may have expired. */
-  readonly stored: StoredDenoKvValue | null;
+  /** Empty if the store doesn't have the key. */
   readonly versionstamp: string;
-  /** The value after the mutations so far. Null if there is none or it has expired. */
-  current: StoredDenoKvValue | null;
+  /** The value after the mutations so far; null if there is none. */
+  current: DenoKvValue | null;
+  /** Unix time at which a changed value expires; 0 for never. */
+  expireAtMs: number;
   isChanged: boolean;
 }
 
@@ -91,14 +81,13 @@ export function applyAtomicWrite(
   request: AtomicWriteRequest,
   state: TransactionStore,
 ): Result {
-  const { mvcc, valueBytesMax, hasDeadlines } = state;
+  const { mvcc, limits: { valueBytesMax } } = state;
   const revision = mvcc.revision + 1;
   const read = (key: Key) => mvcc.get(key, 0);
   const outcome = evaluateAtomicWrite(request, {
     revision,
     read,
     valueBytesMax,
-    hasDeadlines,
   });
   if (outcome.type === "error") return outcome;
   if (outcome.type === "failed") {
@@ -139,8 +128,6 @@ class Overlay {
   readonly #request: AtomicWriteRequest;
   readonly #state: AtomicWriteState;
   readonly #slots = new Map<Key, Slot>();
-  /** Keys of the expiry index that must be deleted. */
-  readonly #expiries = new Set<Key>();
 
   constructor(request: AtomicWriteRequest, state: AtomicWriteState) {
     this.#request = request;
@@ -150,16 +137,11 @@ class Overlay {
   slot(key: Key): Slot {
     const known = this.#slots.get(key);
     if (known !== undefined) return known;
-    const { database, nowMs } = this.#request;
-    const entry = this.#state.read(entryKey(database, key));
-    const stored = entry === null ? null : decodeStoredValue(entry.value);
-    const isSeen = stored !== null && !isExpired(stored, nowMs);
+    const entry = this.#state.read(entryKey(this.#request.database, key));
     const slot = {
-      stored,
-      versionstamp: isSeen && entry !== null
-        ? toVersionstamp(entry.modRevision)
-        : "",
-      current: isSeen ? stored : null,
+      versionstamp: entry === null ? "" : toVersionstamp(entry.modRevision),
+      current: entry && decodeStoredValue(entry.value),
+      expireAtMs: 0,
       isChanged: false,
     };
     this.#slots.set(key, slot);
@@ -170,20 +152,17 @@ class Overlay {
     switch (mutation.type) {
       case "set": {
         const { key, value, expireAtMs } = mutation;
-        this.#put(key, { ...value, expireAtMs });
+        this.#put(key, value, expireAtMs);
         return null;
       }
       case "setSuffixed": {
         const { value, expireAtMs } = mutation;
         const key = mutation.key + versionSuffix(this.#state.revision);
-        this.#put(key, { ...value, expireAtMs });
+        this.#put(key, value, expireAtMs);
         return null;
       }
       case "delete":
         this.#put(mutation.key, null);
-        return null;
-      case "expire":
-        this.#expire(mutation);
         return null;
       case "sum":
       case "min":
@@ -201,63 +180,33 @@ class Overlay {
               `bytes, at most ${valueBytesMax}`,
           );
         }
-        this.#put(mutation.key, { ...value, expireAtMs: 0 });
+        this.#put(mutation.key, value);
         return null;
       }
     }
   }
 
-  #put(key: Key, current: StoredDenoKvValue | null): void {
+  #put(key: Key, current: DenoKvValue | null, expireAtMs = 0): void {
     const slot = this.slot(key);
     slot.current = current;
+    slot.expireAtMs = expireAtMs;
     slot.isChanged = true;
-  }
-
-  #expire({ key, expireAtMs }: { key: Key; expireAtMs: number }): void {
-    const { database, nowMs } = this.#request;
-    const slot = this.slot(key);
-    const isDue = slot.stored?.expireAtMs === expireAtMs &&
-      isExpired(slot.stored, nowMs);
-    if (isDue) this.#put(key, null);
-    // If the entry was written by another API, its expiry in the index may be wrong. It must be
-    // deleted, or the node would try to remove the entry again and again.
-    if (slot.stored?.expireAtMs !== expireAtMs) {
-      this.#expiries.add(expiryKey(database, { key, expireAtMs }));
-    }
   }
 
   /** The changes to make in the store. */
   changes(): KeyChange[] {
-    const { database, mutations } = this.#request;
+    const { database } = this.#request;
     const changes: KeyChange[] = [];
-    for (const [key, { stored, current, isChanged }] of this.#slots) {
-      if (!isChanged) continue;
-      const expireAtMs = current?.expireAtMs ?? 0;
-      const after = this.#state.hasDeadlines ? 0 : expireAtMs;
-      if (current !== null) {
-        changes.push({
-          key: entryKey(database, key),
-          value: encodeStoredValue({ ...current, expireAtMs: after }),
-          ...after !== expireAtMs && { lease: leaseOfDeadline(expireAtMs) },
-        });
-      } else if (stored !== null) {
-        changes.push({ key: entryKey(database, key), value: null });
-      }
-      const before = stored?.expireAtMs ?? 0;
-      if (before === after) continue;
-      if (before !== 0) {
-        this.#expiries.add(expiryKey(database, { key, expireAtMs: before }));
-      }
-      if (after !== 0) {
-        const expiry = expiryKey(database, { key, expireAtMs: after });
-        changes.push({ key: expiry, value: EMPTY_VALUE });
-      }
+    for (const [key, slot] of this.#slots) {
+      const { versionstamp, current, expireAtMs, isChanged } = slot;
+      if (!isChanged || current === null && versionstamp === "") continue;
+      changes.push({
+        key: entryKey(database, key),
+        value: current && encodeStoredValue(current),
+        lease: expireAtMs === 0 ? 0n : leaseOfDeadline(expireAtMs),
+      });
     }
-    for (const key of this.#expiries) {
-      if (this.#state.read(key) !== null) changes.push({ key, value: null });
-    }
-    const isExpiry = mutations.some(({ type }) => type === "expire");
-    if (changes.length === 0 && !isExpiry) {
+    if (changes.length === 0) {
       changes.push({ key: commitKey(database), value: EMPTY_VALUE });
     }
     return changes;

@@ -35,7 +35,6 @@ import {
   readOf,
 } from "../range.ts";
 import { allSteps } from "../../base/scheduler.ts";
-import type { StoreLimits } from "../versioned_limits.ts";
 import { RangeReader } from "../range_read.ts";
 import {
   type ErrorResult,
@@ -46,16 +45,20 @@ import {
 } from "../result.ts";
 import { entryAfter, type Mvcc, type WatchEvent } from "../mvcc.ts";
 
+export interface TransactionLimits {
+  /** For values that atomic operations compute; the service checks the values that clients send. */
+  readonly valueBytesMax: number;
+  /** Maximum size of the entries in the result of one command. */
+  readonly responseBytesMax: number;
+  /** Keys and values in the ranges that one transaction compares. */
+  readonly comparedKeysMax: number;
+  readonly comparedValuesMax: number;
+}
+
 /** The part of the store that transactions use. */
 export interface TransactionStore {
   readonly mvcc: Mvcc;
-  readonly limits: StoreLimits;
-  /** Maximum size of the entries in the result of one command. */
-  readonly responseBytesMax: number;
-  /** For values that the store computes. */
-  readonly valueBytesMax: number;
-  /** False under cluster version 1, where keys can't have the deadlines of `proto/formats/deadline.ts`. */
-  readonly hasDeadlines: boolean;
+  readonly limits: TransactionLimits;
   /** Returns the error with which a put would fail; null if it would succeed. */
   checkPut(put: PutOperation): ErrorResult | null;
   put(
@@ -257,7 +260,7 @@ class Preparation {
   constructor(store: TransactionStore, deferReads: boolean) {
     this.#deferReads = deferReads;
     this.#store = store;
-    this.#bytesLeft = store.responseBytesMax;
+    this.#bytesLeft = store.limits.responseBytesMax;
   }
 
   prepare(operations: Branch["operations"]): readonly Prepared[] | ErrorResult {
@@ -286,7 +289,9 @@ class Preparation {
         const prepared = this.#prepareAtomic(operation);
         if (prepared.type === "error") return prepared;
         this.#bytesLeft -= prepared.put.value.length;
-        return this.#bytesLeft < 0 ? responseTooLarge(this.#store) : prepared;
+        return this.#bytesLeft < 0
+          ? responseTooLarge(this.#store.limits)
+          : prepared;
       }
       case "branch": {
         const operations = this.#prepareAll(operation.operations);
@@ -307,7 +312,7 @@ class Preparation {
 
   #prepareAtomic(operation: AtomicOperation): PreparedAtomic | ErrorResult {
     const { key, returnPrevious } = operation;
-    const { mvcc, valueBytesMax } = this.#store;
+    const { mvcc, limits: { valueBytesMax } } = this.#store;
     const record = mvcc.find(key);
     const current = record === undefined
       ? null
@@ -347,7 +352,7 @@ class Preparation {
       });
       if (typeof bytes !== "number") return bytes;
       this.#bytesLeft -= bytes;
-      if (this.#bytesLeft < 0) return responseTooLarge(this.#store);
+      if (this.#bytesLeft < 0) return responseTooLarge(this.#store.limits);
     }
     return null;
   }
@@ -432,7 +437,7 @@ function listBytes(range: KeyRange, options: {
 }
 
 export function responseTooLarge(
-  { responseBytesMax }: Pick<TransactionStore, "responseBytesMax">,
+  { responseBytesMax }: Pick<TransactionLimits, "responseBytesMax">,
 ): ErrorResult {
   return errorResult(
     "REQUEST_TOO_LARGE",
@@ -522,7 +527,7 @@ function runNow(operation: Prepared, at: Execution): OperationResult {
         limit,
         keysOnly,
         reverse,
-        bytesMax: store.responseBytesMax,
+        bytesMax: store.limits.responseBytesMax,
       });
       return { type: "list", entries, more };
     }

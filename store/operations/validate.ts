@@ -18,8 +18,7 @@ import type {
 } from "../command.ts";
 import { findDuplicateWrite } from "./transaction_apply.ts";
 import { SETTINGS } from "../../base/config.ts";
-import { requireClusterVersion } from "../../base/version.ts";
-import { KIB, LIMITS } from "../../base/limits.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { DkvError, unreachable } from "../../base/errors.ts";
 import { checkOperand } from "./atomic_op.ts";
 
@@ -33,25 +32,10 @@ interface Sizes {
   valueBytes: number;
   /** Includes comparisons. */
   operations: number;
-  rangeCompares: number;
 }
 
-/** A leader with dkv 0.1.0 refuses larger commands. */
-const VERSION_1_SIZES: readonly (readonly [keyof Sizes, number, string])[] = [
-  ["keyBytes", 4 * KIB, "bytes in a key"],
-  ["valueBytes", 1528 * KIB, "bytes in a value"],
-  ["operations", 4096, "operations"],
-  ["rangeCompares", 16, "comparisons of ranges"],
-];
-
 /** Checks the keys and values of a write. As in etcd, each may be as large as a request. */
-export function checkSizes(
-  request: Request,
-  { bytesMax, group }: {
-    bytesMax: number;
-    group: { readonly clusterVersion: number };
-  },
-): void {
+export function checkSizes(request: Request, bytesMax: number): void {
   const sizes = sizesOf(request);
   if (sizes.keyBytes > bytesMax) {
     const text =
@@ -63,22 +47,11 @@ export function checkSizes(
       `The value is too large: ${sizes.valueBytes} bytes, at most ${bytesMax}`;
     throw new DkvError("VALUE_TOO_LARGE", text);
   }
-  if (group.clusterVersion >= 2) return;
-  for (const [name, max, what] of VERSION_1_SIZES) {
-    if (sizes[name] <= max) continue;
-    const feature = `A write with ${sizes[name]} ${what} (more than ${max})`;
-    requireClusterVersion(group, { version: 2, feature });
-  }
 }
 
 function sizesOf(
   request: Request | Operation,
-  sizes: Sizes = {
-    keyBytes: 0,
-    valueBytes: 0,
-    operations: 0,
-    rangeCompares: 0,
-  },
+  sizes: Sizes = { keyBytes: 0, valueBytes: 0, operations: 0 },
 ): Sizes {
   switch (request.type) {
     case "put":
@@ -104,7 +77,6 @@ function sizesOf(
           keyBytes,
           target.type === "value" ? target.value.length : 0,
         );
-        if (end !== undefined) sizes.rangeCompares++;
       }
       for (const operation of operations) sizesOf(operation, sizes);
     }

@@ -15,7 +15,7 @@ const GROUP: BackupGroup = {
     yield [{ type: "put", key: "a", value, lease: 1n, ...counters }];
   },
   async *leases() {
-    yield [{ lease: 1n, ttlMs: 5000, remainingMs: 5000, isPrivate: false }];
+    yield [{ lease: 1n, ttlMs: 5000, remainingMs: 5000 }];
   },
 };
 

@@ -4,7 +4,6 @@ import {
   decodeStoredValue,
   encodeStoredValue,
   fromDenoKvNumber,
-  isExpired,
   readV8Number,
   toDenoKvNumber,
   toVersionstamp,
@@ -16,10 +15,6 @@ Deno.test("denokv value: encoding and decoding a stored value returns the same v
   const value = fc.record({
     encoding: fc.constantFrom("v8" as const, "u64" as const, "bytes" as const),
     data: fc.uint8Array({ minLength: 8, maxLength: 8 }),
-    expireAtMs: fc.oneof(
-      fc.constant(0),
-      fc.integer({ min: 1, max: Number.MAX_SAFE_INTEGER }),
-    ),
   });
   fc.assert(
     fc.property(
@@ -31,7 +26,7 @@ Deno.test("denokv value: encoding and decoding a stored value returns the same v
   );
 });
 
-Deno.test("denokv value: other stored bytes are decoded as bytes that never expire", () => {
+Deno.test("denokv value: other stored bytes are decoded as bytes", () => {
   for (
     const text of [
       "",
@@ -39,31 +34,16 @@ Deno.test("denokv value: other stored bytes are decoded as bytes that never expi
       "04ff",
       "7b7d",
       "8001",
-      "8100000000000000",
-      "810000000000000000",
-      "81ffffffffffffffff01",
       "020102",
-      "8200000000000000010102",
     ]
   ) {
     const data = hex(text);
     assertEquals(
       decodeStoredValue(data),
-      { encoding: "bytes", data, expireAtMs: 0 },
+      { encoding: "bytes", data },
       text,
     );
   }
-});
-
-Deno.test("denokv value: a value expires at its time, not one millisecond later", () => {
-  const at = (expireAtMs: number) =>
-    isExpired({ encoding: "v8", data: hex(""), expireAtMs }, 1000);
-  assertEquals([at(0), at(999), at(1000), at(1001)], [
-    false,
-    true,
-    true,
-    false,
-  ]);
 });
 
 Deno.test("denokv value: reads numbers serialized by V8", () => {

@@ -64,7 +64,7 @@ const SCENARIOS: Record<string, (setting: Setting) => Promise<void>> = {
     );
     await kv.put(
       key,
-      encodeStoredValue({ encoding: "v8", data, expireAtMs: 0 }),
+      encodeStoredValue({ encoding: "v8", data }),
     );
     await tab.follow("Keys");
     await tab.follow(/^many\/ 450 keys/);

@@ -47,23 +47,16 @@ Deno.test("denokv_text: entries are shown as in a program; other keys are null",
   const bytes = (text: string) =>
     Uint8Array.from(text, (unit) => unit.charCodeAt(0));
   const key = bytes(entryKey("app", "\x02users\0\x21\xbf\xf0\0\0\0\0\0\0"));
-  const value = (data: Uint8Array, expireAtMs = 0) =>
-    encodeStoredValue({ encoding: "v8", data, expireAtMs });
+  const value = (data: Uint8Array) =>
+    encodeStoredValue({ encoding: "v8", data });
   const name = hex("ff0f6f22046e616d652203416e6e7b01");
   assertEquals(denoKvText(key, value(name)), {
     key: 'denokv/app/["users", 1]',
     value: '{ name: "Ann" }',
-    expires: null,
-  });
-  assertEquals(denoKvText(key, value(name, 1000)), {
-    key: 'denokv/app/["users", 1]',
-    value: '{ name: "Ann" } (expired)',
-    expires: new Date(1000),
   });
   const u64 = encodeStoredValue({
     encoding: "u64",
     data: hex("0500000000000000"),
-    expireAtMs: 0,
   });
   assertEquals(denoKvText(key, u64)?.value, "KvU64 5n");
   assertEquals(denoKvText(key, value(hex("ff0f")))?.value, "\\xff\\x0f");

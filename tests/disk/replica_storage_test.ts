@@ -247,10 +247,10 @@ Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and a
     "the version at position 3 is missing",
   );
 
-  const lease = { ttlMs: 5000, deadlineMs: 9000, isPrivate: false };
+  const lease = { ttlMs: 5000, deadlineMs: 9000 };
   const leases = [
     { ...lease, lease: 2n ** 62n },
-    { ...lease, lease: 2n ** 62n + 1n, isPrivate: true },
+    { ...lease, lease: 2n ** 62n + 1n },
   ];
   for (const row of leases) disk.rows.putLease(row);
   disk.rows.putLease({ ...lease, lease: 7n });
@@ -534,7 +534,6 @@ needs(
       lease: 5n,
       ttlMs: 1000,
       deadlineMs: 2000,
-      isPrivate: false,
     });
     leader.rows.putSession("c", () => Uint8Array.of(8, 1));
     const data = Uint8Array.of(1);

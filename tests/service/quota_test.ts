@@ -142,13 +142,11 @@ Deno.test("quota: a full Deno KV database can delete entries, and let them expir
     fixture.write({
       type: "atomicWrite",
       database: "orders",
-      nowMs: 0,
       checks: [],
       mutations: [mutation],
     });
   const value = { encoding: "bytes", data: new Uint8Array(1) } as const;
   assertEquals(write({ type: "delete", key: "a" }), "ok");
-  assertEquals(write({ type: "expire", key: "a", expireAtMs: 1 }), "ok");
   assertEquals(
     write({ type: "set", key: "a", value, expireAtMs: 0 }),
     "QUOTA_EXCEEDED",

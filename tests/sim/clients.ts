@@ -28,13 +28,7 @@ import {
   type Query,
   type QueryResponse,
 } from "./history.ts";
-import {
-  anyWrite,
-  COUNT_KEY,
-  countUp,
-  dueRange,
-  sweep,
-} from "./denokv_writes.ts";
+import { anyWrite, COUNT_KEY, countUp } from "./denokv_writes.ts";
 import { Random } from "./random.ts";
 import type { SimReplica } from "./replica.ts";
 import { must } from "./violation.ts";
@@ -66,8 +60,6 @@ const ATTEMPTS_MAX = 6;
 const LEASE_TTL_MS = [1000, 2000, 4000] as const;
 /** The largest difference between the wall clocks of nodes that receive Deno KV writes. */
 const WALL_CLOCK_MS = 500;
-/** The number of expired Deno KV entries removed at once. */
-const SWEPT_MAX = 5;
 
 /** One client. */
 export class Client {
@@ -138,17 +130,10 @@ export class Client {
           { range: only(COUNT_KEY), ...linearizable },
           ({ entries: [entry] }) => {
             const name = `${this.name}.${++this.#counts}`;
-            this.#write(countUp(entry, { name, nowMs }));
+            this.#write(countUp(entry, name));
           },
         );
       case 4:
-        return this.#query(
-          { range: dueRange(nowMs), ...linearizable },
-          ({ entries }) => {
-            const due = entries.slice(0, SWEPT_MAX);
-            this.#write(sweep(due, nowMs));
-          },
-        );
       case 5:
         return this.#read({ start: "denokv", end: null }, {
           isLinearizable: random.chance(500),

@@ -5,16 +5,8 @@
  * @module
  */
 
-import type {
-  AtomicWriteRequest,
-  KeyRange,
-  StoredEntry,
-} from "../../store/command.ts";
-import {
-  entryKey,
-  expiredRange,
-  parseExpiryKey,
-} from "../../proto/formats/denokv_keys.ts";
+import type { AtomicWriteRequest, StoredEntry } from "../../store/command.ts";
+import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
   type DenoKvValue,
@@ -36,18 +28,13 @@ const EMPTY: Uint8Array = new Uint8Array(0);
 /** The store's key of the counter. */
 export const COUNT_KEY = entryKey(DATABASE, COUNT);
 
-/** The range of the entries that have expired. */
-export function dueRange(nowMs: number): KeyRange {
-  return expiredRange(DATABASE, nowMs);
-}
-
 /**
  * Writes the next number, on condition that the entry is unchanged. `name` is unique for each
  * attempt.
  */
 export function countUp(
   entry: StoredEntry | undefined,
-  { name, nowMs }: { name: string; nowMs: number },
+  name: string,
 ): AtomicWriteRequest {
   const next = entry === undefined ? 1 : numberIn(entry.value) + 1;
   const text = new TextEncoder().encode(`${next} ${name}`);
@@ -58,27 +45,8 @@ export function countUp(
   return {
     type: "atomicWrite",
     database: DATABASE,
-    nowMs,
     checks: [{ key: COUNT, versionstamp }],
     mutations: [{ type: "set", key: COUNT, value, expireAtMs: 0 }],
-  };
-}
-
-/** Removes expired entries, as the leader's sweeper does. */
-export function sweep(
-  expiries: readonly StoredEntry[],
-  nowMs: number,
-): AtomicWriteRequest {
-  const mutations = expiries.map(({ key }) => ({
-    type: "expire" as const,
-    ...parseExpiryKey(DATABASE, key)!,
-  }));
-  return {
-    type: "atomicWrite",
-    database: DATABASE,
-    nowMs,
-    checks: [],
-    mutations,
   };
 }
 
@@ -127,7 +95,6 @@ export function anyWrite(random: Random, nowMs: number): AtomicWriteRequest {
   return {
     type: "atomicWrite",
     database: DATABASE,
-    nowMs,
     checks: [],
     mutations,
   };

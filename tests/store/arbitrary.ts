@@ -241,16 +241,10 @@ const mutation: fc.Arbitrary<AtomicWriteRequest["mutations"][number]> = fc
       key: latin1(30),
       value: denoKvValue,
     }),
-    fc.record({
-      type: fc.constant("expire" as const),
-      key: latin1(30),
-      expireAtMs,
-    }),
   );
 const atomicWrite: fc.Arbitrary<AtomicWriteRequest> = fc.record({
   type: fc.constant("atomicWrite" as const),
   database: latin1(10),
-  nowMs: revision,
   checks: fc.array(fc.record({ key: latin1(30), versionstamp: latin1(10) }), {
     maxLength: 3,
   }),

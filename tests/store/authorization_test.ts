@@ -324,7 +324,6 @@ Deno.test("authorization: the user of a Deno KV database can only use that one",
     const set = {
       type: "atomicWrite",
       database,
-      nowMs: 0,
       checks: [],
     } as const;
     const { result } = world.do({ ...set, mutations: [] }, caller);

@@ -377,7 +377,6 @@ function atomicWriteMessage(
   return {
     ...nonzero({
       database: bytes(request.database),
-      nowMs: request.nowMs,
     }),
     checks: request.checks.map(({ key, versionstamp }) =>
       nonzero({ key: bytes(key), versionstamp: bytes(versionstamp) })

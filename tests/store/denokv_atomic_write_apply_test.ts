@@ -1,12 +1,6 @@
 import { assert, assertEquals } from "@std/assert";
 import type { StoredEntry } from "../../store/command.ts";
-import {
-  commitKey,
-  entryKey,
-  expiredRange,
-  expiryKey,
-  parseExpiryKey,
-} from "../../proto/formats/denokv_keys.ts";
+import { commitKey, entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
   type DenoKvNumber,
@@ -19,7 +13,6 @@ import { evaluateAtomicWrite } from "../../store/operations/denokv_atomic_write_
 import type { AtomicCheck, Mutation } from "../../store/denokv_atomic_write.ts";
 
 const EMPTY = new Uint8Array(0);
-const NOW = 1_000_000;
 const TEXT: DenoKvValue = { encoding: "bytes", data: new Uint8Array([1]) };
 
 /** Applies the changes of atomic writes to entries in memory. */
@@ -29,13 +22,10 @@ class Store {
 
   write(
     mutations: readonly Mutation[],
-    { checks = [], nowMs = NOW }: {
-      checks?: readonly AtomicCheck[];
-      nowMs?: number;
-    } = {},
+    { checks = [] }: { checks?: readonly AtomicCheck[] } = {},
   ): string {
     const outcome = evaluateAtomicWrite(
-      { type: "atomicWrite", database: "db", nowMs, checks, mutations },
+      { type: "atomicWrite", database: "db", checks, mutations },
       {
         revision: this.revision + 1,
         read: (key) => this.entries.get(key) ?? null,
@@ -47,7 +37,6 @@ class Store {
     const { changes } = outcome;
     // A key changes at most once per revision.
     assertEquals(new Set(changes.map(({ key }) => key)).size, changes.length);
-    if (changes.length === 0) return "nothing";
     this.revision++;
     for (const { key, value } of changes) {
       if (value === null) assert(this.entries.delete(key), key);
@@ -76,13 +65,6 @@ class Store {
   has(key: string): boolean {
     return this.entries.has(entryKey("db", key));
   }
-
-  /** The keys of the expiry index. */
-  expiries(): string[] {
-    return [...this.entries.keys()].filter((key) =>
-      key.startsWith("denokv.expiry/")
-    );
-  }
 }
 
 function number(value: number): DenoKvValue {
@@ -97,8 +79,8 @@ function u64(value: bigint): DenoKvValue {
   return fromDenoKvNumber({ type: "u64", value });
 }
 
-function set(key: string, value = TEXT, expireAtMs = 0): Mutation {
-  return { type: "set", key, value, expireAtMs };
+function set(key: string, value = TEXT): Mutation {
+  return { type: "set", key, value, expireAtMs: 0 };
 }
 
 function sum(
@@ -253,55 +235,4 @@ Deno.test("denokv atomic write: setSuffixed appends the versionstamp of the writ
     expireAtMs: 0,
   }]);
   assert(store.has("\x02log\0\x0200000000000000020000\0"));
-});
-
-Deno.test("denokv atomic write: expired entries count as absent and are removed once", () => {
-  const store = new Store();
-  store.write([set("a", TEXT, NOW + 10), set("n", u64(9n), NOW + 20)]);
-  const [first = ""] = store.expiries();
-  assertEquals(parseExpiryKey("db", first), { key: "a", expireAtMs: NOW + 10 });
-  // Other APIs can write anything there.
-  assertEquals(parseExpiryKey("db", "denokv.expiry/db/\0"), null);
-  const { start, end } = expiredRange("db", NOW + 10);
-  assert(first >= start && first < end!);
-  const before = expiredRange("db", NOW + 9);
-  assert(first >= before.end!);
-
-  const nowMs = NOW + 20;
-  const checks = [{ key: "a", versionstamp: "" }];
-  assertEquals(store.write([sum(u64(1n))], { checks, nowMs }), "ok");
-  // The sum ignores the expired value, and the new value doesn't expire.
-  assertEquals([store.value("n"), store.expiries().length], [1n, 1]);
-  const sweep = [{ type: "expire", key: "a", expireAtMs: NOW + 10 } as const];
-  assertEquals(store.write(sweep, { nowMs: NOW + 9 }), "nothing");
-  assertEquals(store.write(sweep, { nowMs }), "ok");
-  assertEquals(store.write(sweep, { nowMs }), "nothing");
-  assertEquals([store.has("a"), store.expiries()], [false, []]);
-});
-
-Deno.test("denokv atomic write: the expiry index follows changes of an entry", () => {
-  const store = new Store();
-  store.write([set("a", TEXT, NOW + 10)]);
-  store.write([set("a", TEXT, NOW + 10)]);
-  assertEquals(store.expiries().length, 1);
-  store.write([set("a", TEXT, NOW + 30)]);
-  const key = expiryKey("db", { key: "a", expireAtMs: NOW + 30 });
-  assertEquals(store.expiries(), [key]);
-  const stale = [{ type: "expire", key: "a", expireAtMs: NOW + 10 } as const];
-  assertEquals(store.write(stale, { nowMs: NOW + 20 }), "nothing");
-  assert(store.has("a"));
-  store.write([{ type: "delete", key: "a" }]);
-  assertEquals(store.expiries(), []);
-});
-
-Deno.test("denokv atomic write: removes an expiry whose entry was overwritten by another API", () => {
-  const store = new Store();
-  store.write([set("a", TEXT, NOW + 10)]);
-  // A write through another API leaves the expiry in the index.
-  const key = entryKey("db", "a");
-  const value = new Uint8Array([9, 9]);
-  store.entries.set(key, { ...store.entries.get(key)!, value });
-  const sweep = [{ type: "expire", key: "a", expireAtMs: NOW + 10 } as const];
-  assertEquals(store.write(sweep, { nowMs: NOW + 20 }), "ok");
-  assertEquals([store.has("a"), store.expiries()], [true, []]);
 });

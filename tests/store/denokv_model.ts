@@ -25,7 +25,7 @@ type Change = readonly [key: string, value: Uint8Array | null, lease?: bigint];
 interface Value {
   readonly encoding: DenoKvEncoding;
   readonly data: readonly number[];
-  readonly expireAtMs: number;
+  readonly expireAtMs?: number;
 }
 
 type Values = Map<string, Value | null>;
@@ -34,9 +34,8 @@ const CODES: readonly DenoKvEncoding[] = ["v8", "u64", "bytes"];
 
 /** Computes the changes of an atomic write; `revision` is its own. */
 export function modelAtomicWrite(
-  { database, nowMs, checks, mutations }: AtomicWriteRequest,
-  { entries, revision, valueBytesMax, hasDeadlines = false }: {
-    hasDeadlines?: boolean;
+  { database, checks, mutations }: AtomicWriteRequest,
+  { entries, revision, valueBytesMax }: {
     entries: ReadonlyMap<string, StoredEntry>;
     revision: number;
     valueBytesMax: number;
@@ -47,20 +46,13 @@ export function modelAtomicWrite(
     const found = entry(key);
     return found === undefined ? null : parse([...found.value]);
   };
-  const seen = (key: string) => {
-    const value = stored(key);
-    const isOver = value !== null && value.expireAtMs !== 0 &&
-      value.expireAtMs <= nowMs;
-    return isOver ? null : value;
-  };
   const failedChecks = checks.flatMap(({ key, versionstamp }, at) => {
-    const present = seen(key) === null ? "" : stamp(entry(key)!.modRevision);
+    const present = stored(key) === null ? "" : stamp(entry(key)!.modRevision);
     return present === versionstamp ? [] : [at];
   });
   if (failedChecks.length > 0) return { failedChecks };
 
   const after: Values = new Map();
-  const over = new Set<string>();
   // Keys change in the order in which the write first mentions them.
   const order = [...checks.map(({ key }) => key)];
   for (const mutation of mutations) {
@@ -68,14 +60,7 @@ export function modelAtomicWrite(
       ? `${mutation.key}\x02${hex(stamp(revision))}\0`
       : mutation.key;
     order.push(key);
-    if (mutation.type === "expire") {
-      const value = stored(key);
-      if (value?.expireAtMs !== mutation.expireAtMs) {
-        over.add(expiryName(key, { ...mutation, database }));
-      } else if (seen(key) === null) after.set(key, null);
-      continue;
-    }
-    const before = after.has(key) ? after.get(key)! : seen(key);
+    const before = after.has(key) ? after.get(key)! : stored(key);
     const next = changed(before, mutation);
     if (next === "invalid") return { error: "VALUE_INVALID" };
     const isComputed = ["sum", "min", "max"].includes(mutation.type);
@@ -85,71 +70,25 @@ export function modelAtomicWrite(
     after.set(key, next);
   }
 
-  const changes = differences(new Set(order), {
-    database,
-    after,
-    stored,
-    over: [...over],
-    hasDeadlines,
-  }).filter(([key, value]) => value !== null || entries.has(key));
-  const isSweep = mutations.some(({ type }) => type === "expire");
-  if (changes.length === 0 && !isSweep) {
+  const changes = [...new Set(order)].flatMap((key): Change[] => {
+    const next = after.get(key);
+    if (next === undefined || next === null && stored(key) === null) return [];
+    const lease = next?.expireAtMs ? leaseOfDeadline(next.expireAtMs) : 0n;
+    return [[`denokv/${database}/${key}`, next && unparse(next), lease]];
+  });
+  if (changes.length === 0) {
     changes.push([`denokv.commits/${database}`, new Uint8Array(0)]);
   }
   return { changes };
 }
 
-/** The changes to make. May include deletes of expiries that don't exist. */
-function differences(
-  keys: Iterable<string>,
-  { database, after, stored, over, hasDeadlines }: {
-    hasDeadlines: boolean;
-    database: string;
-    after: Values;
-    stored: (key: string) => Value | null;
-    over: readonly string[];
-  },
-): Change[] {
-  const changes: Change[] = [];
-  const gone = new Set(over);
-  for (const key of keys) {
-    if (!after.has(key)) continue;
-    const before = stored(key);
-    let next = after.get(key)!;
-    if (hasDeadlines && next?.expireAtMs) {
-      const lease = leaseOfDeadline(next.expireAtMs);
-      next = { ...next, expireAtMs: 0 };
-      changes.push([`denokv/${database}/${key}`, unparse(next), lease]);
-    } else if (next !== null || before !== null) {
-      changes.push([`denokv/${database}/${key}`, next && unparse(next)]);
-    }
-    if ((before?.expireAtMs ?? 0) === (next?.expireAtMs ?? 0)) continue;
-    if (before !== null && before.expireAtMs !== 0) {
-      gone.add(expiryName(key, { ...before, database }));
-    }
-    if (next !== null && next.expireAtMs !== 0) {
-      const name = expiryName(key, { ...next, database });
-      changes.push([name, new Uint8Array(0)]);
-    }
-  }
-  for (const key of gone) changes.push([key, null]);
-  return changes;
-}
-
-function expiryName(
-  key: string,
-  { database, expireAtMs }: { database: string; expireAtMs: number },
-): string {
-  return `denokv.expiry/${database}/${number(expireAtMs)}${key}`;
-}
-
 function changed(
   before: Value | null,
-  mutation: Exclude<Mutation, { type: "expire" }>,
+  mutation: Mutation,
 ): Value | null | "invalid" {
   if (mutation.type === "delete") return null;
   const { encoding, data } = mutation.value;
-  const given = { encoding, data: [...data], expireAtMs: 0 };
+  const given = { encoding, data: [...data] };
   switch (mutation.type) {
     case "set":
     case "setSuffixed":
@@ -212,29 +151,15 @@ function summed(
 // ------------------------------------------------------------------ bytes
 
 function parse(bytes: number[]): Value {
-  const [first = 0, ...rest] = bytes;
-  const encoding = CODES[(first & 127) - 1];
-  const isExpiring = first > 127;
-  const expireAtMs = isExpiring
-    ? Number(
-      rest.slice(0, 8).reduce((sum, byte) => sum * 256n + BigInt(byte), 0n),
-    )
-    : 0;
-  const data = isExpiring ? rest.slice(8) : rest;
+  const [first = 0, ...data] = bytes;
+  const encoding = CODES[first - 1];
   const isSound = encoding !== undefined &&
-    (!isExpiring ||
-      rest.length >= 8 && expireAtMs > 0 && Number.isSafeInteger(expireAtMs)) &&
     (encoding !== "u64" || data.length === 8);
-  return isSound
-    ? { encoding, data, expireAtMs }
-    : { encoding: "bytes", data: bytes, expireAtMs: 0 };
+  return isSound ? { encoding, data } : { encoding: "bytes", data: bytes };
 }
 
-function unparse({ encoding, data, expireAtMs }: Value): Uint8Array {
-  const code = CODES.indexOf(encoding) + 1;
-  if (expireAtMs === 0) return Uint8Array.from([code, ...data]);
-  const time = [...number(expireAtMs)].map((unit) => unit.charCodeAt(0));
-  return Uint8Array.from([code + 128, ...time, ...data]);
+function unparse({ encoding, data }: Value): Uint8Array {
+  return Uint8Array.from([CODES.indexOf(encoding) + 1, ...data]);
 }
 
 function uint(value: Value | null): bigint | null {
@@ -247,7 +172,7 @@ function uintValue(total: bigint): Value {
     { length: 8 },
     (_, at) => Number(total >> BigInt(8 * at) & 255n),
   );
-  return { encoding: "u64", data, expireAtMs: 0 };
+  return { encoding: "u64", data };
 }
 
 function numeric(
@@ -270,7 +195,7 @@ function numericValue(value: number | bigint): Value {
     : Number.isNaN(value)
     ? [255, 15, 0x4e, 0, 0, 0, 0, 0, 0, 0xf8, 0x7f]
     : [255, 15, 0x4e, ...new Uint8Array(Float64Array.of(value).buffer)];
-  return { encoding: "v8", data, expireAtMs: 0 };
+  return { encoding: "v8", data };
 }
 
 /** 8 bytes, big-endian, as latin1. */

@@ -1,6 +1,7 @@
 import { assertEquals } from "@std/assert";
 import type { PutOperation, Request } from "../../store/command.ts";
 import { EMPTY_STATE, type Result, Store } from "../../store.ts";
+import { deadlineOf } from "../../proto/formats/deadline.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 import { applyEntry, atomic, transact } from "./requests.ts";
 
@@ -10,16 +11,16 @@ class TestStore {
   #store = this.#load(EMPTY_STATE);
 
   #load(state: Store["state"]): Store {
-    return Store.load(this.#rows, state, { ...TEST_LIMITS, leasesMax: 1 });
+    return Store.load(this.#rows, state, TEST_LIMITS);
   }
 
-  /** Applies one command at a log time, and returns its result. */
+  /** Applies one command at a time, and returns its result. */
   do(timeMs: number, request: Request): Result {
     const store = this.#store = this.#load(this.#store.state);
     return applyEntry(store, [request], timeMs).results[0]!.result;
   }
 
-  /** The keys that exist after expiry at a log time, with their remaining time. */
+  /** The keys that exist after expiry at a time, with their remaining time. */
   left(timeMs: number): Record<string, number | null> {
     this.do(timeMs, transact());
     const store = this.#store;
@@ -33,13 +34,9 @@ class TestStore {
     }).entries;
     const left = keys.map(({ key, lease }) => [
       key,
-      store.leaseInfo(lease)?.remainingMs ?? null,
+      lease === 0n ? null : deadlineOf(lease) - timeMs,
     ]);
     return Object.fromEntries(left) as Record<string, number | null>;
-  }
-
-  get leases(): bigint[] {
-    return this.#store.leaseIds();
   }
 }
 
@@ -64,7 +61,6 @@ Deno.test("leases: a key with a TTL expires unless it is written again", () => {
   assertEquals(test.left(149), { a: 1, b: 21, c: null });
   assertEquals(test.left(150), { b: 20, c: null });
   assertEquals(test.left(170), { c: null });
-  assertEquals(test.leases, []);
 });
 
 Deno.test("leases: a counter with a TTL expires that long after the first addition", () => {
@@ -81,10 +77,9 @@ Deno.test("leases: a counter with a TTL expires that long after the first additi
   assertEquals(test.left(80), { n: 50 }, "the TTL is replaced");
   test.do(90, transact(atomic("n", "1", { lease: 0n })));
   assertEquals(test.left(200), { n: null });
-  assertEquals(test.leases, []);
 });
 
-Deno.test("leases: a failed transaction creates no lease", () => {
+Deno.test("leases: a failed transaction or an invalid TTL writes no key", () => {
   const test = new TestStore();
   test.do(0, put("text"));
   const result = test.do(
@@ -97,34 +92,4 @@ Deno.test("leases: a failed transaction creates no lease", () => {
     assertEquals(result.type === "error" && result.code, "LEASE_INVALID");
   }
   assertEquals(test.left(0), { text: null });
-  assertEquals(test.leases, []);
-});
-
-Deno.test("leases: the lease of a key with a TTL can be renewed and revoked, but takes no other key", () => {
-  const test = new TestStore();
-  test.do(0, put("a", { ttlMs: 50 }));
-  const [lease = 0n] = test.leases;
-  const other = test.do(10, put("b", { lease }));
-  assertEquals(other.type === "error" && other.code, "LEASE_NOT_FOUND");
-  // In one transaction, the first put would end the lease that the second one needs.
-  const both = test.do(10, transact(put("a"), put("b", { lease })));
-  assertEquals(both.type === "error" && both.code, "LEASE_NOT_FOUND");
-  test.do(10, put("a", { lease }));
-  assertEquals(test.left(10), { a: 40 });
-  test.do(20, { type: "keepAlive", lease });
-  assertEquals(test.left(20), { a: 50 });
-  const revoked = test.do(30, { type: "revoke", lease });
-  assertEquals(revoked.type === "revoked" && revoked.deleted, 1);
-  assertEquals(test.left(30), {});
-  assertEquals(test.leases, []);
-});
-
-Deno.test("leases: keys with a TTL don't count toward the maximum number of leases", () => {
-  const test = new TestStore();
-  test.do(0, put("a", { ttlMs: 50 }));
-  test.do(0, put("b", { ttlMs: 50 }));
-  const grant = (lease: bigint) =>
-    test.do(0, { type: "grant", lease, ttlMs: 50 }).type;
-  assertEquals([grant(1n), grant(2n)], ["lease", "error"]);
-  assertEquals(test.left(0), { a: 50, b: 50 });
 });

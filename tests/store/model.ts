@@ -45,8 +45,6 @@ export interface ModelEvent {
 interface ModelLease {
   readonly ttlMs: number;
   deadlineMs: number;
-  /** The only key of a lease that a write with a TTL has created. */
-  readonly key?: string;
 }
 
 type Keys = ReadonlyMap<string, StoredEntry>;
@@ -63,12 +61,10 @@ export class Model {
   /** The index is the revision. An empty store is at revision 1. */
   readonly revisions: Keys[];
   readonly events: ModelEvent[] = [];
-  /** Includes leases that have ended with their only key. */
-  readonly #leases = new Map<bigint, ModelLease>();
+  readonly leases = new Map<bigint, ModelLease>();
   readonly #valueBytesMax: number;
   compactRevision = 0;
   timeMs = 0;
-  /** 0 under cluster version 1. */
   wallTimeMs = 0;
   readonly #permissions = new PermissionModel();
 
@@ -88,15 +84,6 @@ export class Model {
 
   get revision(): number {
     return this.revisions.length - 1;
-  }
-
-  get leases(): ReadonlyMap<bigint, ModelLease> {
-    const { now } = this;
-    return new Map(
-      [...this.#leases].filter(([lease, { key }]) =>
-        key === undefined || now.get(key)?.lease === lease
-      ),
-    );
   }
 
   get now(): Keys {
@@ -182,7 +169,7 @@ export class Model {
         const { lease, ttlMs } = request;
         if (ttlMs <= 0) throw new Failure("LEASE_INVALID");
         if (this.leases.has(lease)) throw new Failure("LEASE_EXISTS");
-        this.#leases.set(lease, { ttlMs, deadlineMs: this.timeMs + ttlMs });
+        this.leases.set(lease, { ttlMs, deadlineMs: this.timeMs + ttlMs });
         return { type: "lease", lease, ttlMs };
       }
       case "revoke": {
@@ -243,7 +230,6 @@ export class Model {
       entries: this.now,
       revision: this.revision + 1,
       valueBytesMax: this.#valueBytesMax,
-      hasDeadlines: this.wallTimeMs > 0,
     });
     if ("error" in outcome) throw new Failure(outcome.error);
     if ("changes" in outcome) {
@@ -349,26 +335,14 @@ export class Model {
       ? operation.value
       : this.#atomicValue(operation, previous?.value);
     let lease = operation.lease ?? previous?.lease ?? 0n;
-    if (lease !== 0n && !isDeadline(lease)) {
-      const held = this.leases.get(lease);
-      if (held === undefined || (held.key ?? key) !== key) {
-        throw new Failure("LEASE_NOT_FOUND");
-      }
+    if (lease !== 0n && !isDeadline(lease) && !this.leases.has(lease)) {
+      throw new Failure("LEASE_NOT_FOUND");
     }
     if (key === "") throw new Failure("KEY_EMPTY");
     const { ttlMs } = operation;
     if (ttlMs !== undefined && lease === 0n) {
       if (ttlMs <= 0) throw new Failure("LEASE_INVALID");
-      if (this.wallTimeMs > 0) lease = leaseOfDeadline(this.wallTimeMs + ttlMs);
-    }
-    if (ttlMs !== undefined && lease === 0n) {
-      // The ids continue with the changes; see `PRIVATE_ID_MIN` in store/leases.ts.
-      lease = 2n ** 62n + BigInt(this.events.length + events.length + 1);
-      const { leases } = this;
-      while (
-        leases.has(lease) || events.some(({ entry }) => entry?.lease === lease)
-      ) lease = BigInt.asUintN(63, lease * 0x9e3779b97f4a7c15n + 1n);
-      this.#leases.set(lease, { ttlMs, deadlineMs: this.timeMs + ttlMs, key });
+      lease = leaseOfDeadline(this.wallTimeMs + ttlMs);
     }
     const entry = {
       key,
@@ -425,7 +399,7 @@ export class Model {
   }
 
   #endLease(lease: bigint): number {
-    this.#leases.delete(lease);
+    this.leases.delete(lease);
     const keys = [...this.now.values()].filter((entry) =>
       entry.lease === lease
     );

@@ -10,6 +10,7 @@ import type {
   Request,
   StoredEntry,
 } from "../../store/command.ts";
+import { isLease } from "../../proto/formats/deadline.ts";
 import { DkvError } from "../../base/errors.ts";
 import { EMPTY_STATE, type Result, Store } from "../../store.ts";
 import {
@@ -36,7 +37,6 @@ const range: fc.Arbitrary<KeyRange> = fc.oneof(
   key.map((start) => ({ start, end: start + "\0" })),
   fc.record({ start: bound, end: fc.option(bound) }),
 );
-/** The last one can also be chosen by the store, for a key with a TTL. */
 const lease = fc.constantFrom(0n, 0n, 1n, 2n, 2n ** 62n + 3n);
 const bytes = fc.uint8Array({ maxLength: 3 });
 /** Includes numbers whose sums overflow, and invalid ones. */
@@ -148,7 +148,7 @@ const limit = fc.oneof(
   { weight: 2, arbitrary: fc.constant(new Uint8Array(0)) },
   v8Number,
 );
-const expireAtMs = fc.oneof(fc.constant(0), fc.integer({ min: 1, max: 4 }));
+const expireAtMs = fc.oneof(fc.constant(0), fc.integer({ min: 1, max: 40 }));
 const mutation: fc.Arbitrary<AtomicWriteRequest["mutations"][number]> = fc
   .oneof(
     {
@@ -182,15 +182,9 @@ const mutation: fc.Arbitrary<AtomicWriteRequest["mutations"][number]> = fc
       value: denoKvValue,
     }),
   );
-const sweep = fc.record({
-  type: fc.constant("expire" as const),
-  key: denoKvKey,
-  expireAtMs: fc.integer({ min: 1, max: 4 }),
-});
 const atomicWrite: fc.Arbitrary<AtomicWriteRequest> = fc.record({
   type: fc.constant("atomicWrite" as const),
   database: fc.constantFrom("d", "d", "d", "e"),
-  nowMs: fc.nat(5),
   checks: fc.array(
     fc.record({
       key: denoKvKey,
@@ -202,10 +196,7 @@ const atomicWrite: fc.Arbitrary<AtomicWriteRequest> = fc.record({
     }),
     { maxLength: 2 },
   ),
-  mutations: fc.oneof(
-    { weight: 4, arbitrary: fc.array(mutation, { maxLength: 4 }) },
-    fc.array(sweep, { minLength: 1, maxLength: 3 }),
-  ),
+  mutations: fc.array(mutation, { maxLength: 4 }),
 });
 /** Writes to the keys of Deno KV through another API. */
 const foreignPut = fc.record({
@@ -356,14 +347,21 @@ class Pair {
 
   #batch(requests: readonly Request[]): void {
     this.model.tick(this.#timeMs);
+    this.model.wallTimeMs = this.#timeMs;
+    if (requests.length === 0) this.model.expireKeys();
     const { now } = this.model;
     const resolved = requests.map((request) => withStamps(request, now));
-    this.#apply(resolved, resolved.map((request) => this.model.apply(request)));
+    const expected = resolved.map((request) => {
+      this.model.expireKeys();
+      return this.model.apply(request);
+    });
+    this.#apply(resolved, expected);
   }
 
   #apply(requests: readonly Request[] | null, expected: unknown[]): void {
     const batch = requests === null ? null : {
       timeMs: this.#timeMs,
+      wallTimeMs: this.#timeMs,
       commands: requests.map((request, id) => ({
         origin: 1,
         id,
@@ -421,8 +419,7 @@ class Pair {
         keys.map((entry) => entry.key).sort(),
       );
     }
-    const granted = [...model.leases.values()].filter(({ key }) => !key);
-    assertEquals(store.metrics.leases, granted.length);
+    assertEquals(store.metrics.leases, model.leases.size);
     assertEquals(store.leaseIds().length, model.leases.size);
     const deadlines = [...model.leases.values()].map((one) => one.deadlineMs);
     assertEquals(
@@ -617,7 +614,7 @@ Deno.test("store: a replica that reloads after every entry stays equal to one th
           const applied = replica.store.apply({
             index: at + 1,
             term: 1,
-            batch: { timeMs: at, commands },
+            batch: { timeMs: at, wallTimeMs: at, commands },
           });
           results[which]!.push(...applied.results.map((one) => one.result));
           if (which === 1) {
@@ -642,7 +639,9 @@ function restoreSteps({ rows, store }: Pair, id: string): RestoreStep[] {
     value: encodeVersions([rows.readVersion(position)]),
     leases: [],
   }));
-  const leases = rows.leases(null, Infinity).map((row) => ({
+  const leases = rows.leases(null, Infinity).filter(({ lease }) =>
+    isLease(lease)
+  ).map((row) => ({
     ...row,
     remainingMs: row.deadlineMs - store.state.timeMs,
   }));

@@ -56,7 +56,7 @@ export function transact(...then: Operation[]): Request {
   return { type: "transact", compares: [], then, else: [] };
 }
 
-/** Applies the next log entry, with requests of an anonymous client. `timeMs` is the log time. */
+/** Applies the next log entry, with requests of an anonymous client. `timeMs` is both the log time and the time of day. */
 export function applyEntry(
   store: Store,
   requests: readonly (Request | [WriteId, Request])[],
@@ -67,5 +67,9 @@ export function applyEntry(
     return { origin: 1, id, caller: ANONYMOUS, writeId, request };
   });
   const index = store.appliedIndex + 1;
-  return store.apply({ index, term: 1, batch: { timeMs, commands } });
+  return store.apply({
+    index,
+    term: 1,
+    batch: { timeMs, wallTimeMs: timeMs, commands },
+  });
 }

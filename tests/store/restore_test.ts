@@ -121,7 +121,7 @@ Deno.test("restore: refuses keys and databases that exist, and then creates noth
 
 Deno.test("restore: commits only with all blocks, leases and databases", () => {
   const { store } = emptyStore();
-  const leases = [{ lease: 7n, ttlMs: 9, remainingMs: 5, isPrivate: true }];
+  const leases = [{ lease: 7n, ttlMs: 9, remainingMs: 5 }];
   const commit = { ...COMMIT, blocks: 2, databases: ["x"] };
   run(store, { ...BEGIN, databases: [databaseOf("x")] });
   assertEquals(
@@ -232,7 +232,6 @@ const load = fc.record({
         lease,
         ttlMs: small,
         remainingMs: small,
-        isPrivate: fc.boolean(),
       }),
       { maxLength: 2 },
     ),

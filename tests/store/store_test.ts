@@ -627,7 +627,7 @@ Deno.test("store: the digest depends on the type and the content of every change
   const all = new TestStore();
   all.apply(...base, ...last.filter((request) => request !== null));
   all.apply([write("c", 1), put("b")]);
-  assertEquals(all.store.state.hash, 7956201231509065);
+  assertEquals(all.store.state.hash, 1309528339850723);
 });
 
 Deno.test("store: remembers the hashes after the last entries", () => {
@@ -683,16 +683,10 @@ Deno.test("store: leases expire by log time, in the order of their deadlines", (
 });
 
 Deno.test("store: at most 2000 leases expire with one log entry", () => {
-  const test = new TestStore();
+  const test = new TestStore({ leasesMax: 2300 });
   for (let i = 1; i <= 2300; i++) {
-    test.do({
-      type: "put",
-      key: `k${i}`,
-      value: new Uint8Array(0),
-      lease: 0n,
-      ttlMs: 10,
-      returnPrevious: false,
-    });
+    const lease = BigInt(i);
+    test.apply({ type: "grant", lease, ttlMs: 10 }, put(`k${i}`, "v", lease));
   }
   test.timeMs = 10;
   assertEquals(test.apply().events.length, 2000);

@@ -1,10 +1,7 @@
 import { assertStringIncludes, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import {
-  checkSizes,
-  checkTransaction,
-} from "../../store/operations/validate.ts";
+import { checkTransaction } from "../../store/operations/validate.ts";
 import type { Operation, TransactRequest } from "../../store/command.ts";
 
 const OPTIONS = { operationsMax: 128 };
@@ -32,31 +29,6 @@ Deno.test("validate: nested transactions have a limit in total", () => {
   const text = refusal(nested(30, 2));
   assertStringIncludes(text, "TOO_MANY_OPERATIONS");
   assertStringIncludes(text, `27930, at most ${LIMITS.nestedOperationsMax}`);
-});
-
-Deno.test("validate: writes that dkv 0.1.0 refuses need cluster version 2", () => {
-  const target = { type: "version", number: 0 } as const;
-  const compare = { key: "a", end: null, relation: "greater", target } as const;
-  const put = {
-    type: "put",
-    key: "a",
-    value: new Uint8Array(),
-    lease: 0n,
-    returnPrevious: false,
-  } as const;
-  for (
-    const request of [
-      { ...nested(1, 0), compares: Array(17).fill(compare) },
-      nested(20, 2),
-      { ...put, key: "k".repeat(4097) },
-      { ...put, value: new Uint8Array(1_568_000) },
-    ]
-  ) {
-    const check = (clusterVersion: number) =>
-      checkSizes(request, { bytesMax: 2e6, group: { clusterVersion } });
-    assertThrows(() => check(1), DkvError, "dkv upgrade finalize");
-    check(2);
-  }
 });
 
 Deno.test("validate: compared numbers must be exact", () => {

@@ -60,16 +60,6 @@ export class LeaseTimes {
     if (!isChange || writeId === null) return;
     const callMs = this.#calls.get(`${writeId.client}/${writeId.sequence}`);
     if (callMs === undefined) return;
-    const hasDeadlines = this.#oracle.model.wallTimeMs > 0;
-    if (
-      request.type === "put" && request.ttlMs !== undefined && !hasDeadlines
-    ) {
-      const { key, ttlMs } = request;
-      // The store has created a lease for this key alone.
-      const [lease] = [...this.#oracle.model.leases]
-        .find(([, other]) => other.key === key)!;
-      this.#leases.set(lease, { ttlMs, renewedMs: callMs });
-    }
     if (result.type !== "lease") return;
     const { lease, ttlMs } = result;
     if (request.type === "grant") {
