@@ -33,7 +33,6 @@ import {
 import {
   certificateRefusal,
   type LogFunction,
-  messageOptions,
   PEER_LIMITS,
   PEER_SERVICE,
   type PeerLimits,
@@ -130,13 +129,6 @@ export class Peers {
         [nodeId, address],
       ) => [nodeId, this.#newOutbound(nodeId, address)]),
     );
-  }
-
-  /**
-   * Options for the server that is passed to {@linkcode addTo}, so that it accepts large messages.
-   */
-  static serverOptions(limits: PeerLimits = PEER_LIMITS): grpc.ServerOptions {
-    return messageOptions(limits);
   }
 
   /** Adds the service that the other nodes connect to. */

@@ -9,7 +9,7 @@ import {
   encodeSnapshotChunk,
   type Frame,
 } from "../../cluster/peer/frame.ts";
-import { helloOf, ping, rawCall, snapshotMessage } from "../peer/test_peer.ts";
+import { helloOf, ping, rawCall, SNAPSHOT } from "../peer/test_peer.ts";
 import { connect } from "../../mod.ts";
 
 clusterTest(
@@ -82,7 +82,7 @@ clusterTest(
     const folder = cluster.path("data/certs/node2");
     const node2 = new PeerCredentials(new NodeCertificate(folder, "node2"));
     const hello = helloOf("node3", { clusterName: "test" });
-    const message = snapshotMessage();
+    const message = SNAPSHOT;
     const first = {
       Exchange: encodeFrame({ type: "hello", hello }),
       InstallSnapshot: encodeSnapshotChunk({

@@ -5,6 +5,7 @@
  * @module
  */
 
+import { randomBytes } from "node:crypto";
 import {
   assert,
   assertEquals,
@@ -16,21 +17,23 @@ import { DkvError } from "../../base/errors.ts";
 import { type Need, needs } from "../harness/needs.ts";
 import {
   assertFails,
-  cluster,
+  bind,
   connected,
   heartbeat,
   hello,
   messages,
-  random,
+  NOWHERE,
+  pair,
   rawCall,
   rounds,
   settled,
   silentServer,
   snapshotOf,
+  startedPeer,
   testPeer,
   TestSink,
+  until,
 } from "./test_peer.ts";
-import { eventually } from "../harness/cluster.ts";
 
 const NEEDS: readonly Need[] = ["net", "env"];
 
@@ -45,25 +48,22 @@ function checkClean(name: string, fn: () => Promise<void>): void {
 checkClean(
   "peers: a node that restarts is connected again, and its absence is reported",
   async () => {
-    await using nodes = await cluster(2);
-    const [n1, n2] = nodes.all;
+    await using nodes = await pair();
+    const { n1, n2 } = nodes;
     await connected(n1, n2);
     await n2.stop();
-    await eventually(
-      "n1 loses the connection",
-      () => !n1.peers.connected("n2"),
-    );
+    await until(() => !n1.peers.connected("n2"));
     assertEquals(n1.unreachable, ["n2"]);
     n1.peers.send("n2", "g", heartbeat(1));
     n1.peers.flush();
     assertEquals(n1.unreachable, ["n2", "n2"]);
-    const again = await nodes.restart("n2");
+    await using again = await startedPeer("n2", {
+      bound: await bind(n2.port),
+      addresses: { n1: n1.address },
+    });
     await connected(n1, again);
     n1.peers.send("n2", "g", heartbeat(2));
-    await eventually(
-      "n2 receives a message after its restart",
-      () => messages(again).length === 1,
-    );
+    await until(() => messages(again).length === 1);
     assertEquals(rounds(again), [2]);
   },
 );
@@ -73,25 +73,21 @@ checkClean(
   async () => {
     await using silent = await silentServer({ welcomes: false });
     await using n2 = await testPeer("n2", {
-      addresses: new Map([["n1", "127.0.0.1:9"]]),
+      addresses: { n1: NOWHERE },
     });
-    await using n1 = await testPeer("n1", {
-      addresses: new Map([["n2", silent.address]]),
+    await using n1 = await startedPeer("n1", {
+      addresses: { n2: silent.address },
       // Only the new address can end the dial.
       limits: { peerHandshakeMsMax: 60_000 },
     });
-    n1.peers.start();
-    await eventually("n1 dials the old address", () => silent.hellos() > 0);
-    n1.peers.setAddresses(new Map([["n2", `127.0.0.1:${n2.port}`]]));
-    await eventually(
-      "n1 connects to the new address",
-      () => n1.peers.connected("n2"),
-    );
+    await until(() => silent.hellos() > 0);
+    n1.peers.setAddresses(new Map([["n2", n2.address]]));
+    await until(() => n1.peers.connected("n2"));
     assert(n1.peers.has("n2"));
     n1.peers.setAddresses(new Map());
     assert(!n1.peers.has("n2") && !n1.peers.connected("n2"));
     await assertRejects(
-      () => n1.peers.sendSnapshot("n2", snapshotOf(random(10), 10)),
+      () => n1.peers.sendSnapshot("n2", snapshotOf(randomBytes(10), 10)),
       DkvError,
       "n2 is not another node",
     );
@@ -106,15 +102,18 @@ checkClean(
   async () => {
     const gate = Promise.withResolvers<void>();
     const sink = new TestSink({ write: gate.promise });
-    await using nodes = await cluster(2, {
-      extra: { away: "127.0.0.1:9" },
+    await using nodes = await pair({
+      addresses: { away: NOWHERE },
       snapshotSink: () => sink,
     });
-    const [n1, n2] = nodes.all;
+    const { n1, n2 } = nodes;
     await connected(n1, n2);
-    const sending = n1.peers.sendSnapshot("n2", snapshotOf(random(1000), 100));
+    const sending = n1.peers.sendSnapshot(
+      "n2",
+      snapshotOf(randomBytes(1000), 100),
+    );
     const failed = assertFails(sending, { code: "SHUTTING_DOWN", text: "" });
-    await eventually("the transfer starts", () => sink.writing);
+    await until(() => sink.writing);
     n1.peers.send("n2", "g", heartbeat(1));
     const startMs = performance.now();
     // The sender first, so that the receiver doesn't end the transfer.
@@ -123,11 +122,11 @@ checkClean(
     assertLess(performance.now() - startMs, 1000);
     await failed;
     gate.resolve();
-    await eventually("the sink is aborted", () => sink.end === "aborted");
+    await until(() => sink.end === "aborted");
     assert(!n1.peers.connected("n2"));
     n1.peers.send("n2", "g", heartbeat(2));
     await assertFails(
-      n1.peers.sendSnapshot("n2", snapshotOf(random(1), 1)),
+      n1.peers.sendSnapshot("n2", snapshotOf(randomBytes(1), 1)),
       { code: "SHUTTING_DOWN", text: "" },
     );
   },
@@ -136,10 +135,9 @@ checkClean(
 checkClean(
   "peers: stop right after start ends all attempts to connect",
   async () => {
-    await using n1 = await testPeer("n1", {
-      addresses: new Map([["away", "127.0.0.1:9"]]),
+    await using n1 = await startedPeer("n1", {
+      addresses: { away: NOWHERE },
     });
-    n1.peers.start();
     await n1.peers.stop();
   },
 );

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { simpleConfiguration } from "../../replicate/members.ts";
 import { Buffer } from "node:buffer";
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import type * as Grpc from "@grpc/grpc-js";
@@ -13,7 +14,6 @@ import {
   decodeReply,
   encodeFrame,
   encodeReply,
-  type Frame,
   type Hello,
   PROTOCOL_VERSION,
 } from "../../cluster/peer/frame.ts";
@@ -28,6 +28,9 @@ import type {
 } from "../../cluster/peer/peers.ts";
 import { eventually } from "../harness/cluster.ts";
 
+/** An address at which nothing listens. */
+export const NOWHERE = "127.0.0.1:9";
+
 /** Short enough for tests, long enough for a busy machine. */
 const QUICK: Partial<PeerLimits> = {
   peerPingMs: 50,
@@ -39,6 +42,7 @@ const QUICK: Partial<PeerLimits> = {
 export interface TestPeer extends AsyncDisposable {
   readonly id: string;
   readonly port: number;
+  readonly address: string;
   readonly peers: Peers;
   /** One element for each call of `onMessages`. */
   readonly received: { from: string; envelopes: readonly Envelope[] }[];
@@ -47,29 +51,25 @@ export interface TestPeer extends AsyncDisposable {
   readonly stop: () => Promise<void>;
 }
 
-export interface TestPeerOptions {
+export interface TestPeerOptions
+  extends Partial<Omit<PeersOptions, "addresses" | "identity">> {
   /** Default: a free port. */
   readonly bound?: Bound;
-  readonly addresses: ReadonlyMap<string, string>;
-  readonly identity?: Partial<PeersOptions["identity"]> | undefined;
-  readonly limits?: Partial<PeerLimits> | undefined;
-  readonly admit?: PeersOptions["admit"] | undefined;
-  readonly invites?: PeersOptions["invites"];
-  readonly mayReach?: PeersOptions["mayReach"];
-  readonly onInboundClosed?: PeersOptions["onInboundClosed"];
-  readonly snapshotSink?: PeersOptions["snapshotSink"] | undefined;
+  readonly addresses?: Readonly<Record<string, string>>;
+  readonly identity?: Partial<PeersOptions["identity"]>;
 }
 
 /** A server that listens, but has no services yet. */
 export interface Bound {
   readonly server: Grpc.Server;
   readonly port: number;
+  readonly address: string;
 }
 
 export async function bind(port = 0): Promise<Bound> {
   const grpc = await import("@grpc/grpc-js");
-  const { Peers } = await import("../../cluster/peer/peers.ts");
-  const server = new grpc.Server(Peers.serverOptions());
+  const { messageOptions } = await import("../../cluster/peer/rpc.ts");
+  const server = new grpc.Server(messageOptions());
   const bound = await new Promise<number>((resolve, reject) =>
     server.bindAsync(
       `127.0.0.1:${port}`,
@@ -77,7 +77,7 @@ export async function bind(port = 0): Promise<Bound> {
       (error, bound) => error ? reject(error) : resolve(bound),
     )
   );
-  return { server, port: bound };
+  return { server, port: bound, address: `127.0.0.1:${bound}` };
 }
 
 /** Creates a test peer. It accepts connections, and opens its own after `peers.start()`. */
@@ -86,29 +86,23 @@ export async function testPeer(
   options: TestPeerOptions,
 ): Promise<TestPeer> {
   const { Peers } = await import("../../cluster/peer/peers.ts");
-  const { server, port } = options.bound ?? await bind();
+  const { server, port, address } = options.bound ?? await bind();
   const received: TestPeer["received"] = [];
   const logs: TestPeer["logs"] = [];
   const unreachable: string[] = [];
   const peers = new Peers({
-    identity: identityOf(id, {
-      address: `127.0.0.1:${port}`,
-      ...options.identity,
-    }),
-    addresses: options.addresses,
+    admit: () => null,
+    snapshotSink: () => {
+      throw new DkvError("INTERNAL", "no snapshot is expected");
+    },
+    ...options,
+    identity: identityOf(id, { address, ...options.identity }),
+    addresses: new Map(Object.entries(options.addresses ?? {})),
     limits: { ...QUICK, ...options.limits },
     log: (level, text) => logs.push({ level, text }),
     onMessages: ({ nodeId: from }, { envelopes }) =>
       received.push({ from, envelopes }),
     onUnreachable: (nodeId) => unreachable.push(nodeId),
-    admit: options.admit ?? (() => null),
-    ...(options.invites && { invites: options.invites }),
-    ...(options.mayReach && { mayReach: options.mayReach }),
-    ...(options.onInboundClosed &&
-      { onInboundClosed: options.onInboundClosed }),
-    snapshotSink: options.snapshotSink ?? (() => {
-      throw new DkvError("INTERNAL", "no snapshot is expected");
-    }),
   });
   peers.addTo(server);
   const stop = async () => {
@@ -118,6 +112,7 @@ export async function testPeer(
   return {
     id,
     port,
+    address,
     peers,
     received,
     logs,
@@ -127,55 +122,38 @@ export async function testPeer(
   };
 }
 
-export interface ClusterOptions {
-  readonly limits?: Partial<PeerLimits>;
-  /** Addresses of further nodes, given to all peers. */
-  readonly extra?: Readonly<Record<string, string>>;
-  readonly identities?: Readonly<
-    Record<string, Partial<PeersOptions["identity"]>>
-  >;
-  readonly admit?: (self: string, hello: Hello) => string | null;
-  readonly snapshotSink?: PeersOptions["snapshotSink"];
+/** A peer that has begun to connect to the others. */
+export async function startedPeer(
+  id: string,
+  options: TestPeerOptions,
+): Promise<TestPeer> {
+  const peer = await testPeer(id, options);
+  peer.peers.start();
+  return peer;
 }
 
-/** Test peers n1, n2, … that connect to each other. */
-export async function cluster(count: number, options: ClusterOptions = {}) {
-  const bounds = await Promise.all(
-    Array.from({ length: count }, () => bind()),
-  );
-  const everyone = new Map(
-    bounds.map(({ port }, i) => [`n${i + 1}`, `127.0.0.1:${port}`]),
-  );
-  for (const entry of Object.entries(options.extra ?? {})) {
-    everyone.set(...entry);
-  }
-  const make = async (id: string, bound: Bound): Promise<TestPeer> => {
-    const { admit } = options;
-    const made = await testPeer(id, {
-      ...options,
-      bound,
-      admit: admit && ((hello) => admit(id, hello)),
-      identity: options.identities?.[id],
-      addresses: new Map([...everyone].filter(([other]) => other !== id)),
-    });
-    made.peers.start();
-    return made;
-  };
-  const all: TestPeer[] = [];
-  for (const [i, bound] of bounds.entries()) {
-    all.push(await make(`n${i + 1}`, bound));
-  }
+/** The peers n1 and n2, which connect to each other and to `addresses`. `second` overrides options for n2. */
+export async function pair(
+  options: TestPeerOptions = {},
+  second: TestPeerOptions = {},
+) {
+  const bound = await bind();
+  const n1 = await testPeer("n1", {
+    ...options,
+    addresses: { ...options.addresses, n2: bound.address },
+  });
+  const n2 = await startedPeer("n2", {
+    ...options,
+    ...second,
+    bound,
+    addresses: { ...options.addresses, n1: n1.address },
+  });
+  n1.peers.start();
   return {
-    all: all as [TestPeer, TestPeer, TestPeer],
-    /** Starts a stopped peer again, at the same address. */
-    async restart(id: string): Promise<TestPeer> {
-      const port = Number(everyone.get(id)?.split(":")[1]);
-      const again = await make(id, await bind(port));
-      all.push(again);
-      return again;
-    },
+    n1,
+    n2,
     async [Symbol.asyncDispose]() {
-      await Promise.all(all.map((node) => node.stop()));
+      await Promise.all([n1.stop(), n2.stop()]);
     },
   };
 }
@@ -232,14 +210,14 @@ export function frameOf(message: Message): Uint8Array {
 /** Accepts every connection, but acknowledges nothing. */
 export async function silentServer({ welcomes = true } = {}) {
   const { PEER_SERVICE } = await import("../../cluster/peer/rpc.ts");
-  const { server, port } = await bind();
+  const { server, address } = await bind();
   let hellos = 0;
   let messages = 0;
   server.addService({ Exchange: PEER_SERVICE.Exchange }, {
     Exchange: (call: Grpc.ServerDuplexStream<Buffer, Buffer>) => {
       call.on("error", () => {});
       call.on("data", (bytes: Buffer) => {
-        const frame: Frame = decodeFrame(bytes);
+        const frame = decodeFrame(bytes);
         if (frame.type === "messages") messages += frame.envelopes.length;
         if (frame.type !== "hello") return;
         hellos++;
@@ -253,7 +231,7 @@ export async function silentServer({ welcomes = true } = {}) {
     },
   });
   return {
-    address: `127.0.0.1:${port}`,
+    address,
     hellos: () => hellos,
     messages: () => messages,
     [Symbol.asyncDispose]() {
@@ -293,15 +271,20 @@ export async function rawCall(
   };
 }
 
+export interface Gates {
+  readonly write?: Promise<void>;
+  readonly finish?: Promise<void>;
+}
+
 /** Keeps the bytes it receives. Each method first waits for its gate. */
 export class TestSink implements SnapshotSink {
   readonly written: Uint8Array[] = [];
   writing = false;
   finishing = false;
   end: "finished" | "aborted" | null = null;
-  readonly #gates: { write?: Promise<void>; finish?: Promise<void> };
+  readonly #gates: Gates;
 
-  constructor(gates: { write?: Promise<void>; finish?: Promise<void> } = {}) {
+  constructor(gates: Gates = {}) {
     this.#gates = gates;
     gates.write?.catch(() => {});
   }
@@ -326,26 +309,17 @@ export class TestSink implements SnapshotSink {
   }
 }
 
-export function snapshotMessage(): SnapshotSource["message"] {
-  return {
-    from: "n1-member",
-    to: "n2-member",
-    term: 3,
-    type: "snapshot",
-    meta: {
-      index: 9,
-      term: 2,
-      configuration: {
-        voters: ["n1-member", "n2-member"],
-        votersOutgoing: [],
-        learners: [],
-        learnersNext: [],
-      },
-    },
-  };
-}
+const HEAD = { from: "n1-member", to: "n2-member", term: 3 };
 
-export const SNAPSHOT = snapshotMessage();
+export const SNAPSHOT: SnapshotSource["message"] = {
+  ...HEAD,
+  type: "snapshot",
+  meta: {
+    index: 9,
+    term: 2,
+    configuration: simpleConfiguration([HEAD.from, HEAD.to]),
+  },
+};
 
 export function snapshotOf(
   content: Uint8Array,
@@ -379,26 +353,14 @@ export function hangingSnapshot(bytes: number): SnapshotSource {
 }
 
 export function heartbeat(readRound: number): Message {
-  const head = { from: "n1-member", to: "n2-member", term: 1 };
-  return { ...head, type: "heartbeat", commit: 0, readRound };
+  return { ...HEAD, type: "heartbeat", commit: 0, readRound };
 }
 
 export function append(bytes: number): Message {
-  return {
-    from: "n1-member",
-    to: "n2-member",
-    term: 1,
-    type: "append",
-    previousIndex: 0,
-    previousTerm: 0,
-    entries: [{
-      index: 1,
-      term: 1,
-      type: "batch",
-      data: new Uint8Array(bytes),
-    }],
-    commit: 0,
-  };
+  const data = new Uint8Array(bytes);
+  const entries = [{ index: 1, term: 1, type: "batch", data } as const];
+  const previous = { previousIndex: 0, previousTerm: 0 };
+  return { ...HEAD, type: "append", ...previous, entries, commit: 0 };
 }
 
 export function messages(node: TestPeer): Envelope[] {
@@ -412,24 +374,17 @@ export function rounds(node: TestPeer): number[] {
   );
 }
 
-export function random(bytes: number): Uint8Array {
-  const content = new Uint8Array(bytes);
-  // `getRandomValues` fills at most 65,536 bytes.
-  for (let at = 0; at < bytes; at += 65536) {
-    crypto.getRandomValues(content.subarray(at, at + 65536));
-  }
-  return content;
+/** Waits for a condition. If it doesn't come true, the error shows its source. */
+export async function until(condition: () => boolean): Promise<void> {
+  await eventually(String(condition), condition);
 }
 
-export async function connected(...nodes: TestPeer[]): Promise<void> {
-  const ids = nodes.map(({ id }) => id);
-  await eventually(
-    `${ids.join(", ")} connected`,
-    () =>
-      nodes.every(({ id, peers }) =>
-        ids.every((other) => other === id || peers.connected(other))
-      ),
-  );
+export function connected(a: TestPeer, b: TestPeer): Promise<void> {
+  return until(() => a.peers.connected(b.id) && b.peers.connected(a.id));
+}
+
+export function hasLogged({ logs }: TestPeer, part: string): boolean {
+  return logs.some(({ text }) => text.includes(part));
 }
 
 /** Runs the event loop `count` times. */
