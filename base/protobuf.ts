@@ -1,16 +1,10 @@
 /**
- * Reads and writes the protobuf wire format. Every write passes through here several times on each
- * replica, so this module avoids allocations, whereas protobufjs creates an object for each field.
+ * Reads and writes the protobuf wire format, for the codecs in `proto/generated/`. Every write passes
+ * through here several times on each replica, so this module avoids allocations.
  *
  * ```ts ignore
- * const writer = new Writer(); // Use one writer for many messages.
- * writer.reset();
- * writer.int64(1, 42);
- * const reader = new Reader(writer.finish());
- * for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
- *   if (tag === 1 << 3) value = reader.int64();
- *   else reader.skip(tag);
- * }
+ * const bytes = encode(writeRange, { start: "a", end: "b" });
+ * const range = readRange(new Reader(bytes, "The range"));
  * ```
  *
  * A *latin1* string represents bytes, one code unit (0 to 255) for each. Keys and client ids are
@@ -43,6 +37,46 @@ const SPARE_BYTES = 1024;
 
 /** Up to this size, copying bytes one by one is faster than creating a view and copying that. */
 const SHORT_COPY_BYTES = 64;
+
+/** Far more levels than any valid message has, and far fewer than the stack can take. */
+const DEPTH_MAX = 256;
+
+/** The value of an absent bytes field. */
+export const NO_BYTES: Uint8Array = new Uint8Array(0);
+
+/** `stream`: one request and many responses. `duplex`: many of both. */
+export type MethodKind = "unary" | "stream" | "duplex";
+
+/** A method of a gRPC service, as its server needs it. */
+export interface ServerMethod<Request, Response, Kind = MethodKind> {
+  readonly path: string;
+  readonly kind: Kind;
+  readRequest(reader: Reader): Request;
+  writeResponse(writer: Writer, response: Response): void;
+}
+
+/** A method of a gRPC service, as its client needs it. */
+export interface ClientMethod<Request, Response, Kind = MethodKind> {
+  readonly path: string;
+  readonly kind: Kind;
+  writeRequest(writer: Writer, request: Request): void;
+  readResponse(reader: Reader): Response;
+}
+
+/** Limits for a message from a stranger: two bytes on the wire can become an object of a hundred bytes. */
+export interface ReaderLimits {
+  /** The fields of the message and of all nested messages. */
+  readonly fieldsMax: number;
+  /** The elements of all its lists. */
+  readonly elementsMax: number;
+  /** The elements of one list. */
+  readonly listLengthMax: number;
+  /** The levels of nested messages. */
+  readonly depthMax: number;
+}
+
+/** More than the largest message can have. Unlike Infinity, V8 stores it as a small integer. */
+const UNLIMITED = 2 ** 30 - 1;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
@@ -94,6 +128,17 @@ export class Writer {
     this.#reserve(20);
     this.#small(field << 3 | VARINT);
     this.#bigVarint(value);
+  }
+
+  /** Writes what {@linkcode Reader.wide} returns. */
+  wide(field: number, value: number | bigint): void {
+    if (typeof value === "number") this.int64(field, value);
+    else this.bigint(field, value);
+  }
+
+  /** Writes a bool field, even if it is false. */
+  boolean(field: number, value: boolean): void {
+    this.int64(field, value ? 1 : 0);
   }
 
   /** Like {@linkcode Writer.int64}, but refuses negative numbers. */
@@ -294,6 +339,18 @@ export class Writer {
   }
 }
 
+const sharedWriter = /* @__PURE__ */ new Writer();
+
+/** Encodes one message. A small message keeps a buffer of 32 KiB alive, which it shares with others. */
+export function encode<Message>(
+  write: (writer: Writer, message: Message) => void,
+  message: Message,
+): Uint8Array<ArrayBuffer> {
+  sharedWriter.reset();
+  write(sharedWriter, message);
+  return sharedWriter.finish();
+}
+
 /** How many bytes a safe integer from 0 takes as a varint. */
 export function varintBytes(value: number): number {
   if (value < 1 << 7) return 1;
@@ -313,6 +370,11 @@ export class Reader {
   #at = 0;
   /** Where the message or packed field being read ends. */
   #end: number;
+  #isStrict = false;
+  #limits: ReaderLimits | null = null;
+  #fieldsLeft = UNLIMITED;
+  #elements = 0;
+  #depthLeft = DEPTH_MAX;
 
   /** Errors have this code and begin with "`name` is malformed". */
   constructor(
@@ -326,9 +388,36 @@ export class Reader {
     this.#end = data.length;
   }
 
+  /** Makes unknown fields errors, for data that all replicas must understand alike. */
+  strict(): this {
+    this.#isStrict = true;
+    return this;
+  }
+
+  /** Makes the reader throw TOO_MANY_OPERATIONS beyond these limits, and MALFORMED beyond the depth. */
+  limit(limits: ReaderLimits): this {
+    this.#limits = limits;
+    this.#fieldsLeft = limits.fieldsMax;
+    this.#depthLeft = limits.depthMax;
+    return this;
+  }
+
+  /** Call before adding an element to a list. */
+  countElement(list: readonly unknown[]): void {
+    if (this.#limits === null) return;
+    const { listLengthMax, elementsMax } = this.#limits;
+    if (list.length >= listLengthMax) throw tooMany("a list", listLengthMax);
+    if (++this.#elements > elementsMax) {
+      throw tooMany("the lists of the request", elementsMax);
+    }
+  }
+
   /** Reads the next tag, `field << 3 | wireType`; returns 0 at the end of the message. */
   tag(): number {
     if (this.#at === this.#end) return 0;
+    if (--this.#fieldsLeft < 0) {
+      throw tooMany("the request", this.#limits?.fieldsMax ?? UNLIMITED);
+    }
     const tag = this.#length();
     if (tag < 8) throw this.malformed(`tag ${tag} before byte ${this.#at}`);
     return tag;
@@ -357,6 +446,10 @@ export class Reader {
 
   /** Begins a nested message or packed field. Pass the result to {@linkcode Reader.leave}. */
   enter(): number {
+    if (--this.#depthLeft < 0) {
+      const max = this.#limits?.depthMax ?? DEPTH_MAX;
+      throw this.malformed(`more than ${max} levels of nested messages`);
+    }
     const length = this.#length();
     const start = this.#take(length);
     const outer = this.#end;
@@ -367,6 +460,7 @@ export class Reader {
 
   /** Ends what {@linkcode Reader.enter} began, and skips the rest of it. */
   leave(outer: number): void {
+    this.#depthLeft++;
     this.#at = this.#end;
     this.#end = outer;
   }
@@ -379,8 +473,30 @@ export class Reader {
     return message;
   }
 
+  /** Reads a nested message that was left out, like an empty message. Call it at the end of the outer message. */
+  absent<Message>(read: (reader: Reader) => Message): Message {
+    return read(this);
+  }
+
   /** Reads an int64 or enum, or an element of a packed field of them. */
   int64(): number {
+    const value = this.wide();
+    if (typeof value === "number") return value;
+    throw this.malformed(`number ${value} is out of range`);
+  }
+
+  /** Like {@linkcode Reader.int64}, but throws REVISION_INVALID for a number that is out of range. */
+  revision(): number {
+    const value = this.wide();
+    if (typeof value === "number") return value;
+    throw new DkvError(
+      "REVISION_INVALID",
+      `A revision is out of range: ${value}, at most ${Number.MAX_SAFE_INTEGER}`,
+    );
+  }
+
+  /** Reads any int64: as a number if it is a safe integer, otherwise as a bigint. */
+  wide(): number | bigint {
     const start = this.#at;
     const data = this.#data;
     const end = this.#end;
@@ -392,8 +508,7 @@ export class Reader {
       value += (byte & 127) * scale;
       if (byte < 128) {
         this.#at = at;
-        if (value <= Number.MAX_SAFE_INTEGER) return value;
-        return this.#negative(start);
+        return value <= Number.MAX_SAFE_INTEGER ? value : this.#large(start);
       }
       if (at - start === 10) break;
       scale *= 128;
@@ -481,6 +596,11 @@ export class Reader {
     return latin1At(data, start, length);
   }
 
+  /** Reads the end of a range as latin1; null, for no bound, if it is empty. */
+  upperBound(): string | null {
+    return this.latin1() || null;
+  }
+
   /** Reads a string field, which must be UTF-8. */
   string(): string {
     const length = this.#length();
@@ -496,6 +616,12 @@ export class Reader {
     } catch {
       throw this.malformed(`string at byte ${start} is not UTF-8`);
     }
+  }
+
+  /** Skips a field that a newer version may have added. If one of the `known` fields gets here, its wire type is wrong. */
+  skipUnknown(tag: number, known: readonly number[]): void {
+    if (this.#isStrict || known.includes(tag >> 3)) throw this.unexpected(tag);
+    this.skip(tag);
   }
 
   /**
@@ -564,12 +690,14 @@ export class Reader {
   }
 
   /** Rereads a varint above 2^53 that started at `start`: negative, or too large. */
-  #negative(start: number): number {
+  #large(start: number): number | bigint {
     this.#at = start;
-    const value = Number(this.bigint());
-    if (!Number.isSafeInteger(value)) {
-      throw this.malformed(`number ${value} is out of range`);
-    }
-    return value;
+    const value = this.bigint();
+    return Number.isSafeInteger(Number(value)) ? Number(value) : value;
   }
+}
+
+function tooMany(place: string, max: number): DkvError {
+  const text = `Too many fields in ${place}: at most ${max}`;
+  return new DkvError("TOO_MANY_OPERATIONS", text);
 }

@@ -397,7 +397,7 @@ needs(["read"], "style: any is for the edges alone", () => {
 needs(["read"], "style: functions fit on a screen", () => {
   const wrong: string[] = [];
   for (const { path, text } of sources()) {
-    if (!path.endsWith(".ts")) continue;
+    if (!path.endsWith(".ts") || path.includes("/generated/")) continue;
     for (const [name, lines] of functionLengths(text)) {
       const key = `${path} ${name}`;
       const max = FUNCTION_LINES_MAX;

@@ -1,0 +1,30 @@
+/**
+ * Writes the types and codecs in `proto/generated/` from the `.proto` files: `deno task generate`.
+ * `scripts/generate/targets.ts` lists the modules, and docs/decisions.md says why no library writes them.
+ *
+ * A message `X` becomes the type `X` and the functions `readX(reader)` and `writeX(writer, x)`, for
+ * `base/protobuf.ts`. A service `KeyValue` becomes `KEY_VALUE_METHODS`.
+ *
+ * ```text
+ *   in the .proto file               in TypeScript                          if absent
+ *   field_name                       fieldName
+ *   integer                          number, a safe integer                 0
+ *   enum value READ_WRITE            "readWrite"                            the value 0
+ *   message                          object                                 null
+ *   `optional`                       optional, written even if 0 or empty   undefined
+ *   oneof of messages                { type: "fieldName", ...message }      null
+ *   message with only a oneof        the same, without the outer object     malformed
+ *     a member that can't be spread  { type: "fieldName", value }
+ *   any other oneof                  optional properties, at most one set   undefined
+ * ```
+ *
+ * @module
+ */
+
+import { generate } from "./generate/module.ts";
+import { TARGETS } from "./generate/targets.ts";
+
+for (const target of TARGETS) {
+  const url = new URL(`../proto/generated/${target.name}.ts`, import.meta.url);
+  Deno.writeTextFileSync(url, generate(target));
+}

@@ -1,0 +1,287 @@
+/**
+ * The functions that read and write a message or an enum, as lines of TypeScript.
+ *
+ * A reader collects the fields in local variables and creates the message with one object literal. So all
+ * messages of a type have the same hidden class in V8, whichever fields were sent.
+ *
+ * @module
+ */
+
+import protobuf from "protobufjs";
+import {
+  BYTES,
+  type Kind,
+  type Property,
+  SCALARS,
+  type Schema,
+  valuesOf,
+  VARINT,
+} from "./schema.ts";
+
+export function enumCodec(one: protobuf.Enum, schema: Schema): string[] {
+  const name = schema.nameOf(one);
+  const values = valuesOf(one);
+  return [
+    "",
+    `export function read${name}(reader: pb.Reader): ${name} {`,
+    "const number = reader.int64();",
+    ...values.map(([text, at]) => `if (number === ${at}) return "${text}";`),
+    `throw reader.malformed(\`unknown ${one.name.toLowerCase()} \${number}\`);`,
+    "}",
+    "",
+    `export function numberOf${name}(name: ${name}): number {`,
+    ...values.map(([text, at]) => `if (name === "${text}") return ${at};`),
+    `throw new RangeError(\`Unknown ${one.name.toLowerCase()}: \${name}\`);`,
+    "}",
+    "",
+  ];
+}
+
+export function messageCodec(message: protobuf.Type, schema: Schema): string[] {
+  const name = schema.nameOf(message);
+  const properties = schema.propertiesOf(message);
+  const isUnion = schema.unionOf(message) !== null;
+  const unused = properties.length === 0 ? "_" : "";
+  return [
+    `export function read${name}(reader: pb.Reader): ${name} {`,
+    ...readerBody(message, { schema, tag: "" }),
+    "}",
+    "",
+    `export function write${name}(${unused}writer: pb.Writer, ${unused}message: ${name}): void {`,
+    ...properties.flatMap((one) =>
+      writeProperty(one, {
+        schema,
+        value: isUnion ? "message" : `message.${one.name}`,
+      })
+    ),
+    "}",
+    "",
+    // Adding `type` to a message afterwards would copy the message.
+    ...properties.flatMap((one) =>
+      one instanceof protobuf.OneOf ? one.fieldsArray : []
+    ).flatMap((member) => {
+      const spread = schema.spreadOf(member);
+      return spread === null ? [] : [
+        `function read${name}_${member.name}(reader: pb.Reader) {`,
+        ...readerBody(spread, {
+          schema,
+          tag: `type: "${member.name}" as const, `,
+        }),
+        "}",
+        "",
+      ];
+    }),
+  ];
+}
+
+// ------------------------------------------------------------------ reading
+
+function readerBody(
+  message: protobuf.Type,
+  { schema, tag }: { schema: Schema; tag: string },
+): string[] {
+  const name = schema.nameOf(message);
+  const properties = schema.propertiesOf(message);
+  const union = schema.unionOf(message);
+  const known = message.fieldsArray.map(({ id }) => id).join(", ");
+  const fields = properties.map((one) => `${one.name}: ${localOf(one)}`);
+  return [
+    ...properties.map((one) =>
+      declaration(one, {
+        schema,
+        type: union ? name : `${name}["${one.name}"]`,
+      })
+    ),
+    "for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {",
+    "switch (tag) {",
+    ...message.fieldsArray.flatMap((field) => readCases(field, schema)),
+    `default: reader.skipUnknown(tag, [${known}]);`,
+    "}",
+    "}",
+    ...properties.filter((one) => one === union || schema.isRequired(one))
+      .map((one) => requirement(one, schema)),
+    union
+      ? `return ${localOf(union)};`
+      : `return { ${tag}${fields.join(", ")} };`,
+  ];
+}
+
+/** The names of fields may be keywords, such as `else`. */
+function localOf({ name }: Property): string {
+  return `$${name}`;
+}
+
+function declaration(
+  property: Property,
+  { schema, type }: { schema: Schema; type: string },
+): string {
+  const local = localOf(property);
+  if (property instanceof protobuf.Field) {
+    if (property.repeated) return `const ${local}: ${type}[number][] = [];`;
+    if (schema.isOptional(property)) return `let ${local}: ${type};`;
+    const empty = defaultOf(schema.kindOf(property));
+    if (empty !== "null") return `let ${local}: ${type} = ${empty};`;
+  }
+  return `let ${local}: ${type} | null = null;`;
+}
+
+function requirement(property: Property, schema: Schema): string {
+  const local = localOf(property);
+  if (property instanceof protobuf.OneOf) {
+    const reason = `${property.parent!.name} has no known ${property.name}`;
+    return `if (${local} === null) throw reader.malformed("${reason}");`;
+  }
+  const read = schema.nameOf(property.resolvedType!, "read");
+  return `${local} ??= reader.absent(${read});`;
+}
+
+function readCases(field: protobuf.Field, schema: Schema): string[] {
+  const kind = schema.kindOf(field);
+  const wireType = wireTypeOf(kind);
+  const onTag = (type: number, ...lines: string[]) => [
+    `case ${field.id << 3 | type}: {`,
+    ...lines,
+    "break;",
+    "}",
+  ];
+  const nested = (...lines: string[]) =>
+    onTag(
+      BYTES,
+      "const outer = reader.enter();",
+      ...lines,
+      "reader.leave(outer);",
+    );
+  const assignments = assignmentsOf(field, schema);
+  if (kind instanceof protobuf.Type) return nested(...assignments);
+  return [
+    ...onTag(wireType, ...assignments),
+    ...field.repeated && wireType !== BYTES
+      ? nested("while (reader.more) {", ...assignments, "}")
+      : [],
+  ];
+}
+
+/** Reads one value of a field into its local variable. */
+function assignmentsOf(field: protobuf.Field, schema: Schema): string[] {
+  const kind = schema.kindOf(field);
+  const value = typeof kind === "string"
+    ? `reader.${kind}()`
+    : `${schema.nameOf(kind, "read")}(reader)`;
+  const local = localOf(field);
+  if (field.repeated) {
+    return [`reader.countElement(${local});`, `${local}.push(${value});`];
+  }
+  const { partOf, name } = field;
+  const message = field.parent as protobuf.Type;
+  if (partOf !== null && schema.propertiesOf(message).includes(partOf)) {
+    const member = schema.spreadOf(field) === null
+      ? `{ type: "${name}", value: ${value} }`
+      : `${schema.nameOf(message, "read")}_${name}(reader)`;
+    return [`${localOf(partOf)} = ${member};`];
+  }
+  // The last member of a oneof counts.
+  const others = partOf?.fieldsArray.filter((one) => one !== field) ?? [];
+  return [
+    `${local} = ${value};`,
+    ...others.map((one) => `${localOf(one)} = undefined;`),
+  ];
+}
+
+// ------------------------------------------------------------------ writing
+
+/** `value` is the expression to write. */
+interface Source {
+  readonly schema: Schema;
+  readonly value: string;
+}
+
+function writeProperty(property: Property, source: Source): string[] {
+  const { schema, value } = source;
+  if (property instanceof protobuf.OneOf) return writeUnion(property, source);
+  const kind = schema.kindOf(property);
+  if (property.repeated) return writeList(property, source);
+  const isPresent = schema.isOptional(property)
+    ? `${value} !== undefined`
+    : defaultOf(kind) === SCALARS.bytes[1]
+    ? `${value}.length !== 0`
+    : `${value} !== ${defaultOf(kind)}`;
+  return [`if (${isPresent}) {`, ...writeValue(property, source), "}"];
+}
+
+function writeUnion(
+  union: protobuf.OneOf,
+  { schema, value }: Source,
+): string[] {
+  return [
+    `switch (${value}?.type) {`,
+    ...union.fieldsArray.flatMap((member) => [
+      `case "${member.name}": {`,
+      ...writeValue(member, {
+        schema,
+        value: schema.spreadOf(member) === null ? `${value}.value` : value,
+      }),
+      "break;",
+      "}",
+    ]),
+    "}",
+  ];
+}
+
+function writeList(field: protobuf.Field, { schema, value }: Source): string[] {
+  const kind = schema.kindOf(field);
+  const loop = `for (const one of ${value}) {`;
+  const isEnum = kind instanceof protobuf.Enum;
+  if (!isEnum && kind !== "int64" && kind !== "uint64") {
+    return [loop, ...writeValue(field, { schema, value: "one" }), "}"];
+  }
+  const number = isEnum ? `${schema.nameOf(kind, "numberOf")}(one)` : "one";
+  return [
+    `if (${value}.length !== 0) {`,
+    `const opened = writer.open(${field.id});`,
+    loop,
+    `writer.packedInt64(${number});`,
+    "}",
+    "writer.close(opened);",
+    "}",
+  ];
+}
+
+function writeValue(
+  field: protobuf.Field,
+  { schema, value }: Source,
+): string[] {
+  const kind = schema.kindOf(field);
+  if (typeof kind === "string") {
+    return [`writer.${SCALARS[kind][3]}(${field.id}, ${value});`];
+  }
+  if (kind instanceof protobuf.Enum) {
+    const number = `${schema.nameOf(kind, "numberOf")}(${value})`;
+    return [`writer.int64(${field.id}, ${number});`];
+  }
+  return [
+    `const opened = writer.open(${field.id}${
+      sizeHint(kind, { schema, value })
+    });`,
+    `${schema.nameOf(kind, "write")}(writer, ${value});`,
+    "writer.close(opened);",
+  ];
+}
+
+/** With about the size of a message, `Writer.close` doesn't have to move a large value. */
+function sizeHint(message: protobuf.Type, { schema, value }: Source): string {
+  const lengths = message.fieldsArray.filter((field) =>
+    !field.repeated && !schema.isOptional(field) &&
+    /^(bytes|copy|latin1)$/.test(String(schema.kindOf(field)))
+  ).map(({ name }) => `${value}.${name}.length + 2`);
+  return lengths.length === 0 ? "" : `, ${lengths.join(" + ")}`;
+}
+
+function wireTypeOf(kind: Kind): number {
+  if (typeof kind === "string") return SCALARS[kind][2];
+  return kind instanceof protobuf.Enum ? VARINT : BYTES;
+}
+
+function defaultOf(kind: Kind): string {
+  if (typeof kind === "string") return SCALARS[kind][1];
+  return kind instanceof protobuf.Enum ? `"${valuesOf(kind)[0]![0]}"` : "null";
+}

@@ -1,0 +1,77 @@
+/**
+ * The modules in `proto/generated/`, and the fields that get another type than their `.proto` file implies.
+ *
+ * @module
+ */
+
+import type { Scalar } from "./schema.ts";
+
+/** Regular expressions are matched against `Message.fieldName` and `Message.oneofName`. */
+export interface Target {
+  /** The module is `proto/generated/NAME.ts`. */
+  readonly name: string;
+  /** Files in `proto/`. If two of them have messages of the same name, the later one gets its package as a prefix. */
+  readonly files: readonly string[];
+  /** The module with the messages that these files import. */
+  readonly imports?: Target;
+  /** Which end of its services the module is for. */
+  readonly side: "server" | "client";
+  /** Other types for fields of a type of protobuf. The first rule that matches counts. */
+  readonly scalars?: readonly (readonly [type: string, RegExp, Scalar])[];
+  /** Messages and oneofs that are never null. An absent message is read like an empty message. */
+  readonly required?: RegExp;
+  /** Messages that are treated as if they were `optional`, so that code which doesn't need them can omit them. */
+  readonly optional?: RegExp;
+}
+
+/** The node keeps keys as latin1 strings, which sort like their bytes and can be keys of a `Map`. */
+const KVSTORE: Target = {
+  name: "kvstore",
+  files: ["kvstore.proto"],
+  side: "server",
+  scalars: [
+    ["bytes", /^Range\.end$/, "upperBound"],
+    ["bytes", /\.(?!(value|operand|data|step)$)/, "latin1"],
+    ["int64", /\.lease$/, "bigint"],
+    ["int64", /\.(id|watchId)$/, "wide"],
+    ["int64", /evision/, "revision"],
+  ],
+  required: /^(?!Delete|CreateWatch)\w+\.range$/,
+  optional: /\.(header|writeId)$/,
+};
+
+export const TARGETS: readonly Target[] = [
+  KVSTORE,
+  {
+    name: "kvstore_client",
+    files: ["kvstore.proto"],
+    side: "client",
+    scalars: [["int64", /\.lease$/, "bigint"]],
+    optional: /\.writeId$/,
+  },
+  {
+    name: "entry",
+    files: ["entry.proto"],
+    imports: KVSTORE,
+    side: "server",
+    scalars: [
+      ["bytes", /\.(?!(value|operand|data|min|max)$)/, "latin1"],
+      ["sint64", /./, "int64"],
+    ],
+  },
+  { name: "peer", files: ["peer.proto"], side: "server" },
+  { name: "kvconnect", files: ["kvconnect.proto"], side: "server" },
+  { name: "health", files: ["health.proto"], side: "server" },
+  {
+    name: "etcd",
+    files: ["rpc", "kv", "auth", "lock", "election"]
+      .map((name) => `etcd/${name}.proto`),
+    side: "server",
+    scalars: [
+      ["bytes", /\.(key|keys|rangeEnd)$/, "latin1"],
+      ["int64", /\.(lease|ID)$/, "bigint"],
+      ["uint64", /(ID|Id|\.leader)$/, "bigint"],
+    ],
+    optional: /\.header$/,
+  },
+];
