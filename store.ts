@@ -112,6 +112,8 @@ export interface AppliedEntry {
   readonly index: number;
   readonly term: number;
   readonly batch: CommandBatch | null;
+  /** For a configuration entry: the members that aren't leaving. */
+  readonly members?: readonly string[];
 }
 
 /** The result of one command, with the `origin` and `id` of its command. */
@@ -262,6 +264,7 @@ export class Store {
       tokenSecret: users.tokenSecret,
       catalogueEpoch: catalogue.catalogueEpoch,
       lastGroup: catalogue.lastGroup,
+      hosts: catalogue.hosts,
     };
     const restore = this.#restore.state;
     return restore === undefined ? state : Object.assign(state, { restore });
@@ -347,7 +350,7 @@ export class Store {
    * would diverge. An exception is fatal to the node, because part of the entry may have been
    * applied.
    */
-  apply({ index, term, batch }: AppliedEntry): Applied {
+  apply({ index, term, batch, members }: AppliedEntry): Applied {
     assert(
       index === this.#appliedIndex + 1,
       () => `Entry ${index} applied after entry ${this.#appliedIndex}`,
@@ -356,6 +359,7 @@ export class Store {
     this.#digest.number(term);
     const events: WatchEvent[] = [];
     this.#events = events;
+    if (members !== undefined) this.#administration.catalogue.setHosts(members);
     if (batch !== null) this.#advance(batch);
     this.#digest.number(this.#timeMs);
     if (!this.isRestoring) this.#expireLeases();

@@ -253,7 +253,8 @@ export class Balancing {
     };
   }
 
-  #groupAt({ id, database, replicas, former }: GroupPlacement): BalancerGroup {
+  #groupAt(placement: GroupPlacement): BalancerGroup {
+    const { id, database, replicas, former, incoming } = placement;
     const { catalogue } = this.#options.main.store;
     const report = this.#reports.get(id);
     const isCurrent = report !== undefined &&
@@ -263,7 +264,7 @@ export class Balancing {
     // A new replica gets the data first. It may be on a node that has died since. If the group has no
     // leader now, the last one knew best.
     const voters = [...replicas, ...former].filter(({ id }) =>
-      report === undefined || report.voters.includes(id)
+      report?.voters.includes(id) ?? id !== incoming
     );
     return {
       id,

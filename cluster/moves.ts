@@ -10,6 +10,7 @@ import { membersOf } from "../replicate/members.ts";
 import type { ConfigurationChange, Term } from "../replicate/message.ts";
 import { placementChange } from "./placement/placement.ts";
 import { TRUSTED } from "../store/caller.ts";
+import { isMoving } from "../store/catalogue.ts";
 import type { CatalogueChange } from "../store/catalogue_change.ts";
 
 /** How often a leader continues a move. Reads on a replica that has left wait until the move ends. */
@@ -46,11 +47,13 @@ export class Moves {
     );
     if (change !== null) return this.#configure(group, change);
     group.leadership.prefer(placement.replicas[0]!.id);
-    if (placement.former.length === 0) return;
+    if (!isMoving(placement)) return;
     group.quiescence.disturb(); // Until the report has been accepted.
     const members = membersOf(group.configuration);
     const isThere = members.length === placement.replicas.length &&
-      placement.replicas.every(({ id }) => members.includes(id));
+      placement.replicas.every(({ id }) =>
+        group.configuration.voters.includes(id)
+      );
     if (!isThere) return;
     const { epoch } = this.#main.store.catalogue;
     const { term } = group.core;

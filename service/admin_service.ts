@@ -6,7 +6,7 @@
  */
 
 import { afterChange } from "../base/outcome.ts";
-import { DkvError } from "../base/errors.ts";
+import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import {
@@ -475,10 +475,11 @@ export class AdminService {
       if (step.type !== "load") {
         await this.#admission.checkNow(request, options);
       }
-      const placed = step.type === "begin"
-        ? { ...step, databases: this.#placeRestored(step.databases) }
-        : step;
-      await this.#write({ ...request, step: placed }, options);
+      if (step.type !== "begin") return await this.#write(request, options);
+      await this.#writePlanned(() => {
+        const databases = this.#placeRestored(step.databases);
+        return { ...request, step: { ...step, databases } };
+      }, options);
     };
     if (step.type === "load") return await run();
     await this.#audit.run(`restore a backup (${step.type})`, options, run);
@@ -579,8 +580,27 @@ export class AdminService {
     const access = { type: "administer", action: "change databases" } as const;
     await this.#audit.run(action, options, async () => {
       await this.#admission.checkNow(access, options);
-      await this.#write({ type: "changeCatalogue", change: plan() }, options);
+      await this.#writePlanned(
+        () => ({ type: "changeCatalogue", change: plan() }),
+        options,
+      );
     });
+  }
+
+  /** The catalogue refuses a host whose removal has overtaken the request. Then this plans with the remaining hosts. */
+  async #writePlanned(
+    plan: () => Request,
+    options: CallOptions,
+  ): Promise<void> {
+    const { configuration } = this.#group;
+    try {
+      await this.#write(plan(), options);
+    } catch (error) {
+      const isOutdated = hasCode(error, "MEMBERSHIP_REFUSED") &&
+        this.#group.configuration !== configuration;
+      if (!isOutdated) throw error;
+      await this.#writePlanned(plan, options);
+    }
   }
 
   #place(groups: number, replicas: number): HostId[][] {

@@ -15,6 +15,12 @@
  * the epoch in which it was placed there. So a replica that has lost its disk, or was removed and
  * deleted, never returns under the same id, and can't vote twice.
  *
+ * Two rules let every node count a group's majority from the catalogue (`cluster/placement/redundancy.ts`):
+ *
+ * - Only members of `default` get replicas. The log orders each placement before or after the removal of
+ *   a host, so either the removal or the placement is refused.
+ * - A group changes one replica at a time. Until that move is complete, only its target can change.
+ *
  * @module
  */
 
@@ -53,6 +59,8 @@ export interface GroupPlacement {
    * reports that they aren't members.
    */
   readonly former: readonly PlacedReplica[];
+  /** The id of the replica that a move has added, until the group's leader reports that it votes; otherwise empty. */
+  readonly incoming: string;
   /** The epoch of the last change of this placement. */
   readonly epoch: number;
 }
@@ -103,6 +111,8 @@ export interface CatalogueState {
   readonly catalogueEpoch: number;
   /** The number in the newest group id; 0 if there was never a group. */
   readonly lastGroup: number;
+  /** The members of `default` that aren't leaving; null until the members first change. */
+  readonly hosts: readonly HostId[] | null;
 }
 
 /** Read access to the catalogue. The objects are replaced when they change, never modified. */
@@ -140,6 +150,8 @@ const DIGEST_KIND = {
   drainingNode: 11,
   alarm: 20,
 } as const;
+/** The part of a placement that says that the group isn't moving. */
+const SETTLED = { former: [], incoming: "" } as const;
 const EMPTY = new Uint8Array(0);
 /** etcd's clients raise one per member. */
 const ALARMS_MAX = 1000;
@@ -160,6 +172,7 @@ export class Catalogue implements CatalogueReader {
   readonly #alarms = new Set<string>();
   #epoch: number;
   #lastGroup: number;
+  #hosts: readonly HostId[] | null;
 
   constructor(
     rows: CatalogueRows,
@@ -174,6 +187,7 @@ export class Catalogue implements CatalogueReader {
     this.#digest = options.digest;
     this.#epoch = options.state.catalogueEpoch;
     this.#lastGroup = options.state.lastGroup;
+    this.#hosts = options.state.hosts;
     this.#databases.set(DEFAULT, {
       name: DEFAULT,
       groups: [DEFAULT],
@@ -205,7 +219,11 @@ export class Catalogue implements CatalogueReader {
   }
 
   get state(): CatalogueState {
-    return { catalogueEpoch: this.#epoch, lastGroup: this.#lastGroup };
+    return {
+      catalogueEpoch: this.#epoch,
+      lastGroup: this.#lastGroup,
+      hosts: this.#hosts,
+    };
   }
 
   database(name: string): Database | null {
@@ -245,6 +263,11 @@ export class Catalogue implements CatalogueReader {
 
   alarms(): string[] {
     return [...this.#alarms].sort();
+  }
+
+  /** Call for each configuration in the log, with the members that aren't leaving. */
+  setHosts(hosts: readonly HostId[]): void {
+    this.#hosts = hosts;
   }
 
   /** Makes a change, or returns an error. The epoch increases if the change has an effect. */
@@ -311,7 +334,8 @@ export class Catalogue implements CatalogueReader {
         `Database ${name} can't have ${replicas} replicas, only 1 to ${replicasMax}`,
       );
     }
-    const error = checkQuota(quota) ?? this.#checkHosts(hosts);
+    const error = checkQuota(quota) ?? this.#checkHosts(hosts) ??
+      this.#checkMembers(hosts.flat());
     if (error !== null) return error;
     if (this.#databases.size >= databasesMax) {
       return errorResult(
@@ -335,8 +359,14 @@ export class Catalogue implements CatalogueReader {
     const id = `g${++this.#lastGroup}`;
     const epoch = this.#epoch + 1;
     const founders = hosts.map((host) => newReplica(host, epoch));
-    const replicas = founders;
-    this.#putGroup({ id, database, founders, replicas, former: [], epoch });
+    this.#putGroup({
+      id,
+      database,
+      founders,
+      replicas: founders,
+      epoch,
+      ...SETTLED,
+    });
     return id;
   }
 
@@ -384,6 +414,11 @@ export class Catalogue implements CatalogueReader {
     const isSame = replicas.length === group.replicas.length &&
       replicas.every((one, at) => one === group.replicas[at]);
     if (isSame) return DONE;
+    const added = replicas.filter((one) => !group.replicas.includes(one));
+    const dropped = group.replicas.filter((one) => !replicas.includes(one));
+    const refusal = checkMove(group, { added, dropped }) ??
+      this.#checkMembers(added.map(({ host }) => host));
+    if (refusal !== null) return refusal;
     const former = known.filter((one) => !replicas.includes(one));
     const formerMax = 2 * this.#limits.replicasMax;
     if (former.length > formerMax) {
@@ -391,7 +426,8 @@ export class Catalogue implements CatalogueReader {
         `Group ${group.id} still has ${former.length} former replicas, at most ${formerMax}`,
       );
     }
-    this.#putGroup({ ...group, replicas, former, epoch });
+    const incoming = added[0]?.id ?? "";
+    this.#putGroup({ ...group, replicas, former, incoming, epoch });
     return this.#changed();
   }
 
@@ -404,8 +440,8 @@ export class Catalogue implements CatalogueReader {
     if (!isComplete) {
       return refused(`Group ${group.id} does not have the wanted replicas yet`);
     }
-    if (group.former.length === 0) return DONE;
-    this.#putGroup({ ...group, former: [], epoch: this.#epoch + 1 });
+    if (!isMoving(group)) return DONE;
+    this.#putGroup({ ...group, ...SETTLED, epoch: this.#epoch + 1 });
     return this.#changed();
   }
 
@@ -482,6 +518,14 @@ export class Catalogue implements CatalogueReader {
     return null;
   }
 
+  #checkMembers(hosts: readonly HostId[]): ErrorResult | null {
+    const gone = hosts.find((host) => this.#hosts?.includes(host) === false);
+    if (gone === undefined) return null;
+    return refused(
+      `Host ${gone} can't get a replica: it is leaving the cluster, or is not a member`,
+    );
+  }
+
   #changed(): Result {
     this.#epoch++;
     return DONE;
@@ -535,6 +579,37 @@ export class Catalogue implements CatalogueReader {
     this.#digest.text(name);
     this.#digest.number(0);
   }
+}
+
+/** True until the group's leader reports that the wanted replicas vote, and are the only members. */
+export function isMoving({ former, incoming }: GroupPlacement): boolean {
+  return former.length > 0 || incoming !== "";
+}
+
+/** Refuses the changes of a group's replicas that the balancer never makes. */
+function checkMove(
+  group: GroupPlacement,
+  { added, dropped }: Record<"added" | "dropped", readonly PlacedReplica[]>,
+): ErrorResult | null {
+  const { id, former, incoming } = group;
+  if (added.length > 1 || dropped.length > 1) {
+    return refused(
+      `Group ${id} can't gain ${added.length} replicas and lose ${dropped.length} at once, at most 1 each`,
+    );
+  }
+  if (!isMoving(group)) return null;
+  if (dropped[0]?.id !== incoming) {
+    return refused(
+      `Group ${id} is still moving: only the target of that move can change`,
+    );
+  }
+  // With a former replica, the addition would look like a move, and the group like it had one more voter.
+  if (former.length === 0 && added.length > 0) {
+    return refused(
+      `Group ${id} must drop its new replica before it gets another one`,
+    );
+  }
+  return null;
 }
 
 function newReplica(host: HostId, epoch: number): PlacedReplica {

@@ -52,7 +52,7 @@ export type CatalogueChange =
     /** The leader of a group reports that a move is complete. */
     readonly type: "settleGroup";
     readonly group: string;
-    /** All members of the group, in its committed configuration. */
+    /** All members of the group, in its committed configuration. All of them vote. */
     readonly members: readonly string[];
     /** The epoch of the catalogue that the leader compared them with. */
     readonly epoch: number;

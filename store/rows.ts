@@ -137,4 +137,5 @@ export const EMPTY_STATE: StoreState = {
   tokenSecret: "",
   catalogueEpoch: 0,
   lastGroup: 0,
+  hosts: null,
 };

@@ -19,7 +19,7 @@ import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Configuration } from "../../replicate/message.ts";
 import { EMPTY_STATE, Store, type StoreState } from "../../store.ts";
 import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
-import { decodeCommandBatch } from "../../store/command.ts";
+import { toAppliedEntry } from "../disk/applied_entry.ts";
 
 /** Users, roles and the catalogue. */
 export interface Settings {
@@ -236,10 +236,7 @@ export class ReplicaCopy implements Disposable {
       if (entry.type === "configuration") {
         storage.saveConfiguration(entry.configuration, index);
       }
-      const batch = entry.type === "batch"
-        ? decodeCommandBatch(entry.data)
-        : null;
-      store.apply({ index, term: entry.term, batch });
+      store.apply(toAppliedEntry(entry));
       // `storage.commit` would release segments of the journal.
       if (rows.isCommitOverdue) rows.commit();
     }

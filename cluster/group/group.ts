@@ -23,7 +23,6 @@ import type { Step } from "../../base/scheduler.ts";
 import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import {
-  decodeCommandBatch,
   encodeCommandBatch,
   type Key,
   type KeyRange,
@@ -39,6 +38,7 @@ import {
   ForwardedProposals,
   refusalError,
 } from "./forwarded_proposals.ts";
+import { placesReplicas, toAppliedEntry } from "../disk/applied_entry.ts";
 import { FullDisks } from "./full_disks.ts";
 import { CompactionPolicy, RowRemoval } from "./compaction.ts";
 import { EndedSessions } from "./ended_sessions.ts";
@@ -589,9 +589,27 @@ export class Group {
     ) return false;
     const refusal = this.#appliedTerm < term
       ? { reason: "the new leader is still applying its log", isBusy: true }
-      : this.#out.refusalToRemove?.(remove) ?? null;
+      : this.#out.refusalToRemove?.(remove) ?? this.#pendingPlacement();
     if (refusal !== null) refused(refusal);
     return refusal !== null;
+  }
+
+  /** A removal follows every entry in the log, so the catalogue that permits it must include them all. */
+  #pendingPlacement(): ChangeRefusal | null {
+    const { lastIndex } = this.#core;
+    for (
+      let index = this.#store.appliedIndex + 1;
+      index <= lastIndex;
+      index++
+    ) {
+      if (this.#disk.entries(index, index + 1, Infinity).some(placesReplicas)) {
+        return {
+          reason: "a change of the databases is in progress",
+          isBusy: true,
+        };
+      }
+    }
+    return null;
   }
 
   /** Logs a new result of the state check, and ends the requests that would get wrong data. */
@@ -924,11 +942,8 @@ export class Group {
     if (entry.type === "configuration") {
       this.#disk.saveConfiguration(entry.configuration, index);
     }
-    const batch = entry.type === "batch"
-      ? decodeCommandBatch(entry.data)
-      : null;
     const { revision } = this.#store.users;
-    const applied = this.#store.apply({ index, term, batch });
+    const applied = this.#store.apply(toAppliedEntry(entry));
     this.#disk.rows.endEntry(this.#store.state);
     if (this.#store.users.revision !== revision) {
       this.watchers.checkPermissions();

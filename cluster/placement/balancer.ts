@@ -316,9 +316,11 @@ function repairReplicas(
     if (!isSurplus && cluster.copyBytes >= limits.repairBytesMax) break;
     const to = isSurplus ? null : chooseTarget(cluster, need, isReady);
     if (to !== null && !isReady(to)) continue;
+    // The catalogue lets a group drop a failed additional replica, but not replace it in one step.
+    const isGrowing = planned.isMoving && !group.hasFormer;
     const hosts = to === null && !isSurplus
       ? withoutTarget(cluster, need)
-      : cluster.replace(planned, { from, to });
+      : cluster.replace(planned, { from, to: isGrowing ? null : to });
     if (hosts !== null) repairs.push({ group: group.id, hosts, reason });
   }
   return repairs;
@@ -338,8 +340,10 @@ function withoutTarget(
     ? !cluster.nodes.get(from)?.isUp
     : cluster.isRemoved(from);
   if (!isHopeless) return null;
-  // The source of the move is the last voter that is leaving. Damaged replicas that left later come before it.
-  const leaving = voters.filter((host) => !hosts.includes(host));
+  // The replica returns to the source of the move, unless that host has left the cluster.
+  const leaving = voters.filter((host) =>
+    !hosts.includes(host) && cluster.nodes.has(host)
+  );
   return [
     ...cluster.replace(planned, { from, to: null }),
     ...leaving.slice(-1),

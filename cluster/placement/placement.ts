@@ -161,14 +161,12 @@ export function placementChange(
   // Held: otherwise, the leader would promote them before it can remove the old ones.
   if (missing.length > 0) return { addLearners: missing, hold: missing };
   const followers = leader.progress();
-  const learners = wanted.filter((id) => configuration.learners.includes(id));
-  const promote = learners.filter((id) =>
-    (followers.get(id)?.match ?? 0) >=
-      Math.max(1, lastIndex - PROMOTION_LAG_MAX)
-  );
+  const promote = wanted.filter((id) => configuration.learners.includes(id));
+  const matchMin = Math.max(1, lastIndex - PROMOTION_LAG_MAX);
+  if (promote.some((id) => (followers.get(id)?.match ?? 0) < matchMin)) {
+    return null;
+  }
   const remove = members.filter((id) => !wanted.includes(id));
-  // If the change removes members, the leader waits for all learners. Otherwise, it promotes each when it is ready.
-  if (promote.length < learners.length && remove.length > 0) return null;
   if (promote.length + remove.length === 0) return null;
   return { promote, remove };
 }

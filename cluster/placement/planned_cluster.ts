@@ -252,7 +252,7 @@ export interface BalancerGroup {
   /** The hosts of the voters that the group has now. They differ from `hosts` during a move. */
   readonly voters: readonly HostId[];
   /** True while the catalogue lists former replicas, which the group's leader may not have removed yet. */
-  readonly hasFormer?: boolean;
+  readonly hasFormer: boolean;
   /** How many replicas the group should have: 3 or 5. */
   readonly replicasWanted: number;
   /** The leader's host, or null while there is none. */

@@ -72,6 +72,7 @@ export class ModelCluster {
   ): ModelGroup {
     const added = {
       voters: group.hosts,
+      hasFormer: false,
       replicasWanted: 3,
       leader: group.hosts[0] ?? null,
       leaderLoad: 0,
@@ -160,6 +161,7 @@ export class ModelCluster {
       if (copy.restMs > 0) continue;
       this.#copies.delete(id);
       group.voters = group.hosts;
+      group.hasFormer = false;
       if (!group.hosts.includes(group.leader)) group.leader = copy.host;
     }
   }
@@ -183,11 +185,16 @@ export class ModelCluster {
     if (group.voters !== group.hosts) {
       const joining = this.#copies.get(group.id)!.host;
       assert(!hosts.includes(joining), "a move is changed without a reason");
+      assert(
+        group.hasFormer || added.length === 0,
+        "an addition is redirected",
+      );
     }
     this.totals.places++;
     this.#copies.delete(group.id);
-    group.hosts = hosts;
     const [host] = added;
+    group.hosts = hosts;
+    group.hasFormer = host !== undefined && removed.length > 0;
     if (host === undefined) {
       group.voters = hosts;
       if (!hosts.includes(group.leader ?? "")) group.leader = hosts[0] ?? null;

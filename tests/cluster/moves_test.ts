@@ -12,7 +12,7 @@ function placement(id: string): GroupPlacement {
   const replicas = [{ id: "node1/1", host: HOST }];
   return {
     ...{ id, database: "d", founders: replicas, replicas },
-    ...{ former: [], epoch: 1 },
+    ...{ former: [], incoming: "", epoch: 1 },
   };
 }
 

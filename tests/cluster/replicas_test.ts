@@ -1,7 +1,10 @@
 /** Several faults of one group at once, on simulated nodes. Random runs always leave a group its majority. */
 
 import { assert, assertEquals } from "@std/assert";
-import { UNLIMITED } from "../../store/catalogue_change.ts";
+import {
+  type CatalogueChange,
+  UNLIMITED,
+} from "../../store/catalogue_change.ts";
 import { Cluster } from "../sim/cluster.ts";
 import { withOtherHash } from "../sim/disk.ts";
 import type { Machine } from "../sim/machine.ts";
@@ -25,11 +28,18 @@ function quietCluster(nodes: number): Cluster {
     hostNames: nodes,
     clockRates: Array(nodes).fill(1000),
     denoKvClients: 0,
+    hasAdministrator: false,
+    network: { ...planOf(1, changes).network, delayMsMin: 30, delayMsMax: 30 },
     noticeMs: 0,
     segmentBytes: 2048,
     settings: { catchUpEntries: 10 },
     balancer: {},
   });
+}
+
+function creation(name: string, hosts: string[]): CatalogueChange {
+  const layout = { isSharded: false, replicas: hosts.length, hosts: [hosts] };
+  return { type: "createDatabase", name, ...layout, quota: UNLIMITED };
 }
 
 /** A running cluster whose first nodes have the replicas of the group g1. */
@@ -48,14 +58,8 @@ function clusterOf(nodes: number, replicas = nodes) {
   };
   for (const machine of machines) machine.start();
   until(() => machines.every(({ isReady }) => isReady));
-  operator.change({
-    type: "createDatabase",
-    name: "orders",
-    isSharded: false,
-    replicas,
-    hosts: [machines.slice(0, replicas).map(({ name }) => name)],
-    quota: UNLIMITED,
-  });
+  const hosts = machines.slice(0, replicas).map(({ name }) => name);
+  operator.change(creation("orders", hosts));
   run(3000);
   const group = cluster.groups.get("g1")!;
   /** Stops a node and takes its file of g1 away. */
@@ -91,7 +95,7 @@ function clusterOf(nodes: number, replicas = nodes) {
   };
   const placement = () => cluster.catalogue!.group("g1")!;
   return {
-    ...{ cluster, group, a, b, c, d, e, f },
+    ...{ cluster, machines, group, a, b, c, d, e, f },
     ...{ run, until, takeFile, remove, place, placement },
   };
 }
@@ -159,12 +163,29 @@ Deno.test("replicas: a move that has failed twice goes to a third node", () => {
   until(() => f.host!.replicas.votesIn("g1"));
 });
 
-Deno.test("replicas: an additional replica votes although another one is on a node that is down", () => {
-  const { a, b, c, d, e, until, place } = clusterOf(5, 3);
-  e.crash("it dies", NEVER_MS);
-  place(a, b, c, d, e);
-  until(() => d.host!.replicas.votesIn("g1"));
-});
+for (const first of ["creation", "removal"]) {
+  Deno.test(`replicas: a new database never has its only replica on a removed node (${first} first)`, () => {
+    const { cluster, machines, run } = clusterOf(4, 3);
+    const { main, operator } = cluster;
+    const { name } = machines.findLast((one) => one !== main.leader!.machine)!;
+    const steps = [
+      () => operator.change(creation("events", [name])),
+      () => main.leader!.group!.configure({ remove: [name] }),
+    ];
+    for (const step of first === "creation" ? steps : steps.toReversed()) {
+      step();
+      // The entry is in the leader's log, but not committed.
+      const { core } = main.leader!.group!;
+      const { lastIndex } = core;
+      for (let ms = 0; ms < 20 && core.lastIndex === lastIndex; ms++) run(1);
+    }
+    run(3000);
+    assertEquals(
+      [cluster.catalogue!.database("events") !== null, main.has(name)],
+      [first === "creation", first === "creation"],
+    );
+  });
+}
 
 Deno.test("replicas: wrong data in one database doesn't keep a starting node from serving the others", () => {
   const { group, a, until, takeFile } = clusterOf(3);

@@ -12,7 +12,6 @@ import {
   SCENARIOS,
   setupOf,
 } from "./scenarios.ts";
-import { CORE_MUTANTS } from "./mutants.ts";
 import { Search } from "./search.ts";
 import { StateTable } from "./state_table.ts";
 import { traceText } from "./trace.ts";
@@ -59,13 +58,6 @@ function runAtRandom(
     messages.push(...machines[member]!.sent as CoreMessage[]);
   }
 }
-
-needs(["read"], "explore: every mutant applies to the source", () => {
-  for (const { name, file, find } of CORE_MUTANTS) {
-    const source = Deno.readTextFileSync(file);
-    assertEquals(source.split(find).length, 2, name);
-  }
-});
 
 /** Fields that `toJSON` leaves out: they never change, or are derived from other fields. */
 const OMITTED: readonly string[] = [

@@ -250,7 +250,7 @@ Deno.test("balancer: a transfer that fails is not tried again at once", () => {
   const hosts = nodes.map(({ host }) => host);
   const groups = ["g1", "g2"].map((id) => ({
     ...{ id, hosts, voters: hosts, replicasWanted: 3, leader: "node1" },
-    ...{ leaderLoad: 0.5, followerLoad: 0, bytes: 0 },
+    ...{ leaderLoad: 0.5, followerLoad: 0, bytes: 0, hasFormer: false },
   }));
   const balancer = new Balancer({ unevenMs: 10_000, restMs: 60_000 });
   const timesMs = new Map<string, number[]>([["g1", []], ["g2", []]]);

@@ -15,7 +15,7 @@ function clusterOf(hosts: string, members = "a b c d e f") {
     {
       limits: LIMITS,
       digest: new Digest(0),
-      state: { catalogueEpoch: 0, lastGroup: 0 },
+      state: { catalogueEpoch: 0, lastGroup: 0, hosts: null },
     },
   );
   const placed = hosts.split(" ");

@@ -60,3 +60,27 @@ Deno.test("admin_service: only members can be drained", async () => {
   await admin.drain("n9", false, CALL);
   assertEquals(group.store.catalogue.drainingNodes(), ["n1"]);
 });
+
+Deno.test("admin_service: a database is placed again if a removal overtakes its creation", async () => {
+  const location = { zone: null, downSinceMs: null };
+  const { admin, group } = startSingle({
+    state() {
+      const [host = "n1"] = group.configuration.learners;
+      if (host === "n2") group.configure({ remove: [host] });
+      const node = {
+        host,
+        machine: host,
+        isDraining: false,
+        isDiskFull: false,
+      };
+      return { timeMs: 0, nodes: [{ ...node, ...location }], groups: [] };
+    },
+  });
+  await admin.members({ ...CALL, serializable: false });
+  group.configure({ addLearners: ["n2"] });
+  await admin.members({ ...CALL, serializable: false });
+  assertEquals(group.configuration.learners, ["n2"]);
+  const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+  await admin.createDatabase("d", { shards: null, replicas: 1, quota }, CALL);
+  assertEquals(group.store.catalogue.group("g1")?.replicas[0]?.host, "n1");
+});

@@ -47,6 +47,7 @@ function duringMove(
   const placement: Partial<GroupPlacement> = {
     replicas: ["d/9", "b/4", "c/2"].map(replica),
     former: [replica("a/2")],
+    incoming: "",
     epoch: 9,
   };
   const orders: Partial<Database> = { groups: ["g1"], isSharded: false };

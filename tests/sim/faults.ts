@@ -167,12 +167,16 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     const change = main.leader && changeOfMembers(target);
     if (!change) return null;
     main.leader!.whenAvailable((group) => {
-      // An operator doesn't remove members while a disk is lost. And after healing, the machines that
-      // stay dead are already chosen, so a late change could leave no majority.
-      const isWhole = membersOf(main.configuration).every((one) =>
-        main.isIntact(one)
-      );
-      if (isWhole && !cluster.isHealed) group.configure(change);
+      // After healing, the machines that stay dead are already chosen, so a late change could leave no majority.
+      if (cluster.isHealed) return;
+      // The leader can't know of a disk that was lost a moment ago.
+      const { promote = [], demote = [], remove = [] } = change;
+      const voters = [...group.core.configuration.voters, ...promote]
+        .filter((one) => ![...demote, ...remove].includes(one));
+      const isSafe = 2 * voters.filter((one) => !main.isIntact(one)).length <
+          voters.length &&
+        cluster.liveGroups.every((one) => one.mayRemove(remove));
+      if (isSafe) group.configure(change);
     });
     return JSON.stringify(change);
   },
@@ -180,14 +184,14 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     const to = random.chance(500) ? null : random.pick(group.replicas).member;
     group.on(machine).whenAvailable((own) => own.transferLeadership(to));
   },
-  move({ cluster: { catalogue, operator }, group: { id: group, damaged } }) {
-    const placement = catalogue?.group(group);
-    // A random move could replace an intact replica with a damaged one, which the balancer never does.
-    if (!placement || placement.former.some(({ id }) => damaged.has(id))) {
-      return null;
-    }
-    const count = placement.replicas.length;
-    const hosts = operator.hosts(count);
+  move({ cluster: { catalogue, operator }, group: { id: group }, random }) {
+    const before = catalogue?.group(group)?.replicas.map(({ host }) => host);
+    if (before === undefined) return null;
+    // Most moves replace one replica, as the balancer does. The catalogue must refuse the others.
+    const count = before.length;
+    const staying = random.sample(before, random.chance(800) ? count - 1 : 0);
+    const hosts = [...new Set([...staying, ...operator.hosts(count)])]
+      .slice(0, count);
     if (hosts.length < count) return null;
     const { epoch } = catalogue!;
     return operator.change({ type: "placeGroup", group, hosts, epoch });
@@ -225,9 +229,7 @@ function closeFile({ cluster, machine, group }: Target) {
       cluster.plan.databases.every(({ replicas }) => replicas > 1)
     : group.mayLose([machine]);
   const { isUp, member } = group.on(machine);
-  if (!isSafe || !isUp || !group.has(member) || !group.isIntact(member)) {
-    return null;
-  }
+  if (!isSafe || !isUp || !group.isIntact(member)) return null;
   machine.crash(`the file of ${group.id} changes`);
   machine.backup = null;
   return machine.directory.files.get(group.id)!;
@@ -235,9 +237,7 @@ function closeFile({ cluster, machine, group }: Target) {
 
 function damage(target: Target): string | null {
   const { cluster, machine, machine: { directory }, group, random } = target;
-  // A damaged replica can't leave its group while the fault `move` replaces several replicas at once.
-  const { former = [] } = cluster.catalogue?.group(group.id) ?? {};
-  const file = former.length > 1 ? null : closeFile(target);
+  const file = closeFile(target);
   if (file === null) return null;
   group.damaged.add(group.on(machine).member);
   if (group === cluster.main) directory.isDamaged = true;
@@ -295,11 +295,8 @@ function changeOfMembers(
     };
   }
   if (voters.length > 2 && random.chance(400)) return { demote: [member] };
-  const isSpare = voters.length > 1 && cluster.canRejoin(machine) &&
-    cluster.liveGroups.every((one) =>
-      one === cluster.main || one.mayLose([machine])
-    );
-  return isSpare ? { remove: [member] } : null;
+  const mayRemove = voters.length > 1 && cluster.canRejoin(machine);
+  return mayRemove ? { remove: [member] } : null;
 }
 
 function both(a: readonly string[], b: readonly string[]): Route[] {

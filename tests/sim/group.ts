@@ -7,8 +7,8 @@
 import { isInvited } from "../../cluster/peer/identity.ts";
 import type { Replica } from "../../replicate.ts";
 import {
+  futureMembersOf,
   hasQuorum,
-  isJoint,
   membersOf,
   simpleConfiguration,
 } from "../../replicate/members.ts";
@@ -17,7 +17,7 @@ import type {
   MemberId,
   Message,
 } from "../../replicate/message.ts";
-import { DEFAULT, type GroupId } from "../../store/catalogue.ts";
+import type { GroupId } from "../../store/catalogue.ts";
 import { checkBounds } from "./checks/bounds.ts";
 import { Durability } from "./checks/durability.ts";
 import { Elections } from "./checks/elections.ts";
@@ -146,11 +146,6 @@ export class SimGroup {
       !this.cluster.main.states.differs(host);
   }
 
-  /** True while a change of the members is incomplete. */
-  get isChanging(): boolean {
-    return isJoint(this.configuration) || this.#proposed.length > 0;
-  }
-
   /** The configurations that are in some log, but not committed. */
   get #proposed(): Configuration[] {
     return this.replicas.filter(({ member }) => this.has(member))
@@ -161,30 +156,49 @@ export class SimGroup {
       );
   }
 
+  /** Every configuration that is in effect, or may still take effect. */
+  get #configurations(): Configuration[] {
+    return [this.configuration, ...this.#proposed];
+  }
+
   /** True if a majority is intact, in every configuration that may be in effect. */
   get hasMajority(): boolean {
-    return [this.configuration, ...this.#proposed].every((one) =>
+    return this.#configurations.every((one) =>
       hasQuorum(one, (member) => this.isIntact(member))
     );
   }
 
   /** True if the group is certain to keep a majority without the data of these machines. */
   mayLose(machines: readonly Machine[]): boolean {
-    const { configuration } = this;
-    const placed = this.cluster.catalogue?.group(this.id)?.replicas.map((
-      { id },
-    ) => id);
+    const configurations = this.#configurations;
+    const placed = this.cluster.catalogue?.group(this.id)?.replicas
+      .map(({ id }) => id) ?? [];
     // A learner may be promoted before its loss is noticed.
-    const lost = [...new Set([...membersOf(configuration), ...placed ?? []])]
-      .filter((member) => !this.isIntact(member, machines));
-    const voters = Math.min(
-      configuration.voters.length,
-      placed?.length ?? Infinity,
-    );
-    // A change of `default` may be about to remove the node of another replica.
-    const isChanging = this.isChanging || this.cluster.main.isChanging;
-    return this.id !== DEFAULT && lost.length === 0 ||
-      !isChanging && 2 * lost.length < voters;
+    const lost = [...new Set([...configurations.flatMap(membersOf), ...placed])]
+      .filter((member) =>
+        !this.isIntact(member, machines) || this.#isOnLeavingHost(member)
+      );
+    return configurations.flatMap((one) => [one.voters, one.votersOutgoing])
+      .concat([placed])
+      .every(({ length }) => length === 0 || 2 * lost.length < length);
+  }
+
+  /** A replica is as good as lost once the removal of its host is in a log of `default`. */
+  #isOnLeavingHost(member: MemberId): boolean {
+    const host = this.hosts.get(member);
+    return host !== undefined &&
+      this.cluster.main.#configurations
+        .some((one) => !futureMembersOf(one).includes(host));
+  }
+
+  /** False if removing these hosts costs the group its majority, because of a loss that dkv may not know of yet. */
+  mayRemove(hosts: readonly MemberId[]): boolean {
+    const { main, machines } = this.cluster;
+    const removed = machines.filter(({ member }) => hosts.includes(member!));
+    return this === main || removed.length === 0 || this.mayLose(removed) ||
+      [...this.hosts.keys()].every((one) =>
+        !this.has(one) || this.isIntact(one)
+      );
   }
 
   // ---------------------------------------------------------------- checks

@@ -404,7 +404,7 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 23,
     what: "the balancer waits forever for a new replica on a dead node",
     file: "cluster/balancing.ts",
-    find: "report === undefined || report.voters.includes(id)",
+    find: "report?.voters.includes(id) ?? id !== incoming",
     replace: 'id !== ""',
   },
   {

@@ -60,8 +60,6 @@ export class Operator {
         () => this.hosts(replicas),
       );
       if (hosts[0]!.length < Math.min(replicas, 3)) continue;
-      // The membership change may remove the node that gets the new database's only replica.
-      if (replicas === 1 && this.#cluster.main.isChanging) continue;
       const database = { name, isSharded: shards !== null, replicas, hosts };
       this.change({ type: "createDatabase", ...database, quota: UNLIMITED });
     }

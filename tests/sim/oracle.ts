@@ -13,6 +13,7 @@ import {
 } from "../../store/command.ts";
 import { assert } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { futureMembersOf } from "../../replicate/members.ts";
 import type { Entry, Index } from "../../replicate/message.ts";
 import type { Result } from "../../store/result.ts";
 import { Model } from "../store/model.ts";
@@ -89,6 +90,9 @@ export class Oracle {
       ? decodeCommandBatch(entry.data)
       : null;
     const { model } = this;
+    if (entry.type === "configuration") {
+      model.catalogue.hosts = futureMembersOf(entry.configuration);
+    }
     const before = [...model.leases.keys()];
     model.tick(batch?.timeMs ?? 0);
     for (const lease of before) {

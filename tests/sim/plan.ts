@@ -315,9 +315,8 @@ function drawFaults(random: Random): Fault[] {
     !RECKLESS.includes(fault) && random.chance(fault === "move" ? 500 : share)
   );
   if (random.chance(750)) return faults;
-  // With more faults, the nodes would rarely be ready for a rollout.
   return [
-    ...random.sample(faults.filter((one) => !CAREFUL.includes(one)), 3),
+    ...faults.filter((one) => !CAREFUL.includes(one)),
     random.pick(RECKLESS),
   ];
 }

@@ -124,10 +124,10 @@ Deno.test("sim: the clock runs events by time, then in the order they were sched
 });
 
 needs(["read"], "sim: every mutant applies to the source", () => {
-  for (const { name, file, find } of [...MUTANTS, ...CORE_MUTANTS]) {
-    const source = Deno.readTextFileSync(file);
-    assertEquals(source.split(find).length, 2, name);
-  }
+  const broken = [...MUTANTS, ...CORE_MUTANTS].filter(({ file, find }) =>
+    Deno.readTextFileSync(file).split(find).length !== 2
+  );
+  assertEquals(broken.map(({ name }) => name), []);
 });
 
 Deno.test("sim: lost and wrongly reported Deno KV increments are detected", () => {

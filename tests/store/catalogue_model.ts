@@ -16,6 +16,8 @@ interface ModelGroup {
   /** The ids of the replicas by host. */
   readonly wanted: ReadonlyMap<string, string>;
   readonly former: ReadonlyMap<string, string>;
+  /** The host that a move has added. */
+  readonly target?: string | undefined;
   readonly epoch: number;
 }
 
@@ -47,6 +49,8 @@ export function shownCatalogue(catalogue: CatalogueReader) {
 export class CatalogueModel {
   readonly #limits: CatalogueLimits;
   epoch = 0;
+  /** The hosts that may get replicas; null for any. */
+  hosts: readonly string[] | null = null;
   #created = 0;
   readonly #databases = new Map([["default", {
     isSharded: false,
@@ -92,6 +96,7 @@ export class CatalogueModel {
         founders: pairs(group.founders),
         replicas: pairs(group.wanted),
         former: pairs(group.former),
+        incoming: group.wanted.get(group.target ?? "") ?? "",
         epoch: group.epoch,
       })),
       alarms: [...this.#alarms].sort(),
@@ -131,7 +136,9 @@ export class CatalogueModel {
         }
         if (replicas < 1 || replicas > replicasMax) return "DATABASE_INVALID";
         if (isNegative(quota)) return "DATABASE_INVALID";
-        if (!hosts.every((one) => this.#isPossible(one))) {
+        if (
+          !hosts.every((one) => this.#isPossible(one) && this.#areMembers(one))
+        ) {
           return "MEMBERSHIP_REFUSED";
         }
         if (this.#databases.size === databasesMax) return "DATABASE_LIMIT";
@@ -196,27 +203,50 @@ export class CatalogueModel {
     if (group === undefined || change.epoch < group.epoch) {
       return "MEMBERSHIP_REFUSED";
     }
+    const isMoving = group.former.size > 0 || group.target !== undefined;
     if (change.type === "settleGroup") {
       const wanted = [...group.wanted.values()].sort().join();
       if (change.members.toSorted().join() !== wanted) {
         return "MEMBERSHIP_REFUSED";
       }
-      if (group.former.size > 0) {
-        this.#groups.set(change.group, { ...group, former: new Map(), epoch });
+      if (isMoving) {
+        this.#groups.set(change.group, {
+          ...group,
+          former: new Map(),
+          target: undefined,
+          epoch,
+        });
       }
       return null;
     }
     const { hosts } = change;
     if (!this.#isPossible(hosts)) return "MEMBERSHIP_REFUSED";
     if (hosts.join() === [...group.wanted.keys()].join()) return null;
+    const [target, ...more] = hosts.filter((host) => !group.wanted.has(host));
+    const lost = [...group.wanted.keys()].filter((one) => !hosts.includes(one));
+    const isOneStep = more.length === 0 && lost.length <= 1 &&
+      this.#areMembers(target ? [target] : []);
+    const isRedirected = lost.includes(group.target ?? "") &&
+      (group.former.size > 0 || target === undefined);
+    if (!isOneStep || isMoving && !isRedirected) return "MEMBERSHIP_REFUSED";
     const kept = new Map([...group.wanted, ...group.former]);
     const wanted = new Map(
       hosts.map((host) => [host, kept.get(host) ?? idOf(host, epoch)]),
     );
     for (const host of hosts) kept.delete(host);
     if (kept.size > 2 * this.#limits.replicasMax) return "MEMBERSHIP_REFUSED";
-    this.#groups.set(change.group, { ...group, wanted, former: kept, epoch });
+    this.#groups.set(change.group, {
+      ...group,
+      wanted,
+      former: kept,
+      target,
+      epoch,
+    });
     return null;
+  }
+
+  #areMembers(hosts: readonly string[]): boolean {
+    return hosts.every((host) => this.hosts?.includes(host) ?? true);
   }
 
   #isPossible(hosts: readonly string[]): boolean {

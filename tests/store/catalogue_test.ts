@@ -98,6 +98,7 @@ Deno.test("catalogue: creating a database adds a group for each shard", () => {
     founders: replicas,
     replicas,
     former: [],
+    incoming: "",
     epoch: 1,
   });
   const groupsOf = (host: string) => catalogue.groupsOf(host).map((g) => g.id);
@@ -146,9 +147,9 @@ Deno.test("catalogue: a group keeps its former replicas until its leader reports
   assertEquals(shown(), ["n4/2 n2/1 n3/1", "", 3]);
   assertEquals(fixture.catalogue.groupsOf("n1"), []);
   // It may have deleted its data, so it is a new replica.
-  assertEquals(fixture.do(place("g1", ["n1", "n2"])), "ok");
-  assertEquals(shown(), ["n1/4 n2/1", "n4/2 n3/1", 4]);
-  // These still have theirs.
+  assertEquals(fixture.do(place("g1", ["n1", "n2", "n3"])), "ok");
+  assertEquals(shown(), ["n1/4 n2/1 n3/1", "n4/2", 4]);
+  // n4 still has its data.
   assertEquals(fixture.do(place("g1", ["n2", "n3", "n4"])), "ok");
   assertEquals(shown(), ["n2/1 n3/1 n4/2", "n1/4", 5]);
   // A report about the same members, from before the last changes.
@@ -159,15 +160,55 @@ Deno.test("catalogue: a group keeps its former replicas until its leader reports
   );
 });
 
-Deno.test("catalogue: a group can get more or fewer replicas", () => {
+Deno.test("catalogue: a group changes one replica at a time", () => {
+  for (
+    const steps of [
+      "a b, a b c, settle, a c, settle, c a",
+      "a b c, refuse a d e, refuse a",
+      "a, refuse a b c",
+      // A move can be redirected and undone, and its target can be dropped.
+      "a b c, a b d, a b e, a b c, a b d, a b",
+      "a b c, a b d, refuse a e d, refuse a c d, refuse a d, refuse d a b",
+      // A damaged replica that has left doesn't return in place of an intact one.
+      "a b c, a b, refuse a c, refuse a b d",
+      "a b, a b c, refuse a d c, refuse a b d, a b",
+    ]
+  ) {
+    const fixture = new Fixture();
+    const [first = [], ...others] = steps.split(", ").map((one) =>
+      one.split(" ")
+    );
+    fixture.do(create("d", first));
+    for (const words of others) {
+      const ids = fixture.catalogue.group("g1")!.replicas.map(({ id }) => id);
+      const hosts = words.filter((word) => word !== "refuse");
+      assertEquals(
+        fixture.do(
+          words[0] === "settle" ? settle("g1", ids) : place("g1", hosts),
+        ),
+        words[0] === "refuse" ? "MEMBERSHIP_REFUSED" : "ok",
+        `${words} in ${steps}`,
+      );
+    }
+  }
+});
+
+Deno.test("catalogue: only members get replicas, but a host that has left keeps its own until they move", () => {
   const fixture = new Fixture();
-  fixture.do(create("d", ["n1", "n2"]));
-  const hosts = () =>
-    fixture.catalogue.group("g1")?.replicas.map((r) => r.host);
-  assertEquals(fixture.do(place("g1", ["n2"])), "ok");
-  assertEquals(hosts(), ["n2"]);
-  assertEquals(fixture.do(place("g1", ["n1", "n2", "n3"])), "ok");
-  assertEquals(hosts(), ["n1", "n2", "n3"]);
+  fixture.do(create("d", ["n1", "n2", "n3"]));
+  fixture.catalogue.setHosts(["n1", "n2", "n4/7f"]);
+  fixture.reload();
+  assertEquals(fixture.do(create("e", ["n1"], ["n3"])), "MEMBERSHIP_REFUSED");
+  assertEquals(
+    fixture.do(place("g1", ["n1", "n2", "n4"])),
+    "MEMBERSHIP_REFUSED",
+  );
+  assertEquals(fixture.do(place("g1", ["n2", "n1", "n3"])), "ok");
+  assertEquals(fixture.do(place("g1", ["n2", "n1", "n4/7f"])), "ok");
+  assertEquals(
+    fixture.do(place("g1", ["n2", "n1", "n3"])),
+    "MEMBERSHIP_REFUSED",
+  );
 });
 
 Deno.test("catalogue: groups stay in the order of their creation", () => {

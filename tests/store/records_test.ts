@@ -43,13 +43,14 @@ const ROWS: [name: string, hex: string, row: object][] = [
   ],
   [
     "GroupPlacement",
-    "0a016412090a036e2f31120268311a090a036e2f321202683222090a036e2f33120268332804",
+    "0a016412090a036e2f31120268311a090a036e2f321202683222090a036e2f3312026833280432036e2f32",
     {
       database: "d",
       founders: [{ id: "n/1", host: "h1" }],
       replicas: [{ id: "n/2", host: "h2" }],
       former: [{ id: "n/3", host: "h3" }],
       epoch: 4,
+      incoming: "n/2",
     } satisfies Omit<GroupPlacement, "id">,
   ],
 ];
