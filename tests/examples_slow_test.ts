@@ -95,7 +95,7 @@ function read(path: string): string {
 
 /** The examples of a Markdown page, each as a complete program. */
 function programsOf(path: string): Example[] {
-  // `readme_test.ts` runs the program for Deno KV.
+  // `readme_slow_test.ts` runs the program for Deno KV.
   const examples = examplesOf(read(path), path)
     .filter(({ text }) => !text.includes("Deno.openKv"));
   const start = examples[0]?.text ?? "";
@@ -141,13 +141,14 @@ function sourceOf({ place, text }: Example, cluster: TestCluster): string {
   const [own = ""] = isNode ? freeAddresses(1) : [];
   const data = `${cluster.path("example-data")}/${place.replace(/\W/g, "_")}`;
   return text
+    .replace("connect()", 'connect("127.0.0.1:50051")')
     .replace(
       /127\.0\.0\.1:500\d(\d)/g,
       (_, nth) => isNode ? own : cluster.addresses[Number(nth) - 1] ?? "",
     )
     .replace(/"data\/\w+"/, JSON.stringify(data))
     .replace(/"(@dkv\/dkv|@dkv\/client|dkv)"/g, `"./mod.ts"`)
-    .replace('"@dkv/dkv/kv"', '"./client/denokv.ts"')
+    .replace('"@dkv/dkv/kv"', '"./client/denokv/kv.ts"')
     .replace(
       /"\.\/([\w/]+\.ts)"/g,
       (_, path) => JSON.stringify(new URL(`../${path}`, import.meta.url).href),

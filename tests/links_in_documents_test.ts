@@ -1,7 +1,9 @@
-/** What the Markdown pages refer to exists: links with their headings, files and tasks. */
+/** The Markdown pages match the checkout: their links, headings, files, tasks and settings. */
 
-import { assertEquals } from "@std/assert";
+import { assert, assertEquals, assertStringIncludes } from "@std/assert";
+import { parseConfig, SETTINGS } from "../base/config.ts";
 import { resolved } from "./harness/imports.ts";
+import { blocksOf } from "./harness/markdown.ts";
 import { needs, ROOT } from "./harness/needs.ts";
 import { existsSync } from "node:fs";
 
@@ -11,6 +13,7 @@ const NOT_IN_CHECKOUT: readonly string[] = [
   "peers.json",
   "package.json",
   "app.ts",
+  "cities.ts",
   "copy.ts",
   "seat.ts",
 ];
@@ -73,3 +76,57 @@ needs(["read"], "documents: the files and tasks that they name exist", () => {
   }
   assertEquals(missing, []);
 });
+
+needs(["read"], "documents: the index lists every page in docs/", () => {
+  const index = read("docs/README.md");
+  const unlisted = pages().filter((page) =>
+    /^docs\/(?!README)/.test(page) &&
+    !index.includes(`](${page.slice("docs/".length)})`)
+  );
+  assertEquals(unlisted, []);
+});
+
+needs(["read"], "readme: it has at most 150 lines", () => {
+  const { length } = read("README.md").trimEnd().split("\n");
+  assert(length <= 150, `${length} lines; move something to docs/`);
+});
+
+needs(["read"], "readme: CI runs its first two commands", () => {
+  const [first = ""] = blocksOf(read("README.md"), "sh");
+  const commands = first.trimEnd().replace(/ +#.*/g, "").split("\n");
+  assertEquals(commands.length, 2);
+  for (const one of commands) {
+    assertStringIncludes(read(".ci/run"), ` ${one}\n`);
+  }
+});
+
+needs(
+  ["read"],
+  "configuration: the example is valid and has a database of Deno KV",
+  () => {
+    const [json = ""] = blocksOf(read("docs/configuration.md"), "json");
+    const { nodes, denoKv } = parseConfig(json, "nodes.json");
+    assert(nodes.every(({ http }) => http !== null));
+    assertEquals(denoKv.databases.length, 1);
+  },
+);
+
+needs(
+  ["read"],
+  "configuration: the table of settings matches the code",
+  () => {
+    const rows = Array.from(
+      read("docs/configuration.md").matchAll(
+        /^\| `(\w+)` +\| (\d+) +\| (\d+) +\| (\d+) +\|/gm,
+      ),
+      ([, name, ...numbers]) => [name, ...numbers.map(Number)],
+    );
+    const wanted = Object.entries(SETTINGS).map(([name, setting]) => [
+      name,
+      setting.default,
+      setting.min,
+      setting.max,
+    ]);
+    assertEquals(rows, wanted);
+  },
+);

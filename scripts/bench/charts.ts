@@ -117,7 +117,7 @@ export async function ratioChart(
   };
   const svg = await draw({
     title: {
-      text: "Calls per second of dkv, divided by those of etcd",
+      text: "Calls per second, dkv divided by etcd",
       subtitle: [
         "Three nodes each, the same client in C. The last number is that of the calls in flight.",
         conditions.join(" "),

@@ -117,7 +117,7 @@ export function tablesOf(rows: readonly Row[]): Tables {
         spreadText(ratiosOf(rows, { workload, other, metric })),
     );
   const divided =
-    "of dkv's client library divided by that of the other system: median (minimum to maximum) of all rounds";
+    "of dkv's client library divided by the other system's: median (minimum to maximum) of all rounds";
   return {
     "Operations per second (median)": bySystem(
       unpaced,

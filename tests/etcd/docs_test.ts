@@ -1,6 +1,6 @@
 /** The commands and programs in docs/etcd.md work, with the output that is shown. */
 
-import { assert, assertEquals } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
 import { TestCluster } from "../harness/cluster.ts";
 import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
 import { cannotFetch, outcomeOf } from "../harness/outcome.ts";
@@ -19,28 +19,34 @@ function pageFor(cluster: TestCluster): string {
   );
 }
 
-programTest(["etcdctl"], "docs/etcd.md: the commands work", async () => {
-  await using cluster = await TestCluster.start({
-    allowedPeers: [NEW_ADDRESS],
-  });
-  const env: Record<string, string> = {};
-  const commands = commandsOf(pageFor(cluster));
-  assert(commands.length > 0);
-  for (const { line, words: [program, ...args], output } of commands) {
-    if (program === "export") {
-      const [name = "", value = ""] = (args[0] ?? "").split("=");
-      env[name] = value;
-      continue;
+programTest(
+  ["etcdctl", "curl"],
+  "docs/etcd.md: the commands work",
+  async () => {
+    await using cluster = await TestCluster.start({
+      allowedPeers: [NEW_ADDRESS],
+    });
+    const env: Record<string, string> = {};
+    const commands = commandsOf(pageFor(cluster));
+    assert(commands.length > 0);
+    for (const { line, words: [program, ...args], output } of commands) {
+      if (program === "export") {
+        const [name = "", value = ""] = (args[0] ?? "").split("=");
+        env[name] = value;
+        continue;
+      }
+      assert(program === "etcdctl" || program === "curl", line);
+      const { code, stdout, stderr } = await run(program, args, { env });
+      const [out, errors] = [stdout, stderr].map((bytes) =>
+        new TextDecoder().decode(bytes)
+      );
+      assertEquals(code, 0, `${line}\n${errors}`);
+      // In the output that the page shows, `…` stands for any text in a line.
+      const shown = output.trimEnd().split("…").map(RegExp.escape).join(".*");
+      if (shown !== "") assertMatch(out!.trimEnd(), new RegExp(`^${shown}$`));
     }
-    assertEquals(program, "etcdctl");
-    const { code, stdout, stderr } = await run("etcdctl", args, { env });
-    const [out, errors] = [stdout, stderr].map((bytes) =>
-      new TextDecoder().decode(bytes)
-    );
-    assertEquals(code, 0, `${line}\n${errors}`);
-    if (output !== "") assertEquals(out, output, line);
-  }
-});
+  },
+);
 
 needs(
   CLUSTER_NEEDS,

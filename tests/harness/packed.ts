@@ -31,7 +31,10 @@ export async function packInto(
 /** A project in which the packages are installed, and the nodes that its programs use. */
 export class PackedProject {
   readonly path: string;
-  readonly nodes = freeNodes();
+  readonly nodes = freeNodes().map((node) => ({
+    ...node,
+    http: freeAddresses(1)[0]!,
+  }));
   readonly endpoints = this.nodes.map(({ address }) => address).join(",");
   /** The environment of its commands. */
   env: Readonly<Record<string, string>> = { DKV_ENDPOINTS: this.endpoints };
@@ -67,12 +70,13 @@ export class PackedProject {
    * SIGTERM, so the test starts the command of the package itself.
    */
   startCluster(): ClusterTask {
-    const [http] = freeAddresses(1);
-    const nodes = this.nodes.map((node, at) =>
-      at === 0 ? { ...node, http } : node
-    );
+    const shipped = `${this.path}/node_modules/dkv/config/nodes.json`;
+    const config = {
+      ...JSON.parse(Deno.readTextFileSync(shipped)),
+      nodes: this.nodes,
+    };
     Deno.mkdirSync(`${this.path}/config`);
-    this.write("config/nodes.json", JSON.stringify({ cluster: "dkv", nodes }));
+    this.write("config/nodes.json", JSON.stringify(config));
     const args = ["node_modules/dkv/bin/dkv.js", "cluster"];
     return new ClusterTask("node", { args, cwd: this.path });
   }
