@@ -176,8 +176,8 @@ export class Replica {
     return this.#leader !== null && !this.#leader.isTransferring;
   }
   /**
-   * True if an acknowledgement of `index` has no consequences: its sender has the whole log, and
-   * all of it is committed.
+   * True if an acknowledgement of `index` has no consequences: its sender has the whole log, and the
+   * whole log is committed.
    */
   canDeferAck(index: Index): boolean {
     const { commit, lastIndex } = this.#log;

@@ -17,7 +17,7 @@ interface Waiter {
   readonly budget: Budget;
   readonly amount: number;
   readonly onAcquired: () => void;
-  /** The budget in whose queue it is: its own, or an ancestor. */
+  /** The budget in whose queue the waiter is: the budget that it asked, or an ancestor. */
   blockedBy: Budget;
 }
 
@@ -44,7 +44,7 @@ export class Budget {
     return this.#used > this.limit;
   }
 
-  /** How many wait because this budget has no room. */
+  /** The number of callers that wait because this budget has no room. */
   get waiting(): number {
     return this.#waiters.size;
   }
@@ -54,7 +54,7 @@ export class Budget {
   }
 
   /**
-   * The nearest budget, from this one up, that has no room for `amount`; null if all have room. An unused
+   * This budget or the nearest ancestor that has no room for `amount`; null if all have room. An unused
    * budget has room for any amount, which would otherwise wait forever.
    */
   lacking(amount: number): Budget | null {
@@ -63,7 +63,7 @@ export class Budget {
   }
 
   /**
-   * For a queue that is the last place to wait. `what` completes "Too many".
+   * Refuses work that has no other place to wait. `what` completes the message "Too many …".
    *
    * @throws {DkvError} OVERLOADED if there is no room for `amount`
    */
@@ -110,7 +110,7 @@ export class Budget {
     };
   }
 
-  /** Counts what is already in use, even above the limit. A negative amount releases. */
+  /** Counts an amount that is already in use, even above the limit. A negative amount releases. */
   charge(amount: number): void {
     this.#used += amount;
     this.#parent?.charge(amount);

@@ -9,7 +9,7 @@ const COUNT_MAX = 20;
 const BYTES_MIN = 128 * 1024;
 const BYTES_MAX = 384 * 1024;
 
-/** The oldest one first. */
+/** Recycled buffers, the oldest first. */
 const spares: Uint8Array<ArrayBuffer>[] = [];
 const sentOnlyOnce = new WeakSet<Uint8Array>();
 

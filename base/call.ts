@@ -10,7 +10,7 @@ import type { OutputBudgets } from "./resources.ts";
 export interface CallHandle {
   /** True if the client doesn't need the result any more. */
   readonly cancelled: boolean;
-  /** What the client has not read yet of all responses on its connection; undefined if unknown. */
+  /** The budgets for the unread responses on the call's connection; undefined if unknown. */
   readonly output?: OutputBudgets;
   /** The address of the client, with its port. */
   getPeer?(): string;

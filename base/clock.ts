@@ -29,8 +29,8 @@ export interface Clock {
 }
 
 /**
- * Deno has read its sockets after so many iterations, which take 0.3 ms if they are empty. A timer takes
- * 2 ms, and fires without a read if other callbacks keep the event loop busy.
+ * Deno has read its sockets after this many iterations, which take 0.3 ms if they are empty. A timer
+ * takes 2 ms, and fires without a read if other callbacks keep the event loop busy.
  */
 const POLL_ITERATIONS = 62;
 

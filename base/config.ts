@@ -31,7 +31,7 @@ export interface Settings {
   readonly tickMs: number;
   /** The time between heartbeats of the leader. */
   readonly heartbeatTicks: number;
-  /** The election timeout is random, from this to twice this. */
+  /** The election timeout is random, between this many ticks and twice as many. */
   readonly electionTicksMin: number;
   /** The timeout of operations whose client sets no deadline. */
   readonly requestTimeoutMs: number;
@@ -84,11 +84,11 @@ export const SETTINGS: {
 export interface NodeConfig extends Address {
   /** 1 to 64 characters of `a-z 0-9 . _ -`, starting with a letter or a digit. */
   readonly id: string;
-  /** Where it accepts the connections to `address`, which differs behind NAT. Default: `address`. */
+  /** Where the node listens. Behind NAT, this differs from `address`. Default: `address`. */
   readonly listen: Address;
   /** The advertised address for HTTP requests; null if there is none. */
   readonly http: Address | null;
-  /** Where it accepts HTTP requests. Default: `http`. Null if the node doesn't serve HTTP. */
+  /** Where the node accepts HTTP requests. Default: `http`. Null if the node doesn't serve HTTP. */
   readonly listenHttp: Address | null;
   /**
    * The part of the cluster that can fail as a whole, such as a rack. Null if the node has no zone.
@@ -162,7 +162,7 @@ export interface Config {
    * If there are none, `cli/launch/net_permission.ts` derives some from `nodes`.
    */
   readonly allowedPeers: readonly string[];
-  /** Other names, such as that of a load balancer, under which clients reach the `http` addresses. */
+  /** Other names, such as a load balancer's name, under which clients reach the `http` addresses. */
   readonly httpHosts: readonly string[];
   readonly settings: Settings;
   /** `kvConnect` in the file. */

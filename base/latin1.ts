@@ -1,5 +1,5 @@
 /**
- * Bytes as a string with one code unit per byte, so that the order of strings is that of the bytes. Unlike
+ * Bytes as a string with one code unit per byte, so that the strings sort like the bytes. Unlike
  * `bytes.ts`, this module also runs in a browser.
  *
  * @module

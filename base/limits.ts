@@ -29,7 +29,7 @@ export const LIMITS = {
   nestedOperationsMax: 12_500,
   /** Keys in all ranges that a transaction with writes compares. Every replica visits them in one step. */
   comparedKeysMax: 20_000_000,
-  /** Those of the compared keys whose values are compared, which are read from disk. */
+  /** Keys whose values such a transaction compares. The values are read from disk. */
   comparedValuesMax: 200_000,
   /** Entries that a transaction or delete of dkv's own API returns. `List` has no limit. */
   responseBytesMax: 8 * MIB,
@@ -39,7 +39,7 @@ export const LIMITS = {
   leaseTtlMsMin: 1000,
   /** The TTL of a lease: 285 years, as in etcd. */
   leaseTtlMsMax: 9_000_000_000_000,
-  /** Leases of a database or shard, without those of keys with a TTL. */
+  /** Leases of a database or shard, not counting the leases of keys with a TTL. */
   leasesMax: 1_000_000,
   /** Users, and roles. */
   usersMax: 100_000,
@@ -106,7 +106,7 @@ export const LIMITS = {
   sessionBytesMax: 64 * MIB,
   /** Passwords waiting to be hashed on one node. */
   passwordsMax: 20_000,
-  /** Logins waiting on one node: about 2 KiB each. Those from one address may take half of it. */
+  /** Logins waiting on one node: about 2 KiB each. Logins from one address may take half of it. */
   loginBytesMax: 64 * MIB,
   /** Access tokens that a node doesn't know, while it asks the leader for new users. */
   unknownTokensMax: 100,
@@ -120,7 +120,7 @@ export const LIMITS = {
   connectionsPerAddressMax: 25_000,
   /** Requests of the open calls of one connection. A call takes at least 2 KiB. */
   connectionRequestBytesMax: 64 * MIB,
-  /** The same for a node, which then closes the connection that has the most. */
+  /** Requests of all open calls of a node. Above it, the node closes the connection that has the most. */
   requestBytesMax: 128 * MIB,
   /** Streams and waits for locks on a node whose first 4 KiB don't count as requests. One connection may have a quarter of them. */
   longLivedCallsMax: 250_000,
@@ -211,20 +211,23 @@ export const LIMITS = {
   catchUpBytesMax: 64 * MIB,
   /** Disk space allocated on startup, so that a node can still commit when the disk is full. */
   commitReserveBytes: 32 * MIB,
-  /** The same for the journal. */
+  /** Disk space allocated on startup, so that a node can still write its journal when the disk is full. */
   journalReserveBytes: 24 * MIB,
   /** Values that range reads have needed repeatedly, of all databases on a node. */
   valueCacheBytes: 16 * MIB,
   /** What SQLite caches of each shard or database besides `default`: a node can have hundreds. */
   groupCacheBytes: 2 * MIB,
-  /** Their applied entries in memory. Each keeps the whole frame alive in which it arrived. */
+  /**
+   * Applied entries that each of these groups keeps in memory. An entry keeps alive the whole frame in
+   * which it arrived.
+   */
   groupRecentBytesMax: 256,
   /**
-   * Their appends to one follower. When a node returns, all groups read its entries from disk in the
-   * same Ready cycle, and send them over the same connection.
+   * An append of such a group to one follower. When a node returns, all groups read its entries from
+   * disk in the same Ready cycle, and send them over the same connection.
    */
   groupAppendBytesMax: 16 * KIB,
-  /** Their unacknowledged appends to one follower. */
+  /** Unacknowledged appends of such a group to one follower. */
   groupInflightMessagesMax: 16,
   /** The timeline of a replica, from which `dkv backup --follow` resumes. Lease renewals fill it fastest. */
   timelineBytesMax: 64 * MIB,

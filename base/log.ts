@@ -41,7 +41,7 @@ export interface LoggerOptions {
   readonly sink?: LogSink;
   /** Returns milliseconds since 1970. Default: `Date.now`. */
   readonly now?: () => number;
-  /** Also gets the lines from the level info on, whichever are written. Default: nobody. */
+  /** Also gets every line of level info or higher, even if `level` drops it. Default: no callback. */
   readonly onEvent?: (event: LogEvent) => void;
 }
 

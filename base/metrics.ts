@@ -1,5 +1,5 @@
 /**
- * Metrics in the Prometheus text format. What happens often is only counted: in plain numbers, and in
+ * Metrics in the Prometheus text format. Frequent events are only counted: in plain numbers, and in
  * {@linkcode Histogram}s. Names and labels are added when somebody reads the metrics.
  *
  * @module

@@ -6,6 +6,9 @@
 
 export interface Readiness {
   readonly isReady: boolean;
-  /** Why the node isn't ready. If it is: what an operator must correct anyway, usually empty. */
+  /**
+   * Why the node isn't ready. For a ready node: a problem that an operator must still correct, usually
+   * empty.
+   */
   readonly reason: string;
 }

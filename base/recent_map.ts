@@ -6,7 +6,10 @@
 
 export class RecentMap<K, V> extends Map<K, V> {
   readonly #sizeMax: number;
-  /** Stays before the oldest key. A new iterator would have to skip the slots of all deleted ones. */
+  /**
+   * An iterator that stays before the oldest key. A new iterator would have to skip the slots of all
+   * deleted keys.
+   */
   #oldest: Iterator<K> | null = null;
 
   constructor(sizeMax: number) {

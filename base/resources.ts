@@ -13,7 +13,7 @@ import { LIMITS } from "./limits.ts";
 /** The part of the unsent bytes that large responses may take. */
 const STREAMED_PART = 3 / 4;
 
-/** The parts of the node's budgets with the same names that one connection may take. */
+/** One connection's share of the node's budgets with the same names. */
 export interface OutputBudgets {
   readonly unsentBytes: Budget;
   readonly streamedBytes: Budget;
@@ -40,11 +40,14 @@ export class NodeResources {
   readonly unsentBytes = new Budget(LIMITS.unsentBytesMax);
   /** The same bytes with a lower limit, so that reads of ranges leave room for reads of one key. */
   readonly unsentRangeBytes = this.unsentBytes.child(LIMITS.unsentBytesMax / 2);
-  /** Again the same bytes. Large responses pause first, so that small reads never wait for them. */
+  /**
+   * The same bytes with the lowest limit. Large responses pause first, so that small reads never wait
+   * for them.
+   */
   readonly streamedBytes = this.unsentRangeBytes.child(
     STREAMED_PART * this.unsentRangeBytes.limit,
   );
-  /** Each keeps its place in the range, and up to a page. */
+  /** Large responses being sent. Each holds its position in the range, and up to a page of entries. */
   readonly largeResponses = new Budget(LIMITS.largeResponsesMax);
   /** One read at a time may sort many keys, or collect its result in memory over many steps. */
   readonly collectingReads = new Budget(1);
@@ -75,11 +78,17 @@ export class NodeResources {
   }
 }
 
-/** A node admits as much as so many databases at their limits, so that one can't block the others. */
+/**
+ * A node admits the load of this many databases at their limits, so that one database can't block the
+ * others.
+ */
 const FULL_DATABASES_MAX = 2;
 const UNVERIFIED_MAX = 1000;
 
-/** What waits in Raft groups: in all those of a node, or in the shards of one database. */
+/**
+ * Bounds the requests that wait in Raft groups: in all groups of a node, or in the shards of one
+ * database.
+ */
 export class GroupBudgets {
   /** Writes of this node's clients without a result. */
   readonly proposals: Budget;
@@ -90,12 +99,15 @@ export class GroupBudgets {
   readonly reads: Budget;
   readonly watches: Budget;
   /**
-   * Refused callers that wait until this node knows the current users. Further ones are refused at once,
-   * so that they don't use up the reads of `default`.
+   * Refused callers that wait until this node knows the current users. Further callers are refused at
+   * once, so that they don't use up the reads of `default`.
    */
   readonly unverified: Budget;
 
-  /** Without an argument, the budgets of a node; otherwise those of one of its databases. */
+  /**
+   * Without an argument, creates the budgets of a node; otherwise the budgets of one of the node's
+   * databases.
+   */
   constructor(node?: GroupBudgets) {
     const budget = (name: keyof GroupBudgets, limit: number) =>
       node?.[name].child(limit) ?? new Budget(FULL_DATABASES_MAX * limit);

@@ -34,13 +34,16 @@ interface Policy {
   readonly pauseMs: (spentMs: number) => number;
 }
 
-/** A slice also seems long if the whole process was suspended. */
+/**
+ * The longest pause. It needs a limit, because a slice also seems long if the whole process was
+ * suspended.
+ */
 const PAUSE_MS_MAX = 1000;
 /** After a slice this long, the rest of the node needs more than one read of its sockets to catch up. */
 const LONG_SLICE_MS = 50;
 /** The limit for slices that grow on a busy node. */
 const SLICE_MS_MAX = 20;
-/** What a step counts as if the clock stood still, as in the simulator. */
+/** The time that is charged for a step if the clock stands still, as in the simulator. */
 const UNTIMED_STEP_MS = 0.25;
 
 const unlimited = (spentMs: number) =>
@@ -143,7 +146,7 @@ class RunQueue {
   /** By owner; the first one is next. No set is empty. */
   readonly #jobs = new Map<object, Set<Job>>();
   #sliceMs: number;
-  /** Since the last pause. */
+  /** The time spent on steps since the last pause. */
   #spentMs = 0;
   /** When the last step ended. Infinite during a step. */
   #idleSinceMs = Infinity;

@@ -92,13 +92,13 @@ export class SlidingMap<Value> {
     }
   }
 
-  /** Returns the first place whose key is at least this one. */
+  /** Returns the first place whose key is at least `key`. */
   #find(key: number): number {
     const keys = this.#keys;
     let low = this.#start;
     let high = this.#end;
     if (low === high || key > keys[high - 1]!) return high;
-    // Right if no key was skipped since the start.
+    // This guess is right if no key was skipped since the start.
     const likely = low + key - keys[low]!;
     if (likely >= low && likely < high && keys[likely] === key) return likely;
     while (low < high) {

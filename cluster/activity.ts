@@ -21,7 +21,7 @@ export interface Sample {
 /** Five minutes. */
 const SAMPLES_MAX = 300;
 const EVENTS_MAX = 200;
-/** Lines that would displace all others: those of the audit, and those that each replica of each shard repeats. */
+/** Lines that would displace all others: audit lines, and lines that each replica of each shard repeats. */
 const NOISE_REGEXP = /^audit: |^(follows|configuration in effect) .* group=/;
 
 export class Activity {

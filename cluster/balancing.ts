@@ -41,7 +41,7 @@ const REPORT_TICKS_MAX = 3 * REPORT_TICKS;
 const WRITE_COST = { leaderUs: 30, followerUs: 15 } as const;
 /** What a read costs the node of the leader. */
 const READ_US = 15;
-/** What a group had to do is averaged over about this many reports. */
+/** The load of a group is averaged over about this many reports. */
 const REPORTS_AVERAGED = 5;
 
 /** What a node reports about a group that it leads. */
@@ -55,7 +55,7 @@ export interface BalancingOptions {
   /** How many reads of clients the replica on this node has served. */
   readonly readsOf: (group: Group) => number;
   readonly tickMs: number;
-  /** All members of `default`, also those that are down. */
+  /** All members of `default`, even if they are down. */
   readonly locations: () => readonly NodeLocation[];
   readonly isUp: (host: HostId) => boolean;
   /** Whether this node's replica of a group votes, and has the right data. */
@@ -63,7 +63,7 @@ export interface BalancingOptions {
   readonly isDiskFull: () => boolean;
   readonly send: (message: Message) => void;
   readonly change: (change: CatalogueChange) => void;
-  /** Other times than the usual ones, for tests. */
+  /** Overrides the balancer's times, for tests. */
   readonly balancer?: Partial<BalancerOptions>;
 }
 
@@ -200,7 +200,7 @@ export class Balancing {
     }
   }
 
-  /** On other nodes than the leader of `default`, without the loads. */
+  /** The state of the cluster. Only the leader of `default` knows the loads. */
   get state(): ClusterState {
     const { main, locations } = this.#options;
     const groups = main.store.catalogue.groups();
@@ -261,8 +261,8 @@ export class Balancing {
       this.#options.main.ticks - report.tick <= REPORT_TICKS_MAX;
     const { writes, reads } = isCurrent ? report : { writes: 0, reads: 0 };
     const hosts = replicas.map(({ host }) => host);
-    // A new replica gets the data first. It may be on a node that has died since. If the group has no
-    // leader now, the last one knew best.
+    // A new replica gets the data before it votes, and its node may have died since. If the group has
+    // no leader now, the report of its last leader is the best source.
     const voters = [...replicas, ...former].filter(({ id }) =>
       report?.voters.includes(id) ?? id !== incoming
     );

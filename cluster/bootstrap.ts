@@ -29,12 +29,12 @@ import {
 } from "./start_decision.ts";
 
 /**
- * How long another node has to answer. A node that has waited for long is more patient, because the
+ * How long another node has to answer. A node that has waited for a long time allows more, because the
  * others may be busy.
  */
 const ANSWER_MS_MIN = 1000;
 const ANSWER_MS_MAX = 8000;
-/** The share of its waiting time that a node adds. */
+/** The share of its waiting time so far that a node adds to the time for an answer. */
 const PATIENCE = 0.25;
 /** Reasons to wait are logged after this time: the nodes of a cluster rarely start at once. */
 const QUIET_MS = 2000;
@@ -76,11 +76,11 @@ interface Outcome {
 
 export class Bootstrap {
   readonly #options: BootstrapOptions;
-  /** The last hello of each node that has asked this one, and has confirmed it. */
+  /** The last hello of each node that has asked this node, and has confirmed the hello. */
   readonly #seen = new Map<string, Hello>();
   /** Nodes whose hello has changed since they were asked. */
   readonly #news = new Set<string>();
-  /** Who waits for the current hello of each node. */
+  /** The callbacks that wait for each node to confirm its hello. */
   readonly #checks = new Map<string, Question["respond"][]>();
   readonly #answers = new Map<string, Answer>();
   #startMs = 0;
@@ -95,7 +95,7 @@ export class Bootstrap {
   }
 
   /**
-   * Asks the other nodes until it is clear how this one starts. `resolve` gets null if it was stopped
+   * Asks the other nodes until it is clear how this node starts. `resolve` gets null if it was stopped
    * before, and `reject` a {@linkcode DkvError} if the node can't start with its data directory.
    */
   decide(outcome: Outcome): void {
@@ -170,7 +170,7 @@ export class Bootstrap {
     const { storage, group } = this.#options.host() ?? {};
     if (storage === undefined || group?.core.leader !== null) return null;
     const { founders } = this.#options.known;
-    // An initial member that hasn't heard yet that the cluster is bootstrapped has lost nothing.
+    // An initial member that doesn't know yet that the cluster is bootstrapped has lost nothing.
     const empty = [...this.#seen.values()]
       .filter(({ memberId, nodeId, incarnation }) =>
         memberId === "" && founders.get(nodeId) !== incarnation
@@ -179,7 +179,7 @@ export class Bootstrap {
     return lostMajority(storage.configuration.configuration.voters, empty);
   }
 
-  /** Tells the other nodes that this one has bootstrapped the cluster, so that they needn't wait. */
+  /** Tells the other nodes that this node has bootstrapped the cluster, so that they needn't wait. */
   announce(): void {
     for (const [nodeId, address] of this.#addresses()) {
       this.#options.ask({ nodeId, address }, {
@@ -219,7 +219,10 @@ export class Bootstrap {
     return decideStart(self, { asked, answers });
   }
 
-  /** The other members, or without data, the other nodes in the configuration file. */
+  /**
+   * The addresses of the other members. If this node has no data: of the other nodes in the
+   * configuration file.
+   */
   #addresses(): ReadonlyMap<string, string> {
     const { config, identity, host } = this.#options;
     const { nodeId } = identity();
@@ -231,8 +234,8 @@ export class Bootstrap {
 
   /**
    * Remembers the hello of a node that asks. Anyone who reaches this port can send one. So this node
-   * first asks at the node's address whether it is right. If it isn't, or if the node doesn't respond,
-   * `done` gets an error.
+   * first asks at the node's address whether the hello is genuine. If it isn't, or if the node doesn't
+   * respond, `done` gets an error.
    */
   #remember(
     { hello, timeoutMs }: Question,
@@ -244,7 +247,7 @@ export class Bootstrap {
       other.incarnation === incarnation;
     if (isSame(this.#seen.get(nodeId))) return done();
     const address = this.#addresses().get(nodeId) ?? "";
-    // Questions at the same time share one response.
+    // Concurrent questions from one node share one check.
     const waiting = this.#checks.get(nodeId) ?? [];
     this.#checks.set(nodeId, waiting);
     waiting.push((response) => {
@@ -295,7 +298,7 @@ export class Bootstrap {
   /** Answers the question of another node. */
   answer({ hello, timeoutMs: leftMs, respond }: Question): void {
     const { config, identity, host } = this.#options;
-    // The rest is for the response.
+    // Leave half of the time for the response.
     const timeoutMs = Math.max(1, Math.min(leftMs, ANSWER_MS_MAX) / 2);
     const question = { hello: withDigest(hello), timeoutMs, respond };
     const { nodeId, clusterName } = hello;
@@ -310,7 +313,8 @@ export class Bootstrap {
     const report = () => this.#report(question);
     if (!config.nodes.some(({ id }) => id === nodeId)) report();
     else if (host() === null) {
-      // The other node may rely on the answer that this one has no data. Then this one must know of it.
+      // Record the asking node before we answer "no data", because it may bootstrap a cluster on that
+      // answer.
       this.#remember(question, (error) => error ? respond(error) : report());
     } else {
       this.#remember(question, () => {}); // The node may have moved.
@@ -326,7 +330,8 @@ export class Bootstrap {
     const members = storage === undefined
       ? [...known.founders.keys()]
       : membersOf(storage.configuration.configuration);
-    // An initial member only needs the list of initial members. There is no leader without it, so it must not wait.
+    // An initial member doesn't join: it only needs the list of initial members. It must not wait for a
+    // leader, because without it there may be none.
     const mayJoin = nodeId !== "" && asking.memberId === "" &&
       !(isInitialMember && members.includes(nodeId));
     const finish = (isLed: boolean) => {

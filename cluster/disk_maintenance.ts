@@ -108,8 +108,8 @@ export class DiskMaintenance {
 
   #checkSpace(all: readonly HostedReplica[]): void {
     const { environment: { files }, logger } = this.#options;
-    // Many groups have more to commit than the reserve holds. Without these commits, the journal could
-    // release nothing, and deleting keys would free no space.
+    // With many groups, the pending commits exceed the reserve, so they need free space, too. Without
+    // these commits, the journal could release nothing, and deleting keys would free no space.
     const pendingBytes = all.reduce(
       (sum, { disk }) => sum + disk.rows.pendingBytes,
       0,

@@ -37,15 +37,15 @@ export interface NodeHealthOptions {
   readonly replicas: Pick<Replicas, "all" | "get" | "unavailable">;
   readonly redundancy: Redundancy;
   readonly clock: Pick<Clock, "nowMs">;
-  /** True if this node can send to the other one. */
+  /** True if this node can send to the node `nodeId`. */
   isConnected(nodeId: string): boolean;
   /** True if the other node also responds. A broken link or a stalled node keeps its connection for seconds. */
   isResponsive(nodeId: string): boolean;
-  /** Where this node tries to reach the other one; undefined if it doesn't know. */
+  /** Where this node tries to reach the node `nodeId`; undefined if it doesn't know. */
   addressOf(nodeId: string): string | undefined;
-  /** Why this node and the other one refuse each other; null if they don't. */
+  /** Why this node and the node `nodeId` refuse each other; null if they don't. */
   refusalOf(nodeId: string): string | null;
-  /** True if the other node can send to this one. */
+  /** True if the other node can send to this node. */
   isReachedBy(nodeId: string): boolean;
   /** The address of this node in its configuration file. */
   readonly address: string;
@@ -58,13 +58,13 @@ export interface NodeHealthOptions {
 }
 
 /**
- * For how long a successful read counts, at least, and in election timeouts: a node must not become
- * unready whenever the leader changes.
+ * A successful read counts for at least this time, and for several election timeouts: a node must not
+ * become unready whenever the leader changes.
  */
 const READ_VALID_MS_MIN = 2000;
 const ELECTIONS = 4;
 const LOG_AFTER_MS = 2000;
-/** A ready node makes so many reads in that time. A node that isn't ready tries all the time. */
+/** A ready node makes this many reads while one read counts. A node that isn't ready tries all the time. */
 const READS = 4;
 
 export class NodeHealth {
@@ -74,7 +74,7 @@ export class NodeHealth {
    * why it can't take part set this, and clear it again.
    */
   obstacle: string | null = null;
-  /** How messages of other nodes have contradicted the log of this one since the last read. */
+  /** How messages of other nodes have contradicted this node's log since the last read. */
   conflict: string | null = null;
   #isStopping = false;
   /** When the last successful read began. */
@@ -85,7 +85,7 @@ export class NodeHealth {
   /** See {@linkcode NodeCondition}. Both visit all groups, so they aren't computed for each request. */
   #awaited: string | null = "default";
   #warning = "";
-  /** When no write was waiting, or one was committed, for the last time. */
+  /** The last time at which no write was waiting, or a write was committed. */
   #progressMs: number;
   #commit = 0;
   #last: Readiness = { isReady: false, reason: "" };
@@ -303,28 +303,28 @@ export interface NodeCondition {
   readonly awaitsVote: boolean;
   /** True if the node knows a leader. */
   readonly hasLeader: boolean;
-  /** The number of nodes that vote, including this one if it does. */
+  /** The number of nodes that vote, including this node if it does. */
   readonly voters: number;
-  /** Those that this node can't send to, with their addresses: `node3 at 10.0.0.3:50051`. */
+  /** Voters that this node can't send to, with their addresses: `node3 at 10.0.0.3:50051`. */
   readonly unreachableVoters: readonly string[];
-  /** Why one of these refuses this node, or is refused by it; null if none does. */
+  /** Why an unreachable voter refuses this node, or this node refuses the voter; null without a refusal. */
   readonly refusal: string | null;
   /** Voters that this node can send to, but that haven't connected to it. */
   readonly silentVoters: readonly string[];
-  /** Where the other nodes should connect to this one. */
+  /** Where the other nodes should connect to this node. */
   readonly address: string;
   /**
    * True if a linearizable read has succeeded recently. During an election, reads only take longer,
    * so the node stays ready.
    */
   readonly hasRead: boolean;
-  /** How messages of other nodes have contradicted the log of this one since that read; or null. */
+  /** How messages of other nodes have contradicted this node's log since the last read; or null. */
   readonly conflict: string | null;
   /** True if writes are waiting, and none has been committed for a while. */
   readonly isStalled: boolean;
   /** Whether the node has the same data as the others. */
   readonly stateVerdict: StateVerdict;
-  /** True if it doesn't serve `default` for that reason. */
+  /** True if the node doesn't serve `default` because its data differs. */
   readonly isDiverged: boolean;
   /** The databases and shards whose replicas the node has waited for since its start; or null. */
   readonly awaited: string | null;
@@ -361,8 +361,8 @@ function restoreWarning([first, ...others]: readonly string[]): string {
 export function readinessOf(condition: NodeCondition): Readiness {
   const reason = reasonOf(condition);
   if (reason !== "") return { isReady: false, reason };
-  // The node stays ready: perhaps only one other node disagrees, and is itself wrong or hostile. It
-  // must not be able to take this one down.
+  // The node stays ready: perhaps only one other node disagrees, and is itself wrong or hostile. That
+  // node must not be able to take this node down.
   const isUndecided = condition.stateVerdict === "undecided";
   return { isReady: true, reason: isUndecided ? UNDECIDED : condition.warning };
 }

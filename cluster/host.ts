@@ -72,7 +72,7 @@ export interface NodeHostOptions {
   readonly problem: () => string | null;
   /** Default: connections without TLS. */
   readonly credentials?: PeerCredentials;
-  /** In place of the usual ones. */
+  /** Overrides the balancer's times, for tests. */
   readonly balancer?: Partial<BalancerOptions>;
   /** Called when the node becomes ready or unready. */
   readonly onReady: (isReady: boolean) => void;
@@ -87,7 +87,7 @@ export class NodeHost<N extends Network = Network> {
   readonly slowDisk: SlowDisk;
   readonly indexMemory: IndexMemory;
   readonly version: ClusterVersion;
-  /** For the other databases than `default`. */
+  /** The users, for all databases except `default`. */
   readonly users: KnownUsers;
   readonly #options: NodeHostOptions;
   readonly #environment: Environment<N>;
@@ -218,7 +218,7 @@ export class NodeHost<N extends Network = Network> {
 
   /**
    * How far the journal has come: it increases with every sync. A copy of the data directory that was
-   * made earlier has a lower one.
+   * made earlier has a lower position.
    */
   get position(): number {
     return this.#environment.files.journal.frame;
@@ -243,7 +243,7 @@ export class NodeHost<N extends Network = Network> {
     return this.#balancing.redundancy;
   }
 
-  /** False also for a former member, whose node runs with another disk. */
+  /** True if the member's node is running. False for a former member, whose node now has another disk. */
   isUp(host: MemberId): boolean {
     const { voters, learners } = this.group.configuration;
     if (!voters.includes(host) && !learners.includes(host)) return false;
@@ -494,8 +494,8 @@ export class NodeHost<N extends Network = Network> {
             clusterVersion ?? clusterVersionsOf(hello).current,
           )
         );
-        // Any position may be a lie, but about nobody else: a member whose journal has seemingly come
-        // further than it has is refused when it restarts.
+        // A node can lie only about its own position. If it reports more than its journal has reached,
+        // it is refused when it restarts.
         known.advance(memberId, position);
         for (const { group, message } of envelopes) {
           // A program that listens at the address of a stopped node must not speak for that member.

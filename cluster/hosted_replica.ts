@@ -37,7 +37,7 @@ export interface Tuning {
   readonly announcesCommits: boolean;
 }
 
-/** For a group of which a node has one. */
+/** For `default`, of which a node has only one replica. */
 export const FAST: Tuning = {
   storage: { walBytes: 16 * MIB },
   raft: {},
@@ -190,8 +190,8 @@ export class HostedReplica {
   #send(message: Message): void {
     const nodeId = nodeOfMember(message.to);
     const network = this.#context.network();
-    // Some members have no connection: those with an unknown address, and the former member of this
-    // node, which stays in the configuration until this one has replaced it.
+    // Some members have no connection: members with an unknown address, and this node's former member,
+    // which stays in the configuration until the new member has replaced it.
     if (network.has(nodeId)) network.send(nodeId, this.group.id, message);
   }
 }

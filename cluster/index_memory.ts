@@ -10,7 +10,7 @@ import type { Group } from "./group/group.ts";
 
 /** Long keys are in the heap, and may be nearly all of an index. */
 const HEAP_PART = 3 / 4;
-/** From this part of the limit on, compacted versions are removed sooner, so that they cause no refusals. */
+/** Above this share of the limit, compacted versions are removed sooner, so that they cause no refusals. */
 const TIGHT_PART = 3 / 4;
 const TIGHT_ROWS_PER_KEY = 1 / 8;
 
@@ -23,7 +23,7 @@ export interface IndexMemoryOptions {
 
 export class IndexMemory {
   readonly bytesMax: number;
-  /** As of the last measurement. */
+  /** The memory of all key indexes at the last measurement. */
   bytes = 0;
   readonly #options: IndexMemoryOptions;
 

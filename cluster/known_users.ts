@@ -45,7 +45,10 @@ export class KnownUsers {
     return this.#group.store.users;
   }
 
-  /** Like that of the directory. An error for users whose permissions may be outdated for too long. */
+  /**
+   * Like `UserDirectory.grantOf`, but returns an error if a user's permissions may have been outdated
+   * for too long.
+   */
   grantOf(caller: Caller): Grant | ErrorResult {
     // The certificate of root is always valid, so that an administrator can still save data.
     const isExempt = caller.type !== "user" || isRootCertificate(caller);
@@ -79,7 +82,7 @@ export class KnownUsers {
   tick(): boolean {
     const isDue = this.#nowMs() - this.#askedMs >= RENEW_MS;
     if (this.directory.tokenSecret !== "" && isDue) {
-      this.ready(LIMITS.permissionAgeMsMax).catch(() => {}); // The next one follows soon.
+      this.ready(LIMITS.permissionAgeMsMax).catch(() => {}); // If it fails, a later tick asks again.
     }
     return this.#isCurrent;
   }

@@ -1,5 +1,5 @@
 /**
- * The metrics of a node. Those that etcd has, too, have etcd's names, so that alert rules and
+ * The metrics of a node. Metrics that etcd also has use etcd's names, so that alert rules and
  * dashboards for etcd work. docs/monitoring.md describes the others.
  *
  * @module

@@ -57,7 +57,7 @@ export interface PeerAddressesOptions {
   readonly onReturn: (nodeId: NodeId) => void;
 }
 
-/** The other nodes of the cluster, and those that may join it. */
+/** The other nodes of the cluster, and the nodes that may join it. */
 export class PeerAddresses {
   readonly #options: PeerAddressesOptions;
   /** The addresses in the configuration file. */
@@ -109,7 +109,7 @@ export class PeerAddresses {
 
   /**
    * The address of every other node. A node that has moved to an address that this process may not
-   * connect to keeps its previous one, where it may still be running.
+   * connect to keeps its previous address, where it may still be running.
    */
   current(): Map<NodeId, string> {
     const { config, group, logger, mayReach } = this.#options;
@@ -176,7 +176,10 @@ export class PeerAddresses {
     this.#warnIfOutgrown();
   }
 
-  /** A node with an empty directory asks only the nodes in its file, so it can overlook their cluster. */
+  /**
+   * Warns if the configuration file lacks most voters. After losing its disk, this node would ask only
+   * the nodes in its file, and could overlook the cluster.
+   */
   #warnIfOutgrown(): void {
     const { config, group, identity, logger } = this.#options;
     const { voters, votersOutgoing } = group.configuration;
@@ -217,8 +220,8 @@ export class PeerAddresses {
   }
 
   /**
-   * True if the cluster may have added the node while this one was down. By now, the node may even
-   * be the leader, and the only one that can send this node the current configuration.
+   * True if the cluster may have added the node while this node was down. By now, the node may even be
+   * the leader, and the only one that can send this node the current configuration.
    */
   #mayBeMember({ clusterId }: Hello): boolean {
     const { group, identity } = this.#options;
@@ -282,7 +285,7 @@ export class PeerAddresses {
     return true;
   }
 
-  /** Call when a node has closed its last connection to this one. */
+  /** Call when a node has closed its last connection to this node. */
   disconnected(nodeId: NodeId): void {
     this.#hellos.delete(nodeId);
     if (this.#unlisted.has(nodeId) || !this.#current.has(nodeId)) {
@@ -323,8 +326,8 @@ export class PeerAddresses {
   }
 
   /**
-   * The address of every other node. Later configurations take precedence. The earlier one still
-   * includes the members that are being removed: they need the entry that commits their removal.
+   * The address of every other node. Later configurations take precedence. The earlier configuration
+   * still includes the members that are being removed: they need the entry that commits their removal.
    */
   #resolve(configurations: readonly Configuration[]): Map<NodeId, string> {
     const found = new Map<NodeId, string>();

@@ -1,5 +1,5 @@
 /**
- * What the clocks of the other nodes show. Every frame of theirs has a reading, and
+ * What the clocks of the other nodes show. Every frame from another node has a reading, and
  * `cluster/group/wall_clock.ts` combines them.
  *
  * @module

@@ -89,7 +89,7 @@ export class ReadyCycles<T extends Participant> {
     this.#isInCycle = false;
     if (this.#woken.size > 0) return this.#start();
     if (!this.#options.hasIdleWork(replicas)) return;
-    // Two callbacks later, since the next one sends responses.
+    // Wait for two callbacks, because the next callback sends responses.
     this.#cancelIdleWork();
     this.#cancelIdleWork = this.#schedule(() => {
       this.#cancelIdleWork = this.#schedule(() =>

@@ -63,7 +63,7 @@ export interface ReplicasOptions {
   readonly onFailure: (error: unknown) => void;
 }
 
-/** Is told which replicas run on this node. */
+/** Gets notified of the replicas that run on this node. */
 export interface ReplicaObserver {
   opened(replica: HostedReplica): void;
   closed(group: Group): void;
@@ -212,7 +212,7 @@ export class Replicas {
         this.#leave(spec.id);
       }
     }
-    // The first leader of `default` writes the cluster's id soon. The other groups get the same one.
+    // The first leader of `default` writes the cluster's id soon. The other groups get the same id.
     const isCurrent = this.#epoch === this.#catalogue.epoch;
     if (isCurrent || this.#isReconciling || store.state.clusterId === "") {
       return;
@@ -226,7 +226,7 @@ export class Replicas {
   }
 
   #tick({ group, disk }: HostedReplica): void {
-    if (disk.rows.damage !== null) throw disk.rows.damage; // A client's read has found it.
+    if (disk.rows.damage !== null) throw disk.rows.damage; // A client's read may have found damage.
     group.tick();
     this.#moves.tick(group);
   }
@@ -250,7 +250,7 @@ export class Replicas {
   releaseJournal(holders: Iterable<GroupId>): void {
     for (const id of holders) {
       const replica = this.get(id);
-      replica?.group.quiescence.disturb(); // It drops its old entries.
+      replica?.group.quiescence.disturb(); // An awake group drops its old entries.
       replica?.disk.releaseJournal();
       const slot = this.#slots.get(id);
       if (!slot?.damage) continue;
@@ -514,7 +514,10 @@ export class Replicas {
     return true;
   }
 
-  /** With another replica, the running ones must still be able to copy their write-ahead logs. */
+  /**
+   * True if the disk has room for another replica. The running replicas must still be able to copy
+   * their write-ahead logs.
+   */
   get #hasSpace(): boolean {
     return !this.main.disk.full &&
       this.#files.spareBytes >= LIMITS.commitReserveBytes;

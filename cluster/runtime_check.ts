@@ -2,8 +2,8 @@
  * Refuses runtimes with bugs that break dkv: SQLite before 3.51.3 can corrupt its write-ahead log
  * (https://sqlite.org/wal.html#walresetbug).
  *
- * It refuses none because of TLS: nodes pass its soak test, `deno task torture tls`, on all supported versions.
- * Those before 2.9.5 can panic in their TLS code, which the server works around.
+ * No runtime is refused because of TLS: nodes pass its soak test, `deno task torture tls`, on all
+ * supported versions. Versions before 2.9.5 can panic in their TLS code, which the server works around.
  *
  * @module
  */

@@ -11,11 +11,14 @@ import type { Histogram } from "../base/metrics.ts";
 
 /** A sync is slow if it takes this share of the shortest election timeout. */
 const SLOW_SHARE = 0.25;
-/** The disk is slow after so many ticks in a row with slow syncs. Ticks without syncs don't count. */
+/** The disk is slow after this many ticks in a row with slow syncs. Ticks without syncs don't count. */
 const SLOW_TICKS = 4;
-/** Syncs that block the node for so many election timeouts are a stall: others take it for dead. */
+/**
+ * Syncs that block the node for this many election timeouts are a stall: the other nodes consider it
+ * dead.
+ */
 const STALL_ELECTIONS = 4;
-/** It has recovered if syncs have been fast for so long. */
+/** The disk has recovered after this many ticks without a slow sync. */
 const RECOVERY_TICKS = 600;
 
 export interface SlowDiskOptions {

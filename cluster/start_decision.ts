@@ -45,7 +45,7 @@ export interface NodeReport {
   readonly founders: Incarnations;
   /** The committed members, and the index of their configuration. Empty if the node has no data. */
   readonly members: readonly MemberId[];
-  /** Those that don't vote. */
+  /** The members that don't vote. */
   readonly learners: readonly MemberId[];
   readonly configurationIndex: Index;
   readonly hasLeader: boolean;
@@ -65,7 +65,7 @@ export interface StartingNode {
   readonly nodeId: string;
   readonly incarnation: string;
   readonly fingerprint: string;
-  /** The nodes that bootstrap a new cluster. This one may not be one of them. */
+  /** The nodes that bootstrap a new cluster. They need not include this node. */
   readonly founders: readonly string[];
   /** Nodes that the operator has declared to be without data. */
   readonly absent: readonly string[];
@@ -76,7 +76,7 @@ export interface StartingNode {
    * cluster, even if that data has gone: only an operator can give it up.
    */
   readonly hasSeenData: boolean;
-  /** The newest incarnation of each node that has asked this one since it started. */
+  /** The newest incarnation of each node that has asked this node since this node started. */
   readonly seen: Incarnations;
 }
 
@@ -165,8 +165,8 @@ export function hasData(answers: ReadonlyMap<string, Answer>): boolean {
 }
 
 /**
- * The cluster version with which an empty node starts: the lowest one that was reported. If that is too
- * low, the first message of another member corrects it.
+ * The cluster version with which an empty node starts: the lowest version that was reported. If that is
+ * too low, the first message of another member corrects it.
  */
 export function initialClusterVersion(
   answers: ReadonlyMap<string, Answer>,

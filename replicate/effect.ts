@@ -114,8 +114,8 @@ export type Input =
     readonly type: "flush";
     readonly announceCommit: Index;
     /**
-     * Sends only to the followers whose answers made up the last majority, unless heartbeats are due. The
-     * next flush without it sends the rest. Default: false.
+     * Sends only to the followers whose answers made up the last majority, unless heartbeats are due.
+     * The next flush without this option sends the rest. Default: false.
      */
     readonly isThrifty?: boolean;
   }
@@ -160,7 +160,10 @@ export type Input =
     readonly member: MemberId;
   }
   | {
-    /** The transfer requested by "sendSnapshot" has ended; `index` is that of the snapshot sent. */
+    /**
+     * The transfer requested by "sendSnapshot" has ended; `index` is the last index in the snapshot
+     * that was sent.
+     */
     readonly type: "snapshotSent";
     readonly member: MemberId;
     readonly ok: boolean;

@@ -169,7 +169,7 @@ export class Leader {
     this.#answerReads();
   }
 
-  /** True if the last flush has left out something that a request may need. */
+  /** True if the last flush has left out entries or a read round that a request may need. */
   get isWithholding(): boolean {
     const { lastIndex } = this.#host.log;
     return this.#followers.values().some((follower) =>
@@ -217,7 +217,7 @@ export class Leader {
     if (silent !== undefined) {
       return `${silent} has not responded to the last heartbeat`;
     }
-    // A new leader counts all followers as active at first, also the dead one that it succeeds.
+    // A new leader counts all followers as active at first, even its dead predecessor.
     const next = [...latest.configuration.voters, ...promote]
       .filter((id) => !remove.includes(id) && !demote.includes(id));
     const active = next.filter((id) => this.#isActive(id));
@@ -276,9 +276,9 @@ export class Leader {
   }
 
   /**
-   * Accepts a read. A follower that sends one in this term had not voted for a later leader when
-   * the read began. If it and this leader are a majority, no later leader existed then, and the
-   * read needs no heartbeat round.
+   * Accepts a read. A follower that forwards a read in this term had not voted for a later leader when
+   * the read began. If that follower and this leader are a majority, no later leader existed then, and
+   * the read needs no heartbeat round.
    */
   read(read: Read): void {
     const { log, history, id } = this.#host;
@@ -351,7 +351,7 @@ export class Leader {
     for (const read of this.#reads.takeAll()) this.#loseRead(read);
   }
 
-  /** The progress of every member including this one, for status reports. */
+  /** The progress of every member including the leader, for status reports. */
   progress(): Map<MemberId, MemberProgress> {
     const { id, log } = this.#host;
     const all = new Map<MemberId, MemberProgress>();
@@ -435,7 +435,7 @@ export class Leader {
   #sendHeartbeat(id: MemberId, follower: Progress): void {
     this.#host.send(id, {
       type: "heartbeat",
-      // At most `match`: the follower's log may differ from this one behind it.
+      // At most `match`: after that index, the follower's log may differ from the leader's log.
       commit: Math.min(follower.match, this.#host.log.commit),
       readRound: this.#reads.round,
     });
@@ -529,7 +529,7 @@ export class Leader {
     return this.#silentTicks(id) < this.#options.electionTicksMin;
   }
 
-  /** Ticks since the last message from a member; infinite if it is none. */
+  /** Ticks since the last message from a member; infinite for an unknown member. */
   #silentTicks(id: MemberId): number {
     if (id === this.#host.id) return 0;
     return this.#followers.get(id)?.silentTicks ?? Infinity;

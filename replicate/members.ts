@@ -68,7 +68,7 @@ export function isVoter(configuration: Configuration, id: MemberId): boolean {
     configuration.votersOutgoing.includes(id);
 }
 
-/** All members, which are those that receive the log, sorted. */
+/** All members, sorted. Voters and learners both receive the log. */
 export function membersOf(configuration: Configuration): MemberId[] {
   const { voters, votersOutgoing, learners } = configuration;
   return sorted([...voters, ...votersOutgoing, ...learners]);
@@ -266,7 +266,7 @@ export class ConfigurationHistory {
 
   /**
    * True if the member is a voter in the configuration in effect or in one that a truncation could
-   * restore. The latter must be able to campaign, too (Raft thesis, 4.2.2):
+   * restore. A voter of such an earlier configuration must be able to campaign, too (Raft thesis, 4.2.2):
    *
    * ```text
    *   1 leads with {2}&{1 2}, appends {2} and crashes before 2 has the entry. By {2}&{1 2}, 2 needs

@@ -284,7 +284,7 @@ export type Message =
       readonly notVoting: readonly string[];
       readonly groups: readonly {
         readonly group: string;
-        /** Per second, like the reads, of which only those by clients of this node count. */
+        /** Writes and reads per second. Only the reads of this node's own clients count. */
         readonly writes: number;
         readonly reads: number;
         readonly bytes: number;

@@ -2,8 +2,8 @@
  * Recognizes messages that no correct replica sends. The Raft core asserts its invariants, and would
  * stop this node; a message from a defective or hostile node must not do that.
  *
- * Only what contradicts this replica's state is checked. Whoever can pose as a member can still
- * disturb the cluster, for example by winning an election.
+ * The checks find only messages that contradict this replica's state. An attacker who poses as a member
+ * can still disturb the cluster, for example by winning an election.
  *
  * @module
  */
@@ -25,18 +25,21 @@ export interface ReplicaView {
 }
 
 /**
- * A term rises by one with each election, so this would take half a year of elections every second.
- * Otherwise, one message could use up all terms that can be represented.
+ * A term rises by one with each election, so a lead of this many terms would take half a year of
+ * elections every second. Otherwise, one message could use up all terms that can be represented.
  */
 const TERM_LEAD_MAX = 2 ** 24;
 
-/** Why no correct replica sends this message to a replica in this state; null if one may. */
+/**
+ * Why no correct replica sends this message to a replica in this state; null if a correct replica may
+ * send it.
+ */
 export function impossibleReason(
   message: CoreMessage,
   replica: ReplicaView,
 ): string | null {
   const { from, term, type } = message;
-  if (term < replica.term) return null; // It changes nothing.
+  if (term < replica.term) return null; // A message of an older term changes nothing.
   if (term > replica.term + TERM_LEAD_MAX) {
     return `term ${term} is far ahead of term ${replica.term}`;
   }

@@ -1,6 +1,6 @@
 /**
  * A leader's view of one follower: how far its log matches, what to send next, and how much is in
- * flight. The states are those of etcd's raft:
+ * flight. The states are the same as in etcd's raft:
  *
  * ```text
  *             rejected, unreachable

@@ -34,8 +34,8 @@ export interface ReadAt extends Read {
 }
 
 /**
- * The leader's pending reads, in heartbeat rounds. Each leadership has its own, so a late response
- * can't confirm a read of another term.
+ * The leader's pending reads, in heartbeat rounds. Each leadership has its own rounds, so a late
+ * response can't confirm a read of another term.
  */
 export class ReadRounds {
   /**

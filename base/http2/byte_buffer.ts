@@ -8,7 +8,7 @@ import { allocate } from "../buffer_pool.ts";
 
 const NO_BYTES = new Uint8Array(0);
 const BYTES_MIN = 4096;
-/** A larger buffer is released once its bytes were taken: there may be thousands. */
+/** A larger buffer is released once its bytes were taken, because a node may have thousands of buffers. */
 const KEPT_BYTES_MAX = 16 * 1024;
 
 export class ByteBuffer {

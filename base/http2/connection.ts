@@ -40,13 +40,16 @@ import {
 import { type Http2Event, type Http2Limits, Http2Stream } from "./stream.ts";
 
 /**
- * Frames that cost this end something and do nothing for the peer: PING, SETTINGS, RST_STREAM, empty
- * DATA and the like. So many are accepted at once, and again after each {@linkcode Http2Connection.tick}.
+ * The most frames that the peer may send between two calls of {@linkcode Http2Connection.tick} if they
+ * cost this end work and achieve nothing: PING, SETTINGS, RST_STREAM, empty DATA and the like.
  */
 const NUISANCES_MAX = 10_000;
-/** For a call that the peer cancels, or makes this end reset: work on it may have begun. */
+/**
+ * A call that the peer cancels, or makes this end reset, counts as this many nuisances: work on it may
+ * have begun.
+ */
 const RESET_WEIGHT = 5;
-/** Data is put into frames until this much waits for the socket. */
+/** Data is put into frames until this many bytes wait for the socket. */
 const OUTPUT_BYTES = 256 * 1024;
 /** A peer that sends requests but reads no responses is disconnected at this size. */
 const OUTPUT_BYTES_MAX = 4 * OUTPUT_BYTES;
@@ -58,7 +61,7 @@ export class Http2Connection<Owner> {
   readonly #reader: FrameReader;
   readonly #output = new FrameWriter();
   readonly #streams = new SlidingMap<Http2Stream<Owner>>();
-  /** Streams with data that their windows permit to send, by turn. */
+  /** Streams that have data and room in their windows, in the order of their turns. */
   readonly #sendable = new SlidingMap<Http2Stream<Owner>>();
   #lastTurn = 0;
   #events: Http2Event<Owner>[] = [];
@@ -69,7 +72,7 @@ export class Http2Connection<Owner> {
   #isGoingAway = false;
   /** The last stream that the peer has opened, or this end if it is the client. */
   #lastStreamId = 0;
-  /** Late frames may arrive on streams up to this one, the last that this end has reset. */
+  /** The last stream that this end has reset. Late frames may arrive on streams up to this id. */
   #lastResetId = 0;
   #hasSkippedIds = false;
   #sendWindow = frame.WINDOW_BYTES_DEFAULT;
@@ -113,12 +116,12 @@ export class Http2Connection<Owner> {
     return this.#peerStreamsMax;
   }
 
-  /** What has not been taken as output. */
+  /** The bytes that have not been taken as output. */
   get queuedBytes(): number {
     return this.#queuedBytes + this.#output.length;
   }
 
-  /** What an incomplete frame or header block of the peer takes. */
+  /** The memory that an incomplete frame or header block of the peer takes. */
   get partialBytes(): number {
     return this.#reader.partialBytes;
   }
@@ -181,7 +184,7 @@ export class Http2Connection<Owner> {
     this.#remove(stream);
   }
 
-  /** Tells the peer that it may have so many streams beyond `streamsMax`. */
+  /** Tells the peer that it may have `count` streams beyond `streamsMax`. */
   allowExtraStreams(count: number): void {
     this.#extraStreams = Math.max(this.#extraStreams, count);
     const max = this.#limits.streamsMax + count;
@@ -193,8 +196,8 @@ export class Http2Connection<Owner> {
   }
 
   /**
-   * Asks the peer to open no more streams. All that it has opened until it reads this are served, so
-   * no call is lost.
+   * Asks the peer to open no more streams. All streams that it opens before it reads the request are
+   * served, so no call is lost.
    */
   goAway(): void {
     if (this.#isGoingAway || this.#hasFailed) return;
@@ -431,7 +434,7 @@ export class Http2Connection<Owner> {
     }
     if (this.#isIdle(streamId)) protocolError("a window of an idle stream");
     const stream = this.#streams.get(streamId);
-    if (stream === undefined) return; // Sent before the peer knew that it is closed.
+    if (stream === undefined) return; // The peer sent the frame before it knew that the stream is closed.
     if (more === 0) return this.#abort(stream, frame.PROTOCOL_ERROR);
     stream.sendWindow += more;
     if (stream.sendWindow > frame.WINDOW_BYTES_MAX) {
@@ -557,7 +560,8 @@ export class Http2Connection<Owner> {
       const isLarge = Math.min(stream.queuedBytes, stream.sendWindow) >=
         frame.FRAME_BYTES_MAX;
       if (isLarge && this.#output.length < frame.FRAME_BYTES_MAX) {
-        // With room for the heads, and for the frame that passes `OUTPUT_BYTES`. Growing would copy it all.
+        // Leave room for the frame heads, and for the frame that exceeds `OUTPUT_BYTES`: growing copies
+        // the buffer.
         const bytes = Math.min(
           this.#queuedBytes,
           this.#sendWindow,
@@ -600,7 +604,7 @@ export class Http2Connection<Owner> {
       onSent(piece);
       sent++;
     }
-    // All at once, because it moves the rest of the queue.
+    // Remove all sent pieces at once, because each removal moves the rest of the queue.
     queue.splice(0, sent);
     stream.queuedBytes -= length;
     stream.sendWindow -= length;

@@ -145,7 +145,7 @@ export class FrameReader {
    */
   read(bytes: Uint8Array, onFrame: (frame: Frame) => void): void {
     let at = 0;
-    // Only what completes the last frame is copied: first its head, which has the length.
+    // Copy only the bytes that complete the last frame: first its head, which has the length.
     while (this.#rest.length > 0 && at < bytes.length) {
       const rest = this.#rest;
       const wanted = !this.#hasPreface ? PREFACE.length : FRAME_HEADER_BYTES +
@@ -257,7 +257,7 @@ export class FrameWriter {
     return this.#output.length;
   }
 
-  /** Makes room for so many bytes of data, the heads of their frames and some trailers. */
+  /** Makes room for `dataBytes` of data, the heads of their frames and some trailers. */
   reserve(dataBytes: number): void {
     this.#output.reserve(dataBytes + (dataBytes >> 8));
   }
@@ -328,7 +328,7 @@ export class FrameWriter {
     this.#output.uint32(bytes);
   }
 
-  /** The payload is that of the ping to acknowledge, or 8 bytes of a new one. */
+  /** An acknowledgement repeats the payload of the peer's ping; a new ping has any 8 bytes. */
   ping(payload: Uint8Array, isAck: boolean): void {
     this.#head(PING, { length: 8, flags: isAck ? ACK : 0 });
     this.#output.append(payload);

@@ -60,7 +60,7 @@ class DynamicTable {
     return (this.#entries.length - this.#start) / 2;
   }
 
-  /** The position of an entry in the result of {@linkcode at}, from 0, the newest. */
+  /** The name of an entry. The newest entry has the index 0. */
   name(index: number): string {
     return this.#entries[this.#entries.length - 2 * index - 2]!;
   }
@@ -119,7 +119,10 @@ export class HpackDecoder {
   readonly #listBytesMax: number;
   #bytes: Uint8Array = new Uint8Array(0);
   #at = 0;
-  /** The last block that did not change the table, and what it means as long as nothing else does. */
+  /**
+   * The last block that did not change the table, and its headers. They are valid until the table
+   * changes.
+   */
   #knownBlock = new Uint8Array(0);
   #knownHeaders: Headers = [];
   #knownGeneration = -1;

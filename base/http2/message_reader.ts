@@ -16,7 +16,7 @@ const RESERVED_PER_BYTE = 7;
 /** The prefixes of short messages, by length: in Deno 2.9.3, even a tiny array takes 0.6 µs to allocate. */
 const PREFIXES = new Array<Uint8Array | undefined>(2048);
 
-/** What precedes an uncompressed message of so many bytes. It must not be changed. */
+/** What precedes an uncompressed message of `length` bytes. It must not be changed. */
 export function prefixOf(length: number): Uint8Array {
   if (length >= PREFIXES.length) return newPrefix(length);
   return PREFIXES[length] ??= newPrefix(length);

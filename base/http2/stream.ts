@@ -6,15 +6,15 @@
 
 import type { HeaderList, Headers } from "./hpack.ts";
 
-/** What this end accepts of its peer. */
+/** The limits that this end sets for its peer. */
 export interface Http2Limits {
   /** Streams that the peer may have open at the same time. */
   readonly streamsMax: number;
   /** The size of a decoded header list. An encoded one may have as many bytes. */
   readonly headerBytesMax: number;
   /**
-   * What the peer may send on a stream, or on the connection, without a WINDOW_UPDATE. At least
-   * 65,535, which a peer may send before it has read any settings.
+   * The bytes that the peer may send on a stream, or on the connection, without a WINDOW_UPDATE. At
+   * least 65,535, which a peer may send before it has read any settings.
    */
   readonly windowBytes: number;
   /** If set, a stream begins paused and with this smaller window. */
@@ -22,8 +22,9 @@ export interface Http2Limits {
 }
 
 /**
- * A stream is stalled if the peer reads less than this part of its queue in a tick: of the longest
- * one since it was empty, or a peer could keep a part of it forever by reading less and less.
+ * A stream is stalled if the peer reads less than this share of its queue in a tick. The share refers
+ * to the queue's peak since it was last empty; otherwise a peer could keep data queued forever by
+ * reading less and less.
  */
 const PROGRESS_PER_TICK = 1 / 16;
 
@@ -34,7 +35,7 @@ export class Http2Stream<Owner> {
   /** Data that is not in a frame yet. */
   readonly queue: Uint8Array[] = [];
   queuedBytes = 0;
-  /** The most that was queued at a {@linkcode tick} since the queue was empty. */
+  /** The most bytes that were queued at a {@linkcode tick} since the queue was empty. */
   peakBytes = 0;
   /** Data sent since the last {@linkcode tick}. */
   sentBytes = 0;
@@ -49,7 +50,7 @@ export class Http2Stream<Owner> {
   /** True if the peer has sent everything. */
   isRemoteClosed = false;
   isLocalClosed = false;
-  /** The stream's place among those with data to send; 0 if it has none. */
+  /** The stream's place among the streams with data to send; 0 if it has none. */
   turn = 0;
   sendWindow: number;
   receiveWindow: number;
@@ -71,7 +72,10 @@ export class Http2Stream<Owner> {
     this.receiveWindow = windows.receiveWindow;
   }
 
-  /** Call while the queue waits. Copies a small rest of its first piece, which would keep all of it in memory. */
+  /**
+   * Call while the queue waits. Copies a small rest of the first piece, because a view would keep the
+   * whole piece in memory.
+   */
   shrinkQueue(): void {
     const piece = this.queue[0];
     if (piece === undefined || this.queueOffset === 0) return;
@@ -114,7 +118,7 @@ export type Http2Event<Owner> =
     readonly stream: Http2Stream<Owner>;
     readonly code: number;
   }
-  /** The peer opens no more streams, and has ignored those above `lastStreamId`. */
+  /** The peer opens no more streams, and has ignored the streams above `lastStreamId`. */
   | { readonly type: "goaway"; readonly lastStreamId: number }
   | { readonly type: "pong" }
   /** The peer has broken the protocol. Send the output and close the socket. */

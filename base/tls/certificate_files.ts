@@ -1,6 +1,6 @@
 /**
- * Reads certificates and private keys from PEM files, and names the file that can't be used.
- * `node:tls` accepts damaged files. Then, connections fail for reasons that don't lead to them.
+ * Reads certificates and private keys from PEM files, and names the file that can't be used. `node:tls`
+ * accepts damaged files. Connections then fail with errors that don't point to the file.
  *
  * @module
  */

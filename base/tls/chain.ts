@@ -16,7 +16,7 @@ import { authorityKeyIdOf, subjectKeyIdOf } from "./extensions.ts";
 export interface Chain {
   /** The certificate and all known intermediate CAs, in order: a client may trust only the root. */
   readonly presented: readonly X509Certificate[];
-  /** Among all certificates up to the highest trusted CA. */
+  /** The certificate that expires first, among all up to the highest trusted CA. */
   readonly firstToExpire: X509Certificate;
 }
 

@@ -123,7 +123,7 @@ function validFor(days: number): { notBefore: Date; notAfter: Date } {
   };
 }
 
-/** Positive, as RFC 5280 requires. */
+/** A random serial number that is positive, as RFC 5280 requires. */
 function serialNumber(): string {
   const bytes = crypto.getRandomValues(new Uint8Array(SERIAL_BYTES));
   bytes[0] = bytes[0]! & 0x7f | 0x40;

@@ -122,7 +122,7 @@ export class NodeCertificate {
    * Reads the files again. Returns true if they have changed. If the new ones are invalid, perhaps
    * because they are still being copied, the old ones stay in use, and `warning` says why.
    *
-   * @param hosts Clients connect to these, so a new certificate must not lose any of them.
+   * @param hosts Clients connect to these hosts, so a new certificate must not lose any of them.
    */
   refresh(hosts: Iterable<string> = []): boolean {
     try {
