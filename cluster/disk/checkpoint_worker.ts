@@ -30,7 +30,7 @@ scope.onmessage = ({ data: { path, state } }) => {
     outcome = IDLE;
   } catch (error) {
     const { code, message } = error as DkvError;
-    // After these two, the next commit makes the checkpoint and handles the error itself.
+    // After these two errors, the next commit makes the checkpoint and handles the error itself.
     if (code !== "DISK_FULL" && code !== "CONFIG_INVALID") {
       scope.postMessage({ path, code, message });
     }

@@ -40,7 +40,7 @@ import { Snapshots, SnapshotWorkers } from "./snapshots.ts";
 import { SqliteRows } from "./sqlite.ts";
 import { ValueCache } from "./value_cache.ts";
 
-/** Verifying this much takes a few milliseconds. A worker verifies larger files. */
+/** Verifying this many bytes takes a few milliseconds. A worker verifies larger files. */
 const VERIFY_AT_ONCE_BYTES = 2 * 1024 * 1024;
 const REPLICA_REGEXP = /^(default|g\d+)\.db$/;
 

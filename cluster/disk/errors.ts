@@ -33,11 +33,11 @@ export function corruptError(
 }
 
 /**
- * Damage that a node can't repair by copying one replica again: that of the journal, which holds the
- * votes of all replicas, and that of `default`, which says what the other replicas are.
+ * Damage that a node can't repair by copying one replica again: damage to the journal, which holds the
+ * votes of all replicas, or to `default`, which says what the other replicas are.
  */
 export class NodeDamageError extends DkvError {
-  /** Turns damage into that of the node, and returns any other error as it is. */
+  /** Turns damage into a {@linkcode NodeDamageError}, and returns any other error as it is. */
   static from(error: unknown): unknown {
     const isDamage = hasCode(error, "DATA_CORRUPT") &&
       !(error instanceof NodeDamageError);

@@ -1,6 +1,6 @@
 /**
- * The part of a node's journal that belongs to one group: its log, term and vote. In memory, there
- * is only where each entry was written.
+ * The part of a node's journal that belongs to one group: its log, term and vote. Memory holds only the
+ * location of each written entry.
  *
  * @module
  */
@@ -19,12 +19,12 @@ export interface JournalMark {
   /** The entries up to this index were dropped from the log. */
   readonly start: Index;
   /**
-   * The last frame at that time. It must exist. A term and vote in a later frame are newer than
-   * those in the SQLite file.
+   * The last frame at that time. It must exist. A term and vote in a later frame are newer than the
+   * term and vote in the SQLite file.
    */
   readonly frame: number;
   /**
-   * The frames up to this one are void, because a snapshot replaced them, or because an earlier
+   * The frames up to this number are void, because a snapshot replaced them, or because an earlier
    * replica of the group wrote them.
    */
   readonly voidFrame: number;
@@ -125,7 +125,7 @@ export class GroupLog {
     return found;
   }
 
-  /** The index of the last entry before those that end at `last` and fit into these limits. */
+  /** The index of the last entry before the entries that end at `last` and fit into these limits. */
   before(
     last: Index,
     { entriesMax, bytesMax }: { entriesMax: number; bytesMax: number },

@@ -84,8 +84,9 @@ const FRAME_BYTES_MAX = 2 * 1024 * 1024;
 /** Space is allocated in steps of this size, so that no step takes long. */
 const EXTENSION = new Uint8Array(1024 * 1024);
 /**
- * The journal keeps so many used segments as spares, and more until twice the reserve is allocated. With less
- * room for what a commit releases, a busy journal would fill new segments with zeros, and so write everything twice.
+ * The journal keeps this many used segments as spares, and more until twice the reserve is allocated.
+ * With less room for what a commit releases, a busy journal would fill new segments with zeros, and so
+ * write everything twice.
  */
 const SPARES_MIN = 2;
 
@@ -99,7 +100,7 @@ export class Journal {
   readonly #reserveBytes: number;
   /** In ascending order; the last one is being written. */
   readonly #live: LiveSegment[] = [];
-  /** The segments after those, in ascending order. */
+  /** The segments after the live segments, in ascending order. */
   #spares: NumberedSegment[] = [];
   /** The number of the last frame that was written. */
   #lastFrame = 0;
@@ -110,10 +111,13 @@ export class Journal {
   readonly #unopened = new Map<string, ReplayedRecord[]>();
   /** The last frame and index that each group has written. */
   readonly #lastUses = new Map<string, SegmentUse>();
-  /** The same for the segments that had been released when the journal was opened. */
+  /**
+   * The last frame and index of each group in the segments that were released before the journal was
+   * opened.
+   */
   readonly #releasedUses = new Map<string, SegmentUse>();
   #unwritten: JournalRecord[] = [];
-  /** Callers that wait for `#unwritten`, and earlier ones that wait for the sync in the background. */
+  /** Callers that wait for `#unwritten`, and earlier callers that wait for the sync in the background. */
   #waitingForWrite: OnDurable[] = [];
   #waitingForSync: OnDurable[] = [];
   #isSyncing = false;
@@ -342,14 +346,17 @@ export class Journal {
     return mark === undefined || !covers(mark, use);
   }
 
-  /** The groups that keep the journal from releasing segments which more than `bytesMax` follow. */
+  /**
+   * The groups that keep the journal from releasing outdated segments: segments followed by more than
+   * `bytesMax` bytes.
+   */
   holders(bytesMax: number): ReadonlySet<string> {
     const uses = this.#outdated(bytesMax).flatMap((live) => [...live.uses]);
     const needed = uses.filter(([group, use]) => this.#isNeededBy(group, use));
     return new Set(needed.map(([group]) => group));
   }
 
-  /** The last entry of a group in these segments; 0 if there is none. */
+  /** The last entry of a group in the outdated segments (see {@linkcode holders}); 0 if there is none. */
   outdated(group: string, bytesMax: number): Index {
     return this.#outdated(bytesMax).reduce(
       (index, { uses }) => Math.max(index, uses.get(group)?.index ?? 0),
@@ -567,8 +574,8 @@ export class Journal {
   }
 
   /**
-   * The next frame is missing or broken. Throws if there is a later one, because then the next
-   * frame was once synced, not interrupted by a crash.
+   * The next frame is missing or broken. Throws if there is a later frame, because then the next frame
+   * was once synced, not interrupted by a crash.
    */
   #checkInterrupted(bytes: Uint8Array, from: number): void {
     const number = this.#lastFrame + 1;

@@ -13,7 +13,7 @@
  *             6 format     format 1                     the first record; absent for format 1
  * ```
  *
- * Each field is followed by its size in bytes. Numbers are little-endian; those of 8 bytes are
+ * Each field is followed by its size in bytes. Numbers are little-endian; numbers of 8 bytes are
  * doubles. The checksum covers everything after itself except for the padding. Records before the
  * first group belong to the group `default`.
  *
@@ -78,7 +78,7 @@ const FIRST_GROUP = "default";
 const ENTRY_TYPES = ["empty", "batch", "configuration"] as const;
 const EMPTY = new Uint8Array(0);
 
-/** The buffer for encoded frames, except for larger ones. */
+/** The buffer for encoded frames, unless they don't fit. */
 const scratch = Buffer.alloc(1024 * 1024);
 
 /** A record with its encoded data. */

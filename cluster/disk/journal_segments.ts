@@ -9,8 +9,8 @@ import { assert, DkvError } from "../../base/errors.ts";
 import { isNoSpace, parentDirectory, syncDirectory } from "../../base/files.ts";
 
 /**
- * Handing a sync to another thread makes a single write an eighth slower on a disk that syncs in 0.5 ms. So
- * syncs block until so many in a row have taken this long.
+ * Handing a sync to another thread makes a single write an eighth slower on a disk that syncs in 0.5
+ * ms. So syncs block until `count` syncs in a row have each taken `durationMs`.
  */
 const SLOW_SYNCS = { count: 4, durationMs: 1 } as const;
 /** A frame of this size means that the node is busy, so its sync runs in the background. */

@@ -43,7 +43,7 @@ interface LogStart {
   readonly term: Term;
   /** The last frame of the journal at the time of the commit. */
   readonly frame: number;
-  /** The frames up to this one are void, because a snapshot replaced them. */
+  /** The frames up to this number are void, because a snapshot replaced them. */
   readonly voidFrame: number;
   /** See {@linkcode ReplicaStorage.wasOutvoted}. It is here because a snapshot replaces this record. */
   readonly wasOutvoted?: boolean;
@@ -70,7 +70,7 @@ export interface ReplicaStorageOptions extends SqliteRowsOptions {
    * What an empty file means:
    *
    * - `uncommitted` (default): the journal has everything.
-   * - `new`: the records in the journal are those of an earlier replica.
+   * - `new`: the records in the journal belong to an earlier replica.
    * - `damaged`: the replica has run before, so it has lost its votes and entries.
    */
   readonly ifEmpty?: "uncommitted" | "new" | "damaged";
@@ -181,7 +181,7 @@ export class ReplicaStorage implements LogStorage {
     return entries;
   }
 
-  /** Appends entries, after removing those from `truncateFrom` on. */
+  /** Appends entries, after removing the entries from `truncateFrom` on. */
   appendEntries(entries: readonly Entry[], truncateFrom: Index | null): void {
     if (truncateFrom !== null && truncateFrom <= this.lastIndex) {
       assert(
@@ -422,9 +422,9 @@ export class ReplicaStorage implements LogStorage {
   // ---------------------------------------------------------------- snapshots
 
   /**
-   * Replaces all rows with those in `file`, and keeps this replica's term and vote. The switch is
-   * one rename, so a crash leaves either the old state or the new one. The new rows mark the frames
-   * of the old journal as void. The file must have passed `verifyDatabase` and `metaOf` of `sqlite.ts`.
+   * Replaces all rows with the rows in `file`, and keeps this replica's term and vote. The switch is
+   * one rename, so a crash leaves either the old state or the new one. The new rows mark the frames of
+   * the old journal as void. The file must have passed `verifyDatabase` and `metaOf` of `sqlite.ts`.
    */
   installSnapshot(file: string, meta: SnapshotMeta): void {
     assert(
@@ -493,7 +493,7 @@ export class ReplicaStorage implements LogStorage {
     }
   }
 
-  /** A sync that has begun later doesn't count before the one in the background has succeeded, too. */
+  /** A later sync doesn't count until the sync in the background has succeeded, too. */
   #releaseCommitted(): void {
     if (this.#isSyncingRows || this.#committedMark === null) return;
     this.#log.mark = this.#committedMark;

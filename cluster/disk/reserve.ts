@@ -28,7 +28,7 @@ export class DiskReserve {
     this.#bytes = fileBytes(path);
   }
 
-  /** Above 0 if the disk had no space for all of it. */
+  /** Above 0 if the disk had no space for the whole reserve. */
   get missingBytes(): number {
     return Math.max(0, this.#wantedBytes - this.#bytes);
   }

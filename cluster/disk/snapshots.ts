@@ -48,7 +48,10 @@ const FILE_REGEXP = /^(outgoing|incoming)-[0-9a-f]+\.db/;
 const COPY_TIMEOUT_MS = 10 * 60_000;
 /** The sender waits for a minute. The keys that are left after this time are loaded in one step. */
 const LOAD_MS_MAX = 30_000;
-/** Starting a worker takes longer than copying a small shard, so one waits this long for more work. */
+/**
+ * Starting a worker takes longer than copying a small shard, so an idle worker waits this long for more
+ * work.
+ */
 const WORKER_IDLE_MS = 3000;
 /** These errors of a receiver say nothing about the snapshot. */
 const OWN_FAILURES: readonly ErrorCode[] = ["DISK_FULL", "SHUTTING_DOWN"];
@@ -167,7 +170,7 @@ export class Snapshots {
     };
   }
 
-  /** A file from another node must not make this one stop when it is installed. */
+  /** A file from another node must not make this node stop when it is installed. */
   async #verifyAndLoad(path: string, meta: SnapshotMeta): Promise<KeyLoader> {
     const { bootstrap, workers, scheduler } = this.#options;
     const rows = new SqliteRows({ path });
@@ -220,9 +223,9 @@ function nameOf({ index, term }: SnapshotMeta): string {
 
 /** The threads that copy and verify the files of a node: one for each request in progress. */
 export class SnapshotWorkers {
-  /** Each with the timer that ends it. */
+  /** Idle workers, each with the timer that ends it. */
   readonly #idle = new Map<Worker, ReturnType<typeof setTimeout>>();
-  /** Each ends a request. */
+  /** For each request in progress, the callback that ends it. */
   readonly #pending = new Set<(result: WorkerResult) => void>();
   #isClosed = false;
 

@@ -79,7 +79,7 @@ export interface SqliteRowsOptions {
   readonly walBytes?: number | undefined;
   /** How much of the file SQLite caches. Default: 16 MiB. */
   readonly cacheBytes?: number | undefined;
-  /** That of the node. Default: none. */
+  /** The cache that the replicas of the node share. Default: none. */
   readonly valueCache?: ValueCache | undefined;
   /** Makes the checkpoints. It is closed with the file. Default: commits make them. */
   readonly checkpointer?: Checkpointer | undefined;
@@ -319,7 +319,7 @@ export class SqliteRows implements Rows {
       this.#wal.restBytes;
   }
 
-  /** The first damage that any operation has found. Later ones throw the same error. */
+  /** The first damage that any operation has found. Later operations throw the same error. */
   get damage(): DkvError | null {
     return this.#damage;
   }
@@ -331,8 +331,8 @@ export class SqliteRows implements Rows {
 
   /**
    * Makes everything written so far durable, unless {@linkcode isCommitPostponed} afterwards. Starts or
-   * makes a checkpoint if one is due. With `onDurable`, it doesn't wait for the disk, and calls that at
-   * once or later, unless the commit is postponed.
+   * makes a checkpoint if one is due. With `onDurable`, it doesn't wait for the disk, and calls
+   * `onDurable` at once or later, unless the commit is postponed.
    */
   commit(onDurable?: OnDurable): void {
     this.#run(() => {

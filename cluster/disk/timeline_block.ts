@@ -18,7 +18,7 @@ import type { LeaseRow } from "../../store/leases.ts";
 import type { StoreState } from "../../store/rows.ts";
 import type { UserRow } from "../../store/users.ts";
 
-/** Each is encoded as the difference to the previous entry of the block. */
+/** Each field is encoded as the difference to the previous entry of the block. */
 const POINT_FIELDS = [
   "appliedIndex",
   "position",

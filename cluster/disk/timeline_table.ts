@@ -56,7 +56,7 @@ export interface Boundary {
 const BLOCK_EVENTS = 256;
 /** The approximate size of a row without its data. */
 const ROW_BYTES = 40;
-/** Takes a few milliseconds. */
+/** The blocks of one step, which takes a few milliseconds. */
 const PRUNE_BLOCKS_MAX = 512;
 
 export class TimelineTable {
@@ -156,7 +156,7 @@ export class TimelineTable {
   }
 
   /**
-   * Removes some blocks that are too old or too many. The last old one stays, because it says which
+   * Removes some blocks that are too old or too many. The last old block stays, because it says which
    * revision was current at the horizon. Returns true if it changed the table.
    */
   prune({ revision, timeMs }: TimelineHorizon): boolean {

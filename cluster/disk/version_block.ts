@@ -44,7 +44,7 @@ export type BlockColumns = [...BlockMetaColumns, value: Uint8Array];
 const BLOCK_BYTES = 2000;
 /** The usual maximum size of a version, besides its key and value. */
 const VERSION_OVERHEAD_BYTES = 20;
-/** Versions that are so many positions apart are in different blocks. */
+/** Versions that are this many positions apart are in different blocks. */
 export const BLOCK_VERSIONS_MAX = BLOCK_BYTES / VERSION_OVERHEAD_BYTES;
 const PACKED_PREFIX_BYTES = 24;
 
@@ -76,8 +76,8 @@ export function blocksOf(versions: readonly VersionRow[]): BlockColumns[] {
 }
 
 /**
- * Encodes one block. `position` is that of its row: the position of its first version, or of an
- * earlier one that has been removed since.
+ * Encodes one block. `position` identifies its row: it is the position of the block's first version, or
+ * of an earlier version that has been removed since.
  */
 export function blockOf(
   position: number,
@@ -121,7 +121,7 @@ function seal(
 
 /**
  * Splits the blocks in a page of a backup. Each has big-endian numbers: its position (8 bytes), `crc`,
- * `value_crc`, and the lengths of `meta` and `value` (4 bytes each). Those two columns follow.
+ * `value_crc`, and the lengths of `meta` and `value` (4 bytes each). These two columns follow.
  */
 export function* packedBlocks(packed: Uint8Array): Generator<BlockColumns> {
   const view = new DataView(packed.buffer, packed.byteOffset, packed.length);
@@ -157,7 +157,7 @@ export class VersionCursor implements VersionView {
   createRevision = 0;
   lease = 0n;
   valueBytes = 0;
-  /** Where the value begins among those of the block. */
+  /** Where the value begins among the values of the block. */
   valueStart = 0;
   readonly key = new KeyView();
   readonly #first: number;
@@ -257,7 +257,7 @@ export class Block extends BlockMeta {
     return this.#value.length;
   }
 
-  /** The versions in the block, but for those at some positions. Their values are views of the row. */
+  /** The versions in the block, except at the positions in `without`. Their values are views of the row. */
   versions(without?: ReadonlySet<number>): VersionRow[] {
     const versions: VersionRow[] = [];
     for (const row = this.cursor(); row.next();) {

@@ -44,7 +44,7 @@ const FLUSH_BYTES = 2000;
 const PAGE_BLOCKS_MAX = 128;
 /** How many blocks one statement looks up. For fewer, a statement for each is as fast. */
 const SCATTERED_BLOCKS = { min: 4, max: 50 } as const;
-/** Removing a version reads its block, so a removal ends after so many bytes. */
+/** Removing a version reads its block, so a removal ends after this many bytes. */
 const REMOVAL_BYTES_MAX = 1024 * 1024;
 
 /** The positions above `after`, up to `last`. A page has at most `bytesMax` bytes, or one block. */
@@ -295,7 +295,7 @@ export class VersionTable {
     else this.#sql.eventPut.run(...blockOf(block.position, left));
   }
 
-  /** The block whose range of positions includes this one; null if there is none. */
+  /** The block whose range of positions includes `position`; null if there is none. */
   #blockOf(position: number): Block | null {
     const known = this.#block;
     const isKnown = known !== null && position >= known.position &&

@@ -75,37 +75,43 @@ export interface CompactableStore {
   removeCompacted(rowsMax: number, pinnedRevision?: number): boolean;
 }
 
-/** Takes about a millisecond. */
+/** The rows of one step, which takes about a millisecond. */
 const STEP_ROWS = 125;
 /** A removal must be faster than the writes, also with the steps that only change the index. */
 const REMOVED_PER_NEW_ROW = 2;
 const TICK_STEPS_MIN = 4;
-/** Compacted rows may take this part of the size of the history, up to so many for each key. */
+/**
+ * Compacted rows may wait until they are this share of the history, but at most `perKeyMax` rows for
+ * each key.
+ */
 const WAITING_ROWS = { historyPart: 1 / 2, perKeyMax: 3 } as const;
 
 /**
- * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a waiting client
- * or a full disk, so those override it, and the backup starts over.
+ * The pin of a full backup, which also pauses a removal in progress. It lasts too long for a waiting
+ * client or a full disk, so both override it, and the backup starts over.
  */
 export const ALL_ROWS = -1;
 
 /**
  * Deletes the rows of compacted versions from one replica's disk.
  *
- * A removal rewrites each block that loses a row. One removal per compaction would cost more
- * than the writes themselves, so it waits until there may be as many rows to delete as there are
- * keys. If the history is long anyway, it waits for more: then most blocks are deleted instead of rewritten.
- * It then keeps pace with the writes: all replicas begin at the same time, and at full speed, they
- * would slow a busy cluster to a quarter for seconds.
+ * A removal rewrites each block that loses a row. One removal per compaction would cost more than the
+ * writes themselves, so a removal waits until there may be as many rows to delete as there are keys. If
+ * the history is long anyway, it waits for more: then most blocks are deleted instead of rewritten. It
+ * then keeps pace with the writes: all replicas begin at the same time, and at full speed, they would
+ * slow a busy cluster to a quarter for seconds.
  */
 export class RowRemoval {
-  /** A removal needs so many compacted rows per key. A node that is short of memory lowers it, to begin sooner. */
+  /**
+   * A removal begins at this many compacted rows per key. A node that is short of memory lowers it, to
+   * begin sooner.
+   */
   rowsPerKeyMin = 1;
   #isForced = false;
   #isRunning = false;
   /** The store's position at the last call of {@linkcode stepsInTick}. */
   #position = 0;
-  /** The time is log time. */
+  /** The revisions that readers have pinned, each with the log time of its pin. */
   readonly #pins = new Set<{ revision: number; timeMs: number }>();
 
   /**
@@ -152,7 +158,10 @@ export class RowRemoval {
     return Math.max(keys, Math.min(history, perKeyMax * keys));
   }
 
-  /** Call in each tick of a removal. Infinity if a client waits, or if the next removal is due already. */
+  /**
+   * How many steps a removal should take in this tick. Infinity if a client waits, or if the next
+   * removal is due already.
+   */
   stepsInTick({ state, metrics }: CompactableStore): number {
     const hasBegun = state.physicalPosition > 0;
     const newRows = hasBegun ? Math.max(0, state.position - this.#position) : 0;

@@ -1,6 +1,6 @@
 /**
- * Clients that have closed and whose sessions should end. Nobody waits for that, so it is written
- * with the next log entry instead of getting one of its own, unless there is none for a while.
+ * Clients that have closed and whose sessions should end. Nobody waits for that, so the end of a
+ * session joins the next log entry. It gets its own entry only if no write comes for a while.
  *
  * @module
  */
@@ -14,7 +14,7 @@ const PER_ENTRY_MAX = 1000;
 
 export class EndedSessions {
   #clients: string[] = [];
-  /** When the first one was added. */
+  /** When the first waiting client was added. */
   #sinceTick = 0;
 
   /** Adds a client. If there are too many, its session expires later. */

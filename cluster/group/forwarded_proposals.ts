@@ -1,11 +1,11 @@
 /**
  * Proposals that other nodes have forwarded to this leader, waiting for its next log entry.
  *
- * A node forwards a proposal again if it gets no response, so the leader remembers which ones it
+ * A node forwards a proposal again if it gets no response, so the leader remembers which proposals it
  * has accepted or refused in this term and ignores duplicates. A refusal is final: the client may
  * already have been told that nothing was changed.
  *
- * Commands are checked like requests of clients: once in the log, a broken one stops every replica.
+ * Commands are checked like requests of clients: once in the log, a broken command stops every replica.
  *
  * @module
  */
@@ -47,14 +47,14 @@ export class ForwardedProposals {
     this.#bytes = bytes;
   }
 
-  /** How many wait for the next entry. */
+  /** How many proposals wait for the next entry. */
   get size(): number {
     return this.#queue.length;
   }
 
   /**
-   * Queues the proposals of a message, except duplicates and those that it refuses. With `isFull`,
-   * it refuses those that need disk space.
+   * Queues the proposals of a message, unless they are duplicates or it refuses them. With `isFull`, it
+   * refuses proposals that need disk space.
    */
   accept(
     message: Message & { type: "forward" },
@@ -94,8 +94,8 @@ export class ForwardedProposals {
   }
 
   /**
-   * The oldest queued ones, up to `bytesMax` but at least one, or none if `bytesMax` isn't positive.
-   * They stay queued.
+   * The oldest queued proposals, up to `bytesMax` but at least one, or none if `bytesMax` isn't
+   * positive. They stay queued.
    */
   next(bytesMax: number): ForwardedProposal[] {
     if (bytesMax <= 0) return [];
@@ -107,7 +107,7 @@ export class ForwardedProposals {
     return end === -1 ? this.#queue : this.#queue.slice(0, end);
   }
 
-  /** Removes what {@linkcode next} returned: it is in the log. */
+  /** Removes the proposals that {@linkcode next} returned, once they are in the log. */
   appended(proposals: readonly ForwardedProposal[]): void {
     this.#queue = this.#queue.slice(proposals.length);
     for (const { data } of proposals) this.#bytes.release(data.length);
@@ -159,10 +159,10 @@ export function refusalError(code: Refusal["code"]): DkvError {
 }
 
 // ------------------------------------------------------------------ batches
-// Chooses the writes of a leader's next log entry from its own queue and that of forwarded ones.
+// Chooses the writes of a leader's next log entry from its own queue and the queue of forwarded writes.
 //
-// An entry must fit into one message to a follower. It has at most `batchBytesMax` of commands and a
-// larger one, because none is added once that size is reached.
+// An entry must fit into one message to a follower. It has at most `batchBytesMax` of commands and one
+// more command, because none is added once that size is reached.
 
 export class Batches {
   readonly #own: Proposals;

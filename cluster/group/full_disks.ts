@@ -37,8 +37,8 @@ export class FullDisks {
   }
 
   /**
-   * True if the leader must refuse writes that need space: its own disk is full, or those of so many
-   * followers that no majority could store them.
+   * True if the leader must refuse writes that need space: its own disk is full, or full disks of
+   * followers leave no majority that could store them.
    */
   mustRefuse(configuration: Configuration): boolean {
     const full = this.#followers;

@@ -89,7 +89,10 @@ import { Watchers } from "../../store/watch.ts";
 const RETRY_TICKS = 8;
 /** How often old log entries and old versions are dropped. */
 const HOUSEKEEPING_TICKS = 10;
-/** While the disk hangs, so many syncs wait for it, and so many further messages. Older ones are lost. */
+/**
+ * The most syncs, and the most messages, that may wait for a stalled disk. Beyond it, the group drops
+ * the oldest message.
+ */
 const WAITING_FOR_DISK_MAX = 2 * LIMITS.inflightMessagesMax;
 /** Entries that are applied in one step. An entry is never divided. */
 const APPLY_STEP_BYTES = 64 * 1024;
@@ -98,7 +101,7 @@ const APPLY_STEP_BYTES = 64 * 1024;
 type Job = "apply" | "deliverHistory" | "removeRows";
 const DIVERGED = "The replica on this node has other data than the others";
 
-/** What waits for one fsync. */
+/** The messages and the log position that wait for one fsync. */
 interface PendingSync {
   readonly messages: readonly Message[];
   /** The last entry and the hard state that it makes durable. */
@@ -147,7 +150,7 @@ export class Group {
   #mustSync = false;
   /** The last entry written to the disk, which the next fsync makes durable. */
   #written: { term: Term; index: Index };
-  /** The oldest one first. */
+  /** The fsyncs in progress, the oldest first. */
   readonly #syncs: PendingSync[] = [];
   /** Committed entries that the store has not applied yet. */
   #committed: Entry[] = [];
@@ -201,7 +204,7 @@ export class Group {
     });
     this.#forwarded = new ForwardedProposals(budgets.forwardedBytes);
     this.#batches = new Batches(this.#proposals, this.#forwarded);
-    // Responses to an earlier process must not confirm reads of this one, or refuse its changes.
+    // Responses to an earlier process must not confirm reads of this process, or refuse its changes.
     const firstId = (origin % 2 ** 20) * 2 ** 32;
     this.#reads = new PendingReads({ budget: budgets.reads, firstId });
     this.#changes = new MembershipChanges({ firstId });
@@ -260,12 +263,12 @@ export class Group {
     return this.#clock.timeMs;
   }
 
-  /** The Unix time by which keys expire. Without readings of a majority, it is that of this node. */
+  /** The Unix time by which keys expire. Without readings of a majority, this node's clock decides. */
   get wallMs(): number {
     return this.#majorityWallMs() ?? this.#out.wallMsOf?.(this.member) ?? 0;
   }
 
-  /** Null if it is unknown; 0 if the group has no time of day. */
+  /** The Unix time by the clocks of a majority. Null if it is unknown; 0 if the group has no time of day. */
   #majorityWallMs(): number | null {
     const { wallMsOf } = this.#out;
     if (wallMsOf === undefined) return 0;
@@ -277,12 +280,15 @@ export class Group {
     });
   }
 
-  /** Finds the first applied entry for which a condition holds, as it must for all later ones. */
+  /**
+   * Finds the first applied entry for which a condition holds. The condition must also hold for all
+   * later entries.
+   */
   timeline(isReached: (point: Point) => boolean): Boundary {
     return this.#disk.rows.searchTimeline(isReached);
   }
 
-  /** True if keys have expired and aren't deleted yet: any, or some of these. */
+  /** True if keys have expired and aren't deleted yet: any keys, or only among `keys`. */
   hasExpired(keys?: readonly (Key | KeyRange)[]): boolean {
     const store = this.#store;
     if (store.nextKeyDeadlineMs === Infinity) return false;
@@ -291,7 +297,7 @@ export class Group {
       (keys === undefined || store.hasExpired(keys, wallMs));
   }
 
-  /** The number of ticks since the start, including those that wait for the next cycle. */
+  /** The number of ticks since the start, including the ticks that wait for the next cycle. */
   get ticks(): number {
     return this.#givenTicks;
   }
@@ -375,7 +381,7 @@ export class Group {
         break;
       case "appendReply":
         if (clientsWait || !this.#core.canDeferAck(message.index)) break;
-        this.#inbox.push({ type: "message", message }); // Doesn't need its own cycle.
+        this.#inbox.push({ type: "message", message }); // This message doesn't need its own cycle.
         return;
     }
     this.#inbox.push({ type: "message", message });
@@ -396,7 +402,7 @@ export class Group {
     { term, meta }: { term: Term; meta: SnapshotMeta },
   ): (Message & { type: "snapshot" }) | null {
     if (this.#core.role !== "leader" || this.#core.term !== term) return null;
-    if (this.stateCheck.isDiverged) return null; // It would spread the wrong data.
+    if (this.stateCheck.isDiverged) return null; // A snapshot would spread the wrong data.
     return { type: "snapshot", from: this.member, to, term, meta };
   }
 
@@ -488,7 +494,8 @@ export class Group {
         "The read has waited in vain for the deletion of expired keys";
       done(new DkvError("NO_LEADER", text, { cause: outcome }));
     };
-    // The store deletes them before any command. This one has no effect of its own.
+    // The store deletes expired keys before any command, so propose a command that has no effect of its
+    // own.
     const options = { caller: TRUSTED, writeId: null, timeoutMs, settle };
     this.propose({ type: "endSessions", clients: [] }, options);
   }
@@ -513,7 +520,7 @@ export class Group {
 
   /**
    * Handles the inputs of a cycle. Returns true if it has sent entries or their acknowledgements. Other
-   * nodes wait for those, so they should leave before {@linkcode endCycle}.
+   * nodes wait for these messages, so they should leave before {@linkcode endCycle}.
    */
   beginCycle(): boolean {
     this.#hasUrgentMessages = false;
@@ -687,7 +694,7 @@ export class Group {
         this.#committed = [...this.#committed, ...effect.entries];
         return;
       case "refused":
-        return; // `#proposeBatch` looks for it in the effects.
+        return; // `#proposeBatch` looks for this effect itself.
       case "readReady":
         return this.#reads.confirm(effect.id, effect.index);
       case "readLost":
@@ -818,7 +825,7 @@ export class Group {
   }
 
   #proposeBatches(): void {
-    // Fewer, larger entries cost less. But if this disk hangs, those of the followers are enough.
+    // Fewer, larger entries cost less. But if this disk hangs, the disks of the followers are enough.
     const isSyncing = this.#ticks <= (this.#syncs[0]?.beganTick ?? -1);
     if (!this.#core.canPropose || isSyncing) return;
     this.#refuseGrowth();
@@ -904,7 +911,7 @@ export class Group {
   }
 
   #applyStep(): boolean {
-    // Outside the Ready cycle, the next one sends the messages and serves the reads.
+    // Outside a Ready cycle, request one: it sends the messages and serves the reads.
     if (this.#jobs.has("apply") || this.#isHoldingWrites) this.#out.wake();
     let bytes = 0;
     const end = this.#committed.findIndex((entry) =>
@@ -986,8 +993,8 @@ export class Group {
   }
 
   /**
-   * Ends the requests whose deadline has passed. After each `requestTimeoutMs` without a leader, it ends
-   * the others, too: their clients can then try a node that has one.
+   * Ends the requests whose deadline has passed. After each `requestTimeoutMs` without a leader, it
+   * ends all other requests, too: their clients can then try a node that has a leader.
    */
   #expire(hasLeader: boolean): void {
     const { tickMs, requestTimeoutMs } = this.#options.settings;

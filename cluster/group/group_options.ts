@@ -92,7 +92,7 @@ export interface GroupOptions {
    * heartbeat, unless they have much to apply. That halves the messages of shards. Default: true.
    */
   announcesCommits?: boolean;
-  /** In place of the usual limits. */
+  /** Overrides the limits of the Raft core. */
   raft?:
     | Partial<
       Pick<
@@ -115,7 +115,7 @@ export function replicaOptions(
     hardState: disk.hardState,
     applied: disk.storeState.appliedIndex,
     configuration: disk.configuration.configuration,
-    // No applied entry has a later configuration, so the core needn't read those.
+    // No applied entry has a later configuration, so the core needn't scan the applied entries.
     configurationIndex: disk.storeState.appliedIndex,
     seed,
     electionTicksMin: settings.electionTicksMin,

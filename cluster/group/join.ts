@@ -84,7 +84,10 @@ function inheritedPlace(old: Place, member: MemberId): Place {
   return { member, address, ...(invitedAs === undefined ? {} : { invitedAs }) };
 }
 
-/** The learners that the leader promotes now: those that {@linkcode votersAmong} have caught up. */
+/**
+ * The learners that the leader promotes now: {@linkcode votersAmong} chooses them, and they have caught
+ * up.
+ */
 export function promotableLearners(
   core: Pick<Replica, "configuration" | "lastIndex" | "progress">,
 ): MemberId[] {

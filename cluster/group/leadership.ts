@@ -1,9 +1,9 @@
 /**
  * Decides when a leader hands its group to another replica.
  *
- * A replica is _unfit_ to lead if its disk is full or slow, or if its data is wrong. Followers say so in
- * their responses to heartbeats. An unfit leader steps down in favor of a fit follower, and a leader
- * hands over to the replica that the balancer prefers only if that one is fit.
+ * A replica is _unfit_ to lead if its disk is full or slow, or if its data is wrong. Followers say so
+ * in their responses to heartbeats. An unfit leader steps down in favor of a fit follower, and a leader
+ * hands over to the replica that the balancer prefers only if that replica is fit.
  *
  * @module
  */
@@ -73,7 +73,7 @@ export class Leadership {
     this.#sinceTick = this.#group.ticks;
   }
 
-  /** Call regularly on the leader. If all followers are unfit, too, it stays. */
+  /** Call regularly on the leader. If all followers are unfit, too, the leader stays. */
   stepDownIfUnfit(): void {
     if (!this.#isUnfit()) return;
     if (this.#group.ticks - this.#last.tick < PAUSE_TICKS_MIN) return;

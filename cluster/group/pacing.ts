@@ -2,7 +2,7 @@
  * Decides which of a leader's messages may wait a few milliseconds, so that they share a packet and a sync.
  *
  * A request needs only a majority. So after a busy leader has sent one request to all followers, it sends
- * the next ones to the majority that has answered first. The others get them together when the pause ends
+ * the next requests to the majority that has answered first. The others get them together when the pause ends
  * (the "thrifty" variant in Moraru et al., "There Is More Consensus in Egalitarian Parliaments", 2013).
  *
  * ```text
@@ -27,7 +27,10 @@ import type { GroupOutputs } from "./group_options.ts";
 const PAUSE_MS = 5;
 /** About a hundred small puts. */
 const ANNOUNCED_BYTES_MIN = 16 * 1024;
-/** After a request from a follower, its clients are assumed to be waiting until so many ticks have come. */
+/**
+ * After a request from a follower, the leader assumes for this many ticks that the follower's clients
+ * are waiting.
+ */
 const CLIENTS_WAIT_TICKS = 3;
 
 export interface PacingOptions {

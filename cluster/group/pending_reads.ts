@@ -36,7 +36,7 @@ interface Round {
 /** The linearizable reads that wait for a read index, or for this replica to apply it. */
 export class PendingReads {
   readonly #budget: Budget;
-  /** These share the next round. */
+  /** The reads that will share the next round. */
   #waiting: Read[] = [];
   /** Rounds without a response, by id. */
   readonly #rounds = new SlidingMap<Round>();

@@ -72,9 +72,9 @@ export interface ProposalsOptions {
 /** The writes of this node's clients that have no result yet. */
 export class Proposals {
   readonly #options: ProposalsOptions;
-  /** All of them by id. Ids increase, so the first is the oldest. */
+  /** All proposals by id. Ids increase, so the first is the oldest. */
   readonly #all = new SlidingMap<Proposal>();
-  /** The queued ones, in the order of submission. */
+  /** The queued proposals, in the order of submission. */
   #queue: Proposal[] = [];
   /** No deadline is earlier than this. */
   #dueTick = Infinity;
@@ -91,12 +91,12 @@ export class Proposals {
     return this.#all.size;
   }
 
-  /** The total size of their commands. */
+  /** The total size of the commands of all proposals. */
   get bytes(): number {
     return this.#bytes;
   }
 
-  /** How many are not submitted yet. */
+  /** How many proposals are not submitted yet. */
   get queued(): number {
     return this.#queue.length;
   }
@@ -151,8 +151,8 @@ export class Proposals {
   }
 
   /**
-   * The oldest queued ones, up to `bytesMax` but at least one, or none if `bytesMax` isn't positive.
-   * They stay queued.
+   * The oldest queued proposals, up to `bytesMax` but at least one, or none if `bytesMax` isn't
+   * positive. They stay queued.
    */
   next(bytesMax: number): Proposal[] {
     if (bytesMax <= 0) return [];
@@ -271,7 +271,7 @@ export class Proposals {
       ));
   }
 
-  /** Ends all of them, because this replica serves no more requests. */
+  /** Ends all proposals, because this replica serves no more requests. */
   close(
     { code, message } = new DkvError("SHUTTING_DOWN", "The node is stopping"),
   ): void {
@@ -307,7 +307,7 @@ export class Proposals {
     this.#options.budgets.proposalBytes.release(data.length);
   }
 
-  /** Removes the settled ones from the queue. */
+  /** Removes the settled proposals from the queue. */
   #pruneQueue(): void {
     this.#queue = this.#queue.filter(({ id }) =>
       this.#all.get(id) !== undefined
@@ -337,7 +337,7 @@ export function growsStore(request: Request): boolean {
     case "changeUsers":
       return !/^(delete|revoke)/.test(request.change.type);
     case "changeCatalogue":
-      // The others move groups away from full disks, among other things.
+      // Other changes must stay possible: some of them move groups away from full disks.
       return request.change.type === "createDatabase";
   }
 }

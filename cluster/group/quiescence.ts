@@ -1,5 +1,5 @@
 /**
- * Lets an idle group quiesce, so that thousands of them cost nothing: its replicas have no Ready cycles, send
+ * Lets an idle group quiesce, so that thousands of groups cost nothing: its replicas have no Ready cycles, send
  * no heartbeats, and start no elections.
  *
  * ```text

@@ -1,9 +1,9 @@
 /**
  * Notices if the replicas have different data. Raft can't: it compares only the index and the term of
- * log entries. Two different entries can have the same ones if older copies of data directories were
+ * log entries. Two different entries can have the same index and term if older copies of data directories were
  * restored while a node with newer data was down.
  *
- * So the replicas regularly send each other the hash of their state. All of them send the one after
+ * So the replicas regularly send each other the hash of their state. All of them send the hash after
  * the same log entry, which the leader chooses, so the hashes differ only if the data does:
  *
  * ```text
@@ -29,7 +29,7 @@ import type {
 /** How often the leader chooses another entry. */
 const CHECK_TICKS = 40;
 
-/** How the data of a replica compares with that of the voters. */
+/** How the data of a replica compares with the data of the voters. */
 export type StateVerdict =
   /** A majority has the same data. */
   | "same"
@@ -45,11 +45,11 @@ interface StateHash {
 }
 
 /**
- * Compares the hash of a replica with those of the voters after the same entry; null if too few are
- * known.
+ * Compares the hash of a replica with the hashes of the voters after the same entry; null if too few
+ * are known.
  *
- * A member may send any hash. That is one vote, so it takes a majority to declare the data of a
- * replica wrong.
+ * A member may send any hash. Its hash is only one vote, so it takes a majority to declare the data of
+ * a replica wrong.
  */
 export function compareHashes(
   own: number,
@@ -85,15 +85,15 @@ export interface CheckedReplica {
 export class StateCheck {
   /** The entry that the leader has chosen, until this replica has sent its hash. */
   #dueIndex: Index | null = null;
-  /** What this replica has sent last. */
+  /** The hash that this replica has sent last. */
   #own: StateHash | null = null;
-  /** What each voter has sent last. */
+  /** The hash that each voter has sent last. */
   readonly #others = new Map<MemberId, StateHash>();
   /** Counted here, because the ticks of the group can advance by several at once. */
   #ticks = 0;
   #verdict: StateVerdict;
   #isDiverged: boolean;
-  /** The voters whose hash has differed from that of a majority, and hasn't been the same since. */
+  /** The voters whose hash has differed from the hash of a majority, and hasn't been the same since. */
   readonly #outvoted = new Set<MemberId>();
   readonly #onChange: () => void;
 
@@ -158,7 +158,7 @@ export class StateCheck {
     this.#compare(replica, { isFinal: false });
   }
 
-  /** Compares the last hashes, and continues with those after another entry. */
+  /** Compares the last hashes, and continues with the hashes after another entry. */
   #next(index: Index, replica: CheckedReplica): void {
     this.#dueIndex = index;
     this.#compare(replica, { isFinal: true });
@@ -181,7 +181,7 @@ export class StateCheck {
     const verdict = compareHashes(own.hash, { configuration, hashes });
     if (verdict === null) return;
     if (verdict === "undecided") {
-      // With fewer replicas than before, those in the minority are still wrong.
+      // With fewer replicas than before, the replicas in the minority are still wrong.
       const isNews = [...hashes].some(([id, hash]) =>
         hash !== own.hash && !this.#outvoted.has(id)
       );

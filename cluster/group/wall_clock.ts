@@ -14,7 +14,10 @@
 import { committedIndex, hasQuorum } from "../../replicate/members.ts";
 import type { Configuration, MemberId } from "../../replicate/message.ts";
 
-/** Readings of other clocks arrive late. So within this distance of them, the own clock is more exact. */
+/**
+ * Readings of other clocks arrive late. So within this distance of them, this node's own clock is more
+ * exact.
+ */
 const OWN_CLOCK_ERROR_MS_MAX = 2000;
 
 export interface ClockReadings {

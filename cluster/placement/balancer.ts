@@ -8,8 +8,8 @@
  *
  * Repairs come first. Then the balancer makes the nodes more even
  * (`planned_cluster.ts`), and prefers transfers, which copy nothing. To avoid moves that would soon be
- * undone, it acts only on nodes that have had too much or too little for a while, and then leaves the
- * group in peace.
+ * undone, it acts only on nodes that have had too much or too little for a while, and then doesn't move
+ * the same group for a while.
  *
  * Like the Raft core, it has no clock, no random numbers and no I/O. What it remembers between two
  * calls only delays decisions, so a new leader can begin without it.
@@ -54,13 +54,13 @@ export type Decision =
 export interface BalancerOptions extends RepairLimits {
   /** A node that is down for longer loses its replicas. */
   readonly replaceAfterMs: number;
-  /** Nodes must have had too much or too little for this long. */
+  /** Before the balancer acts, nodes must have had too much or too little for this long. */
   readonly unevenMs: number;
   /** How long a group isn't balanced again. */
   readonly restMs: number;
   /** Balancing isn't urgent: it waits while this many replicas are being copied. */
   readonly copiesMax: number;
-  /** The same, to one node. */
+  /** Balancing also waits while this many replicas are being copied to one node. */
   readonly copiesPerNodeMax: number;
 }
 
@@ -78,7 +78,7 @@ export const BALANCER_DEFAULTS: BalancerOptions = {
 const NODES_PER_CALL_MAX = 10;
 /** The fullest and emptiest nodes, which usually have a good move for an uneven node. */
 const FEW_NODES = 10;
-/** Copying a smaller replica costs as much as copying this. */
+/** Copying a smaller replica costs as much as copying this many bytes. */
 const COPY_BYTES_MIN = 16 * MIB;
 
 /** A way to make two nodes more even. */
@@ -285,9 +285,9 @@ interface Repair {
 }
 
 export interface RepairLimits {
-  /** No further repair starts while this much is being copied. */
+  /** No further repair starts while this many bytes are being copied. */
   readonly repairBytesMax: number;
-  /** The same, to one node. */
+  /** No further repair goes to a node while this many bytes are being copied to it. */
   readonly repairBytesPerNodeMax: number;
 }
 

@@ -45,7 +45,7 @@ export function conflictsWith(
   return conflicts;
 }
 
-/** How much more conflicts a group has after a replica moves; negative if it has less. */
+/** How many more conflicts a group has after a replica moves; negative if it has fewer. */
 export function addedConflicts(
   nodes: readonly NodeLocation[],
   { from, to }: { from: NodeLocation; to: NodeLocation },
@@ -158,7 +158,7 @@ export function placementChange(
   if (isJoint(configuration)) return null;
   const members = membersOf(configuration);
   const missing = wanted.filter((id) => !members.includes(id));
-  // Held: otherwise, the leader would promote them before it can remove the old ones.
+  // Hold the learners. Otherwise, the leader would promote them before it can remove the old replicas.
   if (missing.length > 0) return { addLearners: missing, hold: missing };
   const followers = leader.progress();
   const promote = wanted.filter((id) => configuration.learners.includes(id));

@@ -1,5 +1,5 @@
 /**
- * The cluster as it will be when all moves are complete, those in progress and those that the
+ * The cluster as it will be when all moves are complete: the moves in progress, and the moves that the
  * balancer has just decided. So the balancer doesn't send everything to the same empty node.
  *
  * @module
@@ -10,9 +10,9 @@ import { MIB } from "../../base/limits.ts";
 import { nodeOfMember } from "../peer/identity.ts";
 import type { GroupId, HostId } from "../../store/catalogue.ts";
 
-/** What a copy counts at least: it also costs files, syncs and membership changes. */
+/** A copy counts as at least this many bytes: it also costs files, syncs and membership changes. */
 const SMALL_COPY_BYTES = MIB;
-/** What it counts at most, so that one huge replica doesn't hold up all other repairs. */
+/** A copy counts as at most this many bytes, so that one huge replica doesn't hold up all other repairs. */
 export const LARGE_COPY_BYTES = 32 * MIB;
 
 /** Where a node runs. */
@@ -34,7 +34,7 @@ export interface ClusterState {
 
 /** A node with its groups. */
 export interface PlannedNode extends NodeLocation {
-  /** The same for all hosts that the node has been. */
+  /** Stays the same when the node gets a new data directory, and with it a new host id. */
   readonly nodeId: string;
   readonly isUp: boolean;
   /** True if the node is up, and its disk isn't full. */
@@ -47,7 +47,7 @@ export interface PlannedNode extends NodeLocation {
   readonly groups: PlannedGroup[];
   /** Replicas that are being copied to this node. */
   incoming: number;
-  /** What they count against the limits, see {@linkcode copyBytesOf}. */
+  /** What the incoming replicas count against the limits, see {@linkcode copyBytesOf}. */
   incomingBytes: number;
 }
 
@@ -262,7 +262,7 @@ export interface BalancerGroup {
    * leader change, this is the former leader's value until the new leader has a whole window.
    */
   readonly leaderLoad: number;
-  /** The same for the node of each follower. */
+  /** CPU seconds per second that the group costs the node of each follower. */
   readonly followerLoad: number;
   /** The size of one replica. */
   readonly bytes: number;

@@ -106,7 +106,10 @@ export class Redundancy {
     return connected.length > 0;
   }
 
-  /** Takes the report of a node, also of this one. Returns true if it differs from the last one. */
+  /**
+   * Takes the report of any node, including this node. Returns true if it differs from the previous
+   * report.
+   */
   receive(from: HostId, report: ReplicaReport): boolean {
     const { main, isUp } = this.#options;
     const last = this.#running.get(from)?.report;
@@ -125,7 +128,7 @@ export class Redundancy {
     return { epoch: this.#catalogue.epoch, notVoting: new Set(notVoting) };
   }
 
-  /** Of the groups other than `default`; null if there are none. */
+  /** The weakest group other than `default`; null if there are no others. */
   get weakest(): WeakestGroup | null {
     const { epoch } = this.#catalogue;
     const { configuration } = this.#options.main.core;
@@ -310,7 +313,7 @@ export class Redundancy {
     return spareOf(voterSetsOf(group), (replica) => {
       const { host } = replica;
       if (without.includes(host)) return false;
-      // The group needs the vote of an incoming replica only once that has the data.
+      // The group needs the vote of an incoming replica only once the replica has the data.
       if (isIncoming(replica, group)) return this.#options.isUp(host);
       const epoch = epochOf(replica);
       return this.#votes(group.id, { host, epoch }) ?? unknown;

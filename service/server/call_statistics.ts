@@ -11,7 +11,7 @@ import {
   REQUEST_BOUNDS_S,
 } from "../../base/metrics.ts";
 
-/** By status. */
+/** The names of gRPC's status codes, by their numbers. */
 const CODES = [
   "OK",
   "Canceled",

@@ -53,7 +53,7 @@ export interface GrpcOptions extends ApiOptions {
   readonly backups: BackupService;
   config: Config;
   settings: Settings;
-  /** With a database, `role` and `leader` are those of its group. */
+  /** With a database, `role` and `leader` refer to the database's group. */
   status(database?: string): Promise<Record<string, unknown>>;
   /** The fields of an `ActivityResponse`. */
   activity(sinceMs: number): Record<string, unknown>;
@@ -194,7 +194,7 @@ export function unaryHandler<Request, C extends UnaryContext>(
       if (lacksLeader && requiresLeader(call)) {
         throw new DkvError("NO_LEADER", "The node has no leader");
       }
-      // Before the call, which may end the caller's own login.
+      // Check before the call, which may end the caller's own login.
       const mayInspect = own.service.isAllowed(INSPECT, options.caller);
       const fields = await handler(call.request, own, options);
       if ("header" in fields || "encoded" in fields) {

@@ -19,7 +19,7 @@ import {
 /** How long the head of a request may take, and how long a connection may be unused. */
 const HEAD_TICKS_MAX = 10;
 const IDLE_TICKS_MAX = 120;
-/** {@linkcode Http1Connection.takeOutput} returns about this much at a time. */
+/** {@linkcode Http1Connection.takeOutput} returns about this many bytes at a time. */
 const OUTPUT_BYTES = 256 * 1024;
 const TAB = 9;
 const LF = 10;
@@ -81,12 +81,12 @@ export class Http1Connection<Owner> {
     return this.#stream === null ? 0 : 1;
   }
 
-  /** What an incomplete request takes. */
+  /** The memory that an incomplete request takes. */
   get partialBytes(): number {
     return this.#input.length;
   }
 
-  /** What has not been taken as output. */
+  /** The bytes that have not been taken as output. */
   get queuedBytes(): number {
     return this.#outputBytes;
   }
@@ -236,7 +236,7 @@ export class Http1Connection<Owner> {
 
   #fail({ status, message: reason }: Http1Error): void {
     const stream = this.#stream;
-    // After a part of another response, the client couldn't tell this one from it.
+    // Once a part of another response has been sent, the client would read this response as more of it.
     const canRespond = stream === null || this.#head !== null;
     this.#stopReading();
     if (stream !== null) {
@@ -263,7 +263,7 @@ export class Http1Connection<Owner> {
 
   // ---------------------------------------------------------------- sending
 
-  /** Asks a client that waits for it to send the body. */
+  /** Asks the client to send the body, if it waits for an interim response. */
   continue(stream: Http2Stream<Owner>): void {
     const isWaiting = stream === this.#stream && this.#head?.expectsContinue;
     if (isWaiting) this.#push(ascii("HTTP/1.1 100 Continue\r\n\r\n"));

@@ -1,6 +1,6 @@
 /**
- * Parses an HTTP/1.1 request (RFC 9112), strictly: what servers could understand in
- * different ways is refused, because a proxy in front of this one may have understood it otherwise.
+ * Parses an HTTP/1.1 request (RFC 9112), strictly: it refuses anything that servers could understand in
+ * different ways, because a proxy in front of this server may have understood it differently.
  *
  * @module
  */

@@ -26,7 +26,7 @@ import {
 
 /** What a call needs from its connection. */
 export interface HttpSender {
-  /** What the client has not read yet of all responses on its connection. */
+  /** The budgets for the unread responses on the call's connection. */
   readonly output: OutputBudgets;
   /** The address of the client, with its port. */
   readonly peer: string;
@@ -51,13 +51,13 @@ export interface HttpCallOptions {
   readonly mustWait: boolean;
 }
 
-/** A request without its headers and body, approximately. */
+/** The approximate memory of a request without its headers and body. */
 const CALL_BYTES = 2048;
 /** The memory of a header's name or value besides its characters, approximately. */
 const TEXT_OVERHEAD_BYTES = 16;
-/** In ticks of about a second. */
+/** How long a request may stay incomplete, in ticks of about a second. */
 const REQUEST_TICKS_MAX = 60;
-/** A stream waits while this much of it is unsent. */
+/** A stream waits while this many of its bytes are unsent. */
 const QUEUED_BYTES_MAX = 256 * 1024;
 const EMPTY: Uint8Array = new Uint8Array(0);
 
@@ -259,7 +259,7 @@ export function requestOf(headers: Headers): HttpRequest {
   const [path = ""] = (headerOf(headers, ":path") ?? "").split("?", 1);
   const host = headerOf(headers, "host") ?? "";
   return {
-    // The response to HEAD is that to GET, without the body.
+    // The response to HEAD is the response to GET without the body.
     method: method === "HEAD" ? "GET" : method,
     path,
     authority: headerOf(headers, ":authority") ?? host,

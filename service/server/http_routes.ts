@@ -53,7 +53,7 @@ export interface Browser {
 export interface AcceptedRequest {
   /** A short name for metrics. */
   readonly name: string;
-  /** The size of the body. */
+  /** The maximum size of the body. */
   readonly bytesMax: number;
   /** Set if the request is served even while the node has too many connections. */
   readonly hasPriority?: true;
@@ -142,7 +142,7 @@ export class HttpRoutes {
     return response;
   }
 
-  /** Those of the routes with these names that have been used. */
+  /** The durations of the routes with these names. Routes that were never used are left out. */
   durationsOf(names: readonly string[]): Histogram[] {
     return names.flatMap((name) => this.#statistics.get(name)?.durations ?? []);
   }
@@ -215,7 +215,7 @@ function decide(request: HttpRequest, routes: readonly Route[]) {
   return null;
 }
 
-/** Part of a response, so it isn't repeated as it is. */
+/** The host becomes part of a response, so it isn't repeated verbatim. */
 function quoted(host: string): string {
   return /^[\w.:-]{1,253}$/.test(host) ? host : "in the request";
 }

@@ -41,7 +41,7 @@ const decoder = new TextDecoder();
 
 /**
  * The headers of the gRPC call for a request. As in grpc-gateway, metadata can have the prefix
- * `Grpc-Metadata-`. Only the listed names pass, so a client can't send those that nodes use.
+ * `Grpc-Metadata-`. Only the listed names pass, so a client can't send the headers that nodes use.
  */
 export function callHeadersOf(
   { header }: HttpRequest,
@@ -63,7 +63,7 @@ export function callHeadersOf(
 export interface JsonCallOptions extends JsonMethod {
   readonly stream: CallStream;
   readonly sender: CallSender & HttpSender;
-  /** Of the JSON that waits to be parsed. */
+  /** The maximum size of the JSON that waits to be parsed. */
   readonly bytesMax: number;
   /** False for HTTP/1.1, whose response must not begin before the body is complete. */
   readonly isDuplex: boolean;

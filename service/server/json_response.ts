@@ -8,7 +8,7 @@
  * ```
  *
  * Errors have the fields of both versions of that library, because clients depend on either: Patroni
- * 4.0.7 reads only those of version 1. For a browser, every error is `{"error": {"code": CODE, "message":
+ * 4.0.7 reads only the fields of version 1. For a browser, every error is `{"error": {"code": CODE, "message":
  * TEXT}}`, with the code of `docs/errors.md`.
  *
  * @module
@@ -50,7 +50,10 @@ const HTTP_STATUS: Readonly<Record<number, number>> = {
 const STEP_BYTES = 32 * 1024;
 /** A unary response begins when it is complete or has this size. Until then, an error can replace it. */
 const BUFFERED_BYTES_MAX = 64 * 1024;
-/** A smaller response, such as that with a token, isn't compressed. Nor is one that has already begun. */
+/**
+ * A smaller response, such as a response with a token, isn't compressed. Nor is a response that has
+ * already begun.
+ */
 const GZIPPED_BYTES_MIN = 2048;
 
 export interface JsonResponseOptions extends Pick<JsonMethod, "browser"> {
@@ -209,7 +212,7 @@ export class JsonResponse {
     onEnd();
   }
 
-  /** The client then can't mistake a part of the response for all of it. */
+  /** Aborts the response, so that the client can't mistake a part of it for the whole. */
   #cutOff(): void {
     const { sender, stream, onEnd } = this.#options;
     sender.reset(stream);

@@ -1,6 +1,6 @@
 /**
- * The plain HTTP that a node serves: monitoring on both of its ports, etcd's gateway on the one for gRPC,
- * and Deno KV and the console on the one for HTTP.
+ * The plain HTTP that a node serves: monitoring on both of its ports, etcd's gateway on the gRPC port,
+ * and Deno KV and the console on the HTTP port.
  *
  * @module
  */

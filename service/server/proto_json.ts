@@ -17,8 +17,9 @@ import { DkvError } from "../../base/errors.ts";
 // ------------------------------------------------------------------ from JSON
 
 /**
- * Encodes the JSON text of a message. Fields have their names from the `.proto` file, or those in camel
- * case. Unknown fields and nulls are ignored. The caller bounds the size and depth of the text.
+ * Encodes the JSON text of a message. Fields have their names from the `.proto` file, or the same names
+ * in camel case. Unknown fields and nulls are ignored. The caller bounds the size and depth of the
+ * text.
  *
  * @throws {DkvError} MALFORMED
  */
@@ -137,7 +138,7 @@ function malformed(text: string): DkvError {
 const LENGTH_DELIMITED = 2;
 /** A tag, and a number or a length. */
 const FIELD_HEAD_BYTES_MAX = 15;
-/** The default values of all scalar types, as JSON. That of 64-bit integers is `"0"`. */
+/** The default values of all scalar types, as JSON. The default of 64-bit integers is `"0"`. */
 const DEFAULTS: readonly string[] = ['""', "0", "false"];
 
 /** A message whose closing brace has not been printed. */
@@ -155,13 +156,13 @@ interface OpenMessage {
  */
 export class JsonPrinter {
   readonly #bytes: number;
-  /** The outermost one is first. */
+  /** The open messages, the outermost first. */
   readonly #open: OpenMessage[];
   /** The bytes from `#position` on. */
   #unread: Uint8Array[] = [];
   #position = 0;
   #receivedBytes = 0;
-  /** The next field is incomplete until so many bytes have been received. */
+  /** The next field is incomplete until this many bytes have been received. */
   #neededBytes = 0;
   #text = "{";
 
@@ -229,7 +230,7 @@ export class JsonPrinter {
     return true;
   }
 
-  /** True if so many unread bytes have arrived, or the whole message. */
+  /** True if `bytes` unread bytes have arrived, or the whole message. */
   #hasReceived(bytes: number): boolean {
     this.#neededBytes = Math.min(this.#position + bytes, this.#bytes);
     return this.#receivedBytes >= this.#neededBytes;

@@ -1,9 +1,9 @@
 /**
- * Passes calls of clients on to another node if this one can't serve them itself: because its full
+ * Passes calls of clients on to another node if this node can't serve them itself: because its full
  * disk takes no more log entries, or because it has no intact replica of the database.
  *
- * The messages are passed on without decoding them, so this works for all methods of gRPC, and for
- * Deno KV. All go to the other node's address for gRPC, the only one that every node may connect to.
+ * The messages are passed on without decoding them, so this works for all methods of gRPC, and for Deno
+ * KV. All go to the other node's address for gRPC, the only one that every node may connect to.
  *
  * @module
  */
@@ -37,7 +37,7 @@ import { joinBytes, lengthOf } from "../../base/bytes.ts";
 import type { HttpRequest, HttpResponse } from "./http_routes.ts";
 
 /**
- * Methods that need the current state of the store, and not that of this node. Logins stay here, where
+ * Methods that need the current state of the store, not this node's own state. Logins stay here, where
  * the address of the client limits its attempts.
  */
 const PATH_REGEXP =
@@ -57,8 +57,8 @@ export interface ProxiedCall {
 }
 
 /**
- * The node to which a call must be passed on; null if this one serves it. Throws a {@linkcode DkvError}
- * to refuse the call. `service/database_router.ts` decides.
+ * The node to which a call must be passed on; null if this node serves it. Throws a {@linkcode
+ * DkvError} to refuse the call. `service/database_router.ts` decides.
  */
 export type ProxyRoute = (call: ProxiedCall) => ProxyTarget | null;
 
@@ -85,9 +85,12 @@ const HTTP_HEADERS: readonly string[] = [
 ];
 /** Calls of clients without permissions, which must not take the place of others. */
 const UNVERIFIED_MAX = 100;
-/** What all calls together may have waiting for other nodes. */
+/** The most bytes that all calls together may have waiting for other nodes. */
 const QUEUED_BYTES_MAX = LIMITS.requestBytesMax / 2;
-/** A response of Deno KV begins when it is complete or has this size, so that of a write is never cut off. */
+/**
+ * A response of Deno KV begins when it is complete or has this size, so the response to a write is
+ * never cut off.
+ */
 const BUFFERED_BYTES_MAX = 256 * 1024;
 /** Far below the size at which the other node closes the connection, which all clients share. */
 const HEADER_CHARACTERS_MAX = LIMITS.headerBytesMax / 4;
@@ -101,7 +104,7 @@ interface CallProxyOptions {
 
 export class CallProxy {
   readonly #options: CallProxyOptions;
-  /** All connections, and those of them that gRPC calls share. */
+  /** All connections, and the connections that gRPC calls share. */
   readonly #upstreams = new Set<Upstream>();
   readonly #shared = new Set<Upstream>();
   readonly #queuedBytes = new Budget(QUEUED_BYTES_MAX);
@@ -111,7 +114,7 @@ export class CallProxy {
     this.#options = options;
   }
 
-  /** Returns the call that passes this one on, or the same one if this node can serve it. */
+  /** Returns a call that passes `info` on to another node, or `info` itself if this node can serve it. */
   route(info: CallInfo): CallInfo {
     const { path } = info.method.definition;
     const { credentials, database, headers } = info;
@@ -252,7 +255,7 @@ export class CallProxy {
             return (queue.desiredSize ?? 0) > 0;
           },
           onEnd() {
-            if (queue.desiredSize === null) return; // It has failed.
+            if (queue.desiredSize === null) return; // The stream has failed.
             if (headerOf(trailers, "grpc-status") === "0") return queue.close();
             const code = headerOf(trailers, "dkv-code") ?? "";
             const { details } = statusOf(trailers);

@@ -12,7 +12,7 @@ import type {
   MessageReader,
 } from "../../base/http2/message_reader.ts";
 
-/** Data is split into messages in pieces of this size, which may decompress to 1000 times as much. */
+/** Data is split into messages in pieces of this size, which may decompress to 1000 times their size. */
 const PIECE_BYTES = 16 * 1024;
 /** The memory of a message besides its bytes, approximately. */
 const MESSAGE_OVERHEAD_BYTES = 100;
@@ -20,10 +20,10 @@ const EMPTY: Uint8Array = new Uint8Array(0);
 
 /** Bytes that arrive in chunks of any size, and are taken in pieces. */
 export class ByteQueue {
-  /** Waits from `#at` on. */
+  /** The bytes from `#at` on are waiting. */
   #data = EMPTY;
   #at = 0;
-  /** Follows `#data`. */
+  /** The bytes that follow `#data`. */
   #later: ByteBuffer | null = null;
 
   get length(): number {
@@ -62,10 +62,10 @@ export class ByteQueue {
 
 /** The messages of a call. */
 export class RequestQueue {
-  /** Follows the messages. */
+  /** The bytes that follow the messages, not yet split. */
   readonly data = new ByteQueue();
   readonly #reader: MessageReader;
-  /** The next one is last. */
+  /** Complete messages in reverse order: the next message is last. */
   #messages: Uint8Array[] = [];
   #messageBytes = 0;
 

@@ -1,6 +1,6 @@
 /**
  * The server of a node, for gRPC and plain HTTP, on plain sockets. It serves the same definitions and
- * handlers as the server of grpc-js, on the implementations of HTTP/2 and HTTP/1.1 in `http2/` and
+ * handlers as the server of grpc-js, on the implementations of HTTP/2 and HTTP/1.1 in `base/http2/` and
  * `service/server/http1_connection.ts`, and limits what clients can make a node do.
  *
  * @module
@@ -43,13 +43,13 @@ export interface GrpcServerOptions {
   readonly proxyTo?: ProxyRoute;
   /** Default: the server has its own. */
   readonly resources?: NodeResources;
-  /** False once this node has lost its connection to another one. Default: true. */
+  /** False once this node has lost its connection to the node `nodeId`. Default: true. */
   readonly isConnected?: (nodeId: string) => boolean;
   /** True while this node can't reach a majority. It then asks its clients to reconnect. */
   readonly isCutOff?: () => boolean;
   /** Called about once per second. */
   readonly onTick?: () => void;
-  /** Its methods are served even if there are too many connections: those for other nodes. */
+  /** The service for other nodes. Its methods are served even if there are too many connections. */
   readonly priority?: grpc.ServiceDefinition;
   /** The database for calls that don't name one; undefined for `default`. */
   readonly databaseOf?: (credentials: Credentials) => string | undefined;
@@ -172,7 +172,7 @@ export class GrpcServer {
     return this.#connections.size;
   }
 
-  /** Those of the calls that read or write keys once. */
+  /** The durations of the calls that read or write keys once. */
   get durations(): Histogram[] {
     return [...this.#methods.values()]
       .filter(({ definition: { path }, statistics: { started } }) =>
@@ -238,13 +238,13 @@ export class GrpcServer {
 
   /**
    * Stops listening, sends the clients elsewhere, and waits up to `graceMs` for their calls. The
-   * connections of other nodes stay open, because those calls need Raft.
+   * connections of other nodes stay open, because the clients' calls need Raft.
    */
   drain(graceMs: number): Promise<void> {
     return this.#drain(graceMs, ({ isPeer }) => !isPeer);
   }
 
-  /** Drains all connections, and closes those that are left after `graceMs`. */
+  /** Drains all connections, and closes the connections that are left after `graceMs`. */
   async close(graceMs: number): Promise<void> {
     await this.#drain(graceMs, () => true);
     this.destroy();
@@ -320,7 +320,7 @@ export class GrpcServer {
     if (isSpare) this.#spares.add(connection);
   }
 
-  /** A client that can't name a database, such as those of etcd, uses that of its user. */
+  /** A client that can't name a database, such as a client of etcd, uses its user's database. */
   #withDatabase(info: CallInfo): CallInfo {
     if (info.database !== undefined) return info;
     const database = this.#databaseOf(info.credentials);
@@ -363,8 +363,9 @@ export class GrpcServer {
 }
 
 /**
- * The connection whose requests take the most memory. If unauthenticated clients take much of it, that
- * is one of theirs: otherwise, many small connections could get those of users and nodes closed.
+ * The connection whose requests take the most memory. If unauthenticated clients take much of it, it is
+ * one of their connections: otherwise, many small connections could get the connections of users and
+ * nodes closed.
  */
 export function connectionToClose<
   T extends Pick<ServerConnection, "requestBytes" | "isUnauthenticated">,

@@ -57,9 +57,12 @@ export interface CallInfo {
 export interface CallSender {
   readonly peer: string;
   readonly clock: BatchClock;
-  /** What the client has not read yet of all responses on its connection. */
+  /** The budgets for the unread responses on the call's connection. */
   readonly output: OutputBudgets;
-  /** False if more than `bytesMax` is queued; or anything, while clients have not read too much. */
+  /**
+   * False if more than `bytesMax` is queued. While clients leave too much unread, false if anything is
+   * queued.
+   */
   hasRoom(stream: CallStream, bytesMax: number): boolean;
   sendHeaders(stream: CallStream, headers: HeaderList): void;
   sendMessage(stream: CallStream, message: Uint8Array | Pieces): void;
@@ -88,11 +91,11 @@ const RESPONSE_HEADERS: HeaderList = {
 /** Methods with one request whose responses never end. */
 const ENDLESS_REGEXP = /\/(Watch|Observe)$/;
 const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
-/** A call without its request, approximately. */
+/** The approximate memory of a call without its request. */
 const CALL_BYTES = 2048;
-/** In ticks of about a second. */
+/** How long a request may stay incomplete, in ticks of about a second. */
 const REQUEST_TICKS_MAX = 60;
-/** `write` returns false when this much of a call is unsent. */
+/** `write` returns false when this many bytes of a call are unsent. */
 const QUEUED_BYTES_MAX = 256 * 1024;
 /** Above this, flow control stops a client whose requests arrive faster than the node handles them. */
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
@@ -191,7 +194,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
       this.#reader.partialBytes + (this.#queue?.bytes ?? 0);
   }
 
-  /** What the client has not read yet of all responses on its connection. */
+  /** The budgets for the unread responses on the call's connection. */
   get output(): OutputBudgets {
     return this.#sender.output;
   }

@@ -59,7 +59,7 @@ export interface ServerConnectionOptions {
   readonly noGrpc: string | null;
   /** For requests that aren't gRPC calls. */
   readonly routes: HttpRoutes;
-  /** Returns the call to make instead of this one; usually the same. */
+  /** Returns the call to make instead of `info`; usually `info` itself. */
   readonly proxy: (info: CallInfo) => CallInfo;
   readonly resources: NodeResources;
   readonly clock: BatchClock;
@@ -72,7 +72,7 @@ export interface ServerConnectionOptions {
   readonly hasPriority: (path: string) => boolean;
   /** Null without TLS. With it, only nodes may make priority calls. */
   readonly tls: NodeCertificate | null;
-  /** Why methods may be missing; null once there are all. */
+  /** Why methods may be missing; null once all have been added. */
   readonly notReady: () => string | null;
   /** True while calls of missing methods should wait for {@linkcode ServerConnection.handleEarlyCalls}. */
   readonly isStarting: () => boolean;
@@ -85,9 +85,9 @@ export interface ServerConnectionOptions {
 
 /** All in ticks of about a second. */
 const HANDSHAKE_TICKS_MAX = 10;
-/** A client that was silent for so long is sent a PING… */
+/** A client that was silent for this many ticks is sent a PING. */
 const PING_TICKS = 30;
-/** …and has so long to answer it. */
+/** A client that stays silent for this many ticks is disconnected. */
 const SILENT_TICKS_MAX = 40;
 /** How long a frame or its headers may be incomplete, however many bytes arrive meanwhile. */
 const PARTIAL_TICKS_MAX = 60;
@@ -97,7 +97,7 @@ const STALLED_TICKS_MAX = 2;
 const SPARE_TICKS_MAX = 3;
 /** How long a stopping node waits for a request that an idle client may have sent already. */
 const LINGER_MS = 250;
-/** The same for a client that has only connected so far. */
+/** How long a stopping node waits for the first request of a client that has only connected so far. */
 const FIRST_REQUEST_MS = 1000;
 const HANG_UP_MS = 1000;
 
@@ -112,17 +112,17 @@ const WAITING_PATHS: readonly string[] = [
   "/v3lockpb.Lock/Lock",
   "/v3electionpb.Election/Campaign",
 ];
-/** The announced limit of streams follows the number of long-lived calls in such steps. */
+/** The announced limit of streams follows the number of long-lived calls in steps of this size. */
 const STREAMS_STEP = 256;
 /** The memory that a slot of `NodeResources.longLivedCalls` covers: an idle call with ordinary headers. */
 const LONG_LIVED_BYTES = 4096;
 
 /** Unauthenticated input is handled in pieces of this size, because a few bytes can start a call. */
 const INPUT_PIECE_BYTES = 1024;
-/** After writing this much at once, a connection continues in a time slice. */
+/** After writing this many bytes at once, a connection continues in a time slice. */
 const WRITE_STEP_BYTES = 256 * 1024;
 
-/** So many bytes tell HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
+/** This many bytes distinguish HTTP/2 from HTTP/1.1: no method of HTTP/1.1 begins with "PRI". */
 const PREFACE_START_BYTES = 3;
 
 export class ServerConnection implements CallSender, HttpSender {
@@ -135,7 +135,7 @@ export class ServerConnection implements CallSender, HttpSender {
   /** Null until the first bytes have arrived. */
   #http: Http2Connection<StreamOwner> | Http1Connection<StreamOwner> | null =
     null;
-  /** The same, if the client speaks HTTP/1.1. */
+  /** The same object as `#http` if the client speaks HTTP/1.1. */
   #http1: Http1Connection<StreamOwner> | null = null;
   /** The first bytes, if they are too few to recognize the protocol. */
   #first: Uint8Array = new Uint8Array(0);
@@ -146,16 +146,16 @@ export class ServerConnection implements CallSender, HttpSender {
    */
   readonly #longLived = new Map<StreamOwner, boolean>();
   readonly #slots: Budget;
-  /** By how much the announced limit of streams has been raised for them. */
+  /** By how much the announced limit of streams has been raised for long-lived calls. */
   #extraStreams = 0;
   readonly #uploads: Uploads;
-  /** Of the last call: most calls of a client have equal headers. */
+  /** The information about the last call: most calls of a client have equal headers. */
   #info: CallInfo | null = null;
   /** True until the first valid login, and never again: streams outlive their tokens. */
   #isUnauthenticated: boolean;
   /**
-   * Waits for a time slice while the client is unauthenticated, or until `#heldCall` may go on. It counts as
-   * requests.
+   * Input that waits for a time slice while the client is unauthenticated, or until `#heldCall` may go
+   * on. It counts as request bytes.
    */
   #input = new ByteQueue();
   /** HTTP/1.1 has no windows, so the whole connection waits while this upload does. */
@@ -188,7 +188,7 @@ export class ServerConnection implements CallSender, HttpSender {
   #silentTicks = 0;
   #blockedTicks = 0;
   #partialTicks = 0;
-  /** What the requests take, and of that, what is in incomplete frames. */
+  /** The memory that the requests take, and the part of it that is in incomplete frames. */
   readonly #requestBytes: Budget;
   #partialBytes = 0;
   output: OutputBudgets;
@@ -276,8 +276,9 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 
   /**
-   * Call repeatedly while the node stops. Sends the client elsewhere, ends its endless calls, and serves
-   * the others, including those that are still on their way. Most clients then close the connection.
+   * Call repeatedly while the node stops. Sends the client elsewhere, ends its endless calls, and
+   * serves the others, including calls that are still on their way. Most clients then close the
+   * connection.
    */
   drain(nowMs: number): void {
     const http = this.#http;
@@ -812,7 +813,8 @@ export class ServerConnection implements CallSender, HttpSender {
     const { behind, resources: { unauthenticatedBytes } } = this.#options;
     unauthenticatedBytes.charge(unauthenticated - before.unauthenticated);
     if (unauthenticated === 0) return void behind.delete(this);
-    // Not the largest one, which may be a monitoring tool that is about to read its response.
+    // Close the connection that fell behind first. The largest may be a monitoring tool that is about
+    // to read its response.
     for (const oldest of behind.add(this)) {
       if (!unauthenticatedBytes.isExceeded) return;
       oldest.destroy();
@@ -847,7 +849,7 @@ export class ServerConnection implements CallSender, HttpSender {
   }
 }
 
-/** True if the bytes may be, or begin with, the first ones of HTTP/2. */
+/** True if the bytes may be, or begin with, the preface of HTTP/2. */
 function isPrefaceStart(bytes: Uint8Array): boolean {
   return bytes.subarray(0, PREFACE_START_BYTES)
     .every((byte, at) => byte === PREFACE.charCodeAt(at));

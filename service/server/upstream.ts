@@ -17,9 +17,9 @@ import type { Headers } from "../../base/http2/hpack.ts";
 import type { Http2Event } from "../../base/http2/stream.ts";
 import type { PeerTlsOptions } from "../../base/tls/peer_credentials.ts";
 
-/** What the other node may still send of a response that is paused. */
+/** The bytes that the other node may still send of a paused response. */
 const WINDOW_BYTES = 256 * 1024;
-/** A queued piece of a request without its content, approximately. */
+/** The approximate memory of a queued piece of a request, without its content. */
 const PIECE_BYTES = 256;
 
 /** Receives a response. Nothing follows `onEnd` and `onError`. */
@@ -57,9 +57,12 @@ export class Upstream {
     headerBytesMax: LIMITS.headerBytesMax,
     windowBytes: WINDOW_BYTES,
   });
-  /** Requests wait for the response to this: the kernel also connects to a node that is about to stop. */
+  /**
+   * Requests wait for the response to this preface, because the kernel also connects to a node that is
+   * about to stop.
+   */
   readonly #preface = this.#http.takeOutput().slice();
-  /** Of the calls whose response is incomplete. */
+  /** The handlers of the calls whose response is incomplete. */
   readonly #handlers = new Set<ResponseHandler>();
   #socket: Socket | null = null;
   #isScheduled = false;

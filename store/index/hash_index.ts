@@ -11,7 +11,7 @@
  * ```
  *
  * A key is stored in its home slot or in one of the next slots. On a collision the key that is
- * farther from its home slot takes the slot, and the other one moves on. This keeps all distances
+ * farther from its home slot takes the slot, and the other key moves on. This keeps all distances
  * short even when three out of four slots are taken, and a search can end at the first key that is
  * closer to its home slot than the searched key would be.
  *
@@ -76,7 +76,10 @@ export class HashIndex {
     return at < 0 ? 0 : partOf(this.#parts, hash).slots[at + ID]!;
   }
 
-  /** Reads the home slot of a hash into the processor's cache. The result depends on it. */
+  /**
+   * Reads the home slot of a hash into the processor's cache. The result only keeps the compiler from
+   * removing the read.
+   */
   touch(hash: number): number {
     const { slots } = partOf(this.#parts, hash);
     return slots[hash << SLOT_BITS & slots.length - SLOT_NUMBERS]!;

@@ -15,8 +15,8 @@ import { latin1At } from "../../base/latin1.ts";
 import type { Key } from "../command.ts";
 
 /**
- * Of a key that has so many bytes or more, only these are in the arena. Such a key also stays a string, so
- * that listing it copies nothing, and comparing it doesn't run in JavaScript.
+ * The arena holds at most this many bytes of a key: its head. A key of this length or more also stays a
+ * string, so that listing it copies nothing, and comparing it doesn't run in JavaScript.
  */
 const HEAD_BYTES_MAX = 255;
 const LENGTH_BITS = 8;
@@ -155,7 +155,7 @@ export class KeyArena {
     return view;
   }
 
-  /** Reads a key into the processor's cache. The result depends on it. */
+  /** Reads a key into the processor's cache. The result only keeps the compiler from removing the read. */
   touch(id: number): number {
     const { bytes, spans } = this.#chunks[id >>> CHUNK_BITS]!;
     return bytes[spans[id % CHUNK_KEYS]! >> LENGTH_BITS] ?? 0;

@@ -49,7 +49,7 @@ export interface KeyRecord {
   readonly lease: bigint;
 }
 
-/** Leases are allocated for so many records at a time, once one of them has any. */
+/** Leases are allocated for `CHUNK_RECORDS` records at a time, once one of them has a lease. */
 const CHUNK_BITS = 10;
 const CHUNK_RECORDS = 1 << CHUNK_BITS;
 /** Ids are positive 32-bit integers. Memory runs out long before. */
@@ -75,7 +75,7 @@ const sought = new KeyView();
 const prefetched = new Float64Array(1);
 
 interface LeaseChunk {
-  /** Also has deadlines. */
+  /** Holds deadlines as well as the ids of leases. */
   readonly leases: BigInt64Array;
   /** False if no key has had a lease. */
   hasLeases: boolean;
@@ -214,7 +214,10 @@ class Records {
     };
   }
 
-  /** Reads all parts of these records into the processor's cache. The result depends on all of them. */
+  /**
+   * Reads all parts of these records into the processor's cache. The result only keeps the compiler
+   * from removing the reads.
+   */
   touch(ids: readonly number[]): number {
     let sum = 0;
     for (const id of ids) sum += this.revision(id) + this.#link(id);
@@ -336,7 +339,7 @@ class LowestPositions {
   readonly revision: number;
   readonly from: number;
   readonly count: number;
-  /** Enough positions up to this one have been found. */
+  /** Enough positions up to this position have been found. */
   through = Infinity;
   #found: number[] = [];
 
@@ -362,8 +365,8 @@ export class KeyIndex {
   readonly #records = new Records();
   readonly #hashIndex = new HashIndex(this.#records.keys);
   /**
-   * It is only used for ranges, because finding one of 100,000 keys takes seventeen comparisons, each
-   * with a cache miss.
+   * The key order is only used for ranges, because finding one of 100,000 keys takes seventeen
+   * comparisons, each with a cache miss.
    */
   readonly #order = new KeyOrder({
     keys: this.#records.keys,
@@ -418,7 +421,7 @@ export class KeyIndex {
     return this.#order.size;
   }
 
-  /** About how much memory the keys and their versions take. That of removed ones is reused. */
+  /** About how much memory the keys and their versions take. The memory of removed keys is reused. */
   get bytes(): number {
     return this.#records.bytes + DEADLINE_BYTES * this.deadlines.size;
   }
@@ -483,8 +486,8 @@ export class KeyIndex {
   }
 
   /**
-   * Like {@linkcode append}, for versions from the disk. Returns how many it has added: all, or those
-   * before {@linkcode mustSort}.
+   * Like {@linkcode append}, for versions from the disk. Returns how many it has added: all, or the
+   * versions before {@linkcode mustSort}.
    */
   load(rows: readonly VersionView[]): number {
     const hashes = rows.map(({ key }) => hashOf(key));

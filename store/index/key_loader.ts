@@ -14,10 +14,10 @@ import { LeaseIndex } from "../leases.ts";
 import { newRenewalIndex } from "../renewals.ts";
 import type { Rows, VersionView } from "../rows.ts";
 
-/** Each takes about a millisecond. */
+/** The versions of one step, which takes about a millisecond. */
 const STEP_VERSIONS = 2048;
 const STEP_LEASES = 512;
-/** The cache misses of so many versions overlap. */
+/** The cache misses of this many versions overlap. */
 const BATCH_VERSIONS = 128;
 
 export class KeyLoader {

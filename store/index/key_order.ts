@@ -67,7 +67,7 @@ export class KeyOrder {
   readonly #options: KeyOrderOptions;
   /** Sorted by key. A leaf is empty only if there are no keys at all. */
   readonly #leaves = [new Leaf(0)];
-  /** By number, with the unused ones. */
+  /** All leaves by number, including unused leaves. */
   readonly #allLeaves = [...this.#leaves];
   readonly #unusedLeaves: Leaf[] = [];
   /** The number of the leaf of each id. */
@@ -130,7 +130,10 @@ export class KeyOrder {
     this.#leaf(id).live += change;
   }
 
-  /** Reads what {@linkcode markChanged} needs into the processor's cache. The result depends on it. */
+  /**
+   * Reads what {@linkcode markChanged} needs into the processor's cache. The result only keeps the
+   * compiler from removing the read.
+   */
   touch(id: number): number {
     return this.#leaf(id).revision;
   }
@@ -238,7 +241,7 @@ export class KeyOrder {
     return { leaf, at };
   }
 
-  /** Moves the second half of a leaf to a new one, and returns that. */
+  /** Moves the second half of a leaf to a new leaf, which it returns. */
   #divide(index: number): Leaf {
     const leaf = this.#leaves[index]!;
     const next = this.#newLeaf();

@@ -14,11 +14,14 @@
 import type { Steps } from "../../base/scheduler.ts";
 import { type KeyArena, KeyView } from "./key_arena.ts";
 
-/** Takes about a millisecond. */
+/** The ids of one step, which takes about a millisecond. */
 const STEP_IDS = 8192;
-/** For so few ids, comparing is faster than counting. */
+/** Up to this many ids, comparing is faster than counting. */
 const INSERTION_IDS_MAX = 16;
-/** A pass skips so much of a common prefix. Without a limit, it could compare long keys again and again. */
+/**
+ * A pass skips at most this many characters of a common prefix. Without a limit, it could compare long
+ * keys again and again.
+ */
 const SKIP_CHARACTERS_MAX = 64;
 /** One for each byte, after one for the key that has ended. */
 const BUCKETS = 257;
@@ -130,7 +133,7 @@ class Items {
     while (this.#moveSome(part.used)) yield;
   }
 
-  /** Turns the sizes of the buckets into their bounds, and adds those with several items to `parts`. */
+  /** Turns the sizes of the buckets into their bounds, and adds the buckets with several items to `parts`. */
   #placeBuckets({ start, depth, used }: Part, parts: Part[]): void {
     const ends = this.#ends;
     for (let digit = 0, from = start; digit < BUCKETS; digit++) {

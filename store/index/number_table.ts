@@ -13,7 +13,7 @@ const WORD = 2 ** 32;
 /** Rows are numbered from 1. They are added at the end, and removed from the start. */
 export class NumberTable {
   readonly #columns: number;
-  /** The lower 32 bits of each number. Those of a row are adjacent, so that they share a cache line. */
+  /** The lower 32 bits of each number. The numbers of a row are adjacent, so that they share a cache line. */
   readonly #low: Uint32Array[] = [];
   /** The higher bits, for the chunks that need them. Null if no chunk ever has, as in most stores. */
   #high: (Uint32Array | undefined)[] | null = null;

@@ -43,7 +43,7 @@ export class PositionQueue {
     return this.#sorted.slice(0, countMax);
   }
 
-  /** Removes so many of the positions that {@linkcode first} has returned. */
+  /** Removes the first `count` of the positions that {@linkcode first} has returned. */
   removeFirst(count: number): void {
     this.#size -= this.#sorted.splice(0, count).length;
   }
