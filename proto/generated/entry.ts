@@ -12,9 +12,9 @@ export interface CommandBatch {
   readonly timeMs: number;
   /** Applied in this order. */
   readonly commands: readonly (Command)[];
-  /** The cluster version under which this entry and all later ones are applied; absent for 1. */
+  /** The cluster version under which this entry and all later ones are applied. */
   readonly clusterVersion: number;
-  /** The leader's clock as Unix time in milliseconds; absent under version 1. No result depends on it. */
+  /** The leader's clock as Unix time in milliseconds. Keys with a TTL expire by it. */
   readonly wallTimeMs: number;
 }
 
@@ -87,7 +87,7 @@ export interface Command {
   readonly credential: number;
   /** The request comes from a node itself, which has checked it. */
   readonly trusted: boolean;
-  /** The write must not take effect before the one with this sequence number. Since cluster version 2. */
+  /** The write must not take effect before the one with this sequence number. */
   readonly after: number;
 }
 
@@ -530,17 +530,12 @@ function readCommand_identify(reader: pb.Reader) {
 
 function readCommand_atomicWrite(reader: pb.Reader) {
   let $database: AtomicWrite["database"] = "";
-  let $nowMs: AtomicWrite["nowMs"] = 0;
   const $checks: AtomicWrite["checks"][number][] = [];
   const $mutations: AtomicWrite["mutations"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         $database = reader.latin1();
-        break;
-      }
-      case 16: {
-        $nowMs = reader.int64();
         break;
       }
       case 26: {
@@ -557,10 +552,10 @@ function readCommand_atomicWrite(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, [1, 3, 4]);
     }
   }
-  return { type: "atomicWrite" as const, database: $database, nowMs: $nowMs, checks: $checks, mutations: $mutations };
+  return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations };
 }
 
 function readCommand_endSessions(reader: pb.Reader) {
@@ -1624,7 +1619,7 @@ export interface Transact {
   readonly then: readonly (Operation)[];
   /** The operations to run otherwise. */
   readonly else: readonly (Operation)[];
-  /** Only the client's node reads the entries of the result, afterwards. From cluster version 2. */
+  /** Only the client's node reads the entries of the result, afterwards. */
   readonly deferReads: boolean;
 }
 
@@ -1830,8 +1825,6 @@ export function writeIdentify(writer: pb.Writer, message: Identify): void {
 export interface AtomicWrite {
   /** The name of the database, in Latin-1. */
   readonly database: string;
-  /** Unix time at the node that received the write. Entries that expired before count as absent. */
-  readonly nowMs: number;
   /** The checks. */
   readonly checks: readonly (AtomicCheck)[];
   /** Made in this order. Each mutation sees the changes of earlier ones. */
@@ -1840,17 +1833,12 @@ export interface AtomicWrite {
 
 export function readAtomicWrite(reader: pb.Reader): AtomicWrite {
   let $database: AtomicWrite["database"] = "";
-  let $nowMs: AtomicWrite["nowMs"] = 0;
   const $checks: AtomicWrite["checks"][number][] = [];
   const $mutations: AtomicWrite["mutations"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         $database = reader.latin1();
-        break;
-      }
-      case 16: {
-        $nowMs = reader.int64();
         break;
       }
       case 26: {
@@ -1867,18 +1855,15 @@ export function readAtomicWrite(reader: pb.Reader): AtomicWrite {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, [1, 3, 4]);
     }
   }
-  return { database: $database, nowMs: $nowMs, checks: $checks, mutations: $mutations };
+  return { database: $database, checks: $checks, mutations: $mutations };
 }
 
 export function writeAtomicWrite(writer: pb.Writer, message: AtomicWrite): void {
   if (message.database !== "") {
     writer.latin1(1, message.database);
-  }
-  if (message.nowMs !== 0) {
-    writer.int64(2, message.nowMs);
   }
   for (const one of message.checks) {
     const opened = writer.open(3, one.key.length + 2 + one.versionstamp.length + 2);
@@ -2025,7 +2010,7 @@ export function writeMutation(writer: pb.Writer, message: Mutation): void {
 }
 
 /** The kind of change. */
-export type MutationType = "set" | "setSuffixed" | "delete" | "sum" | "min" | "max" | "expire";
+export type MutationType = "set" | "setSuffixed" | "delete" | "sum" | "min" | "max";
 
 export function readMutationType(reader: pb.Reader): MutationType {
   const number = reader.int64();
@@ -2035,7 +2020,6 @@ export function readMutationType(reader: pb.Reader): MutationType {
   if (number === 3) return "sum";
   if (number === 4) return "min";
   if (number === 5) return "max";
-  if (number === 6) return "expire";
   throw reader.malformed(`unknown type ${number}`);
 }
 
@@ -2046,7 +2030,6 @@ export function numberOfMutationType(name: MutationType): number {
   if (name === "sum") return 3;
   if (name === "min") return 4;
   if (name === "max") return 5;
-  if (name === "expire") return 6;
   throw new RangeError(`Unknown type: ${name}`);
 }
 
@@ -3006,15 +2989,12 @@ export interface RestoredLease {
   readonly ttlMs: number;
   /** Without a renewal, it expires this long after it was loaded. */
   readonly remainingMs: number;
-  /** A write with a TTL created it for one key. */
-  readonly isPrivate: boolean;
 }
 
 export function readRestoredLease(reader: pb.Reader): RestoredLease {
   let $lease: RestoredLease["lease"] = 0n;
   let $ttlMs: RestoredLease["ttlMs"] = 0;
   let $remainingMs: RestoredLease["remainingMs"] = 0;
-  let $isPrivate: RestoredLease["isPrivate"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 9: {
@@ -3029,14 +3009,10 @@ export function readRestoredLease(reader: pb.Reader): RestoredLease {
         $remainingMs = reader.int64();
         break;
       }
-      case 32: {
-        $isPrivate = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { lease: $lease, ttlMs: $ttlMs, remainingMs: $remainingMs, isPrivate: $isPrivate };
+  return { lease: $lease, ttlMs: $ttlMs, remainingMs: $remainingMs };
 }
 
 export function writeRestoredLease(writer: pb.Writer, message: RestoredLease): void {
@@ -3048,9 +3024,6 @@ export function writeRestoredLease(writer: pb.Writer, message: RestoredLease): v
   }
   if (message.remainingMs !== 0) {
     writer.int64(3, message.remainingMs);
-  }
-  if (message.isPrivate !== false) {
-    writer.boolean(4, message.isPrivate);
   }
 }
 
@@ -3444,6 +3417,8 @@ export interface GroupPlacement {
   readonly former: readonly (Replica)[];
   /** The epoch of the catalogue in which the placement last changed. */
   readonly epoch: number;
+  /** The id of the replica that may not vote yet; empty if all replicas vote. */
+  readonly incoming: string;
 }
 
 export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
@@ -3452,6 +3427,7 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
   const $replicas: GroupPlacement["replicas"][number][] = [];
   const $former: GroupPlacement["former"][number][] = [];
   let $epoch: GroupPlacement["epoch"] = 0;
+  let $incoming: GroupPlacement["incoming"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3483,10 +3459,14 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
         $epoch = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 50: {
+        $incoming = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { database: $database, founders: $founders, replicas: $replicas, former: $former, epoch: $epoch };
+  return { database: $database, founders: $founders, replicas: $replicas, former: $former, epoch: $epoch, incoming: $incoming };
 }
 
 export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement): void {
@@ -3510,6 +3490,9 @@ export function writeGroupPlacement(writer: pb.Writer, message: GroupPlacement):
   }
   if (message.epoch !== 0) {
     writer.int64(5, message.epoch);
+  }
+  if (message.incoming !== "") {
+    writer.string(6, message.incoming);
   }
 }
 

@@ -2779,7 +2779,7 @@ export interface PipelineOperation {
   /** 0 for the default timeout of the cluster. */
   readonly timeoutMs: number;
   readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | null;
-  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, this one fails with OUT_OF_ORDER. Ignored under cluster version 1. */
+  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, this one fails with OUT_OF_ORDER. */
   readonly after: number;
 }
 
@@ -5240,9 +5240,9 @@ export interface StatusResponse {
   readonly isReplicated: boolean;
   /** Says that the node's disk is slow, or has stalled recently. Usually empty. */
   readonly diskWarning: string;
-  /** The version of the formats and features that the cluster uses; absent from dkv 0.1.0. */
+  /** The version of the formats and features that the cluster uses. */
   readonly clusterVersion: number;
-  /** The newest cluster version that the node supports; absent from dkv 0.1.0. */
+  /** The newest cluster version that the node supports. */
   readonly clusterVersionMax: number;
 }
 

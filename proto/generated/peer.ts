@@ -54,7 +54,7 @@ export interface Hello {
   readonly address: string;
   /** How far the node's journal has come: the number of its last sync. A lower one than before means that the data directory is an older copy. */
   readonly position: number;
-  /** The newest version of this protocol that the node can speak; absent from dkv 0.1.0. */
+  /** The newest version of this protocol that the node can speak. */
   readonly protocolVersionMax?: number | undefined;
   /** The node's zone, if it has one. The configuration of the other node may not list it. */
   readonly zone?: string | undefined;
@@ -180,9 +180,9 @@ export interface Frame {
   readonly goodbye: string;
   /** With `envelopes`: how far the sender's journal has come. */
   readonly position: number;
-  /** With `envelopes`: the cluster version that the sender knows; absent for 1. */
+  /** With `envelopes`: the cluster version that the sender knows. */
   readonly clusterVersion: number;
-  /** With `envelopes`, from cluster version 2 on: the sender's clock, as Unix time in milliseconds. */
+  /** With `envelopes`: the sender's clock, as Unix time in milliseconds. */
   readonly wallMs: number;
 }
 
