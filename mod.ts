@@ -34,7 +34,7 @@ export type { Settings } from "./base/config.ts";
  */
 export type StartNodeOptions =
   & {
-    /** The id of the node to start; one of those in the configuration. */
+    /** The id of the node to start; the configuration must list it. */
     readonly id: string;
     /** The data directory of this node. It is created if it doesn't exist. */
     readonly directory: string;

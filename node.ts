@@ -303,7 +303,7 @@ export class Node {
     ]);
   }
 
-  /** The node that must serve a call; null for this one. */
+  /** The node that must serve a call; null for this node. */
   #proxyTo(
     { path, credentials, database = DEFAULT, hop, nodeId }: ProxiedCall,
   ): ProxyTarget | null {

@@ -145,7 +145,7 @@ export const ERROR_TABLE = {
   DISK_FULL: {
     grpc: 8,
     http: 507,
-    means: "the disk of the leader or those of most nodes are nearly full",
+    means: "the disk of the leader or the disks of most nodes are nearly full",
   },
   USER_NAME_EMPTY: { grpc: 3, http: 400, means: "the user name is empty" },
   USER_EXISTS: {

@@ -166,7 +166,7 @@ const ADVICE: Readonly<Record<ErrorCode, string>> = {
     "delete keys, send fewer requests, or raise the limit that the message names; for a quota: dkv database quota",
   CONFIG_INVALID: "correct the field that the message names",
   IDENTITY_MISMATCH:
-    "use the data directory of this node, or a new one if that was lost; keep this one",
+    "use the data directory of this node, or a new one if that was lost; keep this directory",
   MEMBERSHIP_REFUSED:
     "wait for the previous change to finish, or do what the message says",
   BACKUP_INVALID: "use another backup",

@@ -59,7 +59,10 @@ export const LIMITS = {
   drainingNodesMax: 1000,
   /** The headers of one call. */
   headerBytesMax: 64 * KIB,
-  /** Fields of one protobuf message, without those of nested ones. Each element of a list counts. */
+  /**
+   * Fields of one protobuf message, not counting the fields of nested messages. Each element of a list
+   * counts.
+   */
   messageFieldsMax: 65_536,
   /** Elements of all lists of a request. Well above `nestedOperationsMax`, whose error says more. */
   requestElementsMax: 48_000,

@@ -61,7 +61,7 @@ export class ProtoCodec<Name extends string = string> {
     this.#unknownFields = unknownFields;
   }
 
-  /** Encodes a message on its own. Properties that are no fields of it are ignored. */
+  /** Encodes a message on its own. Properties that the message doesn't define are ignored. */
   encode(name: Name, message: object): Uint8Array {
     writer.reset();
     this.write(writer, name, message);

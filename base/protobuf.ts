@@ -625,8 +625,8 @@ export class Reader {
   }
 
   /**
-   * Skips a field that a newer version may have added. Fields up to number `known` are refused: if
-   * one of those gets here, its wire type is wrong.
+   * Skips a field that a newer version may have added. Fields up to number `known` are refused: if such
+   * a field gets here, its wire type is wrong.
    */
   skip(tag: number, known = 0): void {
     if (tag >> 3 <= known) throw this.unexpected(tag);

@@ -7,7 +7,7 @@
  *   0.2.0     2                 2                         5              3
  * ```
  *
- * A node uses the formats of its cluster's version, not those of its release. So the previous release
+ * A node uses the formats of its cluster's version, not the formats of its release. So the previous release
  * can run next to it, and take over its data directory, until an operator finalizes the upgrade.
  *
  * @module

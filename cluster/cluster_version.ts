@@ -4,7 +4,8 @@
  * It spreads like Raft's term: every frame to another node carries it, and a node saves a higher one
  * before it handles the messages in the frame. Therefore a data directory is marked before it holds
  * anything that the previous release can't read, and a leader is never behind a command that was
- * forwarded to it. Leaders write the version into their log entries, and the stores follow only those.
+ * forwarded to it. Leaders write the version into their log entries, and the stores follow only these
+ * entries.
  *
  * @module
  */
@@ -18,7 +19,7 @@ export interface ClusterVersionOptions {
   readonly saved: number;
   /** Writes a version to the data directory, durably. */
   readonly save: (version: number) => void;
-  /** The other members and the nodes that are about to join, by id; null for those that are down. */
+  /** The other members and the nodes that are about to join, by id; null for a node that is down. */
   readonly others: () => ReadonlyMap<string, Hello | null>;
   readonly onRaised: (version: number) => void;
 }

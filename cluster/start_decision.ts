@@ -11,7 +11,7 @@
  *                    that a group needs the node's former data     waits
  *                    nothing, and not all nodes have responded     waits
  *                    like all other nodes: no data                 bootstraps the cluster with them, or
- *                                                                  waits for it if it is no initial member
+ *                                                                  waits for it if it isn't an initial member
  * ```
  *
  * An empty node can't know whether there was a cluster. Two nodes that have lost their disks are a

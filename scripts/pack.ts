@@ -210,7 +210,7 @@ function dkvManifest({ version, license }: Project): object {
   };
 }
 
-/** With it, the programs of the package get the same permissions as those of the checkout. */
+/** With it, the programs of the package get the same permissions as in the checkout. */
 function denoConfig({ permissions }: Project): object {
   const sets = PERMISSION_SETS.map((name) => [name, permissions[name]]);
   return {

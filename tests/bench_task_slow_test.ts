@@ -190,7 +190,7 @@ Deno.test("bench: every workload runs", async () => {
     }
     if (workload.name === "open put 1000/s") assertEquals(count, 30);
   }
-  // Workloads write no keys except the preloaded ones, watched ones and those with large values.
+  // Workloads write no keys except preloaded keys, watched keys and keys with large values.
   const others = [...values.keys()].filter((key) =>
     !/^(bench\/\d{8}|list\/\d{8}|hot\/\d+)$/.test(key)
   );

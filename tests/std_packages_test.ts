@@ -1,4 +1,4 @@
-/** The modules in `links/` behave like the packages that they replace. */
+/** The modules in `scripts/links/` behave like the packages that they replace. */
 
 import * as linked from "@std/assert";
 import {

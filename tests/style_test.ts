@@ -198,7 +198,7 @@ function sources(dir = ""): Source[] {
   return found.sort((a, b) => a.path < b.path ? -1 : 1);
 }
 
-/** The modules of dkv itself: those of {@linkcode AREAS}. */
+/** The modules of dkv itself, which belong to the {@linkcode AREAS}. */
 function modules(): Source[] {
   return sources().filter(({ path }) =>
     path.endsWith(".ts") && areaOf(path) !== undefined
@@ -353,7 +353,7 @@ needs(
         !/^(#!.*\n)?\/\*\*[\s\S]*?@module\s+\*\//.test(text)
       )
       .map(({ path }) => path);
-    // What a test is about stands in its name.
+    // A test needs no such comment: its name says what it is about.
     assertEquals(
       wrong.filter((path) =>
         !/^(scripts\/links|examples)\/|_test\.ts$/.test(path)

@@ -148,8 +148,8 @@ export class Archive {
 }
 
 /**
- * Adds a section to those of its group, as a part of the last one if possible. A day has 300,000 rounds,
- * and a merged one takes only four numbers.
+ * Adds a section to its group's sections, merged into the last section if possible. A day has 300,000
+ * rounds, and a merged round takes only four numbers.
  */
 function append(sections: ArchivedSection[], next: ArchivedSection): void {
   const last = sections.at(-1);

@@ -1,6 +1,6 @@
 /**
  * Reads a local file of Deno KV as a backup of the database `default`. It copies bytes and never decodes a
- * value, and entries keep their versionstamps. The tables are those of Deno 2.9.3:
+ * value, and entries keep their versionstamps. Deno 2.9.3 has these tables:
  *
  * ```text
  *   kv                     k, v, v_encoding, version, expiration_ms (-1 for never)

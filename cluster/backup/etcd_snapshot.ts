@@ -1,6 +1,6 @@
 /**
  * Reads a snapshot of etcd as a backup of the database `default`. `etcdctl snapshot save` writes a bbolt
- * file, followed by its SHA-256 digest. The buckets are those of etcd 3.5.30:
+ * file, followed by its SHA-256 digest. etcd 3.5.30 has these buckets:
  *
  * ```text
  *   key                    revision u64, "_", index u64, and "t" for a delete ─▶ mvccpb.KeyValue

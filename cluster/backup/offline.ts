@@ -43,10 +43,10 @@ interface Newest extends Disposable {
 
 /**
  * Yields the bytes of the backup. A group without an intact copy is saved as empty, and listed as missing.
- * The memory is that of a node with `default` and the largest other group.
+ * It needs as much memory as a node with `default` and the largest other group.
  *
  * @param scratch An empty directory with space for those two groups, the larger one twice.
- * @throws {DkvError} CONFIG_INVALID if a directory is not that of a stopped node; IDENTITY_MISMATCH if they
+ * @throws {DkvError} CONFIG_INVALID if a directory doesn't belong to a stopped node; IDENTITY_MISMATCH if they
  * are from different clusters; BACKUP_INCOMPLETE if they have no data; FORMAT_UNSUPPORTED
  */
 export async function* offlineBackup(

@@ -144,7 +144,7 @@ export async function backupOf(
   };
 }
 
-/** The databases in the rows of a catalogue, sorted by name, without those of unfinished restores. */
+/** The databases in the rows of a catalogue, sorted by name, except databases whose restore is unfinished. */
 export function databasesIn(rows: readonly SettingRow[]): Database[] {
   const databases = rows.filter(({ kind }) => kind === "database")
     .map(({ name, data }) => ({

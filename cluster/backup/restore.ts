@@ -50,7 +50,7 @@ const REVISION_GAP = 1_000_000_000;
 
 /**
  * The revision from which a restored cluster continues. Clients may have seen revisions that the backup
- * doesn't have, even those of an earlier restore of the same file. No fixed distance covers these, so the
+ * doesn't have, even from an earlier restore of the same file. No fixed distance covers these, so the
  * revision is the time in microseconds, which advances faster than any group.
  */
 export function revisionAfter(backup: Backup, nowMs: number): number {

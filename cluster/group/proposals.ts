@@ -80,7 +80,7 @@ export class Proposals {
   #dueTick = Infinity;
   #lastId = 0;
   #bytes = 0;
-  /** Counts failed proposals, for example those made while there was no leader. */
+  /** Counts failed proposals, for example proposals made while there was no leader. */
   failed = 0;
 
   constructor(options: ProposalsOptions) {

@@ -112,7 +112,7 @@ export function isLimited({ members }: NodeStatus): boolean {
   return members.length === 0;
 }
 
-/** The status of the leader, which knows most, or else that of the newest node. */
+/** The status of the leader, which knows most, or else the status of the newest node. */
 function viewOf(statuses: readonly NodeStatus[]): NodeStatus | undefined {
   const rank = ({ role }: NodeStatus) => role === "leader" ? 1 : 0;
   return statuses.toSorted((a, b) =>

@@ -98,7 +98,7 @@ export function idOf(key: string): string {
 let sender: string | undefined;
 let count = 0;
 
-/** A unique id. Those of one process ascend, and end with a counter. */
+/** A unique id. The ids of one process ascend, and end with a counter. */
 export function newMessageId(nowMs: number): string {
   if (sender === undefined || count === 2 ** 24) {
     const [first = 0, ...others] = crypto.getRandomValues(new Uint16Array(4));

@@ -82,7 +82,7 @@ export const API_WORKLOADS: readonly ApiWorkload[] = [
   },
 ];
 
-/** `cpuMs` is that of all nodes; NaN on systems without `/proc`. */
+/** `cpuMs` is the sum over all nodes; NaN on systems without `/proc`. */
 type ApiSample = Record<"calls" | "perSecond" | "cpuMs", number>;
 /** A workload with its samples by round. */
 type ApiRow = ApiWorkload & Record<"dkv" | "etcd", ApiSample[]>;

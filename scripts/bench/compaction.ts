@@ -16,7 +16,7 @@ import { randomOf } from "./zipf.ts";
 const LOOPS = 64;
 /** With the default number of keys, this is the default of the setting `historyRevisionsMax`. */
 const REVISIONS_PER_KEY = 5;
-/** After so many operations, the benchmark checks whether compaction has begun. */
+/** After this many operations per key, the benchmark checks whether compaction has begun. */
 const WINDOW_OPERATIONS_PER_KEY = 1 / 4;
 
 export const compaction: Benchmark = {

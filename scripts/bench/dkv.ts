@@ -99,13 +99,13 @@ export const deployDkv = (wrapper: readonly string[] = []) =>
     return { ...await about(cluster), systems, bulk, addresses, findLeader };
   });
 
-/** The client library of a checkout. Default: this one. */
+/** The client library of a checkout. Default: this checkout. */
 export async function connectOf(dir?: string): Promise<typeof connect> {
   if (dir === undefined) return connect;
   return (await import(`${pathToFileURL(dir)}/client/client.ts`)).connect;
 }
 
-/** `default` and a sharded database, with the nodes and the client of a checkout. Default: this one. */
+/** `default` and a sharded database, with the nodes and the client of a checkout. Default: this checkout. */
 export const deployCheckout = (wrapper: readonly string[], dir?: string) =>
   deploy(async (stack) => {
     const name = dir === undefined ? "dkv" : "other";

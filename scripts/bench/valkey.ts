@@ -108,7 +108,10 @@ function waitSystem(primary: Valkey): System {
   };
 }
 
-/** Starts a primary and two replicas. `port` is that of the primary. Returns null if Valkey isn't installed. */
+/**
+ * Starts a primary and two replicas. `port` belongs to the primary. Returns null if Valkey isn't
+ * installed.
+ */
 export async function deployValkey(
   wrapper: readonly string[] = [],
 ): Promise<Deployment & { readonly port: number } | null> {

@@ -94,7 +94,7 @@ const largePuts = (kib: number): Operation => (system) => {
   return (n) => system.put(`large/${kib}/${n % LARGE_KEYS}`, value);
 };
 
-/** All workloads in the order of a round. Those that write the most data come last. */
+/** All workloads in the order of a round. The workloads that write the most data come last. */
 export const WORKLOADS: readonly Workload[] = [
   ...[1, 64, 256, 1024].map(closed("put", { run: puts })),
   ...[1, 64, 256, 1024].map(closed("get", { run: gets, needs: "get" })),

@@ -130,7 +130,7 @@ async function bundleDkv(dir: string): Promise<void> {
   const names = PROGRAMS.map((path) => path.replace(/^.*\/|\.ts$/g, ""));
   const loaded = new RegExp(`"\\./(${names.join("|")})\\.ts"`, "g");
   for (const { path, text } of outputFiles) {
-    // esbuild leaves the paths that the programs themselves load, such as those of workers.
+    // esbuild leaves the paths that the programs themselves load, such as the paths of workers.
     Deno.writeTextFileSync(path, text.replace(loaded, '"./$1.js"'));
   }
 }
@@ -145,7 +145,10 @@ function declarationsOf(modules: readonly string[]): string[] {
   );
 }
 
-/** The types of the adapters import those of the client: a second copy of a class would be another type. */
+/**
+ * The types of the adapters import the types of the client: a second copy of a class would be another
+ * type.
+ */
 function writeAdapterTypes(dir: string): void {
   for (const { name } of Deno.readDirSync(`${ROOT}client/adapters`)) {
     const { outputText, diagnostics = [] } = typescript.transpileDeclaration(

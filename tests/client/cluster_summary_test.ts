@@ -15,7 +15,7 @@ interface Node {
   readonly warning?: string;
   /** True if the other nodes reach it, even if the command doesn't. */
   readonly connected?: boolean;
-  /** The id of a node that this one can't reach, although others can. */
+  /** The id of a node that this node can't reach, although others can. */
   readonly cutFrom?: string;
   readonly weakestShard?: string;
   readonly spareReplicas?: number;

@@ -53,7 +53,7 @@ class FakeNode implements AsyncDisposable {
   role: "leader" | "follower";
   behave: Behavior;
   address = "";
-  /** Its own id and that of the leader, as in the header of its responses. */
+  /** The node's id and the leader's id, as in the header of its responses. */
   nodeId = "";
   leader = "";
   /** If true, status queries get no response, and set `isQueried`. */

@@ -5,7 +5,7 @@ import type { Client, Keyspace } from "../../client/client.ts";
 import { clusterTest } from "../harness/cluster.ts";
 import { keysOf, open, rejectsWith } from "./helpers.ts";
 
-/** Keys directly before and after those with the prefix `a/`. */
+/** Keys directly before and after the keys with the prefix `a/`. */
 const OTHERS = ["a", "a.", "a0", "b"];
 
 async function checkKeys(kv: Client, keys: readonly string[]): Promise<void> {

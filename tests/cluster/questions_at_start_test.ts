@@ -13,7 +13,7 @@ import { needs, NODE_NEEDS, type TempDir, tempDir } from "../harness/needs.ts";
 
 const IDS = ["node1", "node2", "node3"];
 
-/** The part of a node that asks the others. Their addresses are those of its configuration file. */
+/** The part of a node that asks the others. Their addresses come from its configuration file. */
 async function startNode(
   id: string,
   { dir, addresses }: { dir: TempDir; addresses: readonly string[] },

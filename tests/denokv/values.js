@@ -1,5 +1,5 @@
 /**
- * Writes values of all kinds under a name, and checks those that all clients have written so far. Prints
+ * Writes values of all kinds under a name, and checks the values that all clients have written so far. Prints
  * their names.
  *
  *     values.js URL NAME

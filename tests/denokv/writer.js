@@ -17,7 +17,7 @@ for (const [what, key, value, ms] of JSON.parse(json)) {
       last = await kv.set(key, value);
       break;
     case "fill":
-      // Writes so many values of 60,000 bytes, and returns the bytes that one listing finds.
+      // Writes `value` values of 60,000 bytes, and returns the bytes that one listing finds.
       for (let at = 0; at < value; at++) {
         await kv.set([...key, at], new Uint8Array(60_000));
       }

@@ -1,4 +1,4 @@
-/** The files in `deploy/` pass the checks of their tools, and their commands and probes run a cluster. */
+/** The files in `config/deploy/` pass the checks of their tools, and their commands and probes run a cluster. */
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";

@@ -1,5 +1,5 @@
 /**
- * Runs HAProxy or nginx in front of a test cluster, with its configuration from `deploy/`.
+ * Runs HAProxy or nginx in front of a test cluster, with its configuration from `config/deploy/`.
  *
  * @module
  */

@@ -1,5 +1,5 @@
 /**
- * Stands in for machines and containers, so that the files of `deploy/` run with their real addresses,
+ * Imitates machines and containers, so that the files of `config/deploy/` run with their real addresses,
  * paths and users. Each machine has a network namespace and a root directory. Needs root.
  *
  * ```text
@@ -60,7 +60,7 @@ export function machinesTest(
 }
 
 export class Machines implements AsyncDisposable {
-  /** The working directory of {@linkcode shell}. `bin/dkv` in it stands in for the compiled binary. */
+  /** The working directory of {@linkcode shell}. `bin/dkv` in it replaces the compiled binary. */
   readonly directory: string;
   readonly #prefix = `dkv-${crypto.randomUUID().slice(0, 8)}`;
   readonly #stack = new AsyncDisposableStack();

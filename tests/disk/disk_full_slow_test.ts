@@ -237,7 +237,7 @@ async function allFullAfterStart(small: SmallCluster): Promise<void> {
   await recovered(small, "after the start");
 }
 
-/** With TLS and users: whoever may free space can log in and do so. */
+/** With TLS and users: a user who may free space can log in and do so. */
 async function fullWithUsers(directory: string): Promise<void> {
   const ids = ["node1"];
   using disks = new SmallDisks(directory, { ids, bytes: DISK_BYTES });
@@ -287,7 +287,7 @@ if (has([...CLUSTER_NEEDS, "mount"]) && !mayMount()) {
   needs([...CLUSTER_NEEDS, "mount"], name, async (test) => {
     await using dir = await tempDir();
     await using small = await SmallCluster.start(dir.path);
-    // The first two need nodes with much more space than the full ones. So they come before those
+    // The first two need nodes with much more space than the full ones. So they come before the steps
     // that fill every disk with data.
     const steps = {
       "on the leader alone": oneFull,
@@ -342,7 +342,7 @@ needs(
       assertEquals(await kv.count(), 0);
     };
     await useNode3("new");
-    // Stopping frees the reserves. Other programs take all but that of default.
+    // Stopping frees the reserves. Other programs take all except the reserve of `default`.
     assertEquals((await cluster.stop("node3")).code, 0);
     disks.dropBallast("node3");
     disks.addBallast("node3", 33 * MIB);

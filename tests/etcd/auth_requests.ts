@@ -90,7 +90,7 @@ export function userRequest(random: Random, call: UserCall): Request {
   }
 }
 
-/** Servers replace the hash with that of the password. */
+/** Servers replace the hash with the hash of the password. */
 function password(random: Random): Request {
   return { password: "secret", hashedPassword: random.pick(["", "aGFzaA=="]) };
 }

@@ -1,4 +1,4 @@
-/** The hand-written codecs of etcd's API against those of proto-loader. */
+/** The hand-written codecs of etcd's API against proto-loader's codecs. */
 
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";

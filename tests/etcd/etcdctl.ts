@@ -217,7 +217,10 @@ function same(text: string): string {
   return text;
 }
 
-/** Debian's etcdctl draws tables with the box characters of Unicode. They become those of other builds. */
+/**
+ * Debian's etcdctl draws tables with the box characters of Unicode. They become the characters that
+ * other builds use.
+ */
 function latin1(bytes: Uint8Array): string {
   return Buffer.from(bytes).toString("latin1")
     .replaceAll("\xe2\x94\x82", "|").replace(/\xe2\x94./g, "-");

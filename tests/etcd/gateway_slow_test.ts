@@ -1,4 +1,4 @@
-/** The gateway as an HTTP server. `diff_slow_test.ts` compares its messages with those of etcd. */
+/** The gateway as an HTTP server. `diff_slow_test.ts` compares its messages with etcd's messages. */
 
 import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../base/host_port.ts";
@@ -165,7 +165,7 @@ async function useKeys(gateway: GatewayClient): Promise<Message[]> {
   const grant = await gateway.call("Lease.LeaseGrant", { TTL: 60 });
   const responses = [
     grant,
-    // Only a client with a login may send so much.
+    // Only a client with a login may send a request of this size.
     await gateway.call("KV.Put", { key, value: bytes("v".repeat(50_000)) }),
     await gateway.call("Lease.LeaseKeepAlive", { ID: grant["ID"] }),
     await gateway.call("Cluster.MemberList"),

@@ -83,7 +83,7 @@ const LONG_KEYS: readonly string[] = [300, 5000, 40_000].map((bytes) =>
 /** The range of the many keys. Their values differ, so their order by value is certain. */
 const MANY = { key: "b/", range_end: "b0" };
 
-/** Generates the sequence with a number, for a seed. It has at least so many requests. */
+/** Generates the sequence with a number, for a seed. It has at least `requests` requests. */
 export function generate(
   { seed, sequence, requests }: {
     seed: number;
@@ -377,7 +377,7 @@ class Generator {
         String(request["range_end"] ?? ""),
         key,
       );
-    // The player waits for a watch by writing `KEYS`, so it could end this one before its last event.
+    // The player waits for a watch by writing `KEYS`, so it could end this watch before its last event.
     if (LONG_KEYS.some(isWatched) && !KEYS.some(isWatched)) {
       return this.#watch();
     }

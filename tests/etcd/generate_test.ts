@@ -7,7 +7,7 @@ import { methodOf, PATHS } from "./gateway_client.ts";
 import { generate } from "./generate.ts";
 import type { Request } from "./steps.ts";
 
-/** Adds the names of all fields of a message and of those in it, and those of their enum values. */
+/** Adds the names of all fields and enum values of a message, and of the messages in it. */
 function addDefined(type: protobuf.Type, names: Set<string>): void {
   for (const { name, resolvedType } of type.fieldsArray) {
     const field = `${type.name}.${name}`;

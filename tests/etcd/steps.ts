@@ -20,7 +20,7 @@ export type Request = { [field: string]: Value };
 /** What a field may hold. */
 export type Value = string | number | boolean | Request | Value[];
 
-/** Unary calls, apart from those about users and roles. */
+/** Unary calls, apart from the calls about users and roles. */
 export const UNARY = [
   "KV.Range",
   "KV.Put",
@@ -59,7 +59,7 @@ export interface Revisions {
 }
 
 /**
- * The keys of most sequences. At most 12, because etcd's sort is stable only for so many
+ * The keys of most sequences. At most 12, because etcd's sort is stable only up to that number of
  * entries.
  */
 export const KEYS: readonly string[] = [
@@ -76,7 +76,7 @@ export const KEYS: readonly string[] = [
 ];
 
 const BYTES_FIELDS = new Set(["key", "range_end", "value"]);
-/** `name` is text in the requests about users, and bytes in those about locks and elections. */
+/** `name` is text in the requests about users, and bytes in the requests about locks and elections. */
 const LOCK_NAME_REGEXP = /^of-?\d+$/;
 const REPEATED_REGEXP = /^(.+)\*(\d+)$/;
 const RELATIVE_REGEXP = /^(start|current|compacted)([+-]\d+)?$/;

@@ -19,14 +19,14 @@ export const LONG_MS = 60_000;
 /** The status of gRPC after which clients repeat a call on another node. */
 export const UNAVAILABLE = 14;
 
-/** The clients of one database. All but `root` are those of an ordinary user, and know only one node. */
+/** The clients of one database. All but `root` log in as an ordinary user, and know only one node. */
 export interface Scene {
   /** For keys of this call only. They are all in one shard. */
   readonly name: string;
   readonly root: Client;
   readonly kv: Client;
   readonly etcd: GrpcClient;
-  /** That of the one node. */
+  /** The address of that node. */
   readonly address: string;
   /** For calls of `etcd`, with the latest token. */
   readonly metadata: () => Record<string, string>;
@@ -80,7 +80,7 @@ export const CALLS: Record<string, (scene: Scene) => Promise<OpenCall | null>> =
             create_request: { key: bytes(name), start_revision },
           }, abort);
         const next = async (): Promise<Wire> => {
-          // A broken connection has no status, and clients treat it like this one.
+          // A broken connection has no status, and clients treat it like this status.
           const { value } = await outcomes.next().catch(() => ({
             value: { error: { code: `503 ${UNAVAILABLE}`, message: "broken" } },
           }));

@@ -1,5 +1,5 @@
 /**
- * Defects of the Raft core that the exhaustive search must detect, in addition to those in
+ * Defects of the Raft core that the exhaustive search must detect, in addition to the defects in
  * `tests/sim/mutants.ts`. Most need a rare order of events.
  *
  * @module

@@ -28,7 +28,7 @@ interface Past extends Facts {
   readonly next: Map<number, number>;
 }
 
-/** All different pasts, as small numbers. Past 0 is that of a new cluster. */
+/** All different pasts, as small numbers. Past 0 belongs to a new cluster. */
 export class Pasts {
   readonly #pasts: Past[] = [];
   readonly #ids = new Map<string, number>();

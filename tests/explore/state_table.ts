@@ -13,7 +13,7 @@ export const WIDTH = KEYS + 3;
 const PARENT = WIDTH;
 const OLDER = WIDTH + 1;
 const STRIDE = WIDTH + 2;
-/** In place of {@linkcode OLDER}: a newer row has all messages of this one. */
+/** In place of {@linkcode OLDER}: a newer row has all messages of this row. */
 const COVERED = 2 ** 32 - 1;
 const CHUNK_BITS = 18;
 const CHUNK_ROWS = 1 << CHUNK_BITS;
@@ -73,15 +73,15 @@ export class StateTable {
     for (let i = 0; i < WIDTH; i += 1) row[i] = chunk[at + i]!;
   }
 
-  /** The position of the state from which this one was reached first. */
+  /** The position of the state from which this state was reached first. */
   parent(position: number): number {
     const at = (position & (CHUNK_ROWS - 1)) * STRIDE;
     return this.#chunks[position >> CHUNK_BITS]![at + PARENT]!;
   }
 
   /**
-   * Removes the rows with fewer messages than this one from the list that begins at `newest`, and
-   * returns the new beginning; {@linkcode COVERED} if the list has a row with at least as many.
+   * Removes the rows with fewer messages than `row` from the list that begins at `newest`, and returns
+   * the new beginning; {@linkcode COVERED} if the list has a row with at least as many.
    */
   #dropCovered(row: Uint32Array, newest: number): number {
     let first = newest;

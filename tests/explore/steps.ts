@@ -57,7 +57,7 @@ export interface Outcome {
   /** The reads that were started or answered. */
   readonly reads: readonly ReadEvent[];
   /**
-   * True if nothing has changed, except for replies to a message. Those are in flight already, as
+   * True if nothing has changed, except for replies to a message. The replies are in flight already, as
    * {@linkcode Steps.replies}.
    */
   readonly isIdle: boolean;

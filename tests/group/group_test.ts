@@ -396,7 +396,7 @@ Deno.test("group: the largest writes of two nodes fit into messages", () => {
   const value = new Uint8Array(LIMITS.valueBytesMax);
   const then = ["a", "b", "c", "d", "e"].map((key) => ({ ...put(key), value }));
   const request = { type: "transact", compares: [], then, else: [] } as const;
-  // The writes of the follower arrive in the same turn as those of the leader.
+  // The writes of the follower arrive in the same turn as the writes of the leader.
   world.lost = ({ type }) => type === "forward";
   const forwarded = [1, 2].map(() => world.propose(follower!, request));
   world.run();
@@ -1136,7 +1136,7 @@ Deno.test("Group: a sleeping one replaces its leader when the node of the leader
   world.dead.add(leader.member);
   world.tick(100);
   assert(world.leader !== leader);
-  // It sleeps again, although one member is down. That one wakes it when it is back.
+  // It sleeps again, although one member is down. That member wakes the group when it is back.
   world.tick(300);
   world.sent.length = 0;
   world.tick(100);

@@ -28,7 +28,7 @@ const CASES: readonly [Configuration, number[], StateVerdict | null][] = [
   [THREE, [1, 0, 2], "undecided"],
   [THREE, [1, 2, 3], "undecided"],
   [THREE, [1], null],
-  // A majority of all voters, not of those that have responded.
+  // A majority of all voters, not of the voters that have responded.
   [FIVE, [1, 2, 2], "undecided"],
   [FIVE, [1, 2, 2, 2], "minority"],
   [FIVE, [1, 1, 2, 2], "undecided"],

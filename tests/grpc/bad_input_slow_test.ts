@@ -497,7 +497,7 @@ const DEADLINES_AND_ENDS: Steps = {
       for (let at = 0; at < 100; at++) {
         await rpc.call("KeyValue.Put", { key: bytes(`bad/list/${at}`), value });
       }
-      // More watches than a node allows, if those of disconnected clients still counted.
+      // More watches than a node allows, if the watches of disconnected clients still counted.
       const count = 50;
       const key = new Uint8Array(999 * 256); // Counts a thousand times.
       const rounds = LIMITS.watchersMax / 1000 / count + 3;

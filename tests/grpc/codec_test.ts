@@ -1,4 +1,4 @@
-/** The hand-written codecs agree with those that protobufjs makes from `proto/kvstore.proto`. */
+/** The hand-written codecs agree with the codecs that protobufjs makes from `proto/kvstore.proto`. */
 
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";

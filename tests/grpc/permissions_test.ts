@@ -174,14 +174,14 @@ clusterTest(
       ),
       // A user who can only use a database of Deno KV, with an access token.
       denoKv: open(await certificateOf({ type: "user", name: "web" })),
-      // A user whose name is that of a node is still no node.
+      // A user with the name of a node still doesn't count as a node.
       impostor: open(await certificateOf({ type: "user", name: "node1" })),
       node: open(await certificateOf(node1)),
       "expired node": open(await certificateOf(node1, -1)),
       "expired root": open(await certificateOf(root, -1)),
       "foreign node": open(await createCertificate(node1, other)),
       "foreign root": open(await createCertificate(root, other)),
-      // A token counts more than a certificate, here that of root.
+      // A token counts more than a certificate, here root's certificate.
       "old token": admin,
     };
     // A node may name the user for whom it calls, but not like this.

@@ -388,7 +388,7 @@ const TRANSACTIONS: Steps = {
       assertEquals(first?.put?.version, "2");
       assertEquals(second?.delete?.deleted, "2");
       assertEquals(second?.delete?.previous.length, 2);
-      // An operation sees the changes of those before it.
+      // An operation sees the changes of the operations before it.
       assertEquals(text(third?.get?.entry?.value), "new");
       assertEquals(keysOf([fourth!.list!]), ["tx/c"]);
       assertEquals(fourth?.list?.entries[0]?.value.length, 0);

@@ -38,7 +38,7 @@ async function startServer(dir: TempDir) {
   return { server, port, tls, use, authority };
 }
 
-/** The error of a client, which is that of the missing service if it could connect. */
+/** The error of a client. If the client could connect, the error says that the service is missing. */
 async function errorOf(port: number, options: ConnectOptions): Promise<string> {
   try {
     await using _ = await connect(`127.0.0.1:${port}`, {

@@ -55,7 +55,7 @@ export interface TestClusterOptions {
   readonly settings?: Partial<Settings>;
   /** Additional arguments for `dkv node`. */
   readonly extraArgs?: readonly string[];
-  /** Returns the data directory of a node. Default: a directory in that of the test. */
+  /** Returns the data directory of a node. Default: a directory in the test's directory. */
   readonly dataDir?: (id: string) => string;
   /** The program to run instead of `cli/main.ts`. */
   readonly program?: string;
@@ -423,7 +423,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 
   /**
    * Waits until all replicas of a database have the same applied index, and checks that their states
-   * match. Default: those of `default`, on all running nodes.
+   * match. Default: the replicas of `default`, on all running nodes.
    */
   async agreed(
     database = "default",

@@ -1,5 +1,5 @@
 /**
- * Makes the data of a node differ from that of the others.
+ * Makes the data of a node differ from the data of the others.
  *
  * @module
  */
@@ -15,7 +15,8 @@ const VICTIM = "node1";
 
 /**
  * Gives one node a write of the key `lost`, while the others have one of `kept` with the same index and
- * term, as if old copies of their disks had been restored. Restarts all nodes, and returns that one.
+ * term, as if old copies of their disks had been restored. Restarts all nodes, and returns the node
+ * with `lost`.
  */
 export async function diverge(
   cluster: TestCluster,

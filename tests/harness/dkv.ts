@@ -25,7 +25,7 @@ export interface RunOptions {
   readonly input?: string | Uint8Array;
   /** A permission set of `deno.json`. Default: dkv. */
   readonly permissions?: string;
-  /** Addresses it may connect to, besides those of the permission set. */
+  /** Addresses it may connect to, besides the addresses in the permission set. */
   readonly net?: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
 }

@@ -9,7 +9,7 @@
  *       await steps.rest();
  *     });
  *
- * The page describes machines that run config/deploy/dkv.service, and this module stands in for them:
+ * The page describes machines that run config/deploy/dkv.service, and this module imitates them:
  *
  *     $ dkv …, $ etcdctl …           run in bash, as root, in the directory of the cluster
  *     10.0.0.3:50051                 the address of node3
@@ -99,7 +99,7 @@ export function matchesShown(output: string, shown: string): boolean {
 
 /** The page, and the cluster that its commands run on. */
 export class OperationsPage {
-  /** Assign another cluster to go on with that one. The working directory stays the same. */
+  /** Assign another cluster to continue with it. The working directory stays the same. */
   cluster: TestCluster;
   /** Texts on the page, and the texts that replace them in commands and output. */
   readonly replacements = new Map<string, string>();

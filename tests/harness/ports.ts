@@ -1,6 +1,7 @@
 /**
- * Ports for the servers that tests start and restart. Nothing listens on such a port for seconds at a time,
- * so it must not be one that the kernel gives to other sockets meanwhile: those begin at 32768 on Linux.
+ * Ports for the servers that tests start and restart. Nothing listens on such a port for seconds at a
+ * time, so it must not be one that the kernel gives to other sockets meanwhile: these ports begin at
+ * 32768 on Linux.
  *
  * @module
  */

@@ -1,6 +1,6 @@
 /**
- * Runs `dkv` as if it were the compiled binary, whose runtime `deno compile` has to download. The script at
- * DKV_BINARY runs this module, and stands in for the binary's path.
+ * Runs `dkv` as if it were the compiled binary, whose runtime `deno compile` has to download. The
+ * script at DKV_BINARY runs this module, and replaces the binary's path.
  *
  * @module
  */

@@ -188,7 +188,7 @@ export class TestCluster {
   readonly #limits: TestLimits;
   /** Called for every effect and every message sent, in order. */
   readonly observe: (id: MemberId, effect: Effect) => void;
-  /** Leaders send a message just for a new commit index only up to this one. */
+  /** Leaders send a message just for a new commit index only up to this index. */
   announceCommit = Infinity;
   /** False: the test sends requested snapshots itself. */
   sendsSnapshots = true;

@@ -1,4 +1,4 @@
-/** The JSON mapping, with messages of its own. `tests/etcd/` compares the gateway with that of etcd. */
+/** The JSON mapping, with messages of its own. `tests/etcd/` compares the gateway with etcd's gateway. */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";

@@ -162,7 +162,7 @@ const BROKEN: Steps = {
   },
 };
 
-/** A TxnRequest with so many others inside each other. */
+/** A TxnRequest with other TxnRequests nested `depth` levels deep. */
 function nestedTransactions(depth: number): Uint8Array {
   // Written from the inside: each is `success: [{ request_txn: … }]`.
   const reversed: number[] = [];

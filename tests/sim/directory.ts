@@ -70,7 +70,10 @@ export class SimFiles implements ReplicaFiles {
     });
   }
 
-  /** The same file with syncs that take time and can fail. The node goes on during those in the background. */
+  /**
+   * The same file with syncs that take time and can fail. The node goes on during syncs in the
+   * background.
+   */
   #observed(segment: Segment): Segment {
     const { process } = this;
     const sync = () => {

@@ -133,7 +133,7 @@ export class SimGroup {
 
   // ---------------------------------------------------------------- lost data
 
-  /** True if a machine, other than those in `without`, has the intact data of a member. */
+  /** True if a machine that isn't in `without` has the intact data of a member. */
   isIntact(member: MemberId, without: readonly Machine[] = []): boolean {
     // An invited member has no data yet, and can't vote before it joins.
     if (isInvited(member)) return true;

@@ -1,7 +1,7 @@
 /**
  * Checks whether a history of one object is linearizable: whether each operation can be placed at a
- * moment between its call and its return, so that all results are those of a sequential execution.
- * The algorithm is that of Wing and Gong with Lowe's cache, after `checker.go` of
+ * moment between its call and its return, so that all results match a sequential execution.
+ * The algorithm is Wing and Gong's, with Lowe's cache, after `checker.go` of
  * https://github.com/anishathalye/porcupine.
  *
  * ```text

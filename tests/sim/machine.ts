@@ -116,7 +116,7 @@ export class Process implements Clock {
   readonly #metrics: NodeMetrics;
   /** The speed of the clock; 1 is exact. */
   readonly #rate: number;
-  /** The callback that runs, and those that wait for it. */
+  /** The callback that runs, and the callbacks that wait for it. */
   readonly #callbacks: (() => void)[] = [];
   #busyUntilMs = 0;
   /** Why the process ends after the current callback. */

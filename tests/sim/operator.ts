@@ -113,7 +113,7 @@ export class Operator {
     const { liveGroups, main } = this.#cluster;
     const { directory, host, member } = machine;
     if (host === undefined) return;
-    // A node may never read the damaged bytes, or never hear of its removal.
+    // A node may never read the damaged bytes, or never learn of its removal.
     if (
       directory.isDamaged || main.everMembers.has(member!) && !main.has(member)
     ) {

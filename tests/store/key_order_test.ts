@@ -17,7 +17,7 @@ Deno.test("key order: counts a range without visiting all of its keys", () => {
       return isLive(id);
     },
   });
-  // In another order than that of the keys.
+  // The ids are added in a different order than the keys have.
   for (let at = 0; at < size; at++) order.add(at * 7919 % size + 1);
   order.assertInvariants();
   for (const [from, to] of [[1, size + 1], [5000, 15_000], [17, 18], [9, 9]]) {

@@ -1,4 +1,4 @@
-/** The radix sort of keys, against that of JavaScript. */
+/** The radix sort of keys, against JavaScript's own sort. */
 
 import { assertEquals } from "@std/assert";
 import fc from "fast-check";

@@ -293,7 +293,7 @@ export class Model {
               past = this.#readable(operation.revision);
             }
           } catch (error) {
-            // Errors of writes take precedence over those of reads.
+            // Errors of writes take precedence over errors of reads.
             errors.push(error);
           }
           const changed = events.length > 0 ? 1 : 0;

@@ -428,7 +428,7 @@ class Pair {
     );
   }
 
-  /** Checks reads at every revision: those before the compact revision must fail. */
+  /** Checks reads at every revision: reads before the compact revision must fail. */
   checkReads(ranges: readonly KeyRange[]): void {
     const { model, store } = this;
     for (let revision = 0; revision <= model.revision; revision++) {

@@ -481,8 +481,8 @@ function onceProblem(
 }
 
 /**
- * Returns the revision in a response, whether the operation created it (`created`), and whether it
- * was the store's current revision (`isCurrent`) or that of an older change.
+ * Returns the revision in a response, whether the operation created it (`created`), and whether it was
+ * the store's current revision (`isCurrent`) or the revision of an older change.
  */
 function revisionOf(
   { outcome }: Operation,

@@ -21,7 +21,7 @@ import { BANKS, COUNTERS, REGISTERS, ROOT } from "./record.ts";
 import type { TortureRecord } from "./record.ts";
 import type { Line, Order } from "./worker.ts";
 
-/** The number of clients per worker that use any node, and of those that use a single node. */
+/** The number of clients per worker that use any node, and of clients that use a single node. */
 const FREE = 2;
 const BOUND = 2;
 const CLIENTS = FREE + BOUND;

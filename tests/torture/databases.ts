@@ -150,7 +150,7 @@ export class Databases {
     }
   }
 
-  /** Ends all drains, also those whose end was not acknowledged. */
+  /** Ends all drains, even if their end was not acknowledged. */
   async useAllNodes(): Promise<void> {
     const { drainingNodes } = await this.#list();
     for (const node of drainingNodes) await this.drain(node, false);

@@ -86,7 +86,7 @@ const KINDS: Readonly<Record<string, Attack>> = {
   "false nodes": ({ id, address }, random) => impersonate(id, address, random),
 };
 
-/** Poses as another node, and sends messages that would stop this one if it believed them. */
+/** Poses as another node, and sends messages that would stop this node if it believed them. */
 async function impersonate(
   id: string,
   address: string,

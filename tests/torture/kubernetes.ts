@@ -111,7 +111,7 @@ export async function migrate(
   return before.size;
 }
 
-/** Of all objects, except those that a starting apiserver rewrites or that expire. */
+/** The versions of all objects, except objects that a starting apiserver rewrites or that expire. */
 async function resourceVersions(
   plane: ControlPlane,
 ): Promise<Map<string, string>> {

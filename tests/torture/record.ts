@@ -173,7 +173,7 @@ export type WorkerRecord =
     readonly error: string;
   };
 
-/** A record in the file. Those of a database are checked together. */
+/** A record in the file. The records of a database are checked together. */
 export type TortureRecord =
   | WorkerRecord & { readonly database: string }
   | {

@@ -1,5 +1,5 @@
 /**
- * A small data directory of each release, in `fixtures/`. To add that of a new release:
+ * A small data directory of each release, in `fixtures/`. To add the directory of a new release:
  *
  *     deno run -A tests/versions/fixture.ts [CHECKOUT]
  *
