@@ -117,7 +117,7 @@ export class NodeMetrics {
       ],
       [
         "dkv_clock_offset_seconds",
-        "How far the clock of this node is ahead of those of a majority; 0 within two seconds.",
+        "How far the clock of this node is ahead of the clocks of a majority; 0 within two seconds.",
         Math.round((Date.now() - group.wallMs) / 1000) || 0,
       ],
       [
@@ -314,12 +314,12 @@ function writeGroups(
     ["dkv_groups", "Databases and shards on this node.", all.length],
     [
       "dkv_groups_led",
-      "Those that the node leads.",
+      "The groups that the node leads.",
       count(({ role }) => role === "leader"),
     ],
     [
       "dkv_groups_without_leader",
-      "Those without a leader, which serve no writes.",
+      "The groups without a leader, which serve no writes.",
       count(({ leader }) => leader === null),
     ],
   ]);

@@ -244,7 +244,7 @@ export class PeerAddresses {
     const members = membersOf(group.core.configuration);
     const isMember = members.includes(memberId);
     if (!isMember && !isRejoined(memberId) && !isRejoined(identity.memberId)) {
-      return `${memberId} is no longer a member: it was replaced. Start it with its newer data directory, and keep this directory`;
+      return `${memberId} is no longer a member: it was replaced. Start it with its newer data directory, and keep this one`;
     }
     const last = this.#hellos.get(nodeId);
     // While a node is connected, messages may have overtaken its hello.

@@ -70,7 +70,7 @@ const TASKS: Record<string, Record<string, readonly string[]>> = {
       "run tests/browser/main.ts screenshots",
     ],
     measure: [
-      "measures the download, puts beside an open page, and the tree with so many keys: 2000000",
+      "measures the download, puts beside an open page, and the tree with this many keys: 2000000",
       "run tests/browser/main.ts measure",
     ],
   },

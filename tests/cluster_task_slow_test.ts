@@ -73,7 +73,7 @@ needs(
       assertEquals(
         count(/ is the leader \(/g),
         count(/became leader term=\d+$/gm),
-        `the leader of "shop" isn't that of the cluster:\n${task.output}`,
+        `the leader of "shop" isn't the leader of the cluster:\n${task.output}`,
       );
     }
     await using task = clusterTask(path, data, "--nodes", "3");

@@ -229,7 +229,7 @@ clusterTest(
 );
 
 clusterTest(
-  "tls: a node with no certificate, or that of another CA, is named as the cause",
+  "tls: a node with no certificate, or one from another CA, is named as the cause",
   { secure: true },
   async (cluster) => {
     const { createAuthority, createCertificate } = await import(

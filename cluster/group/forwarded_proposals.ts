@@ -141,7 +141,7 @@ export function refusalError(code: Refusal["code"]): DkvError {
     case "DISK_FULL":
       return new DkvError(
         "DISK_FULL",
-        "The disk of the leader or the disks of most nodes are nearly full. Nothing was changed. Deletes " +
+        "The disk of the leader or those of most nodes are nearly full. Nothing was changed. Deletes " +
           "are still accepted, other writes once there is free space",
       );
     case "OVERLOADED":

@@ -93,7 +93,7 @@ export const api: Benchmark = {
   --seconds S      duration of each measurement (1.25)
   --rounds N       number of rounds (9)
   --workloads A,B  only these workloads: "put 1,slow disk*"
-  --out DIR        directory whose README.md gets the table, and for api.svg (bench)`,
+  --out DIR        directory whose README.md gets the table, and for api.svg (scripts/bench)`,
   async run(options, cleanup) {
     const seconds = options.number("seconds", 1.25);
     const rounds = options.number("rounds", 9);

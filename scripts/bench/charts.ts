@@ -90,7 +90,7 @@ export async function comparisonChart({ conditions, rows }: Results) {
   const text = "Three nodes, 100-byte values, every put synced to disk";
   const subtitle = [
     "A put is acknowledged when it is on the disks of a majority (dkv, etcd) or of the primary (Valkey).",
-    "Medians of all rounds. The number after put or get is that of the operations in flight.",
+    "Medians of all rounds. The number after put or get counts the operations in flight.",
     ...conditions,
   ];
   const title = { text, subtitle };
@@ -119,7 +119,7 @@ export async function ratioChart(
     title: {
       text: "Calls per second, dkv divided by etcd",
       subtitle: [
-        "Three nodes each, the same client in C. The last number is that of the calls in flight.",
+        "Three nodes each, the same client in C. The last number counts the calls in flight.",
         conditions.join(" "),
       ],
     },

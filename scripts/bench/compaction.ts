@@ -24,7 +24,7 @@ export const compaction: Benchmark = {
   --keys N         number of keys (200000)
   --seconds S      duration of the load with compaction (300)
   --rounds N       number of rounds, each with a new cluster (3)
-  --out DIR        directory whose README.md gets the table (bench)`,
+  --out DIR        directory whose README.md gets the table (scripts/bench)`,
   async run(options, cleanup) {
     const keys = options.number("keys", 200_000);
     const seconds = options.number("seconds", 300);

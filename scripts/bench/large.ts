@@ -82,7 +82,7 @@ const TTL_MEASUREMENTS = MEASUREMENTS.filter(({ isLong }) => isLong)
 
 export const large: Benchmark = {
   usage: `two checkouts with far more data than their caches (about 12 minutes)
-  --against DIR    the other checkout (this one, which shows the noise)
+  --against DIR    the other checkout (this checkout, which shows the noise)
   --ttl            this checkout's keys have a TTL; measures memory and restarts only
   --keys N         number of keys (2000000)
   --seconds S      duration of each measurement of a rate (1.25)

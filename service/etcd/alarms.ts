@@ -39,7 +39,7 @@ export function alarmsOf(context: EtcdContext): Alarm[] {
   const cause = disk.writeRefusal() ?? quotaProblem(context);
   if (cause !== null) add({ memberID, alarm: "NOSPACE", cause });
   if (service.isDiverged) {
-    const cause = `the data of ${nodeId} differs from the data of the other nodes`;
+    const cause = `the data of ${nodeId} differs from that of the other nodes`;
     add({ memberID, alarm: "CORRUPT", cause });
   }
   for (const memberID of admin.alarms()) {

@@ -84,7 +84,7 @@ export class DeadlineHeap {
       assert(this.#slots[id] === slot, `Key ${id} is not in slot ${slot}`);
       assert(
         slot === 1 || this.#isBefore(slot >> 1, id, this.#deadlines[slot]!),
-        `The deadline in slot ${slot} is before that of its parent`,
+        `The deadline in slot ${slot} is before its parent's deadline`,
       );
     }
   }

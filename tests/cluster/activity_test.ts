@@ -23,7 +23,7 @@ Deno.test("activity: a sample has the requests of all APIs since the previous on
   assertEquals(activity.since(4000).samples.length, 1);
 });
 
-Deno.test("activity: it keeps the last events at any log level, without those of the audit", () => {
+Deno.test("activity: it keeps the last events at any log level, without audit lines", () => {
   const activity = new Activity();
   const logger = new Logger({ node: "a", level: "error", now: () => 7 })
     .observedBy((event) => activity.addEvent(event)).with({ group: "g" });

@@ -124,7 +124,7 @@ Deno.test("replicas: a new disk gets its replica although another lost one has n
   assert(b.host!.replicas.votesIn("g1"));
 });
 
-Deno.test("replicas: those of removed nodes no longer count toward the majority", () => {
+Deno.test("replicas: replicas of removed nodes no longer count toward the majority", () => {
   const { a, d, e, until, remove, placement } = clusterOf(5);
   remove(d);
   remove(e);

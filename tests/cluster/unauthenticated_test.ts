@@ -13,7 +13,7 @@ import { helloOf, ping, rawCall, SNAPSHOT } from "../peer/test_peer.ts";
 import { connect } from "../../mod.ts";
 
 clusterTest(
-  "unauthenticated clients: whoever takes the place of a stopped node can't pose as a member",
+  "unauthenticated clients: a program that takes the place of a stopped node can't pose as a member",
   {},
   async (cluster) => {
     await cluster.stop("node2");

@@ -78,7 +78,7 @@ needs(["read"], "denokv: the configuration in docs/denokv.md is valid", () => {
 
 needs(
   ["read"],
-  "denokv: the limits in docs/denokv.md are those of the code",
+  "denokv: the limits in docs/denokv.md match the code",
   () => {
     const rows = Array.from(
       readPage().matchAll(/^\| `(\w+)` +\| (\d+) +\| (\d+) +\|/gm),

@@ -10,7 +10,7 @@ function codeOf(run: () => unknown): string {
 
 needs(
   ["read", "write"],
-  "disk errors: a disk that can't be written is no bug of dkv",
+  "disk errors: a disk that can't be written isn't a bug of dkv",
   async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/a.db`;

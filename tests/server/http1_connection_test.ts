@@ -218,7 +218,7 @@ Deno.test("http1: a client that sends requests without reading is limited", () =
   assert(http.isClosing);
 });
 
-Deno.test("http1: slow and idle clients are late, but not those that wait for a response", () => {
+Deno.test("http1: slow and idle clients are late, but not clients that wait for a response", () => {
   const late = (input: string) => {
     const http = connection();
     http.receive(bytes(input));

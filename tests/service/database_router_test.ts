@@ -14,7 +14,7 @@ import type {
   GroupPlacement,
 } from "../../store/catalogue.ts";
 
-Deno.test("router: a node that may lack the newest ones doesn't say that one doesn't exist", () => {
+Deno.test("router: a node that may lack the newest databases doesn't say that a database doesn't exist", () => {
   const main = {} as KeyValueService;
   let readiness: Readiness = { isReady: false, reason: "node3 is behind" };
   const known = { groups: ["default"], isSharded: false } as Partial<Database>;

@@ -69,7 +69,7 @@ Deno.test("read queue: a slow client delays only itself, until its deadline or c
   }
 });
 
-Deno.test("read queue: the large responses of a connection wait for each other, not those of others", async () => {
+Deno.test("read queue: the large responses of a connection wait for each other, not for other connections", async () => {
   const { clock, queue, call } = start();
   const started: ByteStream[] = [];
   const respond = (own: ReturnType<typeof call>) => {

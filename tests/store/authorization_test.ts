@@ -299,7 +299,7 @@ Deno.test("authorization: a key can't be attached to a lease whose keys the user
   assertEquals(world.do({ ...own, lease: 0n }, ANN).result.type, "put");
 });
 
-Deno.test("authorization: the user of a Deno KV database can only use that one", () => {
+Deno.test("authorization: the user of a Deno KV database can only use that database", () => {
   const world = new World();
   world.secure([]);
   const credentials = ["web", "reader"].map((user) => {

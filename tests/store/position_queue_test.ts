@@ -3,7 +3,7 @@ import fc from "fast-check";
 import { PositionQueue } from "../../store/index/position_queue.ts";
 import { runs } from "./arbitrary.ts";
 
-Deno.test("position queue: returns the lowest positions, also of those that arrive late", () => {
+Deno.test("position queue: returns the lowest positions, even if they arrive late", () => {
   const position = fc.oneof(fc.nat(20_000), fc.maxSafeNat());
   const step = fc.tuple(fc.array(position, { maxLength: 30 }), fc.nat(20));
   fc.assert(

@@ -440,7 +440,7 @@ Deno.test("store: an atomic operation keeps, replaces or removes the lease of th
   assertEquals([entry.value, entry.version, entry.lease], [bytes("7"), 1, 0n]);
 });
 
-Deno.test("store: the sizes of a computed value and of all those in a transaction are limited", () => {
+Deno.test("store: the sizes of a computed value and of all computed values in a transaction are limited", () => {
   const test = new TestStore({ valueBytesMax: 400, responseBytesMax: 1000 });
   const append = (key: string, count: number, previous = false) =>
     atomic(key, "x".repeat(count), {
