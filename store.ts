@@ -21,11 +21,13 @@ import {
   type DatabaseUsers,
   type UserDirectory,
   type UserLimits,
-  type UserRow,
   Users,
 } from "./store/users.ts";
-import type { UserChange } from "./store/user_change.ts";
-import type { CatalogueChange } from "./store/catalogue_change.ts";
+import type {
+  CatalogueChange,
+  UserChange,
+  UserRow,
+} from "./proto/generated/entry.ts";
 import {
   Catalogue,
   type CatalogueLimits,
@@ -799,9 +801,10 @@ function changeUsers(
 ): Result {
   const { database } = change.type === "grantPermission"
     ? change.permission
-    : change.type === "addUser" ||
-        change.type === "addTokenUser" && change.isInCatalogue
+    : change.type === "addUser"
     ? change
+    : change.type === "addTokenUser" && change.access.isInCatalogue
+    ? change.access
     : {};
   const isKnown = database === undefined ||
     catalogue.database(database) !== null;

@@ -39,7 +39,9 @@ export function schemaOf(
       return [id, name, type, isUnion ? "variant" : "optional"];
     });
   };
-  visit(protobuf.parse(text).root.resolveAll());
+  // Imported messages are not resolved: only generated code reads and writes them.
+  const local = text.replace(/kvstore\.v1\.[\w.]+ (?=\w+ = )/g, "DoneResult ");
+  visit(protobuf.parse(local).root.resolveAll());
   return schema;
 }
 

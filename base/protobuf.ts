@@ -601,6 +601,14 @@ export class Reader {
     return this.latin1() || null;
   }
 
+  /** Reads a string field, which must be UTF-8, and returns its bytes as latin1. */
+  utf8(): string {
+    const start = this.#at;
+    this.string();
+    this.#at = start;
+    return this.latin1();
+  }
+
   /** Reads a string field, which must be UTF-8. */
   string(): string {
     const length = this.#length();

@@ -14,7 +14,7 @@
 import { nodeOfMember } from "./peer/identity.ts";
 import type { MemberId, Message } from "../replicate/message.ts";
 import type { GroupPlacement, HostId } from "../store/catalogue.ts";
-import type { CatalogueChange } from "../store/catalogue_change.ts";
+import type { CatalogueChange } from "../proto/generated/entry.ts";
 import {
   Balancer,
   type BalancerOptions,

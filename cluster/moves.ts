@@ -11,7 +11,7 @@ import type { ConfigurationChange, Term } from "../replicate/message.ts";
 import { placementChange } from "./placement/placement.ts";
 import { TRUSTED } from "../store/caller.ts";
 import { isMoving } from "../store/catalogue.ts";
-import type { CatalogueChange } from "../store/catalogue_change.ts";
+import type { CatalogueChange } from "../proto/generated/entry.ts";
 
 /** How often a leader continues a move. Reads on a replica that has left wait until the move ends. */
 const MOVE_TICKS = 4;

@@ -9,17 +9,23 @@ import { afterChange } from "../base/outcome.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
+import type {
+  CatalogueChange,
+  Hosts,
+  NewDatabase,
+  RestoreStep,
+} from "../proto/generated/entry.ts";
 import {
   type Database,
   DEFAULT,
   type GroupPlacement,
 } from "../store/catalogue.ts";
-import type {
-  CatalogueChange,
-  HostId,
-  Quota,
-  RestoredDatabase,
-} from "../store/catalogue_change.ts";
+import type { Quota } from "../proto/generated/kvstore.ts";
+import {
+  PasswordHasher,
+  type PlainUserChange,
+  withSecrets,
+} from "./passwords.ts";
 import {
   Admission,
   type AdmissionOptions,
@@ -36,14 +42,11 @@ import type { GroupHealth } from "../cluster/placement/redundancy.ts";
 import { printable } from "../store/operations/validate.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
-import type { RestoreStep } from "../store/restore_step.ts";
 import type { Settings } from "../base/config.ts";
 import type { Access } from "../store/authorization.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
 import type { Group } from "../cluster/group/group.ts";
-import { PasswordHasher, withSecrets } from "./passwords.ts";
 import { expectResult, type Result } from "../store/result.ts";
-import type { PlainUserChange } from "../store/user_change.ts";
 import type { UserDirectory } from "../store/users.ts";
 import {
   type MemberInfo,
@@ -419,7 +422,7 @@ export class AdminService {
           name,
           isSharded: shards !== null,
           replicas: wanted,
-          hosts: this.#place(shards ?? 1, wanted),
+          shards: this.#place(shards ?? 1, wanted),
           quota,
         };
       },
@@ -486,8 +489,8 @@ export class AdminService {
   }
 
   /** Places databases with equally many replicas together, so that they spread over the nodes. */
-  #placeRestored(databases: readonly RestoredDatabase[]): RestoredDatabase[] {
-    const shardsOf = (some: readonly RestoredDatabase[]) =>
+  #placeRestored(databases: readonly NewDatabase[]): NewDatabase[] {
+    const shardsOf = (some: readonly NewDatabase[]) =>
       some.reduce((sum, { shards }) => sum + shards.length, 0);
     for (const { name, shards, replicas } of databases) {
       this.#checkLayout({ shards: shards.length, replicas });
@@ -505,8 +508,7 @@ export class AdminService {
     return [...byReplicas].flatMap(([replicas, some]) => {
       const hosts = this.#place(shardsOf(some), replicas);
       return some.map((one) => {
-        const shards = one.shards.map(() => ({ hosts: hosts.shift()! }));
-        return { ...one, replicas, shards };
+        return { ...one, replicas, shards: hosts.splice(0, one.shards.length) };
       });
     });
   }
@@ -603,14 +605,14 @@ export class AdminService {
     }
   }
 
-  #place(groups: number, replicas: number): HostId[][] {
+  #place(groups: number, replicas: number): Hosts[] {
     const hosts = placeNewGroups(this.#options.state(), { groups, replicas });
     if (hosts[0]?.length === 0) {
       const text =
         "No node can have another database: all are draining, have a full disk, or are down";
       throw new DkvError("MEMBERSHIP_REFUSED", text);
     }
-    return hosts;
+    return hosts.map((hosts) => ({ hosts }));
   }
 }
 

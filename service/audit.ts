@@ -8,7 +8,7 @@
 import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
 import { type Caller, isUnverified } from "../store/caller.ts";
-import type { PlainUserChange } from "../store/user_change.ts";
+import type { PlainUserChange } from "./passwords.ts";
 import type { CallOptions } from "./admission.ts";
 import { printable } from "../store/operations/validate.ts";
 
@@ -75,8 +75,11 @@ function nameOf(caller: Caller): string {
 
 /** Describes a change without its secrets. */
 export function describeChange(change: PlainUserChange): string {
-  const names = Object.entries(change).flatMap(([field, name]) =>
-    NAMES.includes(field) ? [`${field} ${printable(name)}`] : []
+  const fields = "access" in change ? { ...change, ...change.access } : change;
+  const names = Object.entries(fields).flatMap(([field, name]) =>
+    NAMES.includes(field) && typeof name === "string"
+      ? [`${field} ${printable(name)}`]
+      : []
   );
   return [change.type, ...names].join(" ");
 }

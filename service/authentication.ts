@@ -38,7 +38,7 @@ import { LoginQueue } from "./login_queue.ts";
 import { RecentMap } from "../base/recent_map.ts";
 import type { PasswordHasher } from "./passwords.ts";
 import type { CallHandle } from "../base/call.ts";
-import type { DatabaseAccess } from "../store/user_change.ts";
+import type { DatabaseAccess } from "../proto/generated/entry.ts";
 
 /** How a client identifies itself: with a token, or with a certificate. */
 export interface Credentials extends Subject {

@@ -80,7 +80,8 @@ import type {
   ListPage,
 } from "../store.ts";
 import type { Watch, WatchOptions } from "../store/watch.ts";
-import { changesCluster, type RestoreStep } from "../store/restore_step.ts";
+import { changesCluster } from "../store/restore.ts";
+import type { RestoreStep } from "../proto/generated/entry.ts";
 import { deadlineOf, isDeadline, isLease } from "../proto/formats/deadline.ts";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../proto/formats/shard_key.ts";

@@ -12,7 +12,7 @@ import { Budget } from "../base/budget.ts";
 import { DkvError } from "../base/errors.ts";
 import { LIMITS } from "../base/limits.ts";
 import { randomHex } from "../base/random.ts";
-import type { PlainUserChange, UserChange } from "../store/user_change.ts";
+import type { UserChange, UserWithPassword } from "../proto/generated/entry.ts";
 
 /** log2 of scrypt's N: hashing takes 32 MiB, and about as long as etcd's bcrypt. */
 const COST_LOG2 = 15;
@@ -76,6 +76,15 @@ export class PasswordHasher {
     );
   }
 }
+
+/** A change as requested by a client: with the plain password, or null for no password. */
+export type PlainUserChange =
+  | Exclude<UserChange, { password: string } | { secret: string }>
+  | { readonly type: "enableAuth"; readonly addRoot: boolean }
+  | Omit<UserWithPassword, "password"> & {
+    readonly type: "addUser" | "setPassword";
+    readonly password: string | null;
+  };
 
 /**
  * The change as it is logged: with the hash of its password, or with a new secret for tokens.

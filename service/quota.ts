@@ -10,7 +10,7 @@ import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
 import { queueFolderOf } from "../proto/formats/queue_format.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
-import type { Quota } from "../store/catalogue_change.ts";
+import type { Quota } from "../proto/generated/kvstore.ts";
 import type { Key, Operation, Request } from "../store/command.ts";
 import type { Store } from "../store.ts";
 import { entryKey } from "../proto/formats/denokv_keys.ts";

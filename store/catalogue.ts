@@ -24,59 +24,41 @@
  * @module
  */
 
-import { decodeRow, RECORDS } from "./records.ts";
+import { encode } from "../base/protobuf.ts";
+import { decodeRow } from "./records.ts";
 import {
   type CatalogueChange,
-  type HostId,
-  type Quota,
-  type RestoredDatabase,
-  UNLIMITED,
-} from "./catalogue_change.ts";
+  type Database as DatabaseRow,
+  type GroupPlacement as PlacementRow,
+  type NewDatabase,
+  type PlaceGroup,
+  readDatabase,
+  readGroupPlacement,
+  type Replica,
+  type SetAlarm,
+  type SettleGroup,
+  writeDatabase,
+  writeGroupPlacement,
+} from "../proto/generated/entry.ts";
+import type { DrainNode, Quota, SetQuota } from "../proto/generated/kvstore.ts";
 import type { Digest } from "./digest.ts";
 import { isName } from "../base/limits.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 
-export type { HostId, Quota };
+/** A replica of the group `default`, and so a node with a certain disk: `node1` or `node1/7f3a`. */
+export type HostId = string;
 
 /** `default`, or `g` and a number. Never used again, not even after the group is deleted. */
 export type GroupId = string;
 
-export interface PlacedReplica {
-  /** The member's id in its group. */
-  readonly id: string;
-  readonly host: HostId;
-}
+export type PlacedReplica = Replica;
 
-export interface GroupPlacement {
+export interface GroupPlacement extends PlacementRow {
   readonly id: GroupId;
-  readonly database: string;
-  /** The first replicas. Constant, because the group starts with them as its members. */
-  readonly founders: readonly PlacedReplica[];
-  /** Where the group should be. The first one should lead. */
-  readonly replicas: readonly PlacedReplica[];
-  /**
-   * No longer wanted, but perhaps still members. They keep their data until the group's leader
-   * reports that they aren't members.
-   */
-  readonly former: readonly PlacedReplica[];
-  /** The id of the replica that a move has added, until the group's leader reports that it votes; otherwise empty. */
-  readonly incoming: string;
-  /** The epoch of the last change of this placement. */
-  readonly epoch: number;
 }
 
-export interface Database {
+export interface Database extends DatabaseRow {
   readonly name: string;
-  /** One per shard, in order. */
-  readonly groups: readonly GroupId[];
-  readonly isSharded: boolean;
-  /** How many replicas each group should have. 0 for `default`, which every node has. */
-  readonly replicas: number;
-  readonly quota: Quota;
-  /** The id of the restore that created the database. */
-  readonly restoreId?: string;
-  /** True until that restore is complete. Clients can't use the database before. */
-  readonly isRestoring?: boolean;
 }
 
 /** A database, a group, a draining node or an alarm on disk. */
@@ -142,6 +124,8 @@ export interface CatalogueReader {
 /** The database and the group that every node belongs to. */
 export const DEFAULT = "default";
 
+export const UNLIMITED: Quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
+
 const DONE: Result = { type: "done" };
 /** Marks changes of the catalogue in the digest. `store/users.ts` uses the lower numbers. */
 const DIGEST_KIND = {
@@ -198,15 +182,9 @@ export class Catalogue implements CatalogueReader {
     const groups: GroupPlacement[] = [];
     for (const { kind, name, data } of rows.catalogueRows()) {
       if (kind === "database") {
-        this.#databases.set(name, {
-          ...decodeRow<Database>("Database", data),
-          name,
-        });
+        this.#databases.set(name, { ...decodeRow(readDatabase, data), name });
       } else if (kind === "group") {
-        groups.push({
-          ...decodeRow<GroupPlacement>("GroupPlacement", data),
-          id: name,
-        });
+        groups.push({ ...decodeRow(readGroupPlacement, data), id: name });
       } else if (kind === "alarm") this.#alarms.add(name);
       else this.#drainingNodes.add(name);
     }
@@ -291,13 +269,8 @@ export class Catalogue implements CatalogueReader {
   }
 
   /** Creates a database for a restore. Clients can use it after {@linkcode Catalogue.show}. */
-  createHidden(database: RestoredDatabase, restoreId: string): Result {
-    const hosts = database.shards.map(({ hosts }) => hosts);
-    const quota = database.quota ?? UNLIMITED;
-    return this.#create({ ...database, type: "createDatabase", hosts, quota }, {
-      restoreId,
-      isRestoring: true,
-    });
+  createHidden(database: NewDatabase, restoreId: string): Result {
+    return this.#create(database, { restoreId, isRestoring: true });
   }
 
   /** Completes the restore of a database, which must exist. */
@@ -307,10 +280,10 @@ export class Catalogue implements CatalogueReader {
   }
 
   #create(
-    change: Extract<CatalogueChange, { type: "createDatabase" }>,
+    { name, isSharded, replicas, shards, quota }: NewDatabase,
     restore: Pick<Database, "restoreId" | "isRestoring"> = {},
   ): Result {
-    const { name, isSharded, replicas, hosts, quota } = change;
+    const hosts = shards.map(({ hosts }) => hosts);
     const { databasesMax, groupsMax, replicasMax, shardsMax } = this.#limits;
     if (!isName(name)) {
       return errorResult(
@@ -390,7 +363,7 @@ export class Catalogue implements CatalogueReader {
   }
 
   #setQuota(
-    { name, quota }: Extract<CatalogueChange, { type: "setQuota" }>,
+    { name, quota }: SetQuota,
   ): Result {
     const database = this.#databases.get(name);
     if (database === undefined) return unknownDatabase(name);
@@ -401,7 +374,7 @@ export class Catalogue implements CatalogueReader {
     return this.#changed();
   }
 
-  #place(change: Extract<CatalogueChange, { type: "placeGroup" }>): Result {
+  #place(change: PlaceGroup): Result {
     const group = this.#unchanged(change);
     if ("type" in group) return group;
     const error = this.#checkHosts([change.hosts]);
@@ -431,7 +404,7 @@ export class Catalogue implements CatalogueReader {
     return this.#changed();
   }
 
-  #settle(change: Extract<CatalogueChange, { type: "settleGroup" }>): Result {
+  #settle(change: SettleGroup): Result {
     const group = this.#unchanged(change);
     if ("type" in group) return group;
     const { members } = change;
@@ -458,7 +431,7 @@ export class Catalogue implements CatalogueReader {
   }
 
   #drain(
-    { node, isDraining }: Extract<CatalogueChange, { type: "drainNode" }>,
+    { node, isDraining }: DrainNode,
   ): Result {
     if (isDraining === this.#drainingNodes.has(node)) return DONE;
     if (!isDraining) {
@@ -479,7 +452,7 @@ export class Catalogue implements CatalogueReader {
   }
 
   #setAlarm(
-    { name, isRaised }: Extract<CatalogueChange, { type: "setAlarm" }>,
+    { name, isRaised }: SetAlarm,
   ): Result {
     if (isRaised === this.#alarms.has(name)) return DONE;
     if (!isRaised) {
@@ -534,13 +507,13 @@ export class Catalogue implements CatalogueReader {
   #putDatabase(database: Database): void {
     const { name } = database;
     this.#databases.set(name, database);
-    const data = RECORDS.encode("Database", database);
+    const data = encode(writeDatabase, database);
     this.#put({ kind: "database", name, data });
   }
 
   #putGroup(group: GroupPlacement): void {
     this.#setGroup(group);
-    const data = RECORDS.encode("GroupPlacement", group);
+    const data = encode(writeGroupPlacement, group);
     this.#put({ kind: "group", name: group.id, data });
   }
 

@@ -4,6 +4,17 @@
  *
  * @module
  */
+import {
+  type ChangeCatalogue,
+  type ChangeUsers,
+  readChangeCatalogue,
+  readChangeUsers,
+  readRestore,
+  type Restore,
+  writeChangeCatalogue,
+  writeChangeUsers,
+  writeRestore,
+} from "../proto/generated/entry.ts";
 import { RECORDS } from "./records.ts";
 import { assert } from "../base/errors.ts";
 import { CLUSTER_VERSION_MAX } from "../base/version.ts";
@@ -25,18 +36,7 @@ import {
   readAtomicWriteRequest,
   writeAtomicWriteRequest,
 } from "./denokv_atomic_write.ts";
-import {
-  type ChangeCatalogueRequest,
-  toCatalogueChange,
-  toCatalogueRecord,
-} from "./catalogue_change.ts";
-import {
-  type ChangeUsersRequest,
-  toUserChange,
-  toUserRecord,
-} from "./user_change.ts";
-import type { RestoreRequest } from "./restore_step.ts";
-import { Reader, Writer } from "../base/protobuf.ts";
+import { encode, Reader, Writer } from "../base/protobuf.ts";
 
 export type {
   AtomicOperation,
@@ -54,8 +54,12 @@ export type {
   TransactRequest,
 } from "./transaction.ts";
 export type { AtomicWriteRequest } from "./denokv_atomic_write.ts";
-export type { CatalogueChange } from "./catalogue_change.ts";
-export type { Permission, UserChange } from "./user_change.ts";
+
+export type {
+  CatalogueChange,
+  Permission,
+  UserChange,
+} from "../proto/generated/entry.ts";
 
 export interface LeaseRequest {
   readonly type: "revoke" | "keepAlive";
@@ -73,9 +77,9 @@ export type Request =
   | DeleteOperation
   | TransactRequest
   | AtomicWriteRequest
-  | ChangeUsersRequest
-  | ChangeCatalogueRequest
-  | RestoreRequest
+  | { readonly type: "changeUsers" } & ChangeUsers
+  | { readonly type: "changeCatalogue" } & ChangeCatalogue
+  | { readonly type: "restore" } & Restore
   | {
     readonly type: "grant";
     /** 0n lets the store choose an id. */
@@ -192,15 +196,11 @@ function writeRequest(request: Request): void {
     case "atomicWrite":
       return writeAtomicWriteRequest(writer, 20, request);
     case "changeCatalogue":
-      return RECORDS.write(writer, "Command", {
-        changeCatalogue: toCatalogueRecord(request.change),
-      });
+      return writer.bytes(16, encode(writeChangeCatalogue, request));
     case "restore":
-      return RECORDS.write(writer, "Command", { restore: request.step });
+      return writer.bytes(17, encode(writeRestore, request));
     case "changeUsers":
-      return RECORDS.write(writer, "Command", {
-        changeUsers: toUserRecord(request.change),
-      });
+      return writer.bytes(21, encode(writeChangeUsers, request));
     default:
       return RECORDS.write(writer, "Command", { [request.type]: request });
   }
@@ -314,18 +314,17 @@ function readRequestBody(reader: Reader, field: number): Request {
     }
     case 13:
       return readRecord(reader, "Identify", "identify");
-    case 16: {
-      const change = toCatalogueChange(RECORDS.read(reader, "ChangeCatalogue"));
-      return { type: "changeCatalogue", change };
-    }
+    case 16:
+      return {
+        type: "changeCatalogue",
+        ...readChangeCatalogue(reader.strict()),
+      };
     case 17:
-      return { type: "restore", step: RECORDS.read(reader, "RestoreStep") };
+      return { type: "restore", ...readRestore(reader.strict()) };
     case 20:
       return readAtomicWriteRequest(reader);
-    case 21: {
-      const change = toUserChange(RECORDS.read(reader, "ChangeUsers"));
-      return { type: "changeUsers", change };
-    }
+    case 21:
+      return { type: "changeUsers", ...readChangeUsers(reader.strict()) };
     case 22:
       return readRecord(reader, "EndSessions", "endSessions");
     default:

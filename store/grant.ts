@@ -8,7 +8,7 @@
 import { DEFAULT } from "./catalogue.ts";
 import type { Key, KeyRange } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
-import type { Permission } from "./user_change.ts";
+import type { Permission } from "../proto/generated/entry.ts";
 
 /** The `rangeEnd` of a permission without an upper bound. */
 const NO_UPPER_BOUND = "\0";

@@ -13,7 +13,7 @@ import type { Key, PutOperation } from "./command.ts";
 import type { Digest } from "./digest.ts";
 import type { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import type { RestoredLease } from "./restore_step.ts";
+import type { RestoredLease } from "../proto/generated/entry.ts";
 import type { LogPosition } from "./sessions.ts";
 
 /** The package is CommonJS, so its default export is nested in another one. */

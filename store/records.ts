@@ -22,7 +22,10 @@ export const RECORDS: ProtoCodec = new ProtoCodec(
   { unknownFields: "reject" },
 );
 
-/** Decodes a row that holds the message `name`. @throws {DkvError} DATA_CORRUPT */
-export function decodeRow<Row>(name: string, data: Uint8Array): Row {
-  return RECORDS.read(new Reader(data, `${name} row`, "DATA_CORRUPT"), name);
+/** Decodes a row of a user, a role, a database or a group. @throws {DkvError} DATA_CORRUPT */
+export function decodeRow<Row>(
+  read: (reader: Reader) => Row,
+  data: Uint8Array,
+): Row {
+  return read(new Reader(data, "A row", "DATA_CORRUPT").strict());
 }

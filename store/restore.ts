@@ -21,10 +21,12 @@ import type { Leases } from "./leases.ts";
 import type { Mvcc } from "./mvcc.ts";
 import type { Renewals } from "./renewals.ts";
 import { decodeVersions } from "./restore_block.ts";
-import type { RestoreStep, StepOf } from "./restore_step.ts";
+import type { RestoreStep } from "../proto/generated/entry.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
 import type { RestoreState, Rows, VersionRow } from "./rows.ts";
 import type { Users } from "./users.ts";
+
+export type StepOf<Type> = Extract<RestoreStep, { type: Type }>;
 
 /** The parts of the store that a restore changes. */
 export interface RestoreTarget {
@@ -56,6 +58,14 @@ export function restoringError(database: string): ErrorResult {
     "DATABASE_RESTORING",
     `Database ${database} is being restored. If dkv restore was interrupted, run it again`,
   );
+}
+
+/** True if a step changes users or the catalogue, which only the group `default` has. */
+export function changesCluster(step: RestoreStep): boolean {
+  if (step.type === "load") return false;
+  if (step.type === "begin") return step.databases.length > 0;
+  return step.type !== "commit" || step.quota !== null ||
+    step.databases.length + step.users.length + step.secret.length > 0;
 }
 
 export class Restore {

@@ -7,35 +7,28 @@
  *
  * @module
  */
+import { encode } from "../base/protobuf.ts";
 import { type Caller, isUnverified } from "./caller.ts";
-import type { Permission, UserChange } from "./command.ts";
+
 import { entryRange } from "../proto/formats/denokv_keys.ts";
 import type { Digest } from "./digest.ts";
 import { DkvError, unreachable } from "../base/errors.ts";
 import { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
-import type { DatabaseAccess, UserRow } from "./user_change.ts";
-import { decodeRow, RECORDS } from "./records.ts";
+import {
+  type DatabaseAccess,
+  type Permission,
+  readRole,
+  readUser,
+  type User,
+  type UserChange,
+  type UserRow,
+  writeRole,
+  writeUser,
+} from "../proto/generated/entry.ts";
+import { decodeRow } from "./records.ts";
 
-/** Message User of `proto/entry.proto`. */
-export interface User {
-  /** Hashed. Empty for a user without a password. Except for root, it can't get one later. */
-  readonly password: string;
-  /** The revision of the users in which the password or the access token was set. */
-  readonly credential: number;
-  readonly roles: readonly string[];
-  /** Only for a user with an access token, who has neither a password nor roles. */
-  readonly databaseAccess?: DatabaseAccess;
-  /** The database for calls that don't name one. Absent for `default`. */
-  readonly database?: string;
-}
-
-/** Message Role of `proto/entry.proto`. */
-interface Role {
-  readonly permissions: readonly Permission[];
-}
-
-export type { UserRow };
+type ChangeOf<Type> = Extract<UserChange, { type: Type }>;
 
 export interface UserRows {
   /** Inserts or replaces. */
@@ -89,7 +82,7 @@ export interface AccessToken extends DatabaseAccess {
   readonly credential: number;
 }
 
-/** Who may use a database. Another one than `default` has no users of its own. */
+/** Who may use a database. Only `default` has users of its own. */
 export interface DatabaseUsers {
   readonly users: Pick<UserDirectory, "grantOf">;
   readonly database: string;
@@ -112,6 +105,10 @@ const LIMITED_ROOT = errorResult(
   "MALFORMED",
   "The user root can't be limited to a database",
 );
+const ADD_ERRORS = {
+  User: { empty: "USER_NAME_EMPTY", exists: "USER_EXISTS" },
+  Role: { empty: "ROLE_NAME_EMPTY", exists: "ROLE_EXISTS" },
+} as const;
 const UNLIMITED = new Grant("", { roles: [], permissions: null });
 /** Marks changes of users and roles in the digest. `store.ts` uses the lower numbers. */
 const DIGEST_KIND = { user: 6, role: 7, secret: 8 } as const;
@@ -137,8 +134,8 @@ export class Users implements UserDirectory {
     this.#revision = options.state.userRevision;
     this.#tokenSecret = options.state.tokenSecret;
     for (const { kind, name, data } of rows.users()) {
-      if (kind === "user") this.#users.set(name, decodeRow("User", data));
-      else this.#roles.set(name, decodeRow<Role>("Role", data).permissions);
+      if (kind === "user") this.#users.set(name, decodeRow(readUser, data));
+      else this.#roles.set(name, decodeRow(readRole, data).permissions);
     }
   }
 
@@ -271,8 +268,8 @@ export class Users implements UserDirectory {
   }
 
   /**
-   * Adds the users and roles of a backup, or returns an error and adds none. Those that exist stay as they
-   * are. Only root gets its password if it has none, as in a new cluster with certificates.
+   * Adds the users and roles of a backup, or returns an error and adds none. Users and roles that exist stay
+   * as they are. Only root gets its password if it has none, as in a new cluster with certificates.
    */
   restore(rows: readonly UserRow[]): ErrorResult | null {
     const error = this.#checkRestored(rows);
@@ -280,13 +277,14 @@ export class Users implements UserDirectory {
     for (const { kind, name, data } of rows) {
       if (kind === "role") {
         if (this.#roles.has(name)) continue;
-        this.#putRole(name, decodeRow<Role>("Role", data).permissions);
+        this.#putRole(name, decodeRow(readRole, data).permissions);
         continue;
       }
-      const user = decodeRow<User>("User", data);
+      const user = decodeRow(readUser, data);
       const known = this.#users.get(name);
       // Credentials are revisions of this cluster's users.
-      const hasSecret = user.password !== "" || "databaseAccess" in user;
+      const hasSecret = user.password !== "" ||
+        user.databaseAccess !== undefined;
       const credential = hasSecret ? this.#revision + 1 : 0;
       if (known === undefined) this.#putUser(name, { ...user, credential });
       else if (name === ROOT_USER && known.password === "" && hasSecret) {
@@ -312,8 +310,10 @@ export class Users implements UserDirectory {
         return errorResult("USER_LIMIT", text);
       }
       try {
-        const row = decodeRow<object>(kind === "user" ? "User" : "Role", data);
-        if (name === ROOT_USER && "databaseAccess" in row) return LIMITED_ROOT;
+        if (kind === "role") decodeRow(readRole, data);
+        else if (
+          decodeRow(readUser, data).databaseAccess && name === ROOT_USER
+        ) return LIMITED_ROOT;
       } catch (error) {
         if (!(error instanceof DkvError)) throw error;
         return errorResult("MALFORMED", error.message);
@@ -374,7 +374,7 @@ export class Users implements UserDirectory {
   }
 
   #enable(
-    { secret, addRoot }: Extract<UserChange, { type: "enableAuth" }>,
+    { secret, addRoot }: ChangeOf<"enableAuth">,
   ): Result {
     if (this.isEnabled) return DONE;
     let root = this.#users.get(ROOT_USER);
@@ -404,38 +404,29 @@ export class Users implements UserDirectory {
   }
 
   #add(
-    change: Extract<
-      UserChange,
-      { type: "addUser" | "addTokenUser" | "addRole" }
-    >,
+    change: ChangeOf<"addUser" | "addTokenUser" | "addRole">,
   ): Result {
-    const isUser = change.type !== "addRole";
-    const name = isUser ? change.user : change.role;
+    const [kind, name, known] = change.type === "addRole"
+      ? ["Role", change.role, this.#roles] as const
+      : ["User", change.user, this.#users] as const;
     const { usersMax, userNameBytesMax } = this.#limits;
     if (name === "") {
-      return isUser
-        ? errorResult("USER_NAME_EMPTY", "User name is empty")
-        : errorResult("ROLE_NAME_EMPTY", "Role name is empty");
+      return errorResult(ADD_ERRORS[kind].empty, `${kind} name is empty`);
     }
-    if (isUser && this.#users.has(name)) {
-      return errorResult("USER_EXISTS", `User already exists: ${name}`);
-    }
-    if (!isUser && this.#roles.has(name)) {
-      return errorResult("ROLE_EXISTS", `Role already exists: ${name}`);
+    if (known.has(name)) {
+      return errorResult(
+        ADD_ERRORS[kind].exists,
+        `${kind} already exists: ${name}`,
+      );
     }
     if (name.length > userNameBytesMax) {
-      return errorResult(
-        "USER_LIMIT",
-        `${
-          isUser ? "User" : "Role"
-        } name is too long: ${name.length} bytes, at most ${userNameBytesMax}`,
-      );
+      const text =
+        `${kind} name is too long: ${name.length} bytes, at most ${userNameBytesMax}`;
+      return errorResult("USER_LIMIT", text);
     }
-    if ((isUser ? this.#users : this.#roles).size >= usersMax) {
-      return errorResult(
-        "USER_LIMIT",
-        `Too many ${isUser ? "users" : "roles"}: at most ${usersMax}`,
-      );
+    if (known.size >= usersMax) {
+      const text = `Too many ${kind.toLowerCase()}s: at most ${usersMax}`;
+      return errorResult("USER_LIMIT", text);
     }
     switch (change.type) {
       case "addRole":
@@ -447,27 +438,24 @@ export class Users implements UserDirectory {
           password,
           credential,
           roles: [],
-          ...database !== undefined && { database },
+          database,
         });
       }
       case "addTokenUser": {
         if (name === ROOT_USER) return LIMITED_ROOT;
-        const { type: _, user: __, ...databaseAccess } = change;
+
         return this.#putUser(name, {
           password: "",
           credential: this.#revision + 1,
           roles: [],
-          databaseAccess,
+          databaseAccess: change.access,
         });
       }
     }
   }
 
   #changeUser(
-    change: Extract<
-      UserChange,
-      { type: "setPassword" | "deleteUser" | "grantRole" | "revokeRole" }
-    >,
+    change: ChangeOf<"setPassword" | "deleteUser" | "grantRole" | "revokeRole">,
     user: User,
   ): Result {
     const { user: name } = change;
@@ -519,10 +507,7 @@ export class Users implements UserDirectory {
   }
 
   #changeRole(
-    change: Extract<
-      UserChange,
-      { type: "deleteRole" | "grantPermission" | "revokePermission" }
-    >,
+    change: ChangeOf<"deleteRole" | "grantPermission" | "revokePermission">,
     permissions: readonly Permission[],
   ): Result {
     const { role } = change;
@@ -533,11 +518,7 @@ export class Users implements UserDirectory {
           if (!user.roles.includes(role)) continue;
           const less = without(user, role);
           this.#users.set(name, less);
-          this.#write({
-            kind: "user",
-            name,
-            data: RECORDS.encode("User", less),
-          });
+          this.#write({ kind: "user", name, data: encode(writeUser, less) });
         }
         this.#roles.delete(role);
         return this.#remove("role", role);
@@ -564,7 +545,7 @@ export class Users implements UserDirectory {
   }
 
   #putUser(name: string, user: User): Result {
-    const data = RECORDS.encode("User", user);
+    const data = encode(writeUser, user);
     const error = this.#tooLarge(data);
     if (error !== null) return error;
     this.#users.set(name, user);
@@ -574,7 +555,7 @@ export class Users implements UserDirectory {
   }
 
   #putRole(name: string, permissions: readonly Permission[]): Result {
-    const data = RECORDS.encode("Role", { permissions });
+    const data = encode(writeRole, { permissions });
     const error = this.#tooLarge(data);
     if (error !== null) return error;
     this.#roles.set(name, permissions);

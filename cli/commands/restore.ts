@@ -18,10 +18,11 @@ import {
 } from "../../cluster/backup/restore.ts";
 import { Users } from "../../client/users.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
-import { decodeRow, RECORDS } from "../../store/records.ts";
+import { decodeRow } from "../../store/records.ts";
 import { hasCode } from "../../base/errors.ts";
-import { Writer } from "../../base/protobuf.ts";
-import { ROOT_USER, type User } from "../../store/users.ts";
+import { encode, Writer } from "../../base/protobuf.ts";
+import { ROOT_USER } from "../../store/users.ts";
+import { readUser, writeRestoreStep } from "../../proto/generated/entry.ts";
 import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import { scratchDirectory, seekable } from "./backup.ts";
 import { connectClient, type Invocation, printResult } from "../invocation.ts";
@@ -138,7 +139,7 @@ function selectionOf(args: Arguments, { isDenoKv }: { isDenoKv: boolean }) {
 function hasRootPassword({ users }: Backup): boolean {
   return users.some(({ kind, name, data }) =>
     kind === "user" && name === ROOT_USER &&
-    decodeRow<User>("User", data).password !== ""
+    decodeRow(readUser, data).password !== ""
   );
 }
 
@@ -192,7 +193,7 @@ async function connectGroup(
   const writer = new Writer();
   return {
     async send(step) {
-      writer.bytes(1, RECORDS.encode("RestoreStep", step));
+      writer.bytes(1, encode(writeRestoreStep, step));
       // Steps are idempotent. But the last one may enable authentication, and then its retry is refused.
       await client.request("KeyValue/Restore", {
         request: writer.finish(),

@@ -7,7 +7,7 @@
 
 import type { Database, GroupId } from "../../store/catalogue.ts";
 import type { VersionRow } from "../../store/rows.ts";
-import type { UserRow } from "../../store/users.ts";
+import type { UserRow } from "../../proto/generated/entry.ts";
 
 /**
  * A backup whose checksums have been verified. Its groups can be read in any order, concurrently and

@@ -30,8 +30,7 @@ import {
   queuePrefix,
   waitingKey,
 } from "../../proto/formats/queue_format.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
-import { UNLIMITED } from "../../store/catalogue_change.ts";
+import { DEFAULT, UNLIMITED } from "../../store/catalogue.ts";
 import { entryKey } from "../../proto/formats/denokv_keys.ts";
 import { type Backup, type BackupVersion, pagesOf } from "./backup.ts";
 

@@ -16,12 +16,16 @@ import { Buffer } from "node:buffer";
 import { createHash } from "node:crypto";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { ProtoCodec } from "../../base/proto_codec.ts";
-import { Reader } from "../../base/protobuf.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
-import { UNLIMITED } from "../../store/catalogue_change.ts";
-import { RECORDS } from "../../store/records.ts";
-import type { UserRow } from "../../store/users.ts";
+
+import { encode, Reader } from "../../base/protobuf.ts";
+import { DEFAULT, UNLIMITED } from "../../store/catalogue.ts";
+import {
+  type UserRow,
+  writeRole,
+  writeUser,
+} from "../../proto/generated/entry.ts";
+import * as etcd from "../../proto/generated/etcd_snapshot.ts";
+
 import {
   type Backup,
   type BackupGroup,
@@ -35,34 +39,6 @@ const DIGEST_BYTES = 32;
 const REVISION_BYTES = 17;
 /** In place of a hash. No password matches it. */
 const NO_MATCH = "!";
-
-/** etcd's messages, with the names that dkv's records have. */
-const MESSAGES = new ProtoCodec({
-  KeyValue: [
-    [1, "key", "latin1"],
-    [2, "createRevision", "int64"],
-    [4, "version", "int64"],
-    [5, "value", "bytes"],
-    [6, "lease", "bigint"],
-  ],
-  Lease: [[1, "lease", "bigint"], [2, "ttlSeconds", "int64"], [
-    3,
-    "remainingSeconds",
-    "int64",
-  ]],
-  User: [
-    [2, "password", "latin1"],
-    [3, "roles", "latin1", "repeated"],
-    [4, "options", "UserOptions"],
-  ],
-  UserOptions: [[1, "noPassword", "bool"]],
-  Role: [[2, "permissions", "Permission", "repeated"]],
-  Permission: [[1, "access", ["read", "write", "readWrite"]], [
-    2,
-    "key",
-    "latin1",
-  ], [3, "rangeEnd", "latin1"]],
-}, { unknownFields: "skip" });
 
 /**
  * Verifies the digest and decodes every record once. Passwords keep their bcrypt hashes.
@@ -166,14 +142,13 @@ function survey(path: string): { revision: number; keys: number } {
 }
 
 function* versionsOf(path: string): Generator<BackupVersion> {
-  type Stored = Omit<BackupVersion, "revision" | "type">;
   for (const { key, value } of readBucket(path, "key")) {
     // `etcdutl snapshot restore --bump-revision` writes a revision without a record, and compacts up to it.
     if (value.length === 0) continue;
     yield {
       revision: numberOf(key),
       type: key.length > REVISION_BYTES ? "delete" : "put",
-      ...MESSAGES.read<Stored>(readerOf(path, value), "KeyValue"),
+      ...etcd.readKeyValue(readerOf(path, value)),
     };
   }
 }
@@ -199,26 +174,28 @@ function* lastPerRevision(
 }
 
 function* leasesOf(path: string): Generator<BackupLease> {
-  type Stored = { lease: bigint; ttlSeconds: number; remainingSeconds: number };
   for (const { value } of readBucket(path, "lease")) {
-    const { lease, ttlSeconds, remainingSeconds } = MESSAGES.read<Stored>(
+    const { lease, ttlSeconds, remainingSeconds } = etcd.readLease(
       readerOf(path, value),
-      "Lease",
     );
-    // etcd stores the remaining time only if it was started with lease checkpoints.
+
     const remainingMs = 1000 * (remainingSeconds || ttlSeconds);
     yield { lease, ttlMs: 1000 * ttlSeconds, remainingMs };
   }
 }
 
 function* usersOf(path: string): Generator<UserRow> {
-  type Stored = { password?: string; options?: { noPassword: boolean } | null };
-  for (const [kind, message] of [["role", "Role"], ["user", "User"]] as const) {
-    for (const { key, value } of readBucket(path, `auth${message}s`)) {
-      const fields = MESSAGES.read<Stored>(readerOf(path, value), message);
-      // In dkv, a user without a hash can never get a password. In etcd, only one with this option.
-      if (!fields.options?.noPassword) fields.password ||= NO_MATCH;
-      const data = RECORDS.encode(message, fields);
+  for (
+    const [kind, bucket] of [["role", "authRoles"], [
+      "user",
+      "authUsers",
+    ]] as const
+  ) {
+    for (const { key, value } of readBucket(path, bucket)) {
+      const reader = readerOf(path, value);
+      const data = kind === "role"
+        ? encode(writeRole, etcd.readRole(reader))
+        : encodeUser(etcd.readUser(reader));
       if (
         key.length > LIMITS.userNameBytesMax ||
         data.length > LIMITS.userBytesMax
@@ -232,6 +209,12 @@ function* usersOf(path: string): Generator<UserRow> {
       yield { kind, name: key.toString("latin1"), data };
     }
   }
+}
+
+function encodeUser({ password, roles, options }: etcd.User): Uint8Array {
+  // In dkv, a user without a hash can never get a password. In etcd, only a user with this option can't.
+  if (!options?.noPassword) password ||= NO_MATCH;
+  return encode(writeUser, { password, roles, credential: 0 });
 }
 
 function settingsOf(path: string, bucket: string): Map<string, Buffer> {

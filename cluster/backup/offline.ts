@@ -5,17 +5,17 @@
  * @module
  */
 
+import { encode } from "../../base/protobuf.ts";
+import {
+  readGroupPlacement,
+  writeDatabase,
+} from "../../proto/generated/entry.ts";
 import { DkvError } from "../../base/errors.ts";
 import { RELEASE } from "../../base/version.ts";
 import { ORIGIN, type SettingRow } from "../disk/timeline_block.ts";
 import type { Store } from "../../store.ts";
-import {
-  DEFAULT,
-  type GroupId,
-  type GroupPlacement,
-} from "../../store/catalogue.ts";
-import { UNLIMITED } from "../../store/catalogue_change.ts";
-import { decodeRow, RECORDS } from "../../store/records.ts";
+import { DEFAULT, type GroupId, UNLIMITED } from "../../store/catalogue.ts";
+import { decodeRow } from "../../store/records.ts";
 import {
   describe,
   encodeBackup,
@@ -185,12 +185,13 @@ class Salvage {
         this.#warnings.add(
           `The name of the database or shard in ${id}.db is lost: it is saved as ${name}`,
         );
-        const database = { groups: [id], replicas: 3, quota: UNLIMITED };
-        return {
-          kind: "database",
-          name,
-          data: RECORDS.encode("Database", database),
-        };
+        const data = encode(writeDatabase, {
+          groups: [id],
+          isSharded: false,
+          replicas: 3,
+          quota: UNLIMITED,
+        });
+        return { kind: "database", name, data };
       });
   }
 
@@ -228,7 +229,7 @@ class Salvage {
 /** The current and the former hosts in the row of a group. */
 function hostsOf(row: Uint8Array | undefined): string[][] {
   if (row === undefined) return [];
-  const { replicas, former } = decodeRow<GroupPlacement>("GroupPlacement", row);
+  const { replicas, former } = decodeRow(readGroupPlacement, row);
   return [replicas, former].map((some) => some.map(({ host }) => host));
 }
 

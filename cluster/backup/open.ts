@@ -11,10 +11,9 @@ import {
 } from "../../proto/formats/deadline.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
-import { type Database, DEFAULT } from "../../store/catalogue.ts";
-import { UNLIMITED } from "../../store/catalogue_change.ts";
+import { type Database, DEFAULT, UNLIMITED } from "../../store/catalogue.ts";
+import { readDatabase, type UserRow } from "../../proto/generated/entry.ts";
 import { decodeRow } from "../../store/records.ts";
-import type { UserRow } from "../../store/users.ts";
 import { Archive } from "./archive.ts";
 import type {
   Backup,
@@ -148,7 +147,7 @@ export async function backupOf(
 export function databasesIn(rows: readonly SettingRow[]): Database[] {
   const databases = rows.filter(({ kind }) => kind === "database")
     .map(({ name, data }) => ({
-      ...decodeRow<Database>("Database", data),
+      ...decodeRow(readDatabase, data),
       name,
     }));
   // `default` has a row only if it has had a quota.

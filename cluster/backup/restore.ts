@@ -12,8 +12,12 @@ import { DEFAULT } from "../../store/catalogue.ts";
 import { swapDatabases } from "../../proto/formats/denokv_keys.ts";
 import { decodeRow } from "../../store/records.ts";
 import { encodeVersions } from "../../store/restore_block.ts";
-import type { RestoreStep, StepOf } from "../../store/restore_step.ts";
-import type { User, UserRow } from "../../store/users.ts";
+import {
+  readUser,
+  type RestoreStep,
+  type UserRow,
+} from "../../proto/generated/entry.ts";
+import type { StepOf } from "../../store/restore.ts";
 import type { Backup, BackupDatabase, BackupGroup } from "./backup.ts";
 
 /** The connection to one group. */
@@ -76,7 +80,7 @@ export function onlyDatabase(
   const { name, isSharded } = database;
   const users = backup.users.filter(({ kind, data }) => {
     if (kind !== "user" || as !== name) return false;
-    const access = decodeRow<User>("User", data).databaseAccess;
+    const access = decodeRow(readUser, data).databaseAccess;
     return access !== undefined &&
       (access.isInCatalogue ? access.database : DEFAULT) === name;
   });

@@ -11,7 +11,7 @@ import type { CatalogueRow } from "../../store/catalogue.ts";
 import type { LeaseRow } from "../../store/leases.ts";
 import type { SessionRow } from "../../store/sessions.ts";
 import { corruptError } from "./errors.ts";
-import type { UserRow } from "../../store/users.ts";
+import type { UserRow } from "../../proto/generated/entry.ts";
 
 /** The columns of table `lease`. */
 export type LeaseColumns = [

@@ -50,7 +50,7 @@ import type {
   VersionView,
 } from "../../store/rows.ts";
 import type { SessionRow } from "../../store/sessions.ts";
-import type { UserRow } from "../../store/users.ts";
+import type { UserRow } from "../../proto/generated/entry.ts";
 import { corruptError, isFull, translateError } from "./errors.ts";
 import { removeIfPresent } from "./free_space.ts";
 import type { OnDurable } from "./journal.ts";

@@ -16,7 +16,7 @@ import { type Reader, Writer } from "../../base/protobuf.ts";
 import type { CatalogueRow } from "../../store/catalogue.ts";
 import type { LeaseRow } from "../../store/leases.ts";
 import type { StoreState } from "../../store/rows.ts";
-import type { UserRow } from "../../store/users.ts";
+import type { UserRow } from "../../proto/generated/entry.ts";
 
 /** Each field is encoded as the difference to the previous entry of the block. */
 const POINT_FIELDS = [

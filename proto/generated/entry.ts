@@ -5,6 +5,7 @@
  */
 
 import * as pb from "../../base/protobuf.ts";
+import * as imported from "./kvstore.ts";
 
 /** The data of a log entry. */
 export interface CommandBatch {
@@ -80,7 +81,7 @@ export interface Command {
   /** The client has received the results of all writes with lower sequence numbers. */
   readonly doneBelow: number;
   /** The change to make. Exactly one is set. */
-  readonly request: { readonly type: "put" } & Put | { readonly type: "delete" } & Delete | { readonly type: "transact" } & Transact | { readonly type: "grant" } & Grant | { readonly type: "revoke" } & Lease | { readonly type: "keepAlive" } & Lease | { readonly type: "compact" } & Compact | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue"; readonly value: ChangeCatalogue } | { readonly type: "restore"; readonly value: RestoreStep } | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers"; readonly value: ChangeUsers } | { readonly type: "endSessions" } & EndSessions | null;
+  readonly request: { readonly type: "put" } & Put | { readonly type: "delete" } & Delete | { readonly type: "transact" } & Transact | { readonly type: "grant" } & Grant | { readonly type: "revoke" } & Lease | { readonly type: "keepAlive" } & Lease | { readonly type: "compact" } & Compact | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | null;
   /** The name of the user who sent the request, in UTF-8; absent if it didn't log in. */
   readonly user: string;
   /** Which password the user logged in with; absent for a client certificate. */
@@ -174,13 +175,13 @@ export function readCommand(reader: pb.Reader): Command {
       }
       case 130: {
         const outer = reader.enter();
-        $request = { type: "changeCatalogue", value: readChangeCatalogue(reader) };
+        $request = readCommand_changeCatalogue(reader);
         reader.leave(outer);
         break;
       }
       case 138: {
         const outer = reader.enter();
-        $request = { type: "restore", value: readRestoreStep(reader) };
+        $request = readCommand_restore(reader);
         reader.leave(outer);
         break;
       }
@@ -192,7 +193,7 @@ export function readCommand(reader: pb.Reader): Command {
       }
       case 170: {
         const outer = reader.enter();
-        $request = { type: "changeUsers", value: readChangeUsers(reader) };
+        $request = readCommand_changeUsers(reader);
         reader.leave(outer);
         break;
       }
@@ -291,13 +292,13 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
     }
     case "changeCatalogue": {
       const opened = writer.open(16);
-      writeChangeCatalogue(writer, message.request.value);
+      writeChangeCatalogue(writer, message.request);
       writer.close(opened);
       break;
     }
     case "restore": {
       const opened = writer.open(17);
-      writeRestoreStep(writer, message.request.value);
+      writeRestore(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -308,8 +309,8 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
       break;
     }
     case "changeUsers": {
-      const opened = writer.open(21, message.request.value.user.length + 2 + message.request.value.password.length + 2 + message.request.value.role.length + 2);
-      writeChangeUsers(writer, message.request.value);
+      const opened = writer.open(21);
+      writeChangeUsers(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -528,6 +529,40 @@ function readCommand_identify(reader: pb.Reader) {
   return { type: "identify" as const, clusterId: $clusterId };
 }
 
+function readCommand_changeCatalogue(reader: pb.Reader) {
+  let $change: ChangeCatalogue["change"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $change = readCatalogueChange(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $change ??= reader.absent(readCatalogueChange);
+  return { type: "changeCatalogue" as const, change: $change };
+}
+
+function readCommand_restore(reader: pb.Reader) {
+  let $step: Restore["step"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $step = readRestoreStep(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $step ??= reader.absent(readRestoreStep);
+  return { type: "restore" as const, step: $step };
+}
+
 function readCommand_atomicWrite(reader: pb.Reader) {
   let $database: AtomicWrite["database"] = "";
   const $checks: AtomicWrite["checks"][number][] = [];
@@ -556,6 +591,23 @@ function readCommand_atomicWrite(reader: pb.Reader) {
     }
   }
   return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations };
+}
+
+function readCommand_changeUsers(reader: pb.Reader) {
+  let $change: ChangeUsers["change"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $change = readUserChange(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $change ??= reader.absent(readUserChange);
+  return { type: "changeUsers" as const, change: $change };
 }
 
 function readCommand_endSessions(reader: pb.Reader) {
@@ -2033,154 +2085,715 @@ export function numberOfMutationType(name: MutationType): number {
   throw new RangeError(`Unknown type: ${name}`);
 }
 
-/** A change of users and roles. */
+/** Changes users and roles. */
 export interface ChangeUsers {
-  /** The kind of change. */
-  readonly type: ChangeUsersType;
-  /** The name of the user, in UTF-8. */
-  readonly user: string;
-  /** The hashed password; absent for none. */
-  readonly password: string;
-  /** The name of the role, in UTF-8. */
-  readonly role: string;
-  /** The permission to grant or to revoke. REVOKE_PERMISSION ignores its access. */
-  readonly permission: Permission | null;
-  /** Signs the tokens of users. Only for ENABLE_AUTH. */
-  readonly secret?: string | undefined;
-  /** Also add the user root with the role root. Only for ENABLE_AUTH. */
-  readonly addRoot: boolean;
-  /** What the new user may do. Only for ADD_TOKEN_USER. */
-  readonly databaseAccess: DatabaseAccess | null;
-  /** The database for the calls of the new user; absent for `default`. Only for ADD_USER. */
-  readonly database?: string | undefined;
+  /** The change. */
+  readonly change: UserChange;
 }
 
 export function readChangeUsers(reader: pb.Reader): ChangeUsers {
-  let $type: ChangeUsers["type"] = "addUser";
-  let $user: ChangeUsers["user"] = "";
-  let $password: ChangeUsers["password"] = "";
-  let $role: ChangeUsers["role"] = "";
-  let $permission: ChangeUsers["permission"] | null = null;
-  let $secret: ChangeUsers["secret"];
-  let $addRoot: ChangeUsers["addRoot"] = false;
-  let $databaseAccess: ChangeUsers["databaseAccess"] | null = null;
-  let $database: ChangeUsers["database"];
+  let $change: ChangeUsers["change"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 8: {
-        $type = readChangeUsersType(reader);
+      case 10: {
+        const outer = reader.enter();
+        $change = readUserChange(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $change ??= reader.absent(readUserChange);
+  return { change: $change };
+}
+
+export function writeChangeUsers(writer: pb.Writer, message: ChangeUsers): void {
+  if (message.change !== null) {
+    const opened = writer.open(1);
+    writeUserChange(writer, message.change);
+    writer.close(opened);
+  }
+}
+
+/** A change of users and roles: `ChangeUsersRequest`, with hashes instead of secrets, and with ranges of keys in etcd's form. Names are in UTF-8. */
+export type UserChange = { readonly type: "addUser" } & UserWithPassword | { readonly type: "setPassword" } & UserWithPassword | { readonly type: "deleteUser" } & UserName | { readonly type: "grantRole" } & imported.ChangeUsersRequestMembership | { readonly type: "revokeRole" } & imported.ChangeUsersRequestMembership | { readonly type: "addRole" } & RoleName | { readonly type: "deleteRole" } & RoleName | { readonly type: "grantPermission" } & RolePermission | { readonly type: "revokePermission" } & RoleRange | { readonly type: "enableAuth" } & EnableAuth | { readonly type: "disableAuth" } & DisableAuth | { readonly type: "addTokenUser" } & TokenUser;
+
+export function readUserChange(reader: pb.Reader): UserChange {
+  let $change: UserChange | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $change = readUserChange_addUser(reader);
+        reader.leave(outer);
         break;
       }
       case 18: {
-        $user = reader.latin1();
+        const outer = reader.enter();
+        $change = readUserChange_setPassword(reader);
+        reader.leave(outer);
         break;
       }
       case 26: {
-        $password = reader.latin1();
+        const outer = reader.enter();
+        $change = readUserChange_deleteUser(reader);
+        reader.leave(outer);
         break;
       }
       case 34: {
-        $role = reader.latin1();
+        const outer = reader.enter();
+        $change = readUserChange_grantRole(reader);
+        reader.leave(outer);
         break;
       }
       case 42: {
+        const outer = reader.enter();
+        $change = readUserChange_revokeRole(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        $change = readUserChange_addRole(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $change = readUserChange_deleteRole(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 66: {
+        const outer = reader.enter();
+        $change = readUserChange_grantPermission(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 74: {
+        const outer = reader.enter();
+        $change = readUserChange_revokePermission(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 82: {
+        const outer = reader.enter();
+        $change = readUserChange_enableAuth(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 90: {
+        const outer = reader.enter();
+        $change = readUserChange_disableAuth(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 98: {
+        const outer = reader.enter();
+        $change = readUserChange_addTokenUser(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
+    }
+  }
+  if ($change === null) throw reader.malformed("UserChange has no known change");
+  return $change;
+}
+
+export function writeUserChange(writer: pb.Writer, message: UserChange): void {
+  switch (message?.type) {
+    case "addUser": {
+      const opened = writer.open(1, message.user.length + 2 + message.password.length + 2);
+      writeUserWithPassword(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setPassword": {
+      const opened = writer.open(2, message.user.length + 2 + message.password.length + 2);
+      writeUserWithPassword(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "deleteUser": {
+      const opened = writer.open(3, message.user.length + 2);
+      writeUserName(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "grantRole": {
+      const opened = writer.open(4, message.user.length + 2 + message.role.length + 2);
+      imported.writeChangeUsersRequestMembership(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "revokeRole": {
+      const opened = writer.open(5, message.user.length + 2 + message.role.length + 2);
+      imported.writeChangeUsersRequestMembership(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "addRole": {
+      const opened = writer.open(6, message.role.length + 2);
+      writeRoleName(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "deleteRole": {
+      const opened = writer.open(7, message.role.length + 2);
+      writeRoleName(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "grantPermission": {
+      const opened = writer.open(8, message.role.length + 2);
+      writeRolePermission(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "revokePermission": {
+      const opened = writer.open(9, message.role.length + 2 + message.key.length + 2 + message.rangeEnd.length + 2);
+      writeRoleRange(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "enableAuth": {
+      const opened = writer.open(10, message.secret.length + 2);
+      writeEnableAuth(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "disableAuth": {
+      const opened = writer.open(11);
+      writeDisableAuth(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "addTokenUser": {
+      const opened = writer.open(12, message.user.length + 2);
+      writeTokenUser(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+function readUserChange_addUser(reader: pb.Reader) {
+  let $user: UserWithPassword["user"] = "";
+  let $password: UserWithPassword["password"] = "";
+  let $database: UserWithPassword["database"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        $password = reader.latin1();
+        break;
+      }
+      case 26: {
+        $database = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type: "addUser" as const, user: $user, password: $password, database: $database };
+}
+
+function readUserChange_setPassword(reader: pb.Reader) {
+  let $user: UserWithPassword["user"] = "";
+  let $password: UserWithPassword["password"] = "";
+  let $database: UserWithPassword["database"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        $password = reader.latin1();
+        break;
+      }
+      case 26: {
+        $database = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type: "setPassword" as const, user: $user, password: $password, database: $database };
+}
+
+function readUserChange_deleteUser(reader: pb.Reader) {
+  let $user: UserName["user"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "deleteUser" as const, user: $user };
+}
+
+function readUserChange_grantRole(reader: pb.Reader) {
+  let $user: imported.ChangeUsersRequestMembership["user"] = "";
+  let $role: imported.ChangeUsersRequestMembership["role"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        $role = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "grantRole" as const, user: $user, role: $role };
+}
+
+function readUserChange_revokeRole(reader: pb.Reader) {
+  let $user: imported.ChangeUsersRequestMembership["user"] = "";
+  let $role: imported.ChangeUsersRequestMembership["role"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        $role = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "revokeRole" as const, user: $user, role: $role };
+}
+
+function readUserChange_addRole(reader: pb.Reader) {
+  let $role: RoleName["role"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "addRole" as const, role: $role };
+}
+
+function readUserChange_deleteRole(reader: pb.Reader) {
+  let $role: RoleName["role"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "deleteRole" as const, role: $role };
+}
+
+function readUserChange_grantPermission(reader: pb.Reader) {
+  let $role: RolePermission["role"] = "";
+  let $permission: RolePermission["permission"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      case 18: {
         const outer = reader.enter();
         $permission = readPermission(reader);
         reader.leave(outer);
         break;
       }
-      case 50: {
-        $secret = reader.latin1();
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $permission ??= reader.absent(readPermission);
+  return { type: "grantPermission" as const, role: $role, permission: $permission };
+}
+
+function readUserChange_revokePermission(reader: pb.Reader) {
+  let $role: RoleRange["role"] = "";
+  let $key: RoleRange["key"] = "";
+  let $rangeEnd: RoleRange["rangeEnd"] = "";
+  let $database: RoleRange["database"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
         break;
       }
-      case 56: {
-        $addRoot = reader.bool();
+      case 18: {
+        $key = reader.latin1();
         break;
       }
-      case 66: {
-        const outer = reader.enter();
-        $databaseAccess = readDatabaseAccess(reader);
-        reader.leave(outer);
+      case 26: {
+        $rangeEnd = reader.latin1();
         break;
       }
-      case 74: {
+      case 34: {
         $database = reader.latin1();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: $type, user: $user, password: $password, role: $role, permission: $permission, secret: $secret, addRoot: $addRoot, databaseAccess: $databaseAccess, database: $database };
+  return { type: "revokePermission" as const, role: $role, key: $key, rangeEnd: $rangeEnd, database: $database };
 }
 
-export function writeChangeUsers(writer: pb.Writer, message: ChangeUsers): void {
-  if (message.type !== "addUser") {
-    writer.int64(1, numberOfChangeUsersType(message.type));
+function readUserChange_enableAuth(reader: pb.Reader) {
+  let $secret: EnableAuth["secret"] = "";
+  let $addRoot: EnableAuth["addRoot"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $secret = reader.latin1();
+        break;
+      }
+      case 16: {
+        $addRoot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
   }
+  return { type: "enableAuth" as const, secret: $secret, addRoot: $addRoot };
+}
+
+function readUserChange_disableAuth(reader: pb.Reader) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return { type: "disableAuth" as const,  };
+}
+
+function readUserChange_addTokenUser(reader: pb.Reader) {
+  let $user: TokenUser["user"] = "";
+  let $access: TokenUser["access"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $access = readDatabaseAccess(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $access ??= reader.absent(readDatabaseAccess);
+  return { type: "addTokenUser" as const, user: $user, access: $access };
+}
+
+/** A user and its new password. */
+export interface UserWithPassword {
+  /** The name of the user. */
+  readonly user: string;
+  /** Hashed by service/passwords.ts. Empty if the user has no password. */
+  readonly password: string;
+  /** The database for calls that don't name one; absent for `default`. Only for `add_user`. */
+  readonly database?: string | undefined;
+}
+
+export function readUserWithPassword(reader: pb.Reader): UserWithPassword {
+  let $user: UserWithPassword["user"] = "";
+  let $password: UserWithPassword["password"] = "";
+  let $database: UserWithPassword["database"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        $password = reader.latin1();
+        break;
+      }
+      case 26: {
+        $database = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { user: $user, password: $password, database: $database };
+}
+
+export function writeUserWithPassword(writer: pb.Writer, message: UserWithPassword): void {
   if (message.user !== "") {
-    writer.latin1(2, message.user);
+    writer.latin1(1, message.user);
   }
   if (message.password !== "") {
-    writer.latin1(3, message.password);
+    writer.latin1(2, message.password);
   }
+  if (message.database !== undefined) {
+    writer.latin1(3, message.database);
+  }
+}
+
+/** Names a user. */
+export interface UserName {
+  /** The name of the user. */
+  readonly user: string;
+}
+
+export function readUserName(reader: pb.Reader): UserName {
+  let $user: UserName["user"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { user: $user };
+}
+
+export function writeUserName(writer: pb.Writer, message: UserName): void {
+  if (message.user !== "") {
+    writer.latin1(1, message.user);
+  }
+}
+
+/** Names a role. */
+export interface RoleName {
+  /** The name of the role. */
+  readonly role: string;
+}
+
+export function readRoleName(reader: pb.Reader): RoleName {
+  let $role: RoleName["role"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { role: $role };
+}
+
+export function writeRoleName(writer: pb.Writer, message: RoleName): void {
   if (message.role !== "") {
-    writer.latin1(4, message.role);
+    writer.latin1(1, message.role);
+  }
+}
+
+/** A role and one of its permissions. */
+export interface RolePermission {
+  /** The name of the role. */
+  readonly role: string;
+  /** What the role allows. */
+  readonly permission: Permission;
+}
+
+export function readRolePermission(reader: pb.Reader): RolePermission {
+  let $role: RolePermission["role"] = "";
+  let $permission: RolePermission["permission"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $permission = readPermission(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $permission ??= reader.absent(readPermission);
+  return { role: $role, permission: $permission };
+}
+
+export function writeRolePermission(writer: pb.Writer, message: RolePermission): void {
+  if (message.role !== "") {
+    writer.latin1(1, message.role);
   }
   if (message.permission !== null) {
-    const opened = writer.open(5, message.permission.key.length + 2 + message.permission.rangeEnd.length + 2);
+    const opened = writer.open(2, message.permission.key.length + 2 + message.permission.rangeEnd.length + 2);
     writePermission(writer, message.permission);
     writer.close(opened);
   }
-  if (message.secret !== undefined) {
-    writer.latin1(6, message.secret);
+}
+
+/** A role and the keys of one of its permissions. */
+export interface RoleRange {
+  /** The name of the role. */
+  readonly role: string;
+  /** As in Permission. */
+  readonly key: string;
+  /** As in Permission. */
+  readonly rangeEnd: string;
+  /** As in Permission. */
+  readonly database?: string | undefined;
+}
+
+export function readRoleRange(reader: pb.Reader): RoleRange {
+  let $role: RoleRange["role"] = "";
+  let $key: RoleRange["key"] = "";
+  let $rangeEnd: RoleRange["rangeEnd"] = "";
+  let $database: RoleRange["database"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $role = reader.latin1();
+        break;
+      }
+      case 18: {
+        $key = reader.latin1();
+        break;
+      }
+      case 26: {
+        $rangeEnd = reader.latin1();
+        break;
+      }
+      case 34: {
+        $database = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
   }
-  if (message.addRoot !== false) {
-    writer.boolean(7, message.addRoot);
+  return { role: $role, key: $key, rangeEnd: $rangeEnd, database: $database };
+}
+
+export function writeRoleRange(writer: pb.Writer, message: RoleRange): void {
+  if (message.role !== "") {
+    writer.latin1(1, message.role);
   }
-  if (message.databaseAccess !== null) {
-    const opened = writer.open(8, message.databaseAccess.tokenDigest.length + 2 + message.databaseAccess.database.length + 2);
-    writeDatabaseAccess(writer, message.databaseAccess);
-    writer.close(opened);
+  if (message.key !== "") {
+    writer.latin1(2, message.key);
+  }
+  if (message.rangeEnd !== "") {
+    writer.latin1(3, message.rangeEnd);
   }
   if (message.database !== undefined) {
-    writer.latin1(9, message.database);
+    writer.latin1(4, message.database);
   }
 }
 
-/** The kind of change. */
-export type ChangeUsersType = "addUser" | "setPassword" | "deleteUser" | "grantRole" | "revokeRole" | "addRole" | "deleteRole" | "grantPermission" | "revokePermission" | "enableAuth" | "disableAuth" | "addTokenUser";
-
-export function readChangeUsersType(reader: pb.Reader): ChangeUsersType {
-  const number = reader.int64();
-  if (number === 0) return "addUser";
-  if (number === 1) return "setPassword";
-  if (number === 2) return "deleteUser";
-  if (number === 3) return "grantRole";
-  if (number === 4) return "revokeRole";
-  if (number === 5) return "addRole";
-  if (number === 6) return "deleteRole";
-  if (number === 7) return "grantPermission";
-  if (number === 8) return "revokePermission";
-  if (number === 9) return "enableAuth";
-  if (number === 10) return "disableAuth";
-  if (number === 11) return "addTokenUser";
-  throw reader.malformed(`unknown type ${number}`);
+/** Enables authentication. */
+export interface EnableAuth {
+  /** Random. Signs the tokens of users. */
+  readonly secret: string;
+  /** Also add the user root with the role root. Otherwise, that user must exist. */
+  readonly addRoot: boolean;
 }
 
-export function numberOfChangeUsersType(name: ChangeUsersType): number {
-  if (name === "addUser") return 0;
-  if (name === "setPassword") return 1;
-  if (name === "deleteUser") return 2;
-  if (name === "grantRole") return 3;
-  if (name === "revokeRole") return 4;
-  if (name === "addRole") return 5;
-  if (name === "deleteRole") return 6;
-  if (name === "grantPermission") return 7;
-  if (name === "revokePermission") return 8;
-  if (name === "enableAuth") return 9;
-  if (name === "disableAuth") return 10;
-  if (name === "addTokenUser") return 11;
-  throw new RangeError(`Unknown type: ${name}`);
+export function readEnableAuth(reader: pb.Reader): EnableAuth {
+  let $secret: EnableAuth["secret"] = "";
+  let $addRoot: EnableAuth["addRoot"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $secret = reader.latin1();
+        break;
+      }
+      case 16: {
+        $addRoot = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { secret: $secret, addRoot: $addRoot };
+}
+
+export function writeEnableAuth(writer: pb.Writer, message: EnableAuth): void {
+  if (message.secret !== "") {
+    writer.latin1(1, message.secret);
+  }
+  if (message.addRoot !== false) {
+    writer.boolean(2, message.addRoot);
+  }
+}
+
+/** Disables authentication. */
+export interface DisableAuth {
+}
+
+export function readDisableAuth(reader: pb.Reader): DisableAuth {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return {  };
+}
+
+export function writeDisableAuth(_writer: pb.Writer, _message: DisableAuth): void {
+}
+
+/** A user with an access token. */
+export interface TokenUser {
+  /** The name of the user. */
+  readonly user: string;
+  /** What the token allows. */
+  readonly access: DatabaseAccess;
+}
+
+export function readTokenUser(reader: pb.Reader): TokenUser {
+  let $user: TokenUser["user"] = "";
+  let $access: TokenUser["access"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $user = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $access = readDatabaseAccess(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $access ??= reader.absent(readDatabaseAccess);
+  return { user: $user, access: $access };
+}
+
+export function writeTokenUser(writer: pb.Writer, message: TokenUser): void {
+  if (message.user !== "") {
+    writer.latin1(1, message.user);
+  }
+  if (message.access !== null) {
+    const opened = writer.open(2, message.access.tokenDigest.length + 2 + message.access.database.length + 2);
+    writeDatabaseAccess(writer, message.access);
+    writer.close(opened);
+  }
 }
 
 /** Lets the owner of an access token use one database. */
@@ -2313,176 +2926,534 @@ export function numberOfPermissionAccess(name: PermissionAccess): number {
   throw new RangeError(`Unknown access: ${name}`);
 }
 
-/** A change of the catalogue: databases, and the groups that hold their data. */
+/** Changes the catalogue. */
 export interface ChangeCatalogue {
-  /** The kind of change. */
-  readonly type: ChangeCatalogueType;
-  /** The name of the database. */
-  readonly name: string;
-  /** Only for CREATE_DATABASE. */
-  readonly isSharded: boolean;
-  /** The first hosts of each shard. Only for CREATE_DATABASE. */
-  readonly shards: readonly (Hosts)[];
-  /** Only for CREATE_DATABASE and SET_QUOTA, which always write it. */
-  readonly quota: Quota | null;
-  /** The id of the group. */
-  readonly group: string;
-  /** The hosts for PLACE_GROUP; the ids of the group's members for SETTLE_GROUP. */
-  readonly places: readonly (string)[];
-  /** The change is refused if the group was placed after this epoch of the catalogue. */
-  readonly epoch: number;
-  /** The id of the node. Only for DRAIN_NODE. */
-  readonly node: string;
-  /** Only for DRAIN_NODE. */
-  readonly isDraining: boolean;
-  /** The number of replicas of each group. Only for CREATE_DATABASE. */
-  readonly replicas: number;
-  /** Only for SET_ALARM. */
-  readonly isRaised: boolean;
+  /** The change. */
+  readonly change: CatalogueChange;
 }
 
 export function readChangeCatalogue(reader: pb.Reader): ChangeCatalogue {
-  let $type: ChangeCatalogue["type"] = "createDatabase";
-  let $name: ChangeCatalogue["name"] = "";
-  let $isSharded: ChangeCatalogue["isSharded"] = false;
-  const $shards: ChangeCatalogue["shards"][number][] = [];
-  let $quota: ChangeCatalogue["quota"] | null = null;
-  let $group: ChangeCatalogue["group"] = "";
-  const $places: ChangeCatalogue["places"][number][] = [];
-  let $epoch: ChangeCatalogue["epoch"] = 0;
-  let $node: ChangeCatalogue["node"] = "";
-  let $isDraining: ChangeCatalogue["isDraining"] = false;
-  let $replicas: ChangeCatalogue["replicas"] = 0;
-  let $isRaised: ChangeCatalogue["isRaised"] = false;
+  let $change: ChangeCatalogue["change"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 8: {
-        $type = readChangeCatalogueType(reader);
+      case 10: {
+        const outer = reader.enter();
+        $change = readCatalogueChange(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $change ??= reader.absent(readCatalogueChange);
+  return { change: $change };
+}
+
+export function writeChangeCatalogue(writer: pb.Writer, message: ChangeCatalogue): void {
+  if (message.change !== null) {
+    const opened = writer.open(1);
+    writeCatalogueChange(writer, message.change);
+    writer.close(opened);
+  }
+}
+
+/** A change of the catalogue: databases, and the groups that hold their data. */
+export type CatalogueChange = { readonly type: "createDatabase" } & NewDatabase | { readonly type: "deleteDatabase" } & DatabaseName | { readonly type: "setQuota" } & imported.SetQuota | { readonly type: "drainNode" } & imported.DrainNode | { readonly type: "placeGroup" } & PlaceGroup | { readonly type: "settleGroup" } & SettleGroup | { readonly type: "setAlarm" } & SetAlarm;
+
+export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
+  let $change: CatalogueChange | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_createDatabase(reader);
+        reader.leave(outer);
         break;
       }
       case 18: {
-        $name = reader.string();
+        const outer = reader.enter();
+        $change = readCatalogueChange_deleteDatabase(reader);
+        reader.leave(outer);
         break;
       }
-      case 24: {
-        $isSharded = reader.bool();
+      case 26: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_setQuota(reader);
+        reader.leave(outer);
         break;
       }
       case 34: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_drainNode(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_placeGroup(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_settleGroup(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $change = readCatalogueChange_setAlarm(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+    }
+  }
+  if ($change === null) throw reader.malformed("CatalogueChange has no known change");
+  return $change;
+}
+
+export function writeCatalogueChange(writer: pb.Writer, message: CatalogueChange): void {
+  switch (message?.type) {
+    case "createDatabase": {
+      const opened = writer.open(1);
+      writeNewDatabase(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "deleteDatabase": {
+      const opened = writer.open(2);
+      writeDatabaseName(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setQuota": {
+      const opened = writer.open(3);
+      imported.writeSetQuota(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "drainNode": {
+      const opened = writer.open(4);
+      imported.writeDrainNode(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "placeGroup": {
+      const opened = writer.open(5);
+      writePlaceGroup(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "settleGroup": {
+      const opened = writer.open(6);
+      writeSettleGroup(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setAlarm": {
+      const opened = writer.open(7);
+      writeSetAlarm(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+function readCatalogueChange_createDatabase(reader: pb.Reader) {
+  let $name: NewDatabase["name"] = "";
+  let $isSharded: NewDatabase["isSharded"] = false;
+  let $replicas: NewDatabase["replicas"] = 0;
+  let $quota: NewDatabase["quota"] | null = null;
+  const $shards: NewDatabase["shards"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $isSharded = reader.bool();
+        break;
+      }
+      case 24: {
+        $replicas = reader.int64();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $quota = imported.readQuota(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
         const outer = reader.enter();
         reader.countElement($shards);
         $shards.push(readHosts(reader));
         reader.leave(outer);
         break;
       }
-      case 42: {
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  $quota ??= reader.absent(imported.readQuota);
+  return { type: "createDatabase" as const, name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards };
+}
+
+function readCatalogueChange_deleteDatabase(reader: pb.Reader) {
+  let $name: DatabaseName["name"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "deleteDatabase" as const, name: $name };
+}
+
+function readCatalogueChange_setQuota(reader: pb.Reader) {
+  let $name: imported.SetQuota["name"] = "";
+  let $quota: imported.SetQuota["quota"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 18: {
         const outer = reader.enter();
-        $quota = readQuota(reader);
+        $quota = imported.readQuota(reader);
         reader.leave(outer);
         break;
       }
-      case 50: {
-        $group = reader.string();
-        break;
-      }
-      case 58: {
-        reader.countElement($places);
-        $places.push(reader.string());
-        break;
-      }
-      case 64: {
-        $epoch = reader.int64();
-        break;
-      }
-      case 74: {
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $quota ??= reader.absent(imported.readQuota);
+  return { type: "setQuota" as const, name: $name, quota: $quota };
+}
+
+function readCatalogueChange_drainNode(reader: pb.Reader) {
+  let $node: imported.DrainNode["node"] = "";
+  let $isDraining: imported.DrainNode["isDraining"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
         $node = reader.string();
         break;
       }
-      case 80: {
+      case 16: {
         $isDraining = reader.bool();
         break;
       }
-      case 120: {
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "drainNode" as const, node: $node, isDraining: $isDraining };
+}
+
+function readCatalogueChange_placeGroup(reader: pb.Reader) {
+  let $group: PlaceGroup["group"] = "";
+  const $hosts: PlaceGroup["hosts"][number][] = [];
+  let $epoch: PlaceGroup["epoch"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $group = reader.string();
+        break;
+      }
+      case 18: {
+        reader.countElement($hosts);
+        $hosts.push(reader.string());
+        break;
+      }
+      case 24: {
+        $epoch = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type: "placeGroup" as const, group: $group, hosts: $hosts, epoch: $epoch };
+}
+
+function readCatalogueChange_settleGroup(reader: pb.Reader) {
+  let $group: SettleGroup["group"] = "";
+  const $members: SettleGroup["members"][number][] = [];
+  let $epoch: SettleGroup["epoch"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $group = reader.string();
+        break;
+      }
+      case 18: {
+        reader.countElement($members);
+        $members.push(reader.string());
+        break;
+      }
+      case 24: {
+        $epoch = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { type: "settleGroup" as const, group: $group, members: $members, epoch: $epoch };
+}
+
+function readCatalogueChange_setAlarm(reader: pb.Reader) {
+  let $name: SetAlarm["name"] = "";
+  let $isRaised: SetAlarm["isRaised"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
         $isRaised = reader.bool();
         break;
       }
-      case 88: {
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "setAlarm" as const, name: $name, isRaised: $isRaised };
+}
+
+/** A database to create, with the hosts that the proposing node has chosen. */
+export interface NewDatabase {
+  /** Its name in this cluster. */
+  readonly name: string;
+  /** Otherwise, it has one shard. */
+  readonly isSharded: boolean;
+  /** How many replicas each group should have, once there are enough nodes. */
+  readonly replicas: number;
+  /** What its clients may use. */
+  readonly quota: imported.Quota;
+  /** The first hosts of each shard. */
+  readonly shards: readonly (Hosts)[];
+}
+
+export function readNewDatabase(reader: pb.Reader): NewDatabase {
+  let $name: NewDatabase["name"] = "";
+  let $isSharded: NewDatabase["isSharded"] = false;
+  let $replicas: NewDatabase["replicas"] = 0;
+  let $quota: NewDatabase["quota"] | null = null;
+  const $shards: NewDatabase["shards"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $isSharded = reader.bool();
+        break;
+      }
+      case 24: {
         $replicas = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 15, 11]);
+      case 34: {
+        const outer = reader.enter();
+        $quota = imported.readQuota(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        reader.countElement($shards);
+        $shards.push(readHosts(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: $type, name: $name, isSharded: $isSharded, shards: $shards, quota: $quota, group: $group, places: $places, epoch: $epoch, node: $node, isDraining: $isDraining, replicas: $replicas, isRaised: $isRaised };
+  $quota ??= reader.absent(imported.readQuota);
+  return { name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards };
 }
 
-export function writeChangeCatalogue(writer: pb.Writer, message: ChangeCatalogue): void {
-  if (message.type !== "createDatabase") {
-    writer.int64(1, numberOfChangeCatalogueType(message.type));
-  }
+export function writeNewDatabase(writer: pb.Writer, message: NewDatabase): void {
   if (message.name !== "") {
-    writer.string(2, message.name);
+    writer.string(1, message.name);
   }
   if (message.isSharded !== false) {
-    writer.boolean(3, message.isSharded);
+    writer.boolean(2, message.isSharded);
+  }
+  if (message.replicas !== 0) {
+    writer.int64(3, message.replicas);
+  }
+  if (message.quota !== null) {
+    const opened = writer.open(4);
+    imported.writeQuota(writer, message.quota);
+    writer.close(opened);
   }
   for (const one of message.shards) {
-    const opened = writer.open(4);
+    const opened = writer.open(5);
     writeHosts(writer, one);
     writer.close(opened);
   }
-  if (message.quota !== null) {
-    const opened = writer.open(5);
-    writeQuota(writer, message.quota);
-    writer.close(opened);
+}
+
+/** Names a database. */
+export interface DatabaseName {
+  /** The name of the database. */
+  readonly name: string;
+}
+
+export function readDatabaseName(reader: pb.Reader): DatabaseName {
+  let $name: DatabaseName["name"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
   }
+  return { name: $name };
+}
+
+export function writeDatabaseName(writer: pb.Writer, message: DatabaseName): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
+  }
+}
+
+/** Moves a group to other hosts. */
+export interface PlaceGroup {
+  /** The id of the group. */
+  readonly group: string;
+  /** Where the group should be. The first host should lead. */
+  readonly hosts: readonly (string)[];
+  /** The epoch of the catalogue that the decision was based on. */
+  readonly epoch: number;
+}
+
+export function readPlaceGroup(reader: pb.Reader): PlaceGroup {
+  let $group: PlaceGroup["group"] = "";
+  const $hosts: PlaceGroup["hosts"][number][] = [];
+  let $epoch: PlaceGroup["epoch"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $group = reader.string();
+        break;
+      }
+      case 18: {
+        reader.countElement($hosts);
+        $hosts.push(reader.string());
+        break;
+      }
+      case 24: {
+        $epoch = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  return { group: $group, hosts: $hosts, epoch: $epoch };
+}
+
+export function writePlaceGroup(writer: pb.Writer, message: PlaceGroup): void {
   if (message.group !== "") {
-    writer.string(6, message.group);
+    writer.string(1, message.group);
   }
-  for (const one of message.places) {
-    writer.string(7, one);
+  for (const one of message.hosts) {
+    writer.string(2, one);
   }
   if (message.epoch !== 0) {
-    writer.int64(8, message.epoch);
+    writer.int64(3, message.epoch);
   }
-  if (message.node !== "") {
-    writer.string(9, message.node);
+}
+
+/** Reports that the move of a group is complete. */
+export interface SettleGroup {
+  /** The id of the group. */
+  readonly group: string;
+  /** All members of the group, in its committed configuration. */
+  readonly members: readonly (string)[];
+  /** The epoch of the catalogue that the leader compared the members with. */
+  readonly epoch: number;
+}
+
+export function readSettleGroup(reader: pb.Reader): SettleGroup {
+  let $group: SettleGroup["group"] = "";
+  const $members: SettleGroup["members"][number][] = [];
+  let $epoch: SettleGroup["epoch"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $group = reader.string();
+        break;
+      }
+      case 18: {
+        reader.countElement($members);
+        $members.push(reader.string());
+        break;
+      }
+      case 24: {
+        $epoch = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
   }
-  if (message.isDraining !== false) {
-    writer.boolean(10, message.isDraining);
+  return { group: $group, members: $members, epoch: $epoch };
+}
+
+export function writeSettleGroup(writer: pb.Writer, message: SettleGroup): void {
+  if (message.group !== "") {
+    writer.string(1, message.group);
   }
-  if (message.replicas !== 0) {
-    writer.int64(11, message.replicas);
+  for (const one of message.members) {
+    writer.string(2, one);
+  }
+  if (message.epoch !== 0) {
+    writer.int64(3, message.epoch);
+  }
+}
+
+/** Raises or disarms an alarm. */
+export interface SetAlarm {
+  /** The name of the alarm. */
+  readonly name: string;
+  /** False disarms the alarm. */
+  readonly isRaised: boolean;
+}
+
+export function readSetAlarm(reader: pb.Reader): SetAlarm {
+  let $name: SetAlarm["name"] = "";
+  let $isRaised: SetAlarm["isRaised"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.string();
+        break;
+      }
+      case 16: {
+        $isRaised = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { name: $name, isRaised: $isRaised };
+}
+
+export function writeSetAlarm(writer: pb.Writer, message: SetAlarm): void {
+  if (message.name !== "") {
+    writer.string(1, message.name);
   }
   if (message.isRaised !== false) {
-    writer.boolean(15, message.isRaised);
+    writer.boolean(2, message.isRaised);
   }
-}
-
-/** The kind of change. */
-export type ChangeCatalogueType = "createDatabase" | "deleteDatabase" | "setQuota" | "placeGroup" | "settleGroup" | "drainNode" | "setAlarm";
-
-export function readChangeCatalogueType(reader: pb.Reader): ChangeCatalogueType {
-  const number = reader.int64();
-  if (number === 0) return "createDatabase";
-  if (number === 1) return "deleteDatabase";
-  if (number === 2) return "setQuota";
-  if (number === 3) return "placeGroup";
-  if (number === 4) return "settleGroup";
-  if (number === 5) return "drainNode";
-  if (number === 6) return "setAlarm";
-  throw reader.malformed(`unknown type ${number}`);
-}
-
-export function numberOfChangeCatalogueType(name: ChangeCatalogueType): number {
-  if (name === "createDatabase") return 0;
-  if (name === "deleteDatabase") return 1;
-  if (name === "setQuota") return 2;
-  if (name === "placeGroup") return 3;
-  if (name === "settleGroup") return 4;
-  if (name === "drainNode") return 5;
-  if (name === "setAlarm") return 6;
-  throw new RangeError(`Unknown type: ${name}`);
 }
 
 /** Where the replicas of a group are. */
@@ -2509,52 +3480,6 @@ export function readHosts(reader: pb.Reader): Hosts {
 export function writeHosts(writer: pb.Writer, message: Hosts): void {
   for (const one of message.hosts) {
     writer.string(1, one);
-  }
-}
-
-/** What the clients of a database may use. Absent means unlimited. */
-export interface Quota {
-  /** The size of the database. */
-  readonly bytes: number;
-  /** The number of keys. */
-  readonly keys: number;
-  /** The requests of all clients. */
-  readonly requestsPerSecond: number;
-}
-
-export function readQuota(reader: pb.Reader): Quota {
-  let $bytes: Quota["bytes"] = 0;
-  let $keys: Quota["keys"] = 0;
-  let $requestsPerSecond: Quota["requestsPerSecond"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $bytes = reader.int64();
-        break;
-      }
-      case 16: {
-        $keys = reader.int64();
-        break;
-      }
-      case 24: {
-        $requestsPerSecond = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { bytes: $bytes, keys: $keys, requestsPerSecond: $requestsPerSecond };
-}
-
-export function writeQuota(writer: pb.Writer, message: Quota): void {
-  if (message.bytes !== 0) {
-    writer.int64(1, message.bytes);
-  }
-  if (message.keys !== 0) {
-    writer.int64(2, message.keys);
-  }
-  if (message.requestsPerSecond !== 0) {
-    writer.int64(3, message.requestsPerSecond);
   }
 }
 
@@ -2585,7 +3510,38 @@ export function writeEndSessions(writer: pb.Writer, message: EndSessions): void 
   }
 }
 
-/** A step of a restore: see store/restore.ts. */
+/** Loads a part of a backup. */
+export interface Restore {
+  /** The step. */
+  readonly step: RestoreStep;
+}
+
+export function readRestore(reader: pb.Reader): Restore {
+  let $step: Restore["step"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $step = readRestoreStep(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $step ??= reader.absent(readRestoreStep);
+  return { step: $step };
+}
+
+export function writeRestore(writer: pb.Writer, message: Restore): void {
+  if (message.step !== null) {
+    const opened = writer.open(1);
+    writeRestoreStep(writer, message.step);
+    writer.close(opened);
+  }
+}
+
+/** A step of a restore: see store/restore.ts. Repeating a step has no further effect. */
 export type RestoreStep = { readonly type: "begin" } & RestoreBegin | { readonly type: "load" } & RestoreLoad | { readonly type: "addUsers" } & RestoreUsers | { readonly type: "commit" } & RestoreCommit | { readonly type: "cancel" } & RestoreCancel;
 
 export function readRestoreStep(reader: pb.Reader): RestoreStep {
@@ -2681,7 +3637,7 @@ function readRestoreStep_begin(reader: pb.Reader) {
       case 26: {
         const outer = reader.enter();
         reader.countElement($databases);
-        $databases.push(readRestoredDatabase(reader));
+        $databases.push(readNewDatabase(reader));
         reader.leave(outer);
         break;
       }
@@ -2730,7 +3686,7 @@ function readRestoreStep_addUsers(reader: pb.Reader) {
       case 10: {
         const outer = reader.enter();
         reader.countElement($users);
-        $users.push(readRestoredUser(reader));
+        $users.push(readUserRow(reader));
         reader.leave(outer);
         break;
       }
@@ -2765,7 +3721,7 @@ function readRestoreStep_commit(reader: pb.Reader) {
       case 34: {
         const outer = reader.enter();
         reader.countElement($users);
-        $users.push(readRestoredUser(reader));
+        $users.push(readUserRow(reader));
         reader.leave(outer);
         break;
       }
@@ -2775,7 +3731,7 @@ function readRestoreStep_commit(reader: pb.Reader) {
       }
       case 50: {
         const outer = reader.enter();
-        $quota = readQuota(reader);
+        $quota = imported.readQuota(reader);
         reader.leave(outer);
         break;
       }
@@ -2796,12 +3752,12 @@ function readRestoreStep_cancel(reader: pb.Reader) {
 
 /** Begins a restore, and discards unfinished ones of the same databases. */
 export interface RestoreBegin {
-  /** Random, 1 to 32 bytes. */
+  /** Random, and new for each run of `dkv restore`. 1 to 32 bytes. */
   readonly id: string;
   /** The revision from which this group continues; absent if it gets no keys. */
   readonly revision?: number | undefined;
   /** The databases to create. Only in the group `default`. */
-  readonly databases: readonly (RestoredDatabase)[];
+  readonly databases: readonly (NewDatabase)[];
 }
 
 export function readRestoreBegin(reader: pb.Reader): RestoreBegin {
@@ -2821,7 +3777,7 @@ export function readRestoreBegin(reader: pb.Reader): RestoreBegin {
       case 26: {
         const outer = reader.enter();
         reader.countElement($databases);
-        $databases.push(readRestoredDatabase(reader));
+        $databases.push(readNewDatabase(reader));
         reader.leave(outer);
         break;
       }
@@ -2840,82 +3796,7 @@ export function writeRestoreBegin(writer: pb.Writer, message: RestoreBegin): voi
   }
   for (const one of message.databases) {
     const opened = writer.open(3);
-    writeRestoredDatabase(writer, one);
-    writer.close(opened);
-  }
-}
-
-/** A database that a restore creates. */
-export interface RestoredDatabase {
-  /** Its name in this cluster. */
-  readonly name: string;
-  /** Otherwise, it has one shard. */
-  readonly isSharded: boolean;
-  /** The number of replicas of each group. */
-  readonly replicas: number;
-  /** What its clients may use. */
-  readonly quota: Quota | null;
-  /** The first hosts of each shard. */
-  readonly shards: readonly (Hosts)[];
-}
-
-export function readRestoredDatabase(reader: pb.Reader): RestoredDatabase {
-  let $name: RestoredDatabase["name"] = "";
-  let $isSharded: RestoredDatabase["isSharded"] = false;
-  let $replicas: RestoredDatabase["replicas"] = 0;
-  let $quota: RestoredDatabase["quota"] | null = null;
-  const $shards: RestoredDatabase["shards"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $name = reader.string();
-        break;
-      }
-      case 16: {
-        $isSharded = reader.bool();
-        break;
-      }
-      case 24: {
-        $replicas = reader.int64();
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $quota = readQuota(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        reader.countElement($shards);
-        $shards.push(readHosts(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { name: $name, isSharded: $isSharded, replicas: $replicas, quota: $quota, shards: $shards };
-}
-
-export function writeRestoredDatabase(writer: pb.Writer, message: RestoredDatabase): void {
-  if (message.name !== "") {
-    writer.string(1, message.name);
-  }
-  if (message.isSharded !== false) {
-    writer.boolean(2, message.isSharded);
-  }
-  if (message.replicas !== 0) {
-    writer.int64(3, message.replicas);
-  }
-  if (message.quota !== null) {
-    const opened = writer.open(4);
-    writeQuota(writer, message.quota);
-    writer.close(opened);
-  }
-  for (const one of message.shards) {
-    const opened = writer.open(5);
-    writeHosts(writer, one);
+    writeNewDatabase(writer, one);
     writer.close(opened);
   }
 }
@@ -3029,8 +3910,8 @@ export function writeRestoredLease(writer: pb.Writer, message: RestoredLease): v
 
 /** Users and roles of a backup. */
 export interface RestoreUsers {
-  /** Those that exist stay as they are. */
-  readonly users: readonly (RestoredUser)[];
+  /** Users and roles that exist stay as they are. */
+  readonly users: readonly (UserRow)[];
 }
 
 export function readRestoreUsers(reader: pb.Reader): RestoreUsers {
@@ -3040,7 +3921,7 @@ export function readRestoreUsers(reader: pb.Reader): RestoreUsers {
       case 10: {
         const outer = reader.enter();
         reader.countElement($users);
-        $users.push(readRestoredUser(reader));
+        $users.push(readUserRow(reader));
         reader.leave(outer);
         break;
       }
@@ -3053,29 +3934,29 @@ export function readRestoreUsers(reader: pb.Reader): RestoreUsers {
 export function writeRestoreUsers(writer: pb.Writer, message: RestoreUsers): void {
   for (const one of message.users) {
     const opened = writer.open(1, one.name.length + 2 + one.data.length + 2);
-    writeRestoredUser(writer, one);
+    writeUserRow(writer, one);
     writer.close(opened);
   }
 }
 
-/** A user or a role of a backup. */
-export interface RestoredUser {
+/** A user or a role, on disk or in a backup. */
+export interface UserRow {
   /** The message in `data`. */
-  readonly kind: RestoredUserKind;
+  readonly kind: UserRowKind;
   /** In UTF-8. */
   readonly name: string;
   /** Message User or Role. */
   readonly data: Uint8Array;
 }
 
-export function readRestoredUser(reader: pb.Reader): RestoredUser {
-  let $kind: RestoredUser["kind"] = "user";
-  let $name: RestoredUser["name"] = "";
-  let $data: RestoredUser["data"] = pb.NO_BYTES;
+export function readUserRow(reader: pb.Reader): UserRow {
+  let $kind: UserRow["kind"] = "user";
+  let $name: UserRow["name"] = "";
+  let $data: UserRow["data"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $kind = readRestoredUserKind(reader);
+        $kind = readUserRowKind(reader);
         break;
       }
       case 18: {
@@ -3092,9 +3973,9 @@ export function readRestoredUser(reader: pb.Reader): RestoredUser {
   return { kind: $kind, name: $name, data: $data };
 }
 
-export function writeRestoredUser(writer: pb.Writer, message: RestoredUser): void {
+export function writeUserRow(writer: pb.Writer, message: UserRow): void {
   if (message.kind !== "user") {
-    writer.int64(1, numberOfRestoredUserKind(message.kind));
+    writer.int64(1, numberOfUserRowKind(message.kind));
   }
   if (message.name !== "") {
     writer.latin1(2, message.name);
@@ -3105,16 +3986,16 @@ export function writeRestoredUser(writer: pb.Writer, message: RestoredUser): voi
 }
 
 /** The message in `data`. */
-export type RestoredUserKind = "user" | "role";
+export type UserRowKind = "user" | "role";
 
-export function readRestoredUserKind(reader: pb.Reader): RestoredUserKind {
+export function readUserRowKind(reader: pb.Reader): UserRowKind {
   const number = reader.int64();
   if (number === 0) return "user";
   if (number === 1) return "role";
   throw reader.malformed(`unknown kind ${number}`);
 }
 
-export function numberOfRestoredUserKind(name: RestoredUserKind): number {
+export function numberOfUserRowKind(name: UserRowKind): number {
   if (name === "user") return 0;
   if (name === "role") return 1;
   throw new RangeError(`Unknown kind: ${name}`);
@@ -3129,11 +4010,11 @@ export interface RestoreCommit {
   /** The names of the databases in RestoreBegin. */
   readonly databases: readonly (string)[];
   /** As in RestoreUsers. */
-  readonly users: readonly (RestoredUser)[];
-  /** If present, authentication is enabled with this secret. */
+  readonly users: readonly (UserRow)[];
+  /** Enables authentication with this secret, unless it is empty or authentication is enabled. */
   readonly secret: string;
   /** If present, the quota of `default`. */
-  readonly quota: Quota | null;
+  readonly quota: imported.Quota | null;
 }
 
 export function readRestoreCommit(reader: pb.Reader): RestoreCommit {
@@ -3161,7 +4042,7 @@ export function readRestoreCommit(reader: pb.Reader): RestoreCommit {
       case 34: {
         const outer = reader.enter();
         reader.countElement($users);
-        $users.push(readRestoredUser(reader));
+        $users.push(readUserRow(reader));
         reader.leave(outer);
         break;
       }
@@ -3171,7 +4052,7 @@ export function readRestoreCommit(reader: pb.Reader): RestoreCommit {
       }
       case 50: {
         const outer = reader.enter();
-        $quota = readQuota(reader);
+        $quota = imported.readQuota(reader);
         reader.leave(outer);
         break;
       }
@@ -3193,7 +4074,7 @@ export function writeRestoreCommit(writer: pb.Writer, message: RestoreCommit): v
   }
   for (const one of message.users) {
     const opened = writer.open(4, one.name.length + 2 + one.data.length + 2);
-    writeRestoredUser(writer, one);
+    writeUserRow(writer, one);
     writer.close(opened);
   }
   if (message.secret !== "") {
@@ -3201,7 +4082,7 @@ export function writeRestoreCommit(writer: pb.Writer, message: RestoreCommit): v
   }
   if (message.quota !== null) {
     const opened = writer.open(6);
-    writeQuota(writer, message.quota);
+    imported.writeQuota(writer, message.quota);
     writer.close(opened);
   }
 }
@@ -3222,9 +4103,9 @@ export function readRestoreCancel(reader: pb.Reader): RestoreCancel {
 export function writeRestoreCancel(_writer: pb.Writer, _message: RestoreCancel): void {
 }
 
-/** A user, stored in its own row. */
+/** A user, stored in its own row. Backups contain this row and the next three, so their fields must stay. */
 export interface User {
-  /** The hashed password; absent for none. */
+  /** Hashed. Empty for a user without a password. Except for root, such a user can't get one later. */
   readonly password: string;
   /** The names of the user's roles, sorted. */
   readonly roles: readonly (string)[];
@@ -3331,8 +4212,8 @@ export interface Database {
   /** Otherwise, it has one group. */
   readonly isSharded: boolean;
   /** What its clients may use. */
-  readonly quota: Quota | null;
-  /** How many replicas each group should have. */
+  readonly quota: imported.Quota;
+  /** How many replicas each group should have. 0 for `default`, which every node has. */
   readonly replicas: number;
   /** The id of the restore that created it. */
   readonly restoreId?: string | undefined;
@@ -3360,7 +4241,7 @@ export function readDatabase(reader: pb.Reader): Database {
       }
       case 26: {
         const outer = reader.enter();
-        $quota = readQuota(reader);
+        $quota = imported.readQuota(reader);
         reader.leave(outer);
         break;
       }
@@ -3379,6 +4260,7 @@ export function readDatabase(reader: pb.Reader): Database {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
+  $quota ??= reader.absent(imported.readQuota);
   return { groups: $groups, isSharded: $isSharded, quota: $quota, replicas: $replicas, restoreId: $restoreId, isRestoring: $isRestoring };
 }
 
@@ -3391,7 +4273,7 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
   }
   if (message.quota !== null) {
     const opened = writer.open(3);
-    writeQuota(writer, message.quota);
+    imported.writeQuota(writer, message.quota);
     writer.close(opened);
   }
   if (message.replicas !== 0) {
@@ -3409,11 +4291,11 @@ export function writeDatabase(writer: pb.Writer, message: Database): void {
 export interface GroupPlacement {
   /** The name of the database. */
   readonly database: string;
-  /** The first replicas. */
+  /** The first replicas. Constant, because the group starts with them as its members. */
   readonly founders: readonly (Replica)[];
-  /** Where the group should be. */
+  /** Where the group should be. The first replica should lead. */
   readonly replicas: readonly (Replica)[];
-  /** Unwanted replicas that may still be members of the group. */
+  /** No longer wanted, but perhaps still members. They keep their data until the group's leader reports that they aren't members. */
   readonly former: readonly (Replica)[];
   /** The epoch of the catalogue in which the placement last changed. */
   readonly epoch: number;

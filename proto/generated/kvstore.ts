@@ -5826,7 +5826,7 @@ export function readLogInRequest(reader: pb.Reader): LogInRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.utf8();
         break;
       }
       case 18: {
@@ -5841,7 +5841,7 @@ export function readLogInRequest(reader: pb.Reader): LogInRequest {
 
 export function writeLogInRequest(writer: pb.Writer, message: LogInRequest): void {
   if (message.user !== "") {
-    writer.string(1, message.user);
+    writer.latin1(1, message.user);
   }
   if (message.password !== "") {
     writer.string(2, message.password);
@@ -5906,7 +5906,7 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
         break;
       }
       case 26: {
-        $change = { type: "deleteUser", value: reader.string() };
+        $change = { type: "deleteUser", value: reader.utf8() };
         break;
       }
       case 34: {
@@ -5922,11 +5922,11 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
         break;
       }
       case 50: {
-        $change = { type: "addRole", value: reader.string() };
+        $change = { type: "addRole", value: reader.utf8() };
         break;
       }
       case 58: {
-        $change = { type: "deleteRole", value: reader.string() };
+        $change = { type: "deleteRole", value: reader.utf8() };
         break;
       }
       case 66: {
@@ -5977,27 +5977,27 @@ export function writeChangeUsersRequest(writer: pb.Writer, message: ChangeUsersR
       break;
     }
     case "deleteUser": {
-      writer.string(3, message.value);
+      writer.latin1(3, message.value);
       break;
     }
     case "grantRole": {
-      const opened = writer.open(4);
+      const opened = writer.open(4, message.user.length + 2 + message.role.length + 2);
       writeChangeUsersRequestMembership(writer, message);
       writer.close(opened);
       break;
     }
     case "revokeRole": {
-      const opened = writer.open(5);
+      const opened = writer.open(5, message.user.length + 2 + message.role.length + 2);
       writeChangeUsersRequestMembership(writer, message);
       writer.close(opened);
       break;
     }
     case "addRole": {
-      writer.string(6, message.value);
+      writer.latin1(6, message.value);
       break;
     }
     case "deleteRole": {
-      writer.string(7, message.value);
+      writer.latin1(7, message.value);
       break;
     }
     case "grantPermission": {
@@ -6036,7 +6036,7 @@ function readChangeUsersRequest_addUser(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.utf8();
         break;
       }
       case 18: {
@@ -6060,7 +6060,7 @@ function readChangeUsersRequest_setPassword(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.utf8();
         break;
       }
       case 18: {
@@ -6083,11 +6083,11 @@ function readChangeUsersRequest_grantRole(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.latin1();
         break;
       }
       case 18: {
-        $role = reader.string();
+        $role = reader.latin1();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -6102,11 +6102,11 @@ function readChangeUsersRequest_revokeRole(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.latin1();
         break;
       }
       case 18: {
-        $role = reader.string();
+        $role = reader.latin1();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -6121,7 +6121,7 @@ function readChangeUsersRequest_grantPermission(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $role = reader.string();
+        $role = reader.utf8();
         break;
       }
       case 18: {
@@ -6133,6 +6133,7 @@ function readChangeUsersRequest_grantPermission(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
+  $permission ??= reader.absent(readPermission);
   return { type: "grantPermission" as const, role: $role, permission: $permission };
 }
 
@@ -6142,7 +6143,7 @@ function readChangeUsersRequest_revokePermission(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $role = reader.string();
+        $role = reader.utf8();
         break;
       }
       case 18: {
@@ -6154,6 +6155,7 @@ function readChangeUsersRequest_revokePermission(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
+  $permission ??= reader.absent(readPermission);
   return { type: "revokePermission" as const, role: $role, permission: $permission };
 }
 
@@ -6164,7 +6166,7 @@ function readChangeUsersRequest_addTokenUser(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.utf8();
         break;
       }
       case 18: {
@@ -6198,7 +6200,7 @@ export function readChangeUsersRequestAddUser(reader: pb.Reader): ChangeUsersReq
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.utf8();
         break;
       }
       case 18: {
@@ -6217,7 +6219,7 @@ export function readChangeUsersRequestAddUser(reader: pb.Reader): ChangeUsersReq
 
 export function writeChangeUsersRequestAddUser(writer: pb.Writer, message: ChangeUsersRequestAddUser): void {
   if (message.user !== "") {
-    writer.string(1, message.user);
+    writer.latin1(1, message.user);
   }
   if (message.password !== undefined) {
     writer.string(2, message.password);
@@ -6244,7 +6246,7 @@ export function readChangeUsersRequestAddTokenUser(reader: pb.Reader): ChangeUse
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.utf8();
         break;
       }
       case 18: {
@@ -6263,7 +6265,7 @@ export function readChangeUsersRequestAddTokenUser(reader: pb.Reader): ChangeUse
 
 export function writeChangeUsersRequestAddTokenUser(writer: pb.Writer, message: ChangeUsersRequestAddTokenUser): void {
   if (message.user !== "") {
-    writer.string(1, message.user);
+    writer.latin1(1, message.user);
   }
   if (message.database !== "") {
     writer.string(2, message.database);
@@ -6287,11 +6289,11 @@ export function readChangeUsersRequestMembership(reader: pb.Reader): ChangeUsers
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.latin1();
         break;
       }
       case 18: {
-        $role = reader.string();
+        $role = reader.latin1();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -6302,10 +6304,10 @@ export function readChangeUsersRequestMembership(reader: pb.Reader): ChangeUsers
 
 export function writeChangeUsersRequestMembership(writer: pb.Writer, message: ChangeUsersRequestMembership): void {
   if (message.user !== "") {
-    writer.string(1, message.user);
+    writer.latin1(1, message.user);
   }
   if (message.role !== "") {
-    writer.string(2, message.role);
+    writer.latin1(2, message.role);
   }
 }
 
@@ -6314,7 +6316,7 @@ export interface ChangeUsersRequestRolePermission {
   /** The name of the role. */
   readonly role: string;
   /** What the role allows. */
-  readonly permission: Permission | null;
+  readonly permission: Permission;
 }
 
 export function readChangeUsersRequestRolePermission(reader: pb.Reader): ChangeUsersRequestRolePermission {
@@ -6323,7 +6325,7 @@ export function readChangeUsersRequestRolePermission(reader: pb.Reader): ChangeU
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $role = reader.string();
+        $role = reader.utf8();
         break;
       }
       case 18: {
@@ -6335,12 +6337,13 @@ export function readChangeUsersRequestRolePermission(reader: pb.Reader): ChangeU
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
+  $permission ??= reader.absent(readPermission);
   return { role: $role, permission: $permission };
 }
 
 export function writeChangeUsersRequestRolePermission(writer: pb.Writer, message: ChangeUsersRequestRolePermission): void {
   if (message.role !== "") {
-    writer.string(1, message.role);
+    writer.latin1(1, message.role);
   }
   if (message.permission !== null) {
     const opened = writer.open(2);
@@ -6467,7 +6470,7 @@ export function readListUsersRequest(reader: pb.Reader): ListUsersRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.utf8();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -6478,7 +6481,7 @@ export function readListUsersRequest(reader: pb.Reader): ListUsersRequest {
 
 export function writeListUsersRequest(writer: pb.Writer, message: ListUsersRequest): void {
   if (message.user !== "") {
-    writer.string(1, message.user);
+    writer.latin1(1, message.user);
   }
 }
 
@@ -6802,7 +6805,7 @@ export interface Database {
   /** The first part of a key, up to `/`, determines its shard. */
   readonly isSharded: boolean;
   /** What its clients may use. */
-  readonly quota: Quota | null;
+  readonly quota: Quota;
   /** One if the database isn't sharded; none for `default`, which every node has. */
   readonly shards: readonly (Shard)[];
 }
@@ -6838,6 +6841,7 @@ export function readDatabase(reader: pb.Reader): Database {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
+  $quota ??= reader.absent(readQuota);
   return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards };
 }
 
@@ -7059,6 +7063,7 @@ function readChangeDatabasesRequest_create(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
+  $quota ??= reader.absent(readQuota);
   return { type: "create" as const, name: $name, shards: $shards, replicas: $replicas, quota: $quota };
 }
 
@@ -7080,6 +7085,7 @@ function readChangeDatabasesRequest_setQuota(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
+  $quota ??= reader.absent(readQuota);
   return { type: "setQuota" as const, name: $name, quota: $quota };
 }
 
@@ -7139,7 +7145,7 @@ export interface CreateDatabase {
   /** The number of nodes with a copy; 0 for 3. */
   readonly replicas: number;
   /** What its clients may use; absent for no limits. */
-  readonly quota: Quota | null;
+  readonly quota: Quota;
 }
 
 export function readCreateDatabase(reader: pb.Reader): CreateDatabase {
@@ -7170,6 +7176,7 @@ export function readCreateDatabase(reader: pb.Reader): CreateDatabase {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
+  $quota ??= reader.absent(readQuota);
   return { name: $name, shards: $shards, replicas: $replicas, quota: $quota };
 }
 
@@ -7194,7 +7201,7 @@ export interface SetQuota {
   /** The name of the database. */
   readonly name: string;
   /** Replaces the old quota. */
-  readonly quota: Quota | null;
+  readonly quota: Quota;
 }
 
 export function readSetQuota(reader: pb.Reader): SetQuota {
@@ -7215,6 +7222,7 @@ export function readSetQuota(reader: pb.Reader): SetQuota {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
+  $quota ??= reader.absent(readQuota);
   return { name: $name, quota: $quota };
 }
 

@@ -28,6 +28,7 @@ export const SCALARS = {
   string: ["string", '""', BYTES, "string"],
   uint64: ["number", "0", VARINT, "uint64"],
   upperBound: ["string | null", "null", BYTES, "latin1"],
+  utf8: ["string", '""', BYTES, "latin1"],
   wide: ["number | bigint", "0", VARINT, "wide"],
 } as const;
 

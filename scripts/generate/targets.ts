@@ -32,11 +32,19 @@ const KVSTORE: Target = {
   scalars: [
     ["bytes", /^Range\.end$/, "upperBound"],
     ["bytes", /\.(?!(value|operand|data|step)$)/, "latin1"],
+    [
+      "string",
+      /^(AddUser|AddTokenUser|RolePermission|LogInRequest|ListUsersRequest)\.(user|role)$/,
+      "utf8",
+    ],
+    ["string", /^ChangeUsersRequest\./, "utf8"],
+    // The log has this message, and a replica must be able to read whatever a node has written there.
+    ["string", /^Membership\./, "latin1"],
     ["int64", /\.lease$/, "bigint"],
     ["int64", /\.(id|watchId)$/, "wide"],
     ["int64", /evision/, "revision"],
   ],
-  required: /^(?!Delete|CreateWatch)\w+\.range$/,
+  required: /^(?!Delete|CreateWatch)\w+\.(range|quota|permission)$/,
   optional: /\.(header|writeId)$/,
 };
 
@@ -58,9 +66,21 @@ export const TARGETS: readonly Target[] = [
       ["bytes", /\.(?!(value|operand|data|min|max)$)/, "latin1"],
       ["sint64", /./, "int64"],
     ],
+    required:
+      /^(Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access)$/,
   },
   { name: "peer", files: ["peer.proto"], side: "server" },
   { name: "kvconnect", files: ["kvconnect.proto"], side: "server" },
+  {
+    name: "etcd_snapshot",
+    files: ["etcd_snapshot.proto"],
+    side: "server",
+    scalars: [["bytes", /\.(?!value$)/, "latin1"], [
+      "int64",
+      /\.lease$/,
+      "bigint",
+    ]],
+  },
   { name: "health", files: ["health.proto"], side: "server" },
   {
     name: "etcd",

@@ -23,7 +23,7 @@ import {
 } from "../server/handler.ts";
 import { fromBytes } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
-import type { PlainUserChange } from "../../store/user_change.ts";
+import type { PlainUserChange } from "../passwords.ts";
 import { randomHex } from "../../base/random.ts";
 
 interface WirePermission {

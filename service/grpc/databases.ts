@@ -5,7 +5,7 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
-import type { Quota } from "../../store/catalogue_change.ts";
+import type { Quota } from "../../proto/generated/kvstore.ts";
 import { toInteger, type WireInteger } from "./convert.ts";
 import type { Context, Handlers } from "../server/handler.ts";
 

@@ -79,8 +79,8 @@ import { USERS } from "./users.ts";
 import { serveWatch } from "./watch.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { Reader } from "../../base/protobuf.ts";
-import { RECORDS } from "../../store/records.ts";
-import type { RestoreStep } from "../../store/restore_step.ts";
+
+import { readRestoreStep } from "../../proto/generated/entry.ts";
 import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import { ReflectionService } from "@grpc/reflection";
 import { DkvError } from "../../base/errors.ts";
@@ -273,7 +273,7 @@ const KEY_VALUE: Handlers<Context> = {
     // Decoding takes time, so the permission comes first.
     await admin.authorize("restore a backup", options);
     const reader = new Reader(wire.step, "The step of the restore");
-    const step = RECORDS.read<RestoreStep>(reader, "RestoreStep");
+    const step = readRestoreStep(reader.strict());
     await (service.database === DEFAULT ? admin : service).restore(
       step,
       options,

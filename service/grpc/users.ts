@@ -10,7 +10,7 @@ import { keyAfter } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { Permission } from "../../store/command.ts";
-import type { PlainUserChange } from "../../store/user_change.ts";
+import type { PlainUserChange } from "../passwords.ts";
 import type { UserDirectory } from "../../store/users.ts";
 import {
   fromKey,
@@ -177,7 +177,7 @@ async function addTokenUser(
   const user = toName(wire.user);
   const { token, tokenDigest } = createAccessToken(user);
   const access = { database, isReadOnly, isInCatalogue, tokenDigest };
-  await admin.changeUsers({ type: "addTokenUser", user, ...access }, options);
+  await admin.changeUsers({ type: "addTokenUser", user, access }, options);
   return { token };
 }
 

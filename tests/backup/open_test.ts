@@ -25,7 +25,7 @@ import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { EMPTY_STATE, Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
-import type { UserChange } from "../../store/user_change.ts";
+import type { UserChange } from "../../proto/generated/entry.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 import { del, put, transact } from "../store/requests.ts";
 import { keysIn, keysOf, savedKeys } from "./contents.ts";

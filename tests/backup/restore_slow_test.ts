@@ -1,3 +1,4 @@
+import { writeRestoreStep } from "../../proto/generated/entry.ts";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import type { Backup } from "../../cluster/backup/backup.ts";
 import { openBackup } from "../../cluster/backup/open.ts";
@@ -8,11 +9,10 @@ import {
 } from "../../cluster/backup/restore.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { Writer } from "../../base/protobuf.ts";
+import { encode, Writer } from "../../base/protobuf.ts";
 import { EXIT } from "../../cli/arguments.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
-import { RECORDS } from "../../store/records.ts";
 import { Wire } from "../denokv/wire.ts";
 import { clusterTest, TestCluster } from "../harness/cluster.ts";
 import { endpoints, run, runOn } from "../harness/dkv.ts";
@@ -107,7 +107,7 @@ async function restoreSlowly(
           if (isLast) await pause();
           await using client = await open(cluster, name, isLast ? ROOT : login);
           const writer = new Writer();
-          writer.bytes(1, RECORDS.encode("RestoreStep", step));
+          writer.bytes(1, encode(writeRestoreStep, step));
           await client.request("KeyValue/Restore", {
             request: writer.finish(),
           });

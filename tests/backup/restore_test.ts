@@ -1,7 +1,7 @@
 import { assertEquals } from "@std/assert";
 import type { Backup, BackupGroup } from "../../cluster/backup/backup.ts";
 import { restoreBackup } from "../../cluster/backup/restore.ts";
-import { UNLIMITED } from "../../store/catalogue_change.ts";
+import { UNLIMITED } from "../../store/catalogue.ts";
 
 const GROUP: BackupGroup = {
   id: "g1",

@@ -112,7 +112,7 @@ needs(
           name,
           isSharded: false,
           replicas: 1,
-          hosts: [[member.group.member]],
+          shards: [{ hosts: [member.group.member] }],
           quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
         } as const;
         member.group.propose({ type: "changeCatalogue", change }, {

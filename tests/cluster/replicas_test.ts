@@ -1,10 +1,8 @@
 /** Several faults of one group at once, on simulated nodes. Random runs always leave a group its majority. */
 
 import { assert, assertEquals } from "@std/assert";
-import {
-  type CatalogueChange,
-  UNLIMITED,
-} from "../../store/catalogue_change.ts";
+import type { CatalogueChange } from "../../proto/generated/entry.ts";
+import { UNLIMITED } from "../../store/catalogue.ts";
 import { Cluster } from "../sim/cluster.ts";
 import { withOtherHash } from "../sim/disk.ts";
 import type { Machine } from "../sim/machine.ts";
@@ -38,7 +36,11 @@ function quietCluster(nodes: number): Cluster {
 }
 
 function creation(name: string, hosts: string[]): CatalogueChange {
-  const layout = { isSharded: false, replicas: hosts.length, hosts: [hosts] };
+  const layout = {
+    isSharded: false,
+    replicas: hosts.length,
+    shards: [{ hosts }],
+  };
   return { type: "createDatabase", name, ...layout, quota: UNLIMITED };
 }
 

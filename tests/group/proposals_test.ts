@@ -251,7 +251,7 @@ Deno.test("proposals: a full disk refuses only writes that need space", () => {
         name: "d",
         isSharded: false,
         replicas: 1,
-        hosts: [["n1"]],
+        shards: [{ hosts: ["n1"] }],
         quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
       }),
       true,

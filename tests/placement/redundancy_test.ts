@@ -4,8 +4,7 @@ import { assertEquals } from "@std/assert";
 import { LIMITS } from "../../base/limits.ts";
 import { Redundancy } from "../../cluster/placement/redundancy.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
-import { Catalogue } from "../../store/catalogue.ts";
-import { UNLIMITED } from "../../store/catalogue_change.ts";
+import { Catalogue, UNLIMITED } from "../../store/catalogue.ts";
 import { Digest } from "../../store/digest.ts";
 
 /** A cluster with the group g1 on `hosts`, as the last of its `members` sees it. */
@@ -24,7 +23,7 @@ function clusterOf(hosts: string, members = "a b c d e f") {
     name: "orders",
     isSharded: false,
     replicas: placed.length,
-    hosts: [placed],
+    shards: [{ hosts: placed }],
     quota: UNLIMITED,
   });
   const all = members.split(" ");

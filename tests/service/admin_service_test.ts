@@ -16,7 +16,7 @@ Deno.test("admin_service: where a new user of Deno KV finds a database", async (
       name,
       isSharded: name === "events",
       replicas: 1,
-      hosts: [["n1"]],
+      shards: [{ hosts: ["n1"] }],
       quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
     } as const;
     await new Promise((settle) =>

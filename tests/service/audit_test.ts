@@ -27,7 +27,7 @@ Deno.test("audit: an unauthenticated client can't fill the log", async () => {
     tokenDigest: "digest",
   };
   assertEquals(
-    describeChange({ type: "addTokenUser", user: "web", ...access }),
+    describeChange({ type: "addTokenUser", user: "web", access }),
     'addTokenUser user "web" database "main"',
   );
   const long = { type: "addRole", role: "r".repeat(1_000_000) } as const;

@@ -113,7 +113,7 @@ Deno.test("authentication: wrong access tokens don't use up the attempts to log 
     tokenDigest,
   };
   const check = (text: string) => authentication.checkToken(text, () => {});
-  users.apply({ type: "addTokenUser", user: "web", ...access });
+  users.apply({ type: "addTokenUser", user: "web", access });
   const credential = users.revision;
   const caller = { type: "user", name: "web", credential } as const;
   const { tokenDigest: _, isReadOnly: __, ...database } = access;

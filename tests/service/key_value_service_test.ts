@@ -6,7 +6,7 @@ import type { AtomicOperation, RangeOperation } from "../../store/command.ts";
 import { GroupBudgets } from "../../base/resources.ts";
 import { defaultSettings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
-import type { PlainUserChange } from "../../store/user_change.ts";
+import type { PlainUserChange } from "../../service/passwords.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { keyAfter } from "../../store/range.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";

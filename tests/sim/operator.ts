@@ -8,10 +8,8 @@
 import { hasCode } from "../../base/errors.ts";
 import { changeCatalogue } from "../../cluster/moves.ts";
 import { hasQuorum } from "../../replicate/members.ts";
-import {
-  type CatalogueChange,
-  UNLIMITED,
-} from "../../store/catalogue_change.ts";
+import type { CatalogueChange } from "../../proto/generated/entry.ts";
+import { UNLIMITED } from "../../store/catalogue.ts";
 import type { Cluster } from "./cluster.ts";
 import type { Machine } from "./machine.ts";
 import type { DatabasePlan } from "./plan.ts";
@@ -60,7 +58,12 @@ export class Operator {
         () => this.hosts(replicas),
       );
       if (hosts[0]!.length < Math.min(replicas, 3)) continue;
-      const database = { name, isSharded: shards !== null, replicas, hosts };
+      const database = {
+        name,
+        isSharded: shards !== null,
+        replicas,
+        shards: hosts.map((hosts) => ({ hosts })),
+      };
       this.change({ type: "createDatabase", ...database, quota: UNLIMITED });
     }
     for (const machine of this.#cluster.machines) {

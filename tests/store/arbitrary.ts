@@ -273,10 +273,12 @@ export function userChanges(
     fc.record({
       type: fc.constant("addTokenUser" as const),
       user: some,
-      tokenDigest: latin1(32),
-      database: latin1(10),
-      isReadOnly: fc.boolean(),
-      isInCatalogue: fc.boolean(),
+      access: fc.record({
+        tokenDigest: latin1(32),
+        database: latin1(10),
+        isReadOnly: fc.boolean(),
+        isInCatalogue: fc.boolean(),
+      }),
     }),
     fc.record({ type: fc.constant("deleteUser" as const), user: some }),
     fc.record({
@@ -331,9 +333,9 @@ export function catalogueChanges(some: {
       name,
       isSharded: fc.boolean(),
       replicas: fc.integer({ min: 0, max: 6 }),
-      hosts: fc.oneof(
-        fc.array(hosts, { maxLength: 5 }),
-        hosts.map((one) => [one]),
+      shards: fc.oneof(
+        fc.array(fc.record({ hosts }), { maxLength: 5 }),
+        hosts.map((hosts) => [{ hosts }]),
       ),
       quota,
     }),

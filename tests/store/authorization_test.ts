@@ -235,7 +235,7 @@ Deno.test("authorization: permissions for a database end with it", () => {
     name: "orders",
     isSharded: false,
     replicas: 1,
-    hosts: [["n1"]],
+    shards: [{ hosts: ["n1"] }],
     quota,
   } as const;
   const permission = {
@@ -255,10 +255,12 @@ Deno.test("authorization: permissions for a database end with it", () => {
   const web = {
     type: "addTokenUser",
     user: "web",
-    tokenDigest: "digest",
-    database: "orders",
-    isReadOnly: false,
-    isInCatalogue: true,
+    access: {
+      tokenDigest: "digest",
+      database: "orders",
+      isReadOnly: false,
+      isInCatalogue: true,
+    },
   } as const;
   for (const change of [grant, web]) {
     const { result } = world.do({ type: "changeUsers", change });
@@ -310,7 +312,7 @@ Deno.test("authorization: the user of a Deno KV database can only use that datab
       isReadOnly,
       isInCatalogue: false,
     };
-    const change = { type: "addTokenUser", user, ...access } as const;
+    const change = { type: "addTokenUser", user, access } as const;
     world.do({ type: "changeUsers", change });
     return world.store.users.revision;
   });

@@ -128,7 +128,8 @@ export class CatalogueModel {
     const next = this.epoch + 1;
     switch (change.type) {
       case "createDatabase": {
-        const { name, isSharded, replicas, hosts, quota } = change;
+        const { name, isSharded, replicas, quota } = change;
+        const hosts = change.shards.map(({ hosts }) => hosts);
         if (!NAME.test(name)) return "DATABASE_INVALID";
         if (this.#databases.has(name)) return "DATABASE_EXISTS";
         if (hosts.length === 0 || hosts.length > (isSharded ? shardsMax : 1)) {

@@ -10,6 +10,7 @@ import { Digest } from "../../store/digest.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 import { catalogueChanges, runs } from "./arbitrary.ts";
 import { CatalogueModel, shownCatalogue } from "./catalogue_model.ts";
+import { plain } from "../harness/bytes.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 
 const UNLIMITED = { bytes: 0, keys: 0, requestsPerSecond: 0 };
@@ -47,7 +48,15 @@ class Fixture {
 function create(name: string, ...hosts: string[][]): CatalogueChange {
   const isSharded = hosts.length > 1;
   const quota = UNLIMITED;
-  return { type: "createDatabase", name, isSharded, replicas: 3, hosts, quota };
+  const shards = hosts.map((hosts) => ({ hosts }));
+  return {
+    type: "createDatabase",
+    name,
+    isSharded,
+    replicas: 3,
+    shards,
+    quota,
+  };
 }
 
 function place(group: string, hosts: string[], epoch = 99): CatalogueChange {
@@ -418,10 +427,10 @@ Deno.test("catalogue: behaves like the model, also after it is loaded from disk"
         assertEquals(steady.do(change), expected);
         assertEquals(restless.do(change), expected);
         if (at % 3 === 0) restless.reload();
-        // fast-check's records have no prototype, so `assertEquals` needs clones.
-        const wanted = structuredClone(model.shown());
+
+        const wanted = plain(model.shown());
         for (const { catalogue } of [steady, restless]) {
-          assertEquals(structuredClone(shownCatalogue(catalogue)), wanted);
+          assertEquals(plain(shownCatalogue(catalogue)), wanted);
         }
       }
       assertEquals(restless.digest.seal(), steady.digest.seal());

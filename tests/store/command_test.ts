@@ -3,7 +3,6 @@ import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import {
   type AtomicWriteRequest,
-  type CatalogueChange,
   type Command,
   type Compare,
   decodeCommand,
@@ -12,7 +11,6 @@ import {
   encodeCommandBatch,
   type KeyRange,
   type Operation,
-  type UserChange,
 } from "../../store/command.ts";
 import { AssertionError, DkvError, unreachable } from "../../base/errors.ts";
 import { encodingNumber } from "../../proto/formats/denokv_value.ts";
@@ -187,15 +185,21 @@ needs(
   "command: protobufjs encodes the same bytes with proto/entry.proto",
   async () => {
     const { default: protobuf } = await import("protobufjs");
-    const url = new URL("../../proto/entry.proto", import.meta.url);
-    const { root } = protobuf.parse(await Deno.readTextFile(url), {
-      keepCase: false,
-    });
+    const root = new protobuf.Root();
+    for (const name of ["kvstore", "entry"]) {
+      const url = new URL(`../../proto/${name}.proto`, import.meta.url);
+      protobuf.parse(await Deno.readTextFile(url), root);
+    }
     const Batch = root.lookupType("dkv.entry.v1.CommandBatch");
     fc.assert(
       fc.property(
         fc.nat(),
-        fc.array(anyCommand, { maxLength: 3 }),
+        fc.array(
+          anyCommand.filter(({ request }) =>
+            !("change" in request || "step" in request)
+          ),
+          { maxLength: 3 },
+        ),
         (timeMs, commands) => {
           const message = Batch.fromObject(
             nonzero({
@@ -271,18 +275,16 @@ function requestMessage(request: Command["request"]): Record<string, unknown> {
       const { revision, raise } = request;
       return { compact: { ...nonzero({ revision }), ...(raise && { raise }) } };
     }
-    case "restore": // `restore_test.ts` sends the steps with fields through the codec.
-      return { restore: { [request.step.type]: {} } };
     case "identify":
       return {
         identify: nonzero({ clusterId: bytes(request.clusterId) }),
       };
     case "atomicWrite":
       return { atomicWrite: atomicWriteMessage(request) };
+    case "restore":
     case "changeUsers":
-      return { changeUsers: userChangeMessage(request.change) };
     case "changeCatalogue":
-      return { changeCatalogue: catalogueChangeMessage(request.change) };
+      throw new Error("Generated code encodes this command");
     case "endSessions":
       return {
         endSessions: request.clients.length === 0
@@ -292,83 +294,6 @@ function requestMessage(request: Command["request"]): Record<string, unknown> {
     default:
       return unreachable(request);
   }
-}
-
-const CATALOGUE_CHANGES: readonly CatalogueChange["type"][] = [
-  "createDatabase",
-  "deleteDatabase",
-  "setQuota",
-  "placeGroup",
-  "settleGroup",
-  "drainNode",
-  "setAlarm",
-];
-
-function catalogueChangeMessage(
-  change: CatalogueChange,
-): Record<string, unknown> {
-  const { type: _, ...fields } = change;
-  const message: Record<string, unknown> = {
-    type: CATALOGUE_CHANGES.indexOf(change.type),
-    ...fields,
-  };
-  if (change.type === "createDatabase") {
-    message["shards"] = change.hosts.map((hosts) => ({ hosts }));
-  }
-  if (change.type === "placeGroup") message["places"] = change.hosts;
-  if (change.type === "settleGroup") message["places"] = change.members;
-  if ("quota" in change) message["quota"] = nonzero({ ...change.quota });
-  return nonzero(message);
-}
-
-const USER_CHANGES: readonly UserChange["type"][] = [
-  "addUser",
-  "setPassword",
-  "deleteUser",
-  "grantRole",
-  "revokeRole",
-  "addRole",
-  "deleteRole",
-  "grantPermission",
-  "revokePermission",
-  "enableAuth",
-  "disableAuth",
-  "addTokenUser",
-];
-
-function userChangeMessage(change: UserChange): Record<string, unknown> {
-  const permission = change.type === "grantPermission"
-    ? change.permission
-    : change.type === "revokePermission"
-    ? { ...change, access: "read" as const }
-    : null;
-  return {
-    ...nonzero({
-      type: USER_CHANGES.indexOf(change.type),
-      user: bytes("user" in change ? change.user : ""),
-      password: bytes("password" in change ? change.password : ""),
-      role: bytes("role" in change ? change.role : ""),
-    }),
-    ...(change.type === "addTokenUser" && {
-      databaseAccess: nonzero({
-        tokenDigest: bytes(change.tokenDigest),
-        database: bytes(change.database),
-        isReadOnly: change.isReadOnly,
-        isInCatalogue: change.isInCatalogue,
-      }),
-    }),
-    ...(change.type === "addUser" && change.database !== undefined && {
-      database: bytes(change.database),
-    }),
-    ...(permission === null ? {} : {
-      permission: nonzero({
-        access: ["read", "write", "readWrite"].indexOf(permission.access),
-        key: bytes(permission.key),
-        rangeEnd: bytes(permission.rangeEnd),
-        database: bytes(permission.database ?? ""),
-      }),
-    }),
-  };
 }
 
 function atomicWriteMessage(

@@ -26,7 +26,7 @@ import { stamp } from "./denokv_model.ts";
 import { Model, type ModelEvent } from "./model.ts";
 import { applyEntry } from "./requests.ts";
 import { encodeVersions } from "../../store/restore_block.ts";
-import type { RestoreStep } from "../../store/restore_step.ts";
+import type { RestoreStep } from "../../proto/generated/entry.ts";
 import { shownCatalogue } from "./catalogue_model.ts";
 
 const ALL: KeyRange = { start: "", end: null };

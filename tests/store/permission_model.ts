@@ -24,10 +24,12 @@ export const SET_UP: readonly UserChange[] = [
   {
     type: "addTokenUser",
     user: "web",
-    tokenDigest: "digest",
-    database: DENO_KV_DATABASE,
-    isReadOnly: false,
-    isInCatalogue: false,
+    access: {
+      tokenDigest: "digest",
+      database: DENO_KV_DATABASE,
+      isReadOnly: false,
+      isInCatalogue: false,
+    },
   },
   { type: "addUser", user: "guest", password: "" },
   { type: "addRole", role: "r" },

@@ -1,3 +1,5 @@
+import { UNLIMITED } from "../../store/catalogue.ts";
+import { encode } from "../../base/protobuf.ts";
 import {
   assert,
   assertEquals,
@@ -14,12 +16,15 @@ import {
   encodeCommand,
   type Request,
 } from "../../store/command.ts";
-import { RECORDS } from "../../store/records.ts";
 import {
   encodeVersions,
   type RestoredVersion,
 } from "../../store/restore_block.ts";
-import type { RestoreStep } from "../../store/restore_step.ts";
+import {
+  type RestoreStep,
+  writeRole,
+  writeUser,
+} from "../../proto/generated/entry.ts";
 import { runs } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
 import { applyEntry, bytes, del, put, transact } from "./requests.ts";
@@ -53,7 +58,7 @@ function databaseOf(name: string) {
     name,
     isSharded: false,
     replicas: 1,
-    quota: null,
+    quota: UNLIMITED,
     shards: [{ hosts: ["n1"] }],
   };
 }
@@ -74,7 +79,7 @@ function userOf(name: string, password: string) {
   return {
     kind: "user",
     name,
-    data: RECORDS.encode("User", { password, credential: 99 }),
+    data: encode(writeUser, { password, credential: 99, roles: [] }),
   } as const;
 }
 
@@ -286,16 +291,18 @@ Deno.test("restore: invalid steps neither stop a replica nor make replicas diffe
 
 Deno.test("restore: roles of an interrupted restore keep their permissions when it is repeated", () => {
   const { store } = emptyStore();
-  const permissions = [{
-    access: "read",
-    key: "k",
-    rangeEnd: "",
-    database: "x",
-  }];
+  const permissions = [
+    {
+      access: "read",
+      key: "k",
+      rangeEnd: "",
+      database: "x",
+    } as const,
+  ];
   const role = {
     kind: "role",
     name: "r",
-    data: RECORDS.encode("Role", { permissions }),
+    data: encode(writeRole, { permissions }),
   } as const;
   for (const id of ["b", "a"]) {
     run(store, { ...BEGIN, id, databases: [databaseOf("x")] }, {

@@ -10,6 +10,7 @@ import {
 } from "../../store/users.ts";
 import { EMPTY_STATE } from "../../store/rows.ts";
 import { runs, userChanges } from "./arbitrary.ts";
+import { plain } from "../harness/bytes.ts";
 import { FakeRows, TEST_LIMITS } from "./fake_rows.ts";
 
 class Fixture {
@@ -48,6 +49,14 @@ function addRole(role: string): UserChange {
   return { type: "addRole", role };
 }
 
+function grant(role: string, permission: Permission): UserChange {
+  return { type: "grantPermission", role, permission };
+}
+
+function revoke(role: string, permission: Permission): UserChange {
+  return { type: "revokePermission", role, ...permission };
+}
+
 function permission(
   key: string,
   rangeEnd = "",
@@ -84,18 +93,18 @@ Deno.test("users: each change increases the revision by one, errors don't", () =
     [{ type: "grantRole", user: "u", role: "r" }, "ok", 7],
     [{ type: "grantRole", user: "a", role: "r" }, "ok", 8],
     [
-      { type: "grantPermission", role: "x", permission: p },
+      grant("x", p),
       "ROLE_NOT_FOUND",
       8,
     ],
-    [{ type: "grantPermission", role: "r", permission: p }, "ok", 9],
+    [grant("r", p), "ok", 9],
     [
-      { type: "revokePermission", role: "r", key: "k", rangeEnd: "" },
+      revoke("r", permission("k")),
       "PERMISSION_NOT_GRANTED",
       9,
     ],
     [
-      { type: "revokePermission", role: "x", key: "k", rangeEnd: "m" },
+      revoke("x", p),
       "ROLE_NOT_FOUND",
       9,
     ],
@@ -131,8 +140,7 @@ Deno.test("users: each change increases the revision by one, errors don't", () =
 Deno.test("users: a permission replaces an earlier one for the same range", () => {
   const fixture = new Fixture();
   fixture.do(addRole("r"));
-  const grant = (one: Permission) =>
-    fixture.do({ type: "grantPermission", role: "r", permission: one });
+
   for (
     const one of [
       permission("b", "c"),
@@ -141,7 +149,7 @@ Deno.test("users: a permission replaces an earlier one for the same range", () =
       permission("", "\0"),
       permission("b", "c", "readWrite"),
     ]
-  ) assertEquals(grant(one), "ok");
+  ) assertEquals(fixture.do(grant("r", one)), "ok");
   assertEquals(fixture.users.permissionsOf("r"), [
     permission("", "\0"),
     permission("a", "\0", "write"),
@@ -187,7 +195,12 @@ Deno.test("users: a user with an access token has no password and no roles, and 
     isInCatalogue: false,
   };
   const add = (user: string, isReadOnly = false) =>
-    fixture.do({ type: "addTokenUser", user, ...token, isReadOnly });
+    fixture.do({
+      type: "addTokenUser",
+      user,
+      access: { ...token, isReadOnly },
+    });
+  assertEquals(add("root"), "MALFORMED", "an administrator with a token");
   fixture.do({ type: "enableAuth", secret: "secret", addRoot: true });
   assertEquals(add("web"), "ok");
   const credential = fixture.users.revision;
@@ -229,11 +242,7 @@ Deno.test("users: the digest doesn't depend on whether a replica has restarted",
     for (const name of ["b", "a"]) {
       fixture.do(addUser(name));
       fixture.do(addRole(name));
-      fixture.do({
-        type: "grantPermission",
-        role: name,
-        permission: permissions,
-      });
+      fixture.do(grant(name, permissions));
       fixture.do({ type: "grantRole", user: name, role: "b" });
     }
     fixture.do({ type: "grantRole", user: "b", role: "b" });
@@ -245,54 +254,35 @@ Deno.test("users: the digest doesn't depend on whether a replica has restarted",
   assertEquals(digests[0], digests[1]);
 });
 
-Deno.test("users: the administrator can't be a user with an access token", () => {
-  const token = {
-    tokenDigest: "d",
-    database: "main",
-    isReadOnly: false,
-    isInCatalogue: false,
-  };
-  const change = { type: "addTokenUser", user: "root", ...token } as const;
-  assertEquals(new Fixture().do(change), "MALFORMED");
-});
-
 Deno.test("users: names, counts and sizes are limited", () => {
   const fixture = new Fixture({
     usersMax: 2,
     userNameBytesMax: 3,
     userBytesMax: 20,
   });
-  assertEquals(fixture.do(addUser("four")), "USER_LIMIT");
-  assertEquals(fixture.do(addUser("u1")), "ok");
-  assertEquals(fixture.do(addUser("u2")), "ok");
-  assertEquals(fixture.do(addUser("u3")), "USER_LIMIT");
-  assertEquals(fixture.do(addRole("r1")), "ok");
-  assertEquals(fixture.do(addRole("r2")), "ok");
-  assertEquals(fixture.do(addRole("r3")), "USER_LIMIT");
+  const codes = (changes: UserChange[]) =>
+    changes.map((one) => fixture.do(one)).join(" ");
+  const names = ["four", "n1", "n2", "n3"];
+  for (const add of [addUser, addRole]) {
+    assertEquals(
+      codes(names.map((name) => add(name))),
+      "USER_LIMIT ok ok USER_LIMIT",
+    );
+  }
   const before = shown(fixture.users);
   const hash = fixture.digest.seal();
-  const large = permission("k".repeat(20));
-  assertEquals(
-    fixture.do({ type: "grantPermission", role: "r1", permission: large }),
-    "USER_LIMIT",
-  );
-  assertEquals(
-    fixture.do({ type: "setPassword", user: "u1", password: "" }),
-    "ok",
-  );
-  const password = "p".repeat(20);
-  assertEquals(
-    fixture.do({ type: "deleteUser", user: "u2" }),
-    "ok",
-  );
-  assertEquals(
-    fixture.do({ type: "addUser", user: "u2", password }),
-    "USER_LIMIT",
-  );
+  const large = "x".repeat(20);
+  const changes: UserChange[] = [
+    grant("n1", permission(large)),
+    { type: "setPassword", user: "n1", password: "" },
+    { type: "deleteUser", user: "n2" },
+    addUser("n2", large),
+  ];
+  assertEquals(codes(changes), "USER_LIMIT ok ok USER_LIMIT");
   assertEquals(shown(fixture.users), {
     ...before,
     revision: before.revision + 2,
-    users: [["u1", []]],
+    users: [["n1", []]],
   });
   assertNotEquals(fixture.digest.seal(), hash);
 });
@@ -320,9 +310,9 @@ Deno.test("users: loading users from disk changes neither state nor digest", () 
         if (at % 3 === 0) restless.reload();
       }
       restless.reload();
-      // fast-check's records have no prototype, so `assertEquals` needs clones.
+
       const [left, right] = [restless, steady].map(({ users }) =>
-        structuredClone(shown(users))
+        plain(shown(users))
       );
       assertEquals(left, right);
       assertEquals(restless.digest.seal(), steady.digest.seal());
