@@ -80,6 +80,7 @@ const UNLIMITED = 2 ** 30 - 1;
 
 const encoder = new TextEncoder();
 const decoder = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
+const lossyDecoder = new TextDecoder("utf-8", { ignoreBOM: true });
 
 /**
  * Writes one message after the other. Write fields in the order of their numbers, as other protobuf
@@ -329,13 +330,17 @@ export class Writer {
     this.#small(value);
   }
 
+  /** Shifts two halves of 32 bits, because each operation on a bigint would allocate. */
   #bigVarint(value: bigint): void {
-    let bits = BigInt.asUintN(64, value);
-    while (bits > 127n) {
-      this.#buffer[this.#at++] = Number(bits & 127n) | 128;
-      bits >>= 7n;
+    this.#view.setBigUint64(this.#at, value, true);
+    let low = this.#view.getUint32(this.#at, true);
+    let high = this.#view.getUint32(this.#at + 4, true);
+    while (high !== 0 || low > 127) {
+      this.#buffer[this.#at++] = low & 127 | 128;
+      low = (low >>> 7 | high << 25) >>> 0;
+      high >>>= 7;
     }
-    this.#buffer[this.#at++] = Number(bits);
+    this.#buffer[this.#at++] = low;
   }
 }
 
@@ -495,6 +500,13 @@ export class Reader {
     );
   }
 
+  /** Reads any int64, and clamps it to the safe integers. So a number above all revisions stays above them. */
+  clamped(): number {
+    const value = this.wide();
+    if (typeof value === "number") return value;
+    return value < 0n ? Number.MIN_SAFE_INTEGER : Number.MAX_SAFE_INTEGER;
+  }
+
   /** Reads any int64: as a number if it is a safe integer, otherwise as a bigint. */
   wide(): number | bigint {
     const start = this.#at;
@@ -535,6 +547,11 @@ export class Reader {
       if (byte < 128) return BigInt.asIntN(64, bits);
     }
     throw this.malformed(`number at byte ${start} has no end`);
+  }
+
+  /** Reads a uint64 that uses all 64 bits. */
+  bigUint64(): bigint {
+    return BigInt.asUintN(64, this.bigint());
   }
 
   /** Reads an element of a packed field of type sint64. */
@@ -624,6 +641,11 @@ export class Reader {
     } catch {
       throw this.malformed(`string at byte ${start} is not UTF-8`);
     }
+  }
+
+  /** Reads a string field, with U+FFFD for bytes that aren't UTF-8. */
+  lossyString(): string {
+    return lossyDecoder.decode(this.bytes());
   }
 
   /** Skips a field that a newer version may have added. If one of the `known` fields gets here, its wire type is wrong. */

@@ -350,15 +350,15 @@ export function readResponseHeader(reader: pb.Reader): ResponseHeader {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $clusterId = reader.bigint();
+        $clusterId = reader.bigUint64();
         break;
       }
       case 16: {
-        $memberId = reader.bigint();
+        $memberId = reader.bigUint64();
         break;
       }
       case 24: {
-        $revision = reader.int64();
+        $revision = reader.clamped();
         break;
       }
       case 32: {
@@ -440,11 +440,11 @@ export function readRangeRequest(reader: pb.Reader): RangeRequest {
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.clamped();
         break;
       }
       case 32: {
-        $revision = reader.int64();
+        $revision = reader.clamped();
         break;
       }
       case 40: {
@@ -468,19 +468,19 @@ export function readRangeRequest(reader: pb.Reader): RangeRequest {
         break;
       }
       case 80: {
-        $minModRevision = reader.int64();
+        $minModRevision = reader.clamped();
         break;
       }
       case 88: {
-        $maxModRevision = reader.int64();
+        $maxModRevision = reader.clamped();
         break;
       }
       case 96: {
-        $minCreateRevision = reader.int64();
+        $minCreateRevision = reader.clamped();
         break;
       }
       case 104: {
-        $maxCreateRevision = reader.int64();
+        $maxCreateRevision = reader.clamped();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
@@ -532,25 +532,25 @@ export function writeRangeRequest(writer: pb.Writer, message: RangeRequest): voi
 }
 
 /** The sort order. */
-export type RangeRequestSortOrder = "none" | "ascend" | "descend";
+export type RangeRequestSortOrder = "none" | "ascend" | "descend" | number;
 
 export function readRangeRequestSortOrder(reader: pb.Reader): RangeRequestSortOrder {
   const number = reader.int64();
   if (number === 0) return "none";
   if (number === 1) return "ascend";
   if (number === 2) return "descend";
-  throw reader.malformed(`unknown sortorder ${number}`);
+  return number;
 }
 
 export function numberOfRangeRequestSortOrder(name: RangeRequestSortOrder): number {
   if (name === "none") return 0;
   if (name === "ascend") return 1;
   if (name === "descend") return 2;
-  throw new RangeError(`Unknown sortorder: ${name}`);
+  return name as number;
 }
 
 /** What to sort by. */
-export type RangeRequestSortTarget = "key" | "version" | "create" | "mod" | "value";
+export type RangeRequestSortTarget = "key" | "version" | "create" | "mod" | "value" | number;
 
 export function readRangeRequestSortTarget(reader: pb.Reader): RangeRequestSortTarget {
   const number = reader.int64();
@@ -559,7 +559,7 @@ export function readRangeRequestSortTarget(reader: pb.Reader): RangeRequestSortT
   if (number === 2) return "create";
   if (number === 3) return "mod";
   if (number === 4) return "value";
-  throw reader.malformed(`unknown sorttarget ${number}`);
+  return number;
 }
 
 export function numberOfRangeRequestSortTarget(name: RangeRequestSortTarget): number {
@@ -568,7 +568,7 @@ export function numberOfRangeRequestSortTarget(name: RangeRequestSortTarget): nu
   if (name === "create") return 2;
   if (name === "mod") return 3;
   if (name === "value") return 4;
-  throw new RangeError(`Unknown sorttarget: ${name}`);
+  return name as number;
 }
 
 export interface RangeResponse {
@@ -606,7 +606,7 @@ export function readRangeResponse(reader: pb.Reader): RangeResponse {
         break;
       }
       case 32: {
-        $count = reader.int64();
+        $count = reader.clamped();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -847,7 +847,7 @@ export function readDeleteRangeResponse(reader: pb.Reader): DeleteRangeResponse 
         break;
       }
       case 16: {
-        $deleted = reader.int64();
+        $deleted = reader.clamped();
         break;
       }
       case 26: {
@@ -880,10 +880,12 @@ export function writeDeleteRangeResponse(writer: pb.Writer, message: DeleteRange
 }
 
 /** A request in a transaction. */
-export type RequestOp = { readonly type: "requestRange" } & RangeRequest | { readonly type: "requestPut" } & PutRequest | { readonly type: "requestDeleteRange" } & DeleteRangeRequest | { readonly type: "requestTxn" } & TxnRequest;
+export interface RequestOp {
+  readonly request: { readonly type: "requestRange" } & RangeRequest | { readonly type: "requestPut" } & PutRequest | { readonly type: "requestDeleteRange" } & DeleteRangeRequest | { readonly type: "requestTxn" } & TxnRequest | null;
+}
 
 export function readRequestOp(reader: pb.Reader): RequestOp {
-  let $request: RequestOp | null = null;
+  let $request: RequestOp["request"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -913,33 +915,32 @@ export function readRequestOp(reader: pb.Reader): RequestOp {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  if ($request === null) throw reader.malformed("RequestOp has no known request");
-  return $request;
+  return { request: $request };
 }
 
 export function writeRequestOp(writer: pb.Writer, message: RequestOp): void {
-  switch (message?.type) {
+  switch (message.request?.type) {
     case "requestRange": {
-      const opened = writer.open(1, message.key.length + 2 + message.rangeEnd.length + 2);
-      writeRangeRequest(writer, message);
+      const opened = writer.open(1, message.request.key.length + 2 + message.request.rangeEnd.length + 2);
+      writeRangeRequest(writer, message.request);
       writer.close(opened);
       break;
     }
     case "requestPut": {
-      const opened = writer.open(2, message.key.length + 2 + message.value.length + 2);
-      writePutRequest(writer, message);
+      const opened = writer.open(2, message.request.key.length + 2 + message.request.value.length + 2);
+      writePutRequest(writer, message.request);
       writer.close(opened);
       break;
     }
     case "requestDeleteRange": {
-      const opened = writer.open(3, message.key.length + 2 + message.rangeEnd.length + 2);
-      writeDeleteRangeRequest(writer, message);
+      const opened = writer.open(3, message.request.key.length + 2 + message.request.rangeEnd.length + 2);
+      writeDeleteRangeRequest(writer, message.request);
       writer.close(opened);
       break;
     }
     case "requestTxn": {
       const opened = writer.open(4);
-      writeTxnRequest(writer, message);
+      writeTxnRequest(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -971,11 +972,11 @@ function readRequestOp_requestRange(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.clamped();
         break;
       }
       case 32: {
-        $revision = reader.int64();
+        $revision = reader.clamped();
         break;
       }
       case 40: {
@@ -999,19 +1000,19 @@ function readRequestOp_requestRange(reader: pb.Reader) {
         break;
       }
       case 80: {
-        $minModRevision = reader.int64();
+        $minModRevision = reader.clamped();
         break;
       }
       case 88: {
-        $maxModRevision = reader.int64();
+        $maxModRevision = reader.clamped();
         break;
       }
       case 96: {
-        $minCreateRevision = reader.int64();
+        $minCreateRevision = reader.clamped();
         break;
       }
       case 104: {
-        $maxCreateRevision = reader.int64();
+        $maxCreateRevision = reader.clamped();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13]);
@@ -1117,10 +1118,12 @@ function readRequestOp_requestTxn(reader: pb.Reader) {
 }
 
 /** The response to a request in a transaction. */
-export type ResponseOp = { readonly type: "responseRange" } & RangeResponse | { readonly type: "responsePut" } & PutResponse | { readonly type: "responseDeleteRange" } & DeleteRangeResponse | { readonly type: "responseTxn" } & TxnResponse;
+export interface ResponseOp {
+  readonly response: { readonly type: "responseRange" } & RangeResponse | { readonly type: "responsePut" } & PutResponse | { readonly type: "responseDeleteRange" } & DeleteRangeResponse | { readonly type: "responseTxn" } & TxnResponse | null;
+}
 
 export function readResponseOp(reader: pb.Reader): ResponseOp {
-  let $response: ResponseOp | null = null;
+  let $response: ResponseOp["response"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1150,33 +1153,32 @@ export function readResponseOp(reader: pb.Reader): ResponseOp {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  if ($response === null) throw reader.malformed("ResponseOp has no known response");
-  return $response;
+  return { response: $response };
 }
 
 export function writeResponseOp(writer: pb.Writer, message: ResponseOp): void {
-  switch (message?.type) {
+  switch (message.response?.type) {
     case "responseRange": {
       const opened = writer.open(1);
-      writeRangeResponse(writer, message);
+      writeRangeResponse(writer, message.response);
       writer.close(opened);
       break;
     }
     case "responsePut": {
       const opened = writer.open(2);
-      writePutResponse(writer, message);
+      writePutResponse(writer, message.response);
       writer.close(opened);
       break;
     }
     case "responseDeleteRange": {
       const opened = writer.open(3);
-      writeDeleteRangeResponse(writer, message);
+      writeDeleteRangeResponse(writer, message.response);
       writer.close(opened);
       break;
     }
     case "responseTxn": {
       const opened = writer.open(4);
-      writeTxnResponse(writer, message);
+      writeTxnResponse(writer, message.response);
       writer.close(opened);
       break;
     }
@@ -1208,7 +1210,7 @@ function readResponseOp_responseRange(reader: pb.Reader) {
         break;
       }
       case 32: {
-        $count = reader.int64();
+        $count = reader.clamped();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1253,7 +1255,7 @@ function readResponseOp_responseDeleteRange(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $deleted = reader.int64();
+        $deleted = reader.clamped();
         break;
       }
       case 26: {
@@ -1345,7 +1347,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 32: {
-        $version = reader.int64();
+        $version = reader.clamped();
         $createRevision = undefined;
         $modRevision = undefined;
         $value = undefined;
@@ -1353,7 +1355,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 40: {
-        $createRevision = reader.int64();
+        $createRevision = reader.clamped();
         $version = undefined;
         $modRevision = undefined;
         $value = undefined;
@@ -1361,7 +1363,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 48: {
-        $modRevision = reader.int64();
+        $modRevision = reader.clamped();
         $version = undefined;
         $createRevision = undefined;
         $value = undefined;
@@ -1425,7 +1427,7 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
 }
 
 /** The required relation of the key to the target. */
-export type CompareCompareResult = "equal" | "greater" | "less" | "notEqual";
+export type CompareCompareResult = "equal" | "greater" | "less" | "notEqual" | number;
 
 export function readCompareCompareResult(reader: pb.Reader): CompareCompareResult {
   const number = reader.int64();
@@ -1433,7 +1435,7 @@ export function readCompareCompareResult(reader: pb.Reader): CompareCompareResul
   if (number === 1) return "greater";
   if (number === 2) return "less";
   if (number === 3) return "notEqual";
-  throw reader.malformed(`unknown compareresult ${number}`);
+  return number;
 }
 
 export function numberOfCompareCompareResult(name: CompareCompareResult): number {
@@ -1441,11 +1443,11 @@ export function numberOfCompareCompareResult(name: CompareCompareResult): number
   if (name === "greater") return 1;
   if (name === "less") return 2;
   if (name === "notEqual") return 3;
-  throw new RangeError(`Unknown compareresult: ${name}`);
+  return name as number;
 }
 
 /** What to compare. */
-export type CompareCompareTarget = "version" | "create" | "mod" | "value" | "lease";
+export type CompareCompareTarget = "version" | "create" | "mod" | "value" | "lease" | number;
 
 export function readCompareCompareTarget(reader: pb.Reader): CompareCompareTarget {
   const number = reader.int64();
@@ -1454,7 +1456,7 @@ export function readCompareCompareTarget(reader: pb.Reader): CompareCompareTarge
   if (number === 2) return "mod";
   if (number === 3) return "value";
   if (number === 4) return "lease";
-  throw reader.malformed(`unknown comparetarget ${number}`);
+  return number;
 }
 
 export function numberOfCompareCompareTarget(name: CompareCompareTarget): number {
@@ -1463,7 +1465,7 @@ export function numberOfCompareCompareTarget(name: CompareCompareTarget): number
   if (name === "mod") return 2;
   if (name === "value") return 3;
   if (name === "lease") return 4;
-  throw new RangeError(`Unknown comparetarget: ${name}`);
+  return name as number;
 }
 
 export interface TxnRequest {
@@ -1592,7 +1594,7 @@ export function readCompactionRequest(reader: pb.Reader): CompactionRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.clamped();
         break;
       }
       case 16: {
@@ -1667,7 +1669,7 @@ export function readHashKVRequest(reader: pb.Reader): HashKVRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.clamped();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -1710,11 +1712,11 @@ export function readHashKVResponse(reader: pb.Reader): HashKVResponse {
         break;
       }
       case 24: {
-        $compactRevision = reader.int64();
+        $compactRevision = reader.clamped();
         break;
       }
       case 32: {
-        $hashRevision = reader.int64();
+        $hashRevision = reader.clamped();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1825,7 +1827,7 @@ export function readSnapshotResponse(reader: pb.Reader): SnapshotResponse {
         break;
       }
       case 34: {
-        $version = reader.string();
+        $version = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1851,10 +1853,12 @@ export function writeSnapshotResponse(writer: pb.Writer, message: SnapshotRespon
   }
 }
 
-export type WatchRequest = { readonly type: "createRequest" } & WatchCreateRequest | { readonly type: "cancelRequest" } & WatchCancelRequest | { readonly type: "progressRequest" } & WatchProgressRequest;
+export interface WatchRequest {
+  readonly requestUnion: { readonly type: "createRequest" } & WatchCreateRequest | { readonly type: "cancelRequest" } & WatchCancelRequest | { readonly type: "progressRequest" } & WatchProgressRequest | null;
+}
 
 export function readWatchRequest(reader: pb.Reader): WatchRequest {
-  let $requestUnion: WatchRequest | null = null;
+  let $requestUnion: WatchRequest["requestUnion"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1878,27 +1882,26 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  if ($requestUnion === null) throw reader.malformed("WatchRequest has no known requestUnion");
-  return $requestUnion;
+  return { requestUnion: $requestUnion };
 }
 
 export function writeWatchRequest(writer: pb.Writer, message: WatchRequest): void {
-  switch (message?.type) {
+  switch (message.requestUnion?.type) {
     case "createRequest": {
-      const opened = writer.open(1, message.key.length + 2 + message.rangeEnd.length + 2);
-      writeWatchCreateRequest(writer, message);
+      const opened = writer.open(1, message.requestUnion.key.length + 2 + message.requestUnion.rangeEnd.length + 2);
+      writeWatchCreateRequest(writer, message.requestUnion);
       writer.close(opened);
       break;
     }
     case "cancelRequest": {
       const opened = writer.open(2);
-      writeWatchCancelRequest(writer, message);
+      writeWatchCancelRequest(writer, message.requestUnion);
       writer.close(opened);
       break;
     }
     case "progressRequest": {
       const opened = writer.open(3);
-      writeWatchProgressRequest(writer, message);
+      writeWatchProgressRequest(writer, message.requestUnion);
       writer.close(opened);
       break;
     }
@@ -1925,7 +1928,7 @@ function readWatchRequest_createRequest(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $startRevision = reader.int64();
+        $startRevision = reader.clamped();
         break;
       }
       case 32: {
@@ -1951,7 +1954,7 @@ function readWatchRequest_createRequest(reader: pb.Reader) {
         break;
       }
       case 56: {
-        $watchId = reader.int64();
+        $watchId = reader.wide();
         break;
       }
       case 64: {
@@ -1969,7 +1972,7 @@ function readWatchRequest_cancelRequest(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $watchId = reader.int64();
+        $watchId = reader.wide();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -2001,7 +2004,7 @@ export interface WatchCreateRequest {
   /** Deliver the previous entry with each event. */
   readonly prevKv: boolean;
   /** The id of the watch; 0 lets the server choose one. */
-  readonly watchId: number;
+  readonly watchId: number | bigint;
   /** Allow the server to split large responses into several messages. */
   readonly fragment: boolean;
 }
@@ -2026,7 +2029,7 @@ export function readWatchCreateRequest(reader: pb.Reader): WatchCreateRequest {
         break;
       }
       case 24: {
-        $startRevision = reader.int64();
+        $startRevision = reader.clamped();
         break;
       }
       case 32: {
@@ -2052,7 +2055,7 @@ export function readWatchCreateRequest(reader: pb.Reader): WatchCreateRequest {
         break;
       }
       case 56: {
-        $watchId = reader.int64();
+        $watchId = reader.wide();
         break;
       }
       case 64: {
@@ -2089,7 +2092,7 @@ export function writeWatchCreateRequest(writer: pb.Writer, message: WatchCreateR
     writer.boolean(6, message.prevKv);
   }
   if (message.watchId !== 0) {
-    writer.int64(7, message.watchId);
+    writer.wide(7, message.watchId);
   }
   if (message.fragment !== false) {
     writer.boolean(8, message.fragment);
@@ -2097,24 +2100,24 @@ export function writeWatchCreateRequest(writer: pb.Writer, message: WatchCreateR
 }
 
 /** Excludes puts or deletes. */
-export type WatchCreateRequestFilterType = "noput" | "nodelete";
+export type WatchCreateRequestFilterType = "noput" | "nodelete" | number;
 
 export function readWatchCreateRequestFilterType(reader: pb.Reader): WatchCreateRequestFilterType {
   const number = reader.int64();
   if (number === 0) return "noput";
   if (number === 1) return "nodelete";
-  throw reader.malformed(`unknown filtertype ${number}`);
+  return number;
 }
 
 export function numberOfWatchCreateRequestFilterType(name: WatchCreateRequestFilterType): number {
   if (name === "noput") return 0;
   if (name === "nodelete") return 1;
-  throw new RangeError(`Unknown filtertype: ${name}`);
+  return name as number;
 }
 
 export interface WatchCancelRequest {
   /** The id of the watch. */
-  readonly watchId: number;
+  readonly watchId: number | bigint;
 }
 
 export function readWatchCancelRequest(reader: pb.Reader): WatchCancelRequest {
@@ -2122,7 +2125,7 @@ export function readWatchCancelRequest(reader: pb.Reader): WatchCancelRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $watchId = reader.int64();
+        $watchId = reader.wide();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -2133,7 +2136,7 @@ export function readWatchCancelRequest(reader: pb.Reader): WatchCancelRequest {
 
 export function writeWatchCancelRequest(writer: pb.Writer, message: WatchCancelRequest): void {
   if (message.watchId !== 0) {
-    writer.int64(1, message.watchId);
+    writer.wide(1, message.watchId);
   }
 }
 
@@ -2155,7 +2158,7 @@ export function writeWatchProgressRequest(_writer: pb.Writer, _message: WatchPro
 export interface WatchResponse {
   readonly header?: ResponseHeader | undefined;
   /** The id of the watch; -1 for all watches of the stream. */
-  readonly watchId: number;
+  readonly watchId: number | bigint;
   /** This is the response to `create_request`. */
   readonly created: boolean;
   /** The watch has ended. */
@@ -2188,7 +2191,7 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
         break;
       }
       case 16: {
-        $watchId = reader.int64();
+        $watchId = reader.wide();
         break;
       }
       case 24: {
@@ -2200,11 +2203,11 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
         break;
       }
       case 40: {
-        $compactRevision = reader.int64();
+        $compactRevision = reader.clamped();
         break;
       }
       case 50: {
-        $cancelReason = reader.string();
+        $cancelReason = reader.lossyString();
         break;
       }
       case 56: {
@@ -2231,7 +2234,7 @@ export function writeWatchResponse(writer: pb.Writer, message: WatchResponse): v
     writer.close(opened);
   }
   if (message.watchId !== 0) {
-    writer.int64(2, message.watchId);
+    writer.wide(2, message.watchId);
   }
   if (message.created !== false) {
     writer.boolean(3, message.created);
@@ -2268,7 +2271,7 @@ export function readLeaseGrantRequest(reader: pb.Reader): LeaseGrantRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $TTL = reader.int64();
+        $TTL = reader.clamped();
         break;
       }
       case 16: {
@@ -2318,11 +2321,11 @@ export function readLeaseGrantResponse(reader: pb.Reader): LeaseGrantResponse {
         break;
       }
       case 24: {
-        $TTL = reader.int64();
+        $TTL = reader.clamped();
         break;
       }
       case 34: {
-        $error = reader.string();
+        $error = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -2451,7 +2454,7 @@ export function readLeaseKeepAliveResponse(reader: pb.Reader): LeaseKeepAliveRes
         break;
       }
       case 24: {
-        $TTL = reader.int64();
+        $TTL = reader.clamped();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -2540,11 +2543,11 @@ export function readLeaseTimeToLiveResponse(reader: pb.Reader): LeaseTimeToLiveR
         break;
       }
       case 24: {
-        $TTL = reader.int64();
+        $TTL = reader.clamped();
         break;
       }
       case 32: {
-        $grantedTTL = reader.int64();
+        $grantedTTL = reader.clamped();
         break;
       }
       case 42: {
@@ -2683,21 +2686,21 @@ export function readMember(reader: pb.Reader): Member {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ID = reader.bigint();
+        $ID = reader.bigUint64();
         break;
       }
       case 18: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       case 26: {
         reader.countElement($peerURLs);
-        $peerURLs.push(reader.string());
+        $peerURLs.push(reader.lossyString());
         break;
       }
       case 34: {
         reader.countElement($clientURLs);
-        $clientURLs.push(reader.string());
+        $clientURLs.push(reader.lossyString());
         break;
       }
       case 40: {
@@ -2742,7 +2745,7 @@ export function readMemberAddRequest(reader: pb.Reader): MemberAddRequest {
     switch (tag) {
       case 10: {
         reader.countElement($peerURLs);
-        $peerURLs.push(reader.string());
+        $peerURLs.push(reader.lossyString());
         break;
       }
       case 16: {
@@ -2831,7 +2834,7 @@ export function readMemberRemoveRequest(reader: pb.Reader): MemberRemoveRequest 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ID = reader.bigint();
+        $ID = reader.bigUint64();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -2902,12 +2905,12 @@ export function readMemberUpdateRequest(reader: pb.Reader): MemberUpdateRequest 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ID = reader.bigint();
+        $ID = reader.bigUint64();
         break;
       }
       case 18: {
         reader.countElement($peerURLs);
-        $peerURLs.push(reader.string());
+        $peerURLs.push(reader.lossyString());
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3046,7 +3049,7 @@ export function readMemberPromoteRequest(reader: pb.Reader): MemberPromoteReques
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ID = reader.bigint();
+        $ID = reader.bigUint64();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -3157,7 +3160,7 @@ export function readMoveLeaderRequest(reader: pb.Reader): MoveLeaderRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $targetID = reader.bigint();
+        $targetID = reader.bigUint64();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -3201,21 +3204,21 @@ export function writeMoveLeaderResponse(writer: pb.Writer, message: MoveLeaderRe
 }
 
 /** The types of alarms. In requests, NONE means all of them. */
-export type AlarmType = "none" | "nospace" | "corrupt";
+export type AlarmType = "none" | "nospace" | "corrupt" | number;
 
 export function readAlarmType(reader: pb.Reader): AlarmType {
   const number = reader.int64();
   if (number === 0) return "none";
   if (number === 1) return "nospace";
   if (number === 2) return "corrupt";
-  throw reader.malformed(`unknown alarmtype ${number}`);
+  return number;
 }
 
 export function numberOfAlarmType(name: AlarmType): number {
   if (name === "none") return 0;
   if (name === "nospace") return 1;
   if (name === "corrupt") return 2;
-  throw new RangeError(`Unknown alarmtype: ${name}`);
+  return name as number;
 }
 
 export interface AlarmRequest {
@@ -3238,7 +3241,7 @@ export function readAlarmRequest(reader: pb.Reader): AlarmRequest {
         break;
       }
       case 16: {
-        $memberID = reader.bigint();
+        $memberID = reader.bigUint64();
         break;
       }
       case 24: {
@@ -3264,21 +3267,21 @@ export function writeAlarmRequest(writer: pb.Writer, message: AlarmRequest): voi
 }
 
 /** What to do. */
-export type AlarmRequestAlarmAction = "get" | "activate" | "deactivate";
+export type AlarmRequestAlarmAction = "get" | "activate" | "deactivate" | number;
 
 export function readAlarmRequestAlarmAction(reader: pb.Reader): AlarmRequestAlarmAction {
   const number = reader.int64();
   if (number === 0) return "get";
   if (number === 1) return "activate";
   if (number === 2) return "deactivate";
-  throw reader.malformed(`unknown alarmaction ${number}`);
+  return number;
 }
 
 export function numberOfAlarmRequestAlarmAction(name: AlarmRequestAlarmAction): number {
   if (name === "get") return 0;
   if (name === "activate") return 1;
   if (name === "deactivate") return 2;
-  throw new RangeError(`Unknown alarmaction: ${name}`);
+  return name as number;
 }
 
 export interface AlarmMember {
@@ -3294,7 +3297,7 @@ export function readAlarmMember(reader: pb.Reader): AlarmMember {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $memberID = reader.bigint();
+        $memberID = reader.bigUint64();
         break;
       }
       case 16: {
@@ -3376,7 +3379,7 @@ export function readDowngradeRequest(reader: pb.Reader): DowngradeRequest {
         break;
       }
       case 18: {
-        $version = reader.string();
+        $version = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3395,21 +3398,21 @@ export function writeDowngradeRequest(writer: pb.Writer, message: DowngradeReque
 }
 
 /** What to do. */
-export type DowngradeRequestDowngradeAction = "validate" | "enable" | "cancel";
+export type DowngradeRequestDowngradeAction = "validate" | "enable" | "cancel" | number;
 
 export function readDowngradeRequestDowngradeAction(reader: pb.Reader): DowngradeRequestDowngradeAction {
   const number = reader.int64();
   if (number === 0) return "validate";
   if (number === 1) return "enable";
   if (number === 2) return "cancel";
-  throw reader.malformed(`unknown downgradeaction ${number}`);
+  return number;
 }
 
 export function numberOfDowngradeRequestDowngradeAction(name: DowngradeRequestDowngradeAction): number {
   if (name === "validate") return 0;
   if (name === "enable") return 1;
   if (name === "cancel") return 2;
-  throw new RangeError(`Unknown downgradeaction: ${name}`);
+  return name as number;
 }
 
 export interface DowngradeResponse {
@@ -3430,7 +3433,7 @@ export function readDowngradeResponse(reader: pb.Reader): DowngradeResponse {
         break;
       }
       case 18: {
-        $version = reader.string();
+        $version = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3516,15 +3519,15 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 18: {
-        $version = reader.string();
+        $version = reader.lossyString();
         break;
       }
       case 24: {
-        $dbSize = reader.int64();
+        $dbSize = reader.clamped();
         break;
       }
       case 32: {
-        $leader = reader.bigint();
+        $leader = reader.bigUint64();
         break;
       }
       case 40: {
@@ -3541,11 +3544,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
       }
       case 66: {
         reader.countElement($errors);
-        $errors.push(reader.string());
+        $errors.push(reader.lossyString());
         break;
       }
       case 72: {
-        $dbSizeInUse = reader.int64();
+        $dbSizeInUse = reader.clamped();
         break;
       }
       case 80: {
@@ -3553,11 +3556,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 90: {
-        $storageVersion = reader.string();
+        $storageVersion = reader.lossyString();
         break;
       }
       case 96: {
-        $dbSizeQuota = reader.int64();
+        $dbSizeQuota = reader.clamped();
         break;
       }
       case 106: {
@@ -3635,7 +3638,7 @@ export function readDowngradeInfo(reader: pb.Reader): DowngradeInfo {
         break;
       }
       case 18: {
-        $targetVersion = reader.string();
+        $targetVersion = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3711,11 +3714,11 @@ export function readAuthenticateRequest(reader: pb.Reader): AuthenticateRequest 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       case 18: {
-        $password = reader.string();
+        $password = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3752,11 +3755,11 @@ export function readAuthUserAddRequest(reader: pb.Reader): AuthUserAddRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       case 18: {
-        $password = reader.string();
+        $password = reader.lossyString();
         break;
       }
       case 26: {
@@ -3766,7 +3769,7 @@ export function readAuthUserAddRequest(reader: pb.Reader): AuthUserAddRequest {
         break;
       }
       case 34: {
-        $hashedPassword = reader.string();
+        $hashedPassword = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -3802,7 +3805,7 @@ export function readAuthUserGetRequest(reader: pb.Reader): AuthUserGetRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -3827,7 +3830,7 @@ export function readAuthUserDeleteRequest(reader: pb.Reader): AuthUserDeleteRequ
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -3858,15 +3861,15 @@ export function readAuthUserChangePasswordRequest(reader: pb.Reader): AuthUserCh
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       case 18: {
-        $password = reader.string();
+        $password = reader.lossyString();
         break;
       }
       case 26: {
-        $hashedPassword = reader.string();
+        $hashedPassword = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -3900,11 +3903,11 @@ export function readAuthUserGrantRoleRequest(reader: pb.Reader): AuthUserGrantRo
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $user = reader.string();
+        $user = reader.lossyString();
         break;
       }
       case 18: {
-        $role = reader.string();
+        $role = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3935,11 +3938,11 @@ export function readAuthUserRevokeRoleRequest(reader: pb.Reader): AuthUserRevoke
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       case 18: {
-        $role = reader.string();
+        $role = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3967,7 +3970,7 @@ export function readAuthRoleAddRequest(reader: pb.Reader): AuthRoleAddRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -3992,7 +3995,7 @@ export function readAuthRoleGetRequest(reader: pb.Reader): AuthRoleGetRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $role = reader.string();
+        $role = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -4047,7 +4050,7 @@ export function readAuthRoleDeleteRequest(reader: pb.Reader): AuthRoleDeleteRequ
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $role = reader.string();
+        $role = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -4075,7 +4078,7 @@ export function readAuthRoleGrantPermissionRequest(reader: pb.Reader): AuthRoleG
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.string();
+        $name = reader.lossyString();
         break;
       }
       case 18: {
@@ -4117,7 +4120,7 @@ export function readAuthRoleRevokePermissionRequest(reader: pb.Reader): AuthRole
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $role = reader.string();
+        $role = reader.lossyString();
         break;
       }
       case 18: {
@@ -4268,7 +4271,7 @@ export function readAuthenticateResponse(reader: pb.Reader): AuthenticateRespons
         break;
       }
       case 18: {
-        $token = reader.string();
+        $token = reader.lossyString();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4335,7 +4338,7 @@ export function readAuthUserGetResponse(reader: pb.Reader): AuthUserGetResponse 
       }
       case 18: {
         reader.countElement($roles);
-        $roles.push(reader.string());
+        $roles.push(reader.lossyString());
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4557,7 +4560,7 @@ export function readAuthRoleListResponse(reader: pb.Reader): AuthRoleListRespons
       }
       case 18: {
         reader.countElement($roles);
-        $roles.push(reader.string());
+        $roles.push(reader.lossyString());
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4596,7 +4599,7 @@ export function readAuthUserListResponse(reader: pb.Reader): AuthUserListRespons
       }
       case 18: {
         reader.countElement($users);
-        $users.push(reader.string());
+        $users.push(reader.lossyString());
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4730,15 +4733,15 @@ export function readKeyValue(reader: pb.Reader): KeyValue {
         break;
       }
       case 16: {
-        $createRevision = reader.int64();
+        $createRevision = reader.clamped();
         break;
       }
       case 24: {
-        $modRevision = reader.int64();
+        $modRevision = reader.clamped();
         break;
       }
       case 32: {
-        $version = reader.int64();
+        $version = reader.clamped();
         break;
       }
       case 42: {
@@ -4831,19 +4834,19 @@ export function writeEvent(writer: pb.Writer, message: Event): void {
 }
 
 /** The kind of change. */
-export type EventEventType = "put" | "delete";
+export type EventEventType = "put" | "delete" | number;
 
 export function readEventEventType(reader: pb.Reader): EventEventType {
   const number = reader.int64();
   if (number === 0) return "put";
   if (number === 1) return "delete";
-  throw reader.malformed(`unknown eventtype ${number}`);
+  return number;
 }
 
 export function numberOfEventEventType(name: EventEventType): number {
   if (name === "put") return 0;
   if (name === "delete") return 1;
-  throw new RangeError(`Unknown eventtype: ${name}`);
+  return name as number;
 }
 
 /** Options for a new user. */
@@ -4875,7 +4878,7 @@ export function writeUserAddOptions(writer: pb.Writer, message: UserAddOptions):
 /** A user. */
 export interface User {
   /** The name of the user. */
-  readonly name: Uint8Array;
+  readonly name: string;
   /** The hashed password. */
   readonly password: Uint8Array;
   /** The names of the user's roles. */
@@ -4885,14 +4888,14 @@ export interface User {
 }
 
 export function readUser(reader: pb.Reader): User {
-  let $name: User["name"] = pb.NO_BYTES;
+  let $name: User["name"] = "";
   let $password: User["password"] = pb.NO_BYTES;
   const $roles: User["roles"][number][] = [];
   let $options: User["options"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.bytes();
+        $name = reader.latin1();
         break;
       }
       case 18: {
@@ -4901,7 +4904,7 @@ export function readUser(reader: pb.Reader): User {
       }
       case 26: {
         reader.countElement($roles);
-        $roles.push(reader.string());
+        $roles.push(reader.lossyString());
         break;
       }
       case 34: {
@@ -4917,8 +4920,8 @@ export function readUser(reader: pb.Reader): User {
 }
 
 export function writeUser(writer: pb.Writer, message: User): void {
-  if (message.name.length !== 0) {
-    writer.bytes(1, message.name);
+  if (message.name !== "") {
+    writer.latin1(1, message.name);
   }
   if (message.password.length !== 0) {
     writer.bytes(2, message.password);
@@ -4980,38 +4983,38 @@ export function writePermission(writer: pb.Writer, message: Permission): void {
 }
 
 /** The allowed access. */
-export type PermissionType = "read" | "write" | "readwrite";
+export type PermissionType = "read" | "write" | "readwrite" | number;
 
 export function readPermissionType(reader: pb.Reader): PermissionType {
   const number = reader.int64();
   if (number === 0) return "read";
   if (number === 1) return "write";
   if (number === 2) return "readwrite";
-  throw reader.malformed(`unknown type ${number}`);
+  return number;
 }
 
 export function numberOfPermissionType(name: PermissionType): number {
   if (name === "read") return 0;
   if (name === "write") return 1;
   if (name === "readwrite") return 2;
-  throw new RangeError(`Unknown type: ${name}`);
+  return name as number;
 }
 
 /** A role. */
 export interface Role {
   /** The name of the role. */
-  readonly name: Uint8Array;
+  readonly name: string;
   /** The permissions of the role. */
   readonly keyPermission: readonly (Permission)[];
 }
 
 export function readRole(reader: pb.Reader): Role {
-  let $name: Role["name"] = pb.NO_BYTES;
+  let $name: Role["name"] = "";
   const $keyPermission: Role["keyPermission"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.bytes();
+        $name = reader.latin1();
         break;
       }
       case 18: {
@@ -5028,8 +5031,8 @@ export function readRole(reader: pb.Reader): Role {
 }
 
 export function writeRole(writer: pb.Writer, message: Role): void {
-  if (message.name.length !== 0) {
-    writer.bytes(1, message.name);
+  if (message.name !== "") {
+    writer.latin1(1, message.name);
   }
   for (const one of message.keyPermission) {
     const opened = writer.open(2, one.key.length + 2 + one.rangeEnd.length + 2);
@@ -5059,18 +5062,18 @@ export const LOCK_METHODS: {
 
 export interface LockRequest {
   /** The name of the lock. */
-  readonly name: Uint8Array;
+  readonly name: string;
   /** The lock is released when this lease ends. If 0, the server creates a lease of 60 s and renews it while the call waits. */
   readonly lease: bigint;
 }
 
 export function readLockRequest(reader: pb.Reader): LockRequest {
-  let $name: LockRequest["name"] = pb.NO_BYTES;
+  let $name: LockRequest["name"] = "";
   let $lease: LockRequest["lease"] = 0n;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.bytes();
+        $name = reader.latin1();
         break;
       }
       case 16: {
@@ -5084,8 +5087,8 @@ export function readLockRequest(reader: pb.Reader): LockRequest {
 }
 
 export function writeLockRequest(writer: pb.Writer, message: LockRequest): void {
-  if (message.name.length !== 0) {
-    writer.bytes(1, message.name);
+  if (message.name !== "") {
+    writer.latin1(1, message.name);
   }
   if (message.lease !== 0n) {
     writer.bigint(2, message.lease);
@@ -5225,7 +5228,7 @@ export const ELECTION_METHODS: {
 
 export interface CampaignRequest {
   /** The name of the election. */
-  readonly name: Uint8Array;
+  readonly name: string;
   /** The leadership ends with this lease. If 0, the server creates a lease of 60 s and renews it while the call waits. */
   readonly lease: bigint;
   /** The value of the leader. */
@@ -5233,13 +5236,13 @@ export interface CampaignRequest {
 }
 
 export function readCampaignRequest(reader: pb.Reader): CampaignRequest {
-  let $name: CampaignRequest["name"] = pb.NO_BYTES;
+  let $name: CampaignRequest["name"] = "";
   let $lease: CampaignRequest["lease"] = 0n;
   let $value: CampaignRequest["value"] = pb.NO_BYTES;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.bytes();
+        $name = reader.latin1();
         break;
       }
       case 16: {
@@ -5257,8 +5260,8 @@ export function readCampaignRequest(reader: pb.Reader): CampaignRequest {
 }
 
 export function writeCampaignRequest(writer: pb.Writer, message: CampaignRequest): void {
-  if (message.name.length !== 0) {
-    writer.bytes(1, message.name);
+  if (message.name !== "") {
+    writer.latin1(1, message.name);
   }
   if (message.lease !== 0n) {
     writer.bigint(2, message.lease);
@@ -5312,7 +5315,7 @@ export function writeCampaignResponse(writer: pb.Writer, message: CampaignRespon
 
 export interface LeaderKey {
   /** The name of the election. */
-  readonly name: Uint8Array;
+  readonly name: string;
   /** A key that exists until the leadership, or the wait for it, ends. */
   readonly key: string;
   /** The create revision of the key. Transactions can compare it to check the leadership. */
@@ -5322,14 +5325,14 @@ export interface LeaderKey {
 }
 
 export function readLeaderKey(reader: pb.Reader): LeaderKey {
-  let $name: LeaderKey["name"] = pb.NO_BYTES;
+  let $name: LeaderKey["name"] = "";
   let $key: LeaderKey["key"] = "";
   let $rev: LeaderKey["rev"] = 0;
   let $lease: LeaderKey["lease"] = 0n;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.bytes();
+        $name = reader.latin1();
         break;
       }
       case 18: {
@@ -5337,7 +5340,7 @@ export function readLeaderKey(reader: pb.Reader): LeaderKey {
         break;
       }
       case 24: {
-        $rev = reader.int64();
+        $rev = reader.clamped();
         break;
       }
       case 32: {
@@ -5351,8 +5354,8 @@ export function readLeaderKey(reader: pb.Reader): LeaderKey {
 }
 
 export function writeLeaderKey(writer: pb.Writer, message: LeaderKey): void {
-  if (message.name.length !== 0) {
-    writer.bytes(1, message.name);
+  if (message.name !== "") {
+    writer.latin1(1, message.name);
   }
   if (message.key !== "") {
     writer.latin1(2, message.key);
@@ -5367,15 +5370,15 @@ export function writeLeaderKey(writer: pb.Writer, message: LeaderKey): void {
 
 export interface LeaderRequest {
   /** The name of the election. */
-  readonly name: Uint8Array;
+  readonly name: string;
 }
 
 export function readLeaderRequest(reader: pb.Reader): LeaderRequest {
-  let $name: LeaderRequest["name"] = pb.NO_BYTES;
+  let $name: LeaderRequest["name"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.bytes();
+        $name = reader.latin1();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -5385,8 +5388,8 @@ export function readLeaderRequest(reader: pb.Reader): LeaderRequest {
 }
 
 export function writeLeaderRequest(writer: pb.Writer, message: LeaderRequest): void {
-  if (message.name.length !== 0) {
-    writer.bytes(1, message.name);
+  if (message.name !== "") {
+    writer.latin1(1, message.name);
   }
 }
 

@@ -26,12 +26,16 @@ export function enumCodec(one: protobuf.Enum, schema: Schema): string[] {
     `export function read${name}(reader: pb.Reader): ${name} {`,
     "const number = reader.int64();",
     ...values.map(([text, at]) => `if (number === ${at}) return "${text}";`),
-    `throw reader.malformed(\`unknown ${one.name.toLowerCase()} \${number}\`);`,
+    schema.target.isOpen
+      ? "return number;"
+      : `throw reader.malformed(\`unknown ${one.name.toLowerCase()} \${number}\`);`,
     "}",
     "",
     `export function numberOf${name}(name: ${name}): number {`,
     ...values.map(([text, at]) => `if (name === "${text}") return ${at};`),
-    `throw new RangeError(\`Unknown ${one.name.toLowerCase()}: \${name}\`);`,
+    schema.target.isOpen
+      ? "return name as number;"
+      : `throw new RangeError(\`Unknown ${one.name.toLowerCase()}: \${name}\`);`,
     "}",
     "",
   ];

@@ -37,8 +37,11 @@ export function generate(target: Target): string {
 }
 
 function enumType(one: protobuf.Enum, schema: Schema): string[] {
-  const names = valuesOf(one).map(([name]) => `"${name}"`).join(" | ");
-  return [...docstring(one), `export type ${schema.nameOf(one)} = ${names};`];
+  const names = valuesOf(one).map(([name]) => `"${name}"`);
+  const type = [...names, ...schema.target.isOpen ? ["number"] : []].join(
+    " | ",
+  );
+  return [...docstring(one), `export type ${schema.nameOf(one)} = ${type};`];
 }
 
 function messageType(message: protobuf.Type, schema: Schema): string[] {

@@ -18,11 +18,14 @@ export const BYTES = 2;
  */
 export const SCALARS = {
   bigint: ["bigint", "0n", VARINT, "bigint"],
+  bigUint64: ["bigint", "0n", VARINT, "bigint"],
   bool: ["boolean", "false", VARINT, "boolean"],
   bytes: ["Uint8Array", "pb.NO_BYTES", BYTES, "bytes"],
+  clamped: ["number", "0", VARINT, "int64"],
   copy: ["Uint8Array", "pb.NO_BYTES", BYTES, "bytes"],
   int64: ["number", "0", VARINT, "int64"],
   latin1: ["string", '""', BYTES, "latin1"],
+  lossyString: ["string", '""', BYTES, "string"],
   revision: ["number", "0", VARINT, "int64"],
   sfixed64: ["bigint", "0n", FIXED64, "sfixed64"],
   string: ["string", '""', BYTES, "string"],
@@ -107,7 +110,8 @@ export class Schema {
   /** The oneof of a message that has nothing else; null for other messages. */
   unionOf(message: protobuf.Type): protobuf.OneOf | null {
     const [first, ...others] = this.propertiesOf(message);
-    return first instanceof protobuf.OneOf && others.length === 0
+    return first instanceof protobuf.OneOf && others.length === 0 &&
+        !this.target.isOpen
       ? first
       : null;
   }

@@ -22,6 +22,11 @@ export interface Target {
   readonly required?: RegExp;
   /** Messages that are treated as if they were `optional`, so that code which doesn't need them can omit them. */
   readonly optional?: RegExp;
+  /**
+   * Lets the handlers decide about what only a newer client sends: an unknown value of an enum is its
+   * number, and a message with only a oneof keeps its outer object, so that the oneof can be null.
+   */
+  readonly isOpen?: true;
 }
 
 /** The node keeps keys as latin1 strings, which sort like their bytes and can be keys of a `Map`. */
@@ -88,10 +93,15 @@ export const TARGETS: readonly Target[] = [
       .map((name) => `etcd/${name}.proto`),
     side: "server",
     scalars: [
-      ["bytes", /\.(key|keys|rangeEnd)$/, "latin1"],
+      ["bytes", /\.(key|keys|rangeEnd|name)$/, "latin1"],
       ["int64", /\.(lease|ID)$/, "bigint"],
-      ["uint64", /(ID|Id|\.leader)$/, "bigint"],
+      ["int64", /\.watchId$/, "wide"],
+      // etcd accepts any 64-bit number as a revision, and any bytes as a name or a password.
+      ["int64", /./, "clamped"],
+      ["string", /./, "lossyString"],
+      ["uint64", /(ID|Id|\.leader)$/, "bigUint64"],
     ],
+    isOpen: true,
     optional: /\.header$/,
   },
 ];

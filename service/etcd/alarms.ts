@@ -7,20 +7,12 @@
  */
 
 import { DkvError } from "../../base/errors.ts";
+import type { AlarmMember, AlarmRequest } from "../../proto/generated/etcd.ts";
 import type { CallOptions } from "../admission.ts";
 import type { EtcdContext } from "./handler.ts";
 
-interface WireAlarm {
-  /** The name of the enum value; a number if it is unknown. */
-  action: string | number;
-  alarm: string | number;
-  memberID: string;
-}
-
-/** An `AlarmMember` message. */
-export interface Alarm {
-  readonly memberID: string;
-  readonly alarm: "NOSPACE" | "CORRUPT";
+export interface Alarm extends AlarmMember {
+  readonly alarm: "nospace" | "corrupt";
   /** Null if an administrator has raised it. */
   readonly cause: string | null;
 }
@@ -34,16 +26,16 @@ export function alarmsOf(context: EtcdContext): Alarm[] {
   for (const other of admin.nodesWithFullDisk()) {
     if (other === nodeId) continue;
     const cause = `the disk of ${other} is full`;
-    add({ memberID: memberId(other), alarm: "NOSPACE", cause });
+    add({ memberID: memberId(other), alarm: "nospace", cause });
   }
   const cause = disk.writeRefusal() ?? quotaProblem(context);
-  if (cause !== null) add({ memberID, alarm: "NOSPACE", cause });
+  if (cause !== null) add({ memberID, alarm: "nospace", cause });
   if (service.isDiverged) {
     const cause = `the data of ${nodeId} differs from that of the other nodes`;
-    add({ memberID, alarm: "CORRUPT", cause });
+    add({ memberID, alarm: "corrupt", cause });
   }
-  for (const memberID of admin.alarms()) {
-    add({ memberID, alarm: "NOSPACE", cause: null });
+  for (const name of admin.alarms()) {
+    add({ memberID: BigInt(name), alarm: "nospace", cause: null });
   }
   return [...alarms.values()];
 }
@@ -69,39 +61,48 @@ function quotaProblem({ service, disk, config }: EtcdContext): string | null {
 
 /** The handler of `Maintenance.Alarm`. It returns the alarms that were found, raised or disarmed. */
 export async function alarm(
-  wire: WireAlarm,
+  { action, alarm: type, memberID }: AlarmRequest,
   context: EtcdContext,
   options: CallOptions,
 ): Promise<{ alarms: readonly Alarm[] }> {
-  const { action, alarm: type, memberID } = wire;
+  const name = String(memberID);
   const { admin } = context;
   // Every user may list alarms, which `etcdctl endpoint health` does.
   await admin.checkNow(
-    action === "GET"
+    action === "get"
       ? { type: "look" }
       : { type: "administer", action: "change alarms" },
     options,
   );
   const alarms = alarmsOf(context)
-    .filter((one) => type === "NONE" || one.alarm === type);
+    .filter((one) => type === "none" || one.alarm === type);
   // As in etcd, the list has the alarms of all members.
-  if (action === "GET") return { alarms };
-  const isKnown = action === "ACTIVATE" || action === "DEACTIVATE";
-  if (isKnown && type === "NONE") return { alarms: [] };
-  if (action === "ACTIVATE" && type === "NOSPACE") {
-    await admin.setAlarm({ name: memberID, isRaised: true }, options);
+  if (action === "get") return { alarms };
+  const isKnown = action === "activate" || action === "deactivate";
+  if (isKnown && type === "none") return { alarms: [] };
+  if (action === "activate" && type === "nospace") {
+    await admin.setAlarm({ name, isRaised: true }, options);
     return { alarms: [{ memberID, alarm: type, cause: null }] };
   }
-  if (action !== "DEACTIVATE") {
-    const text = `Unsupported action ${action} for the alarm ${type}`;
+  if (action !== "deactivate") {
+    const text = `Unsupported action ${nameOf(action)} for the alarm ${
+      nameOf(type)
+    }`;
     throw new DkvError("MALFORMED", text);
   }
   const found = alarms.find((one) => one.memberID === memberID);
   if (found === undefined) return { alarms: [] };
   if (found.cause !== null) {
-    const text = `The alarm ${type} ends only with its cause: ${found.cause}`;
+    const text = `The alarm ${
+      nameOf(type)
+    } ends only with its cause: ${found.cause}`;
     throw new DkvError("MALFORMED", text);
   }
-  await admin.setAlarm({ name: memberID, isRaised: false }, options);
+  await admin.setAlarm({ name, isRaised: false }, options);
   return { alarms: [found] };
+}
+
+/** The value of an enum as in the `.proto` file. */
+function nameOf(value: string | number): string {
+  return String(value).toUpperCase();
 }

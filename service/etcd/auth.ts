@@ -4,62 +4,37 @@
  * @module
  */
 
-import type { Buffer } from "node:buffer";
-import type * as grpc from "@grpc/grpc-js";
+import { DkvError } from "../../base/errors.ts";
+import { randomHex } from "../../base/random.ts";
+import * as etcd from "../../proto/generated/etcd.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { Permission } from "../../store/command.ts";
-import { fromKey, fromName, toKey, toName } from "../grpc/convert.ts";
-import { DkvError } from "../../base/errors.ts";
-import {
-  type EtcdContext,
-  type EtcdHandler,
-  memberContext,
-} from "./handler.ts";
+import type { PlainUserChange } from "../passwords.ts";
+import { fromName, toName } from "../grpc/convert.ts";
 import {
   clusterContext,
-  type Handlers,
-  unaryHandlers,
+  serve,
+  type ServedService,
+  type UnaryHandler,
   visibleTo,
 } from "../server/handler.ts";
-import { fromBytes } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
-import type { PlainUserChange } from "../passwords.ts";
-import { randomHex } from "../../base/random.ts";
+import {
+  type EtcdContext,
+  type EtcdHandlers,
+  memberContext,
+} from "./handler.ts";
 
-interface WirePermission {
-  /** The name of the enum value; a number if it is unknown. */
-  permType: string | number;
-  key: Buffer;
-  range_end: Buffer;
-}
-
-/** The fields of requests that concern a user. */
-interface WireUser {
-  name: string;
-  password: string;
-  hashedPassword: string;
-  options: { no_password: boolean } | null;
-}
-
-/**
- * The fields of requests that concern a role. Depending on the request, `name` is the user or the
- * role.
- */
-interface WireRole {
-  user: string;
-  name: string;
-  role: string;
-  perm: WirePermission | null;
-  key: Buffer;
-  range_end: Buffer;
-}
+type Methods = typeof etcd.AUTH_METHODS;
 
 /** Creates a handler for a change; the response has only a header. */
-function changing<W>(toChange: (wire: W) => PlainUserChange): EtcdHandler {
-  return async (wire, { admin }, options) => {
+function changing<Request>(
+  toChange: (request: Request) => PlainUserChange,
+): UnaryHandler<Request, object, EtcdContext> {
+  return async (request, { admin }, options) => {
     let change: PlainUserChange;
     try {
-      change = toChange(wire as W);
+      change = toChange(request);
     } catch (error) {
       // As in etcd, a missing permission is reported before an invalid request.
       await admin.users(administer("change users and roles"), options);
@@ -71,7 +46,9 @@ function changing<W>(toChange: (wire: W) => PlainUserChange): EtcdHandler {
 }
 
 /** @throws {DkvError} MALFORMED if the request has only a hash: its cost would be up to the client. */
-function plainPassword({ password, hashedPassword }: WireUser): string {
+function plainPassword(
+  { password, hashedPassword }: etcd.AuthUserChangePasswordRequest,
+): string {
   if (password !== "" || hashedPassword === "") return password;
   throw new DkvError(
     "MALFORMED",
@@ -79,97 +56,97 @@ function plainPassword({ password, hashedPassword }: WireUser): string {
   );
 }
 
-/** The handlers of `etcdserverpb.Auth`. */
-export function authHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
+export function serveAuth(context: EtcdContext): ServedService<Methods> {
   const member = memberContext(context);
   return {
-    ...unaryHandlers(member, AUTH),
+    ...serve(etcd.AUTH_METHODS, member, AUTH),
     // etcd's Go client (3.5) logs in again for each stream, and cancels its watches if the login fails with
     // "no leader". So a node accepts logins during an election.
-    ...unaryHandlers({ ...clusterContext(context), needsNoLeader: true }, {
-      async Authenticate({ name, password }: WireUser, { admin }, { reader }) {
+    ...serve(etcd.AUTH_METHODS, {
+      ...clusterContext(context),
+      needsNoLeader: true,
+    }, {
+      async Authenticate({ name, password }, { admin }, { reader }) {
         const login = { name: toName(name), password, reader };
         const { token, caller } = await admin.authentication.logIn(login);
         // The same cluster id and term as in the responses that follow.
-        const own = member.inDatabase(admin.databaseOf(login.name) ?? DEFAULT);
+        const own = member.inDatabase!(admin.databaseOf(login.name) ?? DEFAULT);
         return { header: visibleTo(caller, own).header(), token };
       },
     }),
   };
 }
 
-const AUTH: Handlers<EtcdContext> = {
+const AUTH: EtcdHandlers<Omit<Methods, "Authenticate">> = {
   AuthEnable: changing(() => ({ type: "enableAuth", addRoot: false })),
   AuthDisable: changing(() => ({ type: "disableAuth" })),
-  UserAdd: changing((wire: WireUser) => ({
+  UserAdd: changing((request) => ({
     type: "addUser",
-    user: toName(wire.name),
-    password: wire.options?.no_password ? null : plainPassword(wire),
+    user: toName(request.name),
+    password: request.options?.noPassword ? null : plainPassword(request),
   })),
-  UserChangePassword: changing((wire: WireUser) => ({
+  UserChangePassword: changing((request) => ({
     type: "setPassword",
-    user: toName(wire.name),
+    user: toName(request.name),
     // As in etcd, a change without a password locks the user out until the next change.
-    password: plainPassword(wire) || randomHex(32),
+    password: plainPassword(request) || randomHex(32),
   })),
-  UserDelete: changing(({ name }: WireUser) => ({
+  UserDelete: changing(({ name }) => ({
     type: "deleteUser",
     user: toName(name),
   })),
-  UserGrantRole: changing(({ user, role }: WireRole) => ({
+  UserGrantRole: changing(({ user, role }) => ({
     type: "grantRole",
     user: toName(user),
     role: toName(role),
   })),
-  UserRevokeRole: changing(({ name, role }: WireRole) => ({
+  UserRevokeRole: changing(({ name, role }) => ({
     type: "revokeRole",
     user: toName(name),
     role: toName(role),
   })),
-  RoleAdd: changing(({ name }: WireRole) => ({
+  RoleAdd: changing(({ name }) => ({
     type: "addRole",
     role: toName(name),
   })),
-  RoleDelete: changing(({ role }: WireRole) => ({
+  RoleDelete: changing(({ role }) => ({
     type: "deleteRole",
     role: toName(role),
   })),
-  RoleGrantPermission: changing(({ name, perm }: WireRole) => ({
+  RoleGrantPermission: changing(({ name, perm }) => ({
     type: "grantPermission",
     role: toName(name),
     permission: toPermission(perm),
   })),
-  RoleRevokePermission: changing(({ role, key, range_end }: WireRole) => ({
+  RoleRevokePermission: changing(({ role, key, rangeEnd }) => ({
     type: "revokePermission",
     role: toName(role),
-    key: toKey(key),
-    rangeEnd: toKey(range_end),
+    key,
+    rangeEnd,
   })),
 
-  AuthStatus: async (_wire, { admin }, options) => {
+  AuthStatus: async (_request, { admin }, options) => {
     const users = await admin.users(administer("read the status"), options);
     const { revision, tokenSecret } = users;
-    return { enabled: tokenSecret !== "", authRevision: String(revision) };
+    return { enabled: tokenSecret !== "", authRevision: revision };
   },
-  UserList: async (_wire, { admin }, options) => {
+  UserList: async (_request, { admin }, options) => {
     const users = await admin.users(administer("list users"), options);
     return { users: users.userNames().map(fromName) };
   },
-  UserGet: async (wire, { admin }, options) => {
-    const user = toName((wire as WireUser).name);
+  UserGet: async (request, { admin }, options) => {
+    const user = toName(request.name);
     const users = await admin.users({ type: "readUser", user }, options);
     const roles = users.rolesOf(user);
     if (roles === null) throw new EtcdError("userNotFound");
     return { roles: roles.map(fromName) };
   },
-  RoleList: async (_wire, { admin }, options) => {
+  RoleList: async (_request, { admin }, options) => {
     const users = await admin.users(administer("list roles"), options);
     return { roles: users.roleNames().map(fromName) };
   },
-  RoleGet: async (wire, { admin }, options) => {
-    const role = toName((wire as WireRole).role);
+  RoleGet: async (request, { admin }, options) => {
+    const role = toName(request.role);
     const users = await admin.users({ type: "readRole", role }, options);
     const perm = users.permissionsOf(role);
     if (perm === null) throw new EtcdError("roleNotFound");
@@ -182,31 +159,21 @@ function administer(action: string) {
   return { type: "administer", action } as const;
 }
 
-const ACCESSES: ReadonlyMap<unknown, Permission["access"]> = new Map([
-  ["READ", "read"],
-  ["WRITE", "write"],
-  ["READWRITE", "readWrite"],
-]);
-
-function toPermission(wire: WirePermission | null): Permission {
-  if (wire === null) throw new EtcdError("permissionNotGiven");
-  const access = ACCESSES.get(wire.permType);
-  if (access === undefined) {
-    throw new DkvError(
-      "MALFORMED",
-      `Unknown permission type: ${wire.permType}`,
-    );
+function toPermission(perm: etcd.Permission | null): Permission {
+  if (perm === null) throw new EtcdError("permissionNotGiven");
+  const { permType, key, rangeEnd } = perm;
+  if (typeof permType === "number") {
+    throw new DkvError("MALFORMED", `Unknown permission type: ${permType}`);
   }
-  const [key, rangeEnd] = [toKey(wire.key), toKey(wire.range_end)];
   const hasKeys = rangeEnd === "" || rangeEnd === "\0" || key < rangeEnd;
   if (key === "" || !hasKeys) throw new EtcdError("invalidAuthManagement");
+  const access = permType === "readwrite" ? "readWrite" : permType;
   return { access, key, rangeEnd };
 }
 
-function fromPermission({ access, key, rangeEnd }: Permission) {
-  return {
-    permType: access.toUpperCase(),
-    key: fromBytes(fromKey(key)),
-    range_end: fromBytes(fromKey(rangeEnd)),
-  };
+function fromPermission(
+  { access, key, rangeEnd }: Permission,
+): etcd.Permission {
+  const permType = access === "readWrite" ? "readwrite" : access;
+  return { permType, key, rangeEnd };
 }

@@ -8,38 +8,25 @@
  * @module
  */
 
-import type * as grpc from "@grpc/grpc-js";
 import { isAddress, isSameAddress } from "../../base/address.ts";
 import { hasCode } from "../../base/errors.ts";
 import { afterChange } from "../../base/outcome.ts";
-import { type EtcdContext, memberContext } from "./handler.ts";
-import { type Handlers, unaryHandlers } from "../server/handler.ts";
+import type { CLUSTER_METHODS, Member } from "../../proto/generated/etcd.ts";
+import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import { EtcdError } from "./errors.ts";
 import type { MemberInfo } from "../membership.ts";
 import type { CallOptions } from "../admission.ts";
 
-/** The handlers of `etcdserverpb.Cluster`. */
-export function clusterHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
-  // As in etcd, the headers of this service have no revision.
-  return unaryHandlers(memberContext(context, 0), CLUSTER);
-}
-
-const CLUSTER: Handlers<EtcdContext> = {
-  async MemberList(wire, context, options) {
-    return {
-      members: await membersOf(context, {
-        ...options,
-        serializable: !wire.linearizable,
-      }),
-    };
+export const CLUSTER: EtcdHandlers<typeof CLUSTER_METHODS> = {
+  async MemberList({ linearizable }, context, options) {
+    const read = { ...options, serializable: !linearizable };
+    return { members: await membersOf(context, read) };
   },
 
-  async MemberAdd(wire, context, options) {
+  async MemberAdd({ peerURLs, isLearner: hold }, context, options) {
     const { admin, config } = context;
-    const address = addressIn(wire.peerURLs);
-    const before = await context.admin.membersToChange(options);
+    const address = addressIn(peerURLs);
+    const before = await admin.membersToChange(options);
     // A node that was added by this address and has since moved still has the id derived from it.
     const isTaken = before.some((member) =>
       member.invitedAs === address || isAt(member, address)
@@ -50,9 +37,8 @@ const CLUSTER: Handlers<EtcdContext> = {
       before.every(({ nodeId }) => nodeId !== node.id)
     );
     const nodeId = known?.id ?? address;
-    const hold = wire.isLearner as boolean;
     await admin.changeMember(nodeId, { type: "add", address, hold }, options);
-    const member = wireMember({
+    const member = toMember({
       nodeId,
       isLearner: hold,
       isStarted: false,
@@ -62,30 +48,27 @@ const CLUSTER: Handlers<EtcdContext> = {
     return { member, members: await changedMembers(context, options) };
   },
 
-  async MemberRemove(wire, context, options) {
-    const { nodeId } = await memberOf(wire.ID, context, options);
+  async MemberRemove({ ID }, context, options) {
+    const { nodeId } = await memberOf(ID, context, options);
     await context.admin.changeMember(nodeId, { type: "remove" }, options);
     return { members: await changedMembers(context, options) };
   },
 
-  async MemberUpdate(wire, context, options) {
-    const { nodeId } = await memberOf(wire.ID, context, options);
-    const address = addressIn(wire.peerURLs);
+  async MemberUpdate({ ID, peerURLs }, context, options) {
+    const { nodeId } = await memberOf(ID, context, options);
+    const address = addressIn(peerURLs);
     const others = (await context.admin.membersToChange(options))
       .filter((member) => member.nodeId !== nodeId);
     if (others.some((member) => isAt(member, address))) {
       throw new EtcdError("peerUrlExists");
     }
-    await context.admin.changeMember(
-      nodeId,
-      { type: "move", address },
-      options,
-    );
+    const move = { type: "move", address } as const;
+    await context.admin.changeMember(nodeId, move, options);
     return { members: await changedMembers(context, options) };
   },
 
-  async MemberPromote(wire, context, options) {
-    const member = await memberOf(wire.ID, context, options);
+  async MemberPromote({ ID }, context, options) {
+    const member = await memberOf(ID, context, options);
     if (!member.isLearner) throw new EtcdError("memberNotLearner");
     if (!member.isStarted) throw new EtcdError("learnerNotReady");
     const { nodeId } = member;
@@ -100,11 +83,11 @@ const CLUSTER: Handlers<EtcdContext> = {
   },
 };
 
-/** From this node's own state, which has the change that it has just made. */
+/** The members in this node's own state, which has the change that the node has just made. */
 function changedMembers(
   context: EtcdContext,
   options: CallOptions,
-): Promise<object[]> {
+): Promise<Member[]> {
   const members = membersOf(context, { ...options, serializable: true });
   return afterChange(members, "The members have changed");
 }
@@ -112,13 +95,12 @@ function changedMembers(
 async function membersOf(
   context: EtcdContext,
   options: CallOptions & { serializable: boolean },
-): Promise<object[]> {
+): Promise<Member[]> {
   const members = await context.admin.members(options);
-  return members.map((member) => wireMember(member, context));
+  return members.map((member) => toMember(member, context));
 }
 
-/** A `Member` message. */
-function wireMember(member: MemberInfo, context: EtcdContext): object {
+function toMember(member: MemberInfo, context: EtcdContext): Member {
   const { nodeId, isLearner, isStarted, address } = member;
   const { memberId, isSecure } = context;
   const scheme = isSecure ? "https" : "http";
@@ -134,14 +116,12 @@ function wireMember(member: MemberInfo, context: EtcdContext): object {
 }
 
 async function memberOf(
-  number: string,
+  id: bigint,
   context: EtcdContext,
   options: CallOptions,
 ): Promise<MemberInfo> {
   const members = await context.admin.membersToChange(options);
-  const member = members.find(({ nodeId }) =>
-    context.memberId(nodeId) === number
-  );
+  const member = members.find(({ nodeId }) => context.memberId(nodeId) === id);
   if (member === undefined) throw new EtcdError("memberNotFound");
   return member;
 }

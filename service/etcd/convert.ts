@@ -1,268 +1,168 @@
 /**
- * Converts between the messages of etcd's API and the operations and results of the store. As in
- * `service/grpc/convert.ts`, a function `toX` creates an X from a message, and `fromX` creates a message
- * from an X.
+ * Converts the requests of etcd's API to the operations of the store, and validates them. The order of
+ * the checks is etcd's, so that a request with several mistakes gets the same error.
  *
  * @module
  */
 
-import type { Buffer } from "node:buffer";
-import { AssertionError, DkvError } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
+import type * as etcd from "../../proto/generated/etcd.ts";
 import type {
   Compare,
+  DeleteOperation,
   Key,
   KeyRange,
   Operation,
   RangeOperation,
-  StoredEntry,
   TransactRequest,
 } from "../../store/command.ts";
-import { fromKey, fromLease, toKey, toLease } from "../grpc/convert.ts";
 import { keyAfter } from "../../store/range.ts";
+import { EtcdError } from "./errors.ts";
 
-// ------------------------------------------------------------------ messages
+const SORT_TARGETS = {
+  key: "key",
+  version: "version",
+  create: "createRevision",
+  mod: "modRevision",
+  value: "value",
+} as const;
 
-/** A 64-bit integer as a decimal string. */
-export type Int64 = string;
+const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
 
-export interface WireRange {
-  key: Buffer;
-  range_end: Buffer;
-  limit: Int64;
-  revision: Int64;
-  /** The name of the enum value; a number if it is unknown. */
-  sort_order: string | number;
-  sort_target: string | number;
-  serializable: boolean;
-  keys_only: boolean;
-  count_only: boolean;
-  min_mod_revision: Int64;
-  max_mod_revision: Int64;
-  min_create_revision: Int64;
-  max_create_revision: Int64;
+/** Without `rangeEnd`, a single key; with one zero byte as `rangeEnd`, all keys from `key` on. */
+export function toRange(key: Key, rangeEnd: Key): KeyRange {
+  if (rangeEnd === "") return { start: key, end: keyAfter(key) };
+  return { start: key, end: rangeEnd === "\0" ? null : rangeEnd };
 }
 
-export interface WirePut {
-  key: Buffer;
-  value: Buffer;
-  lease: Int64;
-  prev_kv: boolean;
-  ignore_value: boolean;
-  ignore_lease: boolean;
+function checkKey({ key }: { key: Key }): void {
+  if (key === "") throw new EtcdError("emptyKey");
 }
 
-export interface WireDelete {
-  key: Buffer;
-  range_end: Buffer;
-  prev_kv: boolean;
+/** True for a valid read of one key's current entry. Neither a limit nor an order changes its result. */
+export function isPlainGet(request: etcd.RangeRequest): boolean {
+  return request.key !== "" && request.rangeEnd === "" &&
+    request.revision === 0 && !request.keysOnly && !request.countOnly &&
+    typeof request.sortOrder === "string" &&
+    typeof request.sortTarget === "string" &&
+    request.minModRevision === 0 && request.maxModRevision === 0 &&
+    request.minCreateRevision === 0 && request.maxCreateRevision === 0;
 }
 
-export interface WireCompare {
-  result: string | number;
-  target: string | number;
-  key: Buffer;
-  range_end: Buffer;
-  version?: Int64;
-  create_revision?: Int64;
-  mod_revision?: Int64;
-  value?: Buffer;
-  lease?: Int64;
-}
-
-export interface WireOperation {
-  request_range?: WireRange | null;
-  request_put?: WirePut | null;
-  request_delete_range?: WireDelete | null;
-  request_txn?: WireTxn | null;
-}
-
-export interface WireTxn {
-  compare: WireCompare[];
-  success: WireOperation[];
-  failure: WireOperation[];
-}
-
-// ------------------------------------------------------------------ requests
-
-export const SORT_ORDERS: ReadonlyMap<unknown, RangeOperation["sortOrder"]> =
-  new Map(
-    [["NONE", "none"], ["ASCEND", "ascend"], ["DESCEND", "descend"]],
-  );
-
-export const SORT_TARGETS: ReadonlyMap<unknown, RangeOperation["sortTarget"]> =
-  new Map([
-    ["KEY", "key"],
-    ["VERSION", "version"],
-    ["CREATE", "createRevision"],
-    ["MOD", "modRevision"],
-    ["VALUE", "value"],
-  ]);
-
-/**
- * Clamps a number to the safe integers. etcd accepts any 64-bit number as a revision, and one that
- * is higher than all revisions must stay higher.
- */
-export function toClamped(wire: Int64): number {
-  const { MAX_SAFE_INTEGER: max } = Number;
-  return Math.max(-max, Math.min(max, Number(wire)));
-}
-
-/** Without `range_end`, a single key; with one zero byte as `range_end`, all keys from `key` on. */
-export function toRange(
-  wire: { readonly key: Buffer; readonly range_end: Buffer },
-): KeyRange {
-  const start = toKey(wire.key);
-  const end = toEnd(wire.range_end);
-  return { start, end: end === undefined ? keyAfter(start) : end };
-}
-
-/** Undefined for a single key, null for a range without an upper bound. */
-function toEnd(wire: Buffer): Key | null | undefined {
-  if (wire.length === 0) return undefined;
-  return wire.length === 1 && wire[0] === 0 ? null : toKey(wire);
-}
-
-/** True for a read of one key's current entry. Neither a limit nor an order changes its result. */
-export function isPlainGet(wire: WireRange): boolean {
-  return wire.range_end.length === 0 && wire.revision === "0" &&
-    !wire.keys_only && !wire.count_only &&
-    wire.min_mod_revision === "0" && wire.max_mod_revision === "0" &&
-    wire.min_create_revision === "0" && wire.max_create_revision === "0";
-}
-
-export function toRangeOperation(wire: WireRange): RangeOperation {
-  const modRevisionMax = toClamped(wire.max_mod_revision);
-  const createRevisionMax = toClamped(wire.max_create_revision);
+export function toRangeOperation(request: etcd.RangeRequest): RangeOperation {
+  checkKey(request);
+  const { sortOrder, sortTarget, maxModRevision, maxCreateRevision } = request;
+  if (typeof sortOrder === "number" || typeof sortTarget === "number") {
+    throw new EtcdError("invalidSortOption");
+  }
   // No entry has a negative revision, so nothing may match: the lower bound below excludes all.
-  const isEmpty = modRevisionMax < 0 || createRevisionMax < 0;
+  const isEmpty = maxModRevision < 0 || maxCreateRevision < 0;
   return {
     type: "range",
-    range: toRange(wire),
-    revision: toClamped(wire.revision),
-    limit: Math.max(0, toClamped(wire.limit)),
-    sortOrder: SORT_ORDERS.get(wire.sort_order) ?? "none",
-    sortTarget: SORT_TARGETS.get(wire.sort_target) ?? "key",
-    keysOnly: wire.keys_only,
-    countOnly: wire.count_only,
+    range: toRange(request.key, request.rangeEnd),
+    revision: request.revision,
+    limit: Math.max(0, request.limit),
+    sortOrder,
+    sortTarget: SORT_TARGETS[sortTarget],
+    keysOnly: request.keysOnly,
+    countOnly: request.countOnly,
     modRevisionMin: isEmpty
       ? Number.MAX_SAFE_INTEGER
-      : Math.max(0, toClamped(wire.min_mod_revision)),
-    modRevisionMax: Math.max(0, modRevisionMax),
-    createRevisionMin: Math.max(0, toClamped(wire.min_create_revision)),
-    createRevisionMax: Math.max(0, createRevisionMax),
+      : Math.max(0, request.minModRevision),
+    modRevisionMax: Math.max(0, maxModRevision),
+    createRevisionMin: Math.max(0, request.minCreateRevision),
+    createRevisionMax: Math.max(0, maxCreateRevision),
   };
 }
 
 /** A put that keeps the current value or lease is a `modify` operation, which reads the entry. */
-export function toPutOperation(wire: WirePut) {
-  const key = toKey(wire.key);
-  const lease = toLease(wire.lease);
-  const { value, prev_kv: returnPrevious } = wire;
-  if (!wire.ignore_value && !wire.ignore_lease) {
+export function toPutOperation(request: etcd.PutRequest) {
+  checkKey(request);
+  const { key, value, lease, ignoreValue, ignoreLease } = request;
+  const returnPrevious = request.prevKv;
+  if (!ignoreValue && !ignoreLease) {
     return { type: "put", key, value, lease, returnPrevious } as const;
   }
+  if (ignoreValue && value.length > 0) throw new EtcdError("valueProvided");
+  if (ignoreLease && lease !== 0n) throw new EtcdError("leaseProvided");
   return {
     type: "atomic",
     key,
-    function: wire.ignore_value ? "touch" : "set",
+    function: ignoreValue ? "touch" : "set",
     encoding: "decimal",
     operand: value,
-    lease: wire.ignore_lease ? null : lease,
+    lease: ignoreLease ? null : lease,
     returnPrevious,
   } as const;
 }
 
-function toOperation(wire: WireOperation): Operation {
-  if (wire.request_range) return toRangeOperation(wire.request_range);
-  if (wire.request_put) return toPutOperation(wire.request_put);
-  if (wire.request_delete_range) {
-    const { prev_kv: returnPrevious } = wire.request_delete_range;
-    const range = toRange(wire.request_delete_range);
-    return { type: "delete", range, returnPrevious };
-  }
-  if (wire.request_txn) return toTransact(wire.request_txn);
-  throw new AssertionError(
-    "A request of a transaction is empty although it was checked",
-  );
+export function toDeleteOperation(
+  request: etcd.DeleteRangeRequest,
+): DeleteOperation {
+  checkKey(request);
+  const range = toRange(request.key, request.rangeEnd);
+  return { type: "delete", range, returnPrevious: request.prevKv };
 }
 
-export function toTransact(wire: WireTxn): TransactRequest {
-  return {
-    type: "transact",
-    compares: wire.compare.map(toCompare),
-    then: wire.success.map(toOperation),
-    else: wire.failure.map(toOperation),
-  };
+/** As in etcd, each level of nested transactions uses up a part of `operationsMax`. */
+export function toTransact(
+  { compare, success, failure }: etcd.TxnRequest,
+  operationsMax: number,
+): TransactRequest {
+  const operations = Math.max(compare.length, success.length, failure.length);
+  if (operations > operationsMax) throw new EtcdError("tooManyOps");
+  compare.forEach(checkKey);
+  const convert = (one: etcd.RequestOp) =>
+    toOperation(one, operationsMax - operations);
+  const [then, otherwise] = [success.map(convert), failure.map(convert)];
+  const compares = compare.map(toCompare);
+  return { type: "transact", compares, then, else: otherwise };
 }
 
-const RELATIONS: ReadonlyMap<unknown, Compare["relation"]> = new Map([
-  ["EQUAL", "equal"],
-  ["GREATER", "greater"],
-  ["LESS", "less"],
-  ["NOT_EQUAL", "notEqual"],
-]);
-
-const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
-
-function toCompare(wire: WireCompare): Compare {
-  const relation = RELATIONS.get(wire.result);
-  if (relation === undefined) {
-    throw new DkvError(
-      "MALFORMED",
-      `Unknown result of a comparison: ${wire.result}`,
-    );
+function toOperation(
+  { request }: etcd.RequestOp,
+  operationsMax: number,
+): Operation {
+  if (request === null) throw new EtcdError("keyNotFound");
+  switch (request.type) {
+    case "requestRange":
+      return toRangeOperation(request);
+    case "requestPut":
+      return toPutOperation(request);
+    case "requestDeleteRange":
+      return toDeleteOperation(request);
+    case "requestTxn":
+      return toTransact(request, operationsMax);
   }
-  const compare = { key: toKey(wire.key), relation, target: toTarget(wire) };
-  const end = toEnd(wire.range_end);
-  return end === undefined ? compare : { ...compare, end };
+}
+
+function toCompare(request: etcd.Compare): Compare {
+  const { key, rangeEnd, result: relation } = request;
+  if (typeof relation === "number") throw unknown("result", relation);
+  const compare = { key, relation, target: toTarget(request) };
+  if (rangeEnd === "") return compare;
+  return { ...compare, end: toRange(key, rangeEnd).end };
 }
 
 /** Without the field that belongs to the target, etcd compares with 0 or an empty value. */
-function toTarget(wire: WireCompare): Compare["target"] {
-  switch (wire.target) {
-    case "CREATE":
-      return {
-        type: "createRevision",
-        number: toClamped(wire.create_revision ?? "0"),
-      };
-    case "MOD":
-      return {
-        type: "modRevision",
-        number: toClamped(wire.mod_revision ?? "0"),
-      };
-    case "VALUE":
-      return { type: "value", value: wire.value ?? EMPTY_VALUE };
-    case "LEASE":
-      return { type: "lease", lease: toLease(wire.lease ?? "0") };
-    case "VERSION":
-      return { type: "version", number: toClamped(wire.version ?? "0") };
+function toTarget(compare: etcd.Compare): Compare["target"] {
+  switch (compare.target) {
+    case "create":
+      return { type: "createRevision", number: compare.createRevision ?? 0 };
+    case "mod":
+      return { type: "modRevision", number: compare.modRevision ?? 0 };
+    case "value":
+      return { type: "value", value: compare.value ?? EMPTY_VALUE };
+    case "lease":
+      return { type: "lease", lease: compare.lease ?? 0n };
+    case "version":
+      return { type: "version", number: compare.version ?? 0 };
     default:
-      throw new DkvError(
-        "MALFORMED",
-        `Unknown target of a comparison: ${wire.target}`,
-      );
+      throw unknown("target", compare.target);
   }
 }
 
-// ------------------------------------------------------------------ responses
-
-/** As in etcd, an empty field is absent: Go programs can tell the difference. */
-export function fromBytes(bytes: Uint8Array): Uint8Array | null {
-  return bytes.length === 0 ? null : bytes;
-}
-
-/** A `KeyValue` message. */
-export function fromEntry(entry: StoredEntry) {
-  return {
-    key: fromKey(entry.key),
-    create_revision: entry.createRevision,
-    mod_revision: entry.modRevision,
-    version: entry.version,
-    value: fromBytes(entry.value),
-    lease: fromLease(entry.lease),
-  };
-}
-
-export function fromOptionalEntry(entry: StoredEntry | null) {
-  return entry === null ? null : fromEntry(entry);
+function unknown(field: string, value: number): DkvError {
+  const text = `Unknown ${field} of a comparison: ${value}`;
+  return new DkvError("MALFORMED", text);
 }

@@ -1,23 +1,19 @@
 /**
- * The common parts of the handlers of the etcd v3 API: their context, etcd's ids of the cluster and
- * its members, and streaming at the pace of the client.
+ * The common parts of the handlers of the etcd v3 API: their context, and etcd's ids of the cluster and
+ * its members.
  *
  * @module
  */
 
 import { createHash } from "node:crypto";
-import type * as grpc from "@grpc/grpc-js";
+import type { ResponseHeader } from "../../proto/generated/etcd.ts";
 import type { CallProxy } from "../server/proxy.ts";
-import type { Wire } from "../server/call.ts";
 import {
   type ApiOptions,
   contextsByService,
-  type Handler,
-  signalOf,
-  type StreamCall,
+  type HandlersOf,
   toError,
   type UnaryContext,
-  unaryHandler,
 } from "../server/handler.ts";
 import type { Config } from "../../base/config.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
@@ -44,29 +40,22 @@ export interface EtcdOptions extends ApiOptions {
   };
 }
 
-/** A `ResponseHeader` message. 64-bit integers are decimal strings. */
-export interface EtcdHeader {
-  readonly cluster_id: string;
-  readonly member_id: string;
-  readonly revision: string;
-  readonly raft_term: string;
-}
-
 /** The context of every handler of the etcd v3 API. */
 export interface EtcdContext extends EtcdOptions, UnaryContext {
+  readonly inDatabase: ((name: string) => EtcdContext) | null;
   /** Aborted with SHUTTING_DOWN when the node begins to stop. Its groups still take writes then. */
   readonly stopping: AbortSignal;
   /** The header of a response, by default with this node's current revision. */
-  header(revision?: number): EtcdHeader;
+  header(revision?: number): ResponseHeader;
   /**
    * etcd's id of a node: a hash of its name, or of its address if it was added by address. It does
    * not change when the node moves or rejoins with an empty data directory.
    */
-  memberId(nodeId: string): string;
+  memberId(nodeId: string): bigint;
 }
 
-/** Handles one request. */
-export type EtcdHandler = Handler<Wire, EtcdContext>;
+/** The handlers of the methods in a table of `proto/generated/etcd.ts`. */
+export type EtcdHandlers<Methods> = HandlersOf<Methods, EtcdContext>;
 
 /** Creates the context that all handlers of a node share. */
 export function makeEtcdContext(
@@ -75,9 +64,9 @@ export function makeEtcdContext(
 ): EtcdContext {
   const { admin, router, config, nodeId } = options;
   const main = router.serviceOf(DEFAULT);
-  const clusterIds = new WeakMap<KeyValueService, string>();
-  // Patroni rejects a response whose term is lower than an earlier one with the same cluster id. So each
-  // group has its own id, and a cluster that is created again under the same name has new ones.
+  const clusterIds = new WeakMap<KeyValueService, bigint>();
+  // Patroni rejects a response whose term is lower than an earlier term with the same cluster id. So each
+  // group has its own id, and a cluster that is created again under the same name has new ids.
   const clusterId = (service: KeyValueService) => {
     const known = clusterIds.get(service);
     if (known !== undefined) return known;
@@ -86,7 +75,7 @@ export function makeEtcdContext(
     if (random !== "") clusterIds.set(service, made);
     return made;
   };
-  const memberIds = new Map<string, string>();
+  const memberIds = new Map<string, bigint>();
   const memberId = (id: string) => {
     const name = admin.invitedAs(id);
     const known = memberIds.get(name);
@@ -103,10 +92,10 @@ export function makeEtcdContext(
     inDatabase,
     memberId,
     header: (revision = service.revision) => ({
-      cluster_id: clusterId(service),
-      member_id: memberId(nodeId),
-      revision: String(revision),
-      raft_term: String(service.term),
+      clusterId: clusterId(service),
+      memberId: memberId(nodeId),
+      revision,
+      raftTerm: service.term,
     }),
     toStatus: (error) => {
       const isEtcd = error instanceof EtcdError;
@@ -119,49 +108,26 @@ export function makeEtcdContext(
 
 /**
  * The context of handlers that every node serves, with or without a replica of the client's database.
- * Without one, headers have the cluster id and term of `default`, and no revision.
+ * Without a replica, headers have the cluster id and term of `default`, and no revision.
  *
  * @param revision replaces the current revision in all headers.
  */
-export function memberContext(context: EtcdContext, revision?: number) {
+export function memberContext(
+  context: EtcdContext,
+  revision?: number,
+): EtcdContext {
   const inDatabase = (name: string): EtcdContext => {
     if (name !== DEFAULT && !context.router.hasReplica(name)) {
       return { ...context, header: () => context.header(0) };
     }
-    const own = (context.inDatabase?.(name) ?? context) as EtcdContext;
+    const own = context.inDatabase?.(name) ?? context;
     return { ...own, header: (given = revision) => own.header(given) };
   };
   return { ...inDatabase(DEFAULT), inDatabase };
 }
 
-/**
- * Like `unaryHandler`, for a handler that may wait for a long time and must stop when the client is
- * gone.
- */
-export function cancellableHandler(
-  context: EtcdContext,
-  handler: (
-    wire: Wire,
-    context: EtcdContext,
-    call: StreamCall,
-  ) => Promise<Record<string, unknown>>,
-) {
-  return (
-    call: grpc.ServerUnaryCall<Wire, unknown>,
-    callback: grpc.sendUnaryData<unknown>,
-  ): Promise<void> => {
-    const signal = signalOf(call);
-    const serve = unaryHandler<Wire, EtcdContext>(
-      context,
-      (wire, own, options) => handler(wire, own, { ...options, signal }),
-    );
-    return serve(call, callback);
-  };
-}
-
-/** A 64-bit hash of some strings, never 0, as a decimal string. */
-function hashId(texts: readonly string[]): string {
+/** A 64-bit hash of some strings, never 0. */
+function hashId(texts: readonly string[]): bigint {
   const digest = createHash("sha256").update(JSON.stringify(texts)).digest();
-  const number = digest.readBigUInt64BE(0);
-  return String(number === 0n ? 1n : number);
+  return digest.readBigUInt64BE(0) || 1n;
 }

@@ -1,75 +1,64 @@
 /**
- * etcd's `KV` service. Requests are validated in the same order as in etcd, so that a request with
- * several mistakes gets the same error.
+ * etcd's `KV` service.
  *
  * @module
  */
 
+import { type Encoded, mapErrors } from "../../base/bytes.ts";
+import type { KV_METHODS, RangeRequest } from "../../proto/generated/etcd.ts";
+import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
+import type { CallOptions } from "../admission.ts";
+import type { EncodedResponse } from "../server/call.ts";
 import {
-  fromOptionalEntry,
-  type Int64,
   isPlainGet,
-  SORT_ORDERS,
-  SORT_TARGETS,
-  toClamped,
+  toDeleteOperation,
   toPutOperation,
-  toRange,
   toRangeOperation,
   toTransact,
-  type WireDelete,
-  type WireOperation,
-  type WirePut,
-  type WireRange,
-  type WireTxn,
 } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
+import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import {
-  type EncodedResponse,
   encodeKeyResponse,
   encodeRangeChunk,
   rangeLayout,
   resultLayout,
-} from "./codec.ts";
-import { toKey } from "../grpc/convert.ts";
-import type { EtcdContext } from "./handler.ts";
-import {
-  type Handlers,
-  type Responses,
-  streamHandler,
-  unaryHandlers,
-} from "../server/handler.ts";
-import type * as grpc from "@grpc/grpc-js";
-import { type Encoded, mapErrors } from "../../base/bytes.ts";
-import type { CallOptions } from "../admission.ts";
-import type { DeleteOperation, TransactRequest } from "../../store/command.ts";
+} from "./large_responses.ts";
 
-/** The handlers of `etcdserverpb.KV`. */
-export function kvHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
-  return {
-    ...unaryHandlers(context, UNARY),
-    RangeStream: streamHandler(context, rangeStream),
-  };
-}
-
-const UNARY: Handlers<EtcdContext> = {
-  Range(wire: WireRange, context, options) {
-    checkRange(wire);
-    if (isPlainGet(wire)) return readKey(wire, { context, options });
-    return readRange(wire, { context, options, isStream: false })
+export const KV: EtcdHandlers<typeof KV_METHODS> = {
+  Range(request, context, options) {
+    if (isPlainGet(request)) return readKey(request, { context, options });
+    return readRange(request, { context, options, isStream: false })
       .then((encoded) => responseOf(encoded, context));
   },
 
-  async Put(wire: WirePut, { service, header }, options) {
-    checkPut(wire);
-    const operation = toPutOperation(wire);
+  /** From etcd 3.7. Unlike there, all options of `Range` work. */
+  async *RangeStream(request, context, options) {
+    const response = await readRange(request, {
+      context,
+      options,
+      isStream: true,
+    });
+    if (!("next" in response)) {
+      return yield { encoded: encodeRangeChunk(response) };
+    }
+    try {
+      for (let piece; (piece = await response.next()) !== null;) {
+        yield { encoded: encodeRangeChunk([piece]) };
+      }
+    } finally {
+      response.stop();
+    }
+  },
+
+  async Put(request, { service, header }, options) {
+    const operation = toPutOperation(request);
     // A spread would take several times as long.
     const { caller, timeoutMs, reader } = options;
     const write = { caller, timeoutMs, reader, writeId: null };
     if (operation.type === "put") {
       const { revision, previous } = await service.put(operation, write);
-      return { header: header(revision), prev_kv: fromOptionalEntry(previous) };
+      return { header: header(revision), prevKv: previous };
     }
     // Only transactions have an operation for puts that keep the current value or lease.
     const { revision, results: [result] } = await service.transact({
@@ -84,32 +73,27 @@ const UNARY: Handlers<EtcdContext> = {
       }
       throw error;
     });
-    const previous = result?.type === "atomic" ? result.previous : null;
-    return { header: header(revision), prev_kv: fromOptionalEntry(previous) };
+    const prevKv = result?.type === "atomic" ? result.previous : null;
+    return { header: header(revision), prevKv };
   },
 
-  DeleteRange(wire: WireDelete, context, options) {
-    checkDelete(wire);
-    return execute(
-      { type: "delete", range: toRange(wire), returnPrevious: wire.prev_kv },
-      { context, options, serializable: false },
+  DeleteRange: (request, context, options) =>
+    execute(toDeleteOperation(request), {
+      context,
+      options,
+      serializable: false,
+    }),
+
+  Txn(request, context, options) {
+    const { transactionOperationsMax } = context.config.settings;
+    const transact = toTransact(request, transactionOperationsMax);
+    const serializable = [...request.success, ...request.failure].every(
+      ({ request }) => request?.type === "requestRange" && request.serializable,
     );
+    return execute(transact, { context, options, serializable });
   },
 
-  Txn(wire: WireTxn, context, options) {
-    checkTxn(wire, context.config.settings.transactionOperationsMax);
-    const serializable = [...wire.success, ...wire.failure].every((one) =>
-      one.request_range?.serializable === true
-    );
-    return execute(toTransact(wire), { context, options, serializable });
-  },
-
-  async Compact(
-    wire: { revision: Int64; physical: boolean },
-    { service, admin },
-    options,
-  ) {
-    const revision = toClamped(wire.revision);
+  async Compact({ revision, physical }, { service, admin }, options) {
     if (revision <= 0) await admin.administer("compact the history", options);
     // etcd accepts revision 0 as long as nothing has been compacted.
     if (revision < 0 || revision === 0 && service.replica.compactRevision > 0) {
@@ -118,12 +102,10 @@ const UNARY: Handlers<EtcdContext> = {
     if (revision === 0) {
       await service.ready({ ...options, serializable: false });
     } else await service.compact({ revision }, options);
-    if (wire.physical) await service.waitForCompaction(options);
+    if (physical) await service.waitForCompaction(options);
     return {};
   },
 };
-
-// ------------------------------------------------------------------ responses of any size
 
 interface Call {
   readonly context: EtcdContext;
@@ -132,28 +114,27 @@ interface Call {
 
 /** The most frequent read needs none of the steps of a range, which would double its cost. */
 function readKey(
-  wire: WireRange,
+  { key, serializable }: RangeRequest,
   { context, options }: Call,
 ): Promise<EncodedResponse> {
   const { caller, timeoutMs, reader } = options;
-  const { serializable } = wire;
   return context.service.getAs(
-    toKey(wire.key),
+    key,
     { caller, timeoutMs, reader, serializable, revision: 0 },
     (entry) => ({ encoded: encodeKeyResponse(context.header(), entry) }),
   );
 }
 
 function readRange(
-  wire: WireRange,
+  request: RangeRequest,
   { context, options, isStream }: Call & { isStream: boolean },
 ): Promise<Encoded> {
-  // As in etcd, a negative revision means the current one, except inside a transaction.
-  const asked = toRangeOperation(wire);
+  // As in etcd, a negative revision means the current revision, except inside a transaction.
+  const asked = toRangeOperation(request);
   const operation = asked.revision < 0 ? { ...asked, revision: 0 } : asked;
   return context.service.read([operation], {
     ...options,
-    serializable: wire.serializable,
+    serializable: request.serializable,
     layout: (at, ranges) =>
       rangeLayout({ operation, at }, {
         ranges,
@@ -161,26 +142,6 @@ function readRange(
         isStream,
       }),
   });
-}
-
-/** `RangeStream` of etcd 3.7. Unlike there, all options of `Range` work. */
-async function* rangeStream(
-  wire: WireRange,
-  context: EtcdContext,
-  options: CallOptions,
-): Responses {
-  checkRange(wire);
-  const response = await readRange(wire, { context, options, isStream: true });
-  if (!("next" in response)) {
-    return yield { encoded: encodeRangeChunk(response) };
-  }
-  try {
-    for (let piece; (piece = await response.next()) !== null;) {
-      yield { encoded: encodeRangeChunk([piece]) };
-    }
-  } finally {
-    response.stop();
-  }
 }
 
 async function execute(
@@ -203,49 +164,4 @@ function responseOf(encoded: Encoded, context: EtcdContext): EncodedResponse {
       throw context.toStatus(error);
     }),
   };
-}
-
-// ------------------------------------------------------------------ validation, in etcd's order
-
-function checkRange(wire: WireRange): void {
-  if (wire.key.length === 0) throw new EtcdError("emptyKey");
-  if (
-    !SORT_ORDERS.has(wire.sort_order) || !SORT_TARGETS.has(wire.sort_target)
-  ) {
-    throw new EtcdError("invalidSortOption");
-  }
-}
-
-function checkPut(wire: WirePut): void {
-  if (wire.key.length === 0) throw new EtcdError("emptyKey");
-  if (wire.ignore_value && wire.value.length > 0) {
-    throw new EtcdError("valueProvided");
-  }
-  if (wire.ignore_lease && wire.lease !== "0") {
-    throw new EtcdError("leaseProvided");
-  }
-}
-
-function checkDelete(wire: WireDelete): void {
-  if (wire.key.length === 0) throw new EtcdError("emptyKey");
-}
-
-function checkTxn(wire: WireTxn, operationsMax: number): void {
-  const { compare, success, failure } = wire;
-  const operations = Math.max(compare.length, success.length, failure.length);
-  if (operations > operationsMax) throw new EtcdError("tooManyOps");
-  for (const { key } of compare) {
-    if (key.length === 0) throw new EtcdError("emptyKey");
-  }
-  for (const operation of [...success, ...failure]) {
-    checkOperation(operation, operationsMax - operations);
-  }
-}
-
-function checkOperation(wire: WireOperation, operationsMax: number): void {
-  if (wire.request_range) checkRange(wire.request_range);
-  else if (wire.request_put) checkPut(wire.request_put);
-  else if (wire.request_delete_range) checkDelete(wire.request_delete_range);
-  else if (wire.request_txn) checkTxn(wire.request_txn, operationsMax);
-  else throw new EtcdError("keyNotFound");
 }

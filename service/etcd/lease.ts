@@ -4,25 +4,18 @@
  * @module
  */
 
-import { type DuplexStream, InvalidRequest } from "../server/call.ts";
-import type { Caller } from "../../store/caller.ts";
-import type * as grpc from "@grpc/grpc-js";
-import {
-  duplexHandler,
-  type Handlers,
-  serveRenewals,
-  unaryHandlers,
-} from "../server/handler.ts";
 import { lengthOf } from "../../base/bytes.ts";
-import { encodeLeaseIds, encodeLeaseKeys } from "./codec.ts";
-import { LIMITS } from "../../base/limits.ts";
-import { toLease } from "../grpc/convert.ts";
 import { hasCode } from "../../base/errors.ts";
-import type { EtcdContext } from "./handler.ts";
-import { EtcdError } from "./errors.ts";
-import { toClamped } from "./convert.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { encode } from "../../base/protobuf.ts";
+import * as etcd from "../../proto/generated/etcd.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService } from "../key_value_service.ts";
+import { InvalidRequest } from "../server/call.ts";
+import { serveRenewals, visibleTo } from "../server/handler.ts";
+import { EtcdError } from "./errors.ts";
+import type { EtcdHandlers } from "./handler.ts";
+import { encodeList } from "./large_responses.ts";
 
 /** How the read queue treats an encoded list. */
 const LIST = { kind: "range", bytesOf: lengthOf } as const;
@@ -34,31 +27,12 @@ const SECOND_MS = 1000;
  */
 const TTL_ELECTIONS_MIN = 1.5;
 
-/** After so many election timeouts, a renewal fails: the client needs time to try another node. */
+/** A renewal fails after this many election timeouts: the client needs time to try another node. */
 const RENEWAL_ELECTIONS = 4;
 
-interface WireLease {
-  ID: string;
-}
-
-/** The handlers of `etcdserverpb.Lease`. */
-export function leaseHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
-  return {
-    ...unaryHandlers(context, LEASE),
-    LeaseKeepAlive: duplexHandler(context, serveKeepAlive),
-  };
-}
-
-const LEASE: Handlers<EtcdContext> = {
-  async LeaseGrant(
-    wire: WireLease & { TTL: string },
-    { service, admin, config },
-    options,
-  ) {
-    const seconds = toClamped(wire.TTL);
-    if (seconds * SECOND_MS > LIMITS.leaseTtlMsMax) {
+export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
+  async LeaseGrant({ ID, TTL }, { service, admin, config }, options) {
+    if (TTL * SECOND_MS > LIMITS.leaseTtlMsMax) {
       await service.authorize({ type: "inspect" }, options);
       // etcd reports an alarm first.
       const hasAlarm = admin.alarms().length > 0;
@@ -68,94 +42,93 @@ const LEASE: Handlers<EtcdContext> = {
     const secondsMin = Math.ceil(
       TTL_ELECTIONS_MIN * electionTicksMin * tickMs / SECOND_MS,
     );
-    const granted = await service.grant({
-      lease: toLease(wire.ID),
-      ttlMs: Math.max(seconds, secondsMin) * SECOND_MS,
-    }, options);
-    return { ID: granted.lease.toString(), TTL: granted.ttlMs / SECOND_MS };
+    const ttlMs = Math.max(TTL, secondsMin) * SECOND_MS;
+    const granted = await service.grant({ lease: ID, ttlMs }, options);
+    return { ID: granted.lease, TTL: toSeconds(granted.ttlMs), error: "" };
   },
 
-  async LeaseRevoke(wire: WireLease, { service, header }, options) {
-    const { revision } = await service.revoke(
-      await toExistingLease(wire, service, options),
-      options,
-    );
-    return { header: header(revision) };
+  async LeaseRevoke({ ID }, { service, header }, options) {
+    if (ID === 0n) await refuseZero(service, options);
+    return { header: header((await service.revoke(ID, options)).revision) };
+  },
+
+  /** As in etcd, the response for a lease that does not exist has a TTL of 0. */
+  LeaseKeepAlive(call, { context, caller }) {
+    const { service, header, toStatus, config: { settings } } = context;
+    const timeoutMs = RENEWAL_ELECTIONS * settings.electionTicksMin *
+      settings.tickMs;
+    const options = { caller, timeoutMs };
+    serveRenewals(call, {
+      toStatus,
+      async renew(request) {
+        if (request instanceof InvalidRequest) throw request.error;
+        const { ID } = request;
+        const lease = await (ID === 0n
+          ? refuseZero(service, options)
+          : service.keepAlive(ID, options)).catch(nullIfNotFound);
+        return { header: header(), ID, TTL: toSeconds(lease?.ttlMs ?? 0) };
+      },
+    });
   },
 
   /** As in etcd, a lease that does not exist has a TTL of -1. */
-  async LeaseTimeToLive(
-    wire: WireLease & { keys: boolean },
-    { service },
-    options,
-  ) {
-    try {
-      const lease = await service.timeToLive(
-        await toExistingLease(wire, service, options),
-        options,
+  async LeaseTimeToLive({ ID, keys }, context, options) {
+    const { service } = context;
+    const lease =
+      await (ID === 0n
+        ? refuseZero(service, options)
+        : service.timeToLive(ID, options)).catch(nullIfNotFound);
+    const response = {
+      ID,
+      TTL: lease === null ? -1 : toSeconds(lease.remainingMs),
+      grantedTTL: toSeconds(lease?.ttlMs ?? 0),
+      keys: [],
+    };
+    if (lease === null || !keys) return response;
+    const write = etcd.writeLeaseTimeToLiveResponse;
+    const steps = () =>
+      encodeList(
+        lease.keys(),
+        (writer, keys) =>
+          write(writer, { ID: 0n, TTL: 0, grantedTTL: 0, keys }),
       );
-      return {
-        ID: wire.ID,
-        TTL: Math.trunc(lease.remainingMs / SECOND_MS),
-        grantedTTL: Math.trunc(lease.ttlMs / SECOND_MS),
-        list: wire.keys
-          ? await service.reads.runSteps(() => encodeLeaseKeys(lease.keys()), {
-            ...options,
-            ...LIST,
-          })
-          : [],
-      };
-    } catch (error) {
-      if (!isNotFound(error)) throw error;
-      return { ID: wire.ID, TTL: -1 };
-    }
+    const list = await service.reads.runSteps(steps, { ...options, ...LIST });
+    const header = visibleTo(options.caller, context).header();
+    return { encoded: [encode(write, { header, ...response }), ...list] };
   },
 
-  async LeaseLeases(_wire, { service }, options) {
+  async LeaseLeases(_request, context, options) {
+    const { service } = context;
     const ids = await service.leases(options);
-    const encode = () => encodeLeaseIds(ids());
-    return {
-      list: await service.reads.runSteps(encode, { ...options, ...LIST }),
-    };
+    const write = etcd.writeLeaseLeasesResponse;
+    const steps = () =>
+      encodeList(
+        ids(),
+        (writer, slice) =>
+          write(writer, { leases: slice.map((ID) => ({ ID })) }),
+      );
+    const list = await service.reads.runSteps(steps, { ...options, ...LIST });
+    const header = visibleTo(options.caller, context).header();
+    return { encoded: [encode(write, { header, leases: [] }), ...list] };
   },
 };
 
-/** No lease has the id 0, but the response to a request for it needs a permission, too. */
-async function toExistingLease(
-  wire: WireLease,
+/** No lease has the id 0, but the response to a request for that id needs a permission, too. */
+async function refuseZero(
   service: KeyValueService,
   options: CallOptions,
-): Promise<bigint> {
-  const lease = toLease(wire.ID);
-  if (lease !== 0n) return lease;
+): Promise<never> {
   await service.authorize({ type: "inspect" }, options);
   throw new EtcdError("leaseNotFound");
 }
 
-/** As in etcd, the response for a lease that does not exist has a TTL of 0. */
-function serveKeepAlive(
-  call: DuplexStream,
-  { context, caller }: { context: EtcdContext; caller: Caller },
-): void {
-  const { service, header, toStatus, config: { settings } } = context;
-  const timeoutMs = RENEWAL_ELECTIONS * settings.electionTicksMin *
-    settings.tickMs;
-  const renew = async (wire: WireLease | InvalidRequest) => {
-    if (wire instanceof InvalidRequest) throw wire.error;
-    try {
-      const options = { caller, timeoutMs };
-      const lease = await toExistingLease(wire, service, options);
-      const { ttlMs } = await service.keepAlive(lease, options);
-      return { header: header(), ID: wire.ID, TTL: ttlMs / SECOND_MS };
-    } catch (error) {
-      if (!isNotFound(error)) throw error;
-      return { header: header(), ID: wire.ID, TTL: 0 };
-    }
-  };
-  serveRenewals(call, { renew, toStatus });
+function nullIfNotFound(error: unknown): null {
+  if (error instanceof EtcdError || hasCode(error, "LEASE_NOT_FOUND")) {
+    return null;
+  }
+  throw error;
 }
 
-function isNotFound(error: unknown): boolean {
-  return error instanceof EtcdError ||
-    hasCode(error, "LEASE_NOT_FOUND");
+function toSeconds(ms: number): number {
+  return Math.trunc(ms / SECOND_MS);
 }

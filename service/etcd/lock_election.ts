@@ -3,7 +3,7 @@
  *
  * Each lock or election is a queue of keys under its name. A key is attached to its owner's lease,
  * and the owner of the oldest key holds the lock or leads. Each of the others waits for the key
- * just before its own.
+ * just before its own key.
  *
  * ```text
  *   name/7587  created at revision 11   holds the lock
@@ -20,8 +20,7 @@
  */
 
 import { isLease } from "../../proto/formats/deadline.ts";
-import type * as grpc from "@grpc/grpc-js";
-import type { Wire } from "../server/call.ts";
+import type * as etcd from "../../proto/generated/etcd.ts";
 import type {
   Compare,
   Key,
@@ -29,28 +28,19 @@ import type {
   Operation,
   StoredEntry,
 } from "../../store/command.ts";
-import { fromKey, toKey } from "../grpc/convert.ts";
 import { once } from "node:events";
 import { setTimeout as delay } from "node:timers/promises";
-import {
-  assert,
-  DkvError,
-  type ErrorCode,
-  hasCode,
-} from "../../base/errors.ts";
-import type { ServerCall } from "../server/server_call.ts";
+import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
 import { TRUSTED } from "../../store/caller.ts";
-import { cancellableHandler, type EtcdContext } from "./handler.ts";
+import type { EtcdContext, EtcdHandlers } from "./handler.ts";
 import {
-  type Handlers,
+  type HandlerOptions,
   requiresLeader,
-  type Responses,
+  signalOf,
   type StreamCall,
-  streamHandler,
-  unaryHandlers,
 } from "../server/handler.ts";
 import { EtcdError } from "./errors.ts";
-import { fromEntry, toPutOperation } from "./convert.ts";
+import { toPutOperation } from "./convert.ts";
 import { compareBytes, rangeOf } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import type { KeyValueService, WriteOptions } from "../key_value_service.ts";
@@ -94,123 +84,82 @@ function clientOf(
   };
 }
 
-/** The handlers of `v3lockpb.Lock`. */
-export function lockHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
-  return {
-    Lock: cancellableHandler(context, async (wire, own, call) => {
-      const place = await acquire(
-        { ...wire, value: null },
-        own,
-        call,
-      );
-      return { key: fromKey(place.key) };
-    }),
-    ...unaryHandlers(context, { Unlock: unlock }),
-  };
-}
-
-/** The handlers of `v3electionpb.Election`. */
-export function electionHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
-  return {
-    Campaign: cancellableHandler(context, async (wire, own, call) => {
-      const place = await acquire(wire, own, call);
-      return {
-        // As in etcd, not the revision at which it has won.
-        header: own.header(place.revision),
-        leader: {
-          name: wire.name,
-          key: fromKey(place.key),
-          rev: place.createRevision,
-          lease: String(place.lease),
-        },
-      };
-    }),
-    ...unaryHandlers(context, ELECTION),
-    Observe: streamHandler(context, observe),
-  };
-}
-
-// ------------------------------------------------------------------ handlers
-
-async function unlock(
-  wire: Wire,
-  { service }: EtcdContext,
-  options: CallOptions,
-) {
-  const start = toKey(wire.key);
-  await service.delete(
-    { type: "delete", range: rangeOf(start), returnPrevious: false },
-    { ...options, writeId: null },
-  );
-  return {};
-}
-
-const ELECTION: Handlers<EtcdContext> = {
-  async Proclaim(wire, context, options) {
-    const client = clientOf(context, options);
-    const { key, rev, lease } = leaderKey(wire);
-    // Without its lease, the key would leave the queue, and a second leader would be elected.
-    const put = toPutOperation({
-      key: wire.leader.key,
-      value: wire.value,
-      lease: String(lease),
-      ignore_lease: lease === 0n,
-      ignore_value: false,
-      prev_kv: false,
-    });
-    const result = await writeIf(client, createdAt(key, rev), put);
-    if (!result.succeeded) throw new EtcdError("electionNotLeader");
-    return {};
+export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {
+  async Lock(request, context, options) {
+    const { key } = await acquire(
+      { ...request, value: null },
+      context,
+      options,
+    );
+    return { key };
   },
 
-  async Resign(wire, context, options) {
-    const client = clientOf(context, options);
-    const { key, rev } = leaderKey(wire);
-    await writeIf(client, createdAt(key, rev), {
-      type: "delete",
-      range: rangeOf(key),
-      returnPrevious: false,
-    });
+  async Unlock({ key }, { service }, options) {
+    await service.delete(deletionOf(key), { ...options, writeId: null });
     return {};
-  },
-
-  async Leader(wire, context, options) {
-    const client = clientOf(context, options);
-    const { first } = await firstOf(client, { name: toKey(wire.name) });
-    if (first === null) throw new EtcdError("electionNoLeader");
-    return { kv: fromEntry(first) };
   },
 };
 
-/** Streams the key of each new leader, and each new value of that key. */
-async function* observe(
-  wire: Wire,
-  context: EtcdContext,
-  call: StreamCall,
-): Responses {
-  const client = clientOf(context, call);
-  const name = toKey(wire.name);
-  let sentRevision = 0;
-  while (!call.signal.aborted) {
-    try {
-      for await (const kv of leadersOf(client, { name, signal: call.signal })) {
-        if (kv.modRevision === sentRevision) continue;
-        sentRevision = kv.modRevision;
-        yield { header: context.header(), kv: fromEntry(kv) };
+export const ELECTION: EtcdHandlers<typeof etcd.ELECTION_METHODS> = {
+  async Campaign(request, context, options) {
+    const place = await acquire(request, context, options);
+    const { name, key, createRevision: rev, lease } = place;
+    // As in etcd, the header doesn't have the revision at which the candidate has won.
+    return {
+      header: context.header(place.revision),
+      leader: { name, key, rev, lease },
+    };
+  },
+
+  async Proclaim({ leader, value }, context, options) {
+    if (leader === null) throw new EtcdError("missingLeaderKey");
+    const { key, rev, lease } = leader;
+    await proclaim(clientOf(context, options), {
+      key,
+      createRevision: rev,
+      lease,
+    }, value);
+    return {};
+  },
+
+  async Resign({ leader }, context, options) {
+    if (leader === null) throw new EtcdError("missingLeaderKey");
+    const { key, rev } = leader;
+    await writeIf(
+      clientOf(context, options),
+      createdAt(key, rev),
+      deletionOf(key),
+    );
+    return {};
+  },
+
+  async Leader({ name }, context, options) {
+    const { first } = await firstOf(clientOf(context, options), { name });
+    if (first === null) throw new EtcdError("electionNoLeader");
+    return { kv: first };
+  },
+
+  /** Streams the key of each new leader, and each new value of that key. */
+  async *Observe({ name }, context, call) {
+    const client = clientOf(context, call);
+    const { signal, reader } = call;
+    let sentRevision = 0;
+    while (!signal.aborted) {
+      try {
+        for await (const kv of leadersOf(client, { name, signal })) {
+          if (kv.modRevision === sentRevision) continue;
+          sentRevision = kv.modRevision;
+          yield { header: context.header(), kv };
+        }
+      } catch (error) {
+        if (await followReplica(error, context, call)) return;
+        const givesUp = hasCode(error, "NO_LEADER") && requiresLeader(reader);
+        if (givesUp || !isTransient(error)) throw error;
+        await delay(RETRY_MS);
       }
-    } catch (error) {
-      if (await followReplica(error, context, call)) return;
-      const givesUp = hasCode(error, "NO_LEADER") &&
-        requiresLeader(call.reader as ServerCall);
-      if (givesUp || !isTransient(error)) throw error;
-      await delay(RETRY_MS);
     }
-  }
-}
+  },
+};
 
 /** The entry of the current leader, and then each change of it. */
 async function* leadersOf(
@@ -250,7 +199,7 @@ async function followReplica(
   if (!hasCode(error, "SHUTTING_DOWN") || signal.aborted) return false;
   if (stopping.aborted) return false;
   const login = admin.authentication.credentialsOf(caller);
-  if (!proxy.takeOver(reader as ServerCall, login)) return false;
+  if (!proxy.takeOver(reader, login)) return false;
   if (!signal.aborted) await once(signal, "abort");
   return true;
 }
@@ -274,36 +223,31 @@ interface EnteredPlace extends Place {
   readonly revision: number;
 }
 
-/** Enters the queue, and resolves when the key is first in it. */
+/** Enters the queue, and resolves when the key is first in it. A lock has null as its value. */
 async function acquire(
-  wire: Wire,
+  request: etcd.LockRequest & { value: Uint8Array | null },
   context: EtcdContext,
-  call: StreamCall,
+  options: HandlerOptions,
 ): Promise<EnteredPlace> {
+  const signal = signalOf(options.reader);
+  const call = { ...options, signal };
   const client = clientOf(context, call);
   const { service, write } = client;
-  const { signal } = call;
-  const name = toKey(wire.name);
+  const { name, value } = request;
   await service.authorize({ type: "read", range: queueRange(name) }, write);
-  const isOwnLease = BigInt(wire.lease) === 0n;
+  const isOwnLease = request.lease === 0n;
   const lease = isOwnLease
     ? (await service.grant({ lease: 0n, ttlMs: SESSION_TTL_MS }, write)).lease
-    : BigInt(wire.lease);
-  const renewal = isOwnLease
-    ? setInterval(async () => {
-      try {
-        await service.keepAlive(lease, write);
-      } catch {
-        // The lease lasts for two more attempts.
-      }
-    }, RENEW_MS)
-    : undefined;
+    : request.lease;
+  // If a renewal fails, the lease lasts for two more attempts.
+  const renew = () => service.keepAlive(lease, write).catch(() => {});
+  const renewal = isOwnLease ? setInterval(renew, RENEW_MS) : undefined;
   const ticket = { name, lease, key: `${name}/${lease.toString(16)}` };
   let mayBeQueued = false;
   let abortedMs = Infinity;
   signal.addEventListener("abort", () => abortedMs = performance.now());
   try {
-    const enter = () => enqueue(client, ticket, wire.value);
+    const enter = () => enqueue(client, ticket, value);
     const place = await enter().catch((error) => {
       if (!hasCode(error, "OUTCOME_UNKNOWN")) throw error;
       mayBeQueued = true;
@@ -329,7 +273,7 @@ async function acquire(
  * Deletes the key of a call that has failed, even if its user has lost the permission.
  *
  * After an outage, the client may have repeated its call on another node, and hold the lock with this
- * very key. So a late attempt deletes the key only while another one is ahead of it.
+ * very key. So a late attempt deletes the key only while another key is ahead of it.
  */
 async function leave(
   service: KeyValueService,
@@ -338,11 +282,7 @@ async function leave(
 ): Promise<void> {
   const write = { caller: TRUSTED, timeoutMs: null, writeId: null };
   const client = { service, write };
-  const remove = {
-    type: "delete",
-    range: rangeOf(ticket.key),
-    returnPrevious: false,
-  } as const;
+  const remove = deletionOf(ticket.key);
   await persist(async () => {
     const isPrompt = !isLate && service.leader !== "";
     isLate = true;
@@ -391,34 +331,31 @@ async function enqueue(
 ): Promise<EnteredPlace> {
   const { service, write } = client;
   const { key, lease } = ticket;
-  const put = {
-    type: "put",
-    key,
-    value: value ?? new Uint8Array(),
-    lease,
-    returnPrevious: false,
-  } as const;
-  const result = await service.transact({
+  const { revision, results: [found] } = await service.transact({
     type: "transact",
     compares: [createdAt(key, 0)],
-    then: [put],
+    then: [putOf({ key, lease }, value ?? new Uint8Array())],
     else: [{ type: "get", key }],
   }, write);
-  const [found] = result.results;
   if (found?.type !== "get" || found.entry === null) {
-    const createRevision = result.revision;
-    return { ...ticket, createRevision, revision: result.revision };
+    return { ...ticket, createRevision: revision, revision };
   }
   const { createRevision } = found.entry;
   if (value !== null && compareBytes(found.entry.value, value) !== 0) {
-    const proclaimed = await writeIf(
-      client,
-      createdAt(key, createRevision),
-      put,
-    );
-    if (!proclaimed.succeeded) throw new EtcdError("electionNotLeader");
+    await proclaim(client, { key, createRevision, lease }, value);
   }
-  return { ...ticket, createRevision, revision: result.revision };
+  return { ...ticket, createRevision, revision };
+}
+
+/** Changes the value of a key. Throws if the key has left the queue. */
+async function proclaim(
+  client: Client,
+  position: Position,
+  value: Uint8Array,
+): Promise<void> {
+  const isQueued = createdAt(position.key, position.createRevision);
+  const { succeeded } = await writeIf(client, isQueued, putOf(position, value));
+  if (!succeeded) throw new EtcdError("electionNotLeader");
 }
 
 /** Resolves when the key is first in the queue. */
@@ -474,7 +411,7 @@ async function firstOf(
   return { first, revision };
 }
 
-/** The key right before this one. Throws if this one has left the queue. */
+/** The key right before a place. Throws if the key of the place has left the queue. */
 async function aheadOf(
   client: Client,
   place: Place,
@@ -590,9 +527,23 @@ function createdAt(key: Key, revision: number) {
   return { key, relation: "equal", target } as const;
 }
 
-function leaderKey(wire: Wire): { key: Key; rev: number; lease: bigint } {
-  if (!wire.leader) throw new EtcdError("missingLeaderKey");
-  const { key, rev, lease } = wire.leader;
-  assert(typeof rev === "string", "64-bit integers must be strings");
-  return { key: toKey(key), rev: Number(rev), lease: BigInt(lease) };
+/** With the lease 0, the key keeps its lease: otherwise it would leave the queue, and a second leader would be elected. */
+function putOf(
+  { key, lease }: Pick<Ticket, "key" | "lease">,
+  value: Uint8Array,
+) {
+  const flags = {
+    ignoreLease: lease === 0n,
+    ignoreValue: false,
+    prevKv: false,
+  };
+  return toPutOperation({ key, value, lease, ...flags });
+}
+
+function deletionOf(key: Key) {
+  return {
+    type: "delete",
+    range: rangeOf(key),
+    returnPrevious: false,
+  } as const;
 }

@@ -5,156 +5,155 @@
  */
 
 import { createHash } from "node:crypto";
-import type * as grpc from "@grpc/grpc-js";
-import type { Wire } from "../server/call.ts";
+import { paddingBytes } from "../../cluster/backup/frame.ts";
+import { FULL_BACKUP } from "../../cluster/backup/request.ts";
+import { MAINTENANCE_METHODS } from "../../proto/generated/etcd.ts";
+import { serve, type ServedService } from "../server/handler.ts";
+import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../server/node_routes.ts";
 import { alarm, alarmsOf } from "./alarms.ts";
-import { toClamped } from "./convert.ts";
+import { EtcdError } from "./errors.ts";
 import {
   type EtcdContext,
-  type EtcdHandler,
+  type EtcdHandlers,
   memberContext,
 } from "./handler.ts";
-import { streamHandler, unaryHandlers } from "../server/handler.ts";
-import { EtcdError, type EtcdErrorName } from "./errors.ts";
-import { snapshot } from "./snapshot.ts";
-import type { CallOptions } from "../admission.ts";
-import { ETCD_CLUSTER_VERSION, ETCD_VERSION } from "../server/node_routes.ts";
 
-/** The handlers of `etcdserverpb.Maintenance`. */
-export function maintenanceHandlers(
-  context: EtcdContext,
-): grpc.UntypedServiceImplementation {
+type Methods = typeof MAINTENANCE_METHODS;
+type ReplicaMethod = "Hash" | "HashKV" | "MoveLeader";
+
+export function serveMaintenance(context: EtcdContext): ServedService<Methods> {
   return {
-    ...unaryHandlers(memberContext(context), {
-      Alarm: alarm,
-      Status: status,
-      Defragment: only("defragment the store", defragment),
-      Downgrade: only("change the version", downgrade),
-    }),
-    // These need a replica of the database on this node.
-    ...unaryHandlers(context, {
-      Hash: only("read hashes", hash),
-      HashKV: only("read hashes", hashKv),
-      MoveLeader: moveLeader,
-    }),
-    Snapshot: streamHandler(
-      memberContext(context),
-      snapshot,
-    ),
+    ...serve(MAINTENANCE_METHODS, memberContext(context), ON_ANY_NODE),
+    ...serve(MAINTENANCE_METHODS, context, ON_A_REPLICA),
   };
 }
 
-/** A handler for administrators only. `action` completes "has no permission to". */
-function only(action: string, handler: EtcdHandler): EtcdHandler {
-  return async (wire, context, options) => {
-    await context.admin.administer(action, options);
-    return await handler(wire, context, options);
-  };
-}
+const ON_ANY_NODE: EtcdHandlers<Omit<Methods, ReplicaMethod>> = {
+  Alarm: alarm,
 
-/** Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited. */
-async function status(_wire: Wire, context: EtcdContext, options: CallOptions) {
-  const { service, admin, memberId, disk } = context;
-  await admin.authorize("read the status", options);
-  const { group, commitIndex, appliedIndex, isLearner } = service.replica;
-  const { bytes, usedBytes } = disk.sizeOf(group);
-  const errors = alarmsOf(context).map(({ memberID, alarm, cause }) =>
-    // etcd prints the message in protobuf's text format, which omits zeros.
-    `memberID:${memberID} alarm:${alarm} ${cause ?? ""}`.replace(
-      "memberID:0 ",
-      "",
-    )
-  );
-  if (service.leader === "") errors.unshift(new EtcdError("noLeader").message);
-  return {
-    header: context.header(),
-    version: ETCD_VERSION,
-    // The newest data may not be in the file yet.
-    dbSize: Math.max(bytes, usedBytes),
-    dbSizeInUse: usedBytes,
-    leader: service.leader === "" ? "0" : memberId(service.leader),
-    raftIndex: commitIndex,
-    raftTerm: service.term,
-    raftAppliedIndex: appliedIndex,
-    errors,
-    isLearner,
-    storageVersion: ETCD_CLUSTER_VERSION,
-    dbSizeQuota: service.quota.bytesMax,
-    downgradeInfo: {},
-  };
-}
-
-async function defragment(_wire: Wire, { disk }: EtcdContext) {
-  await disk.defragment();
-  return {};
-}
-
-/** A hash of everything that this node has applied. */
-function hash(
-  _wire: Wire,
-  { service }: EtcdContext,
-): Promise<Record<string, unknown>> {
-  return Promise.resolve({ hash: service.replica.stateHash % 2 ** 32 });
-}
-
-/** A hash of all entries as of a revision, which is the same on every member. */
-async function hashKv(
-  wire: Wire,
-  { service }: EtcdContext,
-  options: CallOptions,
-) {
-  const digest = createHash("sha256");
-  const revision = Math.max(0, toClamped(wire.revision)) || service.revision;
-  const pages = service.list({
-    ...options,
-    range: { start: "", end: null },
-    revision,
-    limit: 0,
-    keysOnly: false,
-    reverse: false,
-    serializable: true,
-  });
-  for await (const { entries } of pages) {
-    for (const { key, value, ...numbers } of entries) {
-      const { createRevision, modRevision, version, lease } = numbers;
-      const fixed = [createRevision, modRevision, version, String(lease)];
-      digest.update(JSON.stringify([key, value.length, ...fixed]));
-      digest.update(value);
+  /** Needs the role root, as in etcd 3.5.30. Monitoring calls it all the time, so it isn't audited. */
+  async Status(_request, context, options) {
+    const { service, admin, memberId, disk } = context;
+    await admin.authorize("read the status", options);
+    const { group, commitIndex, appliedIndex, isLearner } = service.replica;
+    const { bytes, usedBytes } = disk.sizeOf(group);
+    const errors = alarmsOf(context).map(({ memberID, alarm, cause }) => {
+      // etcd prints the message in protobuf's text format, which omits zeros.
+      const member = memberID === 0n ? "" : `memberID:${memberID} `;
+      return `${member}alarm:${alarm.toUpperCase()} ${cause ?? ""}`;
+    });
+    if (service.leader === "") {
+      errors.unshift(new EtcdError("noLeader").message);
     }
-  }
-  const { compactRevision } = service.replica;
-  return {
-    hash: digest.digest().readUInt32BE(0),
-    compact_revision: compactRevision === 0 ? -1 : compactRevision,
-    hash_revision: revision,
-  };
-}
+    return {
+      header: context.header(),
+      version: ETCD_VERSION,
+      // The newest data may not be in the file yet.
+      dbSize: Math.max(bytes, usedBytes),
+      dbSizeInUse: usedBytes,
+      leader: service.leader === "" ? 0n : memberId(service.leader),
+      raftIndex: commitIndex,
+      raftTerm: service.term,
+      raftAppliedIndex: appliedIndex,
+      errors,
+      isLearner,
+      storageVersion: ETCD_CLUSTER_VERSION,
+      dbSizeQuota: service.quota.bytesMax,
+      downgradeInfo: { enabled: false, targetVersion: "" },
+    };
+  },
 
-async function moveLeader(
-  wire: Wire,
-  { service, admin, nodeId, memberId }: EtcdContext,
-  options: CallOptions,
-) {
-  await admin.authorize("transfer the leadership", options);
-  if (service.leader !== nodeId) throw new EtcdError("notLeader");
-  const members = await admin.members({
-    ...options,
-    serializable: true,
-  });
-  const target = members.find((member) =>
-    memberId(member.nodeId) === wire.targetID && !member.isLearner
-  );
-  if (target === undefined) throw new EtcdError("badLeaderTransferee");
-  await service.transferLeadership(target.nodeId, options);
-  return {};
-}
+  async Defragment(_request, { admin, disk }, options) {
+    await admin.administer("defragment the store", options);
+    await disk.defragment();
+    return {};
+  },
 
-/** dkv cannot be downgraded to an older etcd, so no version is a valid target. */
-function downgrade(wire: Wire): Promise<Record<string, unknown>> {
-  const refuse = (name: EtcdErrorName) => Promise.reject(new EtcdError(name));
-  if (wire.action === "CANCEL") return refuse("noInflightDowngrade");
-  if (!/^\d+\.\d+(\.\d+)?$/.test(wire.version)) {
-    return refuse("wrongDowngradeVersionFormat");
-  }
-  return refuse("invalidDowngradeTargetVersion");
-}
+  /** dkv cannot be downgraded to an older etcd, so no version is a valid target. */
+  async Downgrade({ action, version }, { admin }, options) {
+    await admin.administer("change the version", options);
+    if (action === "cancel") throw new EtcdError("noInflightDowngrade");
+    throw /^\d+\.\d+(\.\d+)?$/.test(version)
+      ? new EtcdError("invalidDowngradeTargetVersion")
+      : new EtcdError("wrongDowngradeVersionFormat");
+  },
+
+  /**
+   * Sends a backup of the whole cluster in dkv's format, so that existing backup jobs protect all
+   * databases. As in etcd 3.5, it is padded to whole sectors, and its SHA-256 follows. The size isn't
+   * known in advance, so `remainingBytes` is 1 until the digest.
+   */
+  async *Snapshot(_request, { backups, header }, call) {
+    const digest = createHash("sha256");
+    let bytes = 0;
+    const response = (blob: Uint8Array, remainingBytes = 1) => ({
+      header: header(),
+      remainingBytes,
+      blob,
+      version: ETCD_CLUSTER_VERSION,
+    });
+    const chunks = backups.read(FULL_BACKUP, { ...call, hasDigest: true });
+    for await (const blob of chunks) {
+      digest.update(blob);
+      bytes += blob.length;
+      yield response(blob);
+    }
+    const padding = new Uint8Array(paddingBytes(bytes));
+    if (padding.length > 0) yield response(padding);
+    yield response(digest.update(padding).digest(), 0);
+  },
+};
+
+/** The methods that need a replica of the database on this node. */
+export const ON_A_REPLICA: EtcdHandlers<Pick<Methods, ReplicaMethod>> = {
+  /** A hash of everything that this node has applied. */
+  async Hash(_request, { service, admin }, options) {
+    await admin.administer("read hashes", options);
+    return { hash: service.replica.stateHash % 2 ** 32 };
+  },
+
+  /** A hash of all entries as of a revision, which is the same on every member. */
+  async HashKV(request, { service, admin }, options) {
+    await admin.administer("read hashes", options);
+    const digest = createHash("sha256");
+    const revision = Math.max(0, request.revision) || service.revision;
+    const pages = service.list({
+      ...options,
+      range: { start: "", end: null },
+      revision,
+      limit: 0,
+      keysOnly: false,
+      reverse: false,
+      serializable: true,
+    });
+    for await (const { entries } of pages) {
+      for (const { key, value, ...numbers } of entries) {
+        const { createRevision, modRevision, version, lease } = numbers;
+        const fixed = [createRevision, modRevision, version, String(lease)];
+        digest.update(JSON.stringify([key, value.length, ...fixed]));
+        digest.update(value);
+      }
+    }
+    return {
+      hash: digest.digest().readUInt32BE(0),
+      compactRevision: service.replica.compactRevision || -1,
+      hashRevision: revision,
+    };
+  },
+
+  async MoveLeader(
+    { targetID },
+    { service, admin, nodeId, memberId },
+    options,
+  ) {
+    await admin.authorize("transfer the leadership", options);
+    if (service.leader !== nodeId) throw new EtcdError("notLeader");
+    const members = await admin.members({ ...options, serializable: true });
+    const target = members.find((member) =>
+      memberId(member.nodeId) === targetID && !member.isLearner
+    );
+    if (target === undefined) throw new EtcdError("badLeaderTransferee");
+    await service.transferLeadership(target.nodeId, options);
+    return {};
+  },
+};

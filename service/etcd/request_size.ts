@@ -9,9 +9,9 @@ import type * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
 import { DkvError } from "../../base/errors.ts";
 import { KIB } from "../../base/limits.ts";
-import { checkedDefinition } from "../server/handler.ts";
+import type { TxnRequest } from "../../proto/generated/etcd.ts";
+import { checkedDefinition } from "../grpc/proto.ts";
 import { InvalidRequest } from "../server/call.ts";
-import type { WireTxn } from "./convert.ts";
 import { EtcdError } from "./errors.ts";
 
 const OVERHEAD_BYTES = 512 * KIB;
@@ -46,6 +46,8 @@ export function withSizeLimits(
 function onlyReads(method: string, request: unknown): boolean {
   if (request instanceof InvalidRequest) return false;
   if (method !== "Txn") return /^(Range|RangeStream|Watch)$/.test(method);
-  const { success, failure } = request as WireTxn;
-  return [...success, ...failure].every((one) => one.request_range);
+  const { success, failure } = request as TxnRequest;
+  return [...success, ...failure].every((one) =>
+    one.request?.type === "requestRange"
+  );
 }

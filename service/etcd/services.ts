@@ -7,27 +7,29 @@
 
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
-import { DkvError } from "../../base/errors.ts";
-import { ownAlarmsOf } from "./alarms.ts";
-import { withFastCodecs } from "./codec.ts";
-import { loadProtos } from "../grpc/proto.ts";
-import type { Route } from "../server/http_routes.ts";
-import { withSizeLimits } from "./request_size.ts";
-import { asLockStatus } from "./errors.ts";
 import type protobuf from "protobufjs";
+import { DkvError } from "../../base/errors.ts";
+import * as etcd from "../../proto/generated/etcd.ts";
+import { bind, loadProtos } from "../grpc/proto.ts";
+import { serve, type Served } from "../server/handler.ts";
+import type { Route } from "../server/http_routes.ts";
+import { ownAlarmsOf } from "./alarms.ts";
+import { serveAuth } from "./auth.ts";
+import { CLUSTER } from "./cluster.ts";
+import { asLockStatus } from "./errors.ts";
 import { gatewayRoute } from "./gateway.ts";
 import {
   type EtcdContext,
   type EtcdOptions,
   makeEtcdContext,
+  memberContext,
 } from "./handler.ts";
-import { kvHandlers } from "./kv.ts";
-import { leaseHandlers } from "./lease.ts";
-import { watchHandlers } from "./watch.ts";
-import { authHandlers } from "./auth.ts";
-import { maintenanceHandlers } from "./maintenance.ts";
-import { electionHandlers, lockHandlers } from "./lock_election.ts";
-import { clusterHandlers } from "./cluster.ts";
+import { KV } from "./kv.ts";
+import { LEASE } from "./lease.ts";
+import { ELECTION, LOCK } from "./lock_election.ts";
+import { serveMaintenance } from "./maintenance.ts";
+import { withSizeLimits } from "./request_size.ts";
+import { serveWatch } from "./watch.ts";
 import AUTH_PROTO from "../../proto/etcd/auth.proto" with { type: "text" };
 import ELECTION_PROTO from "../../proto/etcd/election.proto" with {
   type: "text",
@@ -36,26 +38,24 @@ import KV_PROTO from "../../proto/etcd/kv.proto" with { type: "text" };
 import LOCK_PROTO from "../../proto/etcd/lock.proto" with { type: "text" };
 import RPC_PROTO from "../../proto/etcd/rpc.proto" with { type: "text" };
 
-const PROTOS: readonly string[] = [
-  RPC_PROTO,
-  AUTH_PROTO,
-  KV_PROTO,
-  LOCK_PROTO,
-  ELECTION_PROTO,
-];
+const PROTOS = [RPC_PROTO, AUTH_PROTO, KV_PROTO, LOCK_PROTO, ELECTION_PROTO];
 
 /** The handlers of each service. */
 const SERVICES: Readonly<
-  Record<string, (context: EtcdContext) => grpc.UntypedServiceImplementation>
+  Record<string, (context: EtcdContext) => Record<string, Served>>
 > = {
-  "etcdserverpb.KV": kvHandlers,
-  "etcdserverpb.Watch": watchHandlers,
-  "etcdserverpb.Lease": leaseHandlers,
-  "etcdserverpb.Cluster": clusterHandlers,
-  "etcdserverpb.Maintenance": maintenanceHandlers,
-  "etcdserverpb.Auth": authHandlers,
-  "v3lockpb.Lock": (context) => lockHandlers(lockContext(context)),
-  "v3electionpb.Election": (context) => electionHandlers(lockContext(context)),
+  "etcdserverpb.KV": (context) => serve(etcd.KV_METHODS, context, KV),
+  "etcdserverpb.Watch": serveWatch,
+  "etcdserverpb.Lease": (context) => serve(etcd.LEASE_METHODS, context, LEASE),
+  // As in etcd, the headers of this service have no revision.
+  "etcdserverpb.Cluster": (context) =>
+    serve(etcd.CLUSTER_METHODS, memberContext(context, 0), CLUSTER),
+  "etcdserverpb.Maintenance": serveMaintenance,
+  "etcdserverpb.Auth": serveAuth,
+  "v3lockpb.Lock": (context) =>
+    serve(etcd.LOCK_METHODS, lockContext(context), LOCK),
+  "v3electionpb.Election": (context) =>
+    serve(etcd.ELECTION_METHODS, lockContext(context), ELECTION),
 };
 
 function lockContext(context: EtcdContext): EtcdContext {
@@ -67,13 +67,7 @@ function lockContext(context: EtcdContext): EtcdContext {
 export class EtcdServices {
   readonly #context: EtcdContext;
   readonly #stopping = new AbortController();
-  readonly #protos = loadProtos(PROTOS, {
-    keepCase: true,
-    longs: String,
-    enums: String,
-    defaults: true,
-    oneofs: true,
-  });
+  readonly #protos = loadProtos(PROTOS, { keepCase: true });
   /** All message and service definitions; also used for gRPC reflection. */
   readonly definition: PackageDefinition = this.#protos.definitions;
   /** The parsed `.proto` files. */
@@ -89,7 +83,7 @@ export class EtcdServices {
 
   /** The types of the alarms that affect `default` on this node. */
   get alarms(): string[] {
-    return ownAlarmsOf(this.#context).map(({ alarm }) => alarm);
+    return ownAlarmsOf(this.#context).map(({ alarm }) => alarm.toUpperCase());
   }
 
   /** Makes the calls that wait for a lock or an election leave their queues, and then fail. */
@@ -102,10 +96,13 @@ export class EtcdServices {
   addTo(server: Pick<grpc.Server, "addService">): void {
     const { requestBytesMax } = this.#context.config.settings;
     for (const [name, handlers] of Object.entries(SERVICES)) {
-      const definition = this.definition[name] as grpc.ServiceDefinition;
-      server.addService(
-        withSizeLimits(withFastCodecs(definition), requestBytesMax),
+      const { definition, implementation } = bind(
+        this.definition[name],
         handlers(this.#context),
+      );
+      server.addService(
+        withSizeLimits(definition, requestBytesMax),
+        implementation,
       );
     }
   }

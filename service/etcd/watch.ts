@@ -12,45 +12,36 @@
 
 import { type DuplexStream, InvalidRequest } from "../server/call.ts";
 import type { Caller } from "../../store/caller.ts";
-import { Buffer } from "node:buffer";
-import type * as grpc from "@grpc/grpc-js";
+import * as etcd from "../../proto/generated/etcd.ts";
 import type { KeyRange } from "../../store/command.ts";
 import {
-  duplexHandler,
   limitInFlight,
   requiresLeader,
   ResponseWriter,
+  serve,
+  type ServedService,
 } from "../server/handler.ts";
 import { DkvError, type ErrorCode, hasCode } from "../../base/errors.ts";
 import type { EtcdContext } from "./handler.ts";
 import { EtcdError, etcdStatus } from "./errors.ts";
-import type { WatchResponse } from "./codec.ts";
-import { toClamped, toRange } from "./convert.ts";
+import {
+  EMPTY_WATCH_RESPONSE,
+  encodeEvents,
+  splitEvents,
+} from "./large_responses.ts";
+import { toRange } from "./convert.ts";
 import type { WatchEvent } from "../../store.ts";
 import type { Watch, WatchOptions } from "../../store/watch.ts";
 
-interface WireCreate {
-  key: Buffer;
-  range_end: Buffer;
-  start_revision: string;
-  progress_notify: boolean;
-  filters: (string | number)[];
-  prev_kv: boolean;
-  watch_id: string;
-  fragment: boolean;
-}
-
-interface WireRequest {
-  create_request?: WireCreate | null;
-  cancel_request?: { watch_id: string } | null;
-  progress_request?: object | null;
-}
+type WatchCall = DuplexStream<etcd.WatchRequest, etcd.WatchResponse>;
+/** Chosen by the client or the node: a number if it is a safe integer, otherwise a bigint. */
+type WatchId = etcd.WatchResponse["watchId"];
 
 /** A watch on the stream. */
 interface Entry {
   watch: Watch;
-  /** Without the keys, which are views of the whole request. */
-  readonly wire: Pick<WireCreate, "fragment" | "progress_notify">;
+  readonly fragment: boolean;
+  readonly progressNotify: boolean;
   /** As requested; 0 for changes from now on. */
   readonly fromRevision: number;
   /** True if nothing has been sent for this watch since the last progress interval began. */
@@ -61,16 +52,12 @@ interface Entry {
 const PROGRESS_INTERVAL_MS = 10 * 60_000;
 /** How often a progress request checks whether all watches have caught up. */
 const PROGRESS_POLL_MS = 20;
-/** A watch that is opened this soon after another one may deliver a write from in between. */
+/** A watch that is opened this soon after another watch may deliver a write from in between. */
 const READY_MS = 50;
 /** How many ids of compacted watches a stream remembers. */
 const ENDED_IDS_MAX = 10_000;
-/** Approximate size of an event on the wire, besides its keys and values. */
-const EVENT_OVERHEAD_BYTES = 40;
 /** The watch id in responses to refused watches and to progress requests. */
-const NO_WATCH = "-1";
-
-const SMALLEST_KEY = Buffer.of(0);
+const NO_WATCH = -1;
 
 const EMPTY_RANGE = "mvcc: watcher range is empty";
 /** The errors that refuse a single watch, with the names of their statuses in Go. */
@@ -81,12 +68,13 @@ const REFUSALS: Readonly<Partial<Record<ErrorCode, string>>> = {
 };
 const DUPLICATE_ID = "mvcc: duplicate watch ID provided on the WatchStream";
 
-/** The handlers of `etcdserverpb.Watch`. */
-export function watchHandlers(
+export function serveWatch(
   context: EtcdContext,
-): grpc.UntypedServiceImplementation {
+): ServedService<typeof etcd.WATCH_METHODS> {
   const toStatus = (error: unknown) => context.toStatus(resumable(error));
-  return { Watch: duplexHandler({ ...context, toStatus }, serveWatch) };
+  return serve(etcd.WATCH_METHODS, { ...context, toStatus }, {
+    Watch: serveStream,
+  });
 }
 
 /** etcd's client for Go gives up a watch after "no leader", and resumes it after "leader changed". */
@@ -102,43 +90,42 @@ function cancelReasonOf(error: unknown): string {
   }`;
 }
 
-function serveWatch(
-  call: DuplexStream,
+function serveStream(
+  call: WatchCall,
   options: { context: EtcdContext; caller: Caller },
 ): void {
   const stream = new EtcdWatchStream(call, options);
   const begin = limitInFlight(call);
   let last = Promise.resolve();
-  call.on("data", (request: WireRequest | InvalidRequest) => {
+  call.on("data", (request) => {
     if (request instanceof InvalidRequest) return stream.fail(request.error);
     last = last.then(() => stream.handle(request))
       .catch((error) => stream.fail(error))
       .finally(begin());
   });
-  call.on("cancelled", () => stream.stop());
-  call.on("error", () => stream.stop());
+  call.on("close", () => stream.stop());
 }
 
 class EtcdWatchStream {
   readonly #caller: Caller;
-  readonly #call: DuplexStream;
+  readonly #call: WatchCall;
   readonly #context: EtcdContext;
   readonly #requiresLeader: boolean;
-  readonly #writer: ResponseWriter;
-  readonly #watches = new Map<string, Entry>();
+  readonly #writer: ResponseWriter<etcd.WatchResponse>;
+  readonly #watches = new Map<WatchId, Entry>();
   /** Ids of watches that the node has ended. As in etcd, they stay in use until canceled. */
-  readonly #ended = new Set<string>();
-  /** The id of the next watch for which the client doesn't choose one, unless it is in use. */
+  readonly #ended = new Set<WatchId>();
+  /** The id of the next watch whose client chooses no id, unless the id is in use. */
   #nextId = 0;
   /** When the last wait in `#ready` began. */
   #readyMs = -Infinity;
   #isStopped = false;
-  /** Set while a progress request waits. Further ones share its response. */
+  /** Set while a progress request waits. Further requests share its response. */
   #progressPoll: ReturnType<typeof setTimeout> | undefined;
   #progressTimer: ReturnType<typeof setInterval> | undefined;
 
   constructor(
-    call: DuplexStream,
+    call: WatchCall,
     { context, caller }: { context: EtcdContext; caller: Caller },
   ) {
     this.#call = call;
@@ -153,14 +140,14 @@ class EtcdWatchStream {
   }
 
   /** Resolves when the response has been sent. */
-  async handle(request: WireRequest): Promise<void> {
+  async handle({ requestUnion: request }: etcd.WatchRequest): Promise<void> {
     if (this.#isStopped) return;
-    if (request.create_request) {
-      await this.#create(request.create_request).catch((error) =>
+    if (request?.type === "createRequest") {
+      await this.#create(request).catch((error) =>
         this.#refuse(cancelReasonOf(error))
       );
-    } else if (request.cancel_request) this.#cancel(request.cancel_request);
-    else if (request.progress_request) this.#requestProgress();
+    } else if (request?.type === "cancelRequest") this.#cancel(request.watchId);
+    else if (request?.type === "progressRequest") this.#requestProgress();
     // As in etcd, any other request is ignored.
   }
 
@@ -184,17 +171,17 @@ class EtcdWatchStream {
     this.#call.emit("error", this.#context.toStatus(reason));
   }
 
-  async #create(wire: WireCreate): Promise<void> {
-    const { header } = this.#context;
-    const fromRevision = toClamped(wire.start_revision);
+  async #create(request: etcd.WatchCreateRequest): Promise<void> {
+    const { startRevision: fromRevision, fragment, progressNotify } = request;
     if (fromRevision < 0) {
       return this.#refuse(new EtcdError("compacted").message);
     }
-    const unknown = wire.filters.find((one) => typeof one === "number");
+    const unknown = request.filters.find((one) => typeof one === "number");
     if (unknown !== undefined) {
       return this.#refuse(`Unknown watch filter: ${unknown}`);
     }
-    const range = toWatchedRange(wire);
+    // As in etcd, an empty key means the smallest key.
+    const range = toRange(request.key || "\0", request.rangeEnd);
     await this.#context.service.authorize({ type: "read", range }, {
       caller: this.#caller,
       timeoutMs: null,
@@ -204,18 +191,19 @@ class EtcdWatchStream {
     }
     await this.#ready({ range, fromRevision });
     if (this.#isStopped) return;
-    const watchId = this.#chooseId(wire.watch_id);
+    const watchId = this.#chooseId(request.watchId);
     if (watchId === null) return this.#refuse(DUPLICATE_ID);
     // No event is delivered before this function returns, so the response below is sent first.
-    const entry: Entry = {
-      watch: this.#open(watchId, { wire, range, fromRevision }),
-      wire: { fragment: wire.fragment, progress_notify: wire.progress_notify },
+    const watch = this.#open(watchId, { request, range });
+    this.#watches.set(watchId, {
+      watch,
+      fragment,
+      progressNotify,
       fromRevision,
       isQuiet: false,
-    };
-    this.#watches.set(watchId, entry);
-    this.#write({ header: header(), watch_id: watchId, created: true });
-    if (!wire.progress_notify) return;
+    });
+    this.#write({ watchId, created: true });
+    if (!progressNotify) return;
     this.#progressTimer ??= setInterval(
       () => this.#notifyProgress(),
       PROGRESS_INTERVAL_MS,
@@ -237,46 +225,39 @@ class EtcdWatchStream {
     if (!serializable) this.#readyMs = nowMs;
   }
 
-  /** The id of a new watch; null if the client chose one that is in use. */
-  #chooseId(wanted: string): string | null {
-    if (wanted !== "0") return this.#isInUse(wanted) ? null : wanted;
-    while (this.#isInUse(String(this.#nextId))) this.#nextId++;
-    return String(this.#nextId++);
+  /** The id of a new watch; null if the client chose an id that is in use. */
+  #chooseId(wanted: WatchId): WatchId | null {
+    if (wanted !== 0) return this.#isInUse(wanted) ? null : wanted;
+    while (this.#isInUse(this.#nextId)) this.#nextId++;
+    return this.#nextId++;
   }
 
-  #isInUse(watchId: string): boolean {
+  #isInUse(watchId: WatchId): boolean {
     return this.#watches.has(watchId) || this.#ended.has(watchId);
   }
 
-  /** Keeps the id of a watch that the node has ended; drops the oldest one beyond a limit. */
-  #keepEnded(watchId: string): void {
+  /** Keeps the id of a watch that the node has ended; drops the oldest id beyond a limit. */
+  #keepEnded(watchId: WatchId): void {
     this.#watches.delete(watchId);
     this.#ended.add(watchId);
-    if (this.#ended.size <= ENDED_IDS_MAX) return;
-    for (const oldest of this.#ended) {
-      this.#ended.delete(oldest);
-      return;
-    }
+    const [oldest] = this.#ended;
+    if (this.#ended.size > ENDED_IDS_MAX) this.#ended.delete(oldest!);
   }
 
   #open(
-    watchId: string,
-    { wire, range, fromRevision }: {
-      wire: WireCreate;
-      range: KeyRange;
-      fromRevision: number;
-    },
+    watchId: WatchId,
+    { request, range }: { request: etcd.WatchCreateRequest; range: KeyRange },
   ): Watch {
     return this.#context.service.watch({
       caller: this.#caller,
       range,
-      fromRevision,
-      withPrevious: wire.prev_kv,
-      noPuts: wire.filters.includes("NOPUT"),
-      noDeletes: wire.filters.includes("NODELETE"),
+      fromRevision: request.startRevision,
+      withPrevious: request.prevKv,
+      noPuts: request.filters.includes("noput"),
+      noDeletes: request.filters.includes("nodelete"),
       hasRoom: () => this.#writer.hasRoom,
       deliver: (events, through) => this.#deliver(watchId, { events, through }),
-      ...(wire.progress_notify
+      ...(request.progressNotify
         ? { progressed: (revision) => this.#reportProgress(watchId, revision) }
         : {}),
       isPatient: !this.#requiresLeader,
@@ -286,24 +267,20 @@ class EtcdWatchStream {
   }
 
   #onEnded(
-    watchId: string,
+    watchId: WatchId,
     { error, compactRevision }: { error: DkvError; compactRevision: number },
   ): void {
-    const response = {
-      header: this.#context.header(0),
-      watch_id: watchId,
-      canceled: true,
-    };
+    const response = { watchId, canceled: true };
     switch (error.code) {
       case "REVISION_COMPACTED":
         this.#keepEnded(watchId);
-        return this.#write({ ...response, compact_revision: compactRevision });
+        return this.#write({ ...response, compactRevision }, 0);
       case "PERMISSION_DENIED":
         this.#keepEnded(watchId);
-        return this.#write({
-          ...response,
-          cancel_reason: cancelReasonOf(error),
-        });
+        return this.#write(
+          { ...response, cancelReason: cancelReasonOf(error) },
+          0,
+        );
       case "AUTH_REQUIRED":
       case "AUTH_TOKEN_INVALID":
         return this.fail(new EtcdError("loginEnded"));
@@ -312,44 +289,40 @@ class EtcdWatchStream {
     }
   }
 
-  #refuse(reason: string): void {
+  #refuse(cancelReason: string): void {
     this.#write({
-      header: this.#context.header(),
-      watch_id: NO_WATCH,
+      watchId: NO_WATCH,
       created: true,
       canceled: true,
-      cancel_reason: reason,
+      cancelReason,
     });
   }
 
-  #cancel({ watch_id: watchId }: { watch_id: string }): void {
+  #cancel(watchId: WatchId): void {
     if (!this.#isInUse(watchId)) return;
     this.#watches.get(watchId)?.watch.stop();
     this.#watches.delete(watchId);
     this.#ended.delete(watchId);
-    const header = this.#context.header();
-    this.#write({ header, watch_id: watchId, canceled: true });
+    this.#write({ watchId, canceled: true });
   }
 
   // ---------------------------------------------------------------- events
 
   #deliver(
-    watchId: string,
+    watchId: WatchId,
     { events, through }: { events: readonly WatchEvent[]; through: number },
   ): boolean {
     if (!this.#writer.hasRoom) return false;
     const entry = this.#watches.get(watchId);
     if (entry !== undefined) entry.isQuiet = false;
-    const pieces = entry?.wire.fragment === true
-      ? split(events, this.#context.config.settings.requestBytesMax)
+    const fragments = entry?.fragment
+      ? splitEvents(events, this.#context.config.settings.requestBytesMax)
       : [events];
-    for (const [at, piece] of pieces.entries()) {
-      const isLast = at === pieces.length - 1;
-      this.#write({
-        header: this.#context.header(through),
-        watch_id: watchId,
-        events: piece,
-        fragment: !isLast,
+    const header = this.#context.header(through);
+    for (const [at, some] of fragments.entries()) {
+      const fragment = at < fragments.length - 1;
+      this.#writer.write({
+        encoded: encodeEvents(some, { header, watchId, fragment }),
       });
     }
     return true;
@@ -359,7 +332,7 @@ class EtcdWatchStream {
 
   /**
    * Responds once all watches have caught up, because the response must not overtake events. As in etcd,
-   * there is no response without a watch, or before the start revision of one: a client that resumed from
+   * there is no response without a watch, or before the start revision of a watch: a client that resumed from
    * the reported revision would get changes that it didn't ask for.
    */
   #requestProgress(): void {
@@ -382,10 +355,7 @@ class EtcdWatchStream {
       }
       revision = Math.min(revision, progress);
     }
-    this.#write({
-      header: this.#context.header(revision),
-      watch_id: NO_WATCH,
-    });
+    this.#write({ watchId: NO_WATCH }, revision);
   }
 
   /**
@@ -394,55 +364,22 @@ class EtcdWatchStream {
    */
   #notifyProgress(): void {
     for (const [watchId, entry] of this.#watches) {
-      const { wire, watch, isQuiet } = entry;
+      const { progressNotify, watch, isQuiet } = entry;
       entry.isQuiet = true;
-      const revision = wire.progress_notify && isQuiet
-        ? watch.progress()
-        : null;
+      const revision = progressNotify && isQuiet ? watch.progress() : null;
       if (revision !== null) this.#reportProgress(watchId, revision);
     }
   }
 
-  #reportProgress(watchId: string, revision: number): void {
+  #reportProgress(watchId: WatchId, revision: number): void {
     if (revision < (this.#watches.get(watchId)?.fromRevision ?? 0)) return;
+    this.#write({ watchId }, revision);
+  }
+
+  /** Sends a response without events. Its header has this revision; by default, the current revision. */
+  #write(fields: Partial<etcd.WatchResponse>, revision?: number): void {
+    if (this.#isStopped) return;
     const header = this.#context.header(revision);
-    this.#write({ header, watch_id: watchId });
+    this.#writer.write({ ...EMPTY_WATCH_RESPONSE, ...fields, header });
   }
-
-  #write(response: WatchResponse): void {
-    if (!this.#isStopped) this.#writer.write(response);
-  }
-}
-
-/** As in etcd, an empty key means the smallest one. */
-function toWatchedRange(wire: WireCreate): KeyRange {
-  return toRange(wire.key.length === 0 ? { ...wire, key: SMALLEST_KEY } : wire);
-}
-
-/** Splits events into fragments of at most `bytesMax` bytes, or a single larger event. */
-function split(
-  events: readonly WatchEvent[],
-  bytesMax: number,
-): readonly WatchEvent[][] {
-  const pieces: WatchEvent[][] = [[]];
-  let bytes = 0;
-  for (const event of events) {
-    const more = eventBytes(event);
-    const piece = pieces.at(-1)!;
-    if (piece.length > 0 && bytes + more > bytesMax) {
-      pieces.push([event]);
-      bytes = more;
-    } else {
-      piece.push(event);
-      bytes += more;
-    }
-  }
-  return pieces;
-}
-
-function eventBytes({ key, value, previous }: WatchEvent): number {
-  const previousBytes = previous === null
-    ? 0
-    : key.length + previous.value.length;
-  return key.length + value.length + previousBytes + EVENT_OVERHEAD_BYTES;
 }

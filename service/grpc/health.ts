@@ -8,19 +8,24 @@
  */
 
 import * as grpc from "@grpc/grpc-js";
-import { InvalidRequest, toStatus, type Wire } from "../server/call.ts";
-import type { ServerStream } from "../server/handler.ts";
+import {
+  HEALTH_METHODS,
+  type HealthCheckRequest,
+  type HealthCheckResponse,
+} from "../../proto/generated/health.ts";
 import HEALTH_PROTO from "../../proto/health.proto" with { type: "text" };
-import { definitionsOf } from "./proto.ts";
+import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
+import type { Served } from "../server/handler.ts";
+import { bind, loadProtos } from "./proto.ts";
 
-/** The result of a health check. */
-export type ServingStatus = "SERVING" | "NOT_SERVING";
+type ServingStatus = HealthCheckResponse["status"];
+type HealthCall = DuplexStream<never, HealthCheckResponse>;
 
 /** The health of a node. All its services have the same status. */
 export class Health {
   readonly #services: ReadonlySet<string>;
-  readonly #watchers = new Set<ServerStream>();
-  #status: ServingStatus = "NOT_SERVING";
+  readonly #watchers = new Set<HealthCall>();
+  #status: ServingStatus = "notServing";
 
   /** `services`: full names. The empty name, which stands for the whole node, is added. */
   constructor(services: readonly string[]) {
@@ -28,51 +33,56 @@ export class Health {
   }
 
   addTo(server: Pick<grpc.Server, "addService">): void {
-    const proto = definitionsOf([HEALTH_PROTO], {
-      enums: String,
-      defaults: true,
-    });
-    const definition = proto["grpc.health.v1.Health"] as grpc.ServiceDefinition;
-    server.addService(definition, {
-      Check: (
-        call: grpc.ServerUnaryCall<Wire, Wire>,
-        callback: grpc.sendUnaryData<Wire>,
-      ) => {
-        if (call.request instanceof InvalidRequest) {
-          return callback(toStatus(call.request.error));
-        }
-        const { service } = call.request;
-        if (this.#services.has(service)) {
-          return callback(null, { status: this.#status });
-        }
-        callback({
-          code: grpc.status.NOT_FOUND,
-          details: `No service ${JSON.stringify(service)}`,
-        });
+    const { definitions } = loadProtos([HEALTH_PROTO]);
+    const { definition, implementation } = bind(
+      definitions["grpc.health.v1.Health"],
+      {
+        Check: served("Check", (call, service) => this.#check(call, service)),
+        Watch: served("Watch", (call, service) => this.#watch(call, service)),
       },
-      Watch: (call: ServerStream) => this.#watch(call),
-    });
+    );
+    server.addService(definition, implementation);
   }
 
-  set status(status: ServingStatus) {
+  set isServing(isServing: boolean) {
+    const status = isServing ? "serving" : "notServing";
     if (this.#status === status) return;
     this.#status = status;
     for (const call of this.#watchers) call.write({ status });
   }
 
-  #watch(call: ServerStream): void {
-    if (call.request instanceof InvalidRequest) {
-      call.emit("error", toStatus(call.request.error));
-      return;
+  #check(call: HealthCall, service: string): void {
+    if (!this.#services.has(service)) {
+      const details = `No service ${JSON.stringify(service)}`;
+      return call.emit("error", { code: grpc.status.NOT_FOUND, details });
     }
-    if (!this.#services.has(call.request.service)) {
-      // The protocol requires the call to stay open, because the service may be added later.
-      call.write({ status: "SERVICE_UNKNOWN" });
-      return;
+    call.write({ status: this.#status });
+    call.end();
+  }
+
+  #watch(call: HealthCall, service: string): void {
+    // The protocol requires the call to stay open, because the service may be added later.
+    if (!this.#services.has(service)) {
+      return void call.write({ status: "serviceUnknown" });
     }
     this.#watchers.add(call);
-    call.on("cancelled", () => this.#watchers.delete(call));
-    call.on("error", () => this.#watchers.delete(call));
+    call.on("close", () => this.#watchers.delete(call));
     call.write({ status: this.#status });
   }
+}
+
+/** Unlike the handlers of `serve`, these handlers need neither a login nor a database. */
+function served(
+  name: keyof typeof HEALTH_METHODS,
+  handler: (call: HealthCall, service: string) => void,
+): Served {
+  return {
+    method: HEALTH_METHODS[name],
+    run(call) {
+      const request = call.request as HealthCheckRequest | InvalidRequest;
+      if (request instanceof InvalidRequest) {
+        call.emit("error", toStatus(request.error));
+      } else handler(call, request.service);
+    },
+  };
 }

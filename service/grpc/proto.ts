@@ -1,6 +1,6 @@
 /**
- * Turns `.proto` files into service definitions. The files are imported as text, not read: a program
- * that gets dkv from JSR has no files of it.
+ * Turns `.proto` files and handlers into the services of a server. The files are imported as text, not
+ * read: a program that gets dkv from JSR has no files of it.
  *
  * @module
  */
@@ -11,22 +11,27 @@ import {
   type PackageDefinition,
   type ServiceDefinition,
 } from "@grpc/proto-loader";
+import type * as grpc from "@grpc/grpc-js";
+import type { Buffer } from "node:buffer";
 import protobuf from "protobufjs";
 import { LIMITS } from "../../base/limits.ts";
-import { DkvError } from "../../base/errors.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { encode, Reader, type ReaderLimits } from "../../base/protobuf.ts";
+import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
+import type { Served } from "../server/handler.ts";
 
-/** `files`: the text of the files, including those that they import. */
-export function definitionsOf(
-  files: readonly string[],
-  options: Options,
-): PackageDefinition {
-  return loadProtos(files, options).definitions;
-}
+/** Two bytes of a request can become an object of a hundred bytes. */
+const REQUEST_LIMITS: ReaderLimits = {
+  fieldsMax: LIMITS.requestFieldsMax,
+  elementsMax: LIMITS.requestElementsMax,
+  listLengthMax: LIMITS.messageFieldsMax,
+  depthMax: 100,
+};
 
-/** Like {@linkcode definitionsOf}, and also returns the parsed files. */
+/** `files`: the text of the files, including the files that they import. */
 export function loadProtos(
   files: readonly string[],
-  options: Options,
+  options: Options = {},
 ): { definitions: PackageDefinition; root: protobuf.Root } {
   const root = new protobuf.Root();
   for (const text of files) protobuf.parse(text, root, options);
@@ -37,6 +42,72 @@ export function loadProtos(
     limitFields(definition, root.lookupService(name));
   }
   return { definitions, root };
+}
+
+/**
+ * The two arguments of `addService`. The definition has the paths and streaming flags that proto-loader
+ * has loaded, and the generated codecs of the handlers' methods.
+ */
+export function bind(
+  loaded: PackageDefinition[string] | grpc.ServiceDefinition | undefined,
+  handlers: Readonly<Record<string, Served | Served["run"]>>,
+) {
+  const definition = { ...loaded as grpc.ServiceDefinition };
+  const implementation: grpc.UntypedServiceImplementation = {};
+  for (const [name, served] of Object.entries(handlers)) {
+    const run = "run" in served ? served.run : served;
+    // The types of grpc-js describe its own calls, of which `ServerCall` has only a part.
+    implementation[name] = run as unknown as grpc.UntypedHandleCall;
+    if (!("run" in served)) continue;
+    definition[name] = { ...definition[name]!, ...codecsOf(served.method) };
+  }
+  return { definition, implementation };
+}
+
+function codecsOf({ readRequest, writeResponse }: Served["method"]) {
+  const serialize = (response: object | EncodedResponse) =>
+    "encoded" in response
+      ? response.encoded
+      : encode(writeResponse, response as never);
+  return {
+    requestDeserialize: (bytes: Uint8Array) =>
+      readRequest(new Reader(bytes, "it").limit(REQUEST_LIMITS)),
+    // Unlike the server of grpc-js, dkv's server takes any bytes, and also pieces and streams.
+    responseSerialize: serialize as grpc.serialize<object>,
+  };
+}
+
+/**
+ * A service definition whose handlers get an {@linkcode InvalidRequest} for a request that is too
+ * large or cannot be decoded, so that each API reports the error in its own way.
+ */
+export function checkedDefinition(
+  definition: grpc.ServiceDefinition,
+  bytesMaxOf: (method: string) => number,
+): grpc.ServiceDefinition {
+  const methods = Object.entries(definition).map(([name, method]) => {
+    const bytesMax = bytesMaxOf(name);
+    const requestDeserialize = (bytes: Buffer) => {
+      if (bytes.length > bytesMax) {
+        const text =
+          `The request is too large: ${bytes.length} bytes, at most ${bytesMax}`;
+        return new InvalidRequest(new DkvError("REQUEST_TOO_LARGE", text));
+      }
+      try {
+        return method.requestDeserialize(bytes);
+      } catch (cause) {
+        if (hasCode(cause, "TOO_MANY_OPERATIONS")) {
+          return new InvalidRequest(cause);
+        }
+        const text = `The request is not a ${name} message: ${
+          (cause as Error).message
+        }`;
+        return new InvalidRequest(new DkvError("MALFORMED", text, { cause }));
+      }
+    };
+    return [name, { ...method, requestDeserialize }];
+  });
+  return Object.fromEntries(methods);
 }
 
 /** Makes all methods count the fields of a request before they decode it. */

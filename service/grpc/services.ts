@@ -36,8 +36,6 @@ import {
   type WireTransact,
 } from "./convert.ts";
 import {
-  type AnyCall,
-  checkedDefinition,
   clusterContext,
   type Context,
   contextsByService,
@@ -45,6 +43,7 @@ import {
   fromError,
   type GrpcOptions,
   type Handlers,
+  type Served,
   serveRenewals,
   streamHandler,
   toError,
@@ -71,7 +70,7 @@ import {
   putCodec,
   type WireListResponse,
 } from "./codec.ts";
-import { loadProtos } from "./proto.ts";
+import { bind, checkedDefinition, loadProtos } from "./proto.ts";
 import { DATABASES } from "./databases.ts";
 import { changeMembers } from "./members.ts";
 import { BROWSING, HISTORY } from "./inspection.ts";
@@ -123,10 +122,13 @@ export class GrpcServices {
   ): void {
     const requestBytesMax = this.#context.settings.requestBytesMax;
     for (const [name, handlers] of Object.entries(this.#handlers())) {
-      const definition = this
-        .#definition[`kvstore.v1.${name}`] as grpc.ServiceDefinition;
+      const loaded = this.#definition[`kvstore.v1.${name}`];
+      const { definition, implementation } = bind(
+        withFastCodecs(loaded as grpc.ServiceDefinition),
+        handlers,
+      );
       const checked = checkedDefinition(
-        withFastCodecs(definition),
+        definition,
         (method) =>
           method === "Pipeline"
             ? LIMITS.pipelineInFlightBytesMax
@@ -134,7 +136,7 @@ export class GrpcServices {
             ? LIMITS.restoreBytesMax
             : requestBytesMax,
       );
-      server.addService(checked, handlers);
+      server.addService(checked, implementation);
     }
     this.#health.addTo(server);
     addReflection(server, { ...this.#definition, ...reflectAlso });
@@ -156,10 +158,10 @@ export class GrpcServices {
 
   /** Sets the status that the health service reports to load balancers. */
   setServing(serving: boolean): void {
-    this.#health.status = serving ? "SERVING" : "NOT_SERVING";
+    this.#health.isServing = serving;
   }
 
-  #handlers(): Record<string, grpc.UntypedServiceImplementation> {
+  #handlers(): Record<string, Record<string, Served | Served["run"]>> {
     const context = this.#context;
     const whole = clusterContext(context);
     return {
@@ -297,9 +299,9 @@ const KEY_VALUE: Handlers<Context> = {
  * Serves the status of the node, with its replica of the database that the client uses. Clients look for
  * the leader before they log in, so those without permissions get a part of it.
  */
-function statusHandler(context: Context): grpc.handleUnaryCall<Wire, Wire> {
+function statusHandler(context: Context): Served["run"] {
   return (call, callback) => {
-    const { database: name, credentials } = call as AnyCall;
+    const { database: name, credentials } = call;
     const handler = unaryHandler(
       context,
       async (_wire, { service, status, header }, { caller }) => {
@@ -461,7 +463,7 @@ function addReflection(
     server.addService(
       checkedDefinition(definition, () => LIMITS.reflectionRequestBytesMax),
       {
-        ServerReflectionInfo: (call: DuplexStream) => {
+        ServerReflectionInfo: (call: ReflectionCall) => {
           refuseInvalid(call);
           (services ??= reflectionOf(packages))[at]!.serve(call);
         },
@@ -470,10 +472,12 @@ function addReflection(
   );
 }
 
+type ReflectionCall = grpc.ServerDuplexStream<unknown, unknown>;
+
 /** One version of the reflection service. */
 interface ReflectionVersion {
   readonly definition: grpc.ServiceDefinition;
-  readonly serve: (call: DuplexStream) => void;
+  readonly serve: (call: ReflectionCall) => void;
 }
 
 function reflectionOf(packages: PackageDefinition): ReflectionVersion[] {
@@ -487,7 +491,7 @@ function reflectionOf(packages: PackageDefinition): ReflectionVersion[] {
   return versions;
 }
 
-function refuseInvalid(call: DuplexStream): void {
+function refuseInvalid(call: ReflectionCall): void {
   call.on("data", (request: unknown) => {
     if (request instanceof InvalidRequest) {
       call.emit("error", toStatus(request.error));

@@ -5,6 +5,7 @@
  */
 
 import * as grpc from "@grpc/grpc-js";
+import type { Encoded } from "../../base/bytes.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
@@ -66,7 +67,32 @@ export const NODE_HEADER = "dkv-node";
 
 // deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
 export type Wire = any;
-export type DuplexStream = grpc.ServerDuplexStream<Wire, Wire>;
+
+/** A response that its handler has encoded, because it is too large to encode at once. */
+export interface EncodedResponse {
+  readonly encoded: Uint8Array | Encoded;
+}
+
+/** A call with a stream of responses, as its handler sees it. `ServerCall` describes the members. */
+export interface DuplexStream<Request = Wire, Response = Wire> {
+  readonly cancelled: boolean;
+  readonly writableNeedDrain: boolean;
+  header(name: string): string | undefined;
+  write(response: Response | EncodedResponse): boolean;
+  end(): void;
+  pause(): void;
+  resume(): void;
+  on(
+    event: "data",
+    listener: (request: Request | InvalidRequest) => void,
+  ): void;
+  on(
+    event: "end" | "drain" | "cancelled" | "error" | "close",
+    listener: () => void,
+  ): void;
+  /** Ends the call with an error. */
+  emit(event: "error", status: Partial<grpc.StatusObject>): void;
+}
 
 /** Passed to handlers in place of a request that is too large or cannot be decoded. */
 export class InvalidRequest {

@@ -2,15 +2,26 @@
  * The common parts of all gRPC handlers: context, request validation, deadlines, the mapping of
  * errors to gRPC statuses, and flow control for slow clients.
  *
+ * The generated table of a service gives each handler its types, and each call its codecs:
+ *
+ * ```ts ignore
+ * const handlers = serve(KV_METHODS, context, {
+ *   async Put(request, { service }, options) { … },   // unary
+ *   async *RangeStream(request, context, options) { … }, // a stream of responses
+ *   Watch(call, { context, caller }) { … },           // streams in both directions
+ * });
+ * const { definition, implementation } = bind(loaded, handlers); // in service/grpc/proto.ts
+ * ```
+ *
  * @module
  */
 
-import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { Cancel } from "../../base/clock.ts";
 import type { Budget } from "../../base/budget.ts";
 import {
   type DuplexStream,
+  type EncodedResponse,
   InvalidRequest,
   REQUIRE_LEADER_HEADER,
   type Wire,
@@ -19,19 +30,16 @@ import type { Config, Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { toInteger, type WireInteger } from "../grpc/convert.ts";
 import { AssertionError, DkvError, hasCode } from "../../base/errors.ts";
-import type { Credentials } from "../authentication.ts";
 import type { CallOptions } from "../admission.ts";
-import type { CallHandle } from "../../base/call.ts";
+import type { MethodKind, ServerMethod } from "../../base/protobuf.ts";
 import type { Caller } from "../../store/caller.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { AdminService } from "../admin_service.ts";
 import type { BackupService } from "../backup_service.ts";
 import type { DatabaseRouter } from "../database_router.ts";
-import type { EventEmitter } from "node:events";
 import type { OperationStatistics } from "./call_statistics.ts";
-
-export type ServerStream = grpc.ServerWritableStream<Wire, Wire>;
+import type { ServerCall } from "./server_call.ts";
 
 /** The node gives up this long before the client's deadline, so that its error still arrives. */
 const DEADLINE_MARGIN_MS = 100;
@@ -88,12 +96,94 @@ export interface Context extends GrpcOptions, UnaryContext {
   toError(error: unknown): DkvError;
 }
 
-/** Handles one request. `unaryHandler` adds the header unless the response has one, or is encoded already. */
-export type Handler<Request, C extends UnaryContext> = (
-  wire: Request,
+/** The caller and the time limit of a call, for the service. */
+export interface HandlerOptions extends CallOptions {
+  readonly reader: ServerCall;
+}
+
+/** The options of a call that can take a long time. */
+export interface StreamCall extends HandlerOptions {
+  /** Aborted when the client cancels the call or disconnects. */
+  readonly signal: AbortSignal;
+}
+
+/** A response without a header gets the header of the context, with the current revision. */
+export type Reply<Response> =
+  | Omit<Response, "header"> & Partial<Response>
+  | EncodedResponse;
+
+export type UnaryHandler<Request, Response, C> = (
+  request: Request,
   context: C,
-  options: CallOptions,
-) => Promise<Record<string, unknown>>;
+  options: HandlerOptions,
+) => Promise<Reply<Response>>;
+
+/** The generator advances at the pace of the client, and is closed when the client is gone. */
+export type StreamHandler<Request, Response, C> = (
+  request: Request,
+  context: C,
+  options: StreamCall,
+) => Responses<Response>;
+
+export type Responses<Response = object> = AsyncGenerator<
+  Response | EncodedResponse
+>;
+
+export type DuplexHandler<Request, Response, C> = (
+  call: DuplexStream<Request, Response>,
+  options: { context: C; caller: Caller },
+) => void;
+
+/** The handler of a method, with the types of its `.proto` file. */
+export type Handler<Method, C> = Method extends
+  ServerMethod<infer Request, infer Response, infer Kind extends MethodKind> ? {
+    unary: UnaryHandler<Request, Response, C>;
+    stream: StreamHandler<Request, Response, C>;
+    duplex: DuplexHandler<Request, Response, C>;
+  }[Kind]
+  : never;
+
+/** The handlers of all methods in a generated table. `Pick` selects a part of the table. */
+export type HandlersOf<Methods, C> = {
+  readonly [Name in keyof Methods]: Handler<Methods[Name], C>;
+};
+
+/** A method with the function that the server runs for each of its calls. */
+export interface Served {
+  readonly method: ServerMethod<unknown, never>;
+  readonly run: (
+    call: ServerCall,
+    respond: grpc.sendUnaryData<unknown>,
+  ) => void;
+}
+
+/** A service in which no method of a generated table is missing. */
+export type ServedService<Methods> = Record<keyof Methods, Served>;
+
+const ADAPTERS: Record<
+  MethodKind,
+  (context: UnaryContext, handler: never) => Served["run"]
+> = { unary: unaryHandler, stream: streamHandler, duplex: duplexHandler };
+
+/** Joins the handlers of some methods with their entries in the generated table, and with their context. */
+export function serve<
+  Methods extends Record<Names, Served["method"]>,
+  C extends UnaryContext,
+  Names extends keyof Methods,
+>(
+  methods: Methods,
+  context: C,
+  handlers: { readonly [Name in Names]: NoInfer<Handler<Methods[Name], C>> },
+): Record<Names, Served> {
+  const served = {} as Record<Names, Served>;
+  for (const name of Object.keys(handlers) as Names[]) {
+    const method = methods[name];
+    // `Handler` has chosen the type of the handler by the same `kind`.
+    const run = ADAPTERS[method.kind](context, handlers[name] as never);
+    served[name] = { method, run };
+  }
+  return served;
+}
 
 /**
  * The context for the database that the client has chosen.
@@ -102,7 +192,7 @@ export type Handler<Request, C extends UnaryContext> = (
  */
 function contextOf<C extends UnaryContext>(
   context: C,
-  call: AnyCall,
+  call: ServerCall,
 ): C {
   const { service, inDatabase } = context;
   const { database } = call;
@@ -116,7 +206,7 @@ function contextOf<C extends UnaryContext>(
 /** Like {@linkcode contextOf}, but waits for a replica that is opening: etcd's clients don't retry writes. */
 function contextOrWait<C extends UnaryContext>(
   context: C,
-  call: AnyCall,
+  call: ServerCall,
 ): C | Promise<C> {
   try {
     return contextOf(context, call);
@@ -134,7 +224,7 @@ export function clusterContext<C extends UnaryContext>(context: C): C {
   return { ...context, inDatabase: null };
 }
 
-/** Keeps the context of each service. */
+/** Returns the context for a database, which is made once for each of its replicas on this node. */
 export function contextsByService<C extends UnaryContext>(
   router: DatabaseRouter,
   make: (service: KeyValueService) => C,
@@ -170,21 +260,15 @@ export function visibleTo<C extends UnaryContext>(
 }
 
 /** True if the client prefers an error to waiting for a leader: etcd's `WithRequireLeader`. */
-export function requiresLeader(
-  { metadata }: Pick<AnyCall, "metadata">,
-): boolean {
-  return metadata.get(REQUIRE_LEADER_HEADER)[0] === "true";
+export function requiresLeader(call: Pick<DuplexStream, "header">): boolean {
+  return call.header(REQUIRE_LEADER_HEADER) === "true";
 }
 
-/** Adapts a handler to the signature that grpc-js calls. */
 export function unaryHandler<Request, C extends UnaryContext>(
   context: C,
-  handler: Handler<Request, C>,
-) {
-  return async (
-    call: grpc.ServerUnaryCall<Request | InvalidRequest, unknown> & AnyCall,
-    callback: grpc.sendUnaryData<unknown>,
-  ): Promise<void> => {
+  handler: UnaryHandler<Request, object, C>,
+): Served["run"] {
+  return async (call, callback) => {
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
       const found = contextOrWait(context, call);
@@ -196,7 +280,7 @@ export function unaryHandler<Request, C extends UnaryContext>(
       }
       // Check before the call, which may end the caller's own login.
       const mayInspect = own.service.isAllowed(INSPECT, options.caller);
-      const fields = await handler(call.request, own, options);
+      const fields = await handler(call.request as Request, own, options);
       if ("header" in fields || "encoded" in fields) {
         return callback(null, fields);
       }
@@ -209,13 +293,16 @@ export function unaryHandler<Request, C extends UnaryContext>(
 }
 
 /** The unary handlers of a service, by the names of its methods. */
-export type Handlers<C extends UnaryContext> = Record<string, Handler<Wire, C>>;
+export type Handlers<C extends UnaryContext> = Record<
+  string,
+  UnaryHandler<Wire, object, C>
+>;
 
 /** Adapts the unary handlers of one service to the signature that grpc-js calls. */
 export function unaryHandlers<C extends UnaryContext>(
   context: C,
   handlers: Handlers<C>,
-): grpc.UntypedServiceImplementation {
+): Record<string, Served["run"]> {
   return Object.fromEntries(
     Object.entries(handlers).map((
       [name, handler],
@@ -223,29 +310,17 @@ export function unaryHandlers<C extends UnaryContext>(
   );
 }
 
-/** The options of a call that can take a long time. */
-export interface StreamCall extends CallOptions {
-  /** Aborted when the client cancels the call or disconnects. */
-  readonly signal: AbortSignal;
-}
-
-export type Responses = AsyncGenerator<object>;
-
-/**
- * Serves a call with one request and a stream of responses. The generator advances at the pace of
- * the client, and is closed when the client is gone.
- */
-export function streamHandler<C extends UnaryContext>(
+export function streamHandler<Request, C extends UnaryContext>(
   context: C,
-  respond: (wire: Wire, context: C, call: StreamCall) => Responses,
-) {
-  return async (call: ServerStream & AnyCall): Promise<void> => {
+  respond: StreamHandler<Request, object, C>,
+): Served["run"] {
+  return async (call) => {
     try {
       if (call.request instanceof InvalidRequest) throw call.request.error;
       const writer = new ResponseWriter(call);
       const signal = signalOf(call);
       const own = contextOf(context, call);
-      const responses = respond(call.request, own, {
+      const responses = respond(call.request as Request, own, {
         signal,
         ...optionsOf(call, own),
       });
@@ -264,7 +339,7 @@ export function streamHandler<C extends UnaryContext>(
 
 /** A signal that is aborted when the client cancels the call or disconnects. */
 export function signalOf(
-  call: Pick<EventEmitter, "on"> & { readonly cancelled: boolean },
+  call: ServerCall,
 ): AbortSignal {
   const controller = new AbortController();
   const abort = () => controller.abort();
@@ -275,22 +350,20 @@ export function signalOf(
   return controller.signal;
 }
 
-/** Adapts a handler of a stream in both directions. */
 export function duplexHandler<C extends UnaryContext>(
   context: C,
-  serve: (call: DuplexStream, options: { context: C; caller: Caller }) => void,
-) {
-  return (call: DuplexStream & AnyCall): void => {
+  handler: DuplexHandler<unknown, unknown, C>,
+): Served["run"] {
+  return (call) => {
     try {
       const own = contextOf(context, call);
       const { authentication } = own.admin;
-      const credentials = call.credentials!;
+      const { credentials } = call;
       const caller = authentication.callerOfStream(credentials);
-      serve(call, { context: visibleTo(caller, own), caller });
+      handler(call, { context: visibleTo(caller, own), caller });
       if (credentials.token === undefined) return;
       call.on("data", () => authentication.renew(credentials));
     } catch (error) {
-      call.on("error", () => {});
       call.emit("error", context.toStatus(error));
     }
   };
@@ -310,8 +383,8 @@ export function toReadOptions(
  * Sends the responses of a stream at the pace of the client: after `write`, check `hasRoom` before
  * you create the next response.
  */
-export class ResponseWriter {
-  readonly #call: ServerStream | DuplexStream;
+export class ResponseWriter<Response = Wire> {
+  readonly #call: DuplexStream<unknown, Response>;
   readonly #onRoom: () => void;
   readonly #unsentBytes: Budget | undefined;
   #waiting: PromiseWithResolvers<void> | null = null;
@@ -322,7 +395,7 @@ export class ResponseWriter {
    * is also no room while that budget is exceeded.
    */
   constructor(
-    call: ServerStream | DuplexStream,
+    call: DuplexStream<unknown, Response>,
     onRoom: () => void = () => {},
     unsentBytes?: Budget,
   ) {
@@ -354,7 +427,7 @@ export class ResponseWriter {
     return false;
   }
 
-  write(message: Wire): void {
+  write(message: Response | EncodedResponse): void {
     if (!this.#call.cancelled) this.#call.write(message);
   }
 
@@ -370,7 +443,9 @@ export class ResponseWriter {
  * Pauses a stream while it has many requests without a response. Call the returned function for each
  * request, and its result when that request is done.
  */
-export function limitInFlight(call: DuplexStream): () => () => void {
+export function limitInFlight(
+  call: Pick<DuplexStream, "pause" | "resume">,
+): () => () => void {
   let count = 0;
   const end = () => {
     if (count-- === LIMITS.streamInFlightMax) call.resume();
@@ -385,18 +460,18 @@ export function limitInFlight(call: DuplexStream): () => () => void {
  * Serves a stream of lease renewals. They run concurrently; responses are sent in the order of the
  * requests. If `renew` rejects, the stream ends with that error.
  */
-export function serveRenewals<Request>(
-  call: DuplexStream,
+export function serveRenewals<Request, Response>(
+  call: DuplexStream<Request, Response>,
   { renew, toStatus: statusOf }: {
-    renew: (wire: Request | InvalidRequest) => Promise<Wire>;
+    renew: (request: Request | InvalidRequest) => Promise<Response>;
     toStatus: (error: unknown) => grpc.ServiceError;
   },
 ): void {
   let last = Promise.resolve();
   const begin = limitInFlight(call);
-  call.on("data", (wire: Request | InvalidRequest) => {
+  call.on("data", (request) => {
     const end = begin();
-    const renewed = renew(wire);
+    const renewed = renew(request);
     // A rejection is handled below, perhaps after earlier renewals. Until then, it must not count
     // as unhandled.
     renewed.catch(() => {});
@@ -409,53 +484,13 @@ export function serveRenewals<Request>(
     });
   });
   call.on("end", () => void last.then(() => call.end()));
-  call.on("error", () => {}); // The client is gone; its renewals still take effect.
 }
-
-/**
- * A service definition whose handlers get an {@linkcode InvalidRequest} for a request that cannot
- * be decoded. On its own, grpc-js would respond with the status INTERNAL and no error code.
- */
-export function checkedDefinition(
-  definition: grpc.ServiceDefinition,
-  bytesMaxOf: (method: string) => number,
-): grpc.ServiceDefinition {
-  const methods = Object.entries(definition).map(([name, method]) => {
-    const bytesMax = bytesMaxOf(name);
-    const requestDeserialize = (bytes: Buffer) => {
-      if (bytes.length > bytesMax) {
-        const text =
-          `The request is too large: ${bytes.length} bytes, at most ${bytesMax}`;
-        return new InvalidRequest(new DkvError("REQUEST_TOO_LARGE", text));
-      }
-      try {
-        return method.requestDeserialize(bytes);
-      } catch (cause) {
-        if (hasCode(cause, "TOO_MANY_OPERATIONS")) {
-          return new InvalidRequest(cause);
-        }
-        const text = `The request is not a ${name} message: ${
-          (cause as Error).message
-        }`;
-        return new InvalidRequest(new DkvError("MALFORMED", text, { cause }));
-      }
-    };
-    return [name, { ...method, requestDeserialize }];
-  });
-  return Object.fromEntries(methods);
-}
-
-/** What the handlers need to know about a call, besides its request. */
-export type AnyCall =
-  & { getDeadline(): grpc.Deadline; readonly metadata: grpc.Metadata }
-  & CallHandle
-  & { readonly credentials?: Credentials; readonly database?: string };
 
 /** What the service needs to know about a call. */
 function optionsOf(
-  call: AnyCall,
+  call: ServerCall,
   context: ApiOptions,
-): CallOptions {
+): HandlerOptions {
   return {
     timeoutMs: timeoutOf(call),
     reader: call,
@@ -468,17 +503,17 @@ function optionsOf(
  *
  * @throws {DkvError} AUTH_TOKEN_INVALID
  */
-function callerOf(call: AnyCall, { admin }: ApiOptions): Caller {
-  return admin.authentication.callerOf(call.credentials!);
+function callerOf(call: ServerCall, { admin }: ApiOptions): Caller {
+  return admin.authentication.callerOf(call.credentials);
 }
 
 /** The time left until shortly before the client's deadline; null if it set none. */
 export function timeoutOf(
-  call: { getDeadline(): grpc.Deadline },
+  call: Pick<ServerCall, "getDeadline">,
 ): number | null {
   const deadline = call.getDeadline();
   if (deadline === Infinity) return null;
-  const leftMs = Number(deadline) - Date.now();
+  const leftMs = deadline - Date.now();
   // For short deadlines, the margin is a fifth, so that some time is left for the request itself.
   return leftMs - Math.min(DEADLINE_MARGIN_MS, leftMs / 5);
 }

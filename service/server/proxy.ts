@@ -152,10 +152,7 @@ export class CallProxy {
     const { original, method } = this.route({ ...call.info, credentials });
     if (original === undefined) return false;
     (method.handler as unknown as (call: ServerCall) => void)(call);
-    call.emit(
-      "data",
-      call.info.method.definition.requestSerialize(call.request),
-    );
+    call.emit("data", call.message);
     call.emit("end");
     return true;
   }
@@ -324,6 +321,7 @@ export class CallProxy {
    * replica: clients of etcd don't repeat a write themselves.
    */
   #passOn(call: ServerCall, info: CallInfo, first: ProxyTarget): void {
+    const { path } = info.method.definition;
     let target = first;
     let upstream: Upstream | null = null;
     let other: UpstreamCall | undefined;
@@ -352,7 +350,7 @@ export class CallProxy {
     const open = () => {
       upstream = this.#sharedTo(target);
       try {
-        other = upstream.call(call.getPath(), grpcHeadersOf(info, target), {
+        other = upstream.call(path, grpcHeadersOf(info, target), {
           ...responseTo(call),
           onError,
         });

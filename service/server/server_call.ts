@@ -1,5 +1,6 @@
 /**
- * One gRPC call on the server, with the interface that handlers written for grpc-js expect.
+ * One gRPC call on the server. It has the part of grpc-js's interface that dkv's handlers and the
+ * reflection service use. Only an error can have metadata.
  *
  * @module
  */
@@ -14,8 +15,8 @@ import type { Cancel } from "../../base/clock.ts";
 import type { Step } from "../../base/scheduler.ts";
 import type { OutputBudgets } from "../../base/resources.ts";
 import * as grpc from "@grpc/grpc-js";
-import { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";
+import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -37,7 +38,7 @@ export interface ServerMethod {
   readonly statistics: CallStatistics;
 }
 
-/** What a request's headers say about the call. Equal calls share one. */
+/** What a request's headers say about the call. Calls with equal headers share one object. */
 export interface CallInfo {
   /** Set if the handler passes the call on to another node: the method that the client has called. */
   readonly original?: ServerMethod;
@@ -70,7 +71,7 @@ export interface CallSender {
   end(stream: CallStream, trailers: HeaderList): void;
   /** Counts decompressed bytes. Returns false if they exceed the limit for this second. */
   mayInflate(bytes: number): boolean;
-  /** True for methods that never wait: those for other nodes. */
+  /** True for the methods for other nodes, which never wait. */
   isPriorityCall(path: string): boolean;
   /** See `Scheduler.run`. */
   runJob(step: Step): Cancel | null;
@@ -104,15 +105,6 @@ const SMALL_REQUEST_BYTES = 512;
 /** The prefix of a message has four bytes for its size. */
 const GRPC_MESSAGE_BYTES_MAX = 2 ** 32 - 1;
 const MESSAGE_CHARACTERS_MAX = 2048;
-/** Not part of the metadata that handlers get. */
-const PROTOCOL_HEADERS: ReadonlySet<string> = new Set([
-  "accept-encoding",
-  "content-type",
-  "grpc-accept-encoding",
-  "grpc-encoding",
-  "grpc-timeout",
-  "te",
-]);
 const MS_PER_UNIT: Readonly<Record<string, number>> = {
   H: 3_600_000,
   M: 60_000,
@@ -123,6 +115,8 @@ const MS_PER_UNIT: Readonly<Record<string, number>> = {
 };
 
 export class ServerCall extends EventEmitter implements StreamOwner {
+  /** The only message of the request, which is decoded when the request ends: decoded, it may be far larger. */
+  message: Uint8Array | null = null;
   request: unknown;
   cancelled = false;
   /** The part of {@linkcode requestBytes} that the connection has counted. */
@@ -143,8 +137,6 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   #receivedBytes = 0;
   /** Requests since the client has fallen behind with reading. */
   #unreadRequests = 0;
-  /** The message of a unary call, until the request is complete. Decoded, it may be far larger. */
-  #message: Uint8Array | null = null;
   /** The size of the message of a unary call. */
   #messageBytes = 0;
   /** How long the request has been incomplete. */
@@ -323,7 +315,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   #close(status: number): void {
     const seconds = (this.#sender.clock.nowMs - this.#startedMs) / 1000;
     this.#info.method.statistics.handled(status, seconds);
-    this.#message = null;
+    this.message = null;
     this.#cancelJob?.();
     this.#queue = this.#cancelJob = null;
     this.#sender.onDone(this);
@@ -339,7 +331,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     this.fail(new DkvError("DEADLINE_EXCEEDED", text));
   }
 
-  /** Clients cancel their calls at the deadline. This is for those that don't. */
+  /** Ends a call whose client has not cancelled it at the deadline, as most clients do. */
   #expire(): void {
     this.cancelled = true;
     // Without an error code of dkv, because the call may have had an effect.
@@ -374,7 +366,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   #onMessage(bytes: Uint8Array): void {
     if (this.#isDone) return;
-    if (this.#message !== null) {
+    if (this.message !== null) {
       throw new DkvError("MALFORMED", "The request has more than one message");
     }
     this.#info.method.statistics.received++;
@@ -382,7 +374,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
       if (this.#needsDrain) this.#unreadRequests++;
       return void this.emit("data", this.#decode(bytes));
     }
-    this.#message = bytes;
+    this.message = bytes;
     this.#messageBytes = bytes.length;
   }
 
@@ -391,11 +383,10 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.#info.method.definition.requestStream) {
       return void this.emit("end");
     }
-    if (this.#message === null) {
+    if (this.message === null) {
       throw new DkvError("MALFORMED", "The request has no message");
     }
-    this.request = this.#decode(this.#message);
-    this.#message = null;
+    this.request = this.#decode(this.message);
     this.#run();
   }
 
@@ -416,15 +407,15 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   #run(): void {
     const { handler, definition } = this.#info.method;
     this.#isRunning = true;
-    const respond: grpc.sendUnaryData<unknown> = (error, value, trailer) => {
-      if (error) return this.#fail(error, trailer);
+    const respond: grpc.sendUnaryData<unknown> = (error, value) => {
+      if (error) return this.#fail(error);
       // Unlike with grpc-js, a codec may return pieces or a stream.
       const message = definition.responseSerialize(value) as
         | Uint8Array
         | Encoded;
       if ("next" in message) return void this.#sendStream(message);
       this.#send(message);
-      this.end(trailer);
+      this.end();
     };
     try {
       // Handlers that respond with a stream ignore the callback.
@@ -470,12 +461,18 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   #send(message: Uint8Array | Pieces): void {
     if (this.#isDone) return;
-    this.sendMetadata();
+    this.#sendHeaders();
     this.#sender.sendMessage(this.#stream, message);
     this.#info.method.statistics.sent++;
   }
 
-  #fail(status: Status, trailer = status.metadata): void {
+  #sendHeaders(): void {
+    if (this.#hasSentHeaders) return;
+    this.#hasSentHeaders = true;
+    this.#sender.sendHeaders(this.#stream, RESPONSE_HEADERS);
+  }
+
+  #fail(status: Status): void {
     if (this.#isDone) return;
     this.#isDone = true;
     // Errors of Node.js have texts as codes.
@@ -487,7 +484,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     const trailers = [
       ...["grpc-status", String(code)],
       ...["grpc-message", encodeMessage(details)],
-      ...toHeaders(trailer),
+      ...Object.entries(status.metadata?.getMap() ?? {}).flat().map(String),
     ];
     this.#sender.end(
       this.#stream,
@@ -500,19 +497,9 @@ export class ServerCall extends EventEmitter implements StreamOwner {
 
   // ---------------------------------------------------------------- for handlers
 
-  get metadata(): grpc.Metadata {
-    const metadata = new grpc.Metadata();
-    for (let i = 0; i < this.#info.headers.length; i += 2) {
-      const name = this.#info.headers[i]!;
-      const value = this.#info.headers[i + 1]!;
-      if (name.startsWith(":") || PROTOCOL_HEADERS.has(name)) continue;
-      if (name.endsWith("-bin")) {
-        for (const one of value.split(",")) {
-          metadata.add(name, Buffer.from(one, "base64"));
-        }
-      } else metadata.add(name, value);
-    }
-    return metadata;
+  /** The value of a header of the request. The name must be in lowercase. */
+  header(name: string): string | undefined {
+    return headerOf(this.#info.headers, name);
   }
 
   /** What the client says about who it is. */
@@ -530,28 +517,13 @@ export class ServerCall extends EventEmitter implements StreamOwner {
     if (this.#hasPausedStream) this.#handleQueue();
   }
 
-  getDeadline(): grpc.Deadline {
+  /** As `Date.now()`; Infinity if the client has set no deadline. */
+  getDeadline(): number {
     return this.#deadline;
   }
 
   getPeer(): string {
     return this.#sender.peer;
-  }
-
-  getPath(): string {
-    return this.#info.method.definition.path;
-  }
-
-  sendMetadata(metadata?: grpc.Metadata): void {
-    if (this.#hasSentHeaders || this.#isDone) return;
-    this.#hasSentHeaders = true;
-    const variable = toHeaders(metadata);
-    this.#sender.sendHeaders(
-      this.#stream,
-      variable.length === 0
-        ? RESPONSE_HEADERS
-        : { ...RESPONSE_HEADERS, variable },
-    );
   }
 
   /** Sends a message. False if the client is behind: then "drain" follows once it has caught up. */
@@ -564,7 +536,7 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   /** Like {@linkcode write}, for any part of encoded messages with their prefixes. */
   writeEncoded(data: Uint8Array): boolean {
     if (this.#isDone) return false;
-    this.sendMetadata();
+    this.#sendHeaders();
     this.#sender.sendBody(this.#stream, data);
     return !this.writableNeedDrain;
   }
@@ -579,15 +551,11 @@ export class ServerCall extends EventEmitter implements StreamOwner {
   }
 
   /** Ends the call with the status OK. */
-  end(metadata?: grpc.Metadata): void {
+  end(): void {
     if (this.#isDone) return;
-    this.sendMetadata();
+    this.#sendHeaders();
     this.#isDone = true;
-    const variable = toHeaders(metadata);
-    this.#sender.end(
-      this.#stream,
-      variable.length === 0 ? OK_TRAILERS : { ...OK_TRAILERS, variable },
-    );
+    this.#sender.end(this.#stream, OK_TRAILERS);
     this.#close(grpc.status.OK);
   }
 }
@@ -607,11 +575,4 @@ export function encodeMessage(text: string): string {
   return /^[ -$&-~]*$/.test(short)
     ? short
     : encodeURI(short).replaceAll("%20", " ");
-}
-
-function toHeaders(metadata: grpc.Metadata | undefined): string[] {
-  if (metadata === undefined) return [];
-  return Object.entries(metadata.toHttp2Headers()).flatMap(([name, values]) =>
-    [values].flat().flatMap((value) => [name, String(value)])
-  );
 }

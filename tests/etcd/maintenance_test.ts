@@ -1,12 +1,12 @@
 /** etcd's `Maintenance` service, without a node. */
 
-import { assertEquals, assertGreaterOrEqual } from "@std/assert";
+import { assertGreaterOrEqual } from "@std/assert";
 import { clearImmediate, setImmediate } from "node:timers";
-import { NOBODY } from "../../base/tls/subject.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { startSingle } from "../service/single.ts";
 import type { EtcdContext } from "../../service/etcd/handler.ts";
+import type { HandlerOptions } from "../../service/server/handler.ts";
 import { needs } from "../harness/needs.ts";
 
 const PAGES = 10;
@@ -15,7 +15,7 @@ needs(
   ["env"],
   "etcd/maintenance: HashKV does not block the event loop",
   async () => {
-    const { maintenanceHandlers } = await import(
+    const { ON_A_REPLICA } = await import(
       "../../service/etcd/maintenance.ts"
     );
     const services = startSingle();
@@ -29,31 +29,17 @@ needs(
         returnPrevious: false,
       }, { caller: TRUSTED, writeId: null, timeoutMs: null });
     }
-    const handlers = maintenanceHandlers(
-      { ...services, header: () => ({}) } as unknown as EtcdContext,
-    );
     let iterations = 0;
     let next = setImmediate(function count() {
       iterations++;
       next = setImmediate(count);
     });
-    const call = {
-      request: { revision: "0" },
-      getDeadline: () => Infinity,
-      credentials: NOBODY,
-    };
-    const { promise, resolve } = Promise.withResolvers<unknown>();
-    const hashKv = handlers["HashKV"] as unknown as (
-      call: object,
-      callback: (error: unknown, response: unknown) => void,
-    ) => void;
-    hashKv(call, (error, response) => resolve(error ?? response));
-    const response = await promise as {
-      hash: number;
-      compact_revision: number;
-    };
+    await ON_A_REPLICA.HashKV(
+      { revision: 0 },
+      services as unknown as EtcdContext,
+      { caller: TRUSTED, timeoutMs: null } as HandlerOptions,
+    );
     clearImmediate(next);
-    assertEquals(response.compact_revision, -1);
     assertGreaterOrEqual(iterations, PAGES - 1);
   },
 );

@@ -10,7 +10,7 @@ import { PipelineCodec } from "../../service/grpc/pipeline_codec.ts";
 import { imported, needs } from "../harness/needs.ts";
 import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
 
-const { definitionsOf } = await imported(() =>
+const { loadProtos } = await imported(() =>
   import("../../service/grpc/proto.ts")
 );
 
@@ -19,7 +19,7 @@ const TREE_PROTO = `syntax = "proto3"; package kvstore.v1;
   service KeyValue { rpc Plant(Tree) returns (Tree); }`;
 
 function methodOf(name: string, proto = KVSTORE_PROTO) {
-  const service = definitionsOf([proto], {})["kvstore.v1.KeyValue"];
+  const service = loadProtos([proto]).definitions["kvstore.v1.KeyValue"];
   return (service as grpc.ServiceDefinition)[name]!;
 }
 

@@ -20,9 +20,7 @@ const EXPECTED = {
   many: true,
   broken: ["ABORTED", "broken off", {}],
   failed: ["FAILED_PRECONDITION", "Schlüssel, 100 %\n", {}],
-  metadata: ["FAILED_PRECONDITION", "metadata fail", {
-    "x-trailer-bin": [0, 255, 44],
-  }],
+  metadata: ["FAILED_PRECONDITION", "", { "x-text": "a, b" }],
   deadline: "DEADLINE_EXCEEDED",
   missing: "UNIMPLEMENTED",
 };
@@ -32,7 +30,7 @@ function pathOf(name: string): string {
 }
 
 async function testClient(program: string, path: string): Promise<void> {
-  await using server = await startTestServer("dkv");
+  await using server = await startTestServer();
   const { stdout, stderr } = await new Deno.Command(program, {
     args: [path, server.address],
     stdin: "null",

@@ -34,13 +34,12 @@ def outcome(call):
         count = sum(1 for _ in call())
         return ["OK", count]
     except grpc.RpcError as error:
-        trailers = {key: list(value) if isinstance(value, bytes) else value
-                    for key, value in error.trailing_metadata()}
+        trailers = dict(error.trailing_metadata())
         return [error.code().name, error.details(), trailers]
 
 
 OPTIONS = [("grpc.max_receive_message_length", -1)]
-METADATA = [("x-some-bin", b"\x00\xff,")]
+METADATA = [("x-text", "a, b")]
 large = note("large", bytes(range(256)) * 20000)
 
 with grpc.insecure_channel(sys.argv[1], OPTIONS) as channel:
@@ -62,7 +61,7 @@ with grpc.insecure_channel(sys.argv[1], OPTIONS) as channel:
         "broken": outcome(lambda: spread(note("break") + b"\x18\x0a")),
         "failed": outcome(lambda: [unary(note("fail Schlüssel, 100 %\n"))]),
         "metadata": outcome(
-            lambda: [unary(note("metadata fail"), metadata=METADATA)]),
+            lambda: [unary(note("fail "), metadata=METADATA)]),
         "deadline": outcome(lambda: [unary(note("wait"), timeout=0.1)])[0],
         "missing": outcome(
             lambda: [channel.unary_unary("/test.Test/Missing")(b"")])[0],

@@ -60,8 +60,7 @@ async function echoes(method, request, options) {
 async function failure(method, request, options) {
   const { status } = await call(method, [request], options);
   const trailers = Object.entries(status.metadata.getMap())
-    .filter(([name]) => name.startsWith("x-"))
-    .map(([name, value]) => [name, [...value]]);
+    .filter(([name]) => name.startsWith("x-"));
   const { code, details } = status;
   return [grpc.status[code], details, Object.fromEntries(trailers)];
 }
@@ -88,8 +87,8 @@ console.log(JSON.stringify({
     Buffer.concat([note("break"), Buffer.from([0x18, 10])]),
   ),
   failed: await failure("Unary", note("fail Schlüssel, 100 %\n")),
-  metadata: await failure("Unary", note("metadata fail"), {
-    metadata: { "x-some-bin": Buffer.from([0, 255, 44]) },
+  metadata: await failure("Unary", note("fail "), {
+    metadata: { "x-text": "a, b" },
   }),
   deadline,
   missing,

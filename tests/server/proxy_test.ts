@@ -6,6 +6,7 @@ import { Buffer } from "node:buffer";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { ProxyTarget } from "../../service/database_router.ts";
+import type { ServerCall } from "../../service/server/server_call.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { RawClient, rawMethod } from "../harness/raw_http2.ts";
 
@@ -36,11 +37,13 @@ needs(
         },
       });
       const respond = (
-        { request, metadata: headers }: Grpc.ServerUnaryCall<Buffer, Buffer>,
+        call:
+          & Grpc.ServerUnaryCall<Buffer, Buffer>
+          & Partial<Pick<ServerCall, "header">>,
         callback: Grpc.sendUnaryData<Buffer>,
       ) => {
-        if (headers.get("x-example").length > 0) sawHeader.push(name);
-        if (request.length > 0) return callback(null, Buffer.from(name));
+        if (call.header!("x-example")) sawHeader.push(name);
+        if (call.request.length > 0) return callback(null, Buffer.from(name));
         const metadata = new grpc.Metadata();
         metadata.set("dkv-code", "KEY_EMPTY");
         callback({

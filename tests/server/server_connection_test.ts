@@ -31,6 +31,7 @@ const grpcModule = await imported(() =>
 );
 const MIB = 1024 * 1024;
 const ECHO = "/test/Echo";
+const GRPC = ["content-type", "application/grpc"];
 const NO_WINDOW: [number, number][] = [[frame.INITIAL_WINDOW_SIZE, 0]];
 const DEFINITION = rawMethod(ECHO) as unknown as grpc.MethodDefinition<
   unknown,
@@ -131,32 +132,46 @@ class FakeClient extends EventEmitter {
     );
   }
 
-  /** Sends the preface, or nothing but its first byte. */
-  greet(settings: [number, number][] = []): void {
-    this.frames.preface();
-    this.frames.settings(settings);
-    this.flush();
-  }
-
   flush(): void {
     this.emit("data", this.frames.take());
   }
 
   /** Sends the headers of a call without its message. */
   call(streamId = 1, encoding = "identity", path = ECHO): void {
-    const variable = [":method", "POST", ":scheme", "http", ":path", path];
-    variable.push("content-type", "application/grpc");
-    variable.push("grpc-encoding", encoding);
-    const headers = { constant: [], variable };
-    this.frames.headers(streamId, { headers, isEnd: false });
+    const more = [...GRPC, "grpc-encoding", encoding];
+    this.request(streamId, { path, isEnd: false, more });
     this.flush();
   }
 
   /** Adds the head of an HTTP request to the frames. */
-  request(streamId: number, { path = "/", isEnd = true } = {}): void {
-    const variable = [":method", "POST", ":scheme", "http", ":path", path];
-    const headers = { constant: [], variable };
-    this.frames.headers(streamId, { headers, isEnd });
+  request(
+    streamId: number,
+    { path = "/", isEnd = true, more = [] as string[] } = {},
+  ): void {
+    const variable = [
+      ":method",
+      "POST",
+      ":scheme",
+      "http",
+      ":path",
+      path,
+      ...more,
+    ];
+    this.frames.headers(streamId, {
+      headers: { constant: [], variable },
+      isEnd,
+    });
+  }
+
+  /** Adds a DATA frame to the frames. */
+  data(streamId: number, data: Uint8Array, { isEnd = true } = {}): void {
+    this.frames.dataHead(streamId, data.length, isEnd);
+    this.frames.append(data);
+  }
+
+  ping({ isAck = false } = {}): void {
+    this.frames.ping(new Uint8Array(8), isAck);
+    this.flush();
   }
 
   /** Sends a whole call. Returns its status if the server responds at once. */
@@ -165,13 +180,9 @@ class FakeClient extends EventEmitter {
     { token, bytes = 1 }: { token: string; bytes?: number },
   ): string {
     this.status = "";
-    const variable = [":method", "POST", ":scheme", "http", ":path", ECHO];
-    variable.push("content-type", "application/grpc", "token", token);
-    const headers = { constant: [], variable };
-    this.frames.headers(streamId, { headers, isEnd: false });
-    const message = prefixed(new Uint8Array(bytes));
-    this.frames.dataHead(streamId, message.length, true);
-    this.frames.append(message);
+    const more = [...GRPC, "token", token];
+    this.request(streamId, { path: ECHO, isEnd: false, more });
+    this.data(streamId, prefixed(new Uint8Array(bytes)));
     this.flush();
     return this.status;
   }
@@ -204,397 +215,314 @@ class FakeClient extends EventEmitter {
   }
 }
 
-needs(
-  ["env"],
-  "server connection: a client must send its preface within 10 ticks",
-  () => {
-    const client = new FakeClient();
-    assertEquals(client.ticksUntilClosed(100), 11);
-  },
-);
+function test(name: string, run: () => void | Promise<void>): void {
+  needs(["env"], `server connection: ${name}`, run);
+}
 
-needs(
-  ["env"],
-  "server connection: a silent client is sent a PING, and must answer it",
-  () => {
-    const silent = new FakeClient();
-    silent.greet();
-    assertEquals(silent.ticksUntilClosed(100), 41);
-    assertEquals(silent.pings, 1);
+/** A client that has sent its preface. */
+function connect(
+  { settings = [], ...options }:
+    & ConstructorParameters<typeof FakeClient>[0]
+    & { settings?: [number, number][] } = {},
+): FakeClient {
+  const client = new FakeClient(options);
+  client.frames.preface();
+  client.frames.settings(settings);
+  client.flush();
+  return client;
+}
 
-    const alive = new FakeClient();
-    alive.greet();
-    let answered = 0;
-    const answer = () => {
-      if (alive.pings === answered) return;
-      answered = alive.pings;
-      alive.frames.ping(new Uint8Array(8), true);
-      alive.flush();
-    };
-    assertEquals(alive.ticksUntilClosed(200, answer), 200);
-    assertEquals(alive.isClosed, false);
-  },
-);
+test("a client must send its preface within 10 ticks", () => {
+  const client = new FakeClient();
+  assertEquals(client.ticksUntilClosed(100), 11);
+});
 
-needs(
-  ["env"],
-  "server connection: a client that reads nothing is disconnected only while others need the memory",
-  () => {
-    const client = new FakeClient();
-    client.isReading = false;
-    client.greet();
-    const ping = () => {
-      client.frames.ping(new Uint8Array(8), false);
-      client.flush();
-    };
-    assertEquals(client.ticksUntilClosed(100, ping), 100);
-    assertEquals(client.isClosed, false);
-    client.resources.unsentBytes.charge(LIMITS.unsentBytesMax + 1);
-    assertEquals(client.ticksUntilClosed(100, ping), 1);
-  },
-);
+test("a silent client is sent a PING, and must answer it", () => {
+  const silent = connect();
+  assertEquals(silent.ticksUntilClosed(100), 41);
+  assertEquals(silent.pings, 1);
 
-needs(
-  ["env"],
-  "server connection: an incomplete request fails after 60 ticks",
-  () => {
-    const client = new FakeClient();
-    client.greet();
-    client.call();
-    for (let tick = 1; tick <= 61; tick++) {
-      assertEquals(client.status, "", `at tick ${tick}`);
-      client.frames.ping(new Uint8Array(8), false);
-      client.flush();
-      client.connection.tick();
-    }
-    assertEquals(client.status, "4");
-    assertEquals(client.isClosed, false);
-  },
-);
+  const alive = connect();
+  let answered = 0;
+  const answer = () => {
+    if (alive.pings === answered) return;
+    answered = alive.pings;
+    alive.ping({ isAck: true });
+  };
+  assertEquals(alive.ticksUntilClosed(200, answer), 200);
+  assertEquals(alive.isClosed, false);
+});
 
-needs(
-  ["env"],
-  "server connection: a client that sends its headers byte by byte is disconnected after 60 ticks",
-  () => {
-    const client = new FakeClient();
-    client.greet();
-    const payload = new Uint8Array(9000);
-    const head = [9000 >> 16, 9000 >> 8, 9000, frame.HEADERS, 0, 0, 0, 0, 1];
-    const bytes = Uint8Array.of(...head, ...payload);
-    let at = 0;
-    const sendByte = () => void client.emit("data", bytes.subarray(at, ++at));
-    sendByte();
-    assertEquals(client.ticksUntilClosed(200, sendByte), 61);
+test("a client that reads nothing is disconnected only while others need the memory", () => {
+  const client = connect();
+  client.isReading = false;
+  const ping = () => client.ping();
+  ping();
+  assertEquals(client.ticksUntilClosed(100, ping), 100);
+  assertEquals(client.isClosed, false);
+  client.resources.unsentBytes.charge(LIMITS.unsentBytesMax + 1);
+  assertEquals(client.ticksUntilClosed(100, ping), 1);
+});
 
-    // Others are fine, even if a frame is incomplete at each tick.
-    const slow = new FakeClient();
-    slow.greet();
-    const message = prefixed(new Uint8Array(1000));
-    let streamId = 1;
-    const begin = () => {
-      slow.call(streamId);
-      slow.frames.dataHead(streamId, message.length, true);
-      slow.frames.append(message.subarray(0, 500));
-      slow.flush();
-    };
+test("an incomplete request fails after 60 ticks", () => {
+  const client = connect();
+  client.call();
+  for (let tick = 1; tick <= 61; tick++) {
+    assertEquals(client.status, "", `at tick ${tick}`);
+    client.ping();
+    client.connection.tick();
+  }
+  assertEquals(client.status, "4");
+  assertEquals(client.isClosed, false);
+});
+
+test("a client that sends its headers byte by byte is disconnected after 60 ticks", () => {
+  const client = connect();
+  const payload = new Uint8Array(9000);
+  const head = [9000 >> 16, 9000 >> 8, 9000, frame.HEADERS, 0, 0, 0, 0, 1];
+  const bytes = Uint8Array.of(...head, ...payload);
+  let at = 0;
+  const sendByte = () => void client.emit("data", bytes.subarray(at, ++at));
+  sendByte();
+  assertEquals(client.ticksUntilClosed(200, sendByte), 61);
+
+  // Others are fine, even if a frame is incomplete at each tick.
+  const slow = connect();
+  const message = prefixed(new Uint8Array(1000));
+  let streamId = 1;
+  const begin = () => {
+    slow.call(streamId);
+    slow.frames.dataHead(streamId, message.length, true);
+    slow.frames.append(message.subarray(0, 500));
+    slow.flush();
+  };
+  begin();
+  const next = () => {
+    slow.frames.append(message.subarray(500));
+    streamId += 2;
     begin();
-    const next = () => {
-      slow.frames.append(message.subarray(500));
-      streamId += 2;
-      begin();
-    };
-    assertEquals(slow.ticksUntilClosed(200, next), 200);
-    assertEquals(slow.isClosed, false);
-  },
-);
+  };
+  assertEquals(slow.ticksUntilClosed(200, next), 200);
+  assertEquals(slow.isClosed, false);
+});
 
-needs(
-  ["env"],
-  "server connection: a client can't keep the node busy with compressed requests",
-  async () => {
-    const client = new FakeClient();
-    client.greet();
-    // 1 MiB of zeros, compressed to about 1 KiB.
-    const zeros = gzipSync(new Uint8Array(MIB));
-    const message = prefixed(zeros);
-    message[0] = 1;
-    let calls = 0;
-    for (; client.status !== "8"; calls++) {
-      assert(calls < 1000, "all requests were accepted");
-      client.call(2 * calls + 1, "gzip");
-      client.frames.dataHead(2 * calls + 1, message.length, true);
-      client.frames.append(message);
-      client.flush();
-      await client.clock.finish();
-    }
-    assertEquals(calls, LIMITS.inflatedBytesPerSecond / MIB + 1);
-  },
-);
-
-needs(
-  ["env"],
-  "server connection: incomplete frames and header blocks count as requests",
-  () => {
-    const client = new FakeClient();
-    client.greet();
-    assertEquals(client.resources.requestBytes.used, 0);
-    // The head of a frame and a part of its payload.
-    client.frames.dataHead(1, 10_000, false);
-    client.frames.append(new Uint8Array(5000));
+test("a client can't keep the node busy with compressed requests", async () => {
+  const client = connect();
+  // 1 MiB of zeros, compressed to about 1 KiB.
+  const zeros = gzipSync(new Uint8Array(MIB));
+  const message = prefixed(zeros);
+  message[0] = 1;
+  let calls = 0;
+  for (; client.status !== "8"; calls++) {
+    assert(calls < 1000, "all requests were accepted");
+    client.call(2 * calls + 1, "gzip");
+    client.data(2 * calls + 1, message);
     client.flush();
-    assertEquals(client.resources.requestBytes.used, 5009);
-    assertEquals(client.connection.requestBytes, 5009);
-    client.destroy();
-    assertEquals(client.resources.requestBytes.used, 0);
-
-    const other = new FakeClient();
-    other.greet();
-    // A HEADERS frame without END_HEADERS.
-    const payload = new Uint8Array(9000);
-    const head = [9000 >> 16, 9000 >> 8, 9000, frame.HEADERS, 0, 0, 0, 0, 1];
-    other.frames.append(Uint8Array.of(...head, ...payload));
-    other.flush();
-    assert(other.resources.requestBytes.used >= 9000);
-  },
-);
-
-needs(
-  ["env"],
-  "server connection: calls wait until the first login",
-  async () => {
-    const client = new FakeClient({ needsLogin: true });
-    client.greet();
-    for (const [at, token] of ["wrong", "wrong", "valid"].entries()) {
-      assertEquals(client.echo(2 * at + 1, { token, bytes: 5000 }), "");
-      await client.clock.finish();
-      assertEquals(client.status, "0");
-    }
-    assertEquals(client.echo(7, { token: "valid", bytes: 5000 }), "0");
-    assertEquals(client.echo(9, { token: "expired" }), "0");
-    assertEquals(client.resources.requestBytes.used, 0);
-  },
-);
-
-needs(
-  ["env"],
-  "server connection: limits the waiting input of an unauthenticated client",
-  async () => {
-    const client = new FakeClient({ needsLogin: true });
-    client.greet();
     await client.clock.finish();
-    client.emit("data", new Uint8Array(LIMITS.unauthenticatedInputBytesMax));
-    assertEquals(
-      client.resources.requestBytes.used,
-      LIMITS.unauthenticatedInputBytesMax,
+  }
+  assertEquals(calls, LIMITS.inflatedBytesPerSecond / MIB + 1);
+});
+
+test("incomplete frames and header blocks count as requests", () => {
+  const client = connect();
+  assertEquals(client.resources.requestBytes.used, 0);
+  // The head of a frame and a part of its payload.
+  client.frames.dataHead(1, 10_000, false);
+  client.frames.append(new Uint8Array(5000));
+  client.flush();
+  assertEquals(client.resources.requestBytes.used, 5009);
+  assertEquals(client.connection.requestBytes, 5009);
+  client.destroy();
+  assertEquals(client.resources.requestBytes.used, 0);
+
+  const other = connect();
+  // A HEADERS frame without END_HEADERS.
+  const payload = new Uint8Array(9000);
+  const head = [9000 >> 16, 9000 >> 8, 9000, frame.HEADERS, 0, 0, 0, 0, 1];
+  other.frames.append(Uint8Array.of(...head, ...payload));
+  other.flush();
+  assert(other.resources.requestBytes.used >= 9000);
+});
+
+test("calls wait until the first login", async () => {
+  const client = connect({ needsLogin: true });
+  for (const [at, token] of ["wrong", "wrong", "valid"].entries()) {
+    assertEquals(client.echo(2 * at + 1, { token, bytes: 5000 }), "");
+    await client.clock.finish();
+    assertEquals(client.status, "0");
+  }
+  assertEquals(client.echo(7, { token: "valid", bytes: 5000 }), "0");
+  assertEquals(client.echo(9, { token: "expired" }), "0");
+  assertEquals(client.resources.requestBytes.used, 0);
+});
+
+test("limits the waiting input of an unauthenticated client", async () => {
+  const client = connect({ needsLogin: true });
+  await client.clock.finish();
+  client.emit("data", new Uint8Array(LIMITS.unauthenticatedInputBytesMax));
+  assertEquals(
+    client.resources.requestBytes.used,
+    LIMITS.unauthenticatedInputBytesMax,
+  );
+  assert(!client.isClosed);
+  client.emit("data", new Uint8Array(1));
+  assert(client.isClosed);
+  await client.clock.finish();
+  assertEquals(client.resources.requestBytes.used, 0);
+});
+
+test("unauthenticated clients who fill the memory are closed first", async () => {
+  const { connectionToClose } = await import(
+    "../../service/server/server.ts"
+  );
+  const user = { isUnauthenticated: false, requestBytes: 60 * MIB };
+  for (const length of [1, 70]) {
+    const others = Array.from(
+      { length },
+      () => ({ isUnauthenticated: true, requestBytes: MIB }),
     );
-    assert(!client.isClosed);
-    client.emit("data", new Uint8Array(1));
-    assert(client.isClosed);
-    await client.clock.finish();
-    assertEquals(client.resources.requestBytes.used, 0);
-  },
-);
+    const closed = connectionToClose(new Set([user, ...others]));
+    assertEquals(closed?.isUnauthenticated, length > 1);
+  }
+});
 
-needs(
-  ["env"],
-  "server connection: unauthenticated clients who fill the memory are closed first",
-  async () => {
-    const { connectionToClose } = await import(
-      "../../service/server/server.ts"
+test("a valid token of an HTTP request is a login", async () => {
+  const client = connect({ needsLogin: true });
+  for (const [at, path] of ["/wrong", "/valid"].entries()) {
+    client.request(2 * at + 1, { path });
+    client.flush();
+    await client.clock.finish();
+    assertEquals(client.connection.isUnauthenticated, path === "/wrong");
+  }
+});
+
+test("each HTTP request of an unauthenticated client is a step of its own", async () => {
+  const client = connect({ needsLogin: true });
+  for (let at = 0; at < 10; at++) client.request(2 * at + 1);
+  client.frames.reset(19, frame.CANCEL);
+  client.flush();
+  await client.clock.finish();
+  assert(
+    Math.max(...client.clock.delaysMs) < 18,
+    "the pause after two requests",
+  );
+  assertEquals(client.bodies.length, 9);
+
+  client.request(21, { path: "/valid" });
+  client.flush();
+  await client.clock.finish();
+  client.request(23);
+  client.flush();
+  assertEquals(client.bodies.length, 11, "users don't wait");
+});
+
+test("what an unauthenticated client hasn't read counts for users only after a login", async () => {
+  const client = connect({ needsLogin: true, settings: NO_WINDOW });
+  client.echo(1, { token: "wrong", bytes: 995 });
+  await client.clock.finish();
+  assertEquals(client.resources.unsentBytes.used, 0);
+  client.echo(3, { token: "valid", bytes: 995 });
+  await client.clock.finish();
+  assertEquals(client.resources.unsentBytes.used, 2000);
+  client.destroy();
+  assertEquals(client.resources.unsentBytes.used, 0);
+});
+
+test("if unauthenticated clients read too little, the first to fall behind is closed", async () => {
+  const node = newNode();
+  node.resources.unauthenticatedBytes.charge(
+    LIMITS.unauthenticatedUnsentBytesMax - 3500,
+  );
+  const open = async (...tokens: string[]) => {
+    const client = connect({ needsLogin: true, node, settings: NO_WINDOW });
+    tokens.forEach((token, at) =>
+      client.echo(2 * at + 1, { token, bytes: 995 })
     );
-    const user = { isUnauthenticated: false, requestBytes: 60 * MIB };
-    for (const length of [1, 70]) {
-      const others = Array.from(
-        { length },
-        () => ({ isUnauthenticated: true, requestBytes: MIB }),
-      );
-      const closed = connectionToClose(new Set([user, ...others]));
-      assertEquals(closed?.isUnauthenticated, length > 1);
-    }
-  },
-);
-
-needs(
-  ["env"],
-  "server connection: a valid token of an HTTP request is a login",
-  async () => {
-    const client = new FakeClient({ needsLogin: true });
-    client.greet();
-    for (const [at, path] of ["/wrong", "/valid"].entries()) {
-      const variable = [":method", "GET", ":scheme", "http", ":path", path];
-      const headers = { constant: [], variable };
-      client.frames.headers(2 * at + 1, { headers, isEnd: true });
-      client.flush();
-      await client.clock.finish();
-      assertEquals(client.connection.isUnauthenticated, path === "/wrong");
-    }
-  },
-);
-
-needs(
-  ["env"],
-  "server connection: each HTTP request of an unauthenticated client is a step of its own",
-  async () => {
-    const client = new FakeClient({ needsLogin: true });
-    client.greet();
-    for (let at = 0; at < 10; at++) client.request(2 * at + 1);
-    client.frames.reset(19, frame.CANCEL);
-    client.flush();
     await client.clock.finish();
-    assert(
-      Math.max(...client.clock.delaysMs) < 18,
-      "the pause after two requests",
-    );
-    assertEquals(client.bodies.length, 9);
+    return client;
+  };
+  const clients = [
+    await open(),
+    await open("wrong", "wrong", "valid"),
+    await open("wrong"),
+  ];
+  (await open("wrong", "wrong")).destroy();
+  clients.push(await open("wrong", "wrong"));
+  assert(clients.every((one) => !one.isClosed));
+  clients.push(await open("wrong"));
+  assertEquals(clients.map((one) => one.isClosed), [
+    false,
+    false,
+    true,
+    false,
+    false,
+  ]);
+});
 
-    client.request(21, { path: "/valid" });
-    client.flush();
-    await client.clock.finish();
-    client.request(23);
-    client.flush();
-    assertEquals(client.bodies.length, 11, "users don't wait");
-  },
-);
+test("an HTTP request counts with its headers and the buffer of its body", () => {
+  const client = connect();
+  client.request(1, { path: "/".repeat(10_000), isEnd: false });
+  client.flush();
+  const headBytes = client.resources.requestBytes.used;
+  const body = Uint8Array.from({ length: 1000 }, (_, at) => at);
+  for (const byte of body) {
+    client.data(1, Uint8Array.of(byte), { isEnd: false });
+  }
+  client.flush();
+  assertEquals(client.resources.requestBytes.used - headBytes, 1024);
+  assert(headBytes > 10_000);
+  client.frames.dataHead(1, 0, true);
+  client.flush();
+  assertEquals(client.bodies, [body]);
+});
 
-needs(
-  ["env"],
-  "server connection: what an unauthenticated client hasn't read counts for users only after a login",
-  async () => {
-    const client = new FakeClient({ needsLogin: true });
-    client.greet(NO_WINDOW);
-    client.echo(1, { token: "wrong", bytes: 995 });
-    await client.clock.finish();
-    assertEquals(client.resources.unsentBytes.used, 0);
-    client.echo(3, { token: "valid", bytes: 995 });
-    await client.clock.finish();
-    assertEquals(client.resources.unsentBytes.used, 2000);
-    client.destroy();
-    assertEquals(client.resources.unsentBytes.used, 0);
-  },
-);
+test("an unread response doesn't keep its request in memory", () => {
+  const client = connect({ settings: NO_WINDOW });
+  const streams: CallStream[] = [];
+  client.connection.continue = (stream) => void streams.push(stream);
+  client.request(1, { isEnd: false });
+  client.flush();
+  streams[0]!.owner!.fail(new DkvError("OVERLOADED", ""));
+  assert(client.resources.unsentBytes.used > 0);
+  assertEquals(streams[0]!.owner!.requestBytes, 0);
+  assertEquals(client.resources.requestBytes.used, 0);
+});
 
-needs(
-  ["env"],
-  "server connection: if unauthenticated clients read too little, the first to fall behind is closed",
-  async () => {
-    const node = newNode();
-    node.resources.unauthenticatedBytes.charge(
-      LIMITS.unauthenticatedUnsentBytesMax - 3500,
-    );
-    const open = async (...tokens: string[]) => {
-      const client = new FakeClient({ needsLogin: true, node });
-      client.greet(NO_WINDOW);
-      tokens.forEach((token, at) =>
-        client.echo(2 * at + 1, { token, bytes: 995 })
-      );
-      await client.clock.finish();
-      return client;
-    };
-    const clients = [
-      await open(),
-      await open("wrong", "wrong", "valid"),
-      await open("wrong"),
-    ];
-    (await open("wrong", "wrong")).destroy();
-    clients.push(await open("wrong", "wrong"));
-    assert(clients.every((one) => !one.isClosed));
-    clients.push(await open("wrong"));
-    assertEquals(clients.map((one) => one.isClosed), [
-      false,
-      false,
-      true,
-      false,
-      false,
-    ]);
-  },
-);
-
-needs(
-  ["env"],
-  "server connection: an HTTP request counts with its headers and the buffer of its body",
-  () => {
-    const client = new FakeClient();
-    client.greet();
-    client.request(1, { path: "/".repeat(10_000), isEnd: false });
-    client.flush();
-    const headBytes = client.resources.requestBytes.used;
-    const body = Uint8Array.from({ length: 1000 }, (_, at) => at);
-    for (const byte of body) {
-      client.frames.dataHead(1, 1, false);
-      client.frames.append(Uint8Array.of(byte));
+test("a request that is refused for its memory has not run", () => {
+  const client = connect();
+  const frameBytes = frame.FRAME_BYTES_MAX;
+  const send = (id: number, bytes: number, isEnd: boolean) => {
+    client.request(id, { isEnd: false });
+    for (let left = bytes; left > 0; left -= frameBytes) {
+      client.data(id, new Uint8Array(frameBytes), { isEnd });
     }
     client.flush();
-    assertEquals(client.resources.requestBytes.used - headBytes, 1024);
-    assert(headBytes > 10_000);
-    client.frames.dataHead(1, 0, true);
-    client.flush();
-    assertEquals(client.bodies, [body]);
-  },
-);
+  };
+  const free = () =>
+    LIMITS.connectionRequestBytesMax - client.connection.requestBytes;
+  let id = -1;
+  while (free() > 2 * MIB) send(id += 2, MIB, false);
+  while (free() > 2 * frameBytes) send(id += 2, frameBytes, false);
+  while (free() > frameBytes) send(id += 2, 0, false);
+  send(id += 2, frameBytes, true);
+  assertEquals(client.bodies.length, 0);
+});
 
-needs(
-  ["env"],
-  "server connection: an unread response doesn't keep its request in memory",
-  () => {
-    const client = new FakeClient();
-    const streams: CallStream[] = [];
-    client.connection.continue = (stream) => void streams.push(stream);
-    client.greet(NO_WINDOW);
-    client.request(1, { isEnd: false });
-    client.flush();
-    streams[0]!.owner!.fail(new DkvError("OVERLOADED", ""));
-    assert(client.resources.unsentBytes.used > 0);
-    assertEquals(streams[0]!.owner!.requestBytes, 0);
-    assertEquals(client.resources.requestBytes.used, 0);
-  },
-);
-
-needs(
-  ["env"],
-  "server connection: a request that is refused for its memory has not run",
-  () => {
-    const client = new FakeClient();
-    client.greet();
-    const frameBytes = frame.FRAME_BYTES_MAX;
-    const send = (id: number, bytes: number, isEnd: boolean) => {
-      client.request(id, { isEnd: false });
-      for (let left = bytes; left > 0; left -= frameBytes) {
-        client.frames.dataHead(id, frameBytes, isEnd);
-        client.frames.append(new Uint8Array(frameBytes));
-      }
-      client.flush();
-    };
-    const free = () =>
-      LIMITS.connectionRequestBytesMax - client.connection.requestBytes;
-    let id = -1;
-    while (free() > 2 * MIB) send(id += 2, MIB, false);
-    while (free() > 2 * frameBytes) send(id += 2, frameBytes, false);
-    while (free() > frameBytes) send(id += 2, 0, false);
-    send(id += 2, frameBytes, true);
-    assertEquals(client.bodies.length, 0);
-  },
-);
-
-needs(
-  ["env"],
-  "server connection: idle streams leave the memory for requests to other calls, unless nobody has logged in",
-  async () => {
-    const open = async (client: FakeClient) => {
-      client.greet();
-      for (let id = 1; id < 200; id += 2) client.call(id, "identity", WATCH);
-      await client.clock.finish();
-      return client.resources;
-    };
-    const stranger = await open(new FakeClient({ needsLogin: true }));
-    assert(stranger.requestBytes.used > 0);
-    const user = new FakeClient();
-    const { requestBytes, longLivedCalls } = await open(user);
-    assertEquals([requestBytes.used, longLivedCalls.used], [0, 100]);
-    longLivedCalls.charge(LIMITS.longLivedCallsMax - 100);
-    user.call(201, "identity", WATCH);
-    assert(requestBytes.used > 0, "a stream without a slot is free");
-    user.destroy();
-    assertEquals(requestBytes.used, 0);
-    assertEquals(longLivedCalls.used, LIMITS.longLivedCallsMax - 100);
-  },
-);
+test("idle streams leave the memory for requests to other calls, unless nobody has logged in", async () => {
+  const open = async (client: FakeClient) => {
+    for (let id = 1; id < 200; id += 2) client.call(id, "identity", WATCH);
+    await client.clock.finish();
+    return client.resources;
+  };
+  const stranger = await open(connect({ needsLogin: true }));
+  assert(stranger.requestBytes.used > 0);
+  const user = connect();
+  const { requestBytes, longLivedCalls } = await open(user);
+  assertEquals([requestBytes.used, longLivedCalls.used], [0, 100]);
+  longLivedCalls.charge(LIMITS.longLivedCallsMax - 100);
+  user.call(201, "identity", WATCH);
+  assert(requestBytes.used > 0, "a stream without a slot is free");
+  user.destroy();
+  assertEquals(requestBytes.used, 0);
+  assertEquals(longLivedCalls.used, LIMITS.longLivedCallsMax - 100);
+});

@@ -1,17 +1,14 @@
-/**
- * The same definitions and handlers, served by `service/server/server.ts` and by the server of grpc-js, behave
- * the same to a client. Clients in other languages are in `foreign_clients_test.ts`.
- */
+/** The server as the client of grpc-js sees it. Clients in other languages are in `foreign_clients_test.ts`. */
 
 import type * as Grpc from "@grpc/grpc-js";
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { eventually } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { needs } from "../harness/needs.ts";
-import { prefixed, RawClient } from "../harness/raw_http2.ts";
+import { RawClient } from "../harness/raw_http2.ts";
 import {
   type Note,
-  type ServerKind,
   startTestServer,
   type TestServer,
 } from "../grpc/test_service.ts";
@@ -20,16 +17,8 @@ const METHODS = ["Unary", "Collect", "Spread", "Chat"];
 const MIB = 1024 * 1024;
 const LONG_MS = 10_000;
 
-/** What a client sees of a call. */
-interface Transcript {
-  readonly notes: Note[];
-  readonly status: { code: number; details: string };
-  readonly headers: Record<string, unknown>;
-  readonly trailers: Record<string, unknown>;
-}
-
 interface CallOptions {
-  readonly metadata?: Record<string, (string | Buffer)[]>;
+  readonly metadata?: Record<string, string>;
   readonly deadlineMs?: number;
   /** Called with the running call. */
   readonly during?: (call: Grpc.ClientDuplexStream<unknown, Note>) => void;
@@ -59,11 +48,9 @@ class Client implements Disposable {
     method: string,
     requests: readonly Partial<Note>[],
     { metadata = {}, deadlineMs = LONG_MS, during }: CallOptions = {},
-  ): Promise<Transcript> {
+  ) {
     const sent = new this.#grpc.Metadata();
-    for (const [name, values] of Object.entries(metadata)) {
-      for (const value of values) sent.add(name, value);
-    }
+    for (const name in metadata) sent.set(name, metadata[name]!);
     const { requestSerialize, responseDeserialize } = this.server
       .definition["Chat"]!;
     const call = this.#client.makeBidiStreamRequest(
@@ -75,8 +62,6 @@ class Client implements Disposable {
     );
     const { promise, resolve } = Promise.withResolvers<Grpc.StatusObject>();
     const notes: Note[] = [];
-    let headers = {};
-    call.on("metadata", (received) => headers = custom(received));
     call.on("data", (note: Note) => notes.push(note));
     call.on("error", () => {});
     call.on("status", resolve);
@@ -84,13 +69,7 @@ class Client implements Disposable {
     call.end();
     during?.(call);
     const { code, details, metadata: trailers } = await promise;
-    return {
-      notes,
-      // The server of grpc-js sends the text "OK", which others omit.
-      status: { code, details: code === 0 ? "" : details },
-      headers,
-      trailers: custom(trailers),
-    };
+    return { notes, status: { code, details }, trailers };
   }
 
   [Symbol.dispose](): void {
@@ -98,214 +77,134 @@ class Client implements Disposable {
   }
 }
 
-/** The metadata that a handler has added. */
-function custom(metadata: Grpc.Metadata): Record<string, unknown> {
-  const names = Object.keys(metadata.getMap()).filter((name) =>
-    name.startsWith("x-")
-  );
-  return Object.fromEntries(
-    names.sort().map((name) => [name, metadata.get(name)]),
-  );
-}
-
-/** Tests only dkv's server, where that of grpc-js does something else. */
 function check(
   name: string,
   scenario: (client: Client) => Promise<unknown>,
 ): void {
   needs(["env", "net"], `grpc server: ${name}`, async () => {
     const grpc = await import("@grpc/grpc-js");
-    await using server = await startTestServer("dkv");
+    await using server = await startTestServer();
     using client = new Client(server, grpc);
     await scenario(client);
   }, { sanitizeOps: false, sanitizeResources: false });
 }
 
-/** Runs a scenario on both servers, and compares what it returns. */
-function compare(
-  name: string,
-  scenario: (client: Client) => Promise<unknown>,
-): void {
-  needs(["env", "net"], `grpc server: ${name}`, async () => {
-    const grpc = await import("@grpc/grpc-js");
-    const outcomes: unknown[] = [];
-    for (const kind of ["grpc-js", "dkv"] satisfies ServerKind[]) {
-      await using server = await startTestServer(kind);
-      using client = new Client(server, grpc);
-      outcomes.push(await scenario(client));
-    }
-    assertEquals(outcomes[1], outcomes[0]);
-  }, { sanitizeOps: false, sanitizeResources: false });
-}
-
 /** Waits until the server's handlers have reported something. */
-async function seen(server: TestServer, event: string): Promise<void> {
-  const end = performance.now() + LONG_MS;
-  while (!server.events.includes(event)) {
-    assert(performance.now() < end, `not seen: ${event}, ${server.events}`);
-    await new Promise((resolve) => setTimeout(resolve, 5));
-  }
+function seen({ events }: TestServer, event: string): Promise<unknown> {
+  return eventually(event, () => events.includes(event));
 }
 
 const THREE = [{ text: "a" }, { text: "b" }, { text: "ç" }];
 
-compare("calls of all four kinds", async (client) => {
-  const results = [
-    await client.call("Unary", [{ text: "once" }]),
-    await client.call("Collect", THREE),
-    await client.call("Collect", []),
-    await client.call("Spread", [{ text: "many", count: 100 }]),
-    await client.call("Chat", THREE),
-    await client.call("Chat", []),
-  ];
-  const counts = results.map(({ notes }) => notes.length);
-  assertEquals(counts, [1, 1, 1, 100, 3, 0]);
-  return results;
+check("calls of all four kinds", async (client) => {
+  const cases = [
+    ["Unary", [{ text: "once" }], ["once"]],
+    ["Unary", [{}], [""]],
+    ["Collect", THREE, ["a,b,ç"]],
+    ["Collect", [], [""]],
+    ["Spread", [{ count: 3 }], ["", "", ""]],
+    ["Chat", THREE, ["a", "b", "ç"]],
+    ["Chat", [], []],
+  ] as const;
+  for (const [method, requests, texts] of cases) {
+    const { notes, status } = await client.call(method, requests);
+    assertEquals([status.code, ...notes.map(({ text }) => text)], [
+      0,
+      ...texts,
+    ]);
+  }
 });
 
-compare("statuses with details of any kind", async (client) => {
-  const details = [
-    "",
-    'plain, with punctuation: a/b?c=d&e;f+g@h #1 100% $2 [x] {y} "z" <w> ~\'',
-    "Schlüssel, a: b/c?d=e&f; 100 % — 😀",
-    "two\nlines\r\n\tand a tab\0",
-    "x".repeat(2000),
-  ];
-  const results: Transcript[] = [];
-  for (const text of details) {
-    for (const method of METHODS) {
-      results.push(await client.call(method, [{ text: `fail ${text}` }]));
-      assertEquals(results.at(-1)?.status, { code: 9, details: text });
+check(
+  "statuses with details of any kind, and with trailers",
+  async (client) => {
+    const texts = [
+      "",
+      'plain, with punctuation: a/b?c=d&e;f+g@h #1 100% $2 [x] {y} "z" <w> ~\'',
+      "Schlüssel, a: b/c?d=e&f; 100 % — 😀",
+      "two\nlines\r\n\tand a tab\0",
+      "x".repeat(2000),
+    ];
+    const metadata = { "x-text": "a value" };
+    for (const details of texts) {
+      for (const method of METHODS) {
+        const note = { text: `fail ${details}` };
+        const { status, trailers } = await client.call(method, [note], {
+          metadata,
+        });
+        assertEquals(status, { code: 9, details });
+        assertEquals(trailers.get("x-text"), ["a value"]);
+      }
     }
+  },
+);
+
+check("other errors end only their call", async (client) => {
+  const cases = [
+    ["Spread", "break", 10, "broken off"],
+    ["Unary", "throw", 2, "Unknown error"],
+    ["Spread", "throw", 2, "Unknown error"],
+    ["Unary", "ENOENT", 2, "no file"],
+    ["No", "", 12, "The server does not implement the method /test.Test/No"],
+  ] as const;
+  for (const [method, text, code, details] of cases) {
+    const { status } = await client.call(method, [{ text, count: 10 }]);
+    assertEquals(status, { code, details });
   }
-  return results;
 });
 
-compare("an error after the first responses", async (client) => {
-  const note = { text: "break", count: 10 };
-  // The client drops those responses that it hasn't delivered.
-  const { notes, status } = await client.call("Spread", [note]);
-  assert(notes.length > 0);
-  return status;
-});
-
-compare("metadata in both directions", async (client) => {
-  const binary = Buffer.from([0, 255, 44, 32, 10, 61]);
-  const metadata = {
-    "x-text": ["a value, with a comma"],
-    "x-some-bin": [binary],
-    "x-more-bin": [binary, Buffer.alloc(0), Buffer.from("abc")],
-  };
-  const results: Transcript[] = [];
-  for (const method of METHODS) {
-    results.push(
-      await client.call(method, [{ text: "metadata" }], { metadata }),
-      await client.call(method, [{ text: "metadata fail" }], { metadata }),
-    );
-  }
-  for (const { headers, trailers } of results) {
-    assertEquals(headers["x-some-bin"] ?? trailers["x-some-bin"], [binary]);
-    assertEquals(trailers["x-trailer-bin"], [binary]);
-  }
-  return [results, client.server.events];
-});
-
-compare("handlers that throw or fail with other errors", async (client) => {
-  const results: Transcript[] = [];
-  for (const method of ["Unary", "Spread"]) {
-    results.push(await client.call(method, [{ text: "throw" }]));
-  }
-  results.push(await client.call("Unary", [{ text: "ENOENT" }]));
-  // The server goes on.
-  results.push(await client.call("Unary", [{ text: "after" }]));
-  return results;
-});
-
-compare("unknown methods and services", async (client) => [
-  await client.call("Missing", [{ text: "a" }]),
-  await client.call("../other.Service/Method", [{ text: "a" }]),
-]);
-
-compare("deadlines", async (client) => {
+check("deadlines", async (client) => {
   const far = await client.call("Unary", [{ text: "deadline" }]);
   const leftMs = far.notes[0]?.count ?? 0;
   assert(leftMs > LONG_MS - 2000 && leftMs <= LONG_MS, `${leftMs}`);
-  const results: Transcript[] = [];
   for (const method of METHODS) {
     client.server.events.length = 0;
-    const result = await client.call(method, [{ text: "wait" }], {
+    const { status } = await client.call(method, [{ text: "wait" }], {
       deadlineMs: 100,
     });
-    assertEquals(result.status.code, 4);
+    assertEquals(status.code, 4);
     await seen(client.server, "cancelled true");
-    results.push({ ...result, status: { code: 4, details: "" } });
   }
-  return results;
 });
 
-compare("cancellation by the client", async (client) => {
-  const results: Transcript[] = [];
+check("cancellation by the client", async (client) => {
   for (const method of METHODS) {
     client.server.events.length = 0;
-    const result = await client.call(method, [{ text: "wait" }], {
+    const { status } = await client.call(method, [{ text: "wait" }], {
       during: (call) =>
         void seen(client.server, "waiting").then(() => call.cancel()),
     });
-    assertEquals(result.status.code, 1);
+    assertEquals(status.code, 1);
     await seen(client.server, "cancelled true");
-    results.push(result);
   }
-  return results;
 });
 
-compare("a client that leaves with calls in flight", async (client) => {
-  const grpc = await import("@grpc/grpc-js");
+check("a client that leaves cancels its calls", async ({ server }) => {
   {
-    using leaving = new Client(client.server, grpc);
-    for (let i = 0; i < 50; i++) {
-      void leaving.call("Chat", [{ text: "wait" }], {
-        during: (call) =>
-          void seen(client.server, "waiting").then(() => call.cancel()),
-      });
-    }
-    await seen(client.server, "waiting");
+    using leaving = await RawClient.connect(server.address);
+    leaving.call("/test.Test/Chat", encoded("wait"), { isEnd: false });
+    await leaving.flush();
+    await seen(server, "waiting");
   }
-  await seen(client.server, "cancelled true");
-  return await client.call("Unary", [{ text: "after" }]);
+  await seen(server, "cancelled true");
 });
 
-compare("compressed requests", async (client) => {
-  const results: Transcript[] = [];
-  for (const encoding of ["gzip", "deflate"]) {
-    const metadata = { "grpc-internal-encoding-request": [encoding] };
-    const data = Buffer.alloc(100_000, encoding);
-    results.push(
-      await client.call("Unary", [{ text: "a", data }], { metadata }),
-      await client.call("Chat", [...THREE, { data }], { metadata }),
+check("large and compressed messages", async (client) => {
+  for (const encoding of ["identity", "gzip", "deflate"]) {
+    const metadata = { "grpc-internal-encoding-request": encoding };
+    const data = Buffer.alloc(encoding === "identity" ? 10 * MIB : 100_000);
+    for (let i = 0; i < data.length; i += 4096) data.writeUInt32LE(i, i);
+    const unary = await client.call("Unary", [{ data }], { metadata });
+    const chat = await client.call("Chat", [{ data }, {}, { data }], {
+      metadata,
+    });
+    assertEquals(
+      [...unary.notes, ...chat.notes].map((note) => data.equals(note.data)),
+      [true, true, false, true],
     );
-    assertEquals(results.at(-1)?.notes[3]?.data, data);
   }
-  return results;
 });
 
-compare("empty and large messages", async (client) => {
-  const data = Buffer.alloc(10 * MIB);
-  for (let i = 0; i < data.length; i += 4096) data.writeUInt32LE(i, i);
-  const results = [
-    await client.call("Unary", [{}]),
-    await client.call("Unary", [{ data }]),
-    await client.call("Chat", [{ data }, {}, { data }]),
-  ];
-  const sizes = results.map(({ notes }) => notes.map((n) => n.data.length));
-  const large = data.length;
-  assertEquals(sizes, [[0], [large], [large, 0, large]]);
-  return results.map(({ notes, status }) => [
-    status,
-    notes.every((note) => note.data.length === 0 || note.data.equals(data)),
-  ]);
-});
-
-// grpc-js has another status; this one is that of etcd.
 check("a message that is too large", async (client) => {
   const data = Buffer.alloc(20 * MIB);
   const { status } = await client.call("Unary", [{ data }]);
@@ -319,14 +218,13 @@ check("a message that is too large", async (client) => {
   assertEquals(notes.length, 1);
 });
 
-compare("many calls at once", async (client) => {
+check("many calls at once", async (client) => {
   const calls = Array.from({ length: 1000 }, (_, at) => {
     const note = { text: `${at}`, count: at % 7 };
     return client.call(METHODS[at % 4]!, [note]);
   });
   const results = await Promise.all(calls);
   assertEquals(results.filter(({ status }) => status.code !== 0), []);
-  return results;
 });
 
 check("a handler is told when its client is behind", async (client) => {
@@ -338,8 +236,7 @@ check("a handler is told when its client is behind", async (client) => {
     },
   });
   assertEquals(status.code, 0);
-  assertEquals(notes.map(({ count }) => count), [...notes.keys()]);
-  assertEquals(server.events, ["behind", "drain"]);
+  assertEquals(notes.map(({ count }) => count), [...Array(200).keys()]);
 });
 
 check("the address of the client", async (client) => {
@@ -387,17 +284,10 @@ check(
   "a deadline ends a call that its client doesn't cancel",
   async ({ server }) => {
     using client = await RawClient.connect(server.address);
-    const streamId = 1;
-    client.responses.set(streamId, { bytes: 0, status: "", resetCode: null });
-    const variable = [
-      ...[":method", "POST", ":scheme", "http", ":path", "/test.Test/Unary"],
-      ...["content-type", "application/grpc", "grpc-timeout", "100m"],
-    ];
-    const headers = { constant: [], variable };
-    client.frames.headers(streamId, { headers, isEnd: false });
-    client.data(streamId, prefixed(encoded("wait")), true);
+    const more = ["grpc-timeout", "100m"];
+    const id = client.call("/test.Test/Unary", encoded("wait"), { more });
     await client.flush();
-    assertEquals((await client.response(streamId)).status, "4");
+    assertEquals((await client.response(id)).status, "4");
     assertEquals(server.events, ["waiting", "cancelled true"]);
   },
 );

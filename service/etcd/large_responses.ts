@@ -1,0 +1,307 @@
+/**
+ * Encodes the responses of etcd's API that can have any size, in pieces. Protobuf merges messages that
+ * follow each other, so each piece is a message with only some of the fields, from the generated codec.
+ * Only the heads of nested messages, which announce their size, are written here.
+ *
+ * @module
+ */
+
+import { sendOnlyOnce } from "../../base/buffer_pool.ts";
+import { lengthOf, type Parts, type Pieces } from "../../base/bytes.ts";
+import { encode, varintBytes, Writer } from "../../base/protobuf.ts";
+import { AssertionError } from "../../base/errors.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import * as etcd from "../../proto/generated/etcd.ts";
+import type { WatchEvent } from "../../store.ts";
+import type { StoredEntry } from "../../store/command.ts";
+import type { EntryMeta, RangeQuery } from "../../store/range.ts";
+import {
+  KEYS_PER_STEP,
+  PAGE_BYTES,
+  type RangeReader,
+} from "../../store/range_read.ts";
+import {
+  type OperationResult,
+  type ResultOf,
+  sumBytes,
+} from "../../store/result.ts";
+
+/** The numbers of the fields that hold nested responses, in `proto/etcd/rpc.proto`. */
+const RANGE_STREAM_RESPONSE = 1;
+const TXN_RESPONSES = 3;
+const RESPONSE_OP = { range: 1, put: 2, atomic: 2, delete: 3, transact: 4 };
+
+/** Approximate size of an event on the wire, besides its keys and values. */
+const EVENT_OVERHEAD_BYTES = 40;
+
+/** Separate from the writer of `encode`, so that small responses don't keep large buffers in memory. */
+const writer = new Writer();
+
+type Entries = readonly StoredEntry[];
+
+// ------------------------------------------------------------------ Range, DeleteRange and Txn
+
+/** Encodes the `RangeResponse` for one key. */
+export function encodeKeyResponse(
+  header: etcd.ResponseHeader,
+  entry: StoredEntry | null,
+): Pieces {
+  const kvs = entry === null ? [] : [entry];
+  writer.reset();
+  etcd.writeRangeResponse(writer, {
+    header,
+    kvs,
+    more: false,
+    count: kvs.length,
+  });
+  return [writer.finish()];
+}
+
+/** Lays out a `RangeResponse`. For `RangeStream`, the header is in the last piece. */
+export function* rangeLayout(
+  query: RangeQuery,
+  { ranges, header, isStream }: {
+    ranges: RangeReader;
+    header: etcd.ResponseHeader;
+    isStream: boolean;
+  },
+): Steps<Parts> {
+  const { bytes, pages, more, count } = yield* ranges.select(
+    query,
+    keyValueBytes,
+  );
+  const entries = { length: bytes, pieces: () => pages().map(rangePage) };
+  return isStream
+    ? [
+      entries,
+      encode(etcd.writeRangeResponse, { header, kvs: [], more, count }),
+    ]
+    : [headerPiece(header), entries, rangeEnd({ more, count })];
+}
+
+/** Makes a `RangeStreamResponse` of pieces of {@linkcode rangeLayout}. */
+export function encodeRangeChunk(pieces: Pieces): Pieces {
+  return nested(RANGE_STREAM_RESPONSE, pieces);
+}
+
+interface ResultContext {
+  readonly ranges: RangeReader;
+  /** As in etcd, operations report the revision before their transaction until one changes something. */
+  revision: number;
+  readonly lastRevision: number;
+}
+
+/** Lays out a `TxnResponse` or a `DeleteRangeResponse`. */
+export function resultLayout(
+  result: ResultOf<"delete" | "transact">,
+  { ranges, header }: { ranges: RangeReader; header: etcd.ResponseHeader },
+): Steps<Parts> {
+  const { revision: lastRevision } = result;
+  const revision = hasChanged(result) ? lastRevision - 1 : lastRevision;
+  return responseOf(result, header, { ranges, revision, lastRevision });
+}
+
+function* responseOf(
+  result: OperationResult,
+  header: etcd.ResponseHeader,
+  context: ResultContext,
+): Steps<Parts> {
+  const selection = result.deferred &&
+    (yield* context.ranges.select(result.deferred, keyValueBytes));
+  const entries = (known: Entries, encodePage: typeof rangePage) =>
+    selection
+      ? {
+        length: selection.bytes,
+        pieces: () => selection.pages().map(encodePage),
+      }
+      : encodePage(known);
+  switch (result.type) {
+    case "put":
+    case "atomic": {
+      const { previous: prevKv } = result;
+      const first = encode(etcd.writePutResponse, { header, prevKv });
+      return selection ? [first, entries([], replacedPage)] : [first];
+    }
+    case "delete": {
+      const first = { header, deleted: result.deleted, prevKvs: [] };
+      return [
+        encode(etcd.writeDeleteRangeResponse, first),
+        entries(result.previous, deletedPage),
+      ];
+    }
+    case "range":
+      return [
+        headerPiece(header),
+        entries(result.entries, rangePage),
+        rangeEnd(selection ?? result),
+      ];
+    case "transact": {
+      const first = { header, succeeded: result.succeeded, responses: [] };
+      const parts: Parts[] = [[encode(etcd.writeTxnResponse, first)]];
+      for (const one of result.results) {
+        const response = yield* responseOf(
+          one,
+          headerOf(one, context),
+          context,
+        );
+        const field = RESPONSE_OP[one.type as keyof typeof RESPONSE_OP];
+        parts.push(nested(TXN_RESPONSES, nested(field, response)));
+      }
+      return parts.flat();
+    }
+    default:
+      throw new AssertionError(`etcd's API has no operation ${result.type}`);
+  }
+}
+
+/** As in etcd, the header of an operation has only the revision, and a nested transaction has an empty header. */
+function headerOf(
+  result: OperationResult,
+  context: ResultContext,
+): etcd.ResponseHeader {
+  const isNested = result.type === "transact";
+  if (!isNested && hasChanged(result)) context.revision = context.lastRevision;
+  const revision = isNested ? 0 : context.revision;
+  return { clusterId: 0n, memberId: 0n, revision, raftTerm: 0 };
+}
+
+function hasChanged(result: OperationResult): boolean {
+  if (result.type === "transact") return result.results.some(hasChanged);
+  if (result.type === "delete") return result.deleted > 0;
+  return result.type === "put" || result.type === "atomic";
+}
+
+function headerPiece(header: etcd.ResponseHeader): Uint8Array {
+  return encode(etcd.writeRangeResponse, {
+    header,
+    kvs: [],
+    more: false,
+    count: 0,
+  });
+}
+
+function rangeEnd({ more, count }: { more: boolean; count: number }) {
+  return encode(etcd.writeRangeResponse, { kvs: [], more, count });
+}
+
+function rangePage(kvs: Entries): Uint8Array {
+  writer.reset(sumBytes(kvs));
+  etcd.writeRangeResponse(writer, { kvs, more: false, count: 0 });
+  return sendOnlyOnce(writer.finish());
+}
+
+function replacedPage([prevKv]: Entries): Uint8Array {
+  return encode(etcd.writePutResponse, { prevKv: prevKv ?? null });
+}
+
+function deletedPage(prevKvs: Entries): Uint8Array {
+  writer.reset(sumBytes(prevKvs));
+  etcd.writeDeleteRangeResponse(writer, { deleted: 0, prevKvs });
+  return sendOnlyOnce(writer.finish());
+}
+
+/** Makes a message the field of another message. */
+function nested<Part extends Parts[number]>(
+  field: number,
+  parts: readonly Part[],
+): (Part | Uint8Array)[] {
+  const head = encode((to, bytes) => to.head(field, bytes), lengthOf(parts));
+  return [head, ...parts];
+}
+
+/** The exact size of an existing key as an element of a list of `KeyValue` messages. */
+function keyValueBytes(meta: EntryMeta, valueBytes: number): number {
+  const { key, createRevision, modRevision, version, lease } = meta;
+  const leaseBits = lease === 0n
+    ? 0
+    : BigInt.asUintN(64, lease).toString(2).length;
+  return fieldBytes(
+    fieldBytes(key.length) + 1 + varintBytes(createRevision) +
+      1 + varintBytes(modRevision) + 1 + varintBytes(version) +
+      (valueBytes === 0 ? 0 : fieldBytes(valueBytes)) +
+      (leaseBits === 0 ? 0 : 1 + Math.ceil(leaseBits / 7)),
+  );
+}
+
+/** The size of a field with its tag and its length. */
+function fieldBytes(length: number): number {
+  return 1 + varintBytes(length) + length;
+}
+
+// ------------------------------------------------------------------ Watch
+
+/** A `WatchResponse` whose fields all have their defaults. */
+export const EMPTY_WATCH_RESPONSE: etcd.WatchResponse = {
+  header: undefined,
+  watchId: 0,
+  created: false,
+  canceled: false,
+  compactRevision: 0,
+  cancelReason: "",
+  fragment: false,
+  events: [],
+};
+
+/** Encodes a `WatchResponse`. One revision can have any size, and a single buffer would be copied each time it grows. */
+export function encodeEvents(
+  events: readonly WatchEvent[],
+  fields: Pick<etcd.WatchResponse, "header" | "watchId" | "fragment">,
+): Pieces {
+  return splitEvents(events, PAGE_BYTES).map((page, at) => {
+    const { header, watchId, fragment } = at === 0
+      ? fields
+      : EMPTY_WATCH_RESPONSE;
+    const events = page.map((kv) => ({
+      type: kv.type,
+      kv,
+      prevKv: kv.previous,
+    }));
+    writer.reset();
+    etcd.writeWatchResponse(writer, {
+      ...EMPTY_WATCH_RESPONSE,
+      header,
+      watchId,
+      fragment,
+      events,
+    });
+    return writer.finish();
+  });
+}
+
+/** Splits events into lists of at most `bytesMax` bytes, or with a single larger event. */
+export function splitEvents(
+  events: readonly WatchEvent[],
+  bytesMax: number,
+): WatchEvent[][] {
+  const lists: WatchEvent[][] = [[]];
+  let bytes = 0;
+  for (const event of events) {
+    const { key, value, previous } = event;
+    const more = EVENT_OVERHEAD_BYTES + key.length + value.length +
+      (previous === null ? 0 : key.length + previous.value.length);
+    if (bytes > 0 && bytes + more > bytesMax) {
+      lists.push([]);
+      bytes = 0;
+    }
+    lists.at(-1)!.push(event);
+    bytes += more;
+  }
+  return lists;
+}
+
+// ------------------------------------------------------------------ Lease
+
+/** Encodes a list that can have a million elements. `write` gets one slice of the list per step. */
+export function* encodeList<T>(
+  list: readonly T[],
+  write: (writer: Writer, slice: T[]) => void,
+): Steps<Pieces> {
+  const pieces: Uint8Array[] = [];
+  for (let at = 0; at < list.length; at += KEYS_PER_STEP) {
+    if (at > 0) yield;
+    writer.reset();
+    write(writer, list.slice(at, at + KEYS_PER_STEP));
+    pieces.push(writer.finish());
+  }
+  return pieces;
+}
