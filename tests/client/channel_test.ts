@@ -1,6 +1,7 @@
 /** Tests the gRPC connections of the client, with servers that behave in unusual ways. */
 
-import { assert, assertEquals, assertLess, assertMatch } from "@std/assert";
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import { once } from "node:events";
 import { createServer, type Server, type Socket } from "node:net";
 import { DkvError } from "../../base/errors.ts";
 import type { CallHandlers } from "../../client/channel.ts";
@@ -12,6 +13,7 @@ import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import { eventually } from "../harness/cluster.ts";
 import { type Need, needs, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
+import { FakeTime } from "./fake_time.ts";
 import { rejectsWith } from "./helpers.ts";
 
 const PLAIN = { tls: null, token: "" };
@@ -267,14 +269,19 @@ needs(NET, "channel: a server that stops responding is noticed", async () => {
   const endpoint = new Endpoint(
     new NodeConnection(`127.0.0.1:${port}`, PLAIN),
   );
-  const ended = Promise.withResolvers<DkvError | null>();
-  const start = performance.now();
+  using time = new FakeTime();
+  const accepted = once(server, "connection");
+  let error: DkvError | null | undefined;
   endpoint.open("KeyValue/Watch", {
     onMessage() {},
-    onEnd: ended.resolve,
+    onEnd: (end) => error = end,
   });
-  assertMatch((await ended.promise)?.message ?? "", /does not respond$/);
-  assertLess(performance.now() - start, 15_000);
+  const [socket] = await accepted;
+  await once(socket, "data");
+  await time.advance(6000);
+  assertEquals(error, undefined);
+  await time.advance(1000);
+  assertMatch(`${error}`, /does not respond$/);
   server.close();
 });
 

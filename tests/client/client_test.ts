@@ -1,325 +1,319 @@
-/** Tests of the client with real nodes. `faults_slow_test.ts` has those with network and node failures. */
+/** The client on three real nodes. `faults_slow_test.ts` has the tests with failures of the network. */
 
 import {
   assert,
   assertEquals,
-  assertGreaterOrEqual,
+  assertGreater,
   assertLess,
   assertRejects,
 } from "@std/assert";
-import { LIMITS } from "../../base/limits.ts";
-import { DkvError } from "../../base/errors.ts";
+import { z } from "zod";
 import {
-  type Change,
+  type Client,
   connect,
-  type Entry,
+  DkvError,
   OutcomeUnknownError,
 } from "../../client/client.ts";
-import { clusterTest } from "../harness/cluster.ts";
-import { open, rejectsWith } from "./helpers.ts";
-import { kindsTest } from "../harness/kinds.ts";
+import { EtcdClient } from "../etcd/client.ts";
+import { eventually } from "../harness/cluster.ts";
+import { runOn } from "../harness/dkv.ts";
+import { clientSteps, keysOf, open, rejectsWith } from "./helpers.ts";
 
-async function collect(list: AsyncIterable<Entry>): Promise<string[]> {
-  return (await Array.fromAsync(list)).map(({ key }) => key);
+const HOUR_MS = 3_600_000;
+
+async function hoursLeft(kv: Client, key: string): Promise<number> {
+  return Math.round((await kv.ttl(key))! / HOUR_MS);
 }
 
-/** Collects changes up to the first one of `key`. */
-async function takeUntil(
-  watch: AsyncIterable<Change>,
-  key: string,
-): Promise<Change[]> {
-  const changes: Change[] = [];
-  for await (const change of watch) {
-    changes.push(change);
-    if (change.key === key) break;
-  }
-  return changes;
-}
-
-// ------------------------------------------------------------------ one node
-
-kindsTest(
-  "client: puts, gets and deletes with text and bytes",
-  { nodes: 1 },
-  async (_cluster, database) => {
-    await using client = await database.connect();
-    const kv = client.prefix("ann/");
-
-    const first = await kv.put("greeting", "hello");
-    assertEquals([first.version, first.previous], [1, null]);
-    const second = await kv.put("greeting", "hi", { returnPrevious: true });
-    assertEquals([second.revision, second.version], [first.revision + 1, 2]);
-    assertEquals(second.previous?.text(), "hello");
-
-    const entry = await kv.get("greeting");
-    assert(entry !== null);
-    assertEquals([entry.key, entry.text()], ["greeting", "hi"]);
-    assertEquals(entry.createRevision, first.revision);
-    assertEquals([entry.modRevision, entry.version], [second.revision, 2]);
-    assertEquals(entry.lease, 0n);
-    assertEquals(await kv.get("nobody"), null);
-
-    const old = await kv.get("greeting", { revision: first.revision });
-    assertEquals(old?.text(), "hello");
-    const stale = await kv.get("greeting", { serializable: true });
-    assertEquals(stale?.text(), "hi");
-
-    const bytes = new Uint8Array([0, 255, 10]);
-    await kv.put(bytes, bytes);
-    assertEquals([...(await kv.get(bytes))?.value ?? []], [...bytes]);
-    await kv.put("json", JSON.stringify({ "ä": [1] }));
-    assertEquals((await kv.get("json"))?.json(), { "ä": [1] });
-    await kv.put("empty", "");
-    assertEquals((await kv.get("empty"))?.text(), "");
-    const large = new Uint8Array(1024 * 1024).fill(7);
-    await kv.put("large", large);
-    assertEquals((await kv.get("large"))?.value.length, large.length);
-
-    const gone = await kv.delete("greeting", { returnPrevious: true });
-    assertEquals(gone.deleted, 1);
-    assertEquals(gone.previous.map((entry) => entry.text()), ["hi"]);
-    assertEquals((await kv.delete("greeting")).deleted, 0);
-    for (const key of ["p/1", "p/2", "q"]) await kv.put(key, key);
-    assertEquals((await kv.delete({ prefix: "p/" })).deleted, 2);
-    const range = { start: "q", end: "r" };
-    assertEquals((await kv.delete({ range })).deleted, 1);
-  },
-);
-
-kindsTest(
-  "client: a long list is at one revision, in both directions",
-  { nodes: 1 },
-  async (_cluster, database) => {
-    await using kv = await database.connect();
-    const keys = Array.from(
-      { length: 3500 },
-      (_, at) => `list/${String(at).padStart(5, "0")}`,
-    );
-    const value = "x".repeat(500);
-    await Promise.all(keys.map((key) => kv.put(key, value)));
-
-    const seen: string[] = [];
-    for await (const entry of kv.list({ prefix: "list/" })) {
-      // Later writes don't appear in the list.
-      if (seen.length % 500 === 0) await kv.put(`list/zz${seen.length}`, "");
-      if (seen.length === 10) await kv.delete(keys[3400] ?? "");
-      assertEquals(entry.value.length, 500);
-      seen.push(entry.key);
+/** Issues calls on a few keys without awaiting any, and checks each result against the order of the calls. */
+async function checkOrder(kv: Client, count: number): Promise<void> {
+  await kv.delete({ prefix: "order/" });
+  const model = new Map<string, number>();
+  const checks = Array.from({ length: count }, (_, at) => {
+    const key = `order/${at % 3}`;
+    const before = model.get(key);
+    const expect = (expected: unknown) => (actual: unknown) =>
+      assertEquals(actual, expected, `call ${at}`);
+    switch (at * at % 11) {
+      case 0:
+        model.set(key, at);
+        return kv.put(key, `${at}`);
+      case 1:
+        model.delete(key);
+        return kv.delete(key).then(({ deleted }) => deleted > 0).then(
+          expect(before !== undefined),
+        );
+      case 3:
+      case 4:
+        return kv.get(key).then((entry) => entry?.json()).then(expect(before));
+      default:
+        model.set(key, (before ?? 0) + 1);
+        return kv.increment(key).then(Number).then(expect(model.get(key)));
     }
-    assertEquals(seen, keys);
+  });
+  await Promise.all(checks);
+}
 
-    await kv.delete({ range: { start: "list/z", end: "list0" } });
-    keys.splice(3400, 1);
-    const list = (options: object) =>
-      collect(kv.list({ prefix: "list/", ...options }));
-    assertEquals(await list({ reverse: true }), keys.toReversed());
-    assertEquals(await list({ limit: 1234 }), keys.slice(0, 1234));
-    assertEquals(
-      await list({ serializable: true, limit: 2 }),
-      keys.slice(0, 2),
+clientSteps("client", {
+  "a client uses the keys of one, and creates and deletes others": async (
+    kv,
+    cluster,
+  ) => {
+    await kv.put("a", "in default");
+    await rejectsWith(
+      "DATABASE_NOT_FOUND",
+      connect(cluster.addresses, { database: "orders" }),
     );
-    const range = { start: keys[5] ?? "", end: keys[2000] ?? "" };
-    assertEquals(
-      await collect(kv.list({ range, keysOnly: true })),
-      keys.slice(5, 2000),
-    );
-    const [bare] = await Array.fromAsync(kv.list({ keysOnly: true, limit: 1 }));
-    assertEquals(bare?.value.length, 0);
-    assertEquals(await collect(kv.list({ prefix: "nobody" })), []);
-
-    const large = "y".repeat(300_000);
-    for (let at = 0; at < 10; at++) await kv.put(`large/${at}`, large);
-    const sizes = (await Array.fromAsync(kv.list({ prefix: "large/" })))
-      .map((entry) => entry.value.length);
-    assertEquals(sizes, Array(10).fill(300_000));
-  },
-);
-
-clusterTest(
-  "client: transactions, leases, compaction, status",
-  { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
-    const seat = (name: string) =>
-      kv.transact({
-        compares: [{ key: "seat", version: 0 }],
-        then: [{ type: "put", key: "seat", value: name }],
-        else: [{ type: "get", key: "seat" }],
-      });
-    const [ann, bob] = await Promise.all([seat("ann"), seat("bob")]);
-    assertEquals([ann.succeeded, bob.succeeded], [true, false]);
-    const [taken] = bob.results;
-    assert(taken?.type === "get");
-    assertEquals(taken.entry?.text(), "ann");
-    const all = await kv.transact({
-      compares: [{ key: "seat", value: "ann" }, {
-        key: "seat",
-        relation: "greater",
-        modRevision: 0,
-      }],
-      then: [
-        { type: "list", prefix: "", limit: 5 },
-        { type: "delete", key: "seat", returnPrevious: true },
-      ],
+    await kv.databases.create("orders", { quota: { keys: 10 } });
+    await rejectsWith("DATABASE_EXISTS", kv.databases.create("orders"));
+    await rejectsWith("DATABASE_INVALID", kv.databases.create("Orders"));
+    await using orders = await connect(cluster.addresses, {
+      database: "orders",
     });
-    assertEquals(all.results.map(({ type }) => type), ["list", "delete"]);
+    assertEquals(await orders.get("a"), null);
+    const { revision } = await orders.put("a", "in orders");
+    assertEquals(revision, 2, "the first write, whatever happens in default");
+    assertEquals((await kv.get("a"))?.text(), "in default");
 
-    const { lease } = await kv.grant({ ttlMs: 60_000 });
-    await kv.put("leased", "x", { lease });
-    assertEquals((await kv.get("leased"))?.lease, lease);
-    assertEquals((await kv.keepAlive(lease)).ttlMs, 60_000);
-    const left = await kv.timeToLive(lease, { withKeys: true });
-    assertEquals(left.ttlMs, 60_000);
-    assertGreaterOrEqual(left.remainingMs, 50_000);
-    assertEquals(left.keys.map((key) => new TextDecoder().decode(key)), [
-      "leased",
-    ]);
-    await kv.revoke(lease);
-    assertEquals(await kv.get("leased"), null);
-    await rejectsWith("LEASE_NOT_FOUND", kv.keepAlive(lease));
-    await rejectsWith("LEASE_NOT_FOUND", kv.timeToLive(lease));
-    await rejectsWith("LEASE_NOT_FOUND", kv.revoke(lease));
-    const exact = 2n ** 63n - 2n;
-    await kv.grant({ ttlMs: 60_000, lease: exact });
-    const again = kv.grant({ ttlMs: 60_000, lease: exact });
-    await rejectsWith("LEASE_EXISTS", again);
-
-    const { revision } = await kv.put("a", "1");
-    await kv.put("a", "2");
-    await kv.compact(revision + 1);
-    await rejectsWith("REVISION_COMPACTED", kv.get("a", { revision }));
-    const late = kv.watch({ key: "a", from: 1 });
-    await rejectsWith("REVISION_COMPACTED", late.next());
-
-    const status = await kv.status();
-    assertEquals([status.nodeId, status.role], ["node1", "leader"]);
-    assertEquals(status.revision, revision + 1);
-    assertEquals(status.members.map(({ nodeId }) => nodeId), ["node1"]);
-    const named = await kv.status(cluster.address("node1"));
-    assertEquals({ ...named, uptimeMs: 0 }, { ...status, uptimeMs: 0 });
-    await rejectsWith("UNREACHABLE", kv.status("127.0.0.1:1"));
-  },
-);
-
-clusterTest(
-  "client: errors carry their codes",
-  { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
-    await rejectsWith("KEY_EMPTY", kv.put("", "x"));
-    await rejectsWith("KEY_EMPTY", kv.get(""));
-    await rejectsWith("KEY_EMPTY", kv.delete(""));
-    await rejectsWith("KEY_TOO_LARGE", kv.put("k".repeat(2e6), "x"));
-    await rejectsWith(
-      "VALUE_TOO_LARGE",
-      kv.put("k", "x".repeat(LIMITS.valueBytesMax + 1)),
-    );
-    await rejectsWith(
-      "REQUEST_TOO_LARGE",
-      kv.put("k", "x".repeat(9 * 2 ** 20)),
-    );
-    await rejectsWith("REVISION_FUTURE", kv.get("k", { revision: 1_000_000 }));
-    await rejectsWith("LEASE_NOT_FOUND", kv.put("k", "x", { lease: 12345n }));
-    await rejectsWith("LEASE_INVALID", kv.grant({ ttlMs: 1 }));
-    const range = { start: "b", end: "a" };
-    await rejectsWith("RANGE_INVERTED", kv.delete({ range }));
-    await rejectsWith("RANGE_INVERTED", kv.list({ range }).next());
-    await rejectsWith("RANGE_INVERTED", kv.watch({ range }).next());
-    const put = { type: "put", key: "k", value: "x" } as const;
-    await rejectsWith("DUPLICATE_KEY", kv.transact({ then: [put, put] }));
-    await rejectsWith(
-      "TOO_MANY_OPERATIONS",
-      kv.transact({ then: Array(129).fill({ type: "get", key: "k" }) }),
-    );
-    // The stream that all these operations shared still works.
-    assertEquals((await kv.put("k", "x")).version, 1);
-
-    await rejectsWith("CONFIG_INVALID", connect(""));
-    await rejectsWith("CONFIG_INVALID", connect("127.0.0.1:99999"));
-    const nobody = connect("127.0.0.1:1", { timeoutMs: 300 });
-    await rejectsWith("UNREACHABLE", nobody);
-    await kv.close();
-    await rejectsWith("CANCELLED", kv.get("k"));
-  },
-);
-
-clusterTest(
-  "client: the port for HTTP is named as the mistake, if there is no other node",
-  { nodes: 1, kvConnect: { databases: [{ name: "default" }] } },
-  async (cluster) => {
-    const address = cluster.address("node1");
-    const httpAddress = new URL(cluster.httpUrl("node1")).host;
-    const error = await rejectsWith("CONFIG_INVALID", connect(httpAddress));
-    assertEquals(
-      error.message,
-      `${httpAddress} is only for HTTP: connect to ${address} instead`,
-    );
-    await using kv = await connect([httpAddress, address]);
-    assertEquals(await kv.get("a"), null);
-  },
-);
-
-clusterTest(
-  "client: more operations than may be in flight",
-  { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
-    const timeoutMs = 60_000;
-    const small = Array.from(
-      { length: 12_000 },
-      (_, at) => kv.put(`small/${at % 100}`, "x", { timeoutMs }),
-    );
-    const large = Array.from(
-      { length: 24 },
-      (_, at) =>
-        kv.put(`large/${at}`, new Uint8Array(1024 * 1024), { timeoutMs }),
-    );
-    const revisions = (await Promise.all([...small, ...large]))
-      .map(({ revision }) => revision);
-    assertEquals(new Set(revisions).size, revisions.length);
-    assertEquals((await kv.get("small/7"))?.version, 120);
-  },
-);
-
-kindsTest(
-  "client: a watch that is consumed late delivers every change once",
-  { nodes: 1 },
-  async (_cluster, database) => {
-    await using kv = await database.connect();
-    const watch = kv.watch({ prefix: "w/", withPrevious: true });
-    const from = await watch.started();
-    const value = new Uint8Array(100_000);
-    // Several times the size of the client's buffer, before the first change is consumed.
-    for (let at = 0; at < 120; at++) await kv.put(`w/${at % 10}`, value);
-    await kv.delete({ prefix: "w/" });
-    await kv.put("w/end", "");
-    const changes = await takeUntil(watch, "w/end");
-    assertEquals(changes.length, 120 + 10 + 1);
-    for (const [at, { revision, type, previous }] of changes.entries()) {
-      if (at >= 130) break;
-      assertEquals(revision, from + Math.min(at, 120));
-      assertEquals(type, at < 120 ? "put" : "delete");
-      assertEquals(previous === null, at < 10);
+    // Everything else uses the same database: unary calls, lists and watches.
+    assertEquals(await orders.count(), 1);
+    const [entry] = await Array.fromAsync(orders.list());
+    assertEquals(entry?.text(), "in orders");
+    for await (const { entry } of orders.watch({ from: revision })) {
+      assertEquals(entry?.text(), "in orders");
+      break;
     }
+    const { lease } = await orders.grant({ ttlMs: 60_000 });
+    await rejectsWith("LEASE_NOT_FOUND", kv.keepAlive(lease));
+    const lock = await orders.lock("jobs");
+    assertEquals(await kv.count({ prefix: "jobs" }), 0);
+    await lock.release();
 
-    const history = kv.watch({ prefix: "w/", from, noDeletes: true });
-    assertEquals((await takeUntil(history, "w/end")).length, 121);
-    const stopping = new AbortController();
-    const quiet = kv.watch({ key: "w/none", signal: stopping.signal });
-    const next = quiet.next();
-    stopping.abort(new Error("enough"));
-    await assertRejects(() => next, Error, "enough");
-    assertEquals((await quiet.next()).done, true);
+    // The leader of the database gets the writes, not that of the cluster.
+    const { role } = await orders.status();
+    assertEquals(role, "leader");
+
+    await kv.databases.setQuota("orders", { bytes: 1000, keys: 5 });
+    const { databases, drainingNodes } = await kv.databases.list();
+    assertEquals(databases.map(({ name }) => name), ["default", "orders"]);
+    const quota = { bytes: 1000, keys: 5, requestsPerSecond: 0 };
+    assertEquals(databases[1]?.quota, quota);
+    assertEquals(databases[1]?.isSharded, false);
+    const [shard] = databases[1]?.shards ?? [];
+    assertEquals(shard?.nodes.toSorted(), ["node1", "node2", "node3"]);
+    assertEquals(drainingNodes, []);
+
+    await kv.databases.delete("orders");
+    await rejectsWith("DATABASE_NOT_FOUND", kv.databases.delete("orders"));
+    const error = await eventually("the database is gone", async () => {
+      try {
+        await orders.put("b", "");
+      } catch (error) {
+        return error as { code: string };
+      }
+    });
+    assert(["DATABASE_NOT_FOUND", "OUTCOME_UNKNOWN"].includes(error.code));
   },
-);
 
-// ------------------------------------------------------------------ three nodes
+  "the port for HTTP is named as the mistake, if there is no other node":
+    async (_, cluster) => {
+      const address = cluster.address("node1");
+      const httpAddress = new URL(cluster.httpUrl("node1")).host;
+      const error = await rejectsWith("CONFIG_INVALID", connect(httpAddress));
+      assertEquals(
+        error.message,
+        `${httpAddress} is only for HTTP: connect to ${address} instead`,
+      );
+      await using kv = await connect([httpAddress, address]);
+      assertEquals(await kv.get("a"), null);
+    },
 
-clusterTest(
-  "client: without a majority, writes fail in time, with the right code",
-  {},
-  async (cluster) => {
-    await using kv = await open(cluster);
+  "no read, count or comparison sees a key after its deadline": async (
+    kv,
+    cluster,
+  ) => {
+    using etcd = await EtcdClient.open(cluster.address("node2"));
+    const key = new TextEncoder().encode("code/ann");
+    for (
+      const isSeen of [
+        async () => await kv.get(key) !== null,
+        async () => await kv.get(key, { serializable: true }) !== null,
+        async () => await kv.count({ prefix: "code/" }) > 0,
+        async () => (await keysOf(kv, "code/")).length > 0,
+        async () => await kv.expire(key, HOUR_MS),
+        async () => !(await kv.atomic().check(key, null).commit()).ok,
+        async () => Number((await etcd.call("KV.Range", { key })).count) > 0,
+        async () => !await kv.putIfAbsent(key, ""),
+      ]
+    ) {
+      await kv.put(key, "4711", { ttlMs: 30 });
+      const endMs = Date.now() + 30;
+      await eventually("the deadline", () => Date.now() > endMs + 1);
+      assertEquals(await isSeen(), false, `${isSeen}`);
+    }
+  },
+
+  "renewing a TTL writes no version, and a put can keep it": async (
+    kv,
+    cluster,
+  ) => {
+    await kv.put("session", "x".repeat(4096), { ttlMs: HOUR_MS });
+    const entry = await kv.get("session");
+    assert(await kv.expire("session", 2 * HOUR_MS));
+    assertEquals(await hoursLeft(kv, "session"), 2);
+    assert((await kv.atomic().check("session", entry).commit()).ok);
+    assertEquals((await kv.put("session", "y", { keepTtl: true })).version, 2);
+    assertEquals(await hoursLeft(kv, "session"), 2);
+    await runOn(cluster, "expire", "session", "3h");
+    assertEquals(await hoursLeft(kv, "session"), 3);
+    assert(await kv.expire("session", null));
+    assertEquals(await kv.ttl("session"), Infinity);
+  },
+
+  "a JSON view checks values, and loses no concurrent update": async (kv) => {
+    const flights = kv.json("flight/", z.object({ seats: z.number().min(0) }));
+    await flights.put("7", { seats: 5 }, { ttlMs: HOUR_MS });
+    const book = () =>
+      flights.update("7", (old) => ({ seats: old!.seats - 1 }));
+    await Promise.all([1, 2, 3, 4, 5].map(book));
+    await rejectsWith("VALUE_INVALID", book());
+    assertEquals(await flights.get("7"), { seats: 0 });
+    assertEquals(await hoursLeft(kv, "flight/7"), 1);
+    await kv.put("flight/8", "{");
+    await rejectsWith("VALUE_INVALID", flights.get("8"));
+  },
+
+  "close completes pending writes": async (kv) => {
+    const writes = [1, 2, 3].map(() => kv.increment("closed"));
+    await kv.close();
+    assertEquals(await Promise.all(writes), [1n, 2n, 3n]);
+    await assertRejects(() => kv.put("closed", ""), DkvError);
+  },
+
+  "no call waits forever for others on its key": async (kv) => {
+    // More writes than a session can have open, behind a read.
+    const puts = () => Array.from({ length: 4100 }, () => kv.put("hot", ""));
+    await Promise.all([
+      kv.get("hot"),
+      ...puts(),
+      kv.get("cold"),
+      kv.put("cold", ""),
+    ]);
+    // Calls that fail, the newest first, have exponentially many paths to the oldest.
+    const aborts = Array.from({ length: 100 }, () => new AbortController());
+    const failing = Promise.allSettled(
+      aborts.flatMap((
+        { signal },
+      ) => [kv.put("hot", "", { signal }), kv.get("hot", { signal })]),
+    );
+    const last = kv.put("hot", "last");
+    for (const abort of aborts.toReversed()) abort.abort();
+    await Promise.all([failing, last]);
+    assertEquals((await kv.get("hot"))?.text(), "last");
+  },
+
+  "a URL names the database": async (kv, cluster) => {
+    await kv.databases.create("shop");
+    const url = `dkv://${cluster.addresses.join()}/shop`;
+    await using shop = await connect(url, { timeoutMs: 60_000 });
+    await shop.put("in", "shop");
+    assertEquals(await kv.get("in"), null);
+    const { out } = await runOn(
+      cluster,
+      "get",
+      "in",
+      "--endpoints",
+      url,
+    );
+    assertEquals(out, "shop");
+  },
+
+  "calls on one key keep their order, also while the leader dies": async (
+    kv,
+    cluster,
+  ) => {
+    await checkOrder(kv, 300);
+    const leader = await cluster.leader();
+    const changes = kv.watch({ key: "order/0", noDeletes: true });
+    await changes.started();
+    const killed = changes.next().then(() => cluster.kill(leader));
+    await Promise.all([checkOrder(kv, 1000), killed]);
+    await changes.return();
+    cluster.launch(leader);
+    await cluster.ready(leader);
+  },
+
+  "deadlines pass, and renewals last, while the cluster is down": async (
+    kv,
+    cluster,
+  ) => {
+    await kv.put("renewed", "", { ttlMs: HOUR_MS });
+    await kv.expire("renewed", 2 * HOUR_MS);
+    await kv.put("otp", "4711", { ttlMs: 2000 });
+    const endMs = Date.now() + 2000;
+    await cluster.killAll();
+    await eventually("the deadline", () => Date.now() > endMs);
+    for (const id of cluster.ids) cluster.launch(id);
+    assertEquals(await kv.get("otp"), null);
+    assertEquals(await hoursLeft(kv, "renewed"), 2);
+    await cluster.agreed();
+  },
+
+  "a lock survives the death of the cluster's leader": async (kv, cluster) => {
+    await using rival = await open(cluster);
+    const lock = await kv.lock("jobs", { ttlMs: 5000 });
+    const waiting = rival.lock("jobs");
+    await eventually(
+      "the rival is queued",
+      async () => (await keysOf(kv, "jobs/")).length === 2,
+    );
+    const leader = await cluster.leader();
+    await cluster.kill(leader);
+    const { ok } = await kv.atomic().guard(lock.guard).put("a", "b").commit();
+    assert(ok);
+    assertEquals(lock.signal.aborted, false);
+    await lock.release();
+    const next = await waiting;
+    assertGreater(next.token, lock.token);
+    await next.release();
+    await cluster.restart(leader);
+  },
+
+  "a write that is aborted or closed after it was sent has an unknown outcome":
+    async (aborted, cluster) => {
+      await using closed = await open(cluster);
+      for (const kv of [aborted, closed]) await kv.put("a", "1");
+      for (const id of cluster.ids) cluster.freeze(id);
+      const closing = closed.put("a", "2", { timeoutMs: 500 });
+      const [unknown] = await Promise.all([
+        assertRejects(
+          () => aborted.put("a", "3", { signal: AbortSignal.timeout(300) }),
+          OutcomeUnknownError,
+        ),
+        assertRejects(
+          () => aborted.get("a", { signal: AbortSignal.timeout(300) }),
+          DOMException,
+        ),
+      ]);
+      assertEquals((unknown.cause as Error).name, "TimeoutError");
+      const signal = AbortSignal.abort(new Error("enough"));
+      await assertRejects(
+        () => aborted.put("a", "4", { signal }),
+        Error,
+        "enough",
+      );
+      await Promise.all([
+        rejectsWith("OUTCOME_UNKNOWN", closing),
+        closed.close(),
+      ]);
+      for (const id of cluster.ids) cluster.thaw(id);
+      await cluster.agreed();
+    },
+
+  "without a majority, writes fail in time, with the right code": async (
+    kv,
+    cluster,
+  ) => {
     await kv.put("a", "1");
     const survivor = (await cluster.followers())[0] ?? "";
     await using one = await open(cluster, [cluster.address(survivor)]);
@@ -347,38 +341,4 @@ clusterTest(
     );
     assertEquals(code, "UNREACHABLE");
   },
-);
-
-clusterTest(
-  "client: a write that is aborted or closed after it was sent has an unknown outcome",
-  { nodes: 1 },
-  async (cluster) => {
-    await using aborted = await open(cluster);
-    await using closed = await open(cluster);
-    for (const kv of [aborted, closed]) await kv.put("a", "1");
-    cluster.freeze("node1");
-    const closing = closed.put("a", "2");
-    const [unknown] = await Promise.all([
-      assertRejects(
-        () => aborted.put("a", "3", { signal: AbortSignal.timeout(300) }),
-        OutcomeUnknownError,
-      ),
-      assertRejects(
-        () => aborted.get("a", { signal: AbortSignal.timeout(300) }),
-        DOMException,
-      ),
-    ]);
-    assertEquals((unknown.cause as Error).name, "TimeoutError");
-    const signal = AbortSignal.abort(new Error("enough"));
-    await assertRejects(
-      () => aborted.put("a", "4", { signal }),
-      Error,
-      "enough",
-    );
-    await Promise.all([
-      rejectsWith("OUTCOME_UNKNOWN", closing),
-      closed.close(),
-    ]);
-    cluster.thaw("node1");
-  },
-);
+}, { kvConnect: { databases: [{ name: "default" }] } });

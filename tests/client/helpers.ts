@@ -7,7 +7,54 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { type Client, connect, type Keyspace } from "../../client/client.ts";
-import type { TestCluster } from "../harness/cluster.ts";
+import type { TestCluster, TestClusterOptions } from "../harness/cluster.ts";
+import { createKinds, type TestDatabase } from "../harness/kinds.ts";
+import { clusterSteps } from "../harness/steps.ts";
+
+type Step = (kv: Client, cluster: TestCluster) => Promise<void>;
+
+/** Runs steps on one cluster, by default of one node. Each gets a new client, and `default` without keys. */
+export function clientSteps(
+  name: string,
+  steps: Readonly<Record<string, Step>>,
+  options: TestClusterOptions = { nodes: 1 },
+): void {
+  clusterSteps(
+    name,
+    options,
+    Object.fromEntries(
+      Object.entries(steps).map((
+        [name, step],
+      ) => [name, async ({ cluster }) => {
+        await using kv = await connect(cluster.addresses, {
+          timeoutMs: 60_000,
+        });
+        await kv.delete({ prefix: "" });
+        await step(kv, cluster);
+      }]),
+    ),
+  );
+}
+
+const kinds = new WeakMap<TestCluster, TestDatabase[]>();
+
+/** A step that runs at the same time in an empty database of each kind. */
+export function inEachKind(
+  step: (kv: Client, database: TestDatabase) => Promise<void>,
+): Step {
+  return async (_, cluster) => {
+    if (!kinds.has(cluster)) kinds.set(cluster, await createKinds(cluster));
+    await Promise.all(kinds.get(cluster)!.map(async (database) => {
+      await using kv = await database.connect();
+      await kv.delete({ prefix: "" });
+      await step(kv, database).catch((cause) => {
+        throw new Error(`In the database ${database.name}: ${cause}`, {
+          cause,
+        });
+      });
+    }));
+  };
+}
 
 /** Connects to a cluster, or to some of its addresses. */
 export async function open(

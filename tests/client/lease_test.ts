@@ -1,20 +1,11 @@
-import {
-  assert,
-  assertEquals,
-  assertGreater,
-  assertRejects,
-} from "@std/assert";
+import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
 import {
   Candidate,
   type CandidateStore,
 } from "../../client/recipes/candidate.ts";
 import { Lease } from "../../client/lease.ts";
-import { eventually } from "../harness/cluster.ts";
-import { aborted } from "./helpers.ts";
-import { kindsTest } from "../harness/kinds.ts";
-
-const TTL_MS = 1000;
+import { FakeTime } from "./fake_time.ts";
 
 /** A lease whose calls of `revoke` have these outcomes, one after the other; null is success. */
 function leaseOf(
@@ -69,41 +60,22 @@ Deno.test("lease: a candidate that loses its lease while entering the queue gets
   assertEquals(lost.code, "LEASE_NOT_FOUND");
 });
 
-kindsTest(
-  "lease: it is renewed until it is revoked, lost, or its client is closed",
-  { nodes: 1 },
-  async (_cluster, database) => {
-    await using client = await database.connect();
-    const kv = client.prefix("ann/");
-    const lease = await kv.lease({ ttlMs: TTL_MS });
-    await kv.put("worker", "here", { lease: lease.id });
-    const endMs = performance.now() + 2.5 * TTL_MS;
-    while (performance.now() < endMs) {
-      assert(await kv.get("worker") !== null, "the lease was not renewed");
-    }
-    assertEquals(lease.signal.aborted, false);
-    await lease.revoke();
-    await lease.revoke();
-    assertEquals(await kv.get("worker"), null);
-    assertEquals(lease.signal.aborted, false);
-
-    const other = await kv.lease({ ttlMs: TTL_MS });
-    await kv.revoke(other.id);
-    const reason = await aborted(other.signal);
-    assert(reason instanceof DkvError);
-    assertEquals(reason.code, "LEASE_NOT_FOUND");
-    await other.revoke();
-
-    const startMs = performance.now();
-    const closed = await database.connect();
-    const dropped = await closed.prefix("ann/").lease({ ttlMs: TTL_MS });
-    await closed.put("ann/worker", "gone", { lease: dropped.id });
-    await closed.close();
-    assert(dropped.signal.aborted);
-    await eventually(
-      "the lease of the closed client expires",
-      async () => await kv.get("worker") === null,
-    );
-    assertGreater(performance.now() - startMs, TTL_MS * 0.9);
-  },
-);
+Deno.test("lease: it is renewed, and lost one TTL after the last successful renewal was sent", async () => {
+  using time = new FakeTime();
+  const sentMs: number[] = [];
+  const lease = new Lease({
+    keepAlive: () =>
+      sentMs.push(performance.now()) <= 5
+        ? new Promise((resolve) =>
+          setTimeout(() => resolve({ ttlMs: 3000 }), 200)
+        )
+        : Promise.reject(new DkvError("UNREACHABLE", "away")),
+    revoke: () => Promise.resolve(),
+    ended: () => {},
+  }, { id: 1n, ttlMs: 3000, sentMs: 0 });
+  await time.advance(5800 + 2999);
+  assertEquals(sentMs.slice(0, 7), [1000, 2200, 3400, 4600, 5800, 7000, 7100]);
+  assertEquals(lease.signal.aborted, false);
+  await time.advance(1);
+  assertEquals(lease.signal.reason.code, "LEASE_NOT_FOUND");
+});

@@ -1,3 +1,5 @@
+/** Leases, locks and elections, on a real node. */
+
 import {
   assert,
   assertEquals,
@@ -5,17 +7,235 @@ import {
   assertRejects,
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import type { Entry } from "../../client/client.ts";
+import type { CandidateStore } from "../../client/recipes/candidate.ts";
+import { acquire } from "../../client/recipes/lock.ts";
+import { eventually } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";
-import { aborted, keysOf, open, rejectsWith } from "./helpers.ts";
+import {
+  aborted,
+  clientSteps,
+  inEachKind,
+  keysOf,
+  open,
+  rejectsWith,
+} from "./helpers.ts";
 
 const TTL_MS = 1000;
 
-clusterTest(
-  "lock: every wait ends at its timeout or when its signal is aborted",
-  { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
+clientSteps("lock", {
+  "a lease is renewed until it is revoked, lost, or its client is closed":
+    inEachKind(async (client, database) => {
+      const kv = client.prefix("ann/");
+      const lease = await kv.lease({ ttlMs: TTL_MS });
+      await kv.put("worker", "here", { lease: lease.id });
+      let lastMs = Infinity;
+      await eventually("a renewal", async () => {
+        const { remainingMs } = await kv.timeToLive(lease.id);
+        return lastMs < (lastMs = remainingMs);
+      });
+      assertEquals(lease.signal.aborted, false);
+      await lease.revoke();
+      await lease.revoke();
+      assertEquals(await kv.get("worker"), null);
+      assertEquals(lease.signal.aborted, false);
+
+      const other = await kv.lease({ ttlMs: TTL_MS });
+      await kv.revoke(other.id);
+      const reason = await aborted(other.signal);
+      assert(reason instanceof DkvError);
+      assertEquals(reason.code, "LEASE_NOT_FOUND");
+      await other.revoke();
+
+      const startMs = performance.now();
+      const closed = await database.connect();
+      const dropped = await closed.prefix("ann/").lease({ ttlMs: TTL_MS });
+      await closed.put("ann/worker", "gone", { lease: dropped.id });
+      await closed.close();
+      assert(dropped.signal.aborted);
+      await eventually(
+        "the lease of the closed client expires",
+        async () => await kv.get("worker") === null,
+      );
+      assertGreater(performance.now() - startMs, TTL_MS * 0.9);
+    }),
+
+  "it passes from one waiting program to the next": async (kv) => {
+    const first = await kv.lock("jobs", { value: "first" });
+    assertEquals((await kv.get(first.key))?.text(), "first");
+    const order: number[] = [];
+    const tokens: number[] = [first.token];
+    const waiting = [1, 2, 3].map(async (at) => {
+      // One after the other, so that the order is known.
+      await eventually(
+        "the earlier candidates are queued",
+        async () => (await keysOf(kv, "jobs/")).length === at,
+      );
+      await using lock = await kv.lock("jobs");
+      order.push(at);
+      tokens.push(lock.token);
+    });
+    await eventually(
+      "all are queued",
+      async () => (await keysOf(kv, "jobs/")).length === 4,
+    );
+
+    await rejectsWith("DEADLINE_EXCEEDED", kv.lock("jobs", { waitMs: 50 }));
+    const controller = new AbortController();
+    const aborting = kv.lock("jobs", { signal: controller.signal });
+    controller.abort(new Error("never mind"));
+    await assertRejects(() => aborting, Error, "never mind");
+    assertEquals((await keysOf(kv, "jobs/")).length, 4, "both left the queue");
+
+    assertEquals(order, []);
+    await first.release();
+    await Promise.all(waiting);
+    assertEquals(order, [1, 2, 3]);
+    assertEquals(tokens, tokens.toSorted((a, b) => a - b));
+    assertEquals(await keysOf(kv, "jobs/"), []);
+
+    const taken = await kv.lock("jobs");
+    await kv.delete(taken.key);
+    const reason = await aborted(taken.signal);
+    assert(reason instanceof DkvError);
+    assertEquals(reason.code, "LEASE_NOT_FOUND");
+    await taken.release();
+  },
+
+  "the guard stops the writes of a former holder": async (kv, cluster) => {
+    const [address] = cluster.addresses;
+    assert(address !== undefined);
+    await using proxy = new Proxy(address);
+    await using cut = await open(cluster, [proxy.address]);
+
+    const old = await cut.lock("jobs", { ttlMs: TTL_MS });
+    // The old holder's write is held up in the network and arrives after the lock has passed on.
+    proxy.pause("forward");
+    const lateWrite = cut.atomic().guard(old.guard).put("report", "old")
+      .commit({ timeoutMs: 20_000 });
+    const fresh = await kv.lock("jobs", { ttlMs: TTL_MS });
+    assertGreater(fresh.token, old.token);
+    assert(
+      old.signal.aborted,
+      "the old holder notices the loss before the new one has the lock",
+    );
+    const written = await kv.atomic().guard(fresh.guard).put("report", "new")
+      .commit();
+    assert(written.ok);
+    proxy.resume("forward");
+    assertEquals((await lateWrite).ok, false);
+    assertEquals((await kv.get("report"))?.text(), "new");
+    await fresh.release();
+  },
+
+  "tryLock doesn't wait, and leaves a taken lock's queue alone": async (kv) => {
+    const [one, other] = await Promise.all([
+      kv.tryLock("free"),
+      kv.tryLock("free"),
+    ]);
+    assertEquals([one, other].filter((lock) => lock !== null).length, 1);
+    const { revision } = await kv.put("before", "");
+    assertEquals(await kv.tryLock("free"), null);
+    assertEquals((await kv.put("after", "")).revision, revision + 1);
+    await (one ?? other)?.release();
+    await using again = await kv.tryLock("free");
+    assertEquals(again?.name, "free");
+  },
+
+  "fifty candidates get it in order, and a release wakes only the next one":
+    async (kv) => {
+      // A candidate lists the queue when it enters, and whenever it is woken.
+      let lists = 0;
+      const store: CandidateStore = {
+        fullKey: (key) => key,
+        get: kv.get.bind(kv),
+        lease: kv.lease.bind(kv),
+        transact: kv.transact.bind(kv),
+        watch: kv.watch.bind(kv),
+        async *list(options) {
+          yield* kv.list(options);
+          lists++;
+        },
+      };
+      const first = await kv.lock("jobs");
+      const leave = new AbortController();
+      const granted: number[] = [];
+      let holders = 0;
+      const waiting: Promise<unknown>[] = [];
+      for (let at = 0; at < 50; at++) {
+        const options = at === 30 ? { signal: leave.signal } : {};
+        waiting.push(
+          acquire(store, "jobs", options).then(async (lock) => {
+            assertEquals(++holders, 1, "two programs hold the lock");
+            granted.push(at);
+            await kv.get("something else");
+            holders--;
+            await lock.release();
+          }, (error) => assertEquals(error, "enough")),
+        );
+        await eventually("the candidate is queued", () => lists > at);
+      }
+      // A candidate that gives up wakes the next one, which continues to wait.
+      leave.abort("enough");
+      await eventually("the next candidate has woken", () => lists > 50);
+      assertEquals(granted, []);
+      await first.release();
+      await Promise.all(waiting);
+      assertEquals(granted, [...waiting.keys()].filter((at) => at !== 30));
+      assertEquals([lists, await keysOf(kv, "jobs/")], [50 + 1 + 49, []]);
+    },
+
+  "a key without a lease doesn't hold it, nor lead": async (kv) => {
+    // As after the import of a backup that was made while the lock was held.
+    await kv.put("jobs/00000000000000aa", "");
+    assertEquals(await kv.election("jobs").leader(), null);
+    await using lock = await kv.lock("jobs", { waitMs: 30_000 });
+    assertEquals((await kv.election("jobs").leader())?.key, lock.key);
+  },
+
+  "candidates lead one after the other, and observers see each leader": async (
+    kv,
+    cluster,
+  ) => {
+    await using observer = await open(cluster);
+    const seen: (string | null)[] = [];
+    const stop = new AbortController();
+    const observing = (async () => {
+      const leaders: AsyncIterable<Entry | null> = observer.election("boss")
+        .observe({ signal: stop.signal });
+      for await (const leader of leaders) seen.push(leader?.text() ?? null);
+    })();
+    const sees = (who: string | null) =>
+      eventually(`${who} leads`, () => seen.at(-1) === who);
+    await sees(null);
+
+    const election = kv.election("boss");
+    assertEquals(await election.leader(), null);
+    const ann = await election.campaign("ann");
+    await sees("ann");
+    const campaign = election.campaign("ben");
+    await eventually(
+      "ben is a candidate",
+      async () => (await keysOf(kv, "boss/")).length === 2,
+    );
+    await ann.proclaim("ann, busy");
+    await sees("ann, busy");
+    assertEquals((await election.leader())?.createRevision, ann.token);
+    await ann.resign();
+    const ben = await campaign;
+    assertGreater(ben.token, ann.token);
+    await sees("ben");
+    await rejectsWith("LEASE_NOT_FOUND", ann.proclaim("again"));
+    await ben.resign();
+    await sees(null);
+    stop.abort(new Error("stopped"));
+    await assertRejects(() => observing, Error, "stopped");
+  },
+
+  "every wait ends at its timeout or when its signal is aborted": async (
+    kv,
+    cluster,
+  ) => {
     const held = await kv.lock("taken");
     const elected = await kv.election("lead").campaign("first");
     for (
@@ -104,124 +324,4 @@ clusterTest(
     await assertRejects(() => watch.started({ signal }), Error, "stopped");
     assert(performance.now() - startMs < 4500, "a call ignored its timeout");
   },
-);
-
-clusterTest(
-  "lock: it passes from one waiting program to the next",
-  { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
-    const first = await kv.lock("jobs", { value: "first" });
-    assertEquals((await kv.get(first.key))?.text(), "first");
-    const order: number[] = [];
-    const tokens: number[] = [first.token];
-    const waiting = [1, 2, 3].map(async (at) => {
-      // One after the other, so that the order is known.
-      await eventually(
-        "the earlier candidates are queued",
-        async () => (await keysOf(kv, "jobs/")).length === at,
-      );
-      await using lock = await kv.lock("jobs");
-      order.push(at);
-      tokens.push(lock.token);
-    });
-    await eventually(
-      "all are queued",
-      async () => (await keysOf(kv, "jobs/")).length === 4,
-    );
-
-    await rejectsWith("DEADLINE_EXCEEDED", kv.lock("jobs", { waitMs: 50 }));
-    const controller = new AbortController();
-    const aborting = kv.lock("jobs", { signal: controller.signal });
-    controller.abort(new Error("never mind"));
-    await assertRejects(() => aborting, Error, "never mind");
-    assertEquals((await keysOf(kv, "jobs/")).length, 4, "both left the queue");
-
-    assertEquals(order, []);
-    await first.release();
-    await Promise.all(waiting);
-    assertEquals(order, [1, 2, 3]);
-    assertEquals(tokens, tokens.toSorted((a, b) => a - b));
-    assertEquals(await keysOf(kv, "jobs/"), []);
-
-    const taken = await kv.lock("jobs");
-    await kv.delete(taken.key);
-    const reason = await aborted(taken.signal);
-    assert(reason instanceof DkvError);
-    assertEquals(reason.code, "LEASE_NOT_FOUND");
-    await taken.release();
-  },
-);
-
-clusterTest(
-  "lock: the guard stops the writes of a former holder",
-  { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
-    const [address] = cluster.addresses;
-    assert(address !== undefined);
-    await using proxy = new Proxy(address);
-    await using cut = await open(cluster, [proxy.address]);
-
-    const old = await cut.lock("jobs", { ttlMs: TTL_MS });
-    // The old holder's write is held up in the network and arrives after the lock has passed on.
-    proxy.pause("forward");
-    const lateWrite = cut.atomic().guard(old.guard).put("report", "old")
-      .commit({ timeoutMs: 20_000 });
-    const fresh = await kv.lock("jobs", { ttlMs: TTL_MS });
-    assertGreater(fresh.token, old.token);
-    assert(
-      old.signal.aborted,
-      "the old holder notices the loss before the new one has the lock",
-    );
-    const written = await kv.atomic().guard(fresh.guard).put("report", "new")
-      .commit();
-    assert(written.ok);
-    proxy.resume("forward");
-    assertEquals((await lateWrite).ok, false);
-    assertEquals((await kv.get("report"))?.text(), "new");
-    await fresh.release();
-  },
-);
-
-clusterTest(
-  "lock: it survives the death of the cluster's leader",
-  {},
-  async (cluster) => {
-    await using kv = await open(cluster);
-    await using rival = await open(cluster);
-    const lock = await kv.lock("jobs", { ttlMs: 5000 });
-    const waiting = rival.lock("jobs");
-    await eventually(
-      "the rival is queued",
-      async () => (await keysOf(kv, "jobs/")).length === 2,
-    );
-    await cluster.kill(await cluster.leader());
-    const { ok } = await kv.atomic().guard(lock.guard).put("a", "b").commit();
-    assert(ok);
-    assertEquals(lock.signal.aborted, false);
-    await lock.release();
-    const next = await waiting;
-    assertGreater(next.token, lock.token);
-    await next.release();
-  },
-);
-
-clusterTest(
-  "lock: tryLock doesn't wait, and leaves a taken lock's queue alone",
-  { nodes: 1 },
-  async (cluster) => {
-    await using kv = await open(cluster);
-    const [one, other] = await Promise.all([
-      kv.tryLock("free"),
-      kv.tryLock("free"),
-    ]);
-    assertEquals([one, other].filter((lock) => lock !== null).length, 1);
-    const { revision } = await kv.put("before", "");
-    assertEquals(await kv.tryLock("free"), null);
-    assertEquals((await kv.put("after", "")).revision, revision + 1);
-    await (one ?? other)?.release();
-    await using again = await kv.tryLock("free");
-    assertEquals(again?.name, "free");
-  },
-);
+});

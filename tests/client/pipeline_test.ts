@@ -232,15 +232,18 @@ test("more than 256 MiB of waiting operations are refused with OVERLOADED", asyn
   await using kv = await open(node);
   const value = new Uint8Array(1_400_000);
   const codes: string[] = [];
+  const stop = new AbortController();
   const put = () =>
-    kv.put("a", value).catch((error: DkvError) => codes.push(error.code));
+    kv.put("a", value, { signal: stop.signal }).catch((error: DkvError) =>
+      codes.push(error.code)
+    );
   // 190 of them fit into the limit of 256 MiB.
   const puts = Array.from({ length: 210 }, put);
   await kv.status();
   const { length } = codes;
   assertEquals(codes, Array(length).fill("OVERLOADED"));
   assert(length > 5 && length < 20, `${length} were refused`);
-  await kv.close();
+  stop.abort();
   await Promise.all(puts);
 });
 

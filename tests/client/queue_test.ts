@@ -2,14 +2,13 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { type Client, connect, type Queue } from "../../client/client.ts";
-import { eventually } from "../harness/cluster.ts";
+import { eventually, type TestCluster } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
-import { clusterSteps, type Shared } from "../harness/steps.ts";
-import { aborted, keysOf, rejectsWith } from "./helpers.ts";
+import { aborted, clientSteps, keysOf, rejectsWith } from "./helpers.ts";
 
 const quiet = { onError: () => {} };
 
-function open({ cluster }: Shared, database = "default"): Promise<Client> {
+function open(cluster: TestCluster, database: string): Promise<Client> {
   return connect(cluster.addresses, { database, timeoutMs: 60_000 });
 }
 
@@ -19,16 +18,15 @@ async function counts(queue: Queue): Promise<number[]> {
 }
 
 function untilCounts(queue: Queue, expected: number[]): Promise<boolean> {
-  return eventually("the states of the messages", async () => {
-    assertEquals(await counts(queue), expected);
-    return true;
-  });
+  return eventually(
+    `the states ${expected}`,
+    async () => `${await counts(queue)}` === `${expected}`,
+  );
 }
 
-clusterSteps("queue", { nodes: 1 }, {
+clientSteps("queue", {
   "messages come in order, after their delay, and with their transaction":
-    async (shared) => {
-      await using kv = await open(shared);
+    async (kv) => {
       const queue = kv.queue("order");
       const dueMs = Date.now() + 500;
       await queue.enqueue("late", { delayMs: 500 });
@@ -56,10 +54,9 @@ clusterSteps("queue", { nodes: 1 }, {
     },
 
   "a message that fails too often is a dead letter, until it is retried or dropped":
-    async (shared) => {
-      await using kv = await open(shared);
+    async (kv, cluster) => {
       const dkv = async (...args: string[]) =>
-        (await runOn(shared.cluster, "queue", ...args)).out;
+        (await runOn(cluster, "queue", ...args)).out;
       const queue = kv.queue("mail");
       const [first] = await Promise.all(
         ["a", "b"].map((text) => queue.enqueue(text, { backoffMs: [1, 20] })),
@@ -80,7 +77,7 @@ clusterSteps("queue", { nodes: 1 }, {
       await dkv("retry", "mail", first!);
       await dkv("drop", "mail", "--all");
       assertEquals(await counts(queue), [1, 0, 0, 0]);
-      const { text } = await shared.cluster.page("node1", "/metrics");
+      const { text } = await cluster.page("node1", "/metrics");
       assertMatch(
         text,
         /^dkv_queue_messages\{.*queue="mail",state="ready"\} 1$/m,
@@ -92,11 +89,11 @@ clusterSteps("queue", { nodes: 1 }, {
     },
 
   "retrying dead letters says so if it fails after it has moved some": async (
-    shared,
+    admin,
+    cluster,
   ) => {
-    await using admin = await open(shared);
     await admin.databases.create("limited");
-    await using kv = await open(shared, "limited");
+    await using kv = await open(cluster, "limited");
     const queue = kv.queue("mail");
     await Promise.all(
       Array.from({ length: 400 }, () => queue.enqueue("", { backoffMs: [] })),
@@ -114,10 +111,9 @@ clusterSteps("queue", { nodes: 1 }, {
   },
 
   "listeners share messages up to their concurrency, also in a sharded database":
-    async (shared) => {
-      await using admin = await open(shared);
+    async (admin, cluster) => {
       await admin.databases.create("sharded", { shards: 2 });
-      await using kv = await open(shared, "sharded");
+      await using kv = await open(cluster, "sharded");
       const queue = kv.queue("share");
       await Promise.all(
         Array.from({ length: 20 }, (_, at) => queue.enqueue(`${at}`)),
@@ -143,8 +139,10 @@ clusterSteps("queue", { nodes: 1 }, {
       assertEquals([seen.flat().length, new Set(seen.flat()).size], [20, 20]);
     },
 
-  "listeners empty a queue that has filled its quota": async (shared) => {
-    await using admin = await open(shared);
+  "listeners empty a queue that has filled its quota": async (
+    admin,
+    cluster,
+  ) => {
     for (
       const [name, quota] of Object.entries({
         keys: { keys: 20 },
@@ -152,7 +150,7 @@ clusterSteps("queue", { nodes: 1 }, {
       })
     ) {
       await admin.databases.create(name, { quota });
-      await using kv = await open(shared, name);
+      await using kv = await open(cluster, name);
       const queue = kv.queue("full");
       const fill = async () => {
         while (true) await queue.enqueue(new Uint8Array(20_000));
@@ -164,14 +162,13 @@ clusterSteps("queue", { nodes: 1 }, {
   },
 
   "a handler keeps its message while its lease is renewed, and loses it with the lease":
-    async (shared) => {
-      await using kv = await open(shared);
+    async (kv) => {
       const queue = kv.queue("long");
       await queue.enqueue("", { backoffMs: [] });
       const started = Promise.withResolvers<AbortSignal>();
       const first = await queue.listen(
         (_, { signal }) => (started.resolve(signal), new Promise(() => {})),
-        quiet,
+        { ...quiet, leaseTtlMs: 3000 },
       );
       const signal = await started.promise;
       const attempts: number[] = [];

@@ -1,0 +1,60 @@
+/**
+ * Replaces the timers of the runtime, which the client library uses, by a clock that the test advances.
+ *
+ * @module
+ */
+
+import { setImmediate } from "node:timers/promises";
+
+interface Timer {
+  dueMs: number;
+  /** Null for a timer that fires once. */
+  readonly periodMs: number | null;
+  readonly run: () => void;
+}
+
+export class FakeTime implements Disposable {
+  readonly #timers = new Set<Timer>();
+  readonly #real = { setTimeout, setInterval, clearTimeout, clearInterval };
+  #nowMs = 0;
+
+  constructor() {
+    const set = (repeats: boolean) => (run: () => void, ms: number) => {
+      const timer = {
+        dueMs: this.#nowMs + ms,
+        periodMs: repeats ? ms : null,
+        run,
+      };
+      this.#timers.add(timer);
+      return timer;
+    };
+    const clear = (timer: Timer) => this.#timers.delete(timer);
+    Object.assign(globalThis, {
+      setTimeout: set(false),
+      setInterval: set(true),
+      clearTimeout: clear,
+      clearInterval: clear,
+    });
+    performance.now = () => this.#nowMs;
+  }
+
+  /** Fires the timers that become due, in order. Promises settle between them. */
+  async advance(ms: number): Promise<void> {
+    const endMs = this.#nowMs + ms;
+    while (true) {
+      await setImmediate();
+      const [timer] = [...this.#timers].sort((a, b) => a.dueMs - b.dueMs);
+      if (timer === undefined || timer.dueMs > endMs) break;
+      this.#nowMs = timer.dueMs;
+      if (timer.periodMs === null) this.#timers.delete(timer);
+      else timer.dueMs += timer.periodMs;
+      timer.run();
+    }
+    this.#nowMs = endMs;
+  }
+
+  [Symbol.dispose](): void {
+    Object.assign(globalThis, this.#real);
+    Reflect.deleteProperty(performance, "now");
+  }
+}
