@@ -2,28 +2,24 @@
  * Checks the arguments of the client's methods, for programs in plain JavaScript. Without these checks,
  * an array would become a wrong key, and a misspelled option would be ignored.
  *
- * Every type of options has a table next to it. The type checker finds options that it lacks.
+ * Every type of options has a table next to it. The type checker finds options that the table lacks.
  *
  * @module
  */
 
-import { ENCODINGS, FUNCTIONS, RELATIONS } from "./encode.ts";
-import type {
-  CallOptions,
-  CompactOptions,
-  Compare,
-  ConnectOptions,
-  DeleteOptions,
-  GetOptions,
-  Increment,
-  KeyRange,
-  ModifyOperation,
-  Operation,
-  PutOptions,
-  Target,
-  TlsOptions,
-  Transaction,
-} from "./operation.ts";
+/** Options of every operation. */
+export interface CallOptions {
+  /**
+   * Milliseconds after which the operation fails, retries included. Default: the `timeoutMs` passed
+   * to `connect`, or 5000.
+   */
+  readonly timeoutMs?: number;
+  /**
+   * Aborts the operation. It rejects with the signal's reason, or with an `OutcomeUnknownError` if
+   * it is a write that was already sent.
+   */
+  readonly signal?: AbortSignal;
+}
 
 /** The words for the error message, and the check. */
 type KindCheck = readonly [string, (value: unknown) => boolean];
@@ -33,9 +29,9 @@ const isObject = (value: unknown) =>
 
 const isDuration = (value: unknown) => typeof value === "number" && value >= 0;
 
-const oneOf = (words: object): KindCheck => [
-  `one of ${Object.keys(words).join(", ")}`,
-  (value) => typeof value === "string" && Object.hasOwn(words, value),
+const oneOf = (...words: string[]): KindCheck => [
+  `one of ${words.join(", ")}`,
+  (value) => words.some((word) => word === value),
 ];
 
 const KINDS = {
@@ -88,14 +84,14 @@ const KINDS = {
   object: ["an object", isObject],
   /** Checked elsewhere. */
   any: ["anything", () => true],
-  access: oneOf({ read: 0, write: 0, readWrite: 0 }),
-  relation: oneOf(RELATIONS),
-  function: oneOf(FUNCTIONS),
-  encoding: oneOf(ENCODINGS),
+  access: oneOf("read", "write", "readWrite"),
+  relation: oneOf("equal", "notEqual", "less", "greater"),
+  function: oneOf("add", "min", "max", "append", "keep", "set"),
+  encoding: oneOf("decimal", "uint64le"),
 } as const satisfies Readonly<Record<string, KindCheck>>;
 
 /** What an argument can be. */
-export type ArgumentKind = keyof typeof KINDS;
+type ArgumentKind = keyof typeof KINDS;
 
 /** The names in all members of a union. */
 type NamesOf<Type> = Type extends unknown ? keyof Type : never;
@@ -112,7 +108,7 @@ export function checkArgument(
 ): void {
   const [expected, accepts] = KINDS[kind];
   if (accepts(value)) return;
-  // A password, or one that has ended up in the wrong argument, must not reach a log.
+  // A password must not reach a log, even if it has ended up in the wrong argument.
   const isSecret = name === "password" ||
     typeof value === "string" && kind === "object";
   const shown = isSecret ? `of the type ${typeof value}` : describe(value);
@@ -145,148 +141,16 @@ export function checkOptions(
   }
 }
 
-function describe(value: unknown): string {
+/** A wrong value, for an error message. */
+export function describe(value: unknown): string {
   if (Array.isArray(value)) return "an array";
   if (typeof value === "function") return "a function";
   if (isObject(value)) return "an object";
   return typeof value === "string" ? JSON.stringify(value) : String(value);
 }
 
-// ------------------------------------------------------------------ options of all calls
-
-export const CALL_OPTIONS = {
-  timeoutMs: "number",
-  signal: "signal",
-} as const satisfies OptionKinds<CallOptions>;
-
-export const CONNECT_OPTIONS = {
-  ...CALL_OPTIONS,
-  tls: "tls",
-  user: "text",
-  password: "text",
-  database: "text",
-} as const satisfies OptionKinds<ConnectOptions>;
-
-export const TLS_OPTIONS = {
-  ca: "bytes",
-  cert: "bytes",
-  key: "bytes",
-  servername: "text",
-} as const satisfies OptionKinds<TlsOptions>;
-
-export const COMPACT_OPTIONS = {
-  ...CALL_OPTIONS,
-  raise: "boolean",
-} as const satisfies OptionKinds<CompactOptions>;
-
-export const PUT_OPTIONS = {
-  ...CALL_OPTIONS,
-  lease: "lease",
-  ttlMs: "number",
-  keepTtl: "boolean",
-  returnPrevious: "boolean",
-} as const satisfies OptionKinds<PutOptions>;
-
-export const INCREMENT = {
-  by: "operand",
-  ttlMs: "number",
-} as const satisfies OptionKinds<Increment>;
-
-export const GET_OPTIONS = {
-  ...CALL_OPTIONS,
-  revision: "integer",
-  serializable: "boolean",
-} as const satisfies OptionKinds<GetOptions>;
-
-export const DELETE_OPTIONS = {
-  ...CALL_OPTIONS,
-  returnPrevious: "boolean",
-} as const satisfies OptionKinds<DeleteOptions>;
-
-// ------------------------------------------------------------------ operations
-
-export const TARGET = {
-  key: "bytes",
-  prefix: "bytes",
-  range: "object",
-} as const satisfies OptionKinds<Target>;
-
-const RANGE = {
-  start: "bytes",
-  end: "bytes",
-} as const satisfies OptionKinds<KeyRange>;
-
-const COMPARE = {
-  key: "bytes",
-  relation: "relation",
-  version: "integer",
-  createRevision: "integer",
-  modRevision: "integer",
-  value: "bytes",
-  lease: "lease",
-} as const satisfies OptionKinds<Compare>;
-
-const OPERATIONS: {
-  readonly [Type in Operation["type"]]: OptionKinds<
-    Extract<Operation, { type: Type }>
-  >;
-} = {
-  put: {
-    type: "text",
-    key: "bytes",
-    value: "bytes",
-    lease: "lease",
-    ttlMs: "number",
-    returnPrevious: "boolean",
-  },
-  get: { type: "text", key: "bytes" },
-  delete: { ...TARGET, type: "text", returnPrevious: "boolean" },
-  list: {
-    type: "text",
-    prefix: "bytes",
-    range: "object",
-    limit: "integer",
-    keysOnly: "boolean",
-    reverse: "boolean",
-  },
-  modify: {
-    type: "text",
-    key: "bytes",
-    lease: "lease",
-    ttlMs: "number",
-    returnPrevious: "boolean",
-    function: "function",
-    operand: "any",
-    encoding: "encoding",
-  },
-};
-
-const TRANSACTION = {
-  compares: "array",
-  then: "array",
-  else: "array",
-} as const satisfies OptionKinds<Transaction>;
-
-/**
- * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled or undefined
- * one could select all keys.
- */
-export function checkTarget(
-  target: object,
-  { optional = false } = {},
-): void {
-  const given = checkPresent(target, TARGET);
-  if (given > 1 || given === 0 && !optional) {
-    throw new TypeError("Expected one of key, prefix and range");
-  }
-  const { range }: { range?: KeyRange } = target;
-  if (range === undefined) return;
-  checkOptions(range, RANGE);
-  checkPresent(range, RANGE);
-}
-
-/** Refuses `undefined` for those of these options that are present, and returns their number. */
-function checkPresent(
+/** Refuses `undefined` for each of these options that is present, and returns how many are present. */
+export function checkPresent(
   options: object,
   kinds: Readonly<Record<string, ArgumentKind>>,
 ): number {
@@ -299,43 +163,7 @@ function checkPresent(
   return count;
 }
 
-export function checkOperation(operation: Operation): void {
-  checkArgument("operation", { kind: "object", value: operation });
-  const { type } = operation;
-  if (!Object.hasOwn(OPERATIONS, type)) {
-    const types = Object.keys(OPERATIONS).join(", ");
-    throw new TypeError(`type must be one of ${types}, not ${describe(type)}`);
-  }
-  checkOptions(operation, OPERATIONS[type]);
-  if (type === "delete" || type === "list") return checkTarget(operation);
-  checkBytes("key", operation.key);
-  if (type === "put") checkBytes("value", operation.value);
-  if (type === "modify") checkModify(operation);
-}
-
-function checkModify(modify: ModifyOperation): void {
-  checkArgument("function", { kind: "function", value: modify.function });
-  if (modify.function === "keep") return;
-  const kind = modify.function === "append" || modify.function === "set"
-    ? "bytes"
-    : "operand";
-  checkArgument("operand", { kind, value: modify.operand });
-}
-
-export function checkCompare(compare: Compare): void {
-  checkOptions(compare, COMPARE);
-  checkBytes("key", compare.key);
-  const { key: _, relation: __, ...target } = compare;
-  if (checkPresent(target, COMPARE) === 1) return;
-  throw new TypeError(
-    "A comparison needs one of version, createRevision, modRevision, value and lease",
-  );
-}
-
-export function checkTransaction(transaction: Transaction): void {
-  checkOptions(transaction, TRANSACTION);
-  const { compares = [], then = [], else: otherwise = [] } = transaction;
-  compares.forEach(checkCompare);
-  then.forEach(checkOperation);
-  otherwise.forEach(checkOperation);
-}
+export const CALL_OPTIONS = {
+  timeoutMs: "number",
+  signal: "signal",
+} as const satisfies OptionKinds<CallOptions>;

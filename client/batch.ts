@@ -4,37 +4,29 @@
  * @module
  */
 
-import { DkvError, unreachable } from "../base/errors.ts";
-import { afterChange, allWrites } from "../base/outcome.ts";
+import { DkvError } from "../base/errors.ts";
+import { afterChange } from "../base/outcome.ts";
+import { type CallOptions, checkBytes } from "./arguments.ts";
+import type { Key } from "./keys.ts";
 import type {
-  CallOptions,
   DeleteOptions,
-  GetOptions,
-  Key,
-  Keys,
-  Operation,
-  Transaction,
-  Value,
-} from "./operation.ts";
-import type {
   DeleteResult,
-  Entry,
+  GetOptions,
   OperationResult,
-  PutResult,
-  TransactResult,
-} from "./result.ts";
+} from "./operation.ts";
+import {
+  allDeleted,
+  type BatchOperation,
+  type Requests,
+  sumOf,
+} from "./requests.ts";
+import type { Entry } from "./result.ts";
 
 /** The default of the setting `transactionOperationsMax`. */
 const TRANSACTION_KEYS_MAX = 128;
 
-/** One operation of {@linkcode Client.batch}. */
-export type BatchOperation = Extract<
-  Operation,
-  { readonly type: "put" | "get" | "delete" }
->;
-
 /**
- * Thrown by `Client.batch` if some of its operations failed. The others were applied. `errors`
+ * Thrown by `Client.batch` if some of its operations failed. The other operations were applied. `errors`
  * contains only the errors, `results` the outcome of every operation.
  *
  * ```ts
@@ -68,29 +60,21 @@ export class BatchError extends AggregateError {
   }
 }
 
-/** The methods of `Client` that this module uses. */
-interface Operations {
-  put(key: Key, value: Value, options?: CallOptions): Promise<PutResult>;
-  get(key: Key, options?: GetOptions): Promise<Entry | null>;
-  delete(target: Key | Keys, options?: CallOptions): Promise<DeleteResult>;
-  transact(
-    transaction: Transaction,
-    options?: CallOptions,
-  ): Promise<TransactResult>;
-}
-
 /**
  * Runs all operations and waits until all are settled.
  *
  * @internal
  */
 export async function batch(
-  client: Operations,
+  requests: Requests,
   operations: readonly BatchOperation[],
   options: CallOptions,
 ): Promise<OperationResult[]> {
   const settled = await Promise.allSettled(
-    operations.map((operation) => single(client, operation, options)),
+    operations.map(async (operation) => ({
+      type: operation.type,
+      ...await requests.run({ ...operation, ...options }),
+    })),
   );
   const results = settled.map((one) =>
     one.status === "fulfilled" ? one.value : one.reason as unknown
@@ -100,17 +84,25 @@ export async function batch(
   return results as OperationResult[];
 }
 
+async function get(
+  requests: Requests,
+  key: Key,
+  options: GetOptions,
+): Promise<Entry | null> {
+  return (await requests.run({ type: "get", key, ...options })).entry;
+}
+
 /**
- * Reads several keys. Those with the same shard key are read at one revision.
+ * Reads several keys. Keys with the same shard key are read at one revision.
  *
  * @internal
  */
 export async function getMany(
-  client: Operations,
+  requests: Requests,
   keys: readonly Key[],
-  { shardKeyOf, ...options }: GetOptions & Grouping,
+  options: GetOptions,
 ): Promise<(Entry | null)[]> {
-  const groups = groupsOf(keys, shardKeyOf);
+  const groups = groupsOf(requests, keys);
   if (options.revision && groups.length > 1) {
     const text =
       `Each shard has its own revisions, so revision ${options.revision} needs keys with one shard key`;
@@ -122,23 +114,25 @@ export async function getMany(
       group.length === 1;
     const read = isFixed
       ? options
-      : { ...options, revision: await revisionFor(client, group, options) };
+      : { ...options, revision: await revisionFor(requests, group, options) };
     await Promise.all(
-      group.map(async (key) => entries.set(key, await client.get(key, read))),
+      group.map(async (key) =>
+        entries.set(key, await get(requests, key, read))
+      ),
     );
   }));
   return keys.map((key) => entries.get(key) ?? null);
 }
 
-/** The current revision. Its transactions compare all keys, so that they follow earlier writes of those. */
+/** The current revision. Its transactions compare all keys, so that they follow earlier writes of the keys. */
 async function revisionFor(
-  client: Operations,
+  requests: Requests,
   keys: readonly Key[],
-  { revision: _, serializable: __, ...call }: GetOptions,
+  call: CallOptions,
 ): Promise<number> {
   const results = await Promise.all(
     partsOf(keys).map((part) =>
-      client.transact(
+      requests.transact(
         { compares: part.map((key) => ({ key, version: 0 })) },
         call,
       )
@@ -153,19 +147,19 @@ async function revisionFor(
  * @internal
  */
 export function deleteMany(
-  client: Operations,
+  requests: Requests,
   keys: readonly Key[],
-  { shardKeyOf, returnPrevious = false, ...call }: DeleteOptions & Grouping,
+  { returnPrevious = false, ...call }: DeleteOptions,
 ): Promise<DeleteResult> {
   return allDeleted(
-    groupsOf(keys, shardKeyOf).flatMap(partsOf).map(async (part) => {
+    groupsOf(requests, keys).flatMap(partsOf).map(async (part) => {
       const then = part.map((
         key,
       ) => ({ type: "delete", key, returnPrevious } as const));
-      const { revision, results } = await client.transact({ then }, call);
+      const { revision, results } = await requests.transact({ then }, call);
       // After a retry, the store may have dropped the results. It still has the state before the delete.
       if (results.length === 0) {
-        return await deletedAt(client, {
+        return await deletedAt(requests, {
           keys: part,
           revision,
           returnPrevious,
@@ -179,30 +173,9 @@ export function deleteMany(
   );
 }
 
-/**
- * Waits for all deletes, and adds them up. The revision is 0 unless there is exactly one.
- *
- * @throws {OutcomeUnknownError} if some have failed and others haven't.
- * @internal
- */
-export async function allDeleted(
-  deletes: readonly Promise<DeleteResult>[],
-): Promise<DeleteResult> {
-  if (deletes.length === 1) return await deletes[0]!;
-  return sumOf(await allWrites(deletes));
-}
-
-function sumOf(results: readonly DeleteResult[]): DeleteResult {
-  return {
-    revision: 0,
-    deleted: results.reduce((sum, { deleted }) => sum + deleted, 0),
-    previous: results.flatMap(({ previous }) => previous),
-  };
-}
-
 /** What a transaction has deleted, judged by the states before and at its revision. */
 async function deletedAt(
-  client: Operations,
+  requests: Requests,
   { keys, revision, returnPrevious }: {
     keys: readonly Key[];
     revision: number;
@@ -212,7 +185,7 @@ async function deletedAt(
   const before = await afterChange(
     Promise.all(
       keys.map((key) =>
-        revision > 1 ? client.get(key, { revision: revision - 1 }) : null
+        revision > 1 ? get(requests, key, { revision: revision - 1 }) : null
       ),
     ),
     `The keys were deleted by revision ${revision}, but the result could not be read`,
@@ -225,18 +198,12 @@ async function deletedAt(
   };
 }
 
-/** See `Requests.shardKeyOf`. */
-interface Grouping {
-  shardKeyOf(key: Key): string;
-}
-
-function groupsOf(
-  keys: readonly Key[],
-  shardKeyOf: Grouping["shardKeyOf"],
-): Key[][] {
+/** Groups keys by their shard keys. It checks all keys first, so that none is used if one is wrong. */
+function groupsOf(requests: Requests, keys: readonly Key[]): Key[][] {
   const groups = new Map<string, Key[]>();
   for (const key of new Set(keys)) {
-    const shardKey = shardKeyOf(key);
+    checkBytes("key", key);
+    const shardKey = requests.shardKeyOf(key);
     groups.get(shardKey)?.push(key) ?? groups.set(shardKey, [key]);
   }
   return [...groups.values()];
@@ -249,32 +216,4 @@ function partsOf(keys: readonly Key[]): Key[][] {
     (_, at) =>
       keys.slice(at * TRANSACTION_KEYS_MAX, (at + 1) * TRANSACTION_KEYS_MAX),
   );
-}
-
-async function single(
-  client: Operations,
-  operation: BatchOperation,
-  options: CallOptions,
-): Promise<OperationResult> {
-  switch (operation.type) {
-    case "put": {
-      const { key, value, type, ...rest } = operation;
-      const all = { ...rest, ...options };
-      const put = client.put(key, value, all);
-      return { type, ...await put };
-    }
-    case "get": {
-      const { key, type } = operation;
-      return { type, entry: await client.get(key, options) };
-    }
-    case "delete": {
-      const { type, returnPrevious = false, ...keys } = operation;
-      const target = "key" in keys ? keys.key : keys;
-      const all = { returnPrevious, ...options };
-      const deleted = client.delete(target, all);
-      return { type, ...await deleted };
-    }
-    default:
-      return unreachable(operation);
-  }
 }

@@ -1,5 +1,5 @@
 /**
- * Finds the earlier calls of a client that a new one must follow, so that calls on one key take effect in
+ * Finds the earlier calls of a client that a new call must follow, so that calls on one key take effect in
  * the order in which the program made them, as on one connection to Redis.
  *
  * ```text
@@ -7,14 +7,15 @@
  *         ◀── get k ◀─┘
  * ```
  *
- * A call waits for the result of those before it, with two exceptions. Reads don't wait for each other.
+ * A call waits for the result of the calls before it, with two exceptions. Reads don't wait for each other.
  * And a write is sent right behind the previous write, because the store can keep their order itself
  * (`after` in `proto/kvstore.proto`). So a thousand increments of one key take one round trip.
  *
  * @module
  */
 
-import type { Key } from "./operation.ts";
+import { toLatin1 } from "../base/latin1.ts";
+import type { FullTarget } from "./keys.ts";
 
 /** What the order needs to know of a call. */
 export interface OrderedCall<Call> {
@@ -24,9 +25,9 @@ export interface OrderedCall<Call> {
   readonly keys: readonly string[];
   readonly settled: boolean;
   readonly isInFlight: boolean;
-  /** The calls that must be settled before this one is sent. */
+  /** The calls that must be settled before this call is sent. */
   earlier: Call[] | null;
-  /** The write that must be in flight or settled before this one is sent. */
+  /** The write that must be in flight or settled before this call is sent. */
   follows: Call | null;
 }
 
@@ -46,11 +47,13 @@ const BUCKETS_MIN = 64;
 /** A random seed keeps an attacker from choosing keys whose hashes collide. */
 const SEED = Math.random() * 2 ** 32 | 0;
 
-const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
-
-/** Binary keys that differ may get the same name, which only orders more calls than necessary. */
-export function nameOfKey(key: Key): string {
-  return typeof key === "string" ? key : decoder.decode(key);
+/** The names of the single keys. Ranges have no order with other calls. */
+export function namesOf(targets: readonly FullTarget[]): string[] {
+  const names: string[] = [];
+  for (const one of targets) {
+    if (one instanceof Uint8Array) names.push(toLatin1(one));
+  }
+  return names;
 }
 
 export class CallOrder<Call extends OrderedCall<Call>> {
@@ -93,7 +96,7 @@ export class CallOrder<Call extends OrderedCall<Call>> {
     }
   }
 
-  /** Call when a call is settled. If it has failed, later calls wait for those that it was waiting for. */
+  /** Call when a call is settled. If it has failed, later calls wait for the calls that it was waiting for. */
   remove(call: Call): void {
     for (const key of call.keys) {
       const calls = this.#find(key, hashOf(key))!;
@@ -170,7 +173,7 @@ function hashOf(key: string): number {
   return hash >>> 2;
 }
 
-/** A call that this one has to wait for; null if it may be sent. */
+/** A call that `call` has to wait for; null if it may be sent. */
 export function blockerOf<Call extends OrderedCall<Call>>(
   call: Call,
 ): Call | null {

@@ -25,8 +25,13 @@ import { headerOf } from "../base/http2/headers.ts";
 import type { Headers } from "../base/http2/hpack.ts";
 import { MessageReader, PREFIX_BYTES } from "../base/http2/message_reader.ts";
 import type { Http2Event, Http2Stream } from "../base/http2/stream.ts";
-import type { TlsOptions } from "./operation.ts";
-import { wireError } from "./decode.ts";
+import { Writer } from "../base/protobuf.ts";
+import {
+  CLUSTER_METHODS,
+  USERS_METHODS,
+} from "../proto/generated/kvstore_client.ts";
+import type { TlsOptions } from "./connect_target.ts";
+import { errorOf } from "./messages.ts";
 
 const KIB = 1024;
 const MESSAGE_BYTES_MAX = 32 * KIB * KIB;
@@ -38,7 +43,7 @@ const HTTP2_LIMITS = {
 };
 
 const TICK_MS = 1000;
-/** During a call, a node that was silent for so many ticks is sent a PING… */
+/** During a call, a node that was silent for this many ticks is sent a PING… */
 const PING_TICKS = 3;
 /** …and has until this tick to answer it. Suspended processes keep their sockets open. */
 const SILENT_TICKS_MAX = 6;
@@ -54,17 +59,13 @@ const UNVERIFIED =
 /** The header `grpc-timeout` has at most 8 digits. */
 const TIMEOUT_MS_MAX = 99_999_999;
 
+const NO_PREFIX = new Uint8Array(PREFIX_BYTES);
+const writer = new Writer();
+
 /** A method of `proto/kvstore.proto`. */
-export type Method =
-  | "Cluster/Backup"
-  | `Users/${"LogIn" | "ChangeUsers" | "ListUsers"}`
-  | `Cluster/${"Status" | "Activity" | "TransferLeadership"}`
-  | `History/${"Locate" | "LastChange" | "Versions" | "Diff" | "Revert"}`
-  | `KeyValue/${"Browse" | "ListLocks"}`
-  | `Cluster/${"ChangeMembers" | "FinalizeUpgrade"}`
-  | `Databases/${"ListDatabases" | "ChangeDatabases"}`
-  | `KeyValue/${"Pipeline" | "List" | "Count" | "Watch" | "Compact"}`
-  | `KeyValue/${"Grant" | "Revoke" | "KeepAlive" | "TimeToLive" | "Restore"}`;
+export interface Method {
+  readonly path: string;
+}
 
 /** Receives the responses of a call. Nothing is called after {@linkcode ClientCall.cancel}. */
 export interface CallHandlers {
@@ -141,7 +142,7 @@ function noResponse(address: string): DkvError {
   return new DkvError("UNREACHABLE", `${address} does not respond`);
 }
 
-/** A connection. After a failure, create a new one. */
+/** A connection. After a failure, create a new connection. */
 export class Channel {
   readonly address: string;
   readonly #connecting: Connecting;
@@ -249,7 +250,7 @@ export class Channel {
     const ms = Math.max(1, Math.ceil(timeoutMs));
     // Nodes refuse every call with an expired token, also those that lead to the next login.
     const isLogin = this.#connecting.mustLogIn &&
-      (method === "Cluster/Status" || method === "Users/LogIn");
+      (method === CLUSTER_METHODS.Status || method === USERS_METHODS.LogIn);
     const token = isLogin ? "" : this.#connecting.token;
     http2.sendHeaders(stream, {
       constant: [
@@ -259,7 +260,7 @@ export class Channel {
           ":scheme",
           this.#connecting.tls ? "https" : "http",
         ],
-        ...[":path", `/kvstore.v1.${method}`, ":authority", this.address],
+        ...[":path", method.path, ":authority", this.address],
         ...["content-type", "application/grpc", "te", "trailers"],
         ...token === "" ? [] : ["token", token],
       ],
@@ -416,28 +417,27 @@ export class ClientCall {
 
   /** Sends a message in this event-loop iteration. */
   send(message: Uint8Array): void {
-    this.queue([message]);
+    this.queue((writer) => writer.raw(message), message.length);
     this.#context.schedule();
   }
 
   /** Sends a message immediately, with everything that is ready. */
-  sendNow(parts: readonly Uint8Array[]): void {
-    this.queue(parts);
+  sendNow(message: Uint8Array): void {
+    this.send(message);
     this.#context.flush();
   }
 
-  /** Sends a message when {@linkcode Channel.flush} is called. */
-  queue(parts: readonly Uint8Array[]): void {
+  /** Sends the message that `write` writes when {@linkcode Channel.flush} is called. */
+  queue(write: (writer: Writer) => void, expectedBytes: number): void {
     if (this.#isClosed) return;
-    let length = 0;
-    for (const part of parts) length += part.length;
-    const bytes = new Uint8Array(PREFIX_BYTES + length);
-    new DataView(bytes.buffer).setUint32(1, length);
-    let at = PREFIX_BYTES;
-    for (const part of parts) {
-      bytes.set(part, at);
-      at += part.length;
-    }
+    writer.reset(PREFIX_BYTES + expectedBytes);
+    writer.raw(NO_PREFIX);
+    write(writer);
+    const bytes = writer.finish();
+    new DataView(bytes.buffer, bytes.byteOffset).setUint32(
+      1,
+      bytes.length - PREFIX_BYTES,
+    );
     const { http2, stream } = this.#context;
     http2.sendData(stream, bytes);
     this.sentMessages++;
@@ -480,8 +480,8 @@ export class ClientCall {
   }
 
   /**
-   * Later calls use a new connection, which a load balancer can give to another node. Those on this one
-   * may still end.
+   * Later calls use a new connection, which a load balancer can give to another node. Calls on this
+   * connection may still end.
    */
   retireConnection(): void {
     this.#context.retire();
@@ -528,7 +528,7 @@ function statusError(address: string, headers: Headers): DkvError | null {
   const status = headerOf(headers, "grpc-status");
   const message = decodeMessage(headerOf(headers, "grpc-message") ?? "");
   const code = headerOf(headers, "dkv-code");
-  if (code !== undefined) return wireError(code, message);
+  if (code !== undefined) return errorOf({ code, message });
   switch (status) {
     case "0":
       return null;

@@ -19,33 +19,35 @@
  * @module
  */
 
-import { decodeResponse, MESSAGES } from "./messages.ts";
-import { assert, DkvError } from "../base/errors.ts";
-import { defaultTarget, parseTarget } from "./connect_target.ts";
+import { DkvError } from "../base/errors.ts";
+import type { ClientMethod } from "../base/protobuf.ts";
+import type { NodeStatus } from "../proto/formats/node_status.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import {
+  CLUSTER_METHODS,
+  KEY_VALUE_METHODS,
+} from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
+  type CallOptions,
   checkArgument,
   checkOptions,
-  COMPACT_OPTIONS,
-  CONNECT_OPTIONS,
-  TLS_OPTIONS,
+  type OptionKinds,
 } from "./arguments.ts";
-import { type AtomicWrite, encodeCompact } from "./encode.ts";
-import type { Method } from "./channel.ts";
+import {
+  CONNECT_OPTIONS,
+  type ConnectOptions,
+  defaultTarget,
+  parseTarget,
+  TLS_OPTIONS,
+} from "./connect_target.ts";
 import { Connections, type Identity } from "./connections.ts";
 import { Databases } from "./databases.ts";
 import { type Endpoint, Endpoints, type RetryOptions } from "./endpoints.ts";
 import { Keyspace } from "./keyspace.ts";
-import type {
-  CallOptions,
-  CompactOptions,
-  ConnectOptions,
-} from "./operation.ts";
-import { type Requests, StoreRequests } from "./requests.ts";
-import type { NodeStatus, TransactResult } from "./result.ts";
-import { ShardedRequests } from "./sharded.ts";
+import { Requests } from "./requests.ts";
 
-export { Keyspace } from "./keyspace.ts";
+export { type JsonView, Keyspace } from "./keyspace.ts";
 export type {
   CreateDatabaseOptions,
   DatabaseInfo,
@@ -54,8 +56,8 @@ export type {
   Quota,
   ShardPlace,
 } from "./databases.ts";
-export { BatchError, type BatchOperation } from "./batch.ts";
-export type { Atomic, AtomicResult, Expected } from "./atomic.ts";
+export { BatchError } from "./batch.ts";
+export type { BatchOperation } from "./requests.ts";
 export type {
   GrantOptions,
   Lease,
@@ -69,11 +71,7 @@ export type {
 } from "./recipes/election.ts";
 export type { Holding, WaitOptions } from "./recipes/candidate.ts";
 export type { Lock, LockOptions } from "./recipes/lock.ts";
-export type {
-  JsonView,
-  SchemaResult,
-  StandardSchema,
-} from "./recipes/json_view.ts";
+export type { SchemaResult, StandardSchema } from "./recipes/json_schema.ts";
 export type { Queue, QueueStatus } from "./recipes/queue.ts";
 export type {
   ListenOptions,
@@ -86,53 +84,67 @@ export {
   type ErrorCode,
   OutcomeUnknownError,
 } from "../base/errors.ts";
+export type { Change, Entry } from "./result.ts";
+export type { MemberStatus, NodeStatus } from "../proto/formats/node_status.ts";
 export type {
-  Change,
-  DeleteResult,
-  Entry,
-  MemberStatus,
-  ModifyResult,
-  NodeStatus,
-  OperationResult,
-  PutResult,
-  TransactResult,
-} from "./result.ts";
-export type { ListOptions } from "./list.ts";
-export type { CountOptions, Page, PageOptions } from "./list.ts";
+  Header,
+  StatusResponse,
+} from "../proto/generated/kvstore_client.ts";
+export type { CountOptions, ListOptions, Page, PageOptions } from "./list.ts";
+export type { CallOptions } from "./arguments.ts";
+export type { ConnectOptions, TlsOptions } from "./connect_target.ts";
 export {
-  type CallOptions,
-  type CompactOptions,
-  type Compare,
-  type ConnectOptions,
-  type DeleteOperation,
-  type DeleteOptions,
-  type GetOperation,
-  type GetOptions,
-  type Increment,
-  type IncrementOptions,
   json,
   type Key,
   type KeyRange,
   type Keys,
-  type ListOperation,
-  type ModifyOperation,
-  type Operation,
-  type PutIfAbsentOptions,
-  type PutOperation,
-  type PutOptions,
-  type Relation,
   type Target,
-  type TlsOptions,
-  type Transaction,
   type Value,
+} from "./keys.ts";
+export type {
+  Atomic,
+  AtomicResult,
+  Compare,
+  DeleteOperation,
+  DeleteOptions,
+  DeleteResult,
+  Expected,
+  GetOperation,
+  GetOptions,
+  Increment,
+  IncrementOptions,
+  ListOperation,
+  ModifyOperation,
+  ModifyResult,
+  Operation,
+  OperationResult,
+  PutIfAbsentOptions,
+  PutOperation,
+  PutOptions,
+  PutResult,
+  Relation,
+  Transaction,
+  TransactResult,
 } from "./operation.ts";
 export type { Watch, WatchOptions } from "./watch.ts";
 
-const TIMEOUT_MS = 5000;
+/** Options of {@linkcode Client.compact}. */
+export interface CompactOptions extends CallOptions {
+  /**
+   * Continue from the revision if the store hasn't reached it. Before you import the data of another
+   * cluster, this ensures that its revisions, and the tokens of its locks, don't recur.
+   */
+  readonly raise?: boolean;
+}
+
+const COMPACT_OPTIONS = {
+  ...CALL_OPTIONS,
+  raise: "boolean",
+} as const satisfies OptionKinds<CompactOptions>;
 
 /**
  * Connects to a cluster. Pass the addresses of all its nodes, so that the client can switch to
- * another one when a node fails, or a URL that also has the user, the database and TLS:
+ * another node when a node fails, or a URL that also has the user, the database and TLS:
  * `dkvs://ann:secret@node1:50051,node2:50051/shop?ca=ca.crt`. `dkv://` connects without TLS.
  *
  * Without addresses, it uses the environment variables of the command line, as far as the program may
@@ -160,8 +172,7 @@ export async function connect(
   const target = endpoints === undefined
     ? defaultTarget()
     : parseTarget(endpoints);
-  const { timeoutMs = TIMEOUT_MS, signal, database = target.database } =
-    options;
+  const { timeoutMs, signal, database = target.database } = options;
   const { tls = target.tls, user = target.user } = options;
   const { password = user === target.user ? target.password : undefined } =
     options;
@@ -171,18 +182,18 @@ export async function connect(
   }
   const connections = new Connections(target.addresses, {
     ...identityOf({ tls, user, password }),
-    setupMsMax: timeoutMs,
+    timeoutMs,
   });
   const all = new Endpoints(connections, database);
   try {
     // An attempt that does nothing succeeds as soon as a node responds.
-    await all.retry(() => Promise.resolve(), { timeoutMs, signal });
+    await all.retry(() => Promise.resolve(), { signal });
   } catch (error) {
     all.close();
     connections.close();
     throw error;
   }
-  return Client.over(all, timeoutMs);
+  return Client.over(all);
 }
 
 /** @throws {TypeError} if an option is missing or unknown. */
@@ -209,23 +220,19 @@ function identityOf(
  */
 export class Client extends Keyspace implements AsyncDisposable {
   readonly #endpoints: Endpoints;
-  readonly #timeoutMs: number;
-  readonly #requests: Requests & { close(): void };
+  readonly #requests: Requests;
   #closed: Promise<void> | undefined;
 
-  private constructor(endpoints: Endpoints, timeoutMs: number) {
-    const requests = endpoints.shards === 0
-      ? new StoreRequests(endpoints, timeoutMs)
-      : new ShardedRequests(endpoints, timeoutMs);
+  private constructor(endpoints: Endpoints) {
+    const requests = Requests.over(endpoints);
     super(requests);
     this.#endpoints = endpoints;
-    this.#timeoutMs = timeoutMs;
     this.#requests = requests;
   }
 
   /** @internal */
-  static over(endpoints: Endpoints, timeoutMs: number): Client {
-    return new Client(endpoints, timeoutMs);
+  static over(endpoints: Endpoints): Client {
+    return new Client(endpoints);
   }
 
   /** The addresses that were passed to {@linkcode connect}. */
@@ -235,7 +242,7 @@ export class Client extends Keyspace implements AsyncDisposable {
 
   /** The databases of the cluster, to create, list, limit and delete them. */
   get databases(): Databases {
-    return new Databases(this.#endpoints, this.#timeoutMs);
+    return new Databases(this.#endpoints);
   }
 
   /**
@@ -257,12 +264,11 @@ export class Client extends Keyspace implements AsyncDisposable {
   async compact(revision: number, options: CompactOptions = {}): Promise<void> {
     checkArgument("revision", { kind: "integer", value: revision });
     checkOptions(options, COMPACT_OPTIONS);
-    const { raise, ...call } = options;
-    await this.#endpoints.write({
-      method: "KeyValue/Compact",
-      request: encodeCompact(revision, raise),
+    const request = { revision, raise: options.raise === true };
+    await this.#endpoints.write(KEY_VALUE_METHODS.Compact, request, {
+      ...options,
       alreadyDone: "REVISION_COMPACTED",
-    }, this.#callOptions(call));
+    });
   }
 
   /**
@@ -285,7 +291,9 @@ export class Client extends Keyspace implements AsyncDisposable {
     address?: string,
     options: CallOptions = {},
   ): Promise<NodeStatus> {
-    const { timeoutMs, signal } = this.#callOptions(options);
+    checkOptions(options, CALL_OPTIONS);
+    const { timeoutMs = this.#endpoints.connections.timeoutMs, signal } =
+      options;
     if (address === undefined) {
       return await this.#endpoints.retry(
         (endpoint, { attemptMs }) =>
@@ -326,16 +334,11 @@ export class Client extends Keyspace implements AsyncDisposable {
     options: CallOptions = {},
   ): Promise<string> {
     checkArgument("nodeId", { kind: "text", value: nodeId });
-    const request = MESSAGES.encode("TransferLeadershipRequest", { nodeId });
-    const response = await this.request("Cluster/TransferLeadership", {
-      ...options,
-      request,
-      write: true,
-    });
-    return decodeResponse<{ leader: string }>(
-      "TransferLeadershipResponse",
-      response,
-    ).leader;
+    checkOptions(options, CALL_OPTIONS);
+    const { leader } = await this.request(CLUSTER_METHODS.TransferLeadership, {
+      nodeId,
+    }, { ...options, write: true });
+    return leader;
   }
 
   /**
@@ -344,18 +347,12 @@ export class Client extends Keyspace implements AsyncDisposable {
    *
    * @internal
    */
-  request(
-    method: Method,
-    { request, write = false, firstAttemptMs, ...options }: CallOptions & {
-      readonly request: Uint8Array;
-      readonly write?: boolean;
-      readonly firstAttemptMs?: number;
-    },
-  ): Promise<Uint8Array> {
-    return this.#endpoints.call(
-      { method, request },
-      { ...this.#callOptions(options), write, firstAttemptMs },
-    );
+  request<Request, Response>(
+    method: ClientMethod<Request, Response>,
+    request: NoInfer<Request>,
+    options: RetryOptions = {},
+  ): Promise<Response> {
+    return this.#endpoints.call(method, request, options);
   }
 
   /**
@@ -365,12 +362,9 @@ export class Client extends Keyspace implements AsyncDisposable {
    */
   retry<Result>(
     attempt: (endpoint: Endpoint) => Promise<Result>,
-    options: Omit<RetryOptions, "timeoutMs">,
+    options: RetryOptions,
   ): Promise<Result> {
-    return this.#endpoints.retry(attempt, {
-      ...options,
-      timeoutMs: this.#timeoutMs,
-    });
+    return this.#endpoints.retry(attempt, options);
   }
 
   /**
@@ -379,10 +373,9 @@ export class Client extends Keyspace implements AsyncDisposable {
    * @internal
    */
   atomicWrite(
-    write: AtomicWrite,
+    write: api.AtomicWriteRequest,
     options: CallOptions = {},
-  ): Promise<TransactResult> {
-    assert(this.#requests instanceof StoreRequests, "The database has shards");
+  ): Promise<api.AtomicWriteResponse> {
     return this.#requests.atomicWrite(write, options);
   }
 
@@ -407,13 +400,5 @@ export class Client extends Keyspace implements AsyncDisposable {
   /** Calls {@linkcode Client.close}, for `await using`. */
   async [Symbol.asyncDispose](): Promise<void> {
     await this.close();
-  }
-
-  #callOptions(
-    options: CallOptions,
-  ): { timeoutMs: number; signal: AbortSignal | undefined } {
-    checkOptions(options, CALL_OPTIONS);
-    const { timeoutMs = this.#timeoutMs, signal } = options;
-    return { timeoutMs, signal };
   }
 }

@@ -14,7 +14,57 @@ import { readFileSync } from "node:fs";
 import process from "node:process";
 import { DkvError } from "../base/errors.ts";
 import { DEFAULT_ENDPOINTS, parseAddresses } from "./addresses.ts";
-import type { ConnectOptions, TlsOptions } from "./operation.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  type OptionKinds,
+} from "./arguments.ts";
+
+/** Options of `connect`. */
+export interface ConnectOptions extends CallOptions {
+  /** Timeout in milliseconds for connecting, and by default for every operation. Default: 5000. */
+  readonly timeoutMs?: number;
+  /** Encrypt the connections. `true` is enough if the runtime trusts the certificates of the nodes. */
+  readonly tls?: boolean | TlsOptions;
+  /** The user to log in as. */
+  readonly user?: string;
+  /** The password of the user. */
+  readonly password?: string;
+  /** The database to use. {@linkcode Databases.create} creates one. Default: `default`. */
+  readonly database?: string;
+}
+
+/** With which certificates to connect. */
+export interface TlsOptions {
+  /**
+   * The certificate of the authority that signed the certificates of the nodes, in PEM format, as text or bytes.
+   * Default: the authorities that the runtime trusts.
+   */
+  readonly ca?: string | Uint8Array;
+  /** The certificate of the user, in place of a password. */
+  readonly cert?: string | Uint8Array;
+  /** The private key of `cert`. */
+  readonly key?: string | Uint8Array;
+  /** The name to send, and to expect in the certificates of the nodes. Default: the host of each address. */
+  readonly servername?: string;
+}
+
+/** @internal */
+export const CONNECT_OPTIONS = {
+  ...CALL_OPTIONS,
+  tls: "tls",
+  user: "text",
+  password: "text",
+  database: "text",
+} as const satisfies OptionKinds<ConnectOptions>;
+
+/** @internal */
+export const TLS_OPTIONS = {
+  ca: "bytes",
+  cert: "bytes",
+  key: "bytes",
+  servername: "text",
+} as const satisfies OptionKinds<TlsOptions>;
 
 /** Addresses, and the options that came with them. */
 export interface ConnectTarget

@@ -5,29 +5,24 @@
  * @module
  */
 
-import { decodeResponse, MESSAGES } from "./messages.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import { Buffer } from "node:buffer";
 import { setImmediate } from "node:timers";
+import type * as api from "../proto/generated/kvstore_client.ts";
 import { Channel, type Connecting, ServerLimits } from "./channel.ts";
-import type { TlsOptions } from "./operation.ts";
+import type { TlsOptions } from "./connect_target.ts";
 
 /** A login that is more recent is not repeated. */
 const LOGIN_MS_MIN = 1000;
-
-/** A user with a password. */
-export interface Login {
-  readonly user: string;
-  readonly password: string;
-}
+const TIMEOUT_MS = 5000;
 
 /** How a client identifies itself to the nodes, and the nodes to the client. */
 export interface Identity {
   /** Null for connections without TLS. */
   readonly tls?: TlsOptions | null;
-  readonly login?: Login | null;
-  /** How long a connection may take to be set up. */
-  readonly setupMsMax?: number;
+  readonly login?: api.LogInRequest | null;
+  /** For setting up a connection, and for each call without a timeout of its own. Default: 5000. */
+  readonly timeoutMs?: number | undefined;
 }
 
 /** The connection to one node, opened again when necessary. */
@@ -37,7 +32,7 @@ export class NodeConnection {
   readonly limits: ServerLimits = new ServerLimits();
   readonly #connecting: Connecting;
   #channel: Channel | null = null;
-  /** All connections that are not closed; those besides `#channel` only end their calls. */
+  /** All connections that are not closed; the ones besides `#channel` only end their calls. */
   readonly #channels = new Set<Channel>();
   #isClosed = false;
 
@@ -62,8 +57,8 @@ export class NodeConnection {
   }
 
   /**
-   * Uses a retired connection that was only slow to set up, unless a newer one is ready. A new one would
-   * take as long again.
+   * Uses a retired connection that was only slow to set up, unless a newer connection is ready. A new
+   * connection would take as long again.
    */
   #adopt(late: Channel): boolean {
     const newer = this.#channel;
@@ -78,7 +73,7 @@ export class NodeConnection {
     for (const channel of this.#channels) channel.flush();
   }
 
-  /** The next call opens a new connection. Calls on the current one may still end. */
+  /** The next call opens a new connection. Calls on the current connection may still end. */
   reset(): void {
     this.#channel?.retire();
     this.#channel = null;
@@ -93,6 +88,8 @@ export class NodeConnection {
 
 export class Connections {
   readonly all: readonly NodeConnection[];
+  /** For each call without a timeout of its own. */
+  readonly timeoutMs: number;
   /** The size of the operations that wait in all pipelines of the client. */
   waitingBytes = 0;
   /** The same for the operations in flight. */
@@ -105,20 +102,21 @@ export class Connections {
   /** Called at the end of this iteration of the event loop. */
   #senders: (() => void)[] = [];
   readonly #connecting: Connecting;
-  readonly #login: Login | null;
+  readonly #login: api.LogInRequest | null;
   #loggingIn: Promise<void> | null = null;
   /** When the client last logged in, by `performance.now()`. */
   #loggedInMs = -Infinity;
 
   constructor(
     addresses: readonly string[],
-    { tls = null, login = null, setupMsMax = 0 }: Identity = {},
+    { tls = null, login = null, timeoutMs = TIMEOUT_MS }: Identity = {},
   ) {
+    this.timeoutMs = timeoutMs;
     this.#connecting = {
       tls,
       token: "",
       mustLogIn: login !== null,
-      setupMsMax,
+      setupMsMax: timeoutMs,
     };
     this.#login = login;
     this.all = addresses.map((address) =>
@@ -159,21 +157,19 @@ export class Connections {
    *
    * @throws {DkvError} AUTH_FAILED
    */
-  logIn(call: (request: Uint8Array) => Promise<Uint8Array>): Promise<void> {
+  logIn(
+    call: (login: api.LogInRequest) => Promise<api.LogInResponse>,
+  ): Promise<void> {
     if (this.#login === null || !this.#connecting.mustLogIn) {
       return Promise.resolve();
     }
-    return this.#loggingIn ??= this.#logIn(
-      call(MESSAGES.encode("LogInRequest", this.#login)),
-    )
+    return this.#loggingIn ??= this.#logIn(call(this.#login))
       .finally(() => this.#loggingIn = null);
   }
 
-  async #logIn(response: Promise<Uint8Array>): Promise<void> {
+  async #logIn(response: Promise<api.LogInResponse>): Promise<void> {
     try {
-      this.#connecting.token =
-        decodeResponse<{ token: string }>("LogInResponse", await response)
-          .token;
+      this.#connecting.token = (await response).token;
       this.#loggedInMs = performance.now();
     } catch (error) {
       // Without authentication, everyone may do everything.

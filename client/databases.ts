@@ -4,17 +4,22 @@
  * @module
  */
 
-import { decodeResponse, MESSAGES } from "./messages.ts";
+import { afterChange } from "../base/outcome.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import {
+  DATABASES_METHODS,
+  KEY_VALUE_METHODS,
+} from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
+  type CallOptions,
   checkArgument,
   checkOptions,
   type OptionKinds,
 } from "./arguments.ts";
-import { encodeCount } from "./encode.ts";
-import { Endpoints, type RetryOptions } from "./endpoints.ts";
-import type { CallOptions } from "./operation.ts";
-import { afterChange } from "../base/outcome.ts";
+import type { ErrorCode } from "../base/errors.ts";
+import { Endpoints } from "./endpoints.ts";
+import { toRange } from "./keys.ts";
 
 /** What the clients of a database may use together. A limit that is absent or 0 doesn't apply. */
 export interface Quota {
@@ -36,7 +41,7 @@ export interface CreateDatabaseOptions extends CallOptions {
   readonly quota?: Quota;
 }
 
-/** A shard of a database, or all of one that isn't sharded, and where it is. */
+/** A shard of a database, or all of a database that isn't sharded, and where it is. */
 export interface ShardPlace {
   /** The id of its Raft group. */
   readonly group: string;
@@ -109,27 +114,35 @@ const CREATE_OPTIONS = {
  */
 export class Databases {
   readonly #endpoints: Endpoints;
-  readonly #timeoutMs: number;
 
   /**
    * Use {@linkcode Client.databases}.
    *
    * @internal
    */
-  constructor(endpoints: Endpoints, timeoutMs: number) {
+  constructor(endpoints: Endpoints) {
     this.#endpoints = endpoints;
-    this.#timeoutMs = timeoutMs;
   }
 
   /** All databases, and where their data is. */
   async list(options: CallOptions = {}): Promise<DatabaseList> {
-    const call = {
-      method: "Databases/ListDatabases",
-      request: new Uint8Array(0),
-    } as const;
-    return decodeList(
-      await this.#endpoints.call(call, this.#retryOptions(options)),
+    checkOptions(options, CALL_OPTIONS);
+    const { databases, drainingNodes, restoring } = await this.#endpoints.call(
+      DATABASES_METHODS.ListDatabases,
+      {},
+      options,
     );
+    return {
+      databases: databases.map(({ shards, ...database }) => ({
+        ...database,
+        shards: shards.map(({ replicas: nodes, ...shard }) => ({
+          ...shard,
+          nodes,
+        })),
+      })),
+      drainingNodes,
+      ...restoring.length > 0 && { restoring },
+    };
   }
 
   /**
@@ -143,19 +156,19 @@ export class Databases {
   ): Promise<void> {
     checkOptions(options, CREATE_OPTIONS);
     checkArgument("name", { kind: "text", value: name });
-    const { shards, replicas, quota = {}, ...call } = options;
-    checkOptions(quota, QUOTA_OPTIONS);
-    const create = { name, shards, replicas, quota };
-    const retry = this.#retryOptions(call);
-    await this.#endpoints.write(
-      { ...changeOf({ create }), alreadyDone: "DATABASE_EXISTS" },
-      retry,
-    );
-    const parts = shards === undefined
+    const { shards = 0, replicas = 0, quota = {}, ...call } = options;
+    await this.#change({
+      type: "create",
+      name,
+      shards,
+      replicas,
+      quota: quotaOf(quota),
+    }, call);
+    const parts = shards === 0
       ? [name]
       : Array.from({ length: shards }, (_, shard) => `${name}#${shard}`);
     await afterChange(
-      Promise.all(parts.map((part) => this.#awaitLeader(part, retry))),
+      Promise.all(parts.map((part) => this.#awaitLeader(part, call))),
       `Database ${name} was created, but does not serve requests yet`,
     );
   }
@@ -167,10 +180,7 @@ export class Databases {
    */
   async delete(name: string, options: CallOptions = {}): Promise<void> {
     checkArgument("name", { kind: "text", value: name });
-    await this.#endpoints.write(
-      { ...changeOf({ delete: name }), alreadyDone: "DATABASE_NOT_FOUND" },
-      this.#retryOptions(options),
-    );
+    await this.#change({ type: "delete", value: name }, options);
   }
 
   /**
@@ -184,9 +194,10 @@ export class Databases {
     options: CallOptions = {},
   ): Promise<void> {
     checkArgument("name", { kind: "text", value: name });
-    checkOptions(quota, QUOTA_OPTIONS);
-    const change = changeOf({ setQuota: { name, quota } });
-    await this.#endpoints.write(change, this.#retryOptions(options));
+    await this.#change(
+      { type: "setQuota", name, quota: quotaOf(quota) },
+      options,
+    );
   }
 
   /**
@@ -200,58 +211,43 @@ export class Databases {
   ): Promise<void> {
     checkArgument("node", { kind: "text", value: node });
     checkArgument("isDraining", { kind: "boolean", value: isDraining });
-    const change = changeOf({ drain: { node, isDraining } });
-    await this.#endpoints.write(change, this.#retryOptions(options));
+    await this.#change({ type: "drain", node, isDraining }, options);
   }
 
   /** Reads from a new database or shard, which only succeeds when it has a leader. */
-  async #awaitLeader(database: string, options: RetryOptions): Promise<void> {
+  async #awaitLeader(database: string, options: CallOptions): Promise<void> {
     const endpoints = new Endpoints(this.#endpoints.connections, database);
-    const all = { prefix: "", revision: 0, serializable: false };
-    const call = {
-      method: "KeyValue/Count",
-      request: encodeCount(all),
-    } as const;
+    const all = {
+      range: toRange({ prefix: "" }),
+      revision: 0,
+      serializable: false,
+    };
     try {
-      await endpoints.call(call, options);
+      await endpoints.call(KEY_VALUE_METHODS.Count, all, options);
     } finally {
       endpoints.close();
     }
   }
 
-  #retryOptions(options: CallOptions): RetryOptions {
+  async #change(
+    change: api.ChangeDatabasesRequest,
+    options: CallOptions,
+  ): Promise<void> {
     checkOptions(options, CALL_OPTIONS);
-    const { timeoutMs = this.#timeoutMs, signal } = options;
-    return { timeoutMs, signal };
+    await this.#endpoints.write(DATABASES_METHODS.ChangeDatabases, change, {
+      ...options,
+      alreadyDone: ALREADY_DONE[change.type],
+    });
   }
 }
 
-/** A call with a `ChangeDatabasesRequest`. */
-function changeOf(change: object) {
-  const request = MESSAGES.encode("ChangeDatabasesRequest", change);
-  return { method: "Databases/ChangeDatabases", request } as const;
-}
+/** The error of a change that an earlier attempt has made. */
+const ALREADY_DONE: Partial<
+  Record<api.ChangeDatabasesRequest["type"], ErrorCode>
+> = { create: "DATABASE_EXISTS", delete: "DATABASE_NOT_FOUND" };
 
-/** A `Database` message. */
-interface WireDatabase extends Pick<DatabaseInfo, "name" | "isSharded"> {
-  readonly quota: Required<Quota> | null;
-  readonly shards: (Omit<ShardPlace, "nodes"> & { replicas: string[] })[];
-}
-
-function decodeList(bytes: Uint8Array): DatabaseList {
-  const list: {
-    databases: WireDatabase[];
-    drainingNodes: string[];
-    restoring: string[];
-  } = decodeResponse("ListDatabasesResponse", bytes);
-  const databases = list.databases.map(({ quota, shards, ...database }) => ({
-    ...database,
-    quota: quota ?? { bytes: 0, keys: 0, requestsPerSecond: 0 },
-    shards: shards.map(({ replicas, ...shard }) => ({
-      ...shard,
-      nodes: replicas,
-    })),
-  }));
-  const { drainingNodes, restoring } = list;
-  return { databases, drainingNodes, ...restoring.length > 0 && { restoring } };
+function quotaOf(quota: Quota): api.Quota {
+  checkOptions(quota, QUOTA_OPTIONS);
+  const { bytes = 0, keys = 0, requestsPerSecond = 0 } = quota;
+  return { bytes, keys, requestsPerSecond };
 }

@@ -17,8 +17,19 @@
  * @module
  */
 
-import { DkvError, hasCode, OutcomeUnknownError } from "../base/errors.ts";
+import {
+  DkvError,
+  type ErrorCode,
+  hasCode,
+  OutcomeUnknownError,
+} from "../base/errors.ts";
+import { type ClientMethod, encode } from "../base/protobuf.ts";
 import { withTimeout } from "../base/timer.ts";
+import { type NodeStatus, nodeStatusOf } from "../proto/formats/node_status.ts";
+import {
+  CLUSTER_METHODS,
+  USERS_METHODS,
+} from "../proto/generated/kvstore_client.ts";
 import { withCaller } from "./caller.ts";
 import {
   type CallHandlers,
@@ -32,8 +43,7 @@ import {
   type Connections,
   type NodeConnection,
 } from "./connections.ts";
-import { decodeStatus } from "./decode.ts";
-import type { NodeStatus } from "./result.ts";
+import { responseReader } from "./messages.ts";
 
 /** Timeout of a status query, which includes connecting; doubled while a node doesn't respond in time. */
 const PROBE_MS = 1000;
@@ -51,15 +61,18 @@ const BACKOFF_MS_MIN = 50;
 const LOGIN_MS = 5000;
 const BACKOFF_MS_MAX = 1000;
 
-/** A call with one request and one response. */
-export interface Call {
-  readonly method: Method;
-  /** An encoded message. */
+/** A call with one request and one response. Of a method with streams, it uses only the first messages. */
+export interface Call<Response> {
+  readonly method: Omit<ClientMethod<never, Response>, "writeRequest">;
   readonly request: Uint8Array;
-  readonly timeoutMs: number;
-  readonly signal?: AbortSignal | undefined;
-  /** True for a method that takes a stream, of which the call uses only one request and response. */
-  readonly isStream?: boolean;
+}
+
+/** Encodes the request at once, so that the program can reuse its buffers. */
+export function callOf<Request, Response>(
+  method: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
+): Call<Response> {
+  return { method, request: encode(method.writeRequest, request) };
 }
 
 /** One attempt of {@linkcode Endpoints.retry}. */
@@ -72,7 +85,8 @@ export interface Attempt {
 
 /** Options of {@linkcode Endpoints.retry}. */
 export interface RetryOptions {
-  readonly timeoutMs: number;
+  /** Default: the timeout of the client. */
+  readonly timeoutMs?: number | undefined;
   readonly signal?: AbortSignal | undefined;
   /** True if an attempt without a response may have changed something. */
   readonly write?: boolean;
@@ -135,9 +149,11 @@ export class Endpoint {
    *
    * @throws {DkvError} the node's error; UNREACHABLE if no response arrives in time.
    */
-  async call(
-    { method, request, timeoutMs, signal, isStream = false }: Call,
-  ): Promise<Uint8Array> {
+  async call<Response>(
+    { method, request }: Call<Response>,
+    limits: CallLimits,
+  ): Promise<Response> {
+    const isStream = method.kind === "duplex";
     const { promise, resolve, reject } = Promise.withResolvers<Uint8Array>();
     const { address } = this;
     let response: Uint8Array | null = null;
@@ -151,22 +167,20 @@ export class Endpoint {
       onEnd(error) {
         if (error === null && response !== null) return resolve(response);
         const isAvoided = error !== null && shouldAvoidNode(error);
-        if (isAvoided && !signal?.aborted) call.retireConnection();
+        if (isAvoided && !limits.signal?.aborted) call.retireConnection();
         reject(error ?? cannotReach(address, "the response is empty"));
       },
-    }, { timeoutMs, signal });
+    }, limits);
     call.send(request);
     if (!isStream) call.end();
-    return await promise;
+    return method.readResponse(responseReader(await promise));
   }
 
   /** Queries the status of the node, without retries. */
-  async status(
-    options: Pick<Call, "timeoutMs" | "signal">,
-  ): Promise<NodeStatus> {
-    const request = new Uint8Array(0);
-    const call = { method: "Cluster/Status", request, ...options } as const;
-    return decodeStatus(await this.call(call));
+  async status(limits: CallLimits): Promise<NodeStatus> {
+    return nodeStatusOf(
+      await this.call(callOf(CLUSTER_METHODS.Status, {}), limits),
+    );
   }
 
   /** Like {@linkcode status}, with a timeout that adapts to a slow network or node. */
@@ -182,7 +196,7 @@ export class Endpoint {
     }
   }
 
-  /** The next call opens a new connection. Calls on the current one may still end. */
+  /** The next call opens a new connection. Calls on the current connection may still end. */
   reset(): void {
     this.#connection.reset();
   }
@@ -205,7 +219,7 @@ export class Endpoints {
   /** The number of shards of the database, once a node was found; 0 if it isn't sharded. */
   shards = 0;
   readonly connections: Connections;
-  /** The name of the database if it is sharded, which may be that of the user. */
+  /** The name of the database if it is sharded, which may be the user's own database. */
   shardedDatabase = "";
 
   constructor(connections: Connections, database = "") {
@@ -220,7 +234,7 @@ export class Endpoints {
 
   /**
    * The node for the next read; null if none is known. Round-robin over the serving nodes with a
-   * replica, except the current one, which handles all writes and is used only if there is no other.
+   * replica, except the current node, which handles all writes and is used only if there is no other.
    */
   nextReader(): Endpoint | null {
     for (let tries = 0; tries < this.all.length; tries++) {
@@ -247,7 +261,7 @@ export class Endpoints {
   }
 
   /**
-   * Queries all nodes until one responds, and makes it the current one. Concurrent calls share one
+   * Queries all nodes until one responds, and makes it the current node. Concurrent calls share one
    * search.
    *
    * @throws {DkvError} CANCELLED when the client is closed.
@@ -258,7 +272,7 @@ export class Endpoints {
   }
 
   /**
-   * Uses other nodes until the status of this one names a leader again. Logs in again if that is what
+   * Uses other nodes until the status of this node names a leader again. Logs in again if that is what
    * the error asks for. Calls from before the last login may still fail with it.
    */
   avoid(endpoint: Endpoint, error?: DkvError): void {
@@ -281,7 +295,8 @@ export class Endpoints {
     attempt: (endpoint: Endpoint, options: Attempt) => Promise<Result>,
     options: RetryOptions,
   ): Promise<Result> {
-    const { timeoutMs, signal, write = false, spread = false } = options;
+    const { signal, write = false, spread = false } = options;
+    const { timeoutMs = this.connections.timeoutMs } = options;
     if (this.connections.isClosing) throw closedError();
     const deadlineMs = performance.now() + timeoutMs;
     let maybeApplied = false;
@@ -321,14 +336,16 @@ export class Endpoints {
   }
 
   /** Makes a call that is safe to repeat, with retries. */
-  async call(
-    call: Pick<Call, "method" | "request" | "isStream">,
+  async call<Request, Response>(
+    method: ClientMethod<Request, Response>,
+    request: NoInfer<Request>,
     options: RetryOptions,
-  ): Promise<Uint8Array> {
+  ): Promise<Response> {
+    const call = callOf(method, request);
     const { signal } = options;
     const response = this.retry(
       (endpoint, { attemptMs }) =>
-        endpoint.call({ ...call, timeoutMs: attemptMs, signal }),
+        endpoint.call(call, { timeoutMs: attemptMs, signal }),
       options,
     );
     return await (options.write ? this.#counted(response) : response);
@@ -338,27 +355,21 @@ export class Endpoints {
    * Makes a call that changes something, with retries. `alreadyDone` is the error
    * that the node returns if an earlier attempt succeeded but its response was lost.
    */
-  async write(
-    { method, request, alreadyDone }: {
-      method: Method;
-      request: Uint8Array;
-      alreadyDone?: DkvError["code"];
-    },
-    options: RetryOptions,
+  async write<Request>(
+    method: ClientMethod<Request, unknown>,
+    request: NoInfer<Request>,
+    options: RetryOptions & { readonly alreadyDone?: ErrorCode | undefined },
   ): Promise<void> {
+    const call = callOf(method, request);
+    const { signal, alreadyDone } = options;
     await this.#counted(
       this.retry(async (endpoint, { attemptMs, maybeApplied }) => {
         try {
-          await endpoint.call({
-            method,
-            request,
-            timeoutMs: attemptMs,
-            signal: options.signal,
-          });
+          await endpoint.call(call, { timeoutMs: attemptMs, signal });
         } catch (error) {
-          if (!(maybeApplied && alreadyDone && hasCode(error, alreadyDone))) {
-            throw error;
-          }
+          const isDone = maybeApplied && alreadyDone &&
+            hasCode(error, alreadyDone);
+          if (!isDone) throw error;
         }
       }, { ...options, write: true }),
     );
@@ -417,10 +428,11 @@ export class Endpoints {
    * @throws {DkvError} AUTH_FAILED
    */
   async #logIn(endpoint: Endpoint): Promise<boolean> {
-    const method = "Users/LogIn";
     try {
-      await this.connections.logIn((request) =>
-        endpoint.call({ method, request, timeoutMs: LOGIN_MS })
+      await this.connections.logIn((login) =>
+        endpoint.call(callOf(USERS_METHODS.LogIn, login), {
+          timeoutMs: LOGIN_MS,
+        })
       );
       return true;
     } catch (error) {
@@ -483,7 +495,7 @@ export class Endpoints {
         else final = error;
         if (error.code !== "UNREACHABLE") response = error;
         this.#reason = response ?? this.#unreachable(error);
-        // This node may come back long before a silent one has timed out.
+        // This node may come back long before a silent node has timed out.
         if (!isFinished && performance.now() - now < PROBE_MS_MAX) {
           timers.push(setTimeout(() => start(endpoint), PROBE_MS));
         }

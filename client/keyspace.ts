@@ -5,28 +5,28 @@
  * @module
  */
 
+import { afterChange } from "../base/outcome.ts";
+import { queuePrefix, QUEUES } from "../proto/formats/queue_format.ts";
 import {
   CALL_OPTIONS,
+  type CallOptions,
   checkArgument,
   checkBytes,
-  checkOperation,
   checkOptions,
-  checkTarget,
-  checkTransaction,
-  DELETE_OPTIONS,
-  GET_OPTIONS,
-  INCREMENT,
-  PUT_OPTIONS,
-  TARGET,
 } from "./arguments.ts";
-import { Atomic } from "./atomic.ts";
-import { batch, type BatchOperation, deleteMany, getMany } from "./batch.ts";
-import { prefixOf } from "./recipes/candidate.ts";
-import { JsonView, type StandardSchema } from "./recipes/json_view.ts";
-import { Queue } from "./recipes/queue.ts";
-import { checkQueueName } from "./recipes/queue_message.ts";
-import { QUEUES } from "../proto/formats/queue_format.ts";
-import { Election } from "./recipes/election.ts";
+import { batch, deleteMany, getMany } from "./batch.ts";
+import {
+  checkTarget,
+  json,
+  type Key,
+  keyAfter,
+  type Keys,
+  prefixEnd,
+  TARGET,
+  type Target,
+  targetOf,
+  type Value,
+} from "./keys.ts";
 import {
   GRANT_OPTIONS,
   type GrantOptions,
@@ -38,15 +38,40 @@ import {
 import {
   COUNT_OPTIONS,
   type CountOptions,
-  keyAfter,
   LIST_OPTIONS,
-  listedKeys,
   type ListOptions,
   type Page,
   page,
   PAGE_OPTIONS,
   type PageOptions,
 } from "./list.ts";
+import {
+  Atomic,
+  checkOperation,
+  checkTransaction,
+  DELETE_OPTIONS,
+  type DeleteOptions,
+  type DeleteResult,
+  GET_OPTIONS,
+  type GetOptions,
+  INCREMENT,
+  type IncrementOptions,
+  type ModifyResult,
+  type OperationResult,
+  PUT_OPTIONS,
+  type PutIfAbsentOptions,
+  type PutOptions,
+  type PutResult,
+  type Transaction,
+  type TransactResult,
+} from "./operation.ts";
+import { prefixOf } from "./recipes/candidate.ts";
+import { Election } from "./recipes/election.ts";
+import {
+  checkSchema,
+  parseJson,
+  type StandardSchema,
+} from "./recipes/json_schema.ts";
 import {
   acquire,
   type Lock,
@@ -55,32 +80,11 @@ import {
   TRY_LOCK_OPTIONS,
   tryAcquire,
 } from "./recipes/lock.ts";
-import type {
-  CallOptions,
-  DeleteOptions,
-  GetOptions,
-  IncrementOptions,
-  Key,
-  Keys,
-  PutIfAbsentOptions,
-  PutOptions,
-  Target,
-  Transaction,
-  Value,
-} from "./operation.ts";
-import { prefixEnd } from "./encode.ts";
-import { PrefixRequests } from "./prefix.ts";
-import type { Requests } from "./requests.ts";
-import type {
-  DeleteResult,
-  Entry,
-  ModifyResult,
-  OperationResult,
-  PutResult,
-  TransactResult,
-} from "./result.ts";
+import { Queue } from "./recipes/queue.ts";
+import { checkQueueName } from "./recipes/queue_message.ts";
+import type { BatchOperation, Requests } from "./requests.ts";
+import type { Entry } from "./result.ts";
 import { type Watch, WATCH_OPTIONS, type WatchOptions } from "./watch.ts";
-import { afterChange } from "../base/outcome.ts";
 
 /**
  * The operations on keys. A {@linkcode Client} has them for the whole store.
@@ -102,7 +106,7 @@ export class Keyspace {
 
   /** @internal */
   fullKey(key: Key): Key {
-    return this.#requests.fullKey(key);
+    return this.#requests.prefix.add(key);
   }
 
   // ---------------------------------------------------------------- keys
@@ -133,7 +137,7 @@ export class Keyspace {
       checkBytes("value", value);
       checkOptions(options, PUT_OPTIONS);
       if (options.keepTtl) return this.#putKeepingTtl(key, value, options);
-      return this.#requests.put({ key, value, ...options });
+      return this.#requests.run({ type: "put", key, value, ...options });
     } catch (error) {
       return Promise.reject(error);
     }
@@ -208,9 +212,7 @@ export class Keyspace {
   async get(key: Key, options: GetOptions = {}): Promise<Entry | null> {
     checkBytes("key", key);
     checkOptions(options, GET_OPTIONS);
-    const { revision = 0, serializable = false } = options;
-    const get = { ...options, key, revision, serializable };
-    return (await this.#requests.get(get)).entry;
+    return (await this.#requests.run({ type: "get", key, ...options })).entry;
   }
 
   /**
@@ -238,16 +240,12 @@ export class Keyspace {
   ): Promise<DeleteResult> {
     checkOptions(options, DELETE_OPTIONS);
     if (isArray(target)) {
-      return await deleteMany(this, target, {
-        ...options,
-        ...this.#grouping(target),
-      });
+      return await deleteMany(this.#requests, target, options);
     }
-    const keys = isKey(target) ? { key: target } : target;
+    const keys = targetOf(target);
     checkOptions(keys, TARGET);
     checkTarget(keys);
-    const { returnPrevious = false } = options;
-    return await this.#requests.delete({ ...options, ...keys, returnPrevious });
+    return await this.#requests.run({ type: "delete", ...options, ...keys });
   }
 
   /**
@@ -304,7 +302,8 @@ export class Keyspace {
   /**
    * Runs several independent operations at the same time, which is much faster than awaiting one
    * after the other. Returns their results in the order of the operations. They may be in any
-   * shards. Those on different keys are applied in any order, and some may fail; use {@linkcode Client.atomic} if you need all or nothing.
+   * shards. Operations on different keys are applied in any order, and some may fail; use
+   * {@linkcode Client.atomic} if you need all or nothing.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -333,12 +332,12 @@ export class Keyspace {
         "A batch takes only operations of the types put, get and delete",
       );
     }
-    return await batch(this, operations, options);
+    return await batch(this.#requests, operations, options);
   }
 
   /**
    * Reads several keys, and returns an entry, or null, for each. All are read at the same revision; in a
-   * sharded database, only those with the same shard key.
+   * sharded database, only keys with the same shard key.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -356,17 +355,11 @@ export class Keyspace {
   ): Promise<(Entry | null)[]> {
     checkArgument("keys", { kind: "array", value: keys });
     checkOptions(options, GET_OPTIONS);
-    return await getMany(this, keys, { ...options, ...this.#grouping(keys) });
-  }
-
-  /** Checks the keys first, so that none is used if one is wrong. */
-  #grouping(keys: readonly Key[]): { shardKeyOf(key: Key): string } {
-    for (const key of keys) checkBytes("key", key);
-    return { shardKeyOf: (key) => this.#requests.shardKeyOf(key) };
+    return await getMany(this.#requests, keys, options);
   }
 
   /**
-   * Adds to a number and returns the new one. The store does the addition, so no concurrent
+   * Adds to a number and returns the new number. The store does the addition, so no concurrent
    * increment is lost. A missing key counts as 0. The number is stored as decimal text, such as
    * `42`.
    *
@@ -379,7 +372,7 @@ export class Keyspace {
    * console.log(sold, left);
    * ```
    *
-   * With `ttlMs`, the key is deleted that long after the first increment; later ones don't prolong
+   * With `ttlMs`, the key is deleted that long after the first increment; later increments don't prolong
    * it. So this counts the requests of each minute:
    *
    * ```ts
@@ -550,11 +543,11 @@ export class Keyspace {
   list(options: ListOptions = {}): AsyncGenerator<Entry, void, undefined> {
     checkOptions(options, LIST_OPTIONS);
     checkTarget(options, { optional: true });
-    return this.#requests.list(options, (entry) => entry);
+    return this.#requests.list(options);
   }
 
   /**
-   * Returns a page of entries, and a cursor for the next page, which is null on the last one. The
+   * Returns a page of entries, and a cursor for the next page, which is null on the last page. The
    * cursor is safe to use in a URL, and to accept from one.
    *
    * ```ts
@@ -597,13 +590,7 @@ export class Keyspace {
   async count(options: CountOptions = {}): Promise<number> {
     checkOptions(options, COUNT_OPTIONS);
     checkTarget(options, { optional: true });
-    const { prefix: _, range: __, ...call } = options;
-    return await this.#requests.count({
-      revision: 0,
-      serializable: false,
-      ...call,
-      ...listedKeys(options),
-    });
+    return await this.#requests.count(options);
   }
 
   /**
@@ -623,8 +610,7 @@ export class Keyspace {
   prefix(prefix: Key): Keyspace {
     checkBytes("prefix", prefix);
     if (prefix.length === 0) throw new TypeError("prefix must not be empty");
-    const requests = this.#requests.within(prefix);
-    return new Keyspace(new PrefixRequests(requests, prefix));
+    return new Keyspace(this.#requests.within(prefix));
   }
 
   /**
@@ -671,15 +657,17 @@ export class Keyspace {
   watch(options: WatchOptions | (Target & WatchOptions) = {}): Watch {
     checkOptions(options, WATCH_OPTIONS);
     checkTarget(options, { optional: true });
-    const target = hasTarget(options) ? options : { ...options, prefix: "" };
-    return this.#requests.watch(target, (change) => change);
+    return this.#requests.watch(
+      hasTarget(options) ? options : { prefix: "" },
+      options,
+    );
   }
 
   // ---------------------------------------------------------------- queues
 
   /**
    * Returns the {@linkcode Queue} with this name, which has no `/`. It needn't be created. Its keys start
-   * with `queue:NAME/`, so those decide about permissions.
+   * with `queue:NAME/`, so that prefix decides about permissions.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -690,7 +678,14 @@ export class Keyspace {
    */
   queue(name: string): Queue {
     checkQueueName(name);
-    return new Queue(this, name);
+    return this.#queue(name);
+  }
+
+  #queue(name: string): Queue {
+    return new Queue(name, {
+      parent: this,
+      keys: this.prefix(queuePrefix(name)),
+    });
   }
 
   /**
@@ -718,7 +713,7 @@ export class Keyspace {
       start = end < 0
         ? keyAfter(entry.keyBytes)
         : prefixEnd(entry.keyBytes.subarray(0, end + 1));
-      if (end > 0) yield new Queue(this, entry.key.split("/")[0]!);
+      if (end > 0) yield this.#queue(entry.key.split("/")[0]!);
     }
   }
 
@@ -766,7 +761,7 @@ export class Keyspace {
   async lock(name: string, options: LockOptions = {}): Promise<Lock> {
     checkArgument("name", { kind: "text", value: name });
     checkOptions(options, LOCK_OPTIONS);
-    return await acquire(this.#queue(name), name, options);
+    return await acquire(this.#candidates(name), name, options);
   }
 
   /**
@@ -788,7 +783,7 @@ export class Keyspace {
   ): Promise<Lock | null> {
     checkArgument("name", { kind: "text", value: name });
     checkOptions(options, TRY_LOCK_OPTIONS);
-    return await tryAcquire(this.#queue(name), name, options);
+    return await tryAcquire(this.#candidates(name), name, options);
   }
 
   /**
@@ -805,14 +800,14 @@ export class Keyspace {
    */
   election(name: string): Election {
     checkArgument("name", { kind: "text", value: name });
-    return new Election(name, this.#queue(name));
+    return new Election(name, this.#candidates(name));
   }
 
   // ---------------------------------------------------------------- leases
 
   /**
    * Creates a lease that is not renewed automatically: it expires `ttlMs` after this call or the last
-   * `keepAlive`. {@linkcode Client.lease} returns one that renews itself.
+   * `keepAlive`. {@linkcode Client.lease} returns a lease that renews itself.
    *
    * ```ts
    * import { connect } from "@dkv/dkv";
@@ -875,9 +870,9 @@ export class Keyspace {
   }
 
   /** The client for a lock or an election, whose keys and leases are in one shard. */
-  #queue(name: string): Keyspace {
-    const requests = this.#requests.within(prefixOf(name));
-    return requests === this.#requests ? this : new Keyspace(requests);
+  #candidates(name: string): Keyspace {
+    const requests = this.#requests;
+    return new Keyspace(requests.within(prefixOf(name), requests.prefix));
   }
 
   async #modify(
@@ -914,12 +909,98 @@ function isArray(target: unknown): target is readonly Key[] {
   return Array.isArray(target);
 }
 
-function isKey(target: Key | Keys): target is Key {
-  return typeof target === "string" || target instanceof Uint8Array;
-}
-
 function hasTarget(
   options: WatchOptions | (Target & WatchOptions),
 ): options is Target & WatchOptions {
   return "key" in options || "prefix" in options || "range" in options;
+}
+
+// A view and its keyspace refer to each other, so they share a module.
+
+/**
+ * Reads and writes JSON values of one type. `Client.json` returns the view. It stores what you pass, and
+ * returns what the schema makes of that.
+ */
+export class JsonView<Input, Output = Input> {
+  /** The same keys as text and bytes, for deletes, watches, transactions and TTLs. */
+  readonly keys: Keyspace;
+  readonly #schema: StandardSchema<Input, Output> | undefined;
+
+  /**
+   * Use `Client.json`.
+   *
+   * @internal
+   */
+  constructor(keys: Keyspace, schema?: StandardSchema<Input, Output>) {
+    checkSchema(schema);
+    this.keys = keys;
+    this.#schema = schema;
+  }
+
+  /**
+   * Reads a value; null if the key doesn't exist.
+   *
+   * @throws {DkvError} VALUE_INVALID if the stored value isn't JSON, or doesn't match the schema.
+   */
+  async get(key: string, options: GetOptions = {}): Promise<Output | null> {
+    const entry = await this.keys.get(key, options);
+    return entry && await parseJson(entry, this.#schema);
+  }
+
+  /**
+   * Stores a value, like {@linkcode Client.put}.
+   *
+   * @throws {DkvError} VALUE_INVALID if its JSON doesn't match the schema; MALFORMED if it has none.
+   */
+  async put(
+    key: string,
+    value: Input,
+    options: PutOptions = {},
+  ): Promise<PutResult> {
+    const text = json(value);
+    const checked = parseJson({ key, text: () => text }, this.#schema);
+    // Without a pause, so that the write keeps its place among the calls on its key.
+    if (checked instanceof Promise) await checked;
+    return await this.keys.put(key, text, options);
+  }
+
+  /**
+   * Replaces a value by what `change` makes of it, and returns the new value. If another program changes the
+   * key in between, it calls `change` again. The key keeps its TTL.
+   *
+   * @throws {DkvError} VALUE_INVALID, like `get` and `put`.
+   * @throws {OutcomeUnknownError} if the value may or may not have been changed.
+   */
+  async update(
+    key: string,
+    change: (current: Output | null) => Input | Promise<Input>,
+    options: CallOptions = {},
+  ): Promise<Output> {
+    checkArgument("change", { kind: "callback", value: change });
+    checkOptions(options, CALL_OPTIONS);
+    while (true) {
+      const entry = await this.keys.get(key, options);
+      const text = json(
+        await change(entry && await parseJson(entry, this.#schema)),
+      );
+      const value = await parseJson({ key, text: () => text }, this.#schema);
+      const atomic = this.keys.atomic().check(key, entry);
+      if (entry === null) atomic.put(key, text);
+      else atomic.add({ type: "modify", function: "set", key, operand: text });
+      if ((await atomic.commit(options)).ok) return value;
+    }
+  }
+
+  /**
+   * Iterates over keys and values, like {@linkcode Client.list}.
+   *
+   * @throws {DkvError} VALUE_INVALID, like `get`.
+   */
+  async *list(
+    options: Omit<ListOptions, "keysOnly"> = {},
+  ): AsyncGenerator<{ key: string; value: Output }, void, undefined> {
+    for await (const entry of this.keys.list(options)) {
+      yield { key: entry.key, value: await parseJson(entry, this.#schema) };
+    }
+  }
 }

@@ -16,18 +16,23 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
-import { CALL_OPTIONS, checkOptions, type OptionKinds } from "./arguments.ts";
+import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
+import { NO_BYTES } from "../base/protobuf.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkOptions,
+  type OptionKinds,
+} from "./arguments.ts";
 import { closedError } from "./connections.ts";
-import { decodeKeepAlive, decodeTimeToLive } from "./decode.ts";
-import { encodeGrant, encodeLease } from "./encode.ts";
-import type { Endpoints, RetryOptions } from "./endpoints.ts";
-import type { CallOptions } from "./operation.ts";
+import { callOf, type Endpoints } from "./endpoints.ts";
+import { errorOf, toInteger } from "./messages.ts";
 
 /** Options of {@linkcode Client.grant}. */
 export interface GrantOptions extends CallOptions {
   /** Milliseconds until the lease expires unless it is renewed; at least 1000. */
   readonly ttlMs: number;
-  /** The id of the new lease. Default: a random one. */
+  /** The id of the new lease. Default: a random id. */
   readonly lease?: bigint;
 }
 
@@ -213,14 +218,11 @@ export class Lease implements AsyncDisposable {
  */
 export class Leases {
   readonly #endpoints: Endpoints;
-  readonly #timeoutMs: number;
-  /** Those that renew themselves. */
+  /** The leases that renew themselves. */
   readonly #open = new Set<Lease>();
 
-  /** `timeoutMs` applies to all calls that don't have their own. */
-  constructor(endpoints: Endpoints, timeoutMs: number) {
+  constructor(endpoints: Endpoints) {
     this.#endpoints = endpoints;
-    this.#timeoutMs = timeoutMs;
   }
 
   /** Creates a lease that renews itself. */
@@ -247,14 +249,14 @@ export class Leases {
     // The client chooses the id, so that a retry can recognize the lease that the first attempt
     // created.
     const { ttlMs, lease: id = randomLeaseId() } = options;
-    const request = encodeGrant(id, ttlMs);
+    const request = { lease: id, ttlMs: toInteger(ttlMs) };
     try {
-      await this.#endpoints.write(
-        { method: "KeyValue/Grant", request, alreadyDone: "LEASE_EXISTS" },
-        this.#retryOptions(options),
-      );
+      await this.#endpoints.write(KEY_VALUE_METHODS.Grant, request, {
+        ...options,
+        alreadyDone: "LEASE_EXISTS",
+      });
     } catch (error) {
-      // The random id is taken by another client: try a new one.
+      // The random id is taken by another client: try a new id.
       const collided = hasCode(error, "LEASE_EXISTS");
       if (!collided || options.lease !== undefined) throw error;
       return await this.grant(options);
@@ -263,30 +265,28 @@ export class Leases {
   }
 
   async revoke(lease: bigint, options: CallOptions): Promise<void> {
-    await this.#endpoints.write({
-      method: "KeyValue/Revoke",
-      request: encodeLease(lease),
+    await this.#endpoints.write(KEY_VALUE_METHODS.Revoke, { lease }, {
+      ...options,
       alreadyDone: "LEASE_NOT_FOUND",
-    }, this.#retryOptions(options));
+    });
   }
 
   async keepAlive(
     lease: bigint,
     options: CallOptions,
   ): Promise<{ ttlMs: number }> {
-    const request = encodeLease(lease);
+    const call = callOf(KEY_VALUE_METHODS.KeepAlive, { lease });
+    const { signal } = options;
     return await this.#endpoints.retry(
       async (endpoint, { attemptMs }) => {
-        const response = await endpoint.call({
-          method: "KeyValue/KeepAlive",
-          request,
+        const { ttlMs, error } = await endpoint.call(call, {
           timeoutMs: attemptMs,
-          signal: options.signal,
-          isStream: true,
+          signal,
         });
-        return decodeKeepAlive(response);
+        if (error !== null) throw errorOf(error);
+        return { ttlMs };
       },
-      { ...this.#retryOptions(options), write: true },
+      { ...options, write: true },
     ).catch((error) => {
       // Once the lease has ended, it doesn't matter whether an earlier attempt renewed it.
       throw hasCode(error?.cause, "LEASE_NOT_FOUND") ? error.cause : error;
@@ -297,18 +297,17 @@ export class Leases {
     lease: bigint,
     options: CallOptions & { readonly withKeys?: boolean },
   ): Promise<LeaseStatus> {
-    const request = encodeLease(lease, options.withKeys);
-    const response = await this.#endpoints.call(
-      { method: "KeyValue/TimeToLive", request },
-      this.#retryOptions(options),
+    const request = {
+      lease,
+      withKeys: options.withKeys === true,
+      key: NO_BYTES,
+    };
+    const { grantedTtlMs, remainingMs, keys } = await this.#endpoints.call(
+      KEY_VALUE_METHODS.TimeToLive,
+      request,
+      options,
     );
-    return { lease, ...decodeTimeToLive(response) };
-  }
-
-  #retryOptions(
-    { timeoutMs = this.#timeoutMs, signal }: CallOptions,
-  ): RetryOptions {
-    return { timeoutMs, signal };
+    return { lease, ttlMs: grantedTtlMs, remainingMs, keys };
   }
 }
 

@@ -1,23 +1,31 @@
 /**
  * Reads a range of keys of any size as an async iterator: one `List` call after the other, all at
- * the revision of the first.
+ * the revision of the first call.
  *
- * Each call returns about 1 MiB, and the next one starts when the program has consumed that. This
+ * Each call returns about 1 MiB, and the next call starts when the program has consumed that. This
  * bounds memory, keeps a slow program from blocking the HTTP/2 connection that all calls share, and
  * allows a failed call to be retried on another node without losing or repeating entries.
  *
  * @module
  */
 
-import { CALL_OPTIONS, GET_OPTIONS, type OptionKinds } from "./arguments.ts";
-import { cannotReach } from "./channel.ts";
-import { decodeListResponse, type ListPage } from "./decode.ts";
-import { encodeList, toRange } from "./encode.ts";
-import type { Endpoint, Endpoints } from "./endpoints.ts";
-import type { KeyRange, Keys } from "./operation.ts";
-import type { Entry } from "./result.ts";
 import { Buffer } from "node:buffer";
 import { DkvError } from "../base/errors.ts";
+import { encode } from "../base/protobuf.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import {
+  KEY_VALUE_METHODS,
+  readListResponse,
+  writeListRequest,
+} from "../proto/generated/kvstore_client.ts";
+import { CALL_OPTIONS, type OptionKinds } from "./arguments.ts";
+import { type CallLimits, cannotReach } from "./channel.ts";
+import type { Endpoint, Endpoints } from "./endpoints.ts";
+import { keyAfter, type KeyRange, type Keys, toRange } from "./keys.ts";
+import { responseReader, toInteger } from "./messages.ts";
+import { GET_OPTIONS } from "./operation.ts";
+import type { Prefix } from "./prefix.ts";
+import type { Entry } from "./result.ts";
 
 /** Options of {@linkcode Client.list}. */
 export interface ListOptions {
@@ -25,7 +33,7 @@ export interface ListOptions {
   readonly prefix?: string | Uint8Array;
   /** List the keys in this range, instead of a prefix. */
   readonly range?: KeyRange;
-  /** Read the store as it was at this revision. Default: the current one. */
+  /** Read the store as it was at this revision. Default: the current revision. */
   readonly revision?: number;
   /** Return at most this many entries. Default: no limit. */
   readonly limit?: number;
@@ -58,8 +66,6 @@ const CALL_BYTES = 1024 * 1024;
 /** The entry limit of the first call. Later limits depend on the size of the entries. */
 const FIRST_ENTRIES = 1000;
 const ENTRIES_MAX = 10_000;
-/** Approximate overhead of an entry on the wire. */
-const ENTRY_BYTES = 50;
 
 /**
  * The keys to list: all, if neither a prefix nor a range is given.
@@ -75,103 +81,88 @@ export function listedKeys(
 /** @internal */
 export async function* list(
   endpoints: Endpoints,
-  options: ListOptions & {
-    timeoutMs: number;
-    convert: (entry: Entry) => Entry;
+  options: Omit<ListOptions, "prefix" | "range"> & {
+    prefix: Prefix;
+    range: api.Range;
   },
 ): AsyncGenerator<Entry, void, undefined> {
-  const { reverse = false } = options;
-  let { start, end } = toRange(listedKeys(options));
-  let left = options.limit ?? Infinity;
-  let revision = options.revision ?? 0;
+  const { reverse = false, keysOnly = false, serializable = false } = options;
+  let { range, revision = 0, limit: left = Infinity } = options;
   let entriesMax = FIRST_ENTRIES;
   while (left > 0) {
-    const limit = Math.min(left, entriesMax);
-    const request = encodeList({
-      range: { start, end },
+    const limit = toInteger(Math.min(left, entriesMax));
+    const request = encode(writeListRequest, {
+      range,
       revision,
       limit,
-      keysOnly: options.keysOnly,
+      keysOnly,
       reverse,
-      serializable: options.serializable,
+      serializable,
     });
-    const pages = await endpoints.retry(
+    const { pages, isCutOff } = await endpoints.retry(
       (endpoint, { attemptMs }) =>
-        fetch(endpoint, { request, attemptMs, options }),
+        fetch(endpoint, {
+          request,
+          timeoutMs: attemptMs,
+          signal: options.signal,
+        }),
       // Serializable reads stay on one node: others may not have reached the first page's revision.
-      { ...options, spread: !options.serializable },
+      { ...options, spread: !serializable },
     );
-    let last: Entry | undefined;
+    let last: Uint8Array | undefined;
+    let more = isCutOff;
     let bytes = 0;
     let entries = 0;
-    for (const page of pages) {
-      for (const entry of page.entries()) {
+    for (const encoded of pages) {
+      // One page at a time, so that its entries become garbage while they are in V8's young generation.
+      const page = readListResponse(responseReader(encoded));
+      for (const entry of page.entries) {
         options.signal?.throwIfAborted();
-        yield options.convert(entry);
-        last = entry;
-        bytes += ENTRY_BYTES + entry.keyBytes.length + entry.value.length;
+        yield options.prefix.entry(entry);
+        last = entry.key;
       }
-      entries += page.count;
+      bytes += encoded.length;
+      entries += page.entries.length;
+      more ||= page.more;
+      revision = page.revision;
     }
+    if (!more || last === undefined) return;
     left -= entries;
-    const [final] = pages.slice(-1);
-    if (final === undefined || !final.more || last === undefined) return;
-    revision = final.revision;
-    if (reverse) end = last.keyBytes;
-    else start = keyAfter(last.keyBytes);
+    range = reverse
+      ? { ...range, end: last }
+      : { ...range, start: keyAfter(last) };
     const fitting = Math.floor(CALL_BYTES * 0.75 * entries / bytes);
     entriesMax = Math.max(1, Math.min(fitting, ENTRIES_MAX));
   }
 }
 
-/** Makes one call. `more` of the last page is true if another call is needed. */
-async function fetch(
+/** Makes one call, and returns its encoded pages. After a call that is cut off, there may be more entries. */
+function fetch(
   endpoint: Endpoint,
-  { request, attemptMs, options }: {
-    request: Uint8Array;
-    attemptMs: number;
-    options: { signal?: AbortSignal };
-  },
-): Promise<ListPage[]> {
-  const { promise, resolve, reject } = Promise.withResolvers<ListPage[]>();
-  const pages: ListPage[] = [];
-  let bytes = 0;
-  const call = endpoint.open("KeyValue/List", {
-    onMessage(message) {
-      bytes += message.length;
-      const enough = bytes >= CALL_BYTES;
-      try {
-        const page = decodeListResponse(message);
-        // The call is cut off here, so there may be more; the next call finds out.
-        pages.push(enough ? { ...page, more: true } : page);
-      } catch (error) {
+  { request, ...limits }: CallLimits & { request: Uint8Array },
+): Promise<{ pages: Uint8Array[]; isCutOff: boolean }> {
+  return new Promise((resolve, reject) => {
+    const pages: Uint8Array[] = [];
+    let bytes = 0;
+    const call = endpoint.open(KEY_VALUE_METHODS.List, {
+      onMessage(page) {
+        pages.push(page);
+        bytes += page.length;
+        if (bytes < CALL_BYTES) return;
         call.cancel();
-        return reject(error);
-      }
-      if (!enough) return;
-      call.cancel();
-      resolve(pages);
-    },
-    onEnd(error) {
-      if (error === null && pages.length > 0) return resolve(pages);
-      const reason = "the list ended without a page";
-      reject(error ?? cannotReach(endpoint.address, reason));
-    },
-  }, { timeoutMs: attemptMs, signal: options.signal });
-  call.send(request);
-  call.end();
-  return await promise;
-}
-
-/**
- * The key that follows directly after this one.
- *
- * @internal
- */
-export function keyAfter(key: Uint8Array): Uint8Array {
-  const after = new Uint8Array(key.length + 1);
-  after.set(key);
-  return after;
+        resolve({ pages, isCutOff: true });
+      },
+      onEnd(error) {
+        if (error === null && pages.length > 0) {
+          return resolve({ pages, isCutOff: false });
+        }
+        const reason = "the list ended without a page";
+        reject(error ?? cannotReach(endpoint.address, reason));
+      },
+    }, limits);
+    call.send(request);
+    call.end();
+  });
 }
 
 // ------------------------------------------------------------------ pages
@@ -190,7 +181,7 @@ export interface PageOptions extends ListOptions {
 export interface Page {
   /** The entries, in key order. */
   readonly entries: readonly Entry[];
-  /** Pass it to `page` to get the next page. Null if this is the last one. */
+  /** Pass it to `page` to get the next page. Null if this is the last page. */
   readonly cursor: string | null;
 }
 
@@ -245,12 +236,8 @@ export async function page(
  */
 function rangeAfter(
   cursor: string,
-  { start, end, reverse }: {
-    start: Uint8Array;
-    end: Uint8Array;
-    reverse: boolean;
-  },
-): { start: Uint8Array; end: Uint8Array } | null {
+  { start, end, reverse }: api.Range & { reverse: boolean },
+): api.Range | null {
   const last = Buffer.from(cursor, "base64url");
   if (last.toString("base64url") !== cursor) {
     throw new DkvError("MALFORMED", "The cursor doesn't come from a page");

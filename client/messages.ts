@@ -1,31 +1,31 @@
 /**
- * The codec for the messages of `proto/kvstore.proto` that are off the hot path. The client library
- * depends on no package, so `tests/client/messages_test.ts` generates `messages.json` from that file.
+ * What all calls need besides the codecs in `proto/generated/`.
  *
  * @module
  */
 
-import { ProtoCodec, type Schema } from "../base/proto_codec.ts";
+import { DkvError, isErrorCode } from "../base/errors.ts";
 import { Reader } from "../base/protobuf.ts";
-import SCHEMA from "./messages.json" with { type: "json" };
-
-type Name = keyof typeof SCHEMA;
-
-/** Skips unknown fields, so that newer nodes can add some. */
-export const MESSAGES: ProtoCodec<Name> = new ProtoCodec(
-  SCHEMA as unknown as Schema,
-  { unknownFields: "skip" },
-);
+import type * as api from "../proto/generated/kvstore_client.ts";
 
 /** A malformed response is the node's fault, so its error is not `MALFORMED`. */
 export function responseReader(bytes: Uint8Array): Reader {
   return new Reader(bytes, "The node's response", "INTERNAL");
 }
 
-/** Decodes a response. Its bytes are views of a copy, so programs can keep them. */
-export function decodeResponse<Response>(
-  name: Name,
-  bytes: Uint8Array,
-): Response {
-  return MESSAGES.read(responseReader(new Uint8Array(bytes)), name);
+/** Creates the error that a node sent. */
+export function errorOf({ code, message }: api.Error): DkvError {
+  if (isErrorCode(code)) return new DkvError(code, message);
+  return new DkvError("INTERNAL", `${message} (unknown code ${code})`);
+}
+
+/** Makes any number fit a field: fractions are dropped, and the node checks the range. */
+export function toInteger(value: number): number {
+  const max = Number.MAX_SAFE_INTEGER;
+  return Math.trunc(Math.min(Math.max(-max, value), max)) || 0;
+}
+
+/** Rounds up, so that no key expires early. The node refuses 0: it must not mean "never". */
+export function toTtlMs(ttlMs: number | undefined): number | undefined {
+  return ttlMs === undefined ? undefined : toInteger(Math.ceil(ttlMs));
 }

@@ -1,62 +1,44 @@
 /**
- * What a program passes to the client: keys, values, options, comparisons and operations.
+ * The operations on keys: their types and results, their definitions in {@linkcode OPERATIONS}, and the
+ * transactions that combine them. Other modules know an operation only through its definition.
  *
  * @module
  */
 
-import { DkvError } from "../base/errors.ts";
+import { NO_BYTES } from "../base/protobuf.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkArgument,
+  checkBytes,
+  checkOptions,
+  checkPresent,
+  describe,
+  type OptionKinds,
+} from "./arguments.ts";
+import {
+  checkTarget,
+  type FullTarget,
+  type Key,
+  type Keys,
+  TARGET,
+  type Target,
+  targetOf,
+  toBytes,
+  type Value,
+} from "./keys.ts";
+import { toTtlMs } from "./messages.ts";
+import type { Prefix } from "./prefix.ts";
+import {
+  checkQueueName,
+  MESSAGE_OPTIONS,
+  type MessageOptions,
+  newMessage,
+} from "./recipes/queue_message.ts";
+import type { Entry } from "./result.ts";
 
-/** Options of every operation. */
-export interface CallOptions {
-  /**
-   * Milliseconds after which the operation fails, retries included. Default: the `timeoutMs` passed
-   * to `connect`, or 5000.
-   */
-  readonly timeoutMs?: number;
-  /**
-   * Aborts the operation. It rejects with the signal's reason, or with an `OutcomeUnknownError` if
-   * it is a write that was already sent.
-   */
-  readonly signal?: AbortSignal;
-}
-
-/** Options of `connect`. */
-export interface ConnectOptions extends CallOptions {
-  /** Timeout in milliseconds for connecting, and by default for every operation. Default: 5000. */
-  readonly timeoutMs?: number;
-  /** Encrypt the connections. `true` is enough if the runtime trusts the certificates of the nodes. */
-  readonly tls?: boolean | TlsOptions;
-  /** The user to log in as. */
-  readonly user?: string;
-  /** The password of the user. */
-  readonly password?: string;
-  /** The database to use. {@linkcode Databases.create} creates one. Default: `default`. */
-  readonly database?: string;
-}
-
-/** With which certificates to connect. */
-export interface TlsOptions {
-  /**
-   * The certificate of the authority that signed those of the nodes, in PEM format, as text or bytes.
-   * Default: the authorities that the runtime trusts.
-   */
-  readonly ca?: string | Uint8Array;
-  /** The certificate of the user, in place of a password. */
-  readonly cert?: string | Uint8Array;
-  /** The private key of `cert`. */
-  readonly key?: string | Uint8Array;
-  /** The name to send, and to expect in the certificates of the nodes. Default: the host of each address. */
-  readonly servername?: string;
-}
-
-/** Options of {@linkcode Client.compact}. */
-export interface CompactOptions extends CallOptions {
-  /**
-   * Continue from the revision if the store hasn't reached it. Before you import the data of another
-   * cluster, this ensures that its revisions, and the tokens of its locks, don't recur.
-   */
-  readonly raise?: boolean;
-}
+// ------------------------------------------------------------------ options
 
 /** Options of {@linkcode Client.put}. */
 export interface PutOptions extends CallOptions {
@@ -98,7 +80,7 @@ export interface Increment {
 
 /** Options of {@linkcode Client.get} and {@linkcode Client.getMany}. */
 export interface GetOptions extends CallOptions {
-  /** Read the store as it was at this revision. Default: the current one. */
+  /** Read the store as it was at this revision. Default: the current revision. */
   readonly revision?: number;
   /**
    * Read the state of any single node, which may be stale; consecutive reads may even go back in
@@ -113,102 +95,31 @@ export interface DeleteOptions extends CallOptions {
   readonly returnPrevious?: boolean;
 }
 
-/** A key: text, which is stored as UTF-8, or bytes. Not empty. */
-export type Key = string | Uint8Array;
+export const PUT_OPTIONS = {
+  ...CALL_OPTIONS,
+  lease: "lease",
+  ttlMs: "number",
+  keepTtl: "boolean",
+  returnPrevious: "boolean",
+} as const satisfies OptionKinds<PutOptions>;
 
-/** A value: text, which is stored as UTF-8, or bytes. With its key, at most 1.5 MiB by default. */
-export type Value = string | Uint8Array;
+export const INCREMENT = {
+  by: "operand",
+  ttlMs: "number",
+} as const satisfies OptionKinds<Increment>;
 
-/**
- * Converts a JavaScript value to JSON text, to store it; `Entry.json` parses it again.
- *
- * ```ts
- * import { connect, json } from "@dkv/dkv";
- *
- * await using kv = await connect("127.0.0.1:50051");
- * await kv.put("flight/7", json({ seats: 180 }));
- * ```
- *
- * @throws {DkvError} MALFORMED if JSON can't represent it: `undefined`, a function, a bigint or a
- * circular reference.
- */
-export function json(value: unknown): string {
-  let text: string | undefined;
-  let cause: unknown;
-  try {
-    text = JSON.stringify(value);
-  } catch (error) {
-    cause = error;
-  }
-  if (text !== undefined) return text;
-  const why = cause instanceof Error
-    ? cause.message.split("\n")[0]
-    : typeof value;
-  const message = `JSON can't represent the value: ${why}`;
-  throw new DkvError("MALFORMED", message, { cause });
-}
+export const GET_OPTIONS = {
+  ...CALL_OPTIONS,
+  revision: "integer",
+  serializable: "boolean",
+} as const satisfies OptionKinds<GetOptions>;
 
-/** The keys from `start` (inclusive) to `end` (exclusive), in byte order. */
-export interface KeyRange {
-  /** The first key of the range. Default: the first key of the store. */
-  readonly start?: Key;
-  /** The first key after the range. Default: none, so that the range extends to the last key. */
-  readonly end?: Key;
-}
+export const DELETE_OPTIONS = {
+  ...CALL_OPTIONS,
+  returnPrevious: "boolean",
+} as const satisfies OptionKinds<DeleteOptions>;
 
-/** Several keys: all with a prefix, or all in a range. */
-export type Keys = { readonly prefix: Key } | { readonly range: KeyRange };
-
-/** One key, all keys with a prefix, or all keys in a range. */
-export type Target = { readonly key: Key } | Keys;
-
-/** How the stored value relates to the given one in a {@linkcode Compare}. */
-export type Relation = "equal" | "notEqual" | "less" | "greater";
-
-/**
- * A condition on one key. `{ key: "seat/12A", version: 0 }` holds if the key doesn't exist,
- * `{ key: "seat/12A", value: "ann" }` if it has this value. `less` and `greater` compare values byte
- * by byte, not as numbers.
- *
- * A key that doesn't exist has version 0, revisions 0 and lease 0n. It has no value, so comparisons
- * with `value` never hold for it.
- */
-export type Compare =
-  & {
-    /** The key to look at. */
-    readonly key: Key;
-    /** Default: `equal`. */
-    readonly relation?: Relation;
-  }
-  & (
-    | { readonly version: number }
-    | { readonly createRevision: number }
-    | { readonly modRevision: number }
-    | { readonly value: Value }
-    | { readonly lease: bigint }
-  );
-
-const FULL_KEY = Symbol("full key");
-
-/**
- * Creates a comparison that means the same in a client for a prefix and in one for the whole store.
- * So the guard of a lock can be used with any client.
- *
- * @internal
- */
-export function withFullKey(key: Key, createRevision: number): Compare {
-  const compare = { key, createRevision, [FULL_KEY]: true };
-  return compare;
-}
-
-/**
- * True if a client for a prefix must not add it to the key.
- *
- * @internal
- */
-export function isFullKey(compare: Compare): boolean {
-  return FULL_KEY in compare;
-}
+// ------------------------------------------------------------------ operations
 
 /** Stores a value. */
 export interface PutOperation {
@@ -259,7 +170,7 @@ export type ListOperation = Keys & {
 };
 
 /**
- * Computes the new value of a key from its current one, inside the store, so that no concurrent
+ * Computes the new value of a key from its current value, inside the store, so that no concurrent
  * change is lost. It is a write like a put: it creates the key if necessary and increases its
  * version, unless it only replaces one TTL by another.
  *
@@ -321,6 +232,303 @@ export type Operation =
   | ListOperation
   | ModifyOperation;
 
+/** The result of a put. */
+export interface PutResult {
+  /** The revision of this put. */
+  readonly revision: number;
+  /** The new version of the key: 1 if the put created it. */
+  readonly version: number;
+  /** With `returnPrevious`: the entry that was replaced; null if there was none. */
+  readonly previous: Entry | null;
+}
+
+/** The result of a delete. */
+export interface DeleteResult {
+  /** The revision of this delete; the current revision if no key matched; 0 if it took several. */
+  readonly revision: number;
+  /** How many keys were deleted. */
+  readonly deleted: number;
+  /** With `returnPrevious`: the deleted entries. */
+  readonly previous: readonly Entry[];
+}
+
+/** The result of computing a new value in the store, for example by `append`. */
+export interface ModifyResult {
+  /** The revision of this change. */
+  readonly revision: number;
+  /** The new version of the key. */
+  readonly version: number;
+  /** The new value: decimal numbers as text, `uint64le` numbers as 8 bytes. */
+  readonly value: Uint8Array;
+  /** With `returnPrevious`: the entry that was replaced; null if there was none. */
+  readonly previous: Entry | null;
+}
+
+/** The result of one operation; `type` is the type of the operation. */
+export type OperationResult =
+  | { readonly type: "put" } & PutResult
+  | { readonly type: "get"; readonly entry: Entry | null }
+  | { readonly type: "delete" } & DeleteResult
+  | {
+    readonly type: "list";
+    readonly entries: readonly Entry[];
+    /** True if there are more keys than `limit`. */
+    readonly more: boolean;
+  }
+  | { readonly type: "modify" } & ModifyResult;
+
+// ------------------------------------------------------------------ definitions
+
+/** The members of `Operation` in `proto/kvstore.proto`. */
+type OperationType = api.Operation["type"];
+
+/** The member of a union with this `type`. */
+type Member<Union, Type> = Extract<Union, { readonly type: Type }>;
+
+export type ResultOf<Type> = Omit<Member<OperationResult, Type>, "type">;
+
+/** All that the client knows about one type of operation. */
+interface Definition<Type extends OperationType> {
+  /** Its properties. Programs get a `TypeError` for any other property. */
+  readonly fields: Omit<OptionKinds<Member<Operation, Type>>, "type">;
+  /** Throws a `TypeError` if a required property is missing. */
+  check(operation: Member<Operation, Type>): void;
+  /** False if it changes nothing, so that a follower can serve it. */
+  readonly writes: boolean;
+  /** The message for the cluster. `prefix` converts its keys. */
+  request(
+    operation: Member<Operation, Type>,
+    prefix: Prefix,
+  ): Member<api.Operation, Type>;
+  /** All keys and ranges that it reads or writes. They decide its shard, and its order among other calls. */
+  targets(
+    request: Member<api.Operation, Type>,
+  ): readonly [FullTarget, ...FullTarget[]];
+  /** What the program gets. `prefix` converts the entries. */
+  result(
+    response: Member<api.OperationResult, Type>,
+    prefix: Prefix,
+  ): ResultOf<Type>;
+}
+
+const OPERATIONS: { readonly [Type in OperationType]: Definition<Type> } = {
+  put: {
+    fields: {
+      key: "bytes",
+      value: "bytes",
+      lease: "lease",
+      ttlMs: "number",
+      returnPrevious: "boolean",
+    },
+    check({ key, value }) {
+      checkBytes("key", key);
+      checkBytes("value", value);
+    },
+    writes: true,
+    request: (put, prefix) => ({
+      type: "put",
+      key: prefix.key(put.key),
+      value: toBytes(put.value),
+      lease: toLease(put.lease) ?? 0n,
+      returnPrevious: put.returnPrevious === true,
+      ttlMs: toTtlMs(put.ttlMs),
+    }),
+    targets: ({ key }) => [key],
+    result: ({ revision, version, previous }, prefix) => ({
+      revision,
+      version,
+      previous: previous && prefix.entry(previous),
+    }),
+  },
+
+  get: {
+    fields: { key: "bytes" },
+    check: ({ key }) => checkBytes("key", key),
+    writes: false,
+    // Only a get outside of a transaction has options.
+    request: (get: GetOperation & GetOptions, prefix) => ({
+      type: "get",
+      key: prefix.key(get.key),
+      revision: get.revision ?? 0,
+      serializable: get.serializable === true,
+    }),
+    targets: ({ key }) => [key],
+    result: ({ entry }, prefix) => ({ entry: entry && prefix.entry(entry) }),
+  },
+
+  delete: {
+    fields: { ...TARGET, returnPrevious: "boolean" },
+    check: checkTarget,
+    writes: true,
+    request: (remove, prefix) => ({
+      type: "delete",
+      key: "key" in remove ? prefix.key(remove.key) : undefined,
+      range: "key" in remove ? undefined : prefix.range(remove),
+      returnPrevious: remove.returnPrevious === true,
+    }),
+    targets: ({ key, range }) => [key ?? range!],
+    result: ({ revision, deleted, previous }, prefix) => ({
+      revision,
+      deleted,
+      previous: previous.map((entry) => prefix.entry(entry)),
+    }),
+  },
+
+  list: {
+    fields: {
+      prefix: "bytes",
+      range: "object",
+      limit: "integer",
+      keysOnly: "boolean",
+      reverse: "boolean",
+    },
+    check: checkTarget,
+    writes: false,
+    request: (list, prefix) => ({
+      type: "list",
+      range: prefix.range(list),
+      revision: 0,
+      limit: list.limit ?? 0,
+      keysOnly: list.keysOnly === true,
+      reverse: list.reverse === true,
+      serializable: false,
+    }),
+    targets: ({ range }) => [range],
+    result: ({ entries, more }, prefix) => ({
+      entries: entries.map((entry) => prefix.entry(entry)),
+      more,
+    }),
+  },
+
+  modify: {
+    fields: {
+      key: "bytes",
+      lease: "lease",
+      ttlMs: "number",
+      returnPrevious: "boolean",
+      function: "function",
+      operand: "any",
+      encoding: "encoding",
+    },
+    check(modify) {
+      checkBytes("key", modify.key);
+      checkArgument("function", { kind: "function", value: modify.function });
+      if (modify.function === "keep") return;
+      const kind = isArithmetic(modify) ? "operand" : "bytes";
+      checkArgument("operand", { kind, value: modify.operand });
+    },
+    writes: true,
+    request: (modify, prefix) => ({
+      type: "modify",
+      key: prefix.key(modify.key),
+      function: modify.function,
+      encoding: isArithmetic(modify) && modify.encoding || "decimal",
+      operand: isArithmetic(modify)
+        ? numberBytes(modify)
+        : modify.function === "keep"
+        ? NO_BYTES
+        : toBytes(modify.operand),
+      lease: toLease(modify.lease),
+      returnPrevious: modify.returnPrevious === true,
+      ttlMs: toTtlMs(modify.ttlMs),
+    }),
+    targets: ({ key }) => [key],
+    result: ({ revision, version, value, previous }, prefix) => ({
+      revision,
+      version,
+      value,
+      previous: previous && prefix.entry(previous),
+    }),
+  },
+};
+
+export function definitionOf<Type extends OperationType>(
+  { type }: { readonly type: Type },
+): Definition<Type> {
+  return OPERATIONS[type];
+}
+
+export function checkOperation(operation: Operation): void {
+  checkArgument("operation", { kind: "object", value: operation });
+  const { type } = operation;
+  if (!Object.hasOwn(OPERATIONS, type)) {
+    const types = Object.keys(OPERATIONS).join(", ");
+    throw new TypeError(`type must be one of ${types}, not ${describe(type)}`);
+  }
+  checkOptions(operation, { type: "text", ...OPERATIONS[type].fields });
+  definitionOf(operation).check(operation);
+}
+
+type Arithmetic = Extract<ModifyOperation, { operand: number | bigint }>;
+
+function isArithmetic(modify: ModifyOperation): modify is Arithmetic {
+  return ["add", "min", "max"].includes(modify.function);
+}
+
+function numberBytes(
+  { operand, encoding = "decimal" }: Arithmetic,
+): Uint8Array {
+  const number = BigInt(operand);
+  const cut = encoding === "decimal"
+    ? BigInt.asIntN(64, number)
+    : BigInt.asUintN(64, number);
+  if (cut !== number) {
+    throw new RangeError(
+      `${operand} is out of range for a 64-bit number (${encoding})`,
+    );
+  }
+  if (encoding === "decimal") return toBytes(number.toString());
+  const bytes = new Uint8Array(8);
+  new DataView(bytes.buffer).setBigUint64(0, number, true);
+  return bytes;
+}
+
+function toLease(lease: bigint | undefined): bigint | undefined {
+  if (lease === undefined || BigInt.asIntN(64, lease) === lease) return lease;
+  throw new RangeError(`${lease} is out of range for a lease id`);
+}
+
+// ------------------------------------------------------------------ transactions
+
+/** How the stored value relates to the given value in a {@linkcode Compare}. */
+export type Relation = "equal" | "notEqual" | "less" | "greater";
+
+/**
+ * A condition on one key. `{ key: "seat/12A", version: 0 }` holds if the key doesn't exist,
+ * `{ key: "seat/12A", value: "ann" }` if it has this value. `less` and `greater` compare values byte
+ * by byte, not as numbers.
+ *
+ * A key that doesn't exist has version 0, revisions 0 and lease 0n. It has no value, so comparisons
+ * with `value` never hold for it.
+ */
+export type Compare =
+  & {
+    /** The key to look at. */
+    readonly key: Key;
+    /** Default: `equal`. */
+    readonly relation?: Relation;
+  }
+  & (
+    | { readonly version: number }
+    | { readonly createRevision: number }
+    | { readonly modRevision: number }
+    | { readonly value: Value }
+    | { readonly lease: bigint }
+  );
+
+const FULL_KEY = Symbol("full key");
+
+/**
+ * Creates a comparison that means the same in a client for a prefix and in a client for the whole store.
+ * So the guard of a lock can be used with any client.
+ *
+ * @internal
+ */
+export function withFullKey(key: Key, createRevision: number): Compare {
+  const compare = { key, createRevision, [FULL_KEY]: true };
+  return compare;
+}
+
 /**
  * Comparisons, and the operations to run depending on their result. Each list can have at most 128
  * elements.
@@ -334,19 +542,267 @@ export interface Transaction {
   readonly else?: readonly Operation[];
 }
 
-/** True if neither branch of a transaction can change anything. */
-export function onlyReads(transaction: Transaction): boolean {
-  const operations = [...transaction.then ?? [], ...transaction.else ?? []];
-  return operations.every(({ type }) => type === "get" || type === "list");
+/** The result of a transaction. */
+export interface TransactResult {
+  /** The revision of the transaction; the current revision if it changed nothing. */
+  readonly revision: number;
+  /** True if all comparisons held, so that `then` ran; false if `else` ran. */
+  readonly succeeded: boolean;
+  /**
+   * The result of each operation that ran, in order.
+   *
+   * This can be empty even though operations ran: if the first response was lost and the client
+   * sent the transaction again, the store no longer has results larger than about 1 KiB.
+   */
+  readonly results: readonly OperationResult[];
+}
+
+const COMPARE = {
+  key: "bytes",
+  relation: "relation",
+  version: "integer",
+  createRevision: "integer",
+  modRevision: "integer",
+  value: "bytes",
+  lease: "lease",
+} as const satisfies OptionKinds<Compare>;
+
+const TRANSACTION = {
+  compares: "array",
+  then: "array",
+  else: "array",
+} as const satisfies OptionKinds<Transaction>;
+
+function checkCompare(compare: Compare): void {
+  checkOptions(compare, COMPARE);
+  checkBytes("key", compare.key);
+  const { key: _, relation: __, ...target } = compare;
+  if (checkPresent(target, COMPARE) === 1) return;
+  throw new TypeError(
+    "A comparison needs one of version, createRevision, modRevision, value and lease",
+  );
+}
+
+export function checkTransaction(transaction: Transaction): void {
+  checkOptions(transaction, TRANSACTION);
+  const { compares = [], then = [], else: otherwise = [] } = transaction;
+  compares.forEach(checkCompare);
+  then.forEach(checkOperation);
+  otherwise.forEach(checkOperation);
+}
+
+export function transactRequest(
+  transaction: Transaction,
+  prefix: Prefix,
+): api.TransactRequest & { readonly type: "transact" } {
+  const requests = (operations: readonly Operation[] = []) =>
+    operations.map((one) => definitionOf(one).request(one, prefix));
+  return {
+    type: "transact",
+    compares: (transaction.compares ?? []).map((compare) => ({
+      key: FULL_KEY in compare ? toBytes(compare.key) : prefix.key(compare.key),
+      relation: compare.relation ?? "equal",
+      version: "version" in compare ? compare.version : undefined,
+      createRevision: "createRevision" in compare
+        ? compare.createRevision
+        : undefined,
+      modRevision: "modRevision" in compare ? compare.modRevision : undefined,
+      value: "value" in compare ? toBytes(compare.value) : undefined,
+      lease: "lease" in compare ? toLease(compare.lease) : undefined,
+    })),
+    then: requests(transaction.then),
+    else: requests(transaction.else),
+  };
+}
+
+export function transactResult(
+  { revision, succeeded, results }: api.TransactResponse,
+  prefix: Prefix,
+): TransactResult {
+  const resultOf = (one: api.OperationResult) =>
+    ({
+      type: one.type,
+      ...definitionOf(one).result(one, prefix),
+    }) as OperationResult;
+  return { revision, succeeded, results: results.map(resultOf) };
 }
 
 /**
- * The keys and ranges in both branches of a transaction and in its comparisons.
- *
- * @internal
+ * The expected state of a key in {@linkcode Atomic.check}: unchanged since this entry was read,
+ * absent (`null`), or with this version, revision, value or lease.
  */
-export function targetsOf(
-  { compares = [], then = [], else: otherwise = [] }: Transaction,
-): Target[] {
-  return [...compares, ...then, ...otherwise];
+export type Expected =
+  | Entry
+  | null
+  | { readonly version: number }
+  | { readonly createRevision: number }
+  | { readonly modRevision: number }
+  | { readonly value: Value }
+  | { readonly lease: bigint };
+
+/** The result of {@linkcode Atomic.commit}. */
+export interface AtomicResult {
+  /** True if all checks held and the changes were applied; false if nothing was changed. */
+  readonly ok: boolean;
+  /** The revision of the changes; the current revision if nothing was changed. */
+  readonly revision: number;
+  /** The result of each operation, in order; empty if a check failed. */
+  readonly results: TransactResult["results"];
+}
+
+/** @internal */
+type Transact<Options> = (
+  transaction: Transaction,
+  options?: Options,
+) => Promise<TransactResult>;
+
+/**
+ * Collects checks and changes, and applies them together with {@linkcode Atomic.commit}.
+ * `Client.atomic` creates the builder. A transaction can change each key only once.
+ *
+ * ```ts
+ * import { connect } from "@dkv/dkv";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * const account = await kv.get("account/ann");
+ * const { ok } = await kv.atomic()
+ *   .check("account/ann", account) // Unchanged since it was read.
+ *   .put("account/ann", "closed")
+ *   .append("account/log", "ann closed\n")
+ *   .commit();
+ * console.log(ok ? "closed" : "someone else changed it: read it again");
+ * ```
+ */
+export class Atomic<CommitOptions> {
+  readonly #transact: Transact<CommitOptions>;
+  readonly #compares: Compare[] = [];
+  /** A message gets a new id with each commit. */
+  readonly #then: (Operation | (() => Operation))[] = [];
+
+  /**
+   * Use `Client.atomic`.
+   *
+   * @internal
+   */
+  constructor(transact: Transact<CommitOptions>) {
+    this.#transact = transact;
+  }
+
+  /** Applies the changes only if the key is as expected. */
+  check(key: Key, expected: Expected): this {
+    return this.guard(compareOf(key, expected));
+  }
+
+  /** Applies the changes only if a comparison holds, for example the `guard` of a lock. */
+  guard(compare: Compare): this {
+    checkCompare(compare);
+    this.#compares.push(compare);
+    return this;
+  }
+
+  /** Stores a value. The options mean the same as in `Client.put`. */
+  put(
+    key: Key,
+    value: Value,
+    options: { readonly lease?: bigint; readonly ttlMs?: number } = {},
+  ): this {
+    checkOptions(options, {
+      lease: "lease",
+      ttlMs: "number",
+      returnPrevious: "boolean",
+    });
+    return this.add({ type: "put", key, value, ...options });
+  }
+
+  /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
+  delete(target: Key | Target): this {
+    return this.add({ type: "delete", ...targetOf(target) });
+  }
+
+  /** Adds to a decimal number. A missing key counts as 0. */
+  increment(key: Key, options: Increment = {}): this {
+    checkOptions(options, INCREMENT);
+    const { by = 1, ttlMs } = options;
+    return this.add({
+      type: "modify",
+      key,
+      function: "add",
+      operand: by,
+      ...(ttlMs === undefined ? {} : { ttlMs }),
+    });
+  }
+
+  /** Lowers a decimal number to `limit` if it is larger. A missing key is set to `limit`. */
+  min(key: Key, limit: number | bigint): this {
+    checkArgument("limit", { kind: "operand", value: limit });
+    return this.add({ type: "modify", key, function: "min", operand: limit });
+  }
+
+  /** Raises a decimal number to `limit` if it is smaller. A missing key is set to `limit`. */
+  max(key: Key, limit: number | bigint): this {
+    checkArgument("limit", { kind: "operand", value: limit });
+    return this.add({ type: "modify", key, function: "max", operand: limit });
+  }
+
+  /** Appends to the end of a value. A missing key counts as empty. */
+  append(key: Key, value: Value): this {
+    checkBytes("value", value);
+    return this.add({
+      type: "modify",
+      key,
+      function: "append",
+      operand: value,
+    });
+  }
+
+  /**
+   * Adds a message to the queue with this name, like `Queue.enqueue`. In a sharded database, the queue
+   * needs the shard key of the other keys: use a client for their prefix.
+   */
+  enqueue(queue: string, value: Value, options: MessageOptions = {}): this {
+    checkQueueName(queue);
+    checkBytes("value", value);
+    checkOptions(options, MESSAGE_OPTIONS);
+    this.#then.push(() => {
+      const { id: _, ...put } = newMessage(queue, { ...options, value });
+      return { type: "put", ...put };
+    });
+    return this;
+  }
+
+  /** Adds any other operation, for example a `get`, whose result `commit` returns. */
+  add(operation: Operation): this {
+    checkOperation(operation);
+    this.#then.push(operation);
+    return this;
+  }
+
+  /**
+   * Applies all changes in one revision if all checks hold. Calling it again runs another
+   * transaction with the same checks and changes.
+   *
+   * @throws {OutcomeUnknownError} if the changes may or may not have been applied.
+   * @throws {DkvError} DUPLICATE_KEY if it changes a key twice; TOO_MANY_OPERATIONS above 128 checks or
+   * changes; CROSS_SHARD if the keys have different shard keys; and the errors of each change.
+   */
+  async commit(options?: CommitOptions): Promise<AtomicResult> {
+    const then = this.#then.map((one) =>
+      typeof one === "function" ? one() : one
+    );
+    const transaction = { compares: this.#compares, then };
+    const { succeeded, revision, results } = await this.#transact(
+      transaction,
+      options,
+    );
+    return { ok: succeeded, revision, results };
+  }
+}
+
+function compareOf(key: Key, expected: Expected): Compare {
+  if (expected === null) return { key, version: 0 };
+  checkArgument("expected", { kind: "object", value: expected });
+  if ("modRevision" in expected) {
+    return { key, modRevision: expected.modRevision };
+  }
+  return { key, ...expected };
 }

@@ -13,7 +13,7 @@
  * All operations issued in one iteration of the event loop form one message. A message that contains a
  * write goes to the leader, whereas reads alone are divided among the followers.
  *
- * An operation that must follow an earlier one on its key (`call_order.ts`) is parked there, and the others
+ * An operation that must follow an earlier operation on its key (`call_order.ts`) is parked there, and the others
  * pass it.
  *
  * A write keeps its sequence number when it is sent again, so the store applies it once. If a
@@ -29,22 +29,23 @@ import {
   assert,
   DkvError,
   type ErrorCode,
-  hasCode,
   OutcomeUnknownError,
 } from "../base/errors.ts";
+import { encode } from "../base/protobuf.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import {
+  KEY_VALUE_METHODS,
+  readPipelineResponse,
+  writePipelineOperation,
+  writePipelineRequest,
+} from "../proto/generated/kvstore_client.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
-import { blockerOf, CallOrder } from "./call_order.ts";
+import { blockerOf, CallOrder, namesOf } from "./call_order.ts";
 import { rejected } from "./caller.ts";
 import { cannotReach, type ClientCall } from "./channel.ts";
 import { closedError, type Connections } from "./connections.ts";
-import { decodePipelineResponse, type PipelineResult } from "./decode.ts";
-import {
-  type EncodedOperation,
-  encodeEndOfSession,
-  encodeHead,
-  type OperationNumbers,
-  setTimeoutMs,
-} from "./encode.ts";
+import type { FullTarget } from "./keys.ts";
+import { errorOf, responseReader } from "./messages.ts";
 import {
   type Endpoint,
   type Endpoints,
@@ -57,12 +58,12 @@ const IN_FLIGHT_MAX = 2048;
 /** For all shards together, which share the limits of a node. Each may still send one operation. */
 const IN_FLIGHT_BYTES_MAX = 7 * 1024 * 1024;
 /**
- * How far the sequence number of a write may be ahead of the oldest unsettled one. The store
+ * How far the sequence number of a write may be ahead of the oldest unsettled write. The store
  * remembers the results of 4096 writes of a client; a retry further back would not be recognized.
  */
 const SEQUENCES_MAX = 4000;
 /**
- * Maximum size of the operations that wait in this client; further ones are refused with
+ * Maximum size of the operations that wait in this client; further operations are refused with
  * OVERLOADED.
  */
 const WAITING_BYTES_MAX = 256 * 1024 * 1024;
@@ -74,10 +75,16 @@ const MESSAGE_BYTES = 128 * 1024;
 const MESSAGE_READS_MAX = 128;
 /** More than a message needs besides its operations. */
 const HEAD_BYTES = 128;
+/** Larger operations are refused here: a node would end the stream, and with it all its operations. */
+const OPERATION_BYTES_MAX = 8 * 1024 * 1024;
+/** The most bytes that an operation needs in a message besides `encoded`: tag, length and timeout. */
+const OPERATION_HEAD_BYTES = 10;
+/** The number of the field `operations` of a `PipelineRequest`. */
+const OPERATIONS_FIELD = 3;
 
 /**
- * Timeout of the first attempt; doubled with each attempt. With `GRACE_MS`, it is as long as that of
- * a unary call in `endpoints.ts`.
+ * Timeout of the first attempt; doubled with each attempt. With `GRACE_MS`, it is as long as the first
+ * attempt of a unary call in `endpoints.ts`.
  */
 const ATTEMPT_MS = 1300;
 /** A stream counts as dead when a response is this much later than the timeout of its attempt. */
@@ -109,14 +116,24 @@ const INVALID_CODES: readonly ErrorCode[] = [
   "DUPLICATE_KEY",
 ];
 
+type Request = NonNullable<api.PipelineOperation["operation"]>;
+
+/** The response to an operation of this type that has succeeded. */
+export type PipelineResponse<Type> = Extract<
+  api.PipelineResult["result"],
+  { readonly type: Type }
+>;
+
 /** How to submit an operation. */
-export interface SubmitOptions<Operation> {
-  readonly operation: Operation;
+export interface SubmitOptions<Response, Result> {
   /** True unless the operation only reads. */
   readonly write: boolean;
-  /** The names of the keys on which it must keep its order with other operations. */
-  readonly keys: readonly string[];
-  readonly timeoutMs: number;
+  /** On these keys, it keeps its order with other operations. */
+  readonly targets: readonly FullTarget[];
+  /** Makes the result. A `then` would cost each call another promise. */
+  convert(response: Response): Result;
+  /** Undefined for the timeout of the client. */
+  readonly timeoutMs: number | undefined;
   readonly signal: AbortSignal | undefined;
 }
 
@@ -128,6 +145,7 @@ type PendingFields = Pick<
   | "keys"
   | "follows"
   | "timeoutMs"
+  | "convert"
   | "resolve"
   | "reject"
 >;
@@ -140,7 +158,11 @@ type PendingFields = Pick<
  * refers to alive long after its response. V8 doesn't do that for objects made by a constructor.
  */
 class PendingOperation {
-  readonly encoded: EncodedOperation;
+  /**
+   * A `PipelineOperation` without its timeout. It is encoded when it is issued, so that the program can
+   * reuse its buffers at once, and a retry sends the same bytes.
+   */
+  readonly encoded: Uint8Array;
   readonly id: number;
   /** 0 for a read. */
   readonly sequence: number;
@@ -148,11 +170,12 @@ class PendingOperation {
   /** See `OrderedCall`. */
   follows: PendingOperation | null;
   earlier: PendingOperation[] | null = null;
-  /** The operations that wait for this one. */
+  /** The operations that wait for this operation. */
   parked: PendingOperation[] | null = null;
   isInFlight = false;
   readonly timeoutMs: number;
-  readonly resolve: (result: PipelineResult | Promise<never>) => void;
+  readonly convert: SubmitOptions<unknown, unknown>["convert"];
+  readonly resolve: (result: unknown) => void;
   readonly reject: (reason: unknown) => void;
   /** Infinity until the first flush after it was issued. All times are by `performance.now()`. */
   deadlineMs = Infinity;
@@ -176,6 +199,7 @@ class PendingOperation {
     this.keys = fields.keys;
     this.follows = fields.follows;
     this.timeoutMs = fields.timeoutMs;
+    this.convert = fields.convert;
     this.resolve = fields.resolve;
     this.reject = fields.reject;
   }
@@ -198,16 +222,16 @@ export class Pipeline {
   /** Shared with the pipelines of other shards. */
   readonly #all: Connections;
   /** A random id; with the sequence number it identifies a write. */
-  readonly #client: Uint8Array;
+  readonly #client = crypto.getRandomValues(new Uint8Array(16));
   /** Operations to send, from index `#head` on. */
   #queue: PendingOperation[] = [];
   #head = 0;
   /** Operations that wait until their `retryAtMs`. */
   #paused: PendingOperation[] = [];
   readonly #order = new CallOrder<PendingOperation>();
-  /** Operations that wait for an earlier one. */
+  /** Operations that wait for an earlier operation. */
   readonly #parked = new Set<PendingOperation>();
-  /** Those whose wait may be over. They precede the queue. */
+  /** Operations whose wait may be over. They precede the queue. */
   readonly #unparked: PendingOperation[] = [];
   /** The streams that new operations are sent on. */
   readonly #open = new Map<Endpoint, Stream>();
@@ -228,10 +252,9 @@ export class Pipeline {
   #sweeper: ReturnType<typeof setInterval> | undefined;
   #closed = false;
 
-  constructor(endpoints: Endpoints, client: Uint8Array) {
+  constructor(endpoints: Endpoints) {
     this.#endpoints = endpoints;
     this.#all = endpoints.connections;
-    this.#client = client;
   }
 
   /**
@@ -239,29 +262,37 @@ export class Pipeline {
    *
    * @throws {DkvError} the node's error, or {@linkcode OutcomeUnknownError}
    */
-  submit<Operation>(
-    encode: (
-      numbers: OperationNumbers,
-      operation: Operation,
-    ) => EncodedOperation,
-    options: SubmitOptions<Operation>,
-  ): Promise<PipelineResult> {
+  submit<Operation extends Request, Result>(
+    operation: Operation,
+    options: SubmitOptions<PipelineResponse<Operation["type"]>, Result>,
+  ): Promise<Result>;
+  submit(
+    operation: Request,
+    options: SubmitOptions<unknown, unknown>,
+  ): Promise<unknown> {
     return new Promise((resolve, reject) => {
       if (this.#closed || this.#all.isClosing) throw closedError();
       options.signal?.throwIfAborted();
       if (this.#all.waitingBytes > WAITING_BYTES_MAX) throw this.#overloaded();
       const id = this.#lastId + 1;
       const sequence = options.write ? this.#lastSequence + 1 : 0;
-      const { keys } = options;
+      const keys = namesOf(options.targets);
       const follows = options.write ? this.#order.lastWriteOn(keys) : null;
       const after = follows?.sequence ?? 0;
       const pending = new PendingOperation({
-        encoded: encode({ id, sequence, after }, options.operation),
+        encoded: encodeOperation({
+          id,
+          sequence,
+          timeoutMs: 0,
+          operation,
+          after,
+        }),
         keys,
         follows,
         id,
         sequence,
-        timeoutMs: options.timeoutMs,
+        timeoutMs: options.timeoutMs ?? this.#all.timeoutMs,
+        convert: options.convert,
         resolve,
         reject,
       });
@@ -300,8 +331,16 @@ export class Pipeline {
       [...this.#streams].every(({ inFlight }) =>
         inFlight.values().every(({ sequence }) => sequence === 0)
       );
+    if (!isSafe) return;
     // Sent at once, without waiting for a response: the process may be about to exit.
-    if (isSafe) stream?.call.sendNow([encodeEndOfSession(this.#client)]);
+    stream?.call.sendNow(
+      encode(writePipelineRequest, {
+        client: this.#client,
+        doneBelow: 0,
+        operations: [],
+        endsSession: true,
+      }),
+    );
   }
 
   // ---------------------------------------------------------------- sending
@@ -358,7 +397,7 @@ export class Pipeline {
 
   /**
    * Closes the streams on which a proxy would reject the next message. False if one of them still has
-   * operations in flight, which those on a new stream could overtake.
+   * operations in flight, which operations on a new stream could overtake.
    */
   #dropFullStreams(): boolean {
     const { length } = this.#next!.encoded;
@@ -390,13 +429,13 @@ export class Pipeline {
     let bytes = 0;
     let hasWrite = false;
     for (let pending = this.#next; pending; pending = this.#next) {
-      const { length } = pending.encoded;
+      const length = OPERATION_HEAD_BYTES + pending.encoded.length;
       const count = this.#inFlight + batch.length;
       const full = count >= IN_FLIGHT_MAX ||
         !hasWrite && batch.length >= MESSAGE_READS_MAX ||
         bytes > 0 && bytes + length > MESSAGE_BYTES ||
         count > 0 && this.#all.inFlightBytes > IN_FLIGHT_BYTES_MAX;
-      // Such a write isn't parked either: once unparked, it would hold up the older ones that it waits for.
+      // Such a write isn't parked either: once unparked, it would hold up the older writes that it waits for.
       const isEarly = pending.sequence >= this.#doneBelow() + SEQUENCES_MAX;
       if (isEarly && !pending.settled) break;
       const blocker = pending.settled ? null : blockerOf(pending);
@@ -425,28 +464,49 @@ export class Pipeline {
 
   #send(stream: Stream, batch: readonly PendingOperation[]): void {
     const now = performance.now();
-    let firstDueMs = this.#checkAtMs;
-    const parts = [encodeHead(this.#client, this.#doneBelow())];
-    for (const pending of batch) {
-      const { encoded, id } = pending;
-      const attemptMs = ATTEMPT_MS * 2 ** Math.min(pending.attempts, 10);
-      const leftMs = Math.min(attemptMs, pending.deadlineMs - now);
-      setTimeoutMs(encoded, leftMs - Math.min(MARGIN_MS, leftMs / 4));
-      pending.responseDueMs = now + attemptMs + GRACE_MS;
-      firstDueMs = Math.min(firstDueMs, pending.responseDueMs);
-      pending.attempts++;
-      stream.inFlight.set(id, pending);
-      parts.push(encoded);
+    let bytes = HEAD_BYTES;
+    for (const { encoded } of batch) {
+      bytes += OPERATION_HEAD_BYTES + encoded.length;
     }
-    this.#checkAtMs = firstDueMs;
+    const timeoutsMs = batch.map((pending) => this.#beginAttempt(pending, now));
+    for (const pending of batch) stream.inFlight.set(pending.id, pending);
     this.#inFlight += batch.length;
-    stream.call.queue(parts);
+    stream.call.queue((writer) => {
+      writePipelineRequest(writer, {
+        client: this.#client,
+        doneBelow: this.#doneBelow(),
+        operations: [],
+        endsSession: false,
+      });
+      for (const [at, { encoded }] of batch.entries()) {
+        // Protobuf merges the fields of messages that follow each other.
+        const opened = writer.open(OPERATIONS_FIELD, encoded.length + 3);
+        writePipelineOperation(writer, {
+          id: 0,
+          sequence: 0,
+          timeoutMs: timeoutsMs[at]!,
+          operation: null,
+          after: 0,
+        });
+        writer.raw(encoded);
+        writer.close(opened);
+      }
+    }, bytes);
+  }
+
+  /** Returns the milliseconds that the node may take for this attempt. */
+  #beginAttempt(pending: PendingOperation, now: number): number {
+    const attemptMs = ATTEMPT_MS * 2 ** Math.min(pending.attempts++, 10);
+    const leftMs = Math.min(attemptMs, pending.deadlineMs - now);
+    pending.responseDueMs = now + attemptMs + GRACE_MS;
+    this.#checkAtMs = Math.min(this.#checkAtMs, pending.responseDueMs);
+    return Math.max(1, Math.ceil(leftMs - Math.min(MARGIN_MS, leftMs / 4)));
   }
 
   #streamTo(endpoint: Endpoint): Stream {
     const open = this.#open.get(endpoint);
     if (open !== undefined) return open;
-    const call = endpoint.open("KeyValue/Pipeline", {
+    const call = endpoint.open(KEY_VALUE_METHODS.Pipeline, {
       onMessage: (bytes) => this.#receive(stream, bytes),
       onEnd: (error) => {
         const ended = () => cannotReach(endpoint.address, "the stream ended");
@@ -474,27 +534,15 @@ export class Pipeline {
 
   #receive(stream: Stream, bytes: Uint8Array): void {
     try {
-      const leader = decodePipelineResponse(bytes, (id, result) => {
-        const pending = stream.inFlight.get(id);
-        if (pending === undefined) return;
-        stream.inFlight.delete(id);
-        this.#landed(pending);
-        if (hasCode(result, "OUTCOME_UNKNOWN")) this.#mayApplyLater(pending);
-        if (pending.settled) return;
-        if (result instanceof DkvError) {
-          this.#attemptFailed(stream, { pending, error: result });
-        } else {
-          pending.follows = pending.earlier = null;
-          this.#settle(pending).resolve(result);
-        }
-      });
-      this.#endpoints.follow(leader);
+      const { header, results } = readPipelineResponse(responseReader(bytes));
+      for (const result of results) this.#onResult(stream, result);
+      this.#endpoints.follow(header.leader);
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       return this.#lose(stream, error);
     }
     // A node that is cut off still answers serializable reads, so no error would end the stream.
-    // While writes are in flight it stays open, so that later ones don't overtake them.
+    // While writes are in flight it stays open, so that later writes don't overtake them.
     if (
       stream.call.isGoingAway && this.#writes.size === 0 && this.#isOpen(stream)
     ) this.#open.delete(stream.endpoint);
@@ -502,6 +550,19 @@ export class Pipeline {
       this.#drop(stream);
     }
     if (this.#next !== undefined) this.#schedule();
+  }
+
+  #onResult(stream: Stream, { id, result }: api.PipelineResult): void {
+    const pending = stream.inFlight.get(id);
+    if (pending === undefined) return;
+    stream.inFlight.delete(id);
+    this.#landed(pending);
+    const error = result.type === "error" ? errorOf(result) : null;
+    if (error?.code === "OUTCOME_UNKNOWN") this.#mayApplyLater(pending);
+    if (pending.settled) return;
+    if (error !== null) return this.#attemptFailed(stream, { pending, error });
+    pending.follows = pending.earlier = null;
+    this.#settle(pending).resolve(pending.convert(result));
   }
 
   /** Handles an error response: rejects the operation, or sends it again later. */
@@ -664,7 +725,7 @@ export class Pipeline {
 
   // ---------------------------------------------------------------- deadlines
 
-  /** Fails operations that time out, and resends those whose pause is over. */
+  /** Fails operations that time out, and resends operations whose pause is over. */
   #sweep(): void {
     const waiting = this.#queue.length + this.#paused.length +
       this.#unparked.length;
@@ -728,6 +789,17 @@ export class Pipeline {
       : "The deadline passed before the operation could be sent: it waited for too many others";
     this.#fail(pending, new DkvError("DEADLINE_EXCEEDED", text));
   }
+}
+
+function encodeOperation(operation: api.PipelineOperation): Uint8Array {
+  const bytes = encode(writePipelineOperation, operation);
+  if (bytes.length <= OPERATION_BYTES_MAX - OPERATION_HEAD_BYTES) return bytes;
+  throw new DkvError(
+    "REQUEST_TOO_LARGE",
+    `The request is too large: ${
+      bytes.length + OPERATION_HEAD_BYTES
+    } bytes, at most ${OPERATION_BYTES_MAX}`,
+  );
 }
 
 /** Approximate memory of a waiting operation, in bytes. */

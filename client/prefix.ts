@@ -1,5 +1,5 @@
 /**
- * Restricts requests to the keys with a prefix. Keys get the prefix on the way to the cluster and lose
+ * Converts keys for a client of the keys with a prefix. Keys get the prefix on the way to the cluster and lose
  * it on the way back:
  *
  * ```text
@@ -10,221 +10,95 @@
  * @module
  */
 
-import { unreachable } from "../base/errors.ts";
-import { prefixEnd, toBytes } from "./encode.ts";
-import type { Leases, LeaseStatus } from "./lease.ts";
-import type { ListOptions } from "./list.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
 import {
-  type CallOptions,
-  type Compare,
-  isFullKey,
+  type FullTarget,
   type Key,
-  type KeyRange,
+  type Keys,
+  prefixEnd,
   type Target,
-  type Transaction,
-} from "./operation.ts";
-import type { Requests } from "./requests.ts";
-import {
-  type Change,
-  changeOf,
-  type DeleteResult,
-  Entry,
-  type OperationResult,
-  type PutResult,
-  type TransactResult,
-} from "./result.ts";
-import type { Watch, WatchOptions } from "./watch.ts";
+  toBytes,
+  toRange,
+} from "./keys.ts";
+import { type Change, changeOf, Entry } from "./result.ts";
 
-/** @internal */
-export class PrefixRequests implements Requests {
-  readonly #all: Requests;
-  readonly #prefix: Uint8Array;
+/** The prefix of a client. It is empty for a client of the whole database. */
+export class Prefix {
+  readonly #bytes: Uint8Array;
   /** The prefix as text; null if it is binary. Text is faster to concatenate. */
   readonly #text: string | null;
 
-  constructor(all: Requests, prefix: Key) {
-    this.#all = all;
-    this.#prefix = toBytes(prefix).slice();
+  constructor(prefix: Key) {
+    this.#bytes = new Uint8Array(toBytes(prefix));
     // Decoded again, because half a surrogate pair at the end could combine with the key.
     this.#text = typeof prefix === "string"
-      ? new TextDecoder("utf-8", { ignoreBOM: true }).decode(this.#prefix)
+      ? new TextDecoder("utf-8", { ignoreBOM: true }).decode(this.#bytes)
       : null;
-  }
-
-  get leases(): Leases {
-    return this.#all.leases;
-  }
-
-  fullKey(key: Key): Key {
-    return this.#all.fullKey(this.#add(key));
-  }
-
-  within(prefix: Key): Requests {
-    const inner = this.#all.within(this.#add(prefix));
-    return inner === this.#all ? this : new PrefixRequests(inner, this.#prefix);
-  }
-
-  shardKeyOf(key: Key): string {
-    return this.#all.shardKeyOf(this.#add(key));
-  }
-
-  async put(put: Parameters<Requests["put"]>[0]): Promise<PutResult> {
-    return this.#written(await this.#all.put(this.#target(put)));
-  }
-
-  async get(
-    get: Parameters<Requests["get"]>[0],
-  ): Promise<{ entry: Entry | null }> {
-    const { entry } = await this.#all.get(this.#target(get));
-    return { entry: this.#entry(entry) };
-  }
-
-  async delete(
-    remove: Parameters<Requests["delete"]>[0],
-  ): Promise<DeleteResult> {
-    return this.#deleted(await this.#all.delete(this.#target(remove)));
-  }
-
-  async count(
-    count: Parameters<Requests["count"]>[0],
-  ): Promise<number> {
-    return await this.#all.count(this.#target(count));
-  }
-
-  async transact(
-    transaction: Transaction,
-    options: CallOptions,
-  ): Promise<TransactResult> {
-    const { compares = [], then = [], else: otherwise = [] } = transaction;
-    const result = await this.#all.transact({
-      compares: compares.map((compare) => this.#compare(compare)),
-      then: then.map((operation) => this.#target(operation)),
-      else: otherwise.map((operation) => this.#target(operation)),
-    }, options);
-    const results = result.results.map((one) => this.#result(one));
-    return { ...result, results };
-  }
-
-  list(
-    options: ListOptions,
-    convert: (entry: Entry) => Entry,
-  ): AsyncGenerator<Entry, void, undefined> {
-    const { prefix = "", range, ...rest } = options;
-    const keys = this.#target(range === undefined ? { prefix } : { range });
-    return this.#all.list(
-      { ...rest, ...keys },
-      (entry) => convert(this.#strip(entry)),
-    );
-  }
-
-  watch(
-    options: Target & WatchOptions,
-    convert: (change: Change) => Change,
-  ): Watch {
-    return this.#all.watch(this.#target(options), (change) => {
-      return convert(changeOf({
-        ...change,
-        keyBytes: change.keyBytes.subarray(this.#prefix.length),
-        entry: this.#entry(change.entry),
-        previous: this.#entry(change.previous),
-      }));
-    });
-  }
-
-  async timeToLive(
-    lease: bigint,
-    options: CallOptions & { readonly withKeys?: boolean },
-  ): Promise<LeaseStatus> {
-    const status = await this.#all.timeToLive(lease, options);
-    const keys = status.keys.filter((key) => this.#includes(key))
-      .map((key) => key.subarray(this.#prefix.length));
-    return { ...status, keys };
-  }
-
-  async ttl(key: Key, options: CallOptions): Promise<number | null> {
-    return await this.#all.ttl(this.#key(key), options);
   }
 
   // ---------------------------------------------------------------- to the cluster
 
-  #add(key: Key): Key {
+  /** The prefix, followed by `key`. */
+  add(key: Key): Key {
+    if (this.#bytes.length === 0) return key;
     if (typeof key === "string" && this.#text !== null) return this.#text + key;
     const bytes = toBytes(key);
-    const all = new Uint8Array(this.#prefix.length + bytes.length);
-    all.set(this.#prefix);
-    all.set(bytes, this.#prefix.length);
+    const all = new Uint8Array(this.#bytes.length + bytes.length);
+    all.set(this.#bytes);
+    all.set(bytes, this.#bytes.length);
     return all;
   }
 
   /** An empty key stays invalid. Otherwise, a forgotten key would write to the prefix itself. */
-  #key(key: Key): Key {
-    return key.length === 0 ? key : this.#add(key);
+  key(key: Key): Uint8Array {
+    return toBytes(key.length === 0 ? key : this.add(key));
   }
 
-  /** Adds the prefix to the keys of any operation. */
-  #target<Operation extends Target>(operation: Operation): Operation {
-    if ("key" in operation) {
-      return { ...operation, key: this.#key(operation.key) };
-    }
-    if ("prefix" in operation) {
-      return { ...operation, prefix: this.#add(operation.prefix) };
-    }
-    return { ...operation, range: this.#range(operation.range) };
-  }
-
-  #range({ start = "", end = "" }: KeyRange): KeyRange {
+  range(keys: Keys): api.Range {
+    if ("prefix" in keys) return toRange({ prefix: this.add(keys.prefix) });
+    const { start = "", end = "" } = keys.range;
     return {
-      start: this.#add(start),
-      end: end.length === 0 ? prefixEnd(this.#prefix) : this.#add(end),
+      start: toBytes(this.add(start)),
+      end: end.length === 0 ? prefixEnd(this.#bytes) : this.key(end),
     };
   }
 
-  #compare(compare: Compare): Compare {
-    if (isFullKey(compare)) return compare;
-    return { ...compare, key: this.#key(compare.key) };
+  target(target: Target): FullTarget {
+    return "key" in target ? this.key(target.key) : this.range(target);
   }
 
   // ---------------------------------------------------------------- from the cluster
 
-  #includes(key: Uint8Array): boolean {
-    return this.#prefix.every((byte, at) => key[at] === byte);
+  includes(key: Uint8Array): boolean {
+    return this.#bytes.every((byte, at) => key[at] === byte);
   }
 
-  #strip(entry: Entry): Entry {
-    const keyBytes = entry.keyBytes.subarray(this.#prefix.length);
-    return new Entry({ ...entry, keyBytes });
+  strip(key: Uint8Array): Uint8Array {
+    return this.#bytes.length === 0 ? key : key.subarray(this.#bytes.length);
   }
 
-  #entry(entry: Entry | null): Entry | null {
-    return entry === null ? null : this.#strip(entry);
+  entry(
+    { key, value, createRevision, modRevision, version, lease }: api.Entry,
+  ): Entry {
+    const keyBytes = this.strip(key);
+    return new Entry({
+      keyBytes,
+      value,
+      createRevision,
+      modRevision,
+      version,
+      lease,
+    });
   }
 
-  #written<Result extends { readonly previous: Entry | null }>(
-    result: Result,
-  ): Result {
-    return { ...result, previous: this.#entry(result.previous) };
-  }
-
-  #deleted<Result extends DeleteResult>(result: Result): Result {
-    const previous = result.previous.map((entry) => this.#strip(entry));
-    return { ...result, previous };
-  }
-
-  #result(result: OperationResult): OperationResult {
-    switch (result.type) {
-      case "put":
-      case "modify":
-        return this.#written(result);
-      case "get":
-        return { ...result, entry: this.#entry(result.entry) };
-      case "delete":
-        return this.#deleted(result);
-      case "list": {
-        const entries = result.entries.map((entry) => this.#strip(entry));
-        return { ...result, entries };
-      }
-      default:
-        return unreachable(result);
-    }
+  change(event: api.Event): Change {
+    const entry = this.entry(event.entry);
+    return changeOf({
+      type: event.kind,
+      keyBytes: entry.keyBytes,
+      revision: entry.modRevision,
+      entry: event.kind === "put" ? entry : null,
+      previous: event.previous && this.entry(event.previous),
+    });
   }
 }

@@ -1,279 +1,302 @@
 /**
- * The requests that all operations on keys are built on.
+ * The requests that all operations on keys are built on. Each request gets the prefix of its client, and
+ * goes to the stores with its keys.
  *
  * @module
  */
 
-import { decodeResponse } from "./messages.ts";
-import { hasCode } from "../base/errors.ts";
-import { nameOfKey } from "./call_order.ts";
-import { closedError } from "./connections.ts";
-import {
-  type AtomicWrite,
-  encodeAtomicWrite,
-  encodeCount,
-  encodeDelete,
-  encodeGet,
-  encodePut,
-  encodeTransaction,
-  toBytes,
-} from "./encode.ts";
+import { assert, hasCode } from "../base/errors.ts";
+import { toLatin1 } from "../base/latin1.ts";
+import { NO_BYTES } from "../base/protobuf.ts";
+import { allWrites } from "../base/outcome.ts";
+import { shardKeyOf } from "../proto/formats/shard_key.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
+import type { CallOptions } from "./arguments.ts";
 import type { Endpoints } from "./endpoints.ts";
-import { Leases, type LeaseStatus } from "./lease.ts";
-import { keyAfter, list, type ListOptions } from "./list.ts";
 import {
-  type CallOptions,
+  type FullTarget,
   type Key,
-  type Keys,
-  onlyReads,
-  type PutOperation,
+  keyAfter,
   type Target,
-  targetsOf,
+  toBytes,
+} from "./keys.ts";
+import type { Leases, LeaseStatus } from "./lease.ts";
+import {
+  type CountOptions,
+  list,
+  listedKeys,
+  type ListOptions,
+} from "./list.ts";
+import {
+  definitionOf,
+  type DeleteResult,
+  type GetOptions,
+  type Operation,
+  type ResultOf,
   type Transaction,
+  transactRequest,
+  type TransactResult,
+  transactResult,
 } from "./operation.ts";
-import { Pipeline, type SubmitOptions } from "./pipeline.ts";
-import type {
-  Change,
-  DeleteResult,
-  Entry,
-  PutResult,
-  TransactResult,
-} from "./result.ts";
-import { StoreWatch, type Watch, type WatchOptions } from "./watch.ts";
+import type { PipelineResponse } from "./pipeline.ts";
+import { Prefix } from "./prefix.ts";
+import type { Entry } from "./result.ts";
+import {
+  checkShardKeys,
+  crossShard,
+  merge,
+  ShardedWatch,
+  Shards,
+} from "./sharded.ts";
+import { Store } from "./store.ts";
+import { splitToken, type Watch, type WatchOptions } from "./watch.ts";
 
-/** The result of a get; the entry is null if the key doesn't exist. */
-interface GetResult {
-  readonly entry: Entry | null;
-}
+/** One operation of {@linkcode Client.batch}. */
+export type BatchOperation = Extract<
+  Operation,
+  { readonly type: "put" | "get" | "delete" }
+>;
 
-/**
- * Everything that a {@linkcode Keyspace} requests from the cluster. An operation that takes or returns
- * keys belongs here only if it can't be built on the others.
- *
- * @internal
- */
-export interface Requests {
-  /** Creates, renews and revokes leases. */
-  readonly leases: Leases;
-  /** The key in the whole store. */
-  fullKey(key: Key): Key;
-  /** The requests for keys with a prefix: only those of their shard, if the prefix determines it. */
-  within(prefix: Key): Requests;
+/** @internal */
+export class Requests {
+  readonly prefix: Prefix;
+  /** The one store with all keys of this client, or the shards of its database. */
+  readonly #stores: Store | Shards;
+  readonly #isSharded: boolean;
+
+  private constructor(
+    stores: Store | Shards,
+    { prefix, isSharded }: { prefix: Prefix; isSharded: boolean },
+  ) {
+    this.#stores = stores;
+    this.prefix = prefix;
+    this.#isSharded = isSharded;
+  }
+
+  /** The requests for a whole database. */
+  static over(endpoints: Endpoints): Requests {
+    const isSharded = endpoints.shards > 0;
+    const stores = isSharded ? new Shards(endpoints) : new Store(endpoints);
+    return new Requests(stores, { prefix: new Prefix(""), isSharded });
+  }
+
+  /** The requests for the keys that start with `start`: in only one shard, if `start` determines the shard. */
+  within(
+    start: Key,
+    prefix: Prefix = new Prefix(this.prefix.add(start)),
+  ): Requests {
+    const store = this.#storeWith(this.prefix.range({ prefix: start }));
+    return new Requests(store ?? this.#stores, {
+      prefix,
+      isSharded: this.#isSharded,
+    });
+  }
+
+  /** @throws {DkvError} CROSS_SHARD unless all keys of this client are in one store. */
+  get leases(): Leases {
+    if (this.#stores instanceof Store) return this.#stores.leases;
+    throw crossShard(
+      'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")',
+    );
+  }
+
   /** Keys for which this is equal can be used in one transaction. */
-  shardKeyOf(key: Key): string;
-  put(put: Omit<PutOperation, "type"> & CallOptions): Promise<PutResult>;
-  get(
-    get: {
-      readonly key: Key;
-      readonly revision: number;
-      readonly serializable: boolean;
-    } & CallOptions,
-  ): Promise<GetResult>;
-  delete(
-    remove: Target & { readonly returnPrevious: boolean } & CallOptions,
-  ): Promise<DeleteResult>;
+  shardKeyOf(key: Key): string {
+    if (this.#stores instanceof Store) return "";
+    return toLatin1(shardKeyOf(toBytes(this.prefix.add(key))));
+  }
+
+  /** Runs an operation that needs no transaction. */
+  run<Single extends BatchOperation & GetOptions>(
+    operation: Single,
+  ): Promise<ResultOf<Single["type"]>>;
+  run(operation: BatchOperation & GetOptions): Promise<unknown> {
+    const definition = definitionOf(operation);
+    const request = definition.request(operation, this.prefix);
+    const targets = definition.targets(request);
+    const options = {
+      write: definition.writes,
+      // No other call can change what an earlier revision has.
+      targets: operation.revision ? [] : targets,
+      convert: this.#convert,
+      timeoutMs: operation.timeoutMs,
+      signal: operation.signal,
+    };
+    const store = this.#storeWith(targets[0]);
+    if (store !== null) return store.pipeline.submit(request, options);
+    // Only a delete can have a range.
+    const deletes = this.#storesWith(targets[0]).map(({ pipeline }) =>
+      pipeline.submit(request, options)
+    );
+    return allDeleted(deletes as Promise<DeleteResult>[]);
+  }
+
+  /** One function for all single operations, so that a call doesn't need a closure. */
+  readonly #convert = (response: PipelineResponse<BatchOperation["type"]>) =>
+    definitionOf(response).result(response, this.prefix);
+
+  /** @throws {DkvError} CROSS_SHARD, also for the guard of a lock in another shard. */
   transact(
     transaction: Transaction,
-    options: CallOptions,
-  ): Promise<TransactResult>;
-  /** `convert` is applied to each entry. */
-  list(
-    options: ListOptions,
-    convert: (entry: Entry) => Entry,
-  ): AsyncGenerator<Entry, void, undefined>;
-  count(
-    count:
-      & Keys
-      & { readonly revision: number; readonly serializable: boolean }
-      & CallOptions,
-  ): Promise<number>;
-  /** `convert` is applied to each change. */
-  watch(
-    options: Target & WatchOptions,
-    convert: (change: Change) => Change,
-  ): Watch;
-  timeToLive(
-    lease: bigint,
-    options: CallOptions & { readonly withKeys?: boolean },
-  ): Promise<LeaseStatus>;
-  ttl(key: Key, options: CallOptions): Promise<number | null>;
-}
-
-/**
- * The requests of one client, for keys of the whole store.
- *
- * @internal
- */
-export class StoreRequests implements Requests {
-  readonly leases: Leases;
-  readonly #endpoints: Endpoints;
-  readonly #timeoutMs: number;
-  readonly #pipeline: Pipeline;
-  readonly #watches = new Set<StoreWatch>();
-  #closed = false;
-
-  /** `timeoutMs` applies to all requests that don't have their own. */
-  constructor(endpoints: Endpoints, timeoutMs: number) {
-    this.#endpoints = endpoints;
-    this.#timeoutMs = timeoutMs;
-    const id = crypto.getRandomValues(new Uint8Array(16));
-    this.#pipeline = new Pipeline(endpoints, id);
-    this.leases = new Leases(endpoints, timeoutMs);
-  }
-
-  fullKey(key: Key): Key {
-    return key;
-  }
-
-  within(): Requests {
-    return this;
-  }
-
-  shardKeyOf(): string {
-    return "";
-  }
-
-  put(put: Parameters<Requests["put"]>[0]): Promise<PutResult> {
-    const options = this.#submitOptions(put, {
-      write: true,
-      keys: [nameOfKey(put.key)],
-    });
-    return this.#pipeline.submit(encodePut, options) as Promise<PutResult>;
-  }
-
-  get(get: Parameters<Requests["get"]>[0]): Promise<GetResult> {
-    const keys = get.revision === 0 ? [nameOfKey(get.key)] : [];
-    const options = this.#submitOptions(get, { write: false, keys });
-    return this.#pipeline.submit(encodeGet, options) as Promise<GetResult>;
-  }
-
-  delete(remove: Parameters<Requests["delete"]>[0]): Promise<DeleteResult> {
-    const options = this.#submitOptions(remove, {
-      write: true,
-      keys: namesOf([remove]),
-    });
-    const result = this.#pipeline.submit(encodeDelete, options);
-    return result as Promise<DeleteResult>;
-  }
-
-  transact(
-    transaction: Transaction,
-    options: CallOptions,
+    { timeoutMs, signal }: CallOptions,
   ): Promise<TransactResult> {
-    const write = !onlyReads(transaction);
-    const keys = namesOf(targetsOf(transaction));
-    const result = this.#pipeline.submit(encodeTransaction, {
-      ...this.#submitOptions(options, { write, keys }),
-      operation: transaction,
+    const request = transactRequest(transaction, this.prefix);
+    const targets: FullTarget[] = request.compares.map(({ key }) => key);
+    let write = false;
+    for (const one of [...request.then, ...request.else]) {
+      targets.push(...definitionOf(one).targets(one));
+      write ||= definitionOf(one).writes;
+    }
+    if (this.#isSharded) checkShardKeys(targets);
+    return this.#storeWith(targets[0] ?? NO_BYTES)!.pipeline.submit(request, {
+      write,
+      targets,
+      convert: (response) => transactResult(response, this.prefix),
+      timeoutMs,
+      signal,
     });
-    return result as Promise<TransactResult>;
   }
 
-  /** The result has no `results`. */
+  /** Runs an atomic write of Deno KV. Its keys are without the prefix of their database. */
   atomicWrite(
-    write: AtomicWrite,
-    options: CallOptions,
-  ): Promise<TransactResult> {
-    const keys = [...write.checks, ...write.mutations].map(({ key }) =>
-      `denokv/${write.database}/${nameOfKey(key)}`
-    );
-    const result = this.#pipeline.submit(encodeAtomicWrite, {
-      ...this.#submitOptions(options, { write: true, keys }),
-      operation: write,
+    write: api.AtomicWriteRequest,
+    { timeoutMs, signal }: CallOptions,
+  ): Promise<api.AtomicWriteResponse> {
+    assert(this.#stores instanceof Store, "The database has shards");
+    const prefix = new Prefix(`denokv/${write.database}/`);
+    return this.#stores.pipeline.submit({ type: "atomicWrite", ...write }, {
+      write: true,
+      targets: [...write.checks, ...write.mutations].map(({ key }) =>
+        prefix.key(key)
+      ),
+      convert: (response) => response,
+      timeoutMs,
+      signal,
     });
-    return result as Promise<TransactResult>;
   }
 
-  list(
-    options: ListOptions,
-    convert: (entry: Entry) => Entry,
-  ): AsyncGenerator<Entry, void, undefined> {
-    const { timeoutMs = this.#timeoutMs } = options;
-    return list(this.#endpoints, { ...options, timeoutMs, convert });
+  list(options: ListOptions): AsyncGenerator<Entry, void, undefined> {
+    const { prefix } = this;
+    const range = prefix.range(listedKeys(options));
+    const lists = this.#storesWith(range, options.revision).map((
+      { endpoints },
+    ) => list(endpoints, { ...options, prefix, range }));
+    return lists.length === 1 ? lists[0]! : merge(lists, options);
   }
 
-  async count(count: Parameters<Requests["count"]>[0]): Promise<number> {
-    const { timeoutMs = this.#timeoutMs, signal } = count;
-    const response = await this.#endpoints.call(
-      { method: "KeyValue/Count", request: encodeCount(count) },
-      { timeoutMs, signal, spread: !count.serializable },
+  async count(options: CountOptions): Promise<number> {
+    const { revision = 0, serializable = false, timeoutMs, signal } = options;
+    const range = this.prefix.range(listedKeys(options));
+    const responses = await Promise.all(
+      this.#storesWith(range, revision).map(({ endpoints }) =>
+        endpoints.call(KEY_VALUE_METHODS.Count, {
+          range,
+          revision,
+          serializable,
+        }, { timeoutMs, signal, spread: !serializable })
+      ),
     );
-    return decodeResponse<{ count: number }>("CountResponse", response).count;
+    return responses.reduce((sum, { count }) => sum + count, 0);
   }
 
-  watch(
-    options: Target & WatchOptions,
-    convert: (change: Change) => Change,
-  ): StoreWatch {
-    if (this.#closed) throw closedError();
-    const watch = new StoreWatch(options, {
-      ...options,
-      convert,
-      endpoints: this.#endpoints,
-      read: (revision) =>
-        this.list(
-          { ...options, ...toKeys(options), revision },
-          (entry) => entry,
-        ),
-      onEnd: () => this.#watches.delete(watch),
-    });
-    this.#watches.add(watch);
-    return watch;
+  watch(keys: Target, watched: WatchOptions): Watch {
+    const { from = "" } = watched;
+    const options = { ...watched, prefix: this.prefix };
+    const target = this.prefix.target(keys);
+    const stores = this.#storesWith(
+      target,
+      typeof from === "number" ? from : 0,
+    );
+    if (stores.length === 1) return stores[0]!.watch(target, options);
+    const tokens = splitToken(
+      typeof from === "string" ? from : "",
+      stores.length,
+    );
+    return new ShardedWatch(
+      stores.length,
+      (at, take) =>
+        stores[at]!.watch(target, { ...options, from: tokens[at]!, take }),
+    );
   }
 
   async timeToLive(
     lease: bigint,
     options: CallOptions & { readonly withKeys?: boolean },
   ): Promise<LeaseStatus> {
-    return await this.leases.timeToLive(lease, options);
+    const status = await this.leases.timeToLive(lease, options);
+    const keys = status.keys.filter((key) => this.prefix.includes(key))
+      .map((key) => this.prefix.strip(key));
+    return { ...status, keys };
   }
 
   async ttl(key: Key, options: CallOptions): Promise<number | null> {
+    const range = { start: key, end: keyAfter(toBytes(key)) };
     // The comparison orders this read with the other calls on the key.
     const { results: [result] } = await this.transact({
       compares: [{ key, version: 0, relation: "greater" }],
-      then: [{ type: "list", ...toKeys({ key }), keysOnly: true }],
+      then: [{ type: "list", range, keysOnly: true }],
     }, options);
     const lease = result?.type === "list"
       ? result.entries[0]?.lease
       : undefined;
     if (!lease) return lease === undefined ? null : Infinity;
     try {
-      // The cluster's clock decides, not that of this program.
-      return (await this.leases.timeToLive(lease, options)).remainingMs;
+      // The cluster's clock decides, not the clock of this program.
+      const { leases } = this.#storeWith(this.prefix.key(key))!;
+      return (await leases.timeToLive(lease, options)).remainingMs;
     } catch (error) {
       if (hasCode(error, "LEASE_NOT_FOUND")) return 0;
       throw error;
     }
   }
 
-  /** Rejects everything that is pending. */
+  /** Rejects everything that is pending. Only for the requests of a whole database. */
   close(): void {
-    if (this.#closed) return;
-    this.#closed = true;
-    this.#pipeline.close();
-    for (const watch of [...this.#watches]) watch.fail(closedError());
-    this.leases.close();
-    this.#endpoints.close();
+    this.#stores.close();
   }
 
-  #submitOptions<Operation extends CallOptions>(
-    operation: Operation,
-    { write, keys }: { write: boolean; keys: readonly string[] },
-  ): SubmitOptions<Operation> {
-    const { timeoutMs = this.#timeoutMs, signal } = operation;
-    return { operation, timeoutMs, signal, write, keys };
+  /** Null if the keys can be in different shards. */
+  #storeWith(target: FullTarget): Store | null {
+    return this.#stores instanceof Store
+      ? this.#stores
+      : this.#stores.storeWith(target);
+  }
+
+  /**
+   * The stores that can have some of these keys: one or all.
+   *
+   * @throws {DkvError} CROSS_SHARD for a revision of several shards.
+   */
+  #storesWith(target: FullTarget, revision = 0): Store[] {
+    if (this.#stores instanceof Store) return [this.#stores];
+    const store = this.#stores.storeWith(target);
+    if (store !== null) return [store];
+    if (revision === 0) return this.#stores.all;
+    throw crossShard(
+      `Each shard has its own revisions, so revision ${revision} needs a key, or a prefix such as ann/`,
+    );
   }
 }
 
-/** The names of the single keys. Ranges have no order with other calls. */
-function namesOf(targets: readonly Target[]): string[] {
-  return targets.flatMap((one) => "key" in one ? nameOfKey(one.key) : []);
+/**
+ * Waits for all deletes, and adds them up. The revision is 0 unless there is exactly one delete.
+ *
+ * @throws {OutcomeUnknownError} if some have failed and others haven't.
+ * @internal
+ */
+export async function allDeleted(
+  deletes: readonly Promise<DeleteResult>[],
+): Promise<DeleteResult> {
+  if (deletes.length === 1) return await deletes[0]!;
+  return sumOf(await allWrites(deletes));
 }
 
-/** The range that contains only this key, if the target is a key. */
-function toKeys(target: Target): Keys {
-  if (!("key" in target)) return target;
-  const start = toBytes(target.key);
-  return { range: { start, end: keyAfter(start) } };
+/** @internal */
+export function sumOf(results: readonly DeleteResult[]): DeleteResult {
+  return {
+    revision: 0,
+    deleted: results.reduce((sum, { deleted }) => sum + deleted, 0),
+    previous: results.flatMap(({ previous }) => previous),
+  };
 }

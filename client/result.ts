@@ -1,5 +1,5 @@
 /**
- * What the client returns: entries, the results of operations, changes and the status of nodes.
+ * What the client returns: entries, and the changes that a watch delivers.
  *
  * @module
  */
@@ -39,7 +39,7 @@ export class Entry {
   readonly keyBytes: Uint8Array;
   /** The value as bytes; empty in a list with `keysOnly`. */
   readonly value: Uint8Array;
-  /** The revision that created the key. A key that is deleted and put again gets a new one. */
+  /** The revision that created the key. A key that is deleted and put again gets a new create revision. */
   readonly createRevision: number;
   /** The revision that last changed the key. */
   readonly modRevision: number;
@@ -47,7 +47,7 @@ export class Entry {
   readonly version: number;
   /**
    * The id of the lease that the key is attached to; 0n if none. For a key with a TTL, it stands for the
-   * deadline: a put with it gives a key the same one.
+   * deadline: a put with it gives a key the same deadline.
    */
   readonly lease: bigint;
   #key: string | undefined;
@@ -161,66 +161,6 @@ export type EntryFields = Pick<
   | "lease"
 >;
 
-/** The result of a put. */
-export interface PutResult {
-  /** The revision of this put. */
-  readonly revision: number;
-  /** The new version of the key: 1 if the put created it. */
-  readonly version: number;
-  /** With `returnPrevious`: the entry that was replaced; null if there was none. */
-  readonly previous: Entry | null;
-}
-
-/** The result of a delete. */
-export interface DeleteResult {
-  /** The revision of this delete; the current revision if no key matched; 0 if it took several. */
-  readonly revision: number;
-  /** How many keys were deleted. */
-  readonly deleted: number;
-  /** With `returnPrevious`: the deleted entries. */
-  readonly previous: readonly Entry[];
-}
-
-/** The result of computing a new value in the store, for example by `append`. */
-export interface ModifyResult {
-  /** The revision of this change. */
-  readonly revision: number;
-  /** The new version of the key. */
-  readonly version: number;
-  /** The new value: decimal numbers as text, `uint64le` numbers as 8 bytes. */
-  readonly value: Uint8Array;
-  /** With `returnPrevious`: the entry that was replaced; null if there was none. */
-  readonly previous: Entry | null;
-}
-
-/** The result of one operation; `type` is that of the operation. */
-export type OperationResult =
-  | { readonly type: "put" } & PutResult
-  | { readonly type: "get"; readonly entry: Entry | null }
-  | { readonly type: "delete" } & DeleteResult
-  | {
-    readonly type: "list";
-    readonly entries: readonly Entry[];
-    /** True if there are more keys than `limit`. */
-    readonly more: boolean;
-  }
-  | { readonly type: "modify" } & ModifyResult;
-
-/** The result of a transaction. */
-export interface TransactResult {
-  /** The revision of the transaction; the current revision if it changed nothing. */
-  readonly revision: number;
-  /** True if all comparisons held, so that `then` ran; false if `else` ran. */
-  readonly succeeded: boolean;
-  /**
-   * The result of each operation that ran, in order.
-   *
-   * This can be empty even though operations ran: if the first response was lost and the client
-   * sent the transaction again, the store no longer has results larger than about 1 KiB.
-   */
-  readonly results: readonly OperationResult[];
-}
-
 /** A change of one key, as a watch delivers it. `type` tells whether there is an `entry`. */
 export type Change =
   & {
@@ -290,101 +230,4 @@ class KeyChange {
     const shown = { type, key, revision, entry, previous };
     return `Change ${inspect(shown, options)}`;
   }
-}
-
-/** The state of one node. */
-export interface NodeStatus {
-  /** The node's id in the configuration. */
-  readonly nodeId: string;
-  /** The name of the cluster. */
-  readonly cluster: string;
-  /** `leader`, `follower`, `candidate`, `pre-candidate` or `learner`. */
-  readonly role: string;
-  /** The id of the leader; empty if this node doesn't know of one. */
-  readonly leader: string;
-  /** The current Raft term. */
-  readonly term: number;
-  /** The revision of the node's data. On a follower it may be behind the leader's. */
-  readonly revision: number;
-  /** The oldest revision that can still be read and watched. */
-  readonly compactRevision: number;
-  /** The index of the last log entry that the node knows to be committed. */
-  readonly commitIndex: number;
-  /** The index of the last log entry that the node has applied. */
-  readonly appliedIndex: number;
-  /** The index of the first entry in the node's log. */
-  readonly firstIndex: number;
-  /** The index of the last entry in the node's log. */
-  readonly lastIndex: number;
-  /** A hash of the applied entries. Nodes with the same `appliedIndex` have the same hash. */
-  readonly stateHash: string;
-  /** The number of keys. */
-  readonly keys: number;
-  /** The size of the database file and its write-ahead log, in bytes. */
-  readonly diskBytes: number;
-  /** The version of dkv. */
-  readonly version: string;
-  /** Milliseconds since the node started. */
-  readonly uptimeMs: number;
-  /** Why the node currently refuses writes, such as a full disk; empty if it accepts them. */
-  readonly writeRefusal: string;
-  /**
-   * Why the node isn't ready: it could not serve a linearizable read now, refuses writes or is far
-   * behind. Empty if it is ready.
-   */
-  readonly notReady: string;
-  /**
-   * What an operator must correct although the node is ready, such as nodes with different data.
-   * Usually empty.
-   */
-  readonly warning: string;
-  /**
-   * What an operator must do about the node's certificate: it expires within 30 days, or new files are
-   * invalid. Usually empty.
-   */
-  readonly certificateWarning: string;
-  /** The version of the formats and features that the cluster uses; 0 from dkv 0.1.0. */
-  readonly clusterVersion: number;
-  /** The newest cluster version that the node supports; 0 from dkv 0.1.0. */
-  readonly clusterVersionMax: number;
-  /**
-   * The number of shards of the client's database, which have leaders and revisions of their own; 0 if
-   * it isn't sharded.
-   */
-  readonly shards: number;
-  /**
-   * The database, or the shard such as `events#12`, that can lose the
-   * fewest nodes. Empty if there is only `default`.
-   */
-  readonly weakestShard: string;
-  /** How many nodes it can lose before it refuses writes; negative if it already does. */
-  readonly spareReplicas: number;
-  /** True if every database can lose a node, or has all the replicas that it can get. */
-  readonly isReplicated: boolean;
-  /** Says that the node's disk is slow, or has stalled recently. Usually empty. */
-  readonly diskWarning: string;
-  /** True if the node passes requests for the client's database on to another node. */
-  readonly proxies: boolean;
-  /** The name of the client's database; empty for `default`. */
-  readonly database: string;
-  /** All members of the cluster, including this node. */
-  readonly members: readonly MemberStatus[];
-}
-
-/** One member of the cluster, as seen by the node that returned the status. */
-export interface MemberStatus {
-  /** The node's id, with a suffix if the node has rejoined with a new disk: `node2/7f3a…`. */
-  readonly memberId: string;
-  /** The id of the member's node in the configuration. */
-  readonly nodeId: string;
-  /** The address at which the other nodes reach it. */
-  readonly address: string;
-  /** `voter` or `learner`. */
-  readonly suffrage: string;
-  /** The index of the last log entry known to be on the member's disk; only the leader knows it. */
-  readonly matchIndex: number;
-  /** How the leader replicates to the member: `probe`, `replicate` or `snapshot`. */
-  readonly progress: string;
-  /** True if the node that returned the status is connected to the member, and gets responses. */
-  readonly connected: boolean;
 }

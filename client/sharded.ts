@@ -1,6 +1,5 @@
 /**
- * The requests for a sharded database. Each shard is a store of its own, and this module finds the one
- * with a key:
+ * Sharded databases. Each shard is a store of its own, and this module finds the store with a key:
  *
  * ```text
  *   put ann/7 ──▶ shard 48 ──▶ pipeline ─┐
@@ -8,7 +7,7 @@
  *   list      ──▶ all shards, merged    ─┘
  * ```
  *
- * What needs a common order, such as a transaction, works for keys with the same shard key. With others,
+ * What needs a common order, such as a transaction, works for keys with the same shard key. With other keys,
  * it fails, even if they happen to be in the same shard. So a program doesn't depend on the number of
  * shards.
  *
@@ -22,188 +21,56 @@ import {
   shardKeyOfRange,
   shardOf,
 } from "../proto/formats/shard_key.ts";
-import { prefixEnd, toBytes, toRange } from "./encode.ts";
-import { allDeleted } from "./batch.ts";
-import { Endpoints } from "./endpoints.ts";
-import type { Leases, LeaseStatus } from "./lease.ts";
-import { keyAfter, listedKeys, type ListOptions } from "./list.ts";
-import {
-  type CallOptions,
-  type Key,
-  type Target,
-  targetsOf,
-  type Transaction,
-} from "./operation.ts";
-import { type Requests, StoreRequests } from "./requests.ts";
-import type {
-  Change,
-  DeleteResult,
-  Entry,
-  PutResult,
-  TransactResult,
-} from "./result.ts";
-import {
-  splitToken,
-  type StoreWatch,
-  type Watch,
-  type WatchOptions,
-} from "./watch.ts";
+import type { CallOptions } from "./arguments.ts";
 import { withCaller } from "./caller.ts";
+import { Endpoints } from "./endpoints.ts";
+import { type FullTarget, rangeOf } from "./keys.ts";
+import type { ListOptions } from "./list.ts";
+import type { Change, Entry } from "./result.ts";
+import { Store } from "./store.ts";
+import type { StoreWatch, Watch } from "./watch.ts";
 
-/** @internal */
-export class ShardedRequests implements Requests {
+/** The stores of a sharded database. Each is opened when it is first used. */
+export class Shards {
   readonly #endpoints: Endpoints;
-  readonly #timeoutMs: number;
-  /** Those that were used. */
-  readonly #shards: (StoreRequests | undefined)[];
+  readonly #stores: (Store | undefined)[];
 
-  /** `endpoints` are for the whole database. Each shard gets its own, with the same connections. */
-  constructor(endpoints: Endpoints, timeoutMs: number) {
+  /** `endpoints` are for the whole database. Each shard gets its own endpoints, with the same connections. */
+  constructor(endpoints: Endpoints) {
     this.#endpoints = endpoints;
-    this.#timeoutMs = timeoutMs;
-    this.#shards = Array.from({ length: endpoints.shards });
+    this.#stores = Array.from({ length: endpoints.shards });
   }
 
-  get leases(): Leases {
-    throw crossShard(
-      'A lease belongs to one shard. Create and use it with a client for a prefix, such as kv.prefix("ann/")',
+  /** The store with all keys of a target; null if they can be in different shards. */
+  storeWith(target: FullTarget): Store | null {
+    const isKey = target instanceof Uint8Array;
+    if (!isKey && shardKeyIn(target) === null) return null;
+    return this.#store(
+      shardOf(isKey ? target : target.start, this.#stores.length),
     );
   }
 
-  fullKey(key: Key): Key {
-    return key;
-  }
-
-  within(prefix: Key): Requests {
-    const start = toBytes(prefix);
-    const isOne = shardKeyOfRange(start, prefixEnd(start)) !== null;
-    return isOne ? this.#shardWith(start) : this;
-  }
-
-  shardKeyOf(key: Key): string {
-    return Buffer.from(shardKeyOf(toBytes(key))).toString("latin1");
-  }
-
-  put(put: Parameters<Requests["put"]>[0]): Promise<PutResult> {
-    return this.#shardWith(put.key).put(put);
-  }
-
-  get(
-    get: Parameters<Requests["get"]>[0],
-  ): Promise<{ readonly entry: Entry | null }> {
-    return this.#shardWith(get.key).get(get);
-  }
-
-  async delete(
-    remove: Parameters<Requests["delete"]>[0],
-  ): Promise<DeleteResult> {
-    const shards = this.#shardsWith(remove);
-    return await allDeleted(shards.map((shard) => shard.delete(remove)));
-  }
-
-  async transact(
-    transaction: Transaction,
-    options: CallOptions,
-  ): Promise<TransactResult> {
-    const [first] = targetsOf(transaction);
-    const shard = this.#shardWith(first === undefined ? "" : startOf(first));
-    return await shard.transact(transaction, options);
-  }
-
-  list(
-    options: ListOptions,
-    convert: (entry: Entry) => Entry,
-  ): AsyncGenerator<Entry, void, undefined> {
-    const shards = this.#shardsWith(listedKeys(options), options.revision);
-    const [first] = shards;
-    if (shards.length === 1 && first) return first.list(options, convert);
-    return merge(shards.map((shard) => shard.list(options, convert)), options);
-  }
-
-  async count(count: Parameters<Requests["count"]>[0]): Promise<number> {
-    const shards = this.#shardsWith(count, count.revision);
-    const counts = await Promise.all(shards.map((shard) => shard.count(count)));
-    return counts.reduce((sum, one) => sum + one, 0);
-  }
-
-  watch(
-    options: Target & WatchOptions,
-    convert: (change: Change) => Change,
-  ): Watch {
-    const { from = "" } = options;
-    const revision = typeof from === "number" ? from : 0;
-    const shards = this.#shardsWith(options, revision);
-    const [first] = shards;
-    if (shards.length === 1 && first) return first.watch(options, convert);
-    const tokens = splitToken(
-      typeof from === "string" ? from : "",
-      shards.length,
-    );
-    return new ShardedWatch(shards.length, (at, take) => {
-      const resumed = { ...options, from: tokens[at]! };
-      return shards[at]!.watch(resumed, (change) => take(convert(change)));
-    });
-  }
-
-  async timeToLive(
-    lease: bigint,
-    options: CallOptions,
-  ): Promise<LeaseStatus> {
-    return await this.leases.timeToLive(lease, options);
-  }
-
-  async ttl(key: Key, options: CallOptions): Promise<number | null> {
-    return await this.#shardWith(key).ttl(key, options);
+  get all(): Store[] {
+    return this.#stores.map((_, shard) => this.#store(shard));
   }
 
   close(): void {
-    for (const shard of this.#shards) shard?.close();
+    for (const store of this.#stores) store?.close();
   }
 
-  #shardWith(key: Key): StoreRequests {
-    return this.#shard(shardOf(key, this.#shards.length));
-  }
-
-  #shard(shard: number): StoreRequests {
-    return this.#shards[shard] ??= this.#open(shard);
-  }
-
-  #open(shard: number): StoreRequests {
-    const { connections, shardedDatabase: database } = this.#endpoints;
-    const endpoints = new Endpoints(
-      connections,
-      `${database}#${shard}/${this.#shards.length}`,
+  #store(shard: number): Store {
+    const { connections, shardedDatabase } = this.#endpoints;
+    return this.#stores[shard] ??= new Store(
+      new Endpoints(
+        connections,
+        `${shardedDatabase}#${shard}/${this.#stores.length}`,
+      ),
     );
-    return new ShardRequests(endpoints, this.#timeoutMs);
-  }
-
-  /**
-   * The shards that can have some of these keys: one or all.
-   *
-   * @throws {DkvError} CROSS_SHARD for a revision of several shards.
-   */
-  #shardsWith(target: Target, revision = 0): StoreRequests[] {
-    if (shardKeyIn(target) !== null) return [this.#shardWith(startOf(target))];
-    if (revision === 0) return this.#shards.map((_, at) => this.#shard(at));
-    throw crossShard(
-      `Each shard has its own revisions, so revision ${revision} needs a key, or a prefix such as ann/`,
-    );
-  }
-}
-
-/** One shard. A transaction can contain the guard of a lock in another one. */
-class ShardRequests extends StoreRequests {
-  override async transact(
-    transaction: Transaction,
-    options: CallOptions,
-  ): Promise<TransactResult> {
-    checkShardKeys(targetsOf(transaction));
-    return await super.transact(transaction, options);
   }
 }
 
 /** Merges sorted lists. */
-async function* merge(
+export async function* merge(
   lists: readonly AsyncGenerator<Entry, void, undefined>[],
   { reverse = false, limit = Infinity }: ListOptions,
 ): AsyncGenerator<Entry, void, undefined> {
@@ -232,21 +99,16 @@ async function* merge(
 
 // ------------------------------------------------------------------ shard keys
 
-/** The first key. */
-function startOf(target: Target): Uint8Array {
-  return "key" in target ? toBytes(target.key) : toRange(target).start;
-}
-
-/** The shard key of all keys of a target; null if they can have different ones. */
-function shardKeyIn(target: Target): Uint8Array | null {
-  const start = startOf(target);
-  const end = "key" in target ? keyAfter(start) : toRange(target).end;
-  return shardKeyOfRange(start, end);
+/** The shard key of all keys of a target; null if they can have different shard keys. */
+function shardKeyIn(target: FullTarget): Uint8Array | null {
+  return target instanceof Uint8Array
+    ? shardKeyOf(target)
+    : shardKeyOfRange(target.start, target.end);
 }
 
 /** @throws {DkvError} CROSS_SHARD unless all keys have the same shard key. */
-function checkShardKeys(targets: readonly Target[]): void {
-  let first: { shardKey: Uint8Array; target: Target } | undefined;
+export function checkShardKeys(targets: readonly FullTarget[]): void {
+  let first: { shardKey: Uint8Array; target: FullTarget } | undefined;
   for (const target of targets) {
     const shardKey = shardKeyIn(target);
     if (shardKey === null) {
@@ -262,19 +124,19 @@ function checkShardKeys(targets: readonly Target[]): void {
 }
 
 /** Short enough for an error message. */
-function nameOf(target: Target): string {
-  const key = new TextDecoder().decode(startOf(target).subarray(0, 100));
-  if ("key" in target) return JSON.stringify(key);
+function nameOf(target: FullTarget): string {
+  const key = new TextDecoder().decode(rangeOf(target).start.subarray(0, 100));
+  if (target instanceof Uint8Array) return JSON.stringify(key);
   return `the range from ${JSON.stringify(key)}`;
 }
 
-function crossShard(message: string): DkvError {
+export function crossShard(message: string): DkvError {
   return new DkvError("CROSS_SHARD", message);
 }
 
 // ------------------------------------------------------------------ watches
-// Merges the watches of all shards. The changes of each shard stay in order; those of different shards
-// have no common order, and are delivered as they arrive.
+// Merges the watches of all shards. The changes of each shard stay in order; the changes of different
+// shards have no common order, and are delivered as they arrive.
 
 /** The watch of one shard. */
 interface Part {
@@ -283,8 +145,7 @@ interface Part {
   next: Change | null;
 }
 
-/** @internal */
-class ShardedWatch implements Watch {
+export class ShardedWatch implements Watch {
   readonly #parts: readonly Part[];
   /** The parts with a change, in the order of arrival. */
   #ready: Part[] = [];
@@ -294,7 +155,7 @@ class ShardedWatch implements Watch {
   /** `open` opens the watch of a shard, which passes each change to `take` when it returns it. */
   constructor(
     shards: number,
-    open: (shard: number, take: (change: Change) => Change) => StoreWatch,
+    open: (shard: number, take: (change: Change) => void) => StoreWatch,
   ) {
     this.#parts = Array.from({ length: shards }, (_, shard) => {
       const take = (change: Change) => part.next = change;
@@ -349,7 +210,7 @@ class ShardedWatch implements Watch {
     await this.return();
   }
 
-  /** Waits for the next change of a shard. So each shard has at most one outside of its own buffer. */
+  /** Waits for the next change of a shard. So each shard has at most one change outside of its own buffer. */
   #pull(part: Part): void {
     part.watch.next().then(({ value }) => {
       if (this.#ended !== null) return;

@@ -5,16 +5,16 @@
  * @module
  */
 
-import { decodeResponse, MESSAGES } from "./messages.ts";
-import type { Client } from "./client.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import { USERS_METHODS } from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
+  type CallOptions,
   checkArgument,
   checkOptions,
-  checkTarget,
 } from "./arguments.ts";
-import { toRange } from "./encode.ts";
-import type { CallOptions, Keys } from "./operation.ts";
+import type { Client } from "./client.ts";
+import { checkTarget, type Keys, toRange } from "./keys.ts";
 
 /** What a role allows. */
 export type Access = "read" | "write" | "readWrite";
@@ -74,7 +74,7 @@ export interface UserList {
 /**
  * The users and roles of a cluster. Every method throws a {@linkcode DkvError} PERMISSION_DENIED unless the
  * user has the role root, USER_NOT_FOUND or ROLE_NOT_FOUND for an unknown name, and USER_EXISTS or
- * ROLE_EXISTS for one that is taken.
+ * ROLE_EXISTS for a name that is taken.
  *
  * ```ts
  * import { connect, Users } from "@dkv/dkv";
@@ -101,7 +101,7 @@ export class Users {
 
   /**
    * Adds a user; without a password if it only uses a client certificate. `database` is for clients that
-   * don't choose one, such as those of etcd. Which keys the user may access depends on its roles.
+   * don't choose one, such as etcd's clients. Which keys the user may access depends on its roles.
    */
   async add(
     user: string,
@@ -110,7 +110,7 @@ export class Users {
   ): Promise<void> {
     checkTexts({ user, password: password ?? "" });
     const database = databaseOf(options);
-    await this.#change({ addUser: { user, password, database } });
+    await this.#change({ type: "addUser", user, password, database });
   }
 
   /**
@@ -128,51 +128,53 @@ export class Users {
   ): Promise<string> {
     checkTexts({ user, database });
     checkArgument("isReadOnly", { kind: "boolean", value: isReadOnly });
-    const response = await this.#change({
-      addTokenUser: { user, database, isReadOnly },
+    const { token } = await this.#change({
+      type: "addTokenUser",
+      user,
+      database,
+      isReadOnly,
     });
-    return decodeResponse<{ token: string }>("ChangeUsersResponse", response)
-      .token;
+    return token;
   }
 
   /**
-   * Changes the password and ends all logins with the old one.
+   * Changes the password and ends all logins with the old password.
    *
    * @throws {DkvError} MALFORMED if the password is empty; USER_NOT_FOUND
    */
   async setPassword(user: string, password: string): Promise<void> {
     checkTexts({ user, password });
-    await this.#change({ setPassword: { user, password } });
+    await this.#change({ type: "setPassword", user, password, database: "" });
   }
 
   /** Deletes a user, whose logins end. */
   async delete(user: string): Promise<void> {
     checkTexts({ user });
-    await this.#change({ deleteUser: user });
+    await this.#change({ type: "deleteUser", value: user });
   }
 
   /** Gives a user the permissions of a role. */
   async grantRole(user: string, role: string): Promise<void> {
     checkTexts({ user, role });
-    await this.#change({ grantRole: { user, role } });
+    await this.#change({ type: "grantRole", user, role });
   }
 
   /** Takes the permissions of a role from a user. */
   async revokeRole(user: string, role: string): Promise<void> {
     checkTexts({ user, role });
-    await this.#change({ revokeRole: { user, role } });
+    await this.#change({ type: "revokeRole", user, role });
   }
 
   /** Adds a role without permissions. */
   async addRole(role: string): Promise<void> {
     checkTexts({ role });
-    await this.#change({ addRole: role });
+    await this.#change({ type: "addRole", value: role });
   }
 
   /** Deletes a role. Users lose its permissions. */
   async deleteRole(role: string): Promise<void> {
     checkTexts({ role });
-    await this.#change({ deleteRole: role });
+    await this.#change({ type: "deleteRole", value: role });
   }
 
   /** Allows a role to access keys. Replaces an earlier permission for exactly the same keys. */
@@ -189,7 +191,7 @@ export class Users {
       range: rangeOf(keys),
       database: databaseOf(options),
     };
-    await this.#change({ grantPermission: { role, permission } });
+    await this.#change({ type: "grantPermission", role, permission });
   }
 
   /** Revokes the permission for exactly these keys. */
@@ -199,35 +201,41 @@ export class Users {
     options: DatabaseOption = {},
   ): Promise<void> {
     checkTexts({ role });
-    const permission = { range: rangeOf(keys), database: databaseOf(options) };
-    await this.#change({ revokePermission: { role, permission } });
+    const permission = {
+      access: "read",
+      range: rangeOf(keys),
+      database: databaseOf(options),
+    } as const;
+    await this.#change({ type: "revokePermission", role, permission });
   }
 
   /** Starts to check permissions. Also adds the user root with the role root, if it is missing. */
   async enableAuth(): Promise<void> {
-    await this.#change({ enableAuth: true });
+    await this.#change({ type: "enableAuth", value: true });
   }
 
   /** Stops to check permissions. */
   async disableAuth(): Promise<void> {
-    await this.#change({ disableAuth: true });
+    await this.#change({ type: "disableAuth", value: true });
   }
 
   /** All users and roles, or one user with its roles, which that user may see as well. */
   async list(user = ""): Promise<UserList> {
     checkTexts({ user });
-    const response = await this.#client.request("Users/ListUsers", {
-      ...this.#options,
-      request: MESSAGES.encode("ListUsersRequest", { user }),
-      write: false,
-    });
-    return toUserList(decodeResponse("ListUsersResponse", response));
+    return toUserList(
+      await this.#client.request(
+        USERS_METHODS.ListUsers,
+        { user },
+        this.#options,
+      ),
+    );
   }
 
-  async #change(change: object): Promise<Uint8Array> {
-    return await this.#client.request("Users/ChangeUsers", {
+  async #change(
+    change: api.ChangeUsersRequest,
+  ): Promise<api.ChangeUsersResponse> {
+    return await this.#client.request(USERS_METHODS.ChangeUsers, change, {
       ...this.#options,
-      request: MESSAGES.encode("ChangeUsersRequest", change),
       write: true,
       // A password may wait to be hashed, and a repeated change would fail.
       firstAttemptMs: 15_000,
@@ -247,27 +255,15 @@ function databaseOf(options: DatabaseOption): string {
 }
 
 /** An undefined prefix must not become a permission for all keys. */
-function rangeOf(keys: Keys): ReturnType<typeof toRange> {
+function rangeOf(keys: Keys): api.Range {
   checkOptions(keys, { prefix: "bytes", range: "object" });
   checkTarget(keys);
   return toRange(keys);
 }
 
-/** A `ListUsersResponse` message. */
-interface WireUserList {
-  readonly isAuthEnabled: boolean;
-  readonly users: Required<User>[];
-  readonly roles: {
-    name: string;
-    permissions: {
-      access: Access;
-      range: Pick<Permission, "start" | "end">;
-      database: string;
-    }[];
-  }[];
-}
-
-function toUserList({ isAuthEnabled, users, roles }: WireUserList): UserList {
+function toUserList(
+  { isAuthEnabled, users, roles }: api.ListUsersResponse,
+): UserList {
   return {
     isAuthEnabled,
     users: users.map(({ denoKvDatabase, isReadOnly, ...user }) =>

@@ -17,18 +17,22 @@
  */
 
 import { DkvError, unreachable } from "../base/errors.ts";
+import { encode } from "../base/protobuf.ts";
 import { withTimeout } from "../base/timer.ts";
 import {
+  KEY_VALUE_METHODS,
+  readWatchResponse,
+  writeWatchRequest,
+} from "../proto/generated/kvstore_client.ts";
+import {
   CALL_OPTIONS,
+  type CallOptions,
   checkOptions,
   type OptionKinds,
-  TARGET,
 } from "./arguments.ts";
 import { withCaller } from "./caller.ts";
 import { cannotReach } from "./channel.ts";
 import { closedError } from "./connections.ts";
-import { decodeWatchResponse } from "./decode.ts";
-import { encodeWatch } from "./encode.ts";
 import {
   delay,
   type Endpoint,
@@ -36,7 +40,10 @@ import {
   isTransient,
   shouldAvoidNode,
 } from "./endpoints.ts";
-import type { CallOptions, Target } from "./operation.ts";
+import { type FullTarget, rangeOf, TARGET, type Target } from "./keys.ts";
+import { list } from "./list.ts";
+import { errorOf, responseReader } from "./messages.ts";
+import type { Prefix } from "./prefix.ts";
 import { type Change, changeOf, type Entry } from "./result.ts";
 
 /** Options of {@linkcode Client.watch}. */
@@ -73,7 +80,7 @@ export const WATCH_OPTIONS = {
 } as const satisfies OptionKinds<Target & WatchOptions>;
 
 /**
- * Timeout for a node to open the watch; doubled while that fails. With a fixed one, many watches would keep
+ * Timeout for a node to open the watch; doubled while that fails. With a fixed timeout, many watches would keep
  * a busy node or proxy too slow for any of them.
  */
 const OPEN_MS = 1500;
@@ -122,6 +129,13 @@ export interface Watch extends AsyncIterableIterator<Change>, AsyncDisposable {
   [Symbol.asyncIterator](): this;
 }
 
+/** @internal */
+export interface StoreWatchOptions extends WatchOptions {
+  readonly prefix: Prefix;
+  /** Called with each change at the moment at which the token passes it. */
+  readonly take?: (change: Change) => void;
+}
+
 /**
  * A watch of one database or shard.
  *
@@ -129,9 +143,8 @@ export interface Watch extends AsyncIterableIterator<Change>, AsyncDisposable {
  */
 export class StoreWatch implements Watch {
   readonly #endpoints: Endpoints;
-  readonly #target: Target;
-  readonly #options: WatchOptions;
-  readonly #convert: (change: Change) => Change;
+  readonly #target: FullTarget;
+  readonly #options: StoreWatchOptions;
   readonly #onEnd: () => void;
   readonly #started = Promise.withResolvers<number>();
   /** Changes that the program has not consumed yet. */
@@ -159,26 +172,14 @@ export class StoreWatch implements Watch {
   /** True until all of them are consumed. Meanwhile, `#consumed` counts them. */
   #isInCurrent: boolean;
   #openMs = OPEN_MS;
-  /** Ends the current stream, or the pause before the next one. */
+  /** Ends the current stream, or the pause before the next stream. */
   #interrupt: () => void = () => {};
 
-  /**
-   * Use `Client.watch`.
-   *
-   * @internal
-   */
   constructor(
-    target: Target,
-    options: WatchOptions & {
-      endpoints: Endpoints;
-      /** Reads the watched keys as they were at a revision. */
-      read: (revision: number) => AsyncGenerator<Entry, void>;
-      convert: (change: Change) => Change;
-      onEnd: () => void;
-    },
+    target: FullTarget,
+    options: StoreWatchOptions & { endpoints: Endpoints; onEnd: () => void },
   ) {
     this.#endpoints = options.endpoints;
-    this.#convert = options.convert;
     this.#onEnd = options.onEnd;
     this.#target = target;
     this.#options = options;
@@ -195,7 +196,7 @@ export class StoreWatch implements Watch {
     this.#consumed = { revision: this.#next, changes: this.#skipped };
     this.#clusterId = clusterId;
     this.#isInCurrent = Boolean(this.#next === 0 ? withCurrent : isInCurrent);
-    if (this.#isInCurrent) this.#current = this.#readCurrent(options.read);
+    if (this.#isInCurrent) this.#current = this.#readCurrent();
     this.#started.promise.catch(() => {}); // `started` is optional: no unhandled rejection.
     const { signal } = options;
     if (signal?.aborted) this.#end(signal.reason);
@@ -252,7 +253,8 @@ export class StoreWatch implements Watch {
         this.#bufferBytes -= sizeOf(change);
         if (this.#buffer.length === 0) this.#drained?.();
         if (this.#isSkipped(change)) continue;
-        return { done: false, value: this.#convert(change) };
+        this.#options.take?.(change);
+        return { done: false, value: change };
       }
       if (this.#ended !== null) {
         const { error } = this.#ended;
@@ -273,11 +275,7 @@ export class StoreWatch implements Watch {
     return Promise.resolve({ done: true, value: undefined });
   }
 
-  /**
-   * Ends the watch with an error, when the client is closed.
-   *
-   * @internal
-   */
+  /** Ends the watch with an error, when the client is closed. */
   fail(error: unknown): void {
     this.#end(error);
   }
@@ -301,12 +299,13 @@ export class StoreWatch implements Watch {
     return false;
   }
 
-  /** The entries at the revision before the first one that the watch covers. */
-  async *#readCurrent(
-    read: (revision: number) => AsyncGenerator<Entry, void>,
-  ): AsyncGenerator<Entry, void> {
-    const revision = this.#consumed.revision = await this.started();
-    for await (const entry of read(revision - 1)) {
+  /** The entries at the revision before the first revision that the watch covers. */
+  async *#readCurrent(): AsyncGenerator<Entry, void> {
+    const first = this.#consumed.revision = await this.started();
+    const keys = { range: rangeOf(this.#target), revision: first - 1 };
+    for await (
+      const entry of list(this.#endpoints, { ...this.#options, ...keys })
+    ) {
       if (this.#skipped > 0) this.#skipped--;
       else yield entry;
     }
@@ -314,7 +313,7 @@ export class StoreWatch implements Watch {
     this.#consumed.changes = 0;
   }
 
-  /** The next of the current entries as a change; null after the last one. */
+  /** The next of the current entries as a change; null after the last entry. */
   async #nextCurrent(
     current: AsyncGenerator<Entry, void>,
   ): Promise<Change | null> {
@@ -323,8 +322,15 @@ export class StoreWatch implements Watch {
       if (entry && this.#ended === null) {
         this.#consumed.changes++;
         const { keyBytes, modRevision: revision } = entry;
-        const change = { type: "put", keyBytes, revision, entry } as const;
-        return this.#convert(changeOf({ ...change, previous: null }));
+        const change = changeOf({
+          type: "put",
+          keyBytes,
+          revision,
+          entry,
+          previous: null,
+        });
+        this.#options.take?.(change);
+        return change;
       }
     } catch (error) {
       this.#end(error);
@@ -405,7 +411,7 @@ export class StoreWatch implements Watch {
       this.#openMs = Math.min(2 * this.#openMs, OPEN_MS_MAX);
       failed(new DkvError("UNREACHABLE", text));
     }, this.#openMs);
-    const call = endpoint.open("KeyValue/Watch", {
+    const call = endpoint.open(KEY_VALUE_METHODS.Watch, {
       onMessage: (bytes) => {
         try {
           const end = this.#receive(bytes, () => clearTimeout(timer));
@@ -421,9 +427,16 @@ export class StoreWatch implements Watch {
         failed(error ?? cannotReach(address, "the stream ended")),
     });
     this.#interrupt = () => resolve({ type: "stopped" });
-    call.send(
-      encodeWatch(this.#target, { ...this.#options, from: this.#next }),
-    );
+    const target = this.#target;
+    call.send(encode(writeWatchRequest, {
+      type: "create",
+      watchId: 1, // The only watch on its stream.
+      ...target instanceof Uint8Array ? { key: target } : { range: target },
+      fromRevision: this.#next,
+      withPrevious: this.#options.withPrevious === true,
+      noPuts: this.#options.noPuts === true,
+      noDeletes: this.#options.noDeletes === true,
+    }));
     return promise.finally(() => {
       clearTimeout(timer);
       call.cancel();
@@ -432,20 +445,22 @@ export class StoreWatch implements Watch {
 
   /** Handles one message; returns the reason if the stream must end. */
   #receive(bytes: Uint8Array, opened: () => void): End | null {
-    const response = decodeWatchResponse(bytes);
+    const { header, response } = readWatchResponse(responseReader(bytes));
+    // A newer node may send a type of response that this client doesn't know.
     if (response === null || this.#ended !== null) return null;
     switch (response.type) {
       case "created":
         opened();
         this.#openMs = OPEN_MS;
-        if (this.#isOtherCluster(response)) {
+        if (this.#isOtherCluster(response.clusterId, header.revision)) {
           return { type: "failed", error: replaced() };
         }
         this.#next = response.fromRevision;
         this.#started.resolve(response.fromRevision);
         return null;
       case "events":
-        for (const change of response.changes) {
+        for (const event of response.events) {
+          const change = this.#options.prefix.change(event);
           this.#buffer.push(change);
           this.#bufferBytes += sizeOf(change);
         }
@@ -455,8 +470,9 @@ export class StoreWatch implements Watch {
       case "cancelled":
         return {
           type: "failed",
-          error: response.error ??
-            new DkvError("UNREACHABLE", "The node ended the watch"),
+          error: response.error
+            ? errorOf(response.error)
+            : new DkvError("UNREACHABLE", "The node ended the watch"),
         };
       default:
         unreachable(response);
@@ -468,7 +484,8 @@ export class StoreWatch implements Watch {
    * has no id in its first moment, but its revisions never decrease.
    */
   #isOtherCluster(
-    { clusterId, revision }: { clusterId: string; revision: number },
+    clusterId: string,
+    revision: number,
   ): boolean {
     const isOther = revision < this.#revision ||
       !clusterId.endsWith(this.#clusterId);

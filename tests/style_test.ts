@@ -20,7 +20,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   "base": [],
   "base/http2": [],
   "base/tls": [],
-  "proto": ["store", "client"],
+  "proto": ["store"],
   "replicate": [],
   "store": [],
   "cluster/disk": ["replicate", "store"],
@@ -77,7 +77,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
     "service/server",
     "service/grpc",
   ],
-  "service/console": ["client", "store", "service/server"],
+  "service/console": ["store", "service/server"],
   "node.ts": [
     "store",
     "base/tls",
@@ -323,9 +323,13 @@ needs(["read"], "style: modules import only what their area may", () => {
 });
 
 needs(["read"], "style: modules do not import each other in a circle", () => {
-  const graph = modules().map(({ path, text }) =>
-    [path, importsOf(path, text.replace(/^import type [^;]*;$/gm, ""))] as const
-  );
+  const graph = modules().map(({ path, text }) => {
+    // In the client, imports of types count as well.
+    const counted = path.startsWith("client/")
+      ? text
+      : text.replace(/^import type [^;]*;$/gm, "");
+    return [path, importsOf(path, counted)] as const;
+  });
   assertEquals(cycleIn(new Map(graph)), []);
 });
 

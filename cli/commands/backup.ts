@@ -4,6 +4,7 @@
  * @module
  */
 
+import { CLUSTER_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { format as formatBytes } from "@std/fmt/bytes";
 import { existsSync, statSync } from "node:fs";
 import { Archive } from "../../cluster/backup/archive.ts";
@@ -242,7 +243,7 @@ function startCall(
   let call: ClientCall;
   const responses: ReadableStream<Uint8Array> = new ReadableStream({
     start(queue) {
-      call = endpoint.open("Cluster/Backup", {
+      call = endpoint.open(CLUSTER_METHODS.Backup, {
         onMessage(message) {
           queue.enqueue(message);
           if (queue.desiredSize! <= 0) call.pause();

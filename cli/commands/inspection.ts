@@ -12,10 +12,8 @@ import type { LogEvent } from "../../base/log.ts";
 import { ProtoCodec } from "../../base/proto_codec.ts";
 import { schemaOf, withBigintLeases } from "../../base/proto_schema.ts";
 import { formatCount, printable } from "../../base/text.ts";
-import type { Method } from "../../client/channel.ts";
 import type { Client } from "../../client/client.ts";
-import { toBytes } from "../../client/encode.ts";
-import { responseReader } from "../../client/messages.ts";
+import { toBytes } from "../../client/keys.ts";
 import { bytesField } from "../../client/result.ts";
 import type { TreeNode } from "../../store/browse.ts";
 import PROTO from "../../proto/kvstore.proto" with { type: "text" };
@@ -40,15 +38,21 @@ const MESSAGES = new ProtoCodec(
 /** Calls a method of `proto/kvstore.proto`. With `write`, an error says if the call may have had an effect. */
 export async function call<Response>(
   client: Client,
-  method: Method,
+  method: string,
   { write = false, ...fields }: { write?: boolean; [name: string]: unknown },
 ): Promise<Response> {
   const [, name] = method.split("/");
-  const request = MESSAGES.encode(`${name}Request`, fields);
-  const response = await client.request(method, { request, write });
-  return MESSAGES.read(
-    responseReader(new Uint8Array(response)),
-    `${name}Response`,
+  return await client.request(
+    {
+      path: `/kvstore.v1.${method}`,
+      kind: "unary",
+      writeRequest: (writer, request: object) =>
+        MESSAGES.write(writer, `${name}Request`, request),
+      readResponse: (reader) =>
+        MESSAGES.read<Response>(reader, `${name}Response`),
+    },
+    fields,
+    { write },
   );
 }
 

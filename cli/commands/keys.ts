@@ -27,7 +27,7 @@ import { denoKvText } from "../denokv_text.ts";
 import { changeJson, entryJson } from "../json_lines.ts";
 import { note, StopSignals, terminalColumns } from "../terminal.ts";
 import { printable, shortened } from "../../base/text.ts";
-import type { Target } from "../../client/operation.ts";
+import type { Target } from "../../client/keys.ts";
 import {
   keyOf,
   listedKeys,

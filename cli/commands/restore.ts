@@ -5,6 +5,7 @@
  * @module
  */
 
+import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { Buffer } from "node:buffer";
 import type { Backup } from "../../cluster/backup/backup.ts";
 import { isSqlite, openDenoKvFile } from "../../cluster/backup/denokv_file.ts";
@@ -20,7 +21,7 @@ import { Users } from "../../client/users.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import { decodeRow } from "../../store/records.ts";
 import { hasCode } from "../../base/errors.ts";
-import { encode, Writer } from "../../base/protobuf.ts";
+import { encode } from "../../base/protobuf.ts";
 import { ROOT_USER } from "../../store/users.ts";
 import { readUser, writeRestoreStep } from "../../proto/generated/entry.ts";
 import { type Arguments, EXIT, UsageError } from "../arguments.ts";
@@ -190,13 +191,11 @@ async function connectGroup(
     shard: name,
     timeoutMs: TIMEOUT_MS,
   });
-  const writer = new Writer();
   return {
     async send(step) {
-      writer.bytes(1, encode(writeRestoreStep, step));
+      const request = { step: encode(writeRestoreStep, step) };
       // Steps are idempotent. But the last one may enable authentication, and then its retry is refused.
-      await client.request("KeyValue/Restore", {
-        request: writer.finish(),
+      await client.request(KEY_VALUE_METHODS.Restore, request, {
         write: step.type === "commit" && name === DEFAULT,
         firstAttemptMs: ATTEMPT_MS,
       });

@@ -4,6 +4,7 @@
  * @module
  */
 
+import { CLUSTER_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { DkvError } from "../../base/errors.ts";
 import { cannotFinalize, CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { type Arguments, EXIT, UsageError } from "../arguments.ts";
@@ -32,8 +33,7 @@ export async function upgrade(invocation: Invocation): Promise<number> {
       )
       .map(({ nodeId, release }) => `${nodeId} runs dkv ${release}`);
     if (old.length > 0) throw cannotFinalize(old);
-    await client.request("Cluster/FinalizeUpgrade", {
-      request: new Uint8Array(0),
+    await client.request(CLUSTER_METHODS.FinalizeUpgrade, {}, {
       write: true,
     });
   }

@@ -4,7 +4,7 @@
  * @module
  */
 
-import type { Keys } from "../../client/operation.ts";
+import type { Keys } from "../../client/keys.ts";
 import {
   type Access,
   type DatabaseOption,

@@ -1,6 +1,6 @@
 /**
- * `Deno.AtomicOperation`: the checks, mutations and messages of one write. Its errors are those of Deno
- * 2.9.3.
+ * `Deno.AtomicOperation`: the checks, mutations and messages of one write. Its errors match the errors of
+ * Deno 2.9.3.
  *
  * @module
  */
@@ -28,9 +28,10 @@ import type {
   KvKey,
   KvMutation,
 } from "./types.ts";
-import type { AtomicWrite } from "../encode.ts";
+import type * as api from "../../proto/generated/kvstore_client.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { toInteger } from "../messages.ts";
 import { newMessage } from "../recipes/queue_message.ts";
-import type { TransactResult } from "../result.ts";
 
 /**
  * A placeholder for the last part of a key. The store replaces it with the versionstamp of the write.
@@ -45,8 +46,6 @@ const DELAY_MS_MAX = 30 * 86_400_000;
 const BACKOFF_STEPS_MAX = 5;
 const BACKOFF_MS_MAX = 3_600_000;
 
-type Mutation = AtomicWrite["mutations"][number];
-
 /**
  * Where an operation is committed.
  *
@@ -54,7 +53,9 @@ type Mutation = AtomicWrite["mutations"][number];
  */
 export interface AtomicTarget {
   readonly serializer: KvSerializer;
-  write(write: Omit<AtomicWrite, "database">): Promise<TransactResult>;
+  write(
+    write: Omit<api.AtomicWriteRequest, "database">,
+  ): Promise<api.AtomicWriteResponse>;
 }
 
 /** Changes that are applied together if all checks hold, and otherwise not at all. `Kv.atomic` begins one. */
@@ -62,7 +63,7 @@ export class AtomicOperation {
   readonly #target: AtomicTarget;
   readonly #checks: AtomicCheck[] = [];
   /** As in Deno, values are serialized at once, and keys with each commit. */
-  readonly #mutations: (() => Mutation)[] = [];
+  readonly #mutations: (() => api.AtomicMutation)[] = [];
 
   /**
    * Use `Kv.atomic`.
@@ -93,7 +94,12 @@ export class AtomicOperation {
         if ("value" in mutation && mutation.value) {
           throw new TypeError("Invalid mutation 'delete' with value");
         }
-        this.#mutations.push(() => ({ kind, key: toWrittenKey(key) }));
+        this.#mutations.push(() => ({
+          kind,
+          key: toWrittenKey(key),
+          value: NO_BYTES,
+          encoding: "",
+        }));
         continue;
       }
       if (!["set", "sum", "min", "max"].includes(kind)) {
@@ -102,19 +108,22 @@ export class AtomicOperation {
       if (!("value" in mutation)) {
         throw new TypeError(`Invalid mutation '${kind}' without value`);
       }
-      const value = toValue(mutation.value, this.#target.serializer);
-      const ttlMs = kind === "set" ? toTtlMs(mutation.expireIn) : undefined;
-      this.#mutations.push(() =>
-        kind === "set" && Array.isArray(key) &&
-          key.at(-1) === COMMIT_VERSIONSTAMP
-          ? {
-            kind: "setSuffixed",
-            key: toWrittenKey(key.slice(0, -1)),
-            value,
-            ttlMs,
-          }
-          : { kind, key: toWrittenKey(key), value, ttlMs }
+      const { data: value, encoding } = toValue(
+        mutation.value,
+        this.#target.serializer,
       );
+      const ttlMs = kind === "set" ? toTtlMs(mutation.expireIn) : undefined;
+      this.#mutations.push(() => {
+        const isSuffixed = kind === "set" && Array.isArray(key) &&
+          key.at(-1) === COMMIT_VERSIONSTAMP;
+        return {
+          kind: isSuffixed ? "setSuffixed" : kind,
+          key: toWrittenKey(isSuffixed ? key.slice(0, -1) : key),
+          value,
+          encoding,
+          ttlMs,
+        };
+      });
     }
     return this;
   }
@@ -134,7 +143,7 @@ export class AtomicOperation {
     return this.mutate({ type: "max", key, value: new KvU64(n) });
   }
 
-  /** Stores a value. With `expireIn`, the key is deleted after so many milliseconds. */
+  /** Stores a value. With `expireIn`, the key is deleted after that many milliseconds. */
   set(key: KvKey, value: unknown, options?: { expireIn?: number }): this {
     const expireIn = options?.expireIn;
     return this.mutate({
@@ -175,7 +184,8 @@ export class AtomicOperation {
       return {
         kind: "set",
         key,
-        value: { encoding: "bytes", data: message.value.subarray(1) },
+        value: message.value.subarray(1),
+        encoding: "bytes",
       };
     });
     return this;
@@ -213,7 +223,7 @@ export class AtomicOperation {
 
 function toTtlMs(expireIn: number | undefined): number | undefined {
   if (expireIn === undefined || Number.isInteger(expireIn) && expireIn >= 0) {
-    return expireIn;
+    return expireIn && toInteger(expireIn);
   }
   throw new TypeError(
     `expireIn must be a non-negative integer: received ${expireIn}`,

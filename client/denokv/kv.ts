@@ -22,7 +22,8 @@ import {
   DENO_KV_QUEUES,
   queuePrefix,
 } from "../../proto/formats/queue_format.ts";
-import { checkArgument, checkOptions, CONNECT_OPTIONS } from "../arguments.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { type CallOptions, checkArgument, checkOptions } from "../arguments.ts";
 import { type Client, connect } from "../client.ts";
 import { AtomicOperation, COMMIT_VERSIONSTAMP } from "./atomic.ts";
 import {
@@ -48,7 +49,7 @@ import type {
 } from "./types.ts";
 import { isTransient } from "../endpoints.ts";
 import type { Keyspace } from "../keyspace.ts";
-import type { CallOptions, ConnectOptions } from "../operation.ts";
+import { CONNECT_OPTIONS, type ConnectOptions } from "../connect_target.ts";
 import type { Claim } from "../recipes/queue_claims.ts";
 import { QueueListener } from "../recipes/queue_listener.ts";
 import type { Watch } from "../watch.ts";
@@ -161,7 +162,7 @@ export class Kv implements Disposable, AsyncDisposable {
     _options?: { consistency?: KvConsistencyLevel },
   ): Promise<{ [K in keyof T]: KvEntryMaybe<T[K]> }> {
     this.#checkOpen();
-    // The empty key can't be written. Nor can this one.
+    // The empty key can't be written. Nor can the key that replaces it.
     const encoded = keys.map(toKey).map((key) =>
       key.length > 0 ? key : DENO_KV_QUEUES
     );
@@ -174,7 +175,7 @@ export class Kv implements Disposable, AsyncDisposable {
   }
 
   /**
-   * Stores a value of up to 1.5 MiB. With `expireIn`, no call sees it after so many milliseconds.
+   * Stores a value of up to 1.5 MiB. With `expireIn`, no call sees it after that many milliseconds.
    *
    * @throws {OutcomeUnknownError} if it may or may not have been stored.
    */
@@ -254,7 +255,7 @@ export class Kv implements Disposable, AsyncDisposable {
 
   /** Writes the value of a message to its `keysIfUndelivered`, and deletes it. */
   async #undelivered(claim: Claim, options: CallOptions): Promise<boolean> {
-    const { header: { keysIfUndelivered = [] }, value: data } = decodeMessage(
+    const { header: { keysIfUndelivered = [] }, value } = decodeMessage(
       claim.value,
     );
     const keys = keysIfUndelivered.filter((one) => one !== "");
@@ -263,7 +264,6 @@ export class Kv implements Disposable, AsyncDisposable {
       DENO_KV_QUEUES + queuePrefix(DENO_KV_QUEUE) + claim.key,
       "latin1",
     );
-    const value = { encoding: "v8", data } as const;
     try {
       await this.#client.atomicWrite({
         database: this.#options.name,
@@ -272,14 +272,13 @@ export class Kv implements Disposable, AsyncDisposable {
           versionstamp: versionstampBytes(versionstampOf(claim.modRevision)),
         }],
         mutations: [
-          { kind: "delete", key },
-          ...keys.map((
-            one,
-          ) => ({
+          { kind: "delete", key, value: NO_BYTES, encoding: "" },
+          ...keys.map((one) => ({
             kind: "set",
             key: Buffer.from(one, "latin1"),
             value,
-          } as const)),
+            encoding: "v8",
+          })),
         ],
       }, options);
       return true;

@@ -7,7 +7,8 @@
 import { Buffer } from "node:buffer";
 import { toKey } from "./codec.ts";
 import type { KvEntry, KvListOptions, KvListSelector } from "./types.ts";
-import { keyAfter, type ListOptions } from "../list.ts";
+import { keyAfter } from "../keys.ts";
+import type { ListOptions } from "../list.ts";
 import type { Entry } from "../result.ts";
 
 const BATCH_ENTRIES = 100;
@@ -68,7 +69,7 @@ export class KvListIterator<T> implements AsyncIterableIterator<KvEntry<T>> {
   }
 
   /**
-   * Where another iterator continues after the last entry of this one; empty at the end.
+   * Where another iterator continues after the last entry of this iterator; empty at the end.
    *
    * @throws {Error} before the first iteration.
    */

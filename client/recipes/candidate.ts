@@ -21,40 +21,17 @@
 
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { after } from "../../base/timer.ts";
-import { CALL_OPTIONS, checkOptions, type OptionKinds } from "../arguments.ts";
-import type { Lease } from "../lease.ts";
 import {
+  CALL_OPTIONS,
   type CallOptions,
-  type Compare,
-  type Key,
-  type Keys,
-  type Target,
-  type Transaction,
-  type Value,
-  withFullKey,
-} from "../operation.ts";
-import type { Change, Entry, TransactResult } from "../result.ts";
-
-/** The methods of `Client` that a candidate uses while it waits or holds. */
-export interface QueueStore {
-  fullKey(key: Key): Key;
-  get(key: Key, options?: { signal?: AbortSignal }): Promise<Entry | null>;
-  list(
-    options: Keys & CallOptions & { keysOnly?: boolean },
-  ): AsyncIterable<Entry>;
-  transact(
-    transaction: Transaction,
-    options?: CallOptions,
-  ): Promise<TransactResult>;
-  watch(
-    options: Target & { noPuts?: boolean; signal?: AbortSignal },
-  ): AsyncIterableIterator<Change> & { started(): Promise<number> };
-}
-
-/** The methods of `Client` that a new candidate uses. */
-export interface CandidateStore extends QueueStore {
-  lease(options: { ttlMs: number; signal?: AbortSignal }): Promise<Lease>;
-}
+  checkOptions,
+  type OptionKinds,
+} from "../arguments.ts";
+import type { Value } from "../keys.ts";
+import type { Lease } from "../lease.ts";
+import { type Compare, withFullKey } from "../operation.ts";
+import type { Entry } from "../result.ts";
+import type { CandidateStore } from "./store.ts";
 
 /** Options for waiting for a lock or an election. */
 export interface WaitOptions {
@@ -101,7 +78,7 @@ export class Candidate {
   readonly key: string;
   /** The fencing token: the revision that created the key. */
   readonly token: number;
-  readonly #store: QueueStore;
+  readonly #store: CandidateStore;
   readonly #name: string;
   readonly #lease: Lease;
   readonly #deleted = new AbortController();
@@ -110,7 +87,7 @@ export class Candidate {
   readonly #signal: AbortSignal;
 
   private constructor(
-    store: QueueStore,
+    store: CandidateStore,
     { name, lease, key, token }: {
       name: string;
       lease: Lease;
@@ -193,7 +170,7 @@ export class Candidate {
    * @throws {TakenError} if it isn't the oldest, and `waits` is false.
    */
   static async #enter(
-    store: QueueStore,
+    store: CandidateStore,
     { name, value, lease, signal, waits }: {
       name: string;
       value: Value;
@@ -261,7 +238,7 @@ export class Candidate {
     void this.#watchOwnKey();
   }
 
-  /** The candidate directly before this one; null if this one is first. */
+  /** The candidate directly before this candidate; null if this candidate is first. */
   async #predecessor(signal: AbortSignal): Promise<Entry | null> {
     let predecessor: Entry | null = null;
     let exists = false;
@@ -319,7 +296,7 @@ export abstract class Holding implements AsyncDisposable {
   }
 
   /**
-   * The fencing token: greater than that of every earlier holder. Pass it to systems outside the
+   * The fencing token: greater than the token of every earlier holder. Pass it to systems outside the
    * store, and have them refuse requests with a smaller token than the largest they have seen.
    */
   get token(): number {
@@ -375,7 +352,7 @@ export function isCandidate({ key, lease }: Entry, name: string): boolean {
 }
 
 async function hasCandidate(
-  store: QueueStore,
+  store: CandidateStore,
   { name, signal }: { name: string; signal: AbortSignal },
 ): Promise<boolean> {
   const keys = { prefix: prefixOf(name), keysOnly: true, signal };
@@ -387,7 +364,7 @@ async function hasCandidate(
 
 /** Resolves when the key that was created at this revision no longer exists. */
 async function deleted(
-  store: QueueStore,
+  store: CandidateStore,
   { key, createRevision }: Pick<Entry, "key" | "createRevision">,
   signal: AbortSignal,
 ): Promise<void> {
@@ -404,7 +381,7 @@ async function deleted(
       // The watch was interrupted for so long that its history was compacted: start again.
       if (!hasCode(error, "REVISION_COMPACTED")) throw error;
     } finally {
-      await watch.return?.();
+      await watch.return();
     }
   }
 }

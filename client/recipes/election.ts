@@ -6,18 +6,22 @@
  */
 
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { CALL_OPTIONS, checkBytes, checkOptions } from "../arguments.ts";
+import {
+  CALL_OPTIONS,
+  type CallOptions,
+  checkBytes,
+  checkOptions,
+} from "../arguments.ts";
 import {
   Candidate,
-  type CandidateStore,
   Holding,
   isCandidate,
   prefixOf,
-  type QueueStore,
   WAIT_OPTIONS,
   type WaitOptions,
 } from "./candidate.ts";
-import type { CallOptions, Value } from "../operation.ts";
+import type { Value } from "../keys.ts";
+import type { CandidateStore } from "./store.ts";
 import type { Entry } from "../result.ts";
 
 /** Options of {@linkcode Election.campaign}. */
@@ -132,7 +136,7 @@ export class Election {
         yield leader;
       }
     } finally {
-      await changes.return?.();
+      await changes.return();
     }
   }
 }
@@ -153,7 +157,7 @@ export class Election {
  * ```
  */
 export class Leadership extends Holding {
-  readonly #store: QueueStore;
+  readonly #store: CandidateStore;
 
   /**
    * Use {@linkcode Election.campaign}.
@@ -161,7 +165,7 @@ export class Leadership extends Holding {
    * @internal
    */
   constructor(
-    store: QueueStore,
+    store: CandidateStore,
     { name, candidate }: { name: string; candidate: Candidate },
   ) {
     super(name, candidate);

@@ -4,15 +4,14 @@
  * @module
  */
 
-import type { OptionKinds } from "../arguments.ts";
+import type { CallOptions, OptionKinds } from "../arguments.ts";
 import {
   Candidate,
-  type CandidateStore,
   Holding,
   WAIT_OPTIONS,
   type WaitOptions,
 } from "./candidate.ts";
-import type { CallOptions } from "../operation.ts";
+import type { CandidateStore } from "./store.ts";
 
 /** Options of {@linkcode Client.lock}. */
 export interface LockOptions extends WaitOptions {

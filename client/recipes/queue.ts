@@ -11,18 +11,18 @@ import {
   dueMsOf,
   idOf,
   QUEUE_STATES,
-  queuePrefix,
   revivedMessage,
   waitingKey,
 } from "../../proto/formats/queue_format.ts";
 import {
   CALL_OPTIONS,
+  type CallOptions,
   checkArgument,
   checkBytes,
   checkOptions,
 } from "../arguments.ts";
-import type { Keyspace } from "../keyspace.ts";
-import type { CallOptions, Value } from "../operation.ts";
+import type { QueueStore } from "./store.ts";
+import type { Value } from "../keys.ts";
 import {
   LISTEN_OPTIONS,
   type ListenOptions,
@@ -39,13 +39,13 @@ import type { Entry } from "../result.ts";
 
 /** How many messages a queue has in each state. The numbers are read one by one, not at one moment. */
 export interface QueueStatus {
-  /** Those that wait for a listener. */
+  /** Messages that wait for a listener. */
   readonly ready: number;
-  /** Those that wait for the end of their delay, or for a retry. */
+  /** Messages that wait for the end of their delay, or for a retry. */
   readonly delayed: number;
-  /** Those that a handler has. */
+  /** Messages that a handler has. */
   readonly running: number;
-  /** Those that have failed too often. */
+  /** Messages that have failed too often. */
   readonly dead: number;
   /** For how many milliseconds the oldest message that is due has waited for a listener; 0 if none is due. */
   readonly ageMs: number;
@@ -77,18 +77,21 @@ const RETRIES_IN_FLIGHT = 64;
 export class Queue {
   /** The name that was passed to `Client.queue`. */
   readonly name: string;
-  readonly #parent: Keyspace;
-  readonly #keys: Keyspace;
+  readonly #parent: QueueStore;
+  readonly #keys: QueueStore;
 
   /**
-   * Use `Client.queue`.
+   * Use `Client.queue`. `keys` are the keys of `parent` with the prefix of the queue.
    *
    * @internal
    */
-  constructor(parent: Keyspace, name: string) {
+  constructor(
+    name: string,
+    { parent, keys }: Record<"parent" | "keys", QueueStore>,
+  ) {
     this.name = name;
     this.#parent = parent;
-    this.#keys = parent.prefix(queuePrefix(name));
+    this.#keys = keys;
   }
 
   /**

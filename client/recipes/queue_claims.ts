@@ -22,9 +22,9 @@ import {
   type StoredMessage,
   waitingKey,
 } from "../../proto/formats/queue_format.ts";
-import type { Keyspace } from "../keyspace.ts";
+import type { QueueStore } from "./store.ts";
 import type { Lease } from "../lease.ts";
-import type { CallOptions } from "../operation.ts";
+import type { CallOptions } from "../arguments.ts";
 import type { Entry } from "../result.ts";
 
 /** The key of a running message. */
@@ -49,7 +49,7 @@ const RECOVERIES_IN_FLIGHT = 64;
 
 /** The keys of a queue, and what happens to messages that fail too often. */
 export interface QueueKeys {
-  readonly keys: Keyspace;
+  readonly keys: QueueStore;
   readonly undelivered?: Undelivered | undefined;
 }
 

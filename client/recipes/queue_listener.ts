@@ -2,9 +2,9 @@
  * Delivers the messages of a queue to a handler. `queue_claims.ts` has the transactions; this module
  * decides when to make them, and for which messages.
  *
- * All listeners read the oldest messages. So that they don't all claim the same ones, each prefers those
- * whose id matches its rank among the listeners. It takes those of others only if it has none, and if they
- * have waited. The rank is only a preference: the claim decides.
+ * All listeners read the oldest messages. So that they don't all claim the same ones, each prefers the
+ * messages whose id matches its rank among the listeners. It takes other messages only if it has none, and if
+ * they have waited. The rank is only a preference: the claim decides.
  *
  * Watches wake a listener. It has a lease only while the queue is busy, so an idle queue writes nothing.
  *
@@ -18,7 +18,7 @@ import { dueMsOf } from "../../proto/formats/queue_format.ts";
 import { after } from "../../base/timer.ts";
 import { checkOptions, type OptionKinds } from "../arguments.ts";
 import { delay } from "../endpoints.ts";
-import type { Keyspace } from "../keyspace.ts";
+import type { QueueStore } from "./store.ts";
 import {
   type Claim,
   Claims,
@@ -46,7 +46,7 @@ export interface ListenOptions {
   /** How many handlers of this listener run at the same time. Default: 1. */
   readonly concurrency?: number;
   /**
-   * Milliseconds after which other listeners get the messages of this one, if its program crashes, is cut
+   * Milliseconds after which other listeners get the messages of this listener, if its program crashes, is cut
    * off or blocks its event loop. Default: 10,000; at least 1000.
    */
   readonly leaseTtlMs?: number;
@@ -102,7 +102,7 @@ export class QueueListener implements AsyncDisposable {
   /** Resolves when the leases that were given up have ended. */
   #closing: Promise<void> = Promise.resolve();
   #handlers = 0;
-  /** The owners of all listeners with a lease, and those whose messages must be taken back. */
+  /** The owners of all listeners with a lease, and the owners whose messages must be taken back. */
   readonly #owners = new Set<string>();
   readonly #lostOwners = new Set<string>();
   /** Messages to claim next. Others may have claimed them since they were read. */
@@ -119,7 +119,7 @@ export class QueueListener implements AsyncDisposable {
   #hasNews = false;
   #wake = () => {};
 
-  private constructor(keys: Keyspace, options: Options) {
+  private constructor(keys: QueueStore, options: Options) {
     const { concurrency = 1, leaseTtlMs = LEASE_TTL_MS, handler } = options;
     const { onError = warn, undelivered } = options;
     this.#queue = { keys, undelivered };
@@ -127,11 +127,14 @@ export class QueueListener implements AsyncDisposable {
   }
 
   /**
-   * Use {@linkcode Queue.listen}. `keys` are those of the queue.
+   * Use {@linkcode Queue.listen}. `keys` are the keys of the queue.
    *
    * @internal
    */
-  static async start(keys: Keyspace, options: Options): Promise<QueueListener> {
+  static async start(
+    keys: QueueStore,
+    options: Options,
+  ): Promise<QueueListener> {
     const listener = new QueueListener(keys, options);
     const { leaseTtlMs } = listener.#options;
     if (leaseTtlMs < LEASE_TTL_MS_MIN) {

@@ -16,8 +16,7 @@ import {
   waitingKey,
 } from "../../proto/formats/queue_format.ts";
 import { checkArgument, type OptionKinds } from "../arguments.ts";
-import { toBytes } from "../encode.ts";
-import type { Value } from "../operation.ts";
+import { toBytes, type Value } from "../keys.ts";
 import type { Entry } from "../result.ts";
 
 /** When a message is delivered, and how often it is retried. */
@@ -46,7 +45,7 @@ export class QueueMessage {
   readonly id: string;
   /** The value as bytes. */
   readonly value: Uint8Array;
-  /** The number of this delivery, from 1. Those whose listener was lost count, too. */
+  /** The number of this delivery, from 1. Deliveries whose listener was lost count, too. */
   readonly attempt: number;
   /** Unix time in milliseconds, by the clock of the sender. */
   readonly enqueuedAtMs: number;

@@ -5,7 +5,7 @@
  * @module
  */
 
-import type { MemberStatus, NodeStatus } from "../../client/result.ts";
+import type { MemberStatus, NodeStatus } from "./node_status.ts";
 import { counted } from "../../base/text.ts";
 
 /** The status of one node, or the reason why it is unknown. */

@@ -52,7 +52,7 @@ export function shardKeyOfRange(
   const last = shardKey.byteOffset - start.byteOffset + shardKey.length;
   const byte = start[last];
   if (byte === undefined || end.length === 0) return null;
-  const after = start.slice(0, last + 1);
+  const after = new Uint8Array(start.subarray(0, last + 1));
   after[last] = byte + 1;
   return endText > toLatin1(after) ? null : shardKey;
 }

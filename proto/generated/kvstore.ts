@@ -5190,6 +5190,7 @@ export function writeStatusRequest(_writer: pb.Writer, _message: StatusRequest):
 
 /** The state of the node that responds. */
 export interface StatusResponse {
+  /** Names the node, and the revision of its data. */
   readonly header?: Header | undefined;
   /** The name of the cluster. */
   readonly cluster: string;
@@ -5197,8 +5198,11 @@ export interface StatusResponse {
   readonly role: string;
   /** The id of the leader; empty if the node doesn't know of one. */
   readonly leader: string;
+  /** The current Raft term. */
   readonly term: number;
+  /** The index of the last log entry that the node knows to be committed. */
   readonly commitIndex: number;
+  /** The index of the last log entry that the node has applied. */
   readonly appliedIndex: number;
   /** The index of the first entry in the log. */
   readonly firstIndex: number;
@@ -5210,15 +5214,15 @@ export interface StatusResponse {
   readonly stateHash: string;
   /** The number of keys. */
   readonly keys: number;
-  /** The size of the node's files. */
+  /** The size of the node's files, in bytes. */
   readonly diskBytes: number;
   /** The version of dkv. */
   readonly version: string;
   /** The members of the cluster, including this node. */
   readonly members: readonly (Member)[];
-  /** The time since the node started. */
+  /** Milliseconds since the node started. */
   readonly uptimeMs: number;
-  /** Why the node refuses writes; empty if it accepts them. */
+  /** Why the node refuses writes, such as a full disk; empty if it accepts them. */
   readonly writeRefusal: string;
   /** Why the node isn't ready: it could not serve a linearizable read now, refuses writes or is far behind. Empty if it is ready. */
   readonly notReady: string;
@@ -5628,6 +5632,7 @@ export interface Member {
   readonly memberId: string;
   /** The id of the node in the configuration file. */
   readonly nodeId: string;
+  /** The address at which the other nodes reach the member. */
   readonly address: string;
   /** voter or learner. */
   readonly suffrage: string;

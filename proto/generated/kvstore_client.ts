@@ -318,7 +318,7 @@ export function readWriteId(reader: pb.Reader): WriteId {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $client = reader.bytes();
+        $client = reader.copy();
         break;
       }
       case 16: {
@@ -474,7 +474,7 @@ export function readBackupResponse(reader: pb.Reader): BackupResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $data = reader.bytes();
+        $data = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -514,11 +514,11 @@ export function readEntry(reader: pb.Reader): Entry {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 18: {
-        $value = reader.bytes();
+        $value = reader.copy();
         break;
       }
       case 24: {
@@ -578,11 +578,11 @@ export function readRange(reader: pb.Reader): Range {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $start = reader.bytes();
+        $start = reader.copy();
         break;
       }
       case 18: {
-        $end = reader.bytes();
+        $end = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -623,11 +623,11 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 18: {
-        $value = reader.bytes();
+        $value = reader.copy();
         break;
       }
       case 24: {
@@ -754,7 +754,7 @@ export function readGetRequest(reader: pb.Reader): GetRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 16: {
@@ -842,7 +842,7 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         $range = undefined;
         break;
       }
@@ -952,7 +952,7 @@ export function writeDeleteResponse(writer: pb.Writer, message: DeleteResponse):
 }
 
 export interface ListRequest {
-  readonly range: Range | null;
+  readonly range: Range;
   /** The revision to read; 0 for the current one. */
   readonly revision: number;
   /** The maximum number of entries; 0 for no limit. */
@@ -1003,6 +1003,7 @@ export function readListRequest(reader: pb.Reader): ListRequest {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
+  $range ??= reader.absent(readRange);
   return { range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, serializable: $serializable };
 }
 
@@ -1201,7 +1202,7 @@ export function readCompare(reader: pb.Reader): Compare {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 16: {
@@ -1233,7 +1234,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 50: {
-        $value = reader.bytes();
+        $value = reader.copy();
         $version = undefined;
         $createRevision = undefined;
         $modRevision = undefined;
@@ -1324,7 +1325,7 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 16: {
@@ -1336,7 +1337,7 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
         break;
       }
       case 34: {
-        $operand = reader.bytes();
+        $operand = reader.copy();
         break;
       }
       case 40: {
@@ -1457,7 +1458,7 @@ export function readModifyResponse(reader: pb.Reader): ModifyResponse {
         break;
       }
       case 34: {
-        $value = reader.bytes();
+        $value = reader.copy();
         break;
       }
       case 42: {
@@ -1583,11 +1584,11 @@ function readOperation_put(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 18: {
-        $value = reader.bytes();
+        $value = reader.copy();
         break;
       }
       case 24: {
@@ -1621,7 +1622,7 @@ function readOperation_get(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 16: {
@@ -1646,7 +1647,7 @@ function readOperation_delete(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         $range = undefined;
         break;
       }
@@ -1711,6 +1712,7 @@ function readOperation_list(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
+  $range ??= reader.absent(readRange);
   return { type: "list" as const, range: $range, revision: $revision, limit: $limit, keysOnly: $keysOnly, reverse: $reverse, serializable: $serializable };
 }
 
@@ -1725,7 +1727,7 @@ function readOperation_modify(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 16: {
@@ -1737,7 +1739,7 @@ function readOperation_modify(reader: pb.Reader) {
         break;
       }
       case 34: {
-        $operand = reader.bytes();
+        $operand = reader.copy();
         break;
       }
       case 40: {
@@ -1983,7 +1985,7 @@ function readOperationResult_modify(reader: pb.Reader) {
         break;
       }
       case 34: {
-        $value = reader.bytes();
+        $value = reader.copy();
         break;
       }
       case 42: {
@@ -2191,7 +2193,7 @@ function readWatchRequest_create(reader: pb.Reader) {
         break;
       }
       case 18: {
-        $key = reader.bytes();
+        $key = reader.copy();
         $range = undefined;
         break;
       }
@@ -2268,7 +2270,7 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
         break;
       }
       case 18: {
-        $key = reader.bytes();
+        $key = reader.copy();
         $range = undefined;
         break;
       }
@@ -2355,7 +2357,7 @@ export function writeCancelWatch(writer: pb.Writer, message: CancelWatch): void 
 export interface Event {
   readonly kind: EventKind;
   /** The new entry. After a delete, only `key` and `mod_revision` are set. */
-  readonly entry: Entry | null;
+  readonly entry: Entry;
   /** The previous entry, if requested. Absent if the key is new or the entry was compacted. */
   readonly previous: Entry | null;
 }
@@ -2385,6 +2387,7 @@ export function readEvent(reader: pb.Reader): Event {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
+  $entry ??= reader.absent(readEntry);
   return { kind: $kind, entry: $entry, previous: $previous };
 }
 
@@ -2420,7 +2423,7 @@ export function numberOfEventKind(name: EventKind): number {
 }
 
 export interface WatchResponse {
-  readonly header: Header | null;
+  readonly header: Header;
   readonly watchId: number;
   readonly response: { readonly type: "created" } & WatchCreated | { readonly type: "events" } & WatchEvents | { readonly type: "cancelled" } & WatchCancelled | null;
 }
@@ -2462,6 +2465,7 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
+  $header ??= reader.absent(readHeader);
   return { header: $header, watchId: $watchId, response: $response };
 }
 
@@ -2727,7 +2731,7 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $client = reader.bytes();
+        $client = reader.copy();
         break;
       }
       case 16: {
@@ -2897,11 +2901,11 @@ function readPipelineOperation_put(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 18: {
-        $value = reader.bytes();
+        $value = reader.copy();
         break;
       }
       case 24: {
@@ -2935,7 +2939,7 @@ function readPipelineOperation_get(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 16: {
@@ -2960,7 +2964,7 @@ function readPipelineOperation_delete(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         $range = undefined;
         break;
       }
@@ -3127,11 +3131,11 @@ export function readAtomicCheck(reader: pb.Reader): AtomicCheck {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 18: {
-        $versionstamp = reader.bytes();
+        $versionstamp = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3172,7 +3176,7 @@ export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 18: {
@@ -3180,7 +3184,7 @@ export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
         break;
       }
       case 26: {
-        $value = reader.bytes();
+        $value = reader.copy();
         break;
       }
       case 34: {
@@ -3251,7 +3255,7 @@ export function writeAtomicWriteResponse(writer: pb.Writer, message: AtomicWrite
 }
 
 export interface PipelineResponse {
-  readonly header: Header | null;
+  readonly header: Header;
   readonly results: readonly (PipelineResult)[];
 }
 
@@ -3276,6 +3280,7 @@ export function readPipelineResponse(reader: pb.Reader): PipelineResponse {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
+  $header ??= reader.absent(readHeader);
   return { header: $header, results: $results };
 }
 
@@ -3296,7 +3301,7 @@ export function writePipelineResponse(writer: pb.Writer, message: PipelineRespon
 export interface PipelineResult {
   /** The id of the operation. */
   readonly id: number;
-  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse | null;
+  readonly result: { readonly type: "error" } & Error | { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "atomicWrite" } & AtomicWriteResponse;
 }
 
 export function readPipelineResult(reader: pb.Reader): PipelineResult {
@@ -3347,6 +3352,7 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
+  if ($result === null) throw reader.malformed("PipelineResult has no known result");
   return { id: $id, result: $result };
 }
 
@@ -3807,7 +3813,7 @@ export function readTimeToLiveRequest(reader: pb.Reader): TimeToLiveRequest {
         break;
       }
       case 26: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -3867,7 +3873,7 @@ export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
       }
       case 42: {
         reader.countElement($keys);
-        $keys.push(reader.bytes());
+        $keys.push(reader.copy());
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
@@ -3969,7 +3975,7 @@ export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $step = reader.bytes();
+        $step = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -4031,15 +4037,15 @@ export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $prefix = reader.bytes();
+        $prefix = reader.copy();
         break;
       }
       case 18: {
-        $start = reader.bytes();
+        $start = reader.copy();
         break;
       }
       case 26: {
-        $search = reader.bytes();
+        $search = reader.copy();
         break;
       }
       case 32: {
@@ -4095,7 +4101,7 @@ export function readBrowseResponse(reader: pb.Reader): BrowseResponse {
         break;
       }
       case 26: {
-        $next = reader.bytes();
+        $next = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -4146,7 +4152,7 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 16: {
@@ -4206,7 +4212,7 @@ export function readListLocksRequest(reader: pb.Reader): ListLocksRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $prefix = reader.bytes();
+        $prefix = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -4288,7 +4294,7 @@ export function readLockQueue(reader: pb.Reader): LockQueue {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $name = reader.bytes();
+        $name = reader.copy();
         break;
       }
       case 18: {
@@ -4534,7 +4540,7 @@ export function readVersionsRequest(reader: pb.Reader): VersionsRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.copy();
         break;
       }
       case 16: {
@@ -4758,7 +4764,7 @@ export function readDiffResponse(reader: pb.Reader): DiffResponse {
         break;
       }
       case 26: {
-        $next = reader.bytes();
+        $next = reader.copy();
         break;
       }
       case 32: {
@@ -4953,7 +4959,7 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
         break;
       }
       case 42: {
-        $next = reader.bytes();
+        $next = reader.copy();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
@@ -5184,15 +5190,19 @@ export function writeStatusRequest(_writer: pb.Writer, _message: StatusRequest):
 
 /** The state of the node that responds. */
 export interface StatusResponse {
-  readonly header: Header | null;
+  /** Names the node, and the revision of its data. */
+  readonly header: Header;
   /** The name of the cluster. */
   readonly cluster: string;
   /** leader, follower, candidate, pre-candidate or learner. */
   readonly role: string;
   /** The id of the leader; empty if the node doesn't know of one. */
   readonly leader: string;
+  /** The current Raft term. */
   readonly term: number;
+  /** The index of the last log entry that the node knows to be committed. */
   readonly commitIndex: number;
+  /** The index of the last log entry that the node has applied. */
   readonly appliedIndex: number;
   /** The index of the first entry in the log. */
   readonly firstIndex: number;
@@ -5204,15 +5214,15 @@ export interface StatusResponse {
   readonly stateHash: string;
   /** The number of keys. */
   readonly keys: number;
-  /** The size of the node's files. */
+  /** The size of the node's files, in bytes. */
   readonly diskBytes: number;
   /** The version of dkv. */
   readonly version: string;
   /** The members of the cluster, including this node. */
   readonly members: readonly (Member)[];
-  /** The time since the node started. */
+  /** Milliseconds since the node started. */
   readonly uptimeMs: number;
-  /** Why the node refuses writes; empty if it accepts them. */
+  /** Why the node refuses writes, such as a full disk; empty if it accepts them. */
   readonly writeRefusal: string;
   /** Why the node isn't ready: it could not serve a linearizable read now, refuses writes or is far behind. Empty if it is ready. */
   readonly notReady: string;
@@ -5396,6 +5406,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 40, 41, 15, 16, 17, 18, 19, 20, 21, 22, 23, 30, 31, 24, 25]);
     }
   }
+  $header ??= reader.absent(readHeader);
   return { header: $header, cluster: $cluster, role: $role, leader: $leader, term: $term, commitIndex: $commitIndex, appliedIndex: $appliedIndex, firstIndex: $firstIndex, lastIndex: $lastIndex, compactRevision: $compactRevision, stateHash: $stateHash, keys: $keys, diskBytes: $diskBytes, version: $version, members: $members, uptimeMs: $uptimeMs, writeRefusal: $writeRefusal, notReady: $notReady, warning: $warning, certificateWarning: $certificateWarning, shards: $shards, weakestShard: $weakestShard, spareReplicas: $spareReplicas, proxies: $proxies, database: $database, isReplicated: $isReplicated, diskWarning: $diskWarning, clusterVersion: $clusterVersion, clusterVersionMax: $clusterVersionMax };
 }
 
@@ -5622,6 +5633,7 @@ export interface Member {
   readonly memberId: string;
   /** The id of the node in the configuration file. */
   readonly nodeId: string;
+  /** The address at which the other nodes reach the member. */
   readonly address: string;
   /** voter or learner. */
   readonly suffrage: string;
@@ -6387,7 +6399,7 @@ export interface Permission {
   /** What may be done with the keys. */
   readonly access: PermissionAccess;
   /** The keys. */
-  readonly range: Range | null;
+  readonly range: Range;
   /** The database with the keys; empty for `default`. */
   readonly database: string;
 }
@@ -6415,6 +6427,7 @@ export function readPermission(reader: pb.Reader): Permission {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
+  $range ??= reader.absent(readRange);
   return { access: $access, range: $range, database: $database };
 }
 
@@ -6795,7 +6808,7 @@ export interface Database {
   /** The first part of a key, up to `/`, determines its shard. */
   readonly isSharded: boolean;
   /** What its clients may use. */
-  readonly quota: Quota | null;
+  readonly quota: Quota;
   /** One if the database isn't sharded; none for `default`, which every node has. */
   readonly shards: readonly (Shard)[];
 }
@@ -6831,6 +6844,7 @@ export function readDatabase(reader: pb.Reader): Database {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
+  $quota ??= reader.absent(readQuota);
   return { name: $name, isSharded: $isSharded, quota: $quota, shards: $shards };
 }
 

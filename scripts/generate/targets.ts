@@ -59,7 +59,10 @@ export const TARGETS: readonly Target[] = [
     name: "kvstore_client",
     files: ["kvstore.proto"],
     side: "client",
-    scalars: [["int64", /\.lease$/, "bigint"]],
+    // Copies, so that an entry that a program keeps doesn't keep the whole response in memory.
+    scalars: [["int64", /\.lease$/, "bigint"], ["bytes", /./, "copy"]],
+    required:
+      /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range)$/,
     optional: /\.writeId$/,
   },
   {

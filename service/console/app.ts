@@ -12,7 +12,7 @@ import {
   type VNode,
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import type { NodeStatus } from "../../client/result.ts";
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { Dialog } from "./action.ts";
 import { call, type Database, hasCode, session } from "./api.ts";
 import { currentPlace, href, type Place } from "./location.ts";

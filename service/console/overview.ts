@@ -17,7 +17,7 @@ import {
   UNREACHABLE,
   upgradeOf,
 } from "../../proto/formats/cluster_summary.ts";
-import type { NodeStatus } from "../../client/result.ts";
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
 import { call, type CallOptions, type Database, hasCode } from "./api.ts";
 import { Chart } from "./chart.ts";
 import { durationText, sizeText, timeText } from "./units.ts";

@@ -9,7 +9,8 @@ import {
 } from "../../cluster/backup/restore.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { encode, Writer } from "../../base/protobuf.ts";
+import { encode } from "../../base/protobuf.ts";
+import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { EXIT } from "../../cli/arguments.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
@@ -106,10 +107,8 @@ async function restoreSlowly(
           const isLast = step.type === "commit" && name === "default";
           if (isLast) await pause();
           await using client = await open(cluster, name, isLast ? ROOT : login);
-          const writer = new Writer();
-          writer.bytes(1, encode(writeRestoreStep, step));
-          await client.request("KeyValue/Restore", {
-            request: writer.finish(),
+          await client.request(KEY_VALUE_METHODS.Restore, {
+            step: encode(writeRestoreStep, step),
           });
         },
         async [Symbol.asyncDispose]() {},

@@ -5,7 +5,7 @@ import {
   shardKeyOfRange,
   shardOf,
 } from "../../proto/formats/shard_key.ts";
-import { prefixEnd } from "../../client/encode.ts";
+import { prefixEnd } from "../../client/keys.ts";
 
 const bytes = (text: string) => new TextEncoder().encode(text);
 const text = (key: Uint8Array | null) =>

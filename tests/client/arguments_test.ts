@@ -140,7 +140,7 @@ const WRONG: readonly (readonly [string, Call])[] = [
 /** Runs `test` with a client that never connects. */
 async function withClient(test: (kv: Client) => Promise<void>): Promise<void> {
   const connections = new Connections([]);
-  await using kv = Client.over(new Endpoints(connections), 1000);
+  await using kv = Client.over(new Endpoints(connections));
   await test(kv);
 }
 
@@ -155,6 +155,22 @@ Deno.test("arguments: an invalid one is named", () =>
     for (const [name, call] of WRONG) {
       const message = await errorOf(() => call(kv));
       assert(message.includes(name), `${call}: ${message}`);
+    }
+  }));
+
+Deno.test("arguments: operands and lease ids that don't fit in 64 bits are refused", () =>
+  withClient(async (kv) => {
+    const modify = { type: "modify", key: "n", function: "add" } as const;
+    for (
+      const operation of [
+        { ...modify, operand: 2n ** 63n },
+        { ...modify, operand: -(2n ** 63n) - 1n },
+        { ...modify, operand: 2n ** 64n, encoding: "uint64le" },
+        { ...modify, operand: -1, encoding: "uint64le" },
+        { type: "put", key: "a", value: "", lease: 2n ** 63n },
+      ] as const
+    ) {
+      await assertRejects(() => kv.transact({ then: [operation] }), RangeError);
     }
   }));
 

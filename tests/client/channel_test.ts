@@ -7,15 +7,17 @@ import { DkvError } from "../../base/errors.ts";
 import type { CallHandlers } from "../../client/channel.ts";
 import { connect } from "../../client/client.ts";
 import { Connections, NodeConnection } from "../../client/connections.ts";
-import { Endpoint, Endpoints } from "../../client/endpoints.ts";
+import { callOf, Endpoint, Endpoints } from "../../client/endpoints.ts";
 import { Http2Connection } from "../../base/http2/connection.ts";
 import type { Http2Event, Http2Stream } from "../../base/http2/stream.ts";
+import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { type Need, needs, tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 import { FakeTime } from "./fake_time.ts";
 import { rejectsWith } from "./helpers.ts";
 
+const { Grant, Watch } = KEY_VALUE_METHODS;
 const PLAIN = { tls: null, token: "" };
 
 type Stream = Http2Stream<unknown>;
@@ -90,9 +92,10 @@ class FakeServer implements AsyncDisposable {
     return fake;
   }
 
-  call(timeoutMs = 5000): Promise<Uint8Array> {
-    const request = new Uint8Array([8, 1]);
-    return this.endpoint.call({ method: "KeyValue/Grant", request, timeoutMs });
+  call(timeoutMs = 5000): Promise<unknown> {
+    return this.endpoint.call(callOf(Grant, { ttlMs: 1, lease: 0n }), {
+      timeoutMs,
+    });
   }
 
   /** Fails if the client has left a connection open. */
@@ -146,7 +149,7 @@ needs(
         resolve();
       },
     });
-    const call = server.endpoint.open("KeyValue/Grant", IGNORED);
+    const call = server.endpoint.open(Grant, IGNORED);
     call.send(new Uint8Array(3_000_000));
     call.end();
     await promise;
@@ -222,6 +225,11 @@ needs(NET, "channel: errors name the node and the reason", async () => {
       "DISK_FULL",
       /^full$/,
     ],
+    [
+      ["grpc-status", "9", "dkv-code", "SOMETHING_NEW"],
+      "INTERNAL",
+      /SOMETHING_NEW/,
+    ],
     [[], "UNREACHABLE", /has no gRPC status$/],
   ];
   for (const [trailers, code, message] of cases) {
@@ -272,7 +280,7 @@ needs(NET, "channel: a server that stops responding is noticed", async () => {
   using time = new FakeTime();
   const accepted = once(server, "connection");
   let error: DkvError | null | undefined;
-  endpoint.open("KeyValue/Watch", {
+  endpoint.open(Watch, {
     onMessage() {},
     onEnd: (end) => error = end,
   });
@@ -309,7 +317,8 @@ needs(
     const current = await endpoints.find();
     const abort = new AbortController();
     const call = endpoints.call(
-      { method: "KeyValue/Count", request: new Uint8Array(0) },
+      Grant,
+      { ttlMs: 1, lease: 0n },
       { timeoutMs: 5000, signal: abort.signal },
     );
     const ended = call.catch((error) => error);

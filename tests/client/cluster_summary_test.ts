@@ -2,7 +2,10 @@
 
 import { assertEquals } from "@std/assert";
 import { type Row, summaryOf } from "../../proto/formats/cluster_summary.ts";
-import type { MemberStatus, NodeStatus } from "../../client/result.ts";
+import type {
+  MemberStatus,
+  NodeStatus,
+} from "../../proto/formats/node_status.ts";
 
 interface Node {
   /** Why the node isn't ready. Undefined: it doesn't respond, or it waits. */

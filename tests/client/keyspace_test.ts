@@ -234,6 +234,41 @@ clientSteps("keyspace", {
     await rejectsWith("UNREACHABLE", kv.status("127.0.0.1:1"));
   },
 
+  "a program can reuse its buffers at once, and an entry shares no memory":
+    async (kv) => {
+      const bytes = new Uint8Array(100).fill(1);
+      const put = kv.put(bytes, bytes);
+      const key = bytes.slice();
+      bytes.fill(2);
+      await put;
+      const entry = await kv.get(key);
+      assertEquals([entry?.value, entry?.value.buffer.byteLength], [key, 100]);
+    },
+
+  "a transaction compares each property, and computes with binary numbers":
+    async (kv) => {
+      const { revision } = await kv.put("k", "b");
+      const add = {
+        type: "modify",
+        key: "n",
+        function: "add",
+        encoding: "uint64le",
+      } as const;
+      await kv.transact({ then: [{ ...add, operand: 2n ** 64n - 1n }] });
+      const { results: [sum] } = await kv.transact({
+        compares: [
+          { key: "k", relation: "notEqual", version: 0 },
+          { key: "k", createRevision: revision },
+          { key: "k", relation: "less", modRevision: 2 ** 40 },
+          { key: "k", relation: "greater", value: "" },
+          { key: "k", lease: 0n },
+        ],
+        then: [{ ...add, operand: 259 }],
+      });
+      assert(sum?.type === "modify");
+      assertEquals([...sum.value], [2, 1, 0, 0, 0, 0, 0, 0]);
+    },
+
   "errors carry their codes": async (kv) => {
     await rejectsWith("KEY_EMPTY", kv.put("", "x"));
     await rejectsWith("KEY_EMPTY", kv.get(""));
@@ -249,7 +284,9 @@ clientSteps("keyspace", {
     );
     await rejectsWith("REVISION_FUTURE", kv.get("k", { revision: 1_000_000 }));
     await rejectsWith("LEASE_NOT_FOUND", kv.put("k", "x", { lease: 12345n }));
-    await rejectsWith("LEASE_INVALID", kv.grant({ ttlMs: 1 }));
+    for (const ttlMs of [1, -1, Infinity]) {
+      await rejectsWith("LEASE_INVALID", kv.grant({ ttlMs }));
+    }
     const range = { start: "b", end: "a" };
     await rejectsWith("RANGE_INVERTED", kv.delete({ range }));
     await rejectsWith("RANGE_INVERTED", kv.list({ range }).next());

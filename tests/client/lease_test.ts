@@ -1,9 +1,7 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, OutcomeUnknownError } from "../../base/errors.ts";
-import {
-  Candidate,
-  type CandidateStore,
-} from "../../client/recipes/candidate.ts";
+import { Candidate } from "../../client/recipes/candidate.ts";
+import type { CandidateStore } from "../../client/recipes/store.ts";
 import { Lease } from "../../client/lease.ts";
 import { FakeTime } from "./fake_time.ts";
 

@@ -8,7 +8,7 @@ import {
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../client/client.ts";
-import type { CandidateStore } from "../../client/recipes/candidate.ts";
+import type { CandidateStore } from "../../client/recipes/store.ts";
 import { acquire } from "../../client/recipes/lock.ts";
 import { eventually } from "../harness/cluster.ts";
 import { Proxy } from "../harness/proxy.ts";

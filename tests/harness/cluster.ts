@@ -33,7 +33,7 @@ import { freeAddresses, listenAnywhere } from "./ports.ts";
 import { type Direction, Proxy } from "./proxy.ts";
 import { GrpcClient } from "./grpc_client.ts";
 import { setTimeout as delay } from "node:timers/promises";
-import type { NodeStatus } from "../../client/result.ts";
+import type { NodeStatus } from "../../proto/formats/node_status.ts";
 
 /** Options of {@linkcode TestCluster.start}. */
 export interface TestClusterOptions {

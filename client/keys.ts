@@ -1,0 +1,153 @@
+/**
+ * Keys, values and ranges as programs pass them, and their bytes.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import type * as api from "../proto/generated/kvstore_client.ts";
+import { checkOptions, checkPresent, type OptionKinds } from "./arguments.ts";
+
+/** A key: text, which is stored as UTF-8, or bytes. Not empty. */
+export type Key = string | Uint8Array;
+
+/** A value: text, which is stored as UTF-8, or bytes. With its key, at most 1.5 MiB by default. */
+export type Value = string | Uint8Array;
+
+/**
+ * Converts a JavaScript value to JSON text, to store it; `Entry.json` parses it again.
+ *
+ * ```ts
+ * import { connect, json } from "@dkv/dkv";
+ *
+ * await using kv = await connect("127.0.0.1:50051");
+ * await kv.put("flight/7", json({ seats: 180 }));
+ * ```
+ *
+ * @throws {DkvError} MALFORMED if JSON can't represent it: `undefined`, a function, a bigint or a
+ * circular reference.
+ */
+export function json(value: unknown): string {
+  let text: string | undefined;
+  let cause: unknown;
+  try {
+    text = JSON.stringify(value);
+  } catch (error) {
+    cause = error;
+  }
+  if (text !== undefined) return text;
+  const why = cause instanceof Error
+    ? cause.message.split("\n")[0]
+    : typeof value;
+  const message = `JSON can't represent the value: ${why}`;
+  throw new DkvError("MALFORMED", message, { cause });
+}
+
+/** The keys from `start` (inclusive) to `end` (exclusive), in byte order. */
+export interface KeyRange {
+  /** The first key of the range. Default: the first key of the store. */
+  readonly start?: Key;
+  /** The first key after the range. Default: none, so that the range extends to the last key. */
+  readonly end?: Key;
+}
+
+/** Several keys: all with a prefix, or all in a range. */
+export type Keys = { readonly prefix: Key } | { readonly range: KeyRange };
+
+/** One key, all keys with a prefix, or all keys in a range. */
+export type Target = { readonly key: Key } | Keys;
+
+/**
+ * A key or a range as a request has it: in bytes, and with the prefix of the client.
+ *
+ * @internal
+ */
+export type FullTarget = Uint8Array | api.Range;
+
+/** @internal */
+export const TARGET = {
+  key: "bytes",
+  prefix: "bytes",
+  range: "object",
+} as const satisfies OptionKinds<Target>;
+
+const RANGE = {
+  start: "bytes",
+  end: "bytes",
+} as const satisfies OptionKinds<KeyRange>;
+
+/**
+ * Checks that exactly one of `key`, `prefix` and `range` is given. Otherwise, a misspelled or undefined
+ * option could select all keys.
+ */
+export function checkTarget(
+  target: object,
+  { optional = false } = {},
+): void {
+  const given = checkPresent(target, TARGET);
+  if (given > 1 || given === 0 && !optional) {
+    throw new TypeError("Expected one of key, prefix and range");
+  }
+  const { range }: { range?: KeyRange } = target;
+  if (range === undefined) return;
+  checkOptions(range, RANGE);
+  checkPresent(range, RANGE);
+}
+
+/** A key as a target; any other target as it is. */
+export function targetOf(target: Key | Target): Target {
+  return typeof target === "string" || target instanceof Uint8Array
+    ? { key: target }
+    : target;
+}
+
+/** V8 allocates arrays up to this size in its heap, which is several times faster than `TextEncoder`. */
+const SHORT_BYTES_MAX = 64;
+
+const encoder = new TextEncoder();
+
+/** Encodes text as UTF-8; returns bytes unchanged. */
+export function toBytes(text: string | Uint8Array): Uint8Array {
+  if (typeof text !== "string") return text;
+  if (text.length > SHORT_BYTES_MAX) return encoder.encode(text);
+  const bytes = new Uint8Array(text.length);
+  for (let at = 0; at < text.length; at++) {
+    const code = text.charCodeAt(at);
+    if (code > 0x7f) return encoder.encode(text);
+    bytes[at] = code;
+  }
+  return bytes;
+}
+
+/** The bounds of `keys`. An empty `end` means no upper bound. */
+export function toRange(keys: Keys): api.Range {
+  if ("prefix" in keys) {
+    const start = toBytes(keys.prefix);
+    return { start, end: prefixEnd(start) };
+  }
+  const { start = "", end = "" } = keys.range;
+  return { start: toBytes(start), end: toBytes(end) };
+}
+
+/** The range with all keys of a target. */
+export function rangeOf(target: FullTarget): api.Range {
+  return target instanceof Uint8Array
+    ? { start: target, end: keyAfter(target) }
+    : target;
+}
+
+/** The first key after all keys with this prefix; empty if there is none. */
+export function prefixEnd(prefix: Uint8Array): Uint8Array {
+  const last = prefix.findLastIndex((byte) => byte !== 0xff);
+  // Not `slice`, which doesn't copy a `Buffer`.
+  const end = new Uint8Array(prefix.subarray(0, last + 1));
+  if (last >= 0) end[last]!++;
+  return end;
+}
+
+/** The key that follows directly after `key`. */
+export function keyAfter(key: Uint8Array): Uint8Array {
+  const after = new Uint8Array(key.length + 1);
+  after.set(key);
+  return after;
+}

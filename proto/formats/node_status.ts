@@ -1,0 +1,24 @@
+/**
+ * The status of a node, as the client library and the console return it.
+ *
+ * @module
+ */
+
+import type { StatusResponse } from "../generated/kvstore_client.ts";
+
+export type { Member as MemberStatus } from "../generated/kvstore_client.ts";
+
+/** The state of one node. */
+export interface NodeStatus extends Omit<StatusResponse, "header"> {
+  /** The node's id in the configuration. */
+  readonly nodeId: string;
+  /** The revision of the node's data. On a follower it may be behind the leader's. */
+  readonly revision: number;
+}
+
+/** @internal */
+export function nodeStatusOf(
+  { header, ...status }: StatusResponse,
+): NodeStatus {
+  return { ...status, nodeId: header.nodeId, revision: header.revision };
+}
