@@ -507,7 +507,6 @@ export class Node {
       healthOf: (group) => host.redundancy.healthOf(group),
       state: () => host.clusterState,
       finalize: () => host.version.finalize(),
-      denoKvDatabases: config.denoKv.databases.map(({ name }) => name),
     });
     const reads = new ReadQueue(this.#server.resources);
     const router = new DatabaseRouter({
@@ -599,11 +598,7 @@ export class Node {
     });
     grpc.addTo(this.#server, { reflectAlso: etcd.definition });
     etcd.addTo(this.#server);
-    const api = consoleApi({
-      config,
-      roots: { dkv: grpc.root, etcd: etcd.root },
-      hasAuthentication: () => admin.authentication.isEnabled,
-    });
+    const api = consoleApi({ dkv: grpc.root, etcd: etcd.root });
     return { admin, router, grpc, etcd, denoKv, consoleApi: api };
   }
 

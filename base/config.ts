@@ -102,18 +102,6 @@ export interface Address extends HostPort {
   readonly address: string;
 }
 
-/** A Deno KV database. */
-export interface DenoKvDatabaseConfig {
-  /** Prefixes its keys in the store, so renaming a database hides its entries. */
-  readonly name: string;
-  /** Access tokens, valid for this database only. */
-  readonly tokens: readonly string[];
-  /** Access tokens that don't allow writes. */
-  readonly readOnlyTokens: readonly string[];
-  /** A file with more tokens, one per line. */
-  readonly tokenFile: string | null;
-}
-
 /** Limits of one request from a Deno KV client. */
 export interface DenoKvLimits {
   readonly valueBytesMax: number;
@@ -143,12 +131,6 @@ export const DENO_KV_LIMITS: {
   watchedKeysMax: { default: 10, max: 1000 },
 };
 
-/** The Deno KV part of the configuration. */
-export interface DenoKvConfig {
-  readonly databases: readonly DenoKvDatabaseConfig[];
-  readonly limits: DenoKvLimits;
-}
-
 /** A checked configuration file, with defaults filled in. */
 export interface Config {
   /** The path of the file; empty if options have replaced it. */
@@ -165,16 +147,13 @@ export interface Config {
   /** Other names, such as a load balancer's name, under which clients reach the `http` addresses. */
   readonly httpHosts: readonly string[];
   readonly settings: Settings;
-  /** `kvConnect` in the file. */
-  readonly denoKv: DenoKvConfig;
+  /** `kvConnect.limits` in the file. */
+  readonly denoKvLimits: DenoKvLimits;
   /** Nodes may serve other machines without encryption and authentication. */
   readonly isInsecure: boolean;
   /** Warnings for the operator, one sentence each. */
   readonly notices: readonly string[];
 }
-
-/** Long enough not to be guessed, and valid in an HTTP header. */
-export const DENO_KV_TOKEN_REGEXP = /^[\x21-\x7e]{16,256}$/;
 
 const NAME = z.string().max(LIMITS.nameCharactersMax).regex(NAME_REGEXP, {
   error: ({ input }) =>
@@ -196,13 +175,6 @@ const PEER = checkedString((text) => {
   if (isNetwork(text)) return null;
   return `${show(text)} is not a network, expected one like 10.0.0.0/24:50051`;
 });
-// The messages don't show the value: it may be a secret with a typo.
-const TOKENS = z.array(
-  z.string("invalid token, expected 16 to 256 visible ASCII characters")
-    .regex(DENO_KV_TOKEN_REGEXP),
-  `expected an array of at most ${LIMITS.denoKvTokensMax} tokens`,
-).min(1, "empty, expected at least 1 token").max(LIMITS.denoKvTokensMax)
-  .default(() => []);
 const NODE = z.strictObject({
   id: NAME.describe("The node's name, which can't be changed later"),
   address: ADDRESS.describe("host:port for clients and other nodes"),
@@ -212,12 +184,13 @@ const NODE = z.strictObject({
     .describe("Where to listen instead of address, such as 0.0.0.0:50051"),
   listenHttp: LISTEN.optional().describe("Where to listen instead of http"),
 });
-const DENO_KV_DATABASE = z.strictObject({
-  name: NAME,
-  tokens: TOKENS,
-  readOnlyTokens: TOKENS,
-  tokenFile: z.string().optional().describe("A file with one token per line"),
-});
+/** Its entries were in `default`, with the prefix that they also have in a database of their own. */
+const REMOVED_DATABASES = z.never({
+  error:
+    "dkv 0.3.0 has no Deno KV databases in this file: remove the field. The database default needs no " +
+    "setting. For another one, run: dkv database create NAME; dkv export denokv/NAME/ | dkv import - " +
+    "--database NAME; dkv user add USER --deno-kv NAME",
+}).optional().describe("Removed in dkv 0.3.0: use dkv database create");
 
 /** What a configuration file may contain. `config/nodes.schema.json` is made from it. */
 const CONFIG_FILE = z.strictObject({
@@ -229,9 +202,9 @@ const CONFIG_FILE = z.strictObject({
     .describe("Other host names under which clients reach the http addresses"),
   settings: integers(SETTINGS),
   kvConnect: z.strictObject({
-    databases: optionalList(DENO_KV_DATABASE, LIMITS.denoKvDatabasesMax),
+    databases: REMOVED_DATABASES,
     limits: integers(DENO_KV_LIMITS),
-  }).prefault({}).describe("Databases, tokens and limits of Deno KV"),
+  }).prefault({}).describe("The limits of Deno KV"),
   insecure: z.boolean().default(false)
     .describe("Lets nodes without certificates serve other machines"),
   $schema: z.string().optional().describe("For editors; dkv ignores it"),
@@ -322,15 +295,11 @@ export function checkConfig(json: unknown, path: string): Config {
     refuse: (problem) => refuse(path, problem),
   });
   const nodes = file.nodes.map(toNode);
-  const databases = kvConnect.databases.map((database) => ({
-    ...database,
-    tokenFile: database.tokenFile ?? null,
-  }));
   const config = {
     ...file,
     path,
     nodes,
-    denoKv: { ...kvConnect, databases },
+    denoKvLimits: kvConnect.limits,
     isInsecure: insecure,
     notices: noticesOf(nodes),
   };
@@ -407,8 +376,8 @@ function toAddress(address: string): Address {
   return { address, ...splitHostPort(address) };
 }
 
-/** Refuses ids, addresses, names of databases and tokens that occur twice. */
-function checkUnique({ path, nodes, denoKv }: Config): void {
+/** Refuses ids and addresses that occur twice. */
+function checkUnique({ path, nodes }: Config): void {
   const fields = new Map<string, string>();
   const claim = (key: string, field: string, shown: string) => {
     const other = fields.get(key);
@@ -424,14 +393,6 @@ function checkUnique({ path, nodes, denoKv }: Config): void {
       `nodes[${at}].http`,
       show(http.address),
     );
-  }
-  for (const [at, database] of denoKv.databases.entries()) {
-    const { name, tokens, readOnlyTokens } = database;
-    const field = `kvConnect.databases[${at}]`;
-    claim(`database ${name}`, field, `the name ${show(name)}`);
-    for (const token of [...tokens, ...readOnlyTokens]) {
-      claim(`token ${token}`, field, "a token");
-    }
   }
 }
 

@@ -80,10 +80,6 @@ export const LIMITS = {
   restoreBytesMax: COMMAND_BYTES + KIB,
   /** The body of an HTTP request. */
   httpBodyBytesMax: 8 * MIB,
-  /** Deno KV databases in one cluster. */
-  denoKvDatabasesMax: 100,
-  /** Access tokens of one Deno KV database. */
-  denoKvTokensMax: 16,
   /** An encoded Deno KV key, without the prefix that dkv adds. */
   denoKvKeyBytesMax: 2048,
   /** Nodes of one cluster. */

@@ -3,8 +3,7 @@
  *
  * ```text
  *   release   cluster version   data directory, journal   SQLite files   peer protocol
- *   0.1.0     1                 1                         4              2
- *   0.2.0     2                 2                         5              3
+ *   0.3.0     3                 3                         6              4
  * ```
  *
  * A node uses the formats of its cluster's version, not the formats of its release. So the previous release
@@ -13,21 +12,15 @@
  * @module
  */
 
-import { DkvError } from "./errors.ts";
-
 /** The version of dkv. A test checks that the manifests and the changelog agree. */
-export const RELEASE = "0.2.0";
+export const RELEASE = "0.3.0";
 
 /** The oldest cluster version that this release supports. */
-export const CLUSTER_VERSION_MIN = 1;
+export const CLUSTER_VERSION_MIN = 3;
 /** The newest one, with which new clusters start. */
-export const CLUSTER_VERSION_MAX = 2;
+export const CLUSTER_VERSION_MAX = 3;
 
-/** The error of `dkv upgrade finalize`, with an obstacle for each node: "node3 is unreachable". */
-export function cannotFinalize(obstacles: readonly string[]): DkvError {
-  return new DkvError(
-    "UPGRADE_REQUIRED",
-    `Cannot finalize the upgrade: ${obstacles.join(", ")}. ` +
-      `Start every member with dkv ${RELEASE}, or remove it`,
-  );
-}
+/** The advice for data and nodes below {@linkcode CLUSTER_VERSION_MIN}. */
+export const RESTORE_ADVICE =
+  "Run dkv backup with dkv 0.2.0, and then dkv restore " +
+  `on a new cluster of dkv ${RELEASE}`;

@@ -10,8 +10,9 @@
  * @module
  */
 
+import { DkvError } from "../base/errors.ts";
 import { isNoSpace } from "../base/files.ts";
-import { cannotFinalize, CLUSTER_VERSION_MAX } from "../base/version.ts";
+import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import { clusterVersionsOf, type Hello } from "./peer/frame.ts";
 
 export interface ClusterVersionOptions {
@@ -70,6 +71,10 @@ export class ClusterVersion {
       return isOld ? `${nodeId} runs dkv ${hello.softwareVersion}` : [];
     });
     if (obstacles.length === 0) return this.observe(CLUSTER_VERSION_MAX);
-    throw cannotFinalize(obstacles);
+    throw new DkvError(
+      "UPGRADE_REQUIRED",
+      `Cannot finalize the upgrade: ${obstacles.join(", ")}. ` +
+        `Start every member with dkv ${RELEASE}, or remove it`,
+    );
   }
 }

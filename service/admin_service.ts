@@ -108,8 +108,6 @@ export interface AdminServiceOptions
   readonly audit: Audit;
   /** Raises the cluster version, or throws UPGRADE_REQUIRED. Absent in tests without a node. */
   readonly finalize?: () => void;
-  /** The names of the Deno KV databases in the configuration file. */
-  readonly denoKvDatabases: readonly string[];
   /** All nodes and groups, as far as this node knows. */
   readonly state: () => ClusterState;
 }
@@ -415,61 +413,42 @@ export class AdminService {
     await this.#changeCatalogue(
       `create database ${printable(name)}`,
       options,
-      () => {
-        this.#checkUnlisted(name);
-        return {
-          type: "createDatabase",
-          name,
-          isSharded: shards !== null,
-          replicas: wanted,
-          shards: this.#place(shards ?? 1, wanted),
-          quota,
-        };
-      },
+      () => ({
+        type: "createDatabase",
+        name,
+        isSharded: shards !== null,
+        replicas: wanted,
+        shards: this.#place(shards ?? 1, wanted),
+        quota,
+      }),
     );
   }
 
   /**
-   * Where a new user of Deno KV finds a database: true for the catalogue, false for the configuration
-   * file, whose databases have their data in `default`. Check the permission of the caller first.
+   * Throws unless Deno KV can use a database. Check the permission of the caller first.
    *
-   * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_EXISTS, DATABASE_INVALID
+   * @throws {DkvError} DATABASE_NOT_FOUND, DATABASE_INVALID
    */
-  isInCatalogue(name: string): boolean {
-    if (name === DEFAULT) return false;
-    const { denoKvDatabases } = this.#options;
+  checkDenoKvDatabase(name: string): void {
     const database = this.#group.store.catalogue.database(name);
     if (database === null) {
-      if (denoKvDatabases.includes(name)) return false;
       throw new DkvError(
         "DATABASE_NOT_FOUND",
         `Database not found: ${printable(name)}. Create it with: ` +
           "dkv database create NAME",
       );
     }
-    // It was added to the file later.
-    this.#checkUnlisted(name);
-    if (!database.isSharded) return true;
+    if (!database.isSharded) return;
     throw new DkvError(
       "DATABASE_INVALID",
       `Deno KV can't use the database ${name}, because it has shards`,
     );
   }
 
-  /** With two databases of the same name, programs could get the wrong one. */
-  #checkUnlisted(name: string): void {
-    const { denoKvDatabases } = this.#options;
-    if (name === DEFAULT || !denoKvDatabases.includes(name)) return;
-    throw new DkvError(
-      "DATABASE_EXISTS",
-      `The configuration file lists another database ${name}, for Deno KV, with its data in ${DEFAULT}`,
-    );
-  }
-
   /**
    * Runs a step of a restore in the group `default`: see `store/restore.ts`.
    *
-   * @throws {DkvError} RESTORE_REFUSED, UPGRADE_REQUIRED, and the errors of creating a database
+   * @throws {DkvError} RESTORE_REFUSED, and the errors of creating a database
    */
   async restore(step: RestoreStep, options: CallOptions): Promise<void> {
     const run = async () => {
@@ -492,9 +471,8 @@ export class AdminService {
   #placeRestored(databases: readonly NewDatabase[]): NewDatabase[] {
     const shardsOf = (some: readonly NewDatabase[]) =>
       some.reduce((sum, { shards }) => sum + shards.length, 0);
-    for (const { name, shards, replicas } of databases) {
+    for (const { shards, replicas } of databases) {
       this.#checkLayout({ shards: shards.length, replicas });
-      this.#checkUnlisted(name);
     }
     const total = shardsOf(databases);
     if (total > LIMITS.groupsMax) {

@@ -377,6 +377,6 @@ function userOfToken(
   return { caller, database, isInCatalogue };
 }
 
-export function digestOf(token: string): Buffer {
+function digestOf(token: string): Buffer {
   return createHash("sha256").update(token).digest();
 }

@@ -75,7 +75,7 @@ export class BackupService {
    * The bytes of a backup; with `request.group`, the frames of that group's section.
    *
    * @throws {DkvError} PERMISSION_DENIED except for root; BACKUP_INCOMPLETE, naming the group; NO_LEADER;
-   * for an incremental backup also IDENTITY_MISMATCH and UPGRADE_REQUIRED
+   * for an incremental backup also IDENTITY_MISMATCH
    */
   async *read(
     request: BackupRequest,

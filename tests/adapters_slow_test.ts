@@ -69,7 +69,7 @@ needs(
     await project.run("npm", "install", ...flags, `./${client!.name}`);
     await using cluster = await TestCluster.start({
       nodes: 1,
-      kvConnect: { databases: [{ name: "default" }] },
+      kvConnect: {},
     });
     await using kv = await connect(cluster.addresses, { timeoutMs: TEST_MS });
     await kv.databases.create("sharded", { shards: 4 });

@@ -254,11 +254,6 @@ function startCall(
             queue.close();
             return started.resolve(responses);
           }
-          if (/does not implement/.test(error.message)) {
-            const text =
-              `${endpoint.address} runs dkv 0.1.0: upgrade a node, or stop one and use --data`;
-            error = new DkvError("UNREACHABLE", text);
-          }
           queue.error(signal?.aborted ? signal.reason : error);
           started.reject(error);
         },

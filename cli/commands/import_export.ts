@@ -307,8 +307,8 @@ interface Progress {
   /** Size and modification time show whether FILE has changed since. */
   readonly bytes: number;
   readonly modifiedMs: number;
-  /** Where the lines went. dkv 0.1.0 didn't save that. */
-  readonly target?: string | undefined;
+  /** Where the lines went. */
+  readonly target: string;
 }
 
 /** The file or stream to import, and the progress made. */

@@ -6,7 +6,6 @@
 
 import { CLUSTER_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { DkvError } from "../../base/errors.ts";
-import { cannotFinalize, CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { type Arguments, EXIT, UsageError } from "../arguments.ts";
 import {
   isLimited,
@@ -26,13 +25,6 @@ export async function upgrade(invocation: Invocation): Promise<number> {
   }
   await using client = await connectClient(args);
   if (action === "finalize") {
-    // The node checks this, too, but dkv 0.1.0 doesn't know the call.
-    const old = upgradeOf(await poll(args)).nodes
-      .filter((node) =>
-        node.release !== null && node.clusterVersionMax < CLUSTER_VERSION_MAX
-      )
-      .map(({ nodeId, release }) => `${nodeId} runs dkv ${release}`);
-    if (old.length > 0) throw cannotFinalize(old);
     await client.request(CLUSTER_METHODS.FinalizeUpgrade, {}, {
       write: true,
     });

@@ -101,7 +101,6 @@ export function nodeFlags(spec: NodeSpec): string[] {
     ...config.path === "" ? [] : [config.path],
     ...readableFolders(),
     ...spec.checkout === undefined ? [] : [spec.checkout],
-    ...config.denoKv.databases.flatMap((one) => one.tokenFile ?? []),
   ];
   return [
     `--allow-net=${permittedAddresses(config, spec.id).join(",")}`,

@@ -64,7 +64,7 @@ export type * from "./types.ts";
 export interface OpenKvOptions extends ConnectOptions {
   /** Converts values. Required on Bun. Default: one built on `node:v8`. */
   readonly serializer?: KvSerializer;
-  /** One of the databases under `kvConnect` in the configuration file. Default: that of the connection. */
+  /** The keys are stored under `denokv/NAME/`. Default: the name of the connection's database. */
   readonly name?: string;
   /** How many handlers of each `listenQueue` run at the same time. Default: 1000. */
   readonly concurrency?: number;

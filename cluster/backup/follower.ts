@@ -40,7 +40,7 @@ export interface FollowOptions {
  * Creates the directory or resumes it, and returns after the signal. It outlasts outages of the cluster.
  *
  * @throws {DkvError} CONFIG_INVALID if another process writes to the directory; BACKUP_INVALID if it is
- * damaged; IDENTITY_MISMATCH if it belongs to another cluster; UPGRADE_REQUIRED; any error of the first base
+ * damaged; IDENTITY_MISMATCH if it belongs to another cluster; any error of the first base
  */
 export async function follow(
   directory: string,

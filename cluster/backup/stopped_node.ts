@@ -15,6 +15,7 @@ import { SegmentFiles } from "../disk/journal_segments.ts";
 import { ReplicaStorage } from "../disk/replica_storage.ts";
 import { SqliteRows } from "../disk/sqlite.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
+import { checkDirectoryFormat } from "../peer/identity.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Configuration } from "../../replicate/message.ts";
 import { EMPTY_STATE, Store, type StoreState } from "../../store.ts";
@@ -60,6 +61,7 @@ export class StoppedNode implements Disposable {
       const text = `${path} is not the data directory of a node`;
       throw new DkvError("CONFIG_INVALID", text);
     }
+    checkDirectoryFormat(path, identity);
     this.host = identity?.memberId ?? "";
     this.#bootstrap = simpleConfiguration(identity?.founders ?? [], []);
     const main = `${path}/${DEFAULT}.db`;

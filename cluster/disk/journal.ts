@@ -28,6 +28,7 @@
  */
 
 import { type DkvError, hasCode } from "../../base/errors.ts";
+import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import type { Histogram } from "../../base/metrics.ts";
 import {
   decodeFrame,
@@ -93,7 +94,7 @@ const SPARES_MIN = 2;
 /** See the drawing in the module comment. */
 export class Journal {
   /** The format of new frames, which is the cluster version. */
-  format = 1;
+  format = CLUSTER_VERSION_MIN;
   readonly #path: string;
   readonly #segments: Segments;
   readonly #segmentBytes: number;

@@ -10,7 +10,7 @@
  *             3 entry      index 8 │ term 8 │ type 1 │ length 4 │ data
  *             4 group      length 1 │ id                the next records belong to this group
  *             5 last use   frame 8 │ index 8           the group's last records in earlier segments
- *             6 format     format 1                     the first record; absent for format 1
+ *             6 format     format 1                     the first record
  * ```
  *
  * Each field is followed by its size in bytes. Numbers are little-endian; numbers of 8 bytes are
@@ -91,10 +91,10 @@ interface Prepared {
 export function encodeFrame(
   number: number,
   records: readonly JournalRecord[],
-  format = 1,
+  format: number,
 ): Uint8Array {
   const prepared = records.map((record) => ({ record, data: dataOf(record) }));
-  const start = HEADER_BYTES + (format > 1 ? FORMAT_BYTES : 0);
+  const start = HEADER_BYTES + FORMAT_BYTES;
   let length = start;
   let group = FIRST_GROUP;
   for (const { record, data } of prepared) {
@@ -110,7 +110,7 @@ export function encodeFrame(
     : Buffer.alloc(bytes);
   frame.writeUInt32LE(length, 4);
   frame.writeDoubleLE(number, 8);
-  if (format > 1) frame.set([FORMAT, format], HEADER_BYTES);
+  frame.set([FORMAT, format], HEADER_BYTES);
   let at = start;
   group = FIRST_GROUP;
   for (const one of prepared) {

@@ -580,8 +580,7 @@ export class ReplicaStorage implements LogStorage {
     this.#uncommittedBytes = 0;
     this.#isCommitWanted = false;
     this.#hardState = this.rows.saved("hard") ?? EMPTY_HARD_STATE;
-    // An older version saved fewer fields.
-    this.#storeState = { ...EMPTY_STATE, ...this.rows.saved("store") };
+    this.#storeState = this.rows.saved("store") ?? EMPTY_STATE;
     this.#start = this.rows.saved("start") ?? EMPTY_START;
     this.#configuration = this.rows.saved("configuration") ??
       { index: 0, configuration: bootstrap };

@@ -18,19 +18,18 @@ const RELEASE_BYTES = 4 * 1024 * 1024;
 export class DiskReserve {
   readonly #path: string;
   readonly #fullBytes: number;
-  #wantedBytes: number;
   #bytes: number;
 
   /** The first {@linkcode refill} creates the file. */
   constructor(path: string, bytes: number) {
     this.#path = path;
-    this.#fullBytes = this.#wantedBytes = bytes;
+    this.#fullBytes = bytes;
     this.#bytes = fileBytes(path);
   }
 
   /** Above 0 if the disk had no space for the whole reserve. */
   get missingBytes(): number {
-    return Math.max(0, this.#wantedBytes - this.#bytes);
+    return Math.max(0, this.#fullBytes - this.#bytes);
   }
 
   /** Returns a part to the file system. False if nothing is left. */
@@ -40,21 +39,9 @@ export class DiskReserve {
     return true;
   }
 
-  /**
-   * Counts free pages that a file can't return to the file system as up to half of the reserve. dkv 0.1.0
-   * made such a file for `default`; deleting its keys must still end the refusal of writes.
-   */
-  credit(freeBytes: number): void {
-    this.#wantedBytes = Math.max(
-      this.#fullBytes / 2,
-      this.#fullBytes - freeBytes,
-    );
-    if (this.#bytes > this.#wantedBytes) this.#resize(this.#wantedBytes);
-  }
-
   /** Grows the file to its full size, or until the disk is full. */
   refill(): void {
-    if (this.missingBytes > 0) this.#resize(this.#wantedBytes);
+    if (this.missingBytes > 0) this.#resize(this.#fullBytes);
   }
 
   /** Opens the file each time, because an operator may have deleted it to free space. */

@@ -10,12 +10,13 @@ import { DkvError } from "../../base/errors.ts";
 import {
   CLUSTER_VERSION_MAX,
   CLUSTER_VERSION_MIN,
+  RESTORE_ADVICE,
 } from "../../base/version.ts";
 import { corruptError } from "./errors.ts";
 import { fileBytes } from "./free_space.ts";
 import type { RedoLog, WriteStatement } from "./redo_log.ts";
 
-/** The format of a file whose store has this cluster version. Three formats preceded the first release. */
+/** The format of a file whose store has this cluster version. */
 export function fileFormatAt(clusterVersion: number): number {
   return clusterVersion + 3;
 }
@@ -29,29 +30,29 @@ const FORMAT_MAX = 200;
 const HEADER = { magic: "SQLite format 3", versionOffset: 60 } as const;
 
 const SCHEMA = `
-CREATE TABLE IF NOT EXISTS state (
+CREATE TABLE state (
   name TEXT PRIMARY KEY, data TEXT NOT NULL, crc INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS event (
+CREATE TABLE event (
   position INTEGER PRIMARY KEY, crc INTEGER NOT NULL, value_crc INTEGER NOT NULL,
   meta BLOB NOT NULL, value BLOB NOT NULL
 ) STRICT;
-CREATE TABLE IF NOT EXISTS lease (
+CREATE TABLE lease (
   id TEXT PRIMARY KEY, ttl_ms INTEGER NOT NULL, deadline_ms INTEGER NOT NULL,
   crc INTEGER NOT NULL
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS session (
+CREATE TABLE session (
   client BLOB PRIMARY KEY, crc INTEGER NOT NULL, data BLOB NOT NULL
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS user (
+CREATE TABLE user (
   kind TEXT NOT NULL, name BLOB NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL,
   PRIMARY KEY (kind, name)
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS catalogue (
+CREATE TABLE catalogue (
   kind TEXT NOT NULL, name TEXT NOT NULL, crc INTEGER NOT NULL, data BLOB NOT NULL,
   PRIMARY KEY (kind, name)
 ) STRICT, WITHOUT ROWID;
-CREATE TABLE IF NOT EXISTS timeline (
+CREATE TABLE timeline (
   crc INTEGER NOT NULL, data BLOB NOT NULL, last_index INTEGER PRIMARY KEY,
   after_index INTEGER NOT NULL, revision INTEGER NOT NULL, time_ms INTEGER NOT NULL,
   offset_bytes INTEGER NOT NULL
@@ -116,11 +117,11 @@ function checkFormat(path: string, format: number): void {
   }
   if (format > FORMAT_MAX) throw corruptError(path, `its format is ${format}`);
   const advice = format > FORMAT_NEWEST
-    ? "start the node with the newer version of dkv that wrote it. Nothing was changed"
-    : "export the data with the version of dkv that wrote it, and import it into an empty cluster";
+    ? "Start the node with the newer version of dkv that wrote it"
+    : RESTORE_ADVICE;
   throw new DkvError(
     "FORMAT_UNSUPPORTED",
-    `${path} has format ${format}, this version of dkv reads formats ${FORMAT_OLDEST} to ${FORMAT_NEWEST}: ${advice}`,
+    `${path} has format ${format}, this version of dkv reads formats ${FORMAT_OLDEST} to ${FORMAT_NEWEST}. Nothing was changed. ${advice}`,
   );
 }
 
@@ -152,10 +153,10 @@ export function openDatabase(
         "PRAGMA trusted_schema=OFF; PRAGMA cell_size_check=ON; " +
         `PRAGMA cache_size=-${cacheBytes / 1024}; PRAGMA cache_spill=OFF`,
     );
-    // Also adds the tables that an older version of dkv didn't have.
-    db.exec(`BEGIN; ${SCHEMA}`);
-    if (format === 0) db.exec(`PRAGMA user_version=${FORMAT_OLDEST}`);
-    db.exec("COMMIT; BEGIN IMMEDIATE");
+    if (format === 0) {
+      db.exec(`BEGIN; ${SCHEMA} PRAGMA user_version=${FORMAT_OLDEST}; COMMIT`);
+    }
+    db.exec("BEGIN IMMEDIATE");
     return db;
   } catch (error) {
     db.close();

@@ -25,6 +25,7 @@ import {
   userOf,
 } from "./row_codec.ts";
 import { assert, type DkvError, hasCode } from "../../base/errors.ts";
+import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import {
   type Boundary,
   type TimelineBlock,
@@ -284,6 +285,8 @@ export class SqliteRows implements Rows {
 
   /** Gives the file the format of a cluster version, with the next commit. */
   migrate(clusterVersion: number): void {
+    // A new file already has the oldest format.
+    if (clusterVersion <= CLUSTER_VERSION_MIN) return;
     this.#write(() => this.#sql.setFormat.run(fileFormatAt(clusterVersion)));
   }
 
@@ -351,9 +354,7 @@ export class SqliteRows implements Rows {
   checkpoint(): void {
     const { reserve } = this.#options;
     this.#run(() => {
-      if (pragmaOf(this.#db, "auto_vacuum") === 0) {
-        reserve?.credit(this.freeBytes);
-      } else if (!this.#isCommitPostponed && this.freeBytes > 0) {
+      if (!this.#isCommitPostponed && this.freeBytes > 0) {
         this.#sql.shrink.run();
       }
       if (this.#end()) {

@@ -2,8 +2,8 @@
  * Table `timeline` of a replica's SQLite file, and a buffer for its newest events. It lets a backup
  * continue from any entry of the retained history, long after the log has dropped that entry.
  *
- * The timeline is derived from the replicated state and never affects it. It may have gaps, for example
- * for entries that dkv 0.1.0 applied, so each block names the entry that precedes it.
+ * The timeline is derived from the replicated state and never affects it. Each block names the entry that
+ * precedes it, so that a reader notices a gap.
  *
  * @module
  */

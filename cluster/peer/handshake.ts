@@ -5,7 +5,11 @@
  * @module
  */
 
-import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
+import {
+  CLUSTER_VERSION_MAX,
+  CLUSTER_VERSION_MIN,
+  RESTORE_ADVICE,
+} from "../../base/version.ts";
 import { clusterVersionsOf, type Hello, protocolVersionsAt } from "./frame.ts";
 import { digestOf, isRejoined } from "./identity.ts";
 
@@ -121,10 +125,11 @@ function versionMismatch(hello: Hello, identity: PeerIdentity): string | null {
       quote(softwareVersion)
     })`;
   const older = own > max ? quote(hello.nodeId) : identity.nodeId;
-  return `it ${speaks(hello)}, ${identity.nodeId} ${
-    speaks(helloOf(identity))
-  }. ` +
-    `The cluster no longer supports the older release: upgrade dkv on ${older}`;
+  const advice = max < CLUSTER_VERSION_MIN
+    ? `These releases can't form a cluster. ${RESTORE_ADVICE}`
+    : `The cluster no longer supports the older release: upgrade dkv on ${older}`;
+  const ours = speaks(helloOf(identity));
+  return `it ${speaks(hello)}, ${identity.nodeId} ${ours}. ${advice}`;
 }
 
 /**

@@ -34,6 +34,7 @@ import {
   CLUSTER_VERSION_MAX,
   CLUSTER_VERSION_MIN,
   RELEASE,
+  RESTORE_ADVICE,
 } from "../../base/version.ts";
 
 /** Only this user may read the data. */
@@ -124,15 +125,16 @@ function keepOthersOut(directory: string): void {
  * Reads the identity of a data directory, or creates the directory and its identity.
  *
  * @throws {DkvError} IDENTITY_MISMATCH if the directory belongs to another node or another cluster,
- * DATA_CORRUPT if it is damaged.
+ * DATA_CORRUPT if it is damaged, FORMAT_UNSUPPORTED before anything changes.
  */
 export function openIdentity(options: IdentityOptions): Identity {
   const { directory } = options;
   Deno.mkdirSync(directory, { recursive: true, mode: DIRECTORY_MODE });
-  keepOthersOut(directory);
   refuseRetired(directory);
   const path = pathIn(directory);
   const known = readJson(path);
+  checkDirectoryFormat(directory, known);
+  keepOthersOut(directory);
   const isEmpty = isRecord(known) && known["memberId"] === null;
   if (known !== undefined && !isEmpty) {
     return checkIdentity(known, { ...options, path });
@@ -227,12 +229,32 @@ const IDENTITY_TEXTS = [
   "incarnation",
 ] as const;
 
+/**
+ * Refuses a directory with data of an unsupported release. `json` is the content of its `identity.json`.
+ * Check this first, because another format may have other fields.
+ *
+ * @throws {DkvError} FORMAT_UNSUPPORTED
+ */
+export function checkDirectoryFormat(directory: string, json: unknown): void {
+  if (!isRecord(json) || json["memberId"] === null) return;
+  const { format } = json;
+  if (typeof format !== "number") return;
+  if (format >= CLUSTER_VERSION_MIN && format <= CLUSTER_VERSION_MAX) return;
+  const advice = format < CLUSTER_VERSION_MIN
+    ? RESTORE_ADVICE
+    : "Use the release that the node ran last";
+  throw new DkvError(
+    "FORMAT_UNSUPPORTED",
+    `Cannot use data directory ${directory}: it has format ${format}, dkv ${RELEASE} reads formats ` +
+      `${CLUSTER_VERSION_MIN} to ${CLUSTER_VERSION_MAX}. Nothing was changed. ${advice}`,
+  );
+}
+
 function checkIdentity(
   json: unknown,
   options: IdentityOptions & { path: string },
 ): MemberIdentity {
   const { directory, nodeId, cluster, path } = options;
-  // Checked first, because another format may have other fields.
   if (!isRecord(json) || !Number.isInteger(json["format"])) {
     throw damaged(path, "it has no format");
   }
@@ -242,19 +264,15 @@ function checkIdentity(
       `Cannot use data directory ${directory}: ${reason}`,
     );
   };
-  const format = Number(json["format"]);
-  if (format < CLUSTER_VERSION_MIN || format > CLUSTER_VERSION_MAX) {
-    throw new DkvError(
-      "FORMAT_UNSUPPORTED",
-      `Cannot use data directory ${directory}: it has format ${format}, dkv ${RELEASE} reads formats ` +
-        `${CLUSTER_VERSION_MIN} to ${CLUSTER_VERSION_MAX}. Start the node with the release that it ran last`,
-    );
-  }
   for (const name of IDENTITY_TEXTS) {
     if (isText(json[name])) continue;
     throw damaged(path, `it has no ${name}`);
   }
-  const known = withInitialMembers(json, options);
+  const { founders } = json;
+  if (!Array.isArray(founders) || !founders.every(isText)) {
+    throw damaged(path, "it has no founders");
+  }
+  const known = json as unknown as MemberIdentity;
   const { memberId } = known;
   if (nodeOfMember(memberId) !== known.nodeId) {
     throw damaged(
@@ -274,33 +292,9 @@ function checkIdentity(
     );
   }
   if (known.fingerprint !== fingerprint(cluster, known.founders)) {
-    // A directory of an older version, which didn't save the initial members.
-    if (json["founders"] !== undefined) {
-      throw damaged(path, "its founders do not match its fingerprint");
-    }
-    refuse(
-      `it belongs to a cluster ${cluster} with other nodes than the configuration file lists. Start ` +
-        "the node once with the nodes with which the cluster was bootstrapped",
-    );
+    throw damaged(path, "its founders do not match its fingerprint");
   }
-  // Once the initial members are saved, the configuration file can list more nodes.
-  if (json["founders"] === undefined) writeJson(path, known);
   return known;
-}
-
-/**
- * Adds the initial members to the identity of an older version. The configuration file must still list
- * them.
- */
-function withInitialMembers(
-  json: Record<string, unknown>,
-  { founders: listed, path }: { founders: readonly string[]; path: string },
-): MemberIdentity {
-  const { founders = listed.toSorted() } = json;
-  if (!Array.isArray(founders) || !founders.every(isText)) {
-    throw damaged(path, "it has no founders");
-  }
-  return { ...json, founders } as unknown as MemberIdentity;
 }
 
 /**

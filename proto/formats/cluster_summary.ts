@@ -250,7 +250,6 @@ export interface Upgrade {
   readonly summary: string;
 }
 
-/** dkv 0.1.0 reports no cluster versions, and has only version 1. */
 export function upgradeOf(rows: readonly Row[]): Upgrade {
   const statuses = rows.flatMap(({ status }) => status ?? []);
   const ids = statuses.flatMap(({ members }) => members)
@@ -258,11 +257,11 @@ export function upgradeOf(rows: readonly Row[]): Upgrade {
     .map(({ nodeId }) => nodeId);
   const nodes = [...new Set(ids)].sort().map((nodeId) => {
     const status = statuses.find((one) => one.nodeId === nodeId);
-    const clusterVersionMax = status ? status.clusterVersionMax || 1 : 0;
+    const clusterVersionMax = status?.clusterVersionMax ?? 0;
     return { nodeId, release: status?.version ?? null, clusterVersionMax };
   });
   const clusterVersion = Math.max(
-    ...statuses.map((one) => one.clusterVersion || 1),
+    ...statuses.map((one) => one.clusterVersion),
   );
   const newest = Math.max(...nodes.map((one) => one.clusterVersionMax));
   const awaited = nodes.filter((one) => one.clusterVersionMax < newest).map((

@@ -2804,7 +2804,7 @@ export interface DatabaseAccess {
   readonly database: string;
   /** Refuse writes. */
   readonly isReadOnly: boolean;
-  /** The database is in the catalogue. Otherwise, the configuration file lists it, and its data is in `default`. */
+  /** False if the data is in `default`: for that database itself, and for users from backups of dkv 0.2.0, whose configuration file could list further databases. */
   readonly isInCatalogue: boolean;
 }
 

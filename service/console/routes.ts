@@ -14,7 +14,6 @@
  */
 
 import type protobuf from "protobufjs";
-import type { Config } from "../../base/config.ts";
 import {
   type Browser,
   type HttpRequest,
@@ -115,16 +114,9 @@ function browserOf({ header }: HttpRequest): Browser {
   return { acceptsGzip: /\bgzip\b(?!;q=0(\.0*)?(,|$))/.test(encodings) };
 }
 
-export interface ConsoleApiOptions {
-  readonly config: Config;
-  /** The parsed `.proto` files of both APIs. */
-  readonly roots: { readonly dkv: protobuf.Root; readonly etcd: protobuf.Root };
-  readonly hasAuthentication: () => boolean;
-}
-
-/** The route for the methods. */
+/** The route for the methods. `roots` are the parsed `.proto` files of both APIs. */
 export function consoleApi(
-  { config, roots, hasAuthentication }: ConsoleApiOptions,
+  roots: { readonly dkv: protobuf.Root; readonly etcd: protobuf.Root },
 ): Route {
   const methods = new Map<string, protobuf.Method>();
   for (const [service, names] of Object.entries(METHODS)) {
@@ -138,21 +130,11 @@ export function consoleApi(
     "/api/Watch",
     roots.etcd.lookupService("etcdserverpb.Watch").methods["Watch"]!,
   );
-  const hasTokens = config.denoKv.databases.some((one) =>
-    one.tokens.length + one.readOnlyTokens.length > 0 || one.tokenFile !== null
-  );
   return (request) => {
     const method = methods.get(request.path);
     if (method === undefined) return null;
     if (request.method !== "POST") {
       return textResponse(405, "Method Not Allowed: use POST");
-    }
-    // Operators rely on these tokens to protect the port, so the console must not be a way around them.
-    if (hasTokens && !hasAuthentication()) {
-      return textResponse(
-        403,
-        "This port requires access tokens for Deno KV, so the console requires users. Enable them with: dkv auth enable",
-      );
     }
     return { method, browser: browserOf(request) };
   };

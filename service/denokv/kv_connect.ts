@@ -8,7 +8,7 @@
  *   POST /v2/watch            data token      streams changes of keys
  * ```
  *
- * The access token of a user is also its data token.
+ * An access token is also its own data token.
  *
  * After a 5xx response or a broken connection, clients send a write again, without an id that would
  * identify it. So a write gets a 5xx response only if it certainly had no effect. If its outcome is
@@ -18,15 +18,16 @@
  * @module
  */
 
-import { ANONYMOUS } from "../../store/caller.ts";
 import type { Key } from "../../store/command.ts";
 import { type ApiOptions, toError } from "../server/handler.ts";
 import type { Config, DenoKvLimits } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
   type Access,
+  accessOf,
   type DenoKvDatabase,
-  DenoKvDatabases,
+  DEVELOPMENT_TOKEN,
+  developmentAccess,
 } from "./databases.ts";
 import { ERROR_TABLE } from "../../base/error_table.ts";
 import {
@@ -65,7 +66,6 @@ import type { TokenUser } from "../authentication.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { CallHandle } from "../../base/call.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
-import type { AdminService } from "../admin_service.ts";
 import { type CallProxy, hopOf } from "../server/proxy.ts";
 
 export interface KvConnectOptions extends ApiOptions {
@@ -105,13 +105,12 @@ class RequestError extends Error {
 export class KvConnect {
   readonly #options: KvConnectOptions;
   readonly #limits: DenoKvLimits;
-  readonly #databases: DenoKvDatabases;
+  readonly #development: Access | null;
 
-  /** @throws {DkvError} CONFIG_INVALID if a token file cannot be read. */
   constructor(options: KvConnectOptions) {
     this.#options = options;
-    this.#limits = options.config.denoKv.limits;
-    this.#databases = new DenoKvDatabases(options.config);
+    this.#limits = options.config.denoKvLimits;
+    this.#development = developmentAccess(options.config);
   }
 
   /** The route for the server. Checks the token before it accepts a large body. */
@@ -143,9 +142,7 @@ export class KvConnect {
 
   #metadata(request: HttpRequest): AcceptedRequest {
     const token = tokenOf(request);
-    const known = this.#databases.forAccessToken(token) ??
-      this.#accessOfUser(token);
-    checkDevelopment(known, this.#options.admin);
+    const known = this.#knownAccess(token);
     return {
       name: "metadata",
       hasLogin: known !== null,
@@ -154,7 +151,7 @@ export class KvConnect {
         try {
           const access = known ?? await this.#logIn(token);
           const { isSecure } = this.#options;
-          return metadataResponse(access, { body, request, isSecure });
+          return metadataResponse(access, { body, request, token, isSecure });
         } catch (error) {
           return this.#errorResponse(error, false);
         }
@@ -163,9 +160,16 @@ export class KvConnect {
   }
 
   /** Null if the token is invalid, as far as this node knows. */
-  #accessOfUser(token: string): Access | null {
-    const user = this.#options.admin.authentication.userOfToken(token);
-    return user === null ? null : this.#toAccess(token, user);
+  #knownAccess(token: string): Access | null {
+    const { authentication } = this.#options.admin;
+    if (token !== DEVELOPMENT_TOKEN) {
+      const user = authentication.userOfToken(token);
+      return user && this.#accessOf(user);
+    }
+    // Authentication would refuse the requests of this token anyway, but with a less helpful message.
+    if (!authentication.isEnabled) return this.#development;
+    const text = "Authentication is enabled, which ends the built-in token";
+    throw new RequestError(401, `${text}. ${ADVICE}`);
   }
 
   /** Gets access for a user whom this node doesn't know yet. */
@@ -180,18 +184,12 @@ export class KvConnect {
         }),
     );
     if (user === null) throw unauthorized();
-    return this.#toAccess(token, user);
+    return this.#accessOf(user);
   }
 
-  #toAccess(dataToken: string, user: TokenUser): Access {
-    const { caller, database: name } = user;
-    const database = this.#databases.ofUser(user, this.#options.router);
-    if (database === undefined) {
-      const text = `The configuration file has no database ${name} any more`;
-      throw new RequestError(404, text);
-    }
-    // Whether the user may write is up to the service.
-    return { database, dataToken, isReadOnly: false, caller };
+  #accessOf(user: TokenUser): Access {
+    const { config: { cluster }, router } = this.#options;
+    return accessOf(user, { cluster, router });
   }
 
   #data(request: HttpRequest): AcceptedRequest {
@@ -207,16 +205,11 @@ export class KvConnect {
       throw new RequestError(405, "Only POST is allowed");
     }
     const token = tokenOf(request);
-    const known = this.#databases.forDataToken(token) ??
-      this.#accessOfUser(token);
-    checkDevelopment(known, this.#options.admin);
+    const known = this.#knownAccess(token);
     const isWrite = name === "atomic_write";
     const respond = async (body: Uint8Array, client: CallHandle) => {
       const access = known ?? await this.#logIn(token);
       checkHeaders(request, access);
-      if (isWrite && access.isReadOnly) {
-        throw new RequestError(403, "This token only allows reads");
-      }
       const target = this.#options.router.proxyTo(
         access.database.home,
         hopOf(request.header),
@@ -386,19 +379,10 @@ function unauthorized(): RequestError {
   );
 }
 
-/** The token for development ends with authentication, which refuses its requests anyway. */
-function checkDevelopment(
-  access: Access | null,
-  { authentication }: AdminService,
-) {
-  if (access?.caller !== ANONYMOUS || !authentication.isEnabled) return;
-  const text = "Authentication is enabled, which ends the built-in token";
-  throw new RequestError(401, `${text}. ${ADVICE}`);
-}
-
 function metadataResponse(
-  { database, dataToken: token }: Access,
-  { body, request, isSecure }: {
+  { database }: Access,
+  { body, request, token, isSecure }: {
+    token: string;
     body: Uint8Array;
     request: HttpRequest;
     isSecure: boolean;

@@ -70,10 +70,8 @@ function checkId(nodeId: string): void {
 
 /** The options of `dkv node` for the parts of the configuration that all nodes have in common. */
 function sharedOptions(config: Config): string[] {
-  const { databases, limits } = config.denoKv;
-  // No option replaces `kvConnect`, because it can contain secrets.
-  const needsFile =
-    databases.length + changed(limits, DENO_KV_LIMITS).length > 0;
+  // No option replaces `kvConnect`.
+  const needsFile = changed(config.denoKvLimits, DENO_KV_LIMITS).length > 0;
   const values = {
     cluster: config.cluster,
     config: needsFile ? config.path : "",

@@ -173,7 +173,8 @@ async function addTokenUser(
   // Only administrators learn which databases exist.
   await admin.users(CHANGE_USERS, options);
   const { database, isReadOnly } = wire;
-  const isInCatalogue = admin.isInCatalogue(database);
+  admin.checkDenoKvDatabase(database);
+  const isInCatalogue = database !== DEFAULT;
   const user = toName(wire.user);
   const { token, tokenDigest } = createAccessToken(user);
   const access = { database, isReadOnly, isInCatalogue, tokenDigest };

@@ -70,7 +70,7 @@ export interface OwnCall extends Pick<Credentials, "token" | "user"> {
   readonly message: Uint8Array;
 }
 
-/** {@linkcode Hop.via}, with commas. Older nodes send "1", and never pass such a request on again. */
+/** {@linkcode Hop.via}, with commas. */
 export const PROXIED = "dkv-relayed";
 /** {@linkcode Hop.epoch}. */
 const EPOCH = "dkv-epoch";

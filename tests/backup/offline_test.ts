@@ -5,33 +5,34 @@ import { openBackup } from "../../cluster/backup/open.ts";
 import { saveBackup } from "../../cluster/backup/save.ts";
 import { connect } from "../../client/client.ts";
 import { clusterTest } from "../harness/cluster.ts";
-import { KINDS } from "../harness/kinds.ts";
-import { needs, tempDir } from "../harness/needs.ts";
-import { unpack } from "../versions/fixture.ts";
+import { createKinds } from "../harness/kinds.ts";
 import { savedKeys } from "./contents.ts";
 
-needs(
-  ["read", "write"],
-  "backup/offline: reads the files and the journal of a killed node of 0.1.0",
-  async () => {
-    await using dir = await tempDir();
-    const [data, path] = [`${dir.path}/data`, `${dir.path}/file`];
-    unpack("0.1.0", data);
+clusterTest(
+  "backup/offline: reads the files and the journal of a killed node",
+  { nodes: 1 },
+  async (cluster) => {
+    const databases = await createKinds(cluster);
+    for (const signal of ["SIGTERM", "SIGKILL"] as const) {
+      for (const database of databases) {
+        await using kv = await database.connect();
+        await kv.put(signal, signal);
+      }
+      await cluster.kill("node1", signal);
+      if (signal === "SIGTERM") await cluster.restart("node1");
+    }
+    const [data, path] = [cluster.dataDir("node1"), cluster.path("file")];
     for (const { name } of Deno.readDirSync(data)) {
       Deno.utimeSync(`${data}/${name}`, 1e9, 1e9);
     }
-    await saveBackup(offlineBackup([data], dir.path), { path });
-    const { users, warnings, wallTimeMs } = await openBackup(path);
+    await saveBackup(offlineBackup([data], cluster.path(".")), { path });
+    const { warnings, wallTimeMs } = await openBackup(path);
     assertEquals([warnings, wallTimeMs], [[], 1e12]);
-    assertEquals(users.map(({ name }) => name).sort(), [
-      "ann",
-      "app",
-      "reader",
-      "root",
-    ]);
     const keys = await savedKeys(path);
-    for (const { name } of KINDS) {
-      assertEquals(parseInt(keys[name]!["d/1"]!), crc32("SIGKILL"), name);
+    for (const { name } of databases) {
+      for (const key of ["SIGTERM", "SIGKILL"]) {
+        assertEquals(parseInt(keys[name]![key]!), crc32(key), name);
+      }
     }
   },
 );

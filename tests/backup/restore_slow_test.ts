@@ -14,6 +14,7 @@ import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
 import { EXIT } from "../../cli/arguments.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
+import { TOKEN } from "../denokv/process.ts";
 import { Wire } from "../denokv/wire.ts";
 import { clusterTest, TestCluster } from "../harness/cluster.ts";
 import { endpoints, run, runOn } from "../harness/dkv.ts";
@@ -21,8 +22,7 @@ import { createKinds, KINDS } from "../harness/kinds.ts";
 import { Proxy } from "../harness/proxy.ts";
 
 const ROOT = { user: "root", password: "correct horse battery staple" };
-const TOKEN = "a-token-of-the-configuration";
-const HTTP = { kvConnect: { databases: [{ name: "app", tokens: [TOKEN] }] } };
+const HTTP = { kvConnect: {} };
 const KEYS = 40;
 /** Each group gets several blocks. */
 const VALUE = new Uint8Array(50_000).fill(7);

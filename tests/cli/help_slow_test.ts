@@ -61,7 +61,7 @@ const OUTPUT: Readonly<Record<string, RegExp>> = {
 terminalTest(
   "cli: every example of the help texts works; the output suits a terminal",
   async () => {
-    const kvConnect = { databases: [{ name: "default" }] };
+    const kvConnect = {};
     await using cluster = await TestCluster.start({ nodes: 1, kvConnect });
     await Promise.all([runExamples(cluster), checkFormatting(cluster)]);
   },

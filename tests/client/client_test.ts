@@ -341,4 +341,4 @@ clientSteps("client", {
     );
     assertEquals(code, "UNREACHABLE");
   },
-}, { kvConnect: { databases: [{ name: "default" }] } });
+}, { kvConnect: {} });

@@ -32,8 +32,6 @@ function readPage(): Promise<string> {
   return Deno.readTextFile(path);
 }
 
-const DATABASES = { databases: [{ name: "default" }] };
-
 /** The leader's page, after a request of each kind. */
 async function usedLeader(cluster: TestCluster): Promise<string> {
   const { code } = await runOn(cluster, "put", "queue:a/ready/1", "1");
@@ -50,7 +48,7 @@ async function usedLeader(cluster: TestCluster): Promise<string> {
 }
 
 clusterTest("metrics: every node serves what the documentation lists", {
-  kvConnect: DATABASES,
+  kvConnect: {},
 }, async (cluster) => {
   const text = await usedLeader(cluster);
   const names = Array.from(

@@ -6,7 +6,6 @@ import { clusterTest } from "../harness/cluster.ts";
 import { connect, Users } from "../../mod.ts";
 
 const PASSWORDS = ["password-one", "password-two", "password-wrong"] as const;
-const ACCESS_TOKEN = "access-token-of-the-database";
 
 clusterTest(
   "secrets: the logs and files of a node contain no password, token or key",
@@ -14,7 +13,7 @@ clusterTest(
     secure: true,
     nodes: 1,
     extraArgs: ["--log-level", "debug"],
-    kvConnect: { databases: [{ name: "shop", tokens: [ACCESS_TOKEN] }] },
+    kvConnect: {},
   },
   async (cluster) => {
     const { ca } = cluster.tls;
@@ -32,7 +31,7 @@ clusterTest(
       await login(wrong);
       await users.setPassword("ann", second);
       await users.setPassword("nobody", second).catch(() => {});
-      userToken = await users.addTokenUser("web", { database: "shop" });
+      userToken = await users.addTokenUser("web", { database: "default" });
     }
     const call = "Users.LogIn";
     const request = { user: "ann", password: second };
@@ -52,11 +51,9 @@ clusterTest(
       });
       return { status: response.status, text: await response.text() };
     };
-    const metadata = await post("/", ACCESS_TOKEN);
-    assertEquals(metadata.status, 200);
-    const dataToken: string = JSON.parse(metadata.text).token;
+    assertEquals((await post("/", userToken)).status, 200);
     for (const path of ["/", "/v2/atomic_write"]) {
-      for (const bearer of [dataToken, `${ACCESS_TOKEN}x`, userToken]) {
+      for (const bearer of [`${userToken}x`, userToken]) {
         await post(path, bearer);
       }
     }
@@ -67,14 +64,17 @@ clusterTest(
     );
     const log = cluster.node("node1").lines.join("\n");
     assert(log.includes('audit: setPassword user "ann"'), log);
-    assert(log.includes('audit: addTokenUser user "web" database "shop"'), log);
+    assert(
+      log.includes('audit: addTokenUser user "web" database "default"'),
+      log,
+    );
     const folder = cluster.path("data/node1");
     const files = [...Deno.readDirSync(folder)].filter(({ isFile }) => isFile)
       .map(({ name }) => Deno.readFileSync(`${folder}/${name}`));
     const stored = files.map((bytes) => Buffer.from(bytes).toString("latin1"))
       .join("\n");
     assert(stored.includes("web"));
-    const secrets = [...PASSWORDS, ACCESS_TOKEN, token, dataToken, userToken];
+    const secrets = [...PASSWORDS, token, userToken];
     for (const secret of [...secrets, key.split("\n")[1]!]) {
       assert(secret.length >= 12);
       assert(!log.includes(secret), `The log contains ${secret}`);

@@ -51,12 +51,7 @@ const REQUEST = {
 
 clusterTest(
   "console: its routes give nothing to other sites, strangers and users without permissions",
-  {
-    nodes: 1,
-    kvConnect: {
-      databases: [{ name: "default", tokens: ["a-long-token-of-deno-kv"] }],
-    },
-  },
+  { nodes: 1, kvConnect: {} },
   async (cluster) => {
     const url = cluster.httpUrl("node1");
     await assertConsoleComplete(url);
@@ -78,8 +73,6 @@ clusterTest(
       assertEquals(response.status, 404);
     }
     const status = `${url}/api/Cluster/Status`;
-    // The token protects the port, until users do.
-    assertMatch((await post(status)).text, /dkv auth enable/);
     const dkv = async (command: string) => {
       const { code, err } = await run(command.split(" "), {
         env: {

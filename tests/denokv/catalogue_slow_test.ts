@@ -1,4 +1,4 @@
-/** Databases of the catalogue through `Deno.openKv`, without any in the configuration file. */
+/** Databases of the catalogue through `Deno.openKv`. */
 
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
 import {
@@ -24,7 +24,7 @@ clusterTest(
   {
     nodes: 4,
     secure: true,
-    kvConnect: { databases: [{ name: "old" }] },
+    kvConnect: {},
   },
   async (cluster) => {
     const ca = cluster.path("data/certs/ca/ca.crt");
@@ -98,11 +98,6 @@ clusterTest(
       );
     }
 
-    await assertRejects(
-      () => admin("database", "create", "old"),
-      Error,
-      "The configuration file lists another database old",
-    );
     await admin("database", "create", "events", "--shards", "2");
     await assertRejects(
       () => addUser("web", "--deno-kv", "events"),

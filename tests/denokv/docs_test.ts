@@ -1,12 +1,12 @@
 /** Does what `docs/denokv.md` tells its reader, in the same order, and compares the output. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { DENO_KV_LIMITS, parseConfig } from "../../base/config.ts";
+import { DENO_KV_LIMITS } from "../../base/config.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { ROOT, runInShell, terminalTest } from "../harness/dkv.ts";
 import { has, needs } from "../harness/needs.ts";
 import { packageUrl } from "./process.ts";
-import { blocksOf, commandsOf } from "../harness/markdown.ts";
+import { commandsOf } from "../harness/markdown.ts";
 
 /** The address of a node in `config/nodes.json`, which the page uses. */
 const ADDRESS = "127.0.0.1:8051";
@@ -33,10 +33,7 @@ function programsOf(page: string): Map<string, string> {
 
 terminalTest("denokv: the steps in docs/denokv.md work", async () => {
   const page = readPage();
-  const config = JSON.parse(Deno.readTextFileSync(`${ROOT}config/nodes.json`));
-  await using cluster = await TestCluster.start({
-    kvConnect: config.kvConnect,
-  });
+  await using cluster = await TestCluster.start({ kvConnect: {} });
   const url = cluster.httpUrl("node1");
   const hasNode = has(["node"]);
   const programs = programsOf(page);
@@ -66,14 +63,6 @@ terminalTest("denokv: the steps in docs/denokv.md work", async () => {
     ) => [line, screen.replace(/^.*?^Restored .*/ms, "Restored …\n")]),
     commands.map(({ line, output }) => [line, output]),
   );
-});
-
-needs(["read"], "denokv: the configuration in docs/denokv.md is valid", () => {
-  const [json = ""] = blocksOf(readPage(), "json");
-  const nodes = [{ id: "a", address: "10.0.0.1:50051", http: "10.0.0.1:8051" }];
-  const text = `{"cluster": "a", "nodes": ${JSON.stringify(nodes)}, ${json}}`;
-  const { denoKv } = parseConfig(text, "nodes.json");
-  assertEquals(denoKv.databases.length, 2);
 });
 
 needs(

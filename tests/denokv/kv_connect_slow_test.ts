@@ -7,13 +7,17 @@ import {
   assertGreaterOrEqual,
   assertLess,
   assertMatch,
-  assertNotEquals,
   assertRejects,
 } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { serialize } from "node:v8";
-import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
-import { run as dkv, start as startDkv } from "../harness/dkv.ts";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
+import { run as dkv } from "../harness/dkv.ts";
+import { connect, Users } from "../../mod.ts";
 import { Balancer } from "./balancer.ts";
 import {
   type Client,
@@ -22,24 +26,10 @@ import {
   type Program,
   run,
   start,
+  TOKEN as token,
 } from "./process.ts";
 import { Wire } from "./wire.ts";
-import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { hex } from "../harness/bytes.ts";
-
-const TOKENS = {
-  builtin: "token-of-the-builtin-client",
-  npm: "token-of-the-npm-client",
-  node: "token-of-the-npm-client-in-node",
-  other: "token-of-everything-else",
-} as const;
-const KV_CONNECT = {
-  databases: Object.entries(TOKENS).map(([name, token]) => ({
-    name,
-    tokens: [token],
-  })),
-};
-const token = TOKENS.other;
 
 /** Omits what only Deno's own client supports: sums of numbers and versionstamped keys. */
 function withoutBuiltin(transcript: string): string {
@@ -47,20 +37,38 @@ function withoutBuiltin(transcript: string): string {
     .filter((line) => !/^(sum|versionstamped):/.test(line)).join("\n");
 }
 
-async function testFeatures(cluster: TestCluster): Promise<void> {
-  const name = "transcript.js";
-  const memory = await run(name, { args: [":memory:"] });
-  assertMatch(memory, /^limits: 499500$/m);
-  await Promise.all((await clients()).map(async (client, at) => {
-    const args = [cluster.httpUrl(cluster.ids[at] ?? "")];
-    const output = await run(name, { args, client, token: TOKENS[client] });
-    assertEquals(
-      output,
-      client === "builtin" ? memory : withoutBuiltin(memory),
-      client,
+clusterTest(
+  "kv connect: all clients behave like a local database, each with a token for its own",
+  { kvConnect: {} },
+  async (cluster) => {
+    const name = "transcript.js";
+    const memory = await run(name, { args: [":memory:"] });
+    assertMatch(memory, /^limits: 499500$/m);
+    await using root = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const users = new Users(root);
+    const tokens = new Map<Client, string>();
+    for (const database of await clients()) {
+      await root.databases.create(database);
+      tokens.set(database, await users.addTokenUser(database, { database }));
+    }
+    await users.add("root", "secret");
+    await users.grantRole("root", "root");
+    await users.enableAuth();
+    const ids = await Promise.all(
+      Array.from(tokens, async ([client, token], at) => {
+        const url = cluster.httpUrl(cluster.ids[at] ?? "");
+        assertEquals(
+          await run(name, { args: [url], client, token }),
+          client === "builtin" ? memory : withoutBuiltin(memory),
+          client,
+        );
+        assertEquals(cluster.output().includes(token), false);
+        return (await metadata(url, [3], token)).databaseId;
+      }),
     );
-  }));
-}
+    assertEquals(new Set(ids).size, tokens.size);
+  },
+);
 
 /** Sends a request without a client. */
 async function post(
@@ -128,15 +136,12 @@ async function testMetadata(cluster: TestCluster): Promise<void> {
   assertEquals((await metadata(url, [2])).version, 2);
   const one = await metadata(url, null);
   assertEquals([one.version, one.endpoints[0]?.url], [1, `${url}/v2`]);
-  const another = await metadata(url, [3], TOKENS.npm);
-  assertNotEquals(another.databaseId, three.databaseId);
-  assertNotEquals(another.token, three.token);
   const refused = async (body: string) =>
     (await post(url, { bearer: token, body })).status;
   assertEquals(await refused('{"supportedVersions":[4]}'), 400);
   assertEquals(await refused("{"), 400);
   assertEquals(await refused('{"__proto__":{"supportedVersions":[3]}}'), 400);
-  for (const bearer of ["", "development", `${token}x`, three.token]) {
+  for (const bearer of ["", `${token}x`]) {
     assertEquals((await post(url, { bearer })).status, 401, bearer);
   }
 }
@@ -157,7 +162,7 @@ async function testErrors(cluster: TestCluster): Promise<void> {
     (await post(`${url}/v2/${method}`, { bearer, headers, body, ...more }))
       .status;
   assertEquals(await status("atomic_write", ""), 200);
-  assertEquals(await status("atomic_write", "", { bearer: token }), 401);
+  assertEquals(await status("atomic_write", "", { bearer: `${token}x` }), 401);
   assertEquals(await status("atomic_write", "", { headers: {} }), 400);
   const wrong = { ...headers, "x-denokv-database-id": crypto.randomUUID() };
   assertEquals(await status("atomic_write", "", { headers: wrong }), 400);
@@ -247,6 +252,7 @@ async function keysOf(cluster: TestCluster, prefix: string) {
 
 async function testExpiry(cluster: TestCluster): Promise<void> {
   const names = await clients();
+  await perform(cluster.httpUrl("node1"), [["set", ["lasting"], 1]]);
   const waits = await Promise.all(cluster.ids.map((id, at) => {
     const client = names[at] ?? "builtin";
     return perform(cluster.httpUrl(id), [["gone", ["e", id], "x", 700]], {
@@ -261,10 +267,10 @@ async function testExpiry(cluster: TestCluster): Promise<void> {
     assertGreaterOrEqual(atMostMs, 650);
     assertLess(atLeastMs, 2500);
   }
-  // The leader deletes the entry and its key in the expiry index.
+  // The leader deletes the entry.
   await eventually("no expired key", async () => {
     const keys = await keysOf(cluster, "denokv");
-    assert(keys.some((key) => key.startsWith("denokv/builtin/")));
+    assert(keys.some((key) => key.startsWith("denokv/default/")));
     return !keys.some((key) => key.includes("\x02e\0"));
   });
 }
@@ -457,11 +463,11 @@ async function testCommandLine(cluster: TestCluster): Promise<void> {
   const { versionstamp } = await perform(url, [
     ["set", key, { a: [1, "x"] }],
   ]) as { versionstamp: string };
-  const prefix = "denokv/other/\x02shown";
+  const prefix = "denokv/default/\x02shown";
   const at = ["--endpoints", cluster.address("node2")];
   const { out } = await dkv(["list", prefix, "--json", ...at]);
   const entry = JSON.parse(out);
-  assertEquals(entry.denoKey, 'denokv/other/["shown", 1, true]');
+  assertEquals(entry.denoKey, 'denokv/default/["shown", 1, true]');
   assertEquals(entry.denoValue, '{ a: [ 1, "x" ] }');
   // A versionstamp is a revision, so writes through other protocols increase it too.
   const hex = entry.modRevision.toString(16).padStart(16, "0");
@@ -475,9 +481,9 @@ async function testCommandLine(cluster: TestCluster): Promise<void> {
 }
 
 clusterTest("kv connect: all features work with all clients", {
-  kvConnect: KV_CONNECT,
+  kvConnect: {},
 }, async (cluster) => {
-  await Promise.all([testFeatures(cluster), testMetadata(cluster)]);
+  await testMetadata(cluster);
   await testErrors(cluster);
   // Not at the same time as other tests, because it measures time.
   await testExpiry(cluster);
@@ -495,13 +501,10 @@ clusterTest("kv connect: all features work with all clients", {
   });
   assertMatch(equal, /^equal: 24 sequences/);
   await cluster.agreed();
-  assertEquals(cluster.output().includes(token), false);
 });
 
-const ONE_DATABASE = { databases: [{ name: "default", tokens: [token] }] };
-
 clusterTest("kv connect: clients continue when the leader is killed", {
-  kvConnect: ONE_DATABASE,
+  kvConnect: {},
 }, async (cluster) => {
   const leader = await cluster.leader();
   const [follower = "", ...rest] = cluster.ids.filter((id) => id !== leader);
@@ -540,7 +543,7 @@ clusterTest("kv connect: clients continue when the leader is killed", {
 clusterTest(
   "kv connect: clients continue after a restart of all nodes",
   {
-    kvConnect: ONE_DATABASE,
+    kvConnect: {},
   },
   async (cluster) => {
     const [url = ""] = cluster.ids.map((id) => cluster.httpUrl(id));
@@ -601,7 +604,7 @@ async function stuckWrite(
 clusterTest(
   "kv connect: a stopping node responds to pending writes",
   {
-    kvConnect: ONE_DATABASE,
+    kvConnect: {},
     // The leader steps down only a second after its followers were frozen.
     settings: { electionTicksMin: 20 },
   },
@@ -635,7 +638,7 @@ clusterTest(
 );
 
 clusterTest("kv connect: clients continue during a rolling restart", {
-  kvConnect: ONE_DATABASE,
+  kvConnect: {},
 }, async (cluster) => {
   const urls = cluster.ids.map((id) => cluster.httpUrl(id));
   await using balancer = new Balancer(urls);
@@ -716,7 +719,6 @@ async function testSingleRevision(cluster: TestCluster): Promise<void> {
 clusterTest("kv connect: the configuration can raise the limits", {
   nodes: 1,
   kvConnect: {
-    ...ONE_DATABASE,
     limits: {
       valueBytesMax: 500_000,
       payloadBytesMax: 900_000,
@@ -775,46 +777,3 @@ clusterTest("kv connect: the configuration can raise the limits", {
   assertEquals(range?.values.length, 2000);
   await testSingleRevision(cluster);
 });
-
-needs(
-  CLUSTER_NEEDS,
-  "kv connect: a node and the compiled binary may read a token file",
-  async () => {
-    await using dir = await tempDir();
-    const tokenFile = `${dir.path}/tokens`;
-    await Deno.writeTextFile(tokenFile, `${TOKENS.npm}\n${token}\n`);
-    await using cluster = await TestCluster.start({
-      nodes: 1,
-      kvConnect: { databases: [{ name: "default", tokenFile }] },
-    });
-    const url = cluster.httpUrl("node1");
-    await perform(url, [["set", ["a"], 1]]);
-    const rejected = () => perform(url, [], { bearer: TOKENS.node });
-    await assertRejects(rejected, Error, "401");
-    assertEquals(
-      await perform(url, [["get", ["a"]]], { bearer: TOKENS.npm }),
-      1,
-    );
-    // A removed token is invalid after the next start.
-    assertEquals((await cluster.stop("node1")).code, 0);
-    await Deno.writeTextFile(tokenFile, `${TOKENS.npm}\n`);
-    const options = { permissions: "compile" };
-    const args = ["node", "--id", "node1", "--config", cluster.configPath];
-    const child = startDkv(
-      [...args, "--data", cluster.dataDir("node1")],
-      options,
-    );
-    try {
-      await eventually("the node responds", () => Wire.open(url, TOKENS.npm));
-      assertEquals(
-        await perform(url, [["get", ["a"]]], { bearer: TOKENS.npm }),
-        1,
-      );
-      await assertRejects(() => perform(url, [["get", ["a"]]]), Error, "401");
-    } finally {
-      child.kill("SIGTERM");
-      await child.output();
-    }
-  },
-  { sanitizeOps: false, sanitizeResources: false },
-);

@@ -56,7 +56,7 @@ async function main(): Promise<number> {
     return help ? 0 : 2;
   }
   await using cluster = await TestCluster.start({
-    kvConnect: { databases: [{ name: "default" }] },
+    kvConnect: {},
   });
   const urls = cluster.ids.map((id) => cluster.httpUrl(id));
   if (mode === "diff") {

@@ -18,7 +18,7 @@ import { open } from "../client/helpers.ts";
 import { run } from "./process.ts";
 
 const HOUR_MS = 3_600_000;
-const kvConnect = { databases: [{ name: "default" }] };
+const kvConnect = {};
 
 async function clear(cluster: TestCluster): Promise<void> {
   await using kv = await open(cluster);

@@ -13,7 +13,7 @@ const CONFIG = parseConfig(
   JSON.stringify({
     cluster: "c",
     nodes: [{ id: "n", address: "127.0.0.1:1", http: "127.0.0.1:2" }],
-    kvConnect: { databases: [{ name: "default" }] },
+    kvConnect: {},
   }),
   "test",
 );

@@ -3,22 +3,20 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { clients, run } from "./process.ts";
+import { addTokenUser } from "./token.ts";
 
-const TOKEN = "a-token-of-the-database";
 const OPERATIONS = [["set", ["city"], "Oslo"], ["get", ["city"]]];
 
 clusterTest(
   "denokv: all clients connect over TLS, if they know the CA",
-  {
-    secure: true,
-    kvConnect: { databases: [{ name: "shop", tokens: [TOKEN] }] },
-  },
+  { secure: true, kvConnect: {} },
   async (cluster) => {
+    const token = await addTokenUser(cluster);
     const args = [cluster.httpUrl("node1"), JSON.stringify(OPERATIONS)];
     const ca = cluster.path("data/certs/ca/ca.crt");
-    assertEquals(await versionOneUrl(cluster), `${args[0]}/v2`);
+    assertEquals(await versionOneUrl(cluster, token), `${args[0]}/v2`);
     for (const client of await clients()) {
-      const options = { args, client, token: TOKEN };
+      const options = { args, client, token };
       const output = await run("writer.js", { ...options, ca });
       assertEquals(output, '"Oslo"\n', client);
       await assertRejects(
@@ -31,11 +29,14 @@ clusterTest(
 );
 
 /** The URL for data that a client of version 1 gets. Its requests for metadata have no body. */
-async function versionOneUrl(cluster: TestCluster): Promise<string> {
+async function versionOneUrl(
+  cluster: TestCluster,
+  token: string,
+): Promise<string> {
   using client = Deno.createHttpClient({ caCerts: [cluster.tls.ca] });
   const response = await fetch(cluster.httpUrl("node1"), {
     method: "POST",
-    headers: { authorization: `Bearer ${TOKEN}` },
+    headers: { authorization: `Bearer ${token}` },
     client,
   });
   return (await response.json()).endpoints[0].url;

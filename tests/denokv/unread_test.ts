@@ -21,7 +21,7 @@ const READ_ALL = Uint8Array.of(
 
 clusterTest("kv connect: unread responses don't fill the memory of a node", {
   nodes: 1,
-  kvConnect: { databases: [{ name: "default" }] },
+  kvConnect: {},
 }, async (cluster) => {
   const url = cluster.httpUrl("node1");
   const wire = await Wire.open(url, "development");

@@ -5,8 +5,6 @@ import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import { type Result, run as runDkv, runOn } from "../harness/dkv.ts";
 import { run, start, TOKEN } from "./process.ts";
 
-const SHOP = [{ name: "shop" }, { name: "reports" }];
-
 function dkv(
   cluster: TestCluster,
   ...args: readonly string[]
@@ -18,7 +16,7 @@ function dkv(
 
 clusterTest(
   "denokv: the access token of a user opens one database, until the user is deleted",
-  { secure: true, kvConnect: { databases: SHOP } },
+  { secure: true, kvConnect: {} },
   async (cluster) => {
     const ca = cluster.path("data/certs/ca/ca.crt");
     const on = (node: string, token: string, ...operations: unknown[][]) => {
@@ -39,6 +37,7 @@ clusterTest(
       Error,
       "dkv user add NAME --deno-kv DATABASE",
     );
+    await dkv(cluster, "database", "create", "shop");
     const web = await add("web", "--deno-kv", "shop");
     for (const node of ["node1", "node2", "node3"]) {
       assertEquals(await on(node, web, set, get), '"Oslo"\n', node);
@@ -50,7 +49,7 @@ clusterTest(
       Error,
       "no permission to write",
     );
-    const other = await add("other", "--deno-kv", "reports");
+    const other = await add("other", "--deno-kv", "default");
     assertEquals(await on("node1", other, get), "null\n");
     await assertRejects(() => on("node1", `${web}x`, get), Error, "not valid");
 
@@ -71,7 +70,7 @@ clusterTest(
 
 clusterTest(
   "denokv: the built-in token ends with authentication, also for open watches",
-  { nodes: 1, kvConnect: { databases: [{ name: "default" }] } },
+  { nodes: 1, kvConnect: {} },
   async (cluster) => {
     const args = [cluster.httpUrl("node1")];
     const watcher = start("watcher.js", { args });

@@ -13,7 +13,7 @@ programTest(
   "deploy: every panel of the dashboard has data",
   async () => {
     await using cluster = await TestCluster.start({
-      kvConnect: { databases: [{ name: "default" }] },
+      kvConnect: {},
     });
     const [address = ""] = freeAddresses(1);
     const scraped = {

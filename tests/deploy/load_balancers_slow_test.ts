@@ -6,13 +6,13 @@ import { Subprocess } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { start } from "../denokv/process.ts";
+import { addTokenUser } from "../denokv/token.ts";
 import { eventually, TestCluster } from "../harness/cluster.ts";
 import { run } from "../harness/dkv.ts";
 import { programTest } from "../harness/programs.ts";
 import { type LoadBalancer, startLoadBalancer } from "./load_balancer.ts";
 
 const LOGIN = { user: "root", password: "correct horse battery staple" };
-const TOKEN = "a-token-of-the-database";
 const TIMEOUT_MS = 30_000;
 /** In the logs, when a quiet watch has reached the idle timeout. */
 const TIMED_OUT = { haproxy: / [cs]D-- .*Watch/, nginx: /Watch HTTP/ };
@@ -92,7 +92,8 @@ async function otherClients({ cluster, balancer, stack }: Setup) {
       }),
     )
   );
-  const options = { args: [`https://${balancer.denoKv}`], ca, token: TOKEN };
+  const token = await addTokenUser(cluster);
+  const options = { args: [`https://${balancer.denoKv}`], ca, token };
   const watcher = stack.use(start("watcher.js", options));
   await watcher.printed("[null,null]");
   return async () => {
@@ -189,7 +190,7 @@ for (const name of ["haproxy", "nginx"] as const) {
     async () => {
       await using cluster = await TestCluster.start({
         secure: true,
-        kvConnect: { databases: [{ name: "shop", tokens: [TOKEN] }] },
+        kvConnect: {},
       });
       await using balancer = await startLoadBalancer(name, cluster);
       await using stack = new AsyncDisposableStack();

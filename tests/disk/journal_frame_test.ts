@@ -7,9 +7,7 @@ Deno.test("journal frame: a newer format is refused, and doesn't count as damage
   const records = [{ group: "g1", type: "truncate", index: 3 }] as const;
   const read = (format: number) =>
     decodeFrame(encodeFrame(1, records, format), 0)?.records;
-  for (const format of [1, CLUSTER_VERSION_MAX]) {
-    assertEquals(read(format), records);
-  }
+  assertEquals(read(CLUSTER_VERSION_MAX), records);
   const { code } = assertThrows(() => read(CLUSTER_VERSION_MAX + 1), DkvError);
   assertEquals(code, "FORMAT_UNSUPPORTED");
 });

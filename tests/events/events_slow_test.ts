@@ -302,7 +302,7 @@ async function failuresAcross(event: Event, world: World): Promise<string[]> {
 
 clusterTest("events: a client that has missed nothing goes on", {
   nodes: 4,
-  kvConnect: { databases: [{ name: "default" }] },
+  kvConnect: {},
   program: `${ROOT}tests/events/jumping_clock_node.ts`,
 }, async (cluster) => {
   await using stack = new AsyncDisposableStack();

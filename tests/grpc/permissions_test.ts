@@ -109,7 +109,7 @@ clusterTest(
   {
     secure: true,
     nodes: 1,
-    kvConnect: { databases: [{ name: "main" }] },
+    kvConnect: {},
   },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
@@ -145,7 +145,7 @@ clusterTest(
       const login = await outcomeOf(admin, { method, request });
       oldToken = /"token":"([^"]+)"/.exec(login)![1]!;
       await users.setPassword("old", "new");
-      await users.addTokenUser("web", { database: "main" });
+      await users.addTokenUser("web", { database: "default" });
       // Bob may use all keys of `default`, but his calls are for another database.
       await root.databases.create("orders");
       await users.addRole("all");

@@ -90,7 +90,7 @@ needs(
     );
     assertEquals([founders, incarnation], [nodes, first.incarnation]);
     const member = bootstrap(directory);
-    assertEquals(member, { ...first, memberId: "node1", format: 2 });
+    assertEquals(member, { ...first, memberId: "node1", format: 3 });
     assertEquals(openIdentity(options(directory)), member);
     const other = openIdentity(options(`${dir.path}/c`));
     assertNotEquals(other.incarnation, first.incarnation);
@@ -146,15 +146,6 @@ needs(
     const first = bootstrap(dir.path);
     assertEquals(first.founders, ["node1", "node2"]);
     const grown = options(dir.path, { founders: ["node3", "node2", "node1"] });
-    assertEquals(openIdentity(grown), first);
-    // An older version didn't save the initial members, so the file must still list the same nodes.
-    const { founders: _, ...older } = first;
-    Deno.writeTextFileSync(path, JSON.stringify(older));
-    assertRefuses(() => openIdentity(grown), {
-      code: "IDENTITY_MISMATCH",
-      says: [dir.path, "test", "other nodes"],
-    });
-    assertEquals(openIdentity(options(dir.path)), first);
     assertEquals(openIdentity(grown), first);
     const wrong = { ...first, founders: ["node1"] };
     Deno.writeTextFileSync(path, JSON.stringify(wrong));

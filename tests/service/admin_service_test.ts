@@ -6,46 +6,6 @@ import { startSingle } from "./single.ts";
 
 const CALL = { caller: TRUSTED, timeoutMs: null };
 
-Deno.test("admin_service: where a new user of Deno KV finds a database", async () => {
-  const { admin, group } = startSingle({
-    denoKvDatabases: ["default", "forum", "twice"],
-  });
-  for (const name of ["shop", "events", "twice"]) {
-    const change = {
-      type: "createDatabase",
-      name,
-      isSharded: name === "events",
-      replicas: 1,
-      shards: [{ hosts: ["n1"] }],
-      quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
-    } as const;
-    await new Promise((settle) =>
-      group.propose({ type: "changeCatalogue", change }, {
-        ...CALL,
-        writeId: null,
-        settle,
-      })
-    );
-  }
-  const placeOf = (name: string) => {
-    try {
-      return admin.isInCatalogue(name) ? "catalogue" : "configuration file";
-    } catch (error) {
-      return (error as DkvError).code;
-    }
-  };
-  assertEquals(placeOf("default"), "configuration file");
-  assertEquals(placeOf("forum"), "configuration file");
-  assertEquals(placeOf("shop"), "catalogue");
-  assertEquals(placeOf("events"), "DATABASE_INVALID");
-  assertEquals(placeOf("unknown"), "DATABASE_NOT_FOUND");
-  assertEquals(
-    placeOf("twice"),
-    "DATABASE_EXISTS",
-    "programs could mix them up",
-  );
-});
-
 Deno.test("admin_service: only members can be drained", async () => {
   const { admin, group } = startSingle({
     state: () => ({ nodes: [{ host: "n1/1" }] }) as unknown as ClusterState,

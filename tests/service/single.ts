@@ -31,7 +31,6 @@ export function servicesOf(
     settings,
     isExposed: false,
     audit: new Audit(() => {}),
-    denoKvDatabases: [],
     state: () => ({ timeMs: 0, nodes: [], groups: [] }),
     ...options,
   };

@@ -8,6 +8,7 @@
 import { trueWallMs } from "./clock.ts";
 import type { Cancel, Clock } from "../../base/clock.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
+import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { Logger } from "../../base/log.ts";
 import { Scheduler } from "../../base/scheduler.ts";
 import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
@@ -260,9 +261,11 @@ export class Process implements Clock {
         this.#cluster.bootstrapped(decision.founders);
         this.#known.bootstrap(decision.founders);
       }
-      // With odd seeds, the cluster begins as if the previous release had created it.
+      // With odd seeds, the cluster begins one version lower, so that the operator can finalize an upgrade.
       const isOld = isInitialMember && this.#cluster.plan.seed % 2 === 1;
-      const clusterVersion = isOld ? 1 : this.#bootstrap.clusterVersion;
+      const clusterVersion = isOld
+        ? CLUSTER_VERSION_MAX - 1
+        : this.#bootstrap.clusterVersion;
       directory.identity = asMember(directory.identity, {
         isInitialMember,
         clusterVersion,

@@ -6,6 +6,7 @@
  */
 
 import { hasCode } from "../../base/errors.ts";
+import { CLUSTER_VERSION_MAX } from "../../base/version.ts";
 import { changeCatalogue } from "../../cluster/moves.ts";
 import { hasQuorum } from "../../replicate/members.ts";
 import type { CatalogueChange } from "../../proto/generated/entry.ts";
@@ -101,7 +102,9 @@ export class Operator {
       "a directory is marked before it holds newer data",
       () => `${name} has format ${directory.identity.format}`,
     );
-    if (host.version.current > 1 || !this.#upgrades.chance(15)) return;
+    if (
+      host.version.current === CLUSTER_VERSION_MAX || !this.#upgrades.chance(15)
+    ) return;
     process!.run(() => {
       try {
         host.version.finalize();

@@ -1,6 +1,6 @@
 /**
  * `deno task torture restart`: restarts all nodes one by one, under load from the client library,
- * `etcdctl` and `Deno.openKv`. No request may fail. Then it upgrades a cluster from the previous release,
+ * `etcdctl` and `Deno.openKv`. No request may fail. Then it upgrades a cluster to the next release,
  * goes back, upgrades again and finalizes. No acknowledged write may be lost.
  *
  *     deno task torture restart --rounds 10 --nodes 4
@@ -20,7 +20,7 @@ import { eventually, TestCluster } from "../harness/cluster.ts";
 import { createKinds, type TestDatabase } from "../harness/kinds.ts";
 import { tempDir } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
-import { checkOutPrevious } from "../versions/releases.ts";
+import { writeNextRelease } from "../versions/releases.ts";
 import { createCertificate } from "../../base/tls/issuer.ts";
 
 /** The options of a cluster for {@linkcode underLoad}. */
@@ -163,17 +163,16 @@ async function restarts(nodes: number, rounds: number): Promise<void> {
   assertEquals(failures, []);
 }
 
-/** Requests may fail here, because dkv 0.1.0 doesn't finish them when it stops. */
 async function upgrades(): Promise<void> {
-  await using old = await tempDir();
-  assert(await checkOutPrevious(old.path), "needs git and the whole history");
-  let checkout: string | undefined = old.path;
+  await using next = await tempDir();
+  writeNextRelease(next.path);
+  let checkout: string | undefined;
   await using cluster = await TestCluster.start({
     ...LOADED,
     checkout: () => checkout,
   });
   const { failures, counts } = await underLoad(cluster, async () => {
-    for (checkout of [undefined, old.path, undefined]) {
+    for (checkout of [next.path, undefined, next.path]) {
       await rollingRestart(cluster);
     }
     await eventually(
@@ -187,6 +186,7 @@ async function upgrades(): Promise<void> {
       counts.join(", ")
     }`,
   );
+  assertEquals(failures, []);
 }
 
 if (import.meta.main) {

@@ -1,27 +1,29 @@
 /**
- * The code of the previous release, from the history of this repository.
+ * A stand-in for the next release: a copy of this code that also supports the next cluster version.
  *
  * @module
  */
 
-import { assert } from "@std/assert";
+import { assertNotEquals } from "@std/assert";
+import { cpSync } from "node:fs";
+import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import { ROOT } from "../harness/needs.ts";
-import { outcomeOf } from "../harness/outcome.ts";
-import { missingProgram } from "../harness/programs.ts";
 
-export const PREVIOUS = {
-  release: "0.1.0",
-  commit: "13a1797add6479a984f601be0061c3bbc7cc2f3e",
-} as const;
+/** The entries of the repository that a node doesn't need. */
+const UNUSED_REGEXP = /^(\..*|data|dist|docs|examples|node_modules|tests)$/;
 
-/** Returns false if the release isn't available, as in a shallow clone. */
-export async function checkOutPrevious(path: string): Promise<boolean> {
-  const git = async (...args: string[]) =>
-    (await outcomeOf(args, { command: "git" })).success;
-  if (missingProgram("git") || !await git("cat-file", "-e", PREVIOUS.commit)) {
-    return false;
+/** Writes it to an existing directory. */
+export function writeNextRelease(directory: string): void {
+  for (const { name } of Deno.readDirSync(ROOT)) {
+    if (UNUSED_REGEXP.test(name)) continue;
+    cpSync(ROOT + name, `${directory}/${name}`, { recursive: true });
   }
-  assert(await git("clone", "--shared", "--no-checkout", ROOT, path));
-  assert(await git("-C", path, "checkout", PREVIOUS.commit));
-  return true;
+  const path = `${directory}/base/version.ts`;
+  const source = Deno.readTextFileSync(path);
+  const raised = source.replace(
+    /(CLUSTER_VERSION_MAX =) \d+/,
+    `$1 ${CLUSTER_VERSION_MAX + 1}`,
+  );
+  assertNotEquals(raised, source);
+  Deno.writeTextFileSync(path, raised.replace(`"${RELEASE}"`, '"99.0.0"'));
 }

@@ -1,6 +1,7 @@
-/** Nodes of this checkout work with the running nodes and the data directories of the previous release. */
+/** Nodes of the next release work with the running nodes and the data directories of this release. */
 
 import { assert, assertEquals, assertRejects } from "@std/assert";
+import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import { openLoop } from "../../cli/load.ts";
 import { Users } from "../../client/users.ts";
 import { EtcdClient, type WireMember } from "../etcd/client.ts";
@@ -13,26 +14,21 @@ import {
 import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
 import { OperationsPage } from "../harness/operations.ts";
 import { nodeArgs } from "../../cli/launch/launcher.ts";
-import { checkOutPrevious, PREVIOUS } from "./releases.ts";
+import { writeNextRelease } from "./releases.ts";
 
 needs(
   CLUSTER_NEEDS,
   "upgrade: a mixed cluster serves all databases, and a rolling upgrade loses nothing",
-  async (t) => {
+  async () => {
     await using dir = await tempDir();
-    if (!await checkOutPrevious(dir.path)) {
-      const name =
-        `(ignored: needs git, and commit ${PREVIOUS.commit} in the history)`;
-      await t.step({ name, ignore: true, fn: () => {} });
-      return;
-    }
+    writeNextRelease(dir.path);
     // node1 bootstraps the cluster, and must choose a version that the old nodes support.
     const upgraded = new Set(["node1"]);
     await using cluster = await TestCluster.start({
-      checkout: (id) => upgraded.has(id) ? undefined : dir.path,
+      checkout: (id) => upgraded.has(id) ? dir.path : undefined,
     });
-    const args = nodeArgs(cluster.node("node2").spec);
-    assert(args.includes(`${dir.path}/cli/main.ts`), "runs the old release");
+    const args = nodeArgs(cluster.node("node1").spec);
+    assert(args.includes(`${dir.path}/cli/main.ts`), "runs the next release");
     await upgrade(cluster, upgraded).then(() => finalize(cluster, upgraded))
       .catch((cause) => {
         const message = `After ${upgraded.size} upgrades: ${cause}`;
@@ -64,7 +60,7 @@ async function finalize(cluster: TestCluster, upgraded: Set<string>) {
   const steps = page.section("Upgrade");
   for (const id of ["node2", "node3"]) await restart(id, { isNew: false });
   await steps.until("finalize");
-  await refused("node3 runs dkv 0.1.0");
+  await refused(`node3 runs dkv ${RELEASE}`);
   await restart("node2", { isNew: true });
   await cluster.stop("node3");
   await refused("node3 is unreachable");
@@ -74,7 +70,7 @@ async function finalize(cluster: TestCluster, upgraded: Set<string>) {
   await assertRejects(
     () => restart("node3", { isNew: false }),
     Error,
-    "it has format 2",
+    `it has format ${CLUSTER_VERSION_MAX + 1}`,
   );
   await restart("node3", { isNew: true });
   for (const part of ["plain", "sharded#0"]) await cluster.agreed(part);
