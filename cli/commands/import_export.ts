@@ -308,7 +308,7 @@ interface Progress {
   readonly bytes: number;
   readonly modifiedMs: number;
   /** Where the lines went. */
-  readonly target: string;
+  readonly target: string | undefined;
 }
 
 /** The file or stream to import, and the progress made. */

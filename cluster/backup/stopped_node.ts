@@ -63,7 +63,8 @@ export class StoppedNode implements Disposable {
     }
     checkDirectoryFormat(path, identity);
     this.host = identity?.memberId ?? "";
-    this.#bootstrap = simpleConfiguration(identity?.founders ?? [], []);
+    // No directory belongs to the member "?", so unknown founders never make up a majority.
+    this.#bootstrap = simpleConfiguration(identity?.founders ?? ["?"], []);
     const main = `${path}/${DEFAULT}.db`;
     const segments = new SegmentFiles(main, { isReadOnly: true });
     this.#journal = segments.list().length === 0

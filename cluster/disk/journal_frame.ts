@@ -29,7 +29,11 @@ import {
 import { toBuffer } from "../../base/bytes.ts";
 import type { Segment } from "./journal_segments.ts";
 import { DkvError, unreachable } from "../../base/errors.ts";
-import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
+import {
+  CLUSTER_VERSION_MAX,
+  CLUSTER_VERSION_MIN,
+  RELEASE,
+} from "../../base/version.ts";
 import type { Entry, HardState, Index } from "../../replicate/message.ts";
 
 /** The last records of a group in a segment. */
@@ -91,7 +95,7 @@ interface Prepared {
 export function encodeFrame(
   number: number,
   records: readonly JournalRecord[],
-  format: number,
+  format = CLUSTER_VERSION_MIN,
 ): Uint8Array {
   const prepared = records.map((record) => ({ record, data: dataOf(record) }));
   const start = HEADER_BYTES + FORMAT_BYTES;

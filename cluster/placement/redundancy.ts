@@ -26,9 +26,6 @@ import {
   type PlacedReplica,
 } from "../../store/catalogue.ts";
 
-/** A connected node that sends no report for this long has a version that doesn't send any. */
-const SILENT_TICKS_MAX = 100;
-
 /** What a node says about its own replicas. */
 export interface ReplicaReport {
   /** The epoch of the node's catalogue. */
@@ -57,7 +54,6 @@ export interface RedundancyOptions {
   readonly host: HostId;
   /** The group `default`. */
   readonly main: {
-    readonly ticks: number;
     readonly core: { readonly configuration: Configuration };
     readonly store: { readonly catalogue: CatalogueReader };
   };
@@ -69,11 +65,8 @@ export interface RedundancyOptions {
 
 export class Redundancy {
   readonly #options: RedundancyOptions;
-  /** The running members of `default`. */
-  readonly #running = new Map<
-    HostId,
-    { readonly sinceTick: number; report: ReplicaReport | null }
-  >();
+  /** The running members of `default`, with their reports; null until the first one arrives. */
+  readonly #running = new Map<HostId, ReplicaReport | null>();
   /** Groups in which {@linkcode awaitedGroups} has found this node's replica without a vote. */
   readonly #awaited = new Set<GroupId>();
   /** {@linkcode weakest} visits all groups, so it is kept until the catalogue, the members or a node change. */
@@ -92,16 +85,17 @@ export class Redundancy {
 
   /** Call on every tick. Returns true if a node has connected, which then needs a report. */
   tick(): boolean {
-    const { main: { ticks, core }, isUp } = this.#options;
-    for (const [host, { sinceTick, report }] of this.#running) {
-      if (!isUp(host)) this.#running.delete(host);
-      else if (report || ticks - sinceTick > 2 * SILENT_TICKS_MAX) continue;
+    const { main: { core }, isUp } = this.#options;
+    for (const host of this.#running.keys()) {
+      if (isUp(host)) continue;
+      this.#running.delete(host);
       this.#cached = null;
     }
     const connected = futureMembersOf(core.configuration)
       .filter((host) => !this.#running.has(host) && isUp(host));
     for (const host of connected) {
-      this.#running.set(host, { sinceTick: ticks, report: null });
+      this.#running.set(host, null);
+      this.#cached = null;
     }
     return connected.length > 0;
   }
@@ -111,12 +105,12 @@ export class Redundancy {
    * report.
    */
   receive(from: HostId, report: ReplicaReport): boolean {
-    const { main, isUp } = this.#options;
-    const last = this.#running.get(from)?.report;
+    const { isUp } = this.#options;
+    const last = this.#running.get(from);
     const isSame = last?.epoch === report.epoch &&
       last.notVoting.symmetricDifference(report.notVoting).size === 0;
     if (isSame || !isUp(from)) return false;
-    this.#running.set(from, { sinceTick: main.ticks, report });
+    this.#running.set(from, report);
     this.#cached = null;
     return true;
   }
@@ -325,12 +319,13 @@ export class Redundancy {
     group: GroupId,
     { host, epoch = 0 }: { host: HostId; epoch?: number },
   ): boolean | null {
-    const { host: own, main, isUp, votesIn } = this.#options;
+    const { host: own, isUp, votesIn } = this.#options;
     if (!isUp(host)) return false;
     if (host === own) return votesIn(group);
-    const { sinceTick = main.ticks, report } = this.#running.get(host) ?? {};
-    if (!report) return main.ticks - sinceTick > SILENT_TICKS_MAX || null;
-    return report.epoch < epoch ? null : !report.notVoting.has(group);
+    const report = this.#running.get(host);
+    return !report || report.epoch < epoch
+      ? null
+      : !report.notVoting.has(group);
   }
 }
 

@@ -30,7 +30,6 @@ function clusterOf(hosts: string, members = "a b c d e f") {
   const up = new Set(all);
   const own = new Set(["default"]);
   const main = {
-    ticks: 0,
     core: { configuration: simpleConfiguration(all) },
     store: { catalogue },
   };
@@ -108,7 +107,7 @@ Deno.test("redundancy: a member must stay if a group has no majority without it"
 });
 
 Deno.test("redundancy: only a current report vouches for a replica", () => {
-  const { place, settle, report, state, up, main } = clusterOf("a b c");
+  const { place, settle, report, state, up } = clusterOf("a b c");
   place("b c d");
   settle();
   assertEquals(state(), [0, "b c"], "the report is older than the replica");
@@ -120,8 +119,6 @@ Deno.test("redundancy: only a current report vouches for a replica", () => {
   state();
   up.add("d");
   assertEquals(state(), [0, "b c"], "the report is from before the restart");
-  main.ticks += 101;
-  assertEquals(state(), [1, ""], "an older version sends no reports");
 });
 
 Deno.test("redundancy: a replacement waits until its predecessor has left every group", () => {
