@@ -1,55 +1,36 @@
 /**
- * Shell completion scripts, generated from the tables of commands and options.
+ * Shell completion scripts, made from the definitions of the commands.
  *
  * @module
  */
 
-import { lookUp, OPTIONS, type OptionSpec, UsageError } from "./arguments.ts";
-import { type CommandName, COMMANDS, meaningOf, specOf } from "./help.ts";
+import type { Command } from "./command.ts";
 
-const NAMES = Object.keys(COMMANDS) as CommandName[];
+/** A command with its name. */
+type Named = readonly [name: string, command: Command];
 
-/** Options whose value is a path, which the shell itself can complete. */
-const PATH_OPTIONS: readonly string[] = ["file", "config", "data", "certs"];
+/** Flags whose value is a path, which the shell itself can complete. */
+const PATH_FLAGS: readonly string[] = ["file", "config", "data", "certs"];
 
-const SHELLS: Readonly<Record<string, () => string>> = { bash, zsh, fish };
+/** The function that writes the script, for each shell. */
+export const SHELLS = { bash, zsh, fish };
 
-/**
- * Returns the completion script for a shell.
- *
- * @throws {UsageError} if the shell isn't supported.
- */
-export function completions(shell: string): string {
-  const script = lookUp(SHELLS, shell);
-  if (script === undefined) {
-    const supported = Object.keys(SHELLS).join(", ");
-    throw new UsageError(`completions takes ${supported}, not ${shell}`);
-  }
-  return script();
-}
-
-/** The words that may follow a command. */
-function wordsOf(name: CommandName): string[] {
-  const { actions = [], options } = specOf(name);
-  const more = name === "help" ? NAMES : actions;
-  return [...more, ...options.map((option) => `--${option}`)];
-}
-
-function bash(): string {
-  const cases = NAMES.map((name) =>
-    `    ${name}) words=${quoted(wordsOf(name).join(" "))} ;;`
-  );
+function bash(commands: readonly Named[]): string {
+  const cases = commands.map(([name, { actions = [], flags }]) => {
+    const words = [...actions, ...Object.keys(flags).map((one) => `--${one}`)];
+    return `    ${name}) words=${quoted(words.join(" "))} ;;`;
+  });
   return `# bash completion for dkv: eval "$(dkv completions bash)"
 _dkv() {
   local current="\${COMP_WORDS[COMP_CWORD]}" previous="\${COMP_WORDS[COMP_CWORD - 1]}" words
   COMPREPLY=()
   if [ "$COMP_CWORD" -eq 1 ]; then
-    words=${quoted(NAMES.join(" "))}
+    words=${quoted(commands.map(([name]) => name).join(" "))}
     COMPREPLY=($(compgen -W "$words" -- "$current"))
     return
   fi
   case "$previous" in
-    ${PATH_OPTIONS.map((name) => `--${name}`).join(" | ")} | import)
+    ${PATH_FLAGS.map((name) => `--${name}`).join(" | ")} | import)
       COMPREPLY=($(compgen -f -- "$current"))
       return ;;
   esac
@@ -61,25 +42,18 @@ ${cases.join("\n")}
 complete -o default -F _dkv dkv`;
 }
 
-function zsh(): string {
-  const commands = NAMES.map((name) =>
-    `    ${quoted(`${name}:${specOf(name).about}`)}`
+function zsh(commands: readonly Named[]): string {
+  const names = commands.map(([name, { about }]) =>
+    `    ${quoted(`${name}:${about}`)}`
   );
-  const cases = NAMES.map((name) => {
-    const { actions = [], options } = specOf(name);
-    const rows = options.map((option) => {
-      const { kind }: OptionSpec = OPTIONS[option];
-      const text = meaningOf(name, option).replace(/[[\]:]/g, "\\$&");
-      const value = kind === "flag"
-        ? ""
-        : PATH_OPTIONS.includes(option)
-        ? ": :_files"
-        : ": : ";
-      return quoted(`--${option}[${text}]${value}`);
+  const cases = commands.map(([name, { actions = [], flags }]) => {
+    const rows = Object.entries(flags).map(([flag, { placeholder, about }]) => {
+      const text = about.replace(/[[\]:]/g, "\\$&");
+      const value = PATH_FLAGS.includes(flag) ? ": :_files" : ": : ";
+      return quoted(`--${flag}[${text}]${placeholder ? value : ""}`);
     });
-    const first = name === "help" ? NAMES : actions;
     if (name === "import") rows.push(quoted("1: :_files"));
-    if (first.length > 0) rows.push(quoted(`1: :(${first.join(" ")})`));
+    if (actions.length > 0) rows.push(quoted(`1: :(${actions.join(" ")})`));
     return `    ${name}) _arguments ${rows.join(" ")} ;;`;
   });
   return `#compdef dkv
@@ -87,7 +61,7 @@ function zsh(): string {
 _dkv() {
   local -a commands
   commands=(
-${commands.join("\n")}
+${names.join("\n")}
   )
   if (( CURRENT == 2 )); then
     _describe command commands
@@ -103,21 +77,19 @@ ${cases.join("\n")}
 compdef _dkv dkv`;
 }
 
-function fish(): string {
-  const lines = NAMES.flatMap((name) => {
-    const { about, actions = [], options } = specOf(name);
-    const first = name === "help" ? NAMES : actions;
+function fish(commands: readonly Named[]): string {
+  const lines = commands.flatMap(([name, { about, actions = [], flags }]) => {
     const inside = `complete -c dkv -n '__fish_seen_subcommand_from ${name}'`;
     return [
       `complete -c dkv -n __fish_use_subcommand -a ${name} -d ${quoted(about)}`,
-      ...(first.length > 0 ? [`${inside} -a ${quoted(first.join(" "))}`] : []),
-      ...(name === "import" ? [`${inside} -F`] : []),
-      ...options.map((option) => {
-        const { kind }: OptionSpec = OPTIONS[option];
-        const isFile = PATH_OPTIONS.includes(option);
-        const value = kind === "flag" ? "" : isFile ? " -r -F" : " -x";
-        return `${inside} -l ${option}${value} -d ${
-          quoted(meaningOf(name, option))
+      ...actions.length > 0
+        ? [`${inside} -a ${quoted(actions.join(" "))}`]
+        : [],
+      ...name === "import" ? [`${inside} -F`] : [],
+      ...Object.entries(flags).map(([flag, { placeholder, about }]) => {
+        const value = PATH_FLAGS.includes(flag) ? " -r -F" : " -x";
+        return `${inside} -l ${flag}${placeholder ? value : ""} -d ${
+          quoted(about)
         }`;
       }),
     ];

@@ -1,17 +1,11 @@
 /**
- * How the command line identifies itself to the cluster: by a certificate, by a user with a password,
- * or both.
+ * Where the command line connects to, and how it identifies itself: by a certificate, by a user with a
+ * password, or both.
  *
  * @module
  */
 
 import { DkvError } from "../base/errors.ts";
-import {
-  type ConnectTarget,
-  defaultEndpoints,
-  parseTarget,
-} from "../client/connect_target.ts";
-import type { ConnectOptions, TlsOptions } from "../client/client.ts";
 import {
   certificatesIn,
   certificateWithKey,
@@ -20,8 +14,27 @@ import {
   privateKeyIn,
   readIfExists,
 } from "../base/tls/certificate_files.ts";
-import { type Arguments, UsageError } from "./arguments.ts";
+import type { ConnectOptions, TlsOptions } from "../client/client.ts";
+import {
+  type ConnectTarget,
+  defaultEndpoints,
+  parseTarget,
+} from "../client/connect_target.ts";
+import { parseFlags } from "./arguments.ts";
+import { UsageError } from "./exit.ts";
+import { text } from "./flags.ts";
+import type { Invocation } from "./invocation.ts";
 import { note, readVariable } from "./terminal.ts";
+
+/** The flags that say where to connect to, and as whom. */
+export const IDENTITY_FLAGS = {
+  endpoints: text(
+    "HOST:PORT,…",
+    "nodes to connect to; default: $DKV_ENDPOINTS",
+  ),
+  user: text("NAME", "user to log in as; the password is in $DKV_PASSWORD"),
+  certs: text("DIR", "folder with ca.crt, client.crt and client.key"),
+};
 
 /** Where `dkv certs` writes certificates. `dkv node` looks for its own beside its data. */
 export const DEFAULT_CERTIFICATES = "data/certs";
@@ -34,8 +47,8 @@ const ROOT_CERTIFICATE = `${DEFAULT_CERTIFICATES}/admin`;
  *
  * @throws {UsageError} if they are invalid.
  */
-export function targetOf(args: Arguments): ConnectTarget {
-  const given = args.text("endpoints");
+export function targetOf(cli: Invocation): ConnectTarget {
+  const given = parseFlags(IDENTITY_FLAGS, cli.given).endpoints;
   const source = given === undefined ? "DKV_ENDPOINTS" : "--endpoints";
   let target: ConnectTarget;
   try {
@@ -50,13 +63,14 @@ export function targetOf(args: Arguments): ConnectTarget {
   );
 }
 
-/** Options take precedence over a URL, and that over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER and DKV_PASSWORD. */
+/** Options take precedence over a URL, and a URL over DKV_CA, DKV_CERT, DKV_KEY, DKV_USER and DKV_PASSWORD. */
 export async function identityOf(
-  args: Arguments,
+  cli: Invocation,
 ): Promise<Pick<ConnectOptions, "tls" | "user" | "password">> {
-  const url = targetOf(args);
-  const user = args.text("user") ?? url.user ?? readVariable("DKV_USER");
-  const folder = args.text("certs");
+  const url = targetOf(cli);
+  const flags = parseFlags(IDENTITY_FLAGS, cli.given);
+  const user = flags.user ?? url.user ?? readVariable("DKV_USER");
+  const folder = flags.certs;
   const tls = folder === undefined && typeof url.tls === "object"
     ? url.tls
     : tlsOptions(folder) ?? url.tls ?? null;
@@ -119,16 +133,17 @@ function checked(
 }
 
 // ------------------------------------------------------------------ passwords
-// Reads passwords: from the terminal without showing them, or from the first line of standard input.
+// Passwords come from the terminal, which doesn't show them, or from the first line of standard input.
 // They are never arguments, which other users of the machine could see.
 
 const BYTES_MAX = 1024;
 const BACKSPACES: readonly string[] = ["\b", "\x7f"];
+
 const CTRL_C = "\x03";
 
 /**
  * @param advice The last sentence of the error, which tells the user how to pass a password.
- * @throws {UsageError} if there is none.
+ * @throws {UsageError} if the password is empty.
  */
 export async function readPassword(
   question: string,
@@ -141,39 +156,38 @@ export async function readPassword(
   throw new UsageError(`The password is empty. ${advice}`);
 }
 
-async function firstLine(): Promise<string> {
-  let text = "";
+/** The characters of standard input, as they arrive. */
+async function* characters(): AsyncGenerator<string> {
   const decoder = new TextDecoder();
   const chunk = new Uint8Array(BYTES_MAX);
-  while (!text.includes("\n") && text.length < BYTES_MAX) {
-    const read = await Deno.stdin.read(chunk);
-    if (read === null) break;
-    text += decoder.decode(chunk.subarray(0, read), { stream: true });
+  for (let read; (read = await Deno.stdin.read(chunk)) !== null;) {
+    yield* decoder.decode(chunk.subarray(0, read), { stream: true });
   }
-  return text.split("\n")[0]!.replace(/\r$/, "");
+}
+
+async function firstLine(): Promise<string> {
+  let line = "";
+  for await (const character of characters()) {
+    // Twice the limit, so that a password that is too long is refused, not cut to fit.
+    if (character === "\n" || line.length >= 2 * BYTES_MAX) break;
+    line += character;
+  }
+  return line.replace(/\r$/, "");
 }
 
 async function ask(question: string): Promise<string> {
   await Deno.stderr.write(new TextEncoder().encode(question));
   Deno.stdin.setRaw(true, { cbreak: false });
   try {
-    const decoder = new TextDecoder();
-    const chunk = new Uint8Array(BYTES_MAX);
     let password = "";
-    while (true) {
-      const read = await Deno.stdin.read(chunk);
-      if (read === null) return password;
-      const typed = decoder.decode(chunk.subarray(0, read), { stream: true });
-      for (const character of typed) {
-        if (character === "\r" || character === "\n") return password;
-        if (character === CTRL_C) {
-          throw new UsageError("No password was entered");
-        }
-        password = BACKSPACES.includes(character)
-          ? password.slice(0, -1)
-          : password + character;
-      }
+    for await (const character of characters()) {
+      if (character === "\r" || character === "\n") break;
+      if (character === CTRL_C) throw new UsageError("No password was entered");
+      password = BACKSPACES.includes(character)
+        ? password.slice(0, -1)
+        : password + character;
     }
+    return password;
   } finally {
     Deno.stdin.setRaw(false);
     note("");

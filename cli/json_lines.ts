@@ -14,14 +14,13 @@
  */
 
 import { Buffer } from "node:buffer";
+import { KIB, LIMITS } from "../base/limits.ts";
+import { decodeUtf8 } from "../base/text.ts";
 import type { Change, Entry } from "../client/client.ts";
 import { bytesField } from "../client/result.ts";
-import { LIMITS } from "../base/limits.ts";
-import { CommandError } from "./arguments.ts";
 import { denoKvText } from "./denokv_text.ts";
-import { decodeUtf8 } from "../base/text.ts";
+import { CommandError } from "./exit.ts";
 
-const KIB = 1024;
 /** The largest key and value with every byte escaped as `\u0000`, and room for other fields. */
 export const LINE_BYTES_MAX = 6 * LIMITS.commandBytesMax +
   64 * KIB;

@@ -6,9 +6,36 @@
 
 import { fromLatin1, toLatin1 } from "../base/latin1.ts";
 import type { Key, Keys } from "../client/client.ts";
-import { folderRange } from "../proto/formats/folder.ts";
-import { type Arguments, UsageError } from "./arguments.ts";
+import type { Target } from "../client/keys.ts";
 import { parseDenoKvText } from "../proto/formats/denokv_key_text.ts";
+import { folderRange } from "../proto/formats/folder.ts";
+import { UsageError } from "./exit.ts";
+import {
+  defined,
+  moment,
+  nonEmpty,
+  number,
+  text,
+  toggle,
+  valued,
+} from "./flags.ts";
+import type { Invocation } from "./invocation.ts";
+
+/** The flags that select several keys. */
+export const KEYS_FLAGS = {
+  prefix: valued("P", "all keys that start with P", (text) => text),
+  from: text("KEY", "start of a range, inclusive"),
+  to: text("KEY", "end of a range, exclusive"),
+};
+
+/** The flags that select the state to read. */
+export const STATE_FLAGS = {
+  at: moment("a past moment: 2026-12-25T10:15:00Z, or 10m (ago)"),
+  revision: number("read the store as it was at revision N"),
+  serializable: toggle("allow stale reads; works without a majority"),
+};
+
+type Selecting = Invocation<typeof KEYS_FLAGS>;
 
 /** A binary key of Deno KV is given as `list` prints it. */
 export function keyOf(text: string): Key {
@@ -23,68 +50,53 @@ function keysBelow(prefix: string): Keys {
   return { range: { start: fromLatin1(start), end: fromLatin1(end) } };
 }
 
+/** The optional argument PREFIX; empty by default. */
+export function prefixOf(
+  { name, positionals: [prefix = "", ...rest] }: Invocation,
+): string {
+  if (rest.length > 0) throw new UsageError(`${name} takes one PREFIX`);
+  return prefix;
+}
+
 /** The keys selected for `list` and `export`; all keys by default. */
-export function listedKeys(args: Arguments): Keys {
-  const [word = "", ...rest] = args.positionals;
-  const prefix = args.textOrEmpty("prefix");
-  const range = rangeOf(args);
-  if (rest.length > 0 || word !== "" && prefix !== undefined) {
-    throw new UsageError(`${args.command} takes one PREFIX`);
+export function listedKeys(cli: Selecting): Keys {
+  const word = prefixOf(cli);
+  const { prefix } = cli.flags;
+  const range = rangeOf(cli);
+  if (word !== "" && prefix !== undefined) {
+    throw new UsageError(`${cli.name} takes one PREFIX`);
   }
   if (range === undefined) return keysBelow(prefix ?? word);
-  if (word !== "" || prefix !== undefined) {
-    throw new UsageError(
-      `${args.command} takes PREFIX or --from KEY --to KEY, not both`,
-    );
-  }
-  return { range };
+  if (word === "" && prefix === undefined) return range;
+  throw new UsageError(
+    `${cli.name} takes PREFIX or --from KEY --to KEY, not both`,
+  );
 }
 
 /** True without any argument that selects keys, or with an empty prefix. */
-export function selectsAll(args: Arguments): boolean {
-  return args.positionals.length === 0 && args.afterDashes === null &&
-    !args.textOrEmpty("prefix") && rangeOf(args) === undefined;
+export function selectsAll(cli: Selecting): boolean {
+  return cli.positionals.length === 0 && cli.afterDashes === null &&
+    !cli.flags.prefix && rangeOf(cli) === undefined;
 }
 
 /**
  * The keys selected for `del`, `watch` and `revert`. Throws if there are none, because `dkv del` alone must
  * not delete everything.
  */
-export function targetOf(args: Arguments): { key: Key } | Keys {
-  const prefix = args.text("prefix");
-  const range = rangeOf(args);
-  const words = [...args.positionals, ...args.afterDashes ?? []];
-  const [key] = words;
-  const given = words.length + Number(prefix !== undefined) +
-    Number(range !== undefined);
-  if (key === "") throw new UsageError("KEY is empty");
-  if (given !== 1) {
-    throw new UsageError(
-      `${args.command} takes KEY, --prefix P, or --from KEY --to KEY`,
-    );
-  }
-  if (key !== undefined) return { key: keyOf(key) };
-  if (prefix !== undefined) return keysBelow(prefix);
-  return { range: range ?? {} };
+export function selectedKeys(cli: Selecting): Target {
+  const { name, words, flags: { prefix } } = cli;
+  if (words[0] === "") throw new UsageError("KEY is empty");
+  const [target, ...others] = [
+    ...words.map((word) => ({ key: keyOf(word) })),
+    prefix === undefined ? undefined : keysBelow(nonEmpty(prefix, "--prefix")),
+    rangeOf(cli),
+  ].filter((one) => one !== undefined);
+  if (target !== undefined && others.length === 0) return target;
+  throw new UsageError(`${name} takes KEY, --prefix P, or --from KEY --to KEY`);
 }
 
-function rangeOf(
-  args: Arguments,
-): { start?: string; end?: string } | undefined {
-  const start = args.text("from");
-  const end = args.text("to");
-  if (start === undefined && end === undefined) return undefined;
-  return {
-    ...(start === undefined ? {} : { start }),
-    ...(end === undefined ? {} : { end }),
-  };
-}
-
-/** The options `--revision` and `--serializable`. */
-export function readOptions(
-  args: Arguments,
-): { serializable: boolean; revision?: number } {
-  const revision = args.number("revision");
-  const serializable = args.flag("serializable");
-  return revision === undefined ? { serializable } : { serializable, revision };
+/** The range of `--from` and `--to`; undefined without both. */
+export function rangeOf({ flags: { from, to } }: Selecting): Keys | undefined {
+  if ((from ?? to) === undefined) return undefined;
+  return { range: defined({ start: from, end: to }) };
 }

@@ -16,6 +16,9 @@ const BAR_WIDTH = 24;
 /** Rates are averages over this period. */
 const RATE_MS = 3000;
 
+// deno-lint-ignore no-control-regex -- colors take no room in a table
+const COLOR_REGEXP = /\x1b\[[0-9;]*m/g;
+
 const encoder = new TextEncoder();
 
 /** The part of `Deno.stdout` that {@linkcode Output} uses. */
@@ -98,24 +101,21 @@ export function terminalColumns(): number {
 
 /**
  * Aligns cells in columns. The last cell of a row with fewer cells may extend over the next columns.
- * `paint` colors a finished line, depending on its cells. */
+ * `paint` colors a finished line, depending on its cells.
+ */
 export function table(
   headings: readonly string[],
   rows: readonly (readonly string[])[],
   paint: (line: string, row: readonly string[]) => string = (line) => line,
 ): string[] {
+  const widthOf = (cell = "") => cell.replace(COLOR_REGEXP, "").length;
   const widths = headings.map((heading, at) =>
-    Math.max(
-      heading.length,
-      ...rows.map((row) =>
-        at === row.length - 1 && row.length < headings.length
-          ? 0
-          : row[at]?.length ?? 0
-      ),
-    )
+    rows.filter(({ length }) => at < length - 1 || length >= headings.length)
+      .reduce((max, row) => Math.max(max, widthOf(row[at])), heading.length)
   );
-  const line = (row: readonly string[]) =>
-    row.map((cell, at) => cell.padEnd(widths[at] ?? 0)).join("  ").trimEnd();
+  const padded = (cell: string, at: number) =>
+    cell + " ".repeat(Math.max(0, (widths[at] ?? 0) - widthOf(cell)));
+  const line = (row: readonly string[]) => row.map(padded).join("  ").trimEnd();
   return [bold(line(headings)), ...rows.map((row) => paint(line(row), row))];
 }
 
@@ -214,6 +214,17 @@ export class ProgressBar {
 
   #draw(text: string): void {
     this.#screen?.writeSync(encoder.encode(`\r${text}\x1b[K`));
+  }
+}
+
+/** Sends a signal to a child process, unless the process has exited. */
+export function signalTo(child: Deno.ChildProcess, signal: Deno.Signal): void {
+  try {
+    child.kill(signal);
+  } catch (error) {
+    const hasExited = error instanceof TypeError ||
+      error instanceof Deno.errors.NotFound;
+    if (!hasExited) throw error;
   }
 }
 

@@ -5,14 +5,16 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
-import { type Arguments, EXIT, UsageError } from "../arguments.ts";
-import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
-import { connectClient, exitCodeOf, type Invocation } from "../invocation.ts";
-import { note, oneLine, StopSignals, table } from "../terminal.ts";
+import { LIMITS } from "../../base/limits.ts";
 import { formatCount } from "../../base/text.ts";
+import { command } from "../command.ts";
+import { connect, DATABASE_FLAGS } from "../connection.ts";
+import { EXIT, exitCodeOf } from "../exit.ts";
+import { invalid, number, valued } from "../flags.ts";
+import type { Invocation } from "../invocation.ts";
 import { closedLoop, type Sample } from "../load.ts";
+import { note, oneLine, StopSignals, table } from "../terminal.ts";
 
 const CLIENTS = 64;
 const CLIENTS_MAX = 10_000;
@@ -25,66 +27,84 @@ const KEYS_PER_CLIENT = 16;
 /** The result for one kind of operation. */
 type Measurement = Sample & { operation: string; failed: number };
 
-/** `dkv bench`: uses keys under a random prefix and deletes them at the end. */
-export async function bench(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  args.expect();
-  const clients = args.number("clients", { min: 1, max: CLIENTS_MAX }) ??
-    CLIENTS;
-  const seconds = secondsOf(args);
-  const valueBytes = args.number("value-bytes", {
-    max: LIMITS.valueBytesMax,
-  }) ?? VALUE_BYTES;
-  const pattern = crypto.getRandomValues(new Uint8Array(64));
-  using stop = new StopSignals();
-  await using client = await connectClient(args, { stop });
-  const prefix = `bench/${crypto.randomUUID()}/`;
-  const value = Buffer.alloc(valueBytes, pattern);
-  const load = {
-    inFlight: clients,
-    forMs: 1000 * seconds,
-    signal: stop.abortSignal,
-  };
-  try {
-    const rows: Measurement[] = [];
-    let error: DkvError | undefined;
-    for (const operation of ["put", "get"]) {
-      let failed = 0;
-      const sample = await closedLoop((n) => {
-        const key = `${prefix}${n % (clients * KEYS_PER_CLIENT)}`;
-        const call = operation === "put"
-          ? client.put(key, value)
-          : client.get(key);
-        return call.catch((thrown) => {
-          if (!(thrown instanceof DkvError)) throw thrown;
-          failed++;
-          error ??= thrown;
-          return false;
+/** The command `bench`: uses keys under a random prefix and deletes them at the end. */
+export const bench = command({
+  usage: [""],
+  about: "measure puts and gets",
+  details: [
+    "Writes keys under bench/ and deletes them at the end. All requests come from one process, so the result shows what a single program can expect, not the maximum throughput of the cluster.",
+  ],
+  examples: ["dkv bench --clients 8 --seconds 0.5"],
+  synonyms: ["benchmark"],
+  flags: {
+    clients: number(`concurrent requests; default ${CLIENTS}`, {
+      min: 1,
+      max: CLIENTS_MAX,
+    }),
+    seconds: valued(
+      "N",
+      `seconds to measure puts, and then gets; default ${SECONDS}`,
+      parseSeconds,
+    ),
+    "value-bytes": number(
+      `size of each value in bytes; default ${VALUE_BYTES}`,
+      { max: LIMITS.valueBytesMax },
+    ),
+    ...DATABASE_FLAGS,
+  },
+  async run(cli) {
+    cli.expect();
+    const { clients = CLIENTS, seconds = SECONDS } = cli.flags;
+    const valueBytes = cli.flags["value-bytes"] ?? VALUE_BYTES;
+    const pattern = crypto.getRandomValues(new Uint8Array(64));
+    using stop = new StopSignals();
+    await using client = await connect(cli, { stop });
+    const prefix = `bench/${crypto.randomUUID()}/`;
+    const value = Buffer.alloc(valueBytes, pattern);
+    const load = {
+      inFlight: clients,
+      forMs: 1000 * seconds,
+      signal: stop.abortSignal,
+    };
+    try {
+      const rows: Measurement[] = [];
+      let error: DkvError | undefined;
+      for (const operation of ["put", "get"]) {
+        let failed = 0;
+        const sample = await closedLoop((n) => {
+          const key = `${prefix}${n % (clients * KEYS_PER_CLIENT)}`;
+          const call = operation === "put"
+            ? client.put(key, value)
+            : client.get(key);
+          return call.catch((thrown) => {
+            if (!(thrown instanceof DkvError)) throw thrown;
+            failed++;
+            error ??= thrown;
+            return false;
+          });
+        }, load);
+        rows.push({
+          operation,
+          count: sample.count,
+          failed,
+          ...rounded(sample),
         });
-      }, load);
-      rows.push({ operation, count: sample.count, failed, ...rounded(sample) });
-    }
-    if (stop.received !== null) return exitCodeOf(stop.received);
-    await report(invocation, rows);
-    if (error !== undefined) {
+      }
+      if (stop.received !== null) return exitCodeOf(stop.received);
+      await report(cli, rows);
+      if (error === undefined) return;
       note(`dkv: ${oneLine(error.message)} (${error.code})`);
+      return EXIT.error;
+    } finally {
+      await client.delete({ prefix });
     }
-    return error === undefined ? EXIT.done : EXIT.error;
-  } finally {
-    await client.delete({ prefix });
-  }
-}
+  },
+});
 
-function secondsOf(args: Arguments): number {
-  const text = args.text("seconds");
-  if (text === undefined) return SECONDS;
-  const seconds = Number(text);
-  if (/^[0-9.]+$/.test(text) && seconds > 0 && seconds <= SECONDS_MAX) {
-    return seconds;
-  }
-  throw new UsageError(
-    `--seconds takes a number up to ${SECONDS_MAX}, not ${text}`,
-  );
+function parseSeconds(text: string, name: string): number {
+  const seconds = /^[0-9.]+$/.test(text) ? Number(text) : 0;
+  if (seconds > 0 && seconds <= SECONDS_MAX) return seconds;
+  throw invalid(name, `a number up to ${SECONDS_MAX}`, text);
 }
 
 function rounded({ perSecond, p50Ms, p99Ms, maxMs }: Sample) {
@@ -98,22 +118,16 @@ function rounded({ perSecond, p50Ms, p99Ms, maxMs }: Sample) {
 }
 
 async function report(
-  { args, out }: Invocation,
+  { isJson, out }: Invocation,
   rows: readonly Measurement[],
 ): Promise<void> {
-  if (args.flag("json")) {
-    for (const row of rows) await out.line(JSON.stringify(row));
-    return;
-  }
   const headings = ["OPERATION", "PER SECOND", "P50 MS", "P99 MS", "MAX MS"];
-  const cells = rows.map(({ operation, perSecond, p50Ms, p99Ms, maxMs }) => [
-    operation,
-    formatCount(perSecond),
-    String(p50Ms),
-    String(p99Ms),
-    String(maxMs),
-  ]);
-  for (const line of table(headings, cells)) await out.line(line);
+  const cells = rows.map(({ operation, perSecond, p50Ms, p99Ms, maxMs }) =>
+    [operation, formatCount(perSecond), p50Ms, p99Ms, maxMs].map(String)
+  );
+  const lines = table(headings, cells);
   const failed = rows.reduce((sum, row) => sum + row.failed, 0);
-  if (failed > 0) await out.line(`${formatCount(failed)} operations failed`);
+  if (failed > 0) lines.push(`${formatCount(failed)} operations failed`);
+  const json = rows.map((row) => JSON.stringify(row));
+  await out.line((isJson ? json : lines).join("\n"));
 }

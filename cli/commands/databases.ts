@@ -12,44 +12,49 @@ import type {
   DatabaseList,
   Quota,
 } from "../../client/client.ts";
-import { type Arguments, EXIT, UsageError } from "../arguments.ts";
-import {
-  actionOf,
-  type Actions,
-  connectClient,
-  type Invocation,
-  printResult,
-} from "../invocation.ts";
+import { command } from "../command.ts";
+import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
+import { UsageError } from "../exit.ts";
+import { defined, number, toggle, type ValuesOf } from "../flags.ts";
+import type { Actions, Invocation } from "../invocation.ts";
 import { table } from "../terminal.ts";
 
 /** It may take a while until all shards of a new database have elected their leaders. */
 const TIMEOUT_MS = 30_000;
 
-type Action = (
-  client: Client,
-  command: { args: Arguments; name: string },
-) => Promise<void>;
+const FLAGS = {
+  shards: number(
+    "create: split the keys among N leaders; see docs/scaling.md",
+    { min: 1, max: 9999 },
+  ),
+  replicas: number(
+    "create: number of nodes with a copy of the data; default 3",
+    { min: 1, max: 99 },
+  ),
+  "max-bytes": number("limit for the size on disk; 0 for none"),
+  "max-keys": number("limit for the number of keys; 0 for none"),
+  "max-requests": number(
+    "limit for the requests per second to a node; 0 for none",
+  ),
+  yes: toggle("delete: really delete all keys"),
+  ...CLIENT_FLAGS,
+  timeout: timeoutFlag(TIMEOUT_MS),
+};
+
+type Values = ValuesOf<typeof FLAGS>;
+type Action = (client: Client, name: string, flags: Values) => Promise<unknown>;
 
 const ACTIONS: Actions<Action> = {
-  create: [["NAME"], async ({ databases }, { args, name }) => {
-    const shards = args.number("shards", { min: 1, max: 9999 });
-    const replicas = args.number("replicas", { min: 1, max: 99 });
-    await databases.create(name, {
-      ...(shards !== undefined && { shards }),
-      ...(replicas !== undefined && { replicas }),
-      quota: quotaOf(args),
-    });
-  }],
-  del: [["NAME"], async ({ databases }, { args, name }) => {
-    if (!args.flag("yes")) {
-      throw new UsageError(
-        `This deletes all keys of the database ${name}. Add --yes if you mean it`,
-      );
-    }
-    await databases.delete(name);
-  }],
-  quota: [["NAME"], async ({ databases }, { args, name }) => {
-    const changed = quotaOf(args);
+  create: [
+    ["NAME"],
+    ({ databases }, name, { shards, replicas, ...flags }) =>
+      databases.create(
+        name,
+        defined({ shards, replicas, quota: quotaOf(flags) }),
+      ),
+  ],
+  quota: [["NAME"], async ({ databases }, name, flags) => {
+    const changed = quotaOf(flags);
     if (Object.keys(changed).length === 0) {
       throw new UsageError(
         "quota needs --max-bytes, --max-keys or --max-requests",
@@ -58,36 +63,54 @@ const ACTIONS: Actions<Action> = {
     const { quota } = find(await databases.list(), name);
     await databases.setQuota(name, { ...quota, ...changed });
   }],
+  del: [["NAME"], ({ databases }, name, { yes }) => {
+    if (yes) return databases.delete(name);
+    throw new UsageError(
+      `This deletes all keys of the database ${name}. Add --yes if you mean it`,
+    );
+  }],
 };
 
-/** `dkv database`, `dkv database create NAME` and others. */
-export async function database(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const [action = "list", ...names] = args.positionals;
-  if (action === "list") {
-    await list(invocation, names);
-    return EXIT.done;
-  }
-  const run = actionOf(args, ACTIONS);
-  const [name = ""] = names;
-  await using client = await connectClient(args, { timeoutMs: TIMEOUT_MS });
-  await run(client, { args, name });
-  return EXIT.done;
-}
+/** The command `database`. */
+export const database = command({
+  usage: [
+    "[list [NAME]]",
+    "create NAME [--shards N] [--replicas N] [--max-bytes N] …",
+    "quota NAME [--max-bytes N] …",
+    "del NAME --yes",
+  ],
+  about: "list and change databases, which have keys of their own",
+  details: [
+    "Other commands use a database with --database or $DKV_DATABASE. The database default always exists.",
+  ],
+  examples: [
+    "dkv database create orders --max-keys 1000000",
+    "dkv put 17 '1 pear' --database orders",
+    "dkv database",
+    "dkv database del orders --yes",
+  ],
+  synonyms: ["databases"],
+  actions: ["list", ...Object.keys(ACTIONS)],
+  flags: FLAGS,
+  async run(cli) {
+    const [word = "list", ...names] = cli.positionals;
+    if (word === "list") return await list(cli, names);
+    const action = cli.action(ACTIONS);
+    await using client = await connect(cli, { timeoutMs: TIMEOUT_MS });
+    await action(client, names[0] ?? "", cli.flags);
+  },
+});
 
-/** All databases, or the shards of one. */
+/** All databases, or the shards of one database. */
 async function list(
-  invocation: Invocation,
+  cli: Invocation,
   names: readonly string[],
 ): Promise<void> {
   const [name] = names;
   if (names.length > 1) throw new UsageError("database list takes one NAME");
-  await using client = await connectClient(invocation.args);
+  await using client = await connect(cli);
   const all = await client.databases.list();
-  if (name === undefined) {
-    const text = overviewOf(all).join("\n");
-    return await printResult(invocation, { json: all, text });
-  }
+  if (name === undefined) return await cli.print(all, overviewOf(all));
   const found = find(all, name);
   const rows = found.shards.map((shard, at) => [
     String(at),
@@ -98,8 +121,7 @@ async function list(
     troubleOf([shard]) ?? (shard.isMoving ? "moving" : ""),
   ]);
   const headings = ["SHARD", "LEADER", "NODES", "LOAD", "SIZE", "STATE"];
-  const text = table(headings, rows).join("\n");
-  await printResult(invocation, { json: found, text });
+  await cli.print(found, table(headings, rows));
 }
 
 /** A table of the databases, their missing replicas, and whether draining nodes can be removed. */
@@ -199,22 +221,17 @@ function quotaText({ bytes, keys, requestsPerSecond }: Required<Quota>) {
   return limits.filter((limit) => limit !== false).join(", ");
 }
 
-/** The limits that the options set. */
-function quotaOf(args: Arguments): Quota {
-  const [bytes, keys, requestsPerSecond] = [
-    args.number("max-bytes"),
-    args.number("max-keys"),
-    args.number("max-requests"),
-  ];
-  return {
-    ...(bytes !== undefined && { bytes }),
-    ...(keys !== undefined && { keys }),
-    ...(requestsPerSecond !== undefined && { requestsPerSecond }),
-  };
-}
-
 function find({ databases }: DatabaseList, name: string): DatabaseInfo {
   const found = databases.find((one) => one.name === name);
   if (found !== undefined) return found;
   throw new DkvError("DATABASE_NOT_FOUND", `Database not found: ${name}`);
+}
+
+/** The limits that the flags set. */
+function quotaOf(flags: Omit<Values, "shards" | "replicas">): Quota {
+  return defined({
+    bytes: flags["max-bytes"],
+    keys: flags["max-keys"],
+    requestsPerSecond: flags["max-requests"],
+  });
 }

@@ -1,50 +1,259 @@
 /**
- * The commands `history`, `diff` and `revert`, and the option `--at`.
+ * The commands that read, undo and delete the history of keys, and the flag `--at`.
  *
  * @module
  */
 
 import { bold, dim, green, red, yellow } from "@std/fmt/colors";
-import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
+import { hasCode } from "../../base/errors.ts";
 import { counted, printable, shortened } from "../../base/text.ts";
 import type { Client } from "../../client/client.ts";
-import { toBytes, toRange } from "../../client/keys.ts";
-import { keyAfter } from "../../client/keys.ts";
+import { keyAfter, toBytes, toRange } from "../../client/keys.ts";
+
 import type { Target } from "../../client/keys.ts";
-import { bytesField, Entry, type EntryFields } from "../../client/result.ts";
-import { type Arguments, EXIT, UsageError } from "../arguments.ts";
-import { denoKvText } from "../denokv_text.ts";
-import { call } from "./inspection.ts";
+import { bytesField, Entry } from "../../client/result.ts";
+import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
 import {
-  connectClient,
-  type Invocation,
-  mapShards,
-  notFound,
-  printResult,
-} from "../invocation.ts";
+  type Difference,
+  type Entry as EntryMessage,
+  HISTORY_METHODS,
+  type KeyVersion,
+  type Range,
+  type RevertRequest,
+} from "../../proto/generated/kvstore_client.ts";
+import { command, type Commands } from "../command.ts";
+import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
+import { denoKvText } from "../denokv_text.ts";
+import { EXIT, notFound, UsageError } from "../exit.ts";
+import { moment, number, toggle } from "../flags.ts";
+import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
-import { keyOf, selectsAll, targetOf } from "../selection.ts";
+import {
+  keyOf,
+  KEYS_FLAGS,
+  selectedKeys,
+  selectsAll,
+  STATE_FLAGS,
+} from "../selection.ts";
 import { note } from "../terminal.ts";
 
 /** How much of a value a line shows. `--json` prints all of it. */
 const SHOWN_CHARACTERS = 60;
 
-type WireEntry = Omit<EntryFields, "keyBytes"> & { readonly key: Uint8Array };
-type Range = { start: Uint8Array; end: Uint8Array };
+const history = command({
+  usage: ["KEY"],
+  about: "print the earlier values of a key",
+  details: [
+    "Prints each put and delete with its revision and time, the newest first. By default, the cluster keeps them for an hour.",
+  ],
+  examples: ["dkv history greeting"],
+  flags: {
+    limit: number("stop after N results", { min: 1 }),
+    ...DATABASE_FLAGS,
+  },
+  async run(cli) {
+    const [word] = cli.expect("KEY");
+    const { limit = Infinity } = cli.flags;
+    const key = Buffer.from(keyOf(word));
+    await using client = await connectShard(cli, { key });
+    let count = 0;
+    for (let next = 0, more = true; more && count < limit;) {
+      const page = await client.request(HISTORY_METHODS.Versions, {
+        key,
+        revision: next,
+      });
+      for (const version of page.versions.slice(0, limit - count)) {
+        await printVersion(cli, version);
+        count++;
+        next = version.revision - 1;
+      }
+      ({ more } = page);
+    }
+    if (count === 0) return notFound(`The history has no key ${word}`);
+  },
+});
 
-interface VersionPage {
-  readonly versions: {
-    revision: number;
-    timeMs: number;
-    entry: WireEntry | null;
-  }[];
-  readonly more: boolean;
+function printVersion(
+  cli: Invocation,
+  { revision, timeMs, entry }: KeyVersion,
+): Promise<void> {
+  const time = timeMs === 0 ? undefined : new Date(timeMs).toISOString();
+  const change = entry ? `${green("put")}\t${shown(entry)}` : red("del");
+  return cli.print(
+    { type: entry ? "put" : "delete", revision, time, ...jsonOf(entry) },
+    `${dim(String(revision))}\t${time ?? "time unknown"}\t${change}`,
+  );
 }
 
-interface Difference {
-  readonly from: WireEntry | null;
-  readonly to: WireEntry | null;
-  readonly mayRevert: boolean;
+const PERIOD_USAGE = [
+  "KEY --at TIME",
+  "--prefix P --at TIME [--until TIME]",
+  "--prefix P --last",
+];
+
+const PERIOD_FLAGS = {
+  ...KEYS_FLAGS,
+  at: STATE_FLAGS.at,
+  revision: number("the past state as a revision, instead of --at", { min: 1 }),
+  last: toggle("the moment before the last change of these keys"),
+  until: moment("a later moment, like --at; default: now"),
+  ...DATABASE_FLAGS,
+};
+
+const diff = command({
+  usage: PERIOD_USAGE,
+  about: "print what has changed since a moment",
+  details: [
+    "Prints each key that was created, changed or deleted, with the beginning of its old and new value. --json prints the whole values. The exit code is 1 if nothing has changed.",
+  ],
+  examples: ["dkv diff --prefix gre --revision 1"],
+  flags: PERIOD_FLAGS,
+  async run(cli) {
+    let count = 0;
+    await forEachPage(cli, async (shard, request) => {
+      const page = await shard.request(HISTORY_METHODS.Diff, {
+        ...request,
+        countOnly: false,
+      });
+      count += page.differences.length;
+      for (const one of page.differences) await printDifference(cli, one);
+      return page.next;
+    });
+    if (count === 0) return notFound("Nothing has changed");
+  },
+});
+
+function printDifference(
+  cli: Invocation,
+  { from, to, mayRevert }: Difference,
+): Promise<void> {
+  const { key, value } = (from ?? to)!;
+  const type = from === null ? "created" : to === null ? "deleted" : "changed";
+  const paint = { created: green, deleted: red, changed: yellow }[type];
+  const values = [from, to].flatMap((entry) => entry ? shown(entry) : []);
+  const name = denoKvText(key, value)?.key ?? printable(key);
+  return cli.print({
+    type,
+    ...bytesField("key", key),
+    from: jsonOf(from),
+    to: jsonOf(to),
+    mayRevert,
+  }, `${paint(type)}\t${bold(name)}\t${values.join(" -> ")}`);
+}
+
+const revert = command({
+  usage: PERIOD_USAGE,
+  about: "undo the changes since a moment",
+  details: [
+    "Undoes what dkv diff prints for the same arguments, with new writes, so a revert can be reverted. Up to 100 keys change in one transaction. If the command is interrupted, repeat it with the same time or revision.",
+    "It leaves keys alone that have changed after --until, or while it runs; the exit code is then 1. It also leaves alone keys with a lease, and old values whose TTL has ended.",
+  ],
+  examples: ["dkv put draft oops", "dkv revert draft --last"],
+  flags: PERIOD_FLAGS,
+  async run(cli) {
+    const total = { reverted: 0, conflicts: 0, skipped: 0 };
+    await forEachPage(cli, async (shard, request) => {
+      const page = await shard.request(HISTORY_METHODS.Revert, request, {
+        write: true,
+      });
+      total.reverted += page.reverted;
+      total.conflicts += page.conflicts;
+      total.skipped += page.skipped;
+      return page.next;
+    });
+    const { reverted, conflicts, skipped } = total;
+    const parts = [
+      `${counted(reverted, "key")} reverted`,
+      conflicts > 0 && `${conflicts} left alone because of later changes`,
+      skipped > 0 &&
+      `${skipped} left alone because of a lease, a TTL or their size`,
+    ];
+    await cli.print(total, parts.filter(Boolean).join("; "));
+    return conflicts > 0 ? EXIT.notFound : EXIT.done;
+  },
+});
+
+/** Calls `take` for each page of the keys and the period that the flags select. It returns the next page's start. */
+async function forEachPage(
+  cli: Invocation<typeof PERIOD_FLAGS>,
+  take: (shard: Client, request: RevertRequest) => Promise<Uint8Array>,
+): Promise<void> {
+  const { prefix, at: atMs, until: untilMs = 0, last: isLast } = cli.flags;
+  let { revision } = cli.flags;
+  // Unlike for `del`, an empty prefix is allowed, because a revert can be reverted.
+  const isAll = prefix === "" && selectsAll(cli);
+  const target = isAll ? { prefix } : selectedKeys(cli);
+  if ([atMs, revision, isLast].filter(Boolean).length !== 1) {
+    throw new UsageError(`${cli.name} takes --at TIME, --revision N or --last`);
+  }
+  const { start, end } = rangeOf(target);
+  const revisionsOf = async (shard: Client) => ({
+    fromRevision: revision ?? await locate(shard, atMs!),
+    toRevision: await locate(shard, untilMs),
+  });
+  const run = async (shard: Client) => {
+    const revisions = await revisionsOf(shard);
+    let next = start;
+    do next = await take(shard, {
+      ...revisions,
+      range: { start: next, end },
+    }); while (next.length > 0);
+  };
+  if (atMs === undefined || shardKeyOfRange(start, end) !== null) {
+    await using shard = await connectShard(cli, target);
+    if (isLast) {
+      const request = { range: { start, end }, revision: 0 };
+      const last = await shard.request(HISTORY_METHODS.LastChange, request);
+      if (last.revision === 0) return;
+      revision = last.revision - 1;
+      // Repeating `--last` would undo the revert itself.
+      note(`The moment before the last change is --revision ${revision}`);
+    }
+    return await run(shard);
+  }
+  await using client = await connect(cli);
+  // No shard changes unless all of them have that moment.
+  await mapShards({ cli, client }, revisionsOf);
+  await mapShards({ cli, client }, run);
+}
+
+const compact = command({
+  usage: [""],
+  about: "delete old versions of keys",
+  details: [
+    "The cluster does this itself after an hour. When a disk is full, delete keys first, and then their old versions, which frees the space. Watches and reads of earlier revisions fail afterwards.",
+  ],
+  examples: ["dkv compact"],
+  flags: DATABASE_FLAGS,
+  async run(cli) {
+    cli.expect();
+    await using client = await connect(cli);
+    const revisions = await mapShards({ cli, client }, compactAll);
+    const [revision] = revisions;
+    await (revisions.length === 1
+      ? cli.print(
+        { revision },
+        `old versions before revision ${revision} deleted`,
+      )
+      : cli.print(
+        { revisions },
+        `old versions deleted in ${revisions.length} shards`,
+      ));
+  },
+});
+
+/** Returns the current revision. */
+async function compactAll(client: Client): Promise<number> {
+  // Unlike the status of a node, which may be behind, a transaction has the current revision.
+  const read = { type: "get", key: "any" } as const;
+  const { revision } = await client.transact({ then: [read] });
+  try {
+    await client.compact(revision);
+  } catch (error) {
+    // Nothing has changed since the last compaction.
+    if (!hasCode(error, "REVISION_COMPACTED")) throw error;
+  }
+  return revision;
 }
 
 /**
@@ -52,27 +261,27 @@ interface Difference {
  *
  * @throws {UsageError} if the keys are in several shards
  */
-async function connectShard(args: Arguments, target: Target): Promise<Client> {
-  await using client = await connectClient(args);
+async function connectShard(cli: Invocation, target: Target): Promise<Client> {
+  await using client = await connect(cli);
   const { shards, database } = await client.status();
-  if (shards === 0) return await connectClient(args);
+  if (shards === 0) return await connect(cli);
   const { start, end } = rangeOf(target);
   if (shardKeyOfRange(start, end) === null) {
     throw new UsageError(
       "Each shard has its own revisions, so this needs a prefix in one shard, such as ann/",
     );
   }
-  return await connectClient(args, {
+  return await connect(cli, {
     shard: `${database}#${shardOf(start, shards)}`,
   });
 }
 
 /** The client and the revision for a read at a Unix time. */
 export async function connectAt(
-  args: Arguments,
+  cli: Invocation,
   { target, timeMs }: { target: Target; timeMs: number },
 ): Promise<{ client: Client; revision: number }> {
-  const client = await connectShard(args, target);
+  const client = await connectShard(cli, target);
   try {
     return { client, revision: await locate(client, timeMs) };
   } catch (error) {
@@ -82,9 +291,7 @@ export async function connectAt(
 }
 
 async function locate(client: Client, timeMs: number): Promise<number> {
-  return (await call<{ revision: number }>(client, "History/Locate", {
-    timeMs,
-  })).revision;
+  return (await client.request(HISTORY_METHODS.Locate, { timeMs })).revision;
 }
 
 function rangeOf(target: Target): Range {
@@ -93,163 +300,16 @@ function rangeOf(target: Target): Range {
   return { start, end: keyAfter(start) };
 }
 
-/** `dkv history KEY`: prints the puts and deletes of a key, the newest first. */
-export async function history(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const [text] = args.expect("KEY");
-  const limit = args.number("limit", { min: 1 }) ?? Infinity;
-  const key = toBytes(keyOf(text));
-  await using client = await connectShard(args, { key });
-  let count = 0;
-  for (let next = 0, more = true; more && count < limit;) {
-    const page = await call<VersionPage>(client, "History/Versions", {
-      key,
-      revision: next,
-    });
-    for (
-      const { revision, timeMs, entry } of page.versions.slice(0, limit - count)
-    ) {
-      const time = timeMs === 0 ? undefined : new Date(timeMs).toISOString();
-      const type = entry === null ? "delete" : "put";
-      const change = entry === null
-        ? red("del")
-        : `${green("put")}\t${shown(entry)}`;
-      await printResult(invocation, {
-        json: { type, revision, time, ...jsonOf(entry) },
-        text: `${dim(String(revision))}\t${time ?? "time unknown"}\t${change}`,
-      });
-      count++;
-      next = revision - 1;
-    }
-    ({ more } = page);
-  }
-  return count > 0 ? EXIT.done : notFound(`The history has no key ${text}`);
-}
-
-/** `dkv diff KEYS --at TIME`: prints what has changed since then. */
-export async function diff(invocation: Invocation): Promise<number> {
-  let count = 0;
-  await forEachPage<{ differences: Difference[] }>(
-    invocation.args,
-    "History/Diff",
-    async (page) => {
-      count += page.differences.length;
-      for (const one of page.differences) {
-        await printDifference(invocation, one);
-      }
-    },
-  );
-  return count > 0 ? EXIT.done : notFound("Nothing has changed");
-}
-
-function printDifference(
-  invocation: Invocation,
-  { from, to, mayRevert }: Difference,
-): Promise<void> {
-  const { key, value } = (from ?? to)!;
-  const type = from === null ? "created" : to === null ? "deleted" : "changed";
-  const paint = { created: green, deleted: red, changed: yellow }[type];
-  const values = [from, to].flatMap((entry) => entry ? shown(entry) : []);
-  const name = denoKvText(key, value)?.key ?? printable(key);
-  return printResult(invocation, {
-    json: {
-      type,
-      ...bytesField("key", key),
-      from: jsonOf(from),
-      to: jsonOf(to),
-      mayRevert,
-    },
-    text: `${paint(type)}\t${bold(name)}\t${values.join(" -> ")}`,
-  });
-}
-
-/** `dkv revert KEYS --at TIME`: undoes what `dkv diff` prints. */
-export async function revert(invocation: Invocation): Promise<number> {
-  const total = { reverted: 0, conflicts: 0, skipped: 0 };
-  await forEachPage<typeof total>(invocation.args, "History/Revert", (page) => {
-    total.reverted += page.reverted;
-    total.conflicts += page.conflicts;
-    total.skipped += page.skipped;
-  });
-  const { reverted, conflicts, skipped } = total;
-  const parts = [
-    `${counted(reverted, "key")} reverted`,
-    conflicts > 0 && `${conflicts} left alone because of later changes`,
-    skipped > 0 &&
-    `${skipped} left alone because of a lease, a TTL or their size`,
-  ];
-  await printResult(invocation, {
-    json: total,
-    text: parts.filter(Boolean).join("; "),
-  });
-  return conflicts > 0 ? EXIT.notFound : EXIT.done;
-}
-
-async function forEachPage<Page>(
-  args: Arguments,
-  method: "History/Diff" | "History/Revert",
-  take: (page: Page) => Promise<void> | void,
-): Promise<void> {
-  // Unlike for `del`, an empty prefix is allowed, because a revert can be reverted.
-  const isAll = args.textOrEmpty("prefix") === "" && selectsAll(args);
-  const target = isAll ? { prefix: "" } : targetOf(args);
-  const atMs = args.moment("at");
-  const untilMs = args.moment("until") ?? 0;
-  let revision = args.number("revision", { min: 1 });
-  if ([atMs, revision, args.flag("last")].filter(Boolean).length !== 1) {
-    throw new UsageError(
-      `${args.command} takes --at TIME, --revision N or --last`,
-    );
-  }
-  const { start, end } = rangeOf(target);
-  const revisionsOf = async (shard: Client) => ({
-    fromRevision: revision ?? await locate(shard, atMs!),
-    toRevision: await locate(shard, untilMs),
-  });
-  const run = async (shard: Client) => {
-    const request = {
-      ...await revisionsOf(shard),
-      write: method === "History/Revert",
-    };
-    let next = start;
-    do {
-      const range = { start: next, end };
-      const page = await call<Page & { next: Uint8Array }>(shard, method, {
-        ...request,
-        range,
-      });
-      await take(page);
-      ({ next } = page);
-    } while (next.length > 0);
-  };
-  if (atMs === undefined || shardKeyOfRange(start, end) !== null) {
-    await using shard = await connectShard(args, target);
-    if (args.flag("last")) {
-      const last = await call<{ revision: number }>(
-        shard,
-        "History/LastChange",
-        { range: { start, end } },
-      );
-      if (last.revision === 0) return;
-      revision = last.revision - 1;
-      // Repeating `--last` would undo the revert itself.
-      note(`The moment before the last change is --revision ${revision}`);
-    }
-    return await run(shard);
-  }
-  await using client = await connectClient(args);
-  // No shard changes unless all of them have that moment.
-  await mapShards({ client, args }, revisionsOf);
-  await mapShards({ client, args }, run);
-}
-
-function shown({ key, value }: WireEntry): string {
+function shown({ key, value }: EntryMessage): string {
   return shortened(
     denoKvText(key, value)?.value ?? printable(value),
     SHOWN_CHARACTERS,
   );
 }
 
-function jsonOf(entry: WireEntry | null): object | null {
+function jsonOf(entry: EntryMessage | null): object | null {
   return entry && entryJson(new Entry({ ...entry, keyBytes: entry.key }));
 }
+
+/** In the order of the help. */
+export const HISTORY_COMMANDS: Commands = { history, diff, revert, compact };

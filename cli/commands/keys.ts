@@ -1,41 +1,51 @@
 /**
- * The commands `put`, `get`, `ttl`, `expire`, `incr`, `del`, `list` and `watch`.
+ * The commands that read and write keys, with the operations that they add to `dkv txn`.
  *
  * @module
  */
 
+import { format } from "@std/fmt/bytes";
 import { bold, dim, green, red } from "@std/fmt/colors";
+import { assert, DkvError } from "../../base/errors.ts";
+import { formatCount, printable, shortened } from "../../base/text.ts";
+import type { Change, Client, Entry, Key } from "../../client/client.ts";
+import type { Target } from "../../client/keys.ts";
+import { bytesField } from "../../client/result.ts";
+import { deadlineOf, isDeadline } from "../../proto/formats/deadline.ts";
 import {
-  type Arguments,
-  CommandError,
-  EXIT,
+  KEY_VALUE_METHODS,
+  type TreeNode,
+} from "../../proto/generated/kvstore_client.ts";
+import { command, type Commands, operation } from "../command.ts";
+import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
+import { denoKvText } from "../denokv_text.ts";
+import { EXIT, notFound, UsageError } from "../exit.ts";
+import {
+  defined,
+  duration,
+  invalid,
+  number,
   parseDurationMs,
   parseInt64,
-  UsageError,
-} from "../arguments.ts";
-import type { Change, Client, Entry, Key } from "../../client/client.ts";
-import { LIMITS } from "../../base/limits.ts";
-import { assert, DkvError, hasCode } from "../../base/errors.ts";
-import {
-  connectClient,
-  type Invocation,
-  mapShards,
-  notFound,
-  printResult,
-} from "../invocation.ts";
-import { denoKvText } from "../denokv_text.ts";
+  parseLeaseId,
+  text,
+  toggle,
+  valued,
+} from "../flags.ts";
+import { FILE_FLAGS, readValue } from "../input.ts";
+import type { Invocation } from "../invocation.ts";
 import { changeJson, entryJson } from "../json_lines.ts";
-import { note, StopSignals, terminalColumns } from "../terminal.ts";
-import { printable, shortened } from "../../base/text.ts";
-import type { Target } from "../../client/keys.ts";
 import {
   keyOf,
+  KEYS_FLAGS,
   listedKeys,
-  readOptions,
+  prefixOf,
+  selectedKeys,
   selectsAll,
-  targetOf,
+  STATE_FLAGS,
 } from "../selection.ts";
-import { joinBytes } from "../../base/bytes.ts";
+import { note, StopSignals, terminalColumns } from "../terminal.ts";
+import { connectAt } from "./history.ts";
 
 const TAB = new Uint8Array([0x09]);
 const NEWLINE = new Uint8Array([0x0a]);
@@ -43,198 +53,202 @@ const TAB_COLUMNS = 8;
 /** `dkv list` shows at least this much of a value, even if the line doesn't fit in the terminal. */
 const VALUE_COLUMNS_MIN = 20;
 
-/** `dkv put KEY VALUE`, `dkv put KEY -`, `dkv put KEY --file FILE`. */
-export async function put(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const file = args.text("file");
-  const lease = args.lease("lease");
-  const ttlMs = args.duration("ttl");
-  const [key, given] = file === undefined
-    ? args.expect("KEY", "VALUE")
-    : [...args.expect("KEY"), undefined] as const;
-  // After `--`, a dash is the value itself.
-  const isStdin = file === "-" || given === "-" && args.afterDashes === null;
-  const value = isStdin
-    ? await readAll(Deno.stdin.readable, "standard input")
-    : file !== undefined
-    ? await readFile(file)
-    : given ?? "";
-  await using client = await connectClient(args);
-  const { revision, version } = await client.put(key, value, {
-    ...(lease === undefined ? {} : { lease }),
-    ...(ttlMs === undefined ? {} : { ttlMs }),
-  });
-  await printResult(invocation, {
-    json: { revision, version },
-    text: `revision ${revision}, version ${version}`,
-  });
-  return EXIT.done;
-}
+const EXPIRY_FLAGS = {
+  ttl: duration("delete the key after this time"),
+  lease: valued("ID", "delete the key when this lease ends", parseLeaseId),
+};
 
-async function readFile(path: string): Promise<Uint8Array> {
-  const { readable } = await openFile(path);
-  return await readAll(readable, path);
-}
+const put = command({
+  usage: ["KEY VALUE", "KEY -", "KEY --file FILE"],
+  about: "store a value",
+  details: [
+    "A VALUE of - is read from standard input. Write -- before a VALUE that starts with a dash.",
+    "With --ttl, the key is deleted after that time, unless it is put again before. A put without --ttl removes the TTL.",
+  ],
+  examples: [
+    "dkv put greeting hello",
+    "dkv put code 4711 --ttl 60s",
+    "date | dkv put today -",
+    "dkv put logo --file README.md",
+    "dkv put temperature -- -5",
+  ],
+  synonyms: ["set"],
+  flags: { ...FILE_FLAGS, ...EXPIRY_FLAGS, ...DATABASE_FLAGS },
+  async run(cli) {
+    const { file, lease, ttl: ttlMs } = cli.flags;
+    const [key, word = ""] = file
+      ? cli.expect("KEY")
+      : cli.expect("KEY", "VALUE");
+    // After `--`, a dash is the value itself.
+    const isStdin = word === "-" && cli.afterDashes === null;
+    const value = file || isStdin ? await readValue(file ?? "-") : word;
+    await using client = await connect(cli);
+    const { revision, version } = await client.put(
+      key,
+      value,
+      defined({ lease, ttlMs }),
+    );
+    await cli.print(
+      { revision, version },
+      `revision ${revision}, version ${version}`,
+    );
+  },
+  operations: {
+    put: operation({
+      usage: ["KEY VALUE [--ttl TIME] [--lease ID]"],
+      flags: EXPIRY_FLAGS,
+      parse({ expect, flags: { lease, ttl: ttlMs } }) {
+        const [key, value] = expect("KEY", "VALUE");
+        return { type: "put", key, value, ...defined({ ttlMs, lease }) };
+      },
+      report: ({ version }) => ({
+        json: { type: "put", version },
+        lines: [`put: version ${version}`],
+      }),
+    }),
+  },
+});
 
-/**
- * Opens a file for reading.
- *
- * @throws {CommandError} if it doesn't exist or is a directory.
- */
-export async function openFile(path: string): Promise<Deno.FsFile> {
-  let file: Deno.FsFile;
-  try {
-    file = await Deno.open(path);
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) {
-      throw new CommandError(`File not found: ${path}`);
-    }
-    throw error;
-  }
-  // Opening a directory succeeds; only reading it would fail.
-  if (!(await file.stat()).isDirectory) return file;
-  file.close();
-  throw new CommandError(`${path} is a directory`);
-}
+const get = command({
+  usage: ["KEY"],
+  about: "print a value",
+  details: [
+    "If the output is a pipe or a file, it contains exactly the value's bytes, without a newline. In a terminal, control characters are escaped.",
+  ],
+  examples: [
+    "dkv get greeting",
+    "dkv get greeting --json",
+  ],
+  synonyms: ["read"],
+  flags: { ...STATE_FLAGS, ...DATABASE_FLAGS },
+  async run(cli) {
+    const [word] = cli.expect("KEY");
+    const key = keyOf(word);
+    const reader = await connectReader(cli, { key });
+    await using client = reader.client;
+    const entry = await client.get(key, reader.options);
+    if (entry === null) return notFound(`Key not found: ${word}`);
+    const text = cli.out.isTerminal
+      ? denoKvText(entry.keyBytes, entry.value)?.value ??
+        printable(entry.value, { lines: true })
+      : entry.value;
+    await cli.print(entryJson(entry), text);
+  },
+  operations: {
+    get: operation({
+      usage: ["KEY"],
+      parse: ({ expect }) => ({ type: "get", key: expect("KEY")[0] }),
+      report: ({ entry }) => ({
+        json: { type: "get", entry: entry && entryJson(entry) },
+        lines: [`get: ${entry ? printable(entry.value) : "key not found"}`],
+      }),
+    }),
+  },
+});
 
-async function readAll(
-  stream: ReadableStream<Uint8Array<ArrayBuffer>>,
-  name: string,
-): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = [];
-  let length = 0;
-  for await (const chunk of stream) {
-    chunks.push(chunk);
-    length += chunk.length;
-    if (length > LIMITS.commandBytesMax) {
-      const text = `more than ${LIMITS.commandBytesMax} bytes in ${name}`;
-      throw new DkvError("VALUE_TOO_LARGE", `Value is too large: ${text}`);
-    }
-  }
-  return joinBytes(chunks);
-}
-
-/** `dkv get KEY`: prints the value, escaped for a terminal and unchanged for anything else. */
-export async function get(invocation: Invocation): Promise<number> {
-  const { args, out } = invocation;
-  const [key] = args.expect("KEY");
-  const target = { key: keyOf(key) };
-  const reader = await connectReader(args, target);
-  await using client = reader.client;
-  const entry = await client.get(target.key, reader.options);
-  if (entry === null) return notFound(`Key not found: ${key}`);
-  const text = out.isTerminal
-    ? denoKvText(entry.keyBytes, entry.value)?.value ??
-      printable(entry.value, { lines: true })
-    : entry.value;
-  await printResult(invocation, { json: entryJson(entry), text });
-  return EXIT.done;
-}
-
-/** A client and its options for `--at`, `--revision` and `--serializable`. */
-async function connectReader(args: Arguments, target: Target) {
-  const options = readOptions(args);
-  const timeMs = args.moment("at");
-  if (timeMs === undefined) {
-    return { client: await connectClient(args), options };
-  }
-  if (options.revision !== undefined) {
+/** A client, and the options with which it reads the state that the flags select. */
+async function connectReader(
+  cli: Invocation<typeof STATE_FLAGS>,
+  target: Target,
+) {
+  const { at: timeMs, revision, serializable } = cli.flags;
+  if (timeMs !== undefined && revision !== undefined) {
     throw new UsageError("--at and --revision exclude each other");
   }
-  const { connectAt } = await import("./history.ts");
-  const { client, revision } = await connectAt(args, { target, timeMs });
-  return { client, options: { ...options, revision } };
+  const { client, ...state } = timeMs === undefined
+    ? { client: await connect(cli), revision }
+    : await connectAt(cli, { target, timeMs });
+  return { client, options: defined({ ...state, serializable }) };
 }
 
-/** `dkv ttl KEY`: prints the time until a key expires. */
-export async function ttl(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const [key] = args.expect("KEY");
-  await using client = await connectClient(args);
-  const leftMs = await client.ttl(key);
-  if (leftMs === null) return notFound(`Key not found: ${key}`);
-  await printResult(invocation, {
-    json: { remainingMs: leftMs === Infinity ? null : leftMs },
-    text: leftMs === Infinity ? "does not expire" : `${leftMs} ms left`,
-  });
-  return EXIT.done;
+const ttl = command({
+  usage: ["KEY"],
+  about: "print the time until a key expires",
+  details: [
+    "A key expires if it was put with --ttl or attached to a lease.",
+  ],
+  examples: ["dkv ttl code", "dkv ttl greeting"],
+  flags: DATABASE_FLAGS,
+  async run(cli) {
+    const [key] = cli.expect("KEY");
+    await using client = await connect(cli);
+    const leftMs = await client.ttl(key);
+    if (leftMs === null) return notFound(`Key not found: ${key}`);
+    await printTtl(cli, leftMs === Infinity ? null : leftMs);
+  },
+});
+
+const expire = command({
+  usage: ["KEY TIME", "KEY never"],
+  about: "set or remove the TTL of a key",
+  details: [
+    "The key is deleted TIME from now, instead of its previous TTL or lease. The value stays as it is.",
+  ],
+  examples: ["dkv expire code 10m", "dkv expire greeting never"],
+  flags: DATABASE_FLAGS,
+  async run(cli) {
+    const [key, time] = cli.expect("KEY", "TIME");
+    const ttlMs = time === "never" ? null : parseDurationMs(time, "expire");
+    await using client = await connect(cli);
+    const exists = await client.expire(key, ttlMs);
+    if (!exists) return notFound(`Key not found: ${key}`);
+    await printTtl(cli, ttlMs);
+  },
+});
+
+function printTtl(cli: Invocation, remainingMs: number | null): Promise<void> {
+  const text = remainingMs === null
+    ? "does not expire"
+    : `${remainingMs} ms left`;
+  return cli.print({ remainingMs }, text);
 }
 
-/** `dkv expire KEY TIME`, `dkv expire KEY never`. */
-export async function expire(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const [key, time] = args.expect("KEY", "TIME");
-  const ttlMs = time === "never" ? null : parseDurationMs(time, "expire");
-  await using client = await connectClient(args);
-  if (!await client.expire(key, ttlMs)) {
-    return notFound(`Key not found: ${key}`);
-  }
-  await printResult(invocation, {
-    json: { remainingMs: ttlMs },
-    text: ttlMs === null ? "does not expire" : `${ttlMs} ms left`,
-  });
-  return EXIT.done;
-}
-
-/** `dkv del KEY`, `--prefix P`, or `--from KEY --to KEY`. */
-export async function del(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const target = targetOf(args);
-  await using client = await connectClient(args);
-  const { revision, deleted } = await client.delete(
-    "key" in target ? target.key : target,
-  );
-  const keys = deleted === 1 ? "key" : "keys";
-  await printResult(invocation, {
-    json: { revision, deleted },
-    text: `${deleted} ${keys} deleted${
-      revision ? `, revision ${revision}` : ""
-    }`,
-  });
-  if (deleted > 0) return EXIT.done;
-  if ("key" in target) await suggestPrefix(client, target.key);
-  return EXIT.notFound;
-}
-
-/** `dkv compact`: deletes the history of all keys. */
-export async function compact(invocation: Invocation): Promise<number> {
-  invocation.args.expect();
-  await using client = await connectClient(invocation.args);
-  const revisions = await mapShards(
-    { client, args: invocation.args },
-    compactAll,
-  );
-  const [revision] = revisions;
-  await printResult(
-    invocation,
-    revisions.length === 1
-      ? {
-        json: { revision },
-        text: `old versions before revision ${revision} deleted`,
-      }
-      : {
-        json: { revisions },
-        text: `old versions deleted in ${revisions.length} shards`,
+const del = command({
+  usage: ["KEY", "--prefix P", "--from KEY --to KEY"],
+  about: "delete a key or a range of keys",
+  examples: ["dkv del greeting", "dkv del --prefix to"],
+  synonyms: ["delete", "remove", "rm"],
+  flags: { ...KEYS_FLAGS, ...DATABASE_FLAGS },
+  async run(cli) {
+    const target = selectedKeys(cli);
+    await using client = await connect(cli);
+    const { revision, deleted } = await client.delete(
+      "key" in target ? target.key : target,
+    );
+    const when = revision ? `, revision ${revision}` : "";
+    await cli.print(
+      { revision, deleted },
+      `${keysText(deleted)} deleted${when}`,
+    );
+    if (deleted > 0) return EXIT.done;
+    if ("key" in target) await suggestPrefix(client, target.key);
+    return EXIT.notFound;
+  },
+  operations: {
+    del: operation({
+      usage: ["KEY", "--prefix P"],
+      flags: { prefix: KEYS_FLAGS.prefix },
+      parse({ expect, words, flags: { prefix } }) {
+        const takes = "KEY, or --prefix P";
+        if (prefix === undefined) {
+          return { type: "delete", key: expect(takes)[0] };
+        }
+        if (words.length === 0) return { type: "delete", prefix };
+        throw new UsageError(`del takes ${takes}`);
       },
-  );
-  return EXIT.done;
+      report: ({ deleted }) => ({
+        json: { type: "del", deleted },
+        lines: [`del: ${keysText(deleted)}`],
+      }),
+    }),
+  },
+});
+
+function keysText(count: number): string {
+  return `${count} ${count === 1 ? "key" : "keys"}`;
 }
 
-/** Returns the current revision. */
-async function compactAll(client: Client): Promise<number> {
-  // Unlike the status of a node, which may be behind, a transaction has the current revision.
-  const read = { type: "get", key: "any" } as const;
-  const { revision } = await client.transact({ then: [read] });
-  try {
-    await client.compact(revision);
-  } catch (error) {
-    // Nothing has changed since the last time.
-    if (!hasCode(error, "REVISION_COMPACTED")) throw error;
-  }
-  return revision;
-}
-
-/** Mentions `--prefix` if a key doesn't exist, but looks like the prefix of others. */
+/** Mentions `--prefix` if a key doesn't exist, but looks like the prefix of other keys. */
 async function suggestPrefix(client: Client, key: Key): Promise<void> {
   if (typeof key !== "string") return;
   const options = { prefix: key, limit: 1, keysOnly: true, serializable: true };
@@ -252,31 +266,67 @@ async function suggestPrefix(client: Client, key: Key): Promise<void> {
   );
 }
 
-/** `dkv list [PREFIX]`: prints one line per key, sorted. */
-export async function list(invocation: Invocation): Promise<number> {
-  const { args, out } = invocation;
-  const limit = args.number("limit");
-  const keysOnly = args.flag("keys-only");
-  const keys = listedKeys(args);
-  const reader = await connectReader(args, keys);
-  await using client = reader.client;
-  const options = {
-    ...keys,
-    ...reader.options,
-    keysOnly,
-    reverse: args.flag("reverse"),
-    ...(limit === undefined ? {} : { limit }),
-  };
-  const columns = terminalColumns();
-  let count = 0;
-  for await (const entry of client.list(options)) {
-    count++;
-    if (args.flag("json")) {
-      await out.line(JSON.stringify(entryJson(entry, { keysOnly })));
-    } else await printEntry(invocation, { entry, keysOnly, columns });
-  }
-  return count > 0 ? EXIT.done : EXIT.notFound;
-}
+const LIST_FLAGS = {
+  limit: number("stop after N results"),
+  "keys-only": toggle("omit values"),
+};
+
+const list = command({
+  usage: ["[PREFIX]", "--from KEY --to KEY"],
+  about: "print keys and values, sorted by key",
+  details: [
+    "A terminal shows the beginning of each value. If the output is a pipe or a file, it contains the whole values.",
+  ],
+  examples: [
+    "dkv list --keys-only",
+    "dkv list gre --limit 10",
+    "dkv list --from a --to h --reverse",
+  ],
+  synonyms: ["ls", "scan", "keys"],
+  flags: {
+    ...KEYS_FLAGS,
+    limit: LIST_FLAGS.limit,
+    reverse: toggle("sort keys in descending order"),
+    "keys-only": LIST_FLAGS["keys-only"],
+    ...STATE_FLAGS,
+    ...DATABASE_FLAGS,
+  },
+  async run(cli) {
+    const { limit, reverse, "keys-only": keysOnly } = cli.flags;
+    const keys = listedKeys(cli);
+    const reader = await connectReader(cli, keys);
+    await using client = reader.client;
+    const options = defined({ ...reader.options, keysOnly, reverse, limit });
+    const columns = terminalColumns();
+    let count = 0;
+    for await (const entry of client.list({ ...keys, ...options })) {
+      count++;
+      if (cli.isJson) await cli.print(entryJson(entry, { keysOnly }), "");
+      else await printEntry(cli, { entry, keysOnly, columns });
+    }
+    return count > 0 ? EXIT.done : EXIT.notFound;
+  },
+  operations: {
+    list: operation({
+      usage: ["PREFIX [--limit N] [--keys-only]"],
+      flags: LIST_FLAGS,
+      parse({ expect, flags: { limit, "keys-only": keysOnly } }) {
+        const [prefix] = expect("PREFIX");
+        return { type: "list", prefix, keysOnly, ...defined({ limit }) };
+      },
+      report: ({ entries, more }) => ({
+        json: {
+          type: "list",
+          entries: entries.map((one) => entryJson(one)),
+          more,
+        },
+        lines: entries.map(({ keyBytes, value }) =>
+          `list: ${printable(keyBytes)}\t${printable(value)}`
+        ),
+      }),
+    }),
+  },
+});
 
 async function printEntry(
   { out }: Invocation,
@@ -303,31 +353,91 @@ async function printEntry(
   await out.write(NEWLINE);
 }
 
-/** `dkv watch [KEY]`: prints changes until Ctrl-C, or until `--limit` is reached. */
-export async function watch(invocation: Invocation): Promise<number> {
-  const { args, out } = invocation;
-  const target = selectsAll(args) ? { prefix: "" } : targetOf(args);
-  const from = args.number("revision");
-  const limit = args.number("limit", { min: 1 }) ?? Infinity;
-  using stop = new StopSignals();
-  await using client = await connectClient(args, { stop });
-  const changes = client.watch({
-    ...target,
-    ...(from === undefined ? {} : { from }),
-  });
-  stop.onSignal(() => void changes.return());
-  if ("key" in target && from === undefined) {
-    await suggestPrefix(client, target.key);
-  }
-  let count = 0;
-  for await (const change of changes) {
-    const text = changeText(change, invocation);
-    await printResult(invocation, { json: changeJson(change), text });
-    await out.flush();
-    if (++count >= limit) break;
-  }
-  return EXIT.done;
+const browse = command({
+  usage: ["[PREFIX]"],
+  about: "print the keys and folders directly below a prefix",
+  details: [
+    "A folder is a prefix that ends in /. Each line has the number of keys and the size of their values; ~ marks an estimate. This is fast with any number of keys.",
+  ],
+  examples: ["dkv browse", "dkv browse --search eet"],
+  flags: {
+    search: text("TEXT", "print the keys at any depth that contain TEXT"),
+    serializable: STATE_FLAGS.serializable,
+    ...DATABASE_FLAGS,
+  },
+  async run(cli) {
+    const query = {
+      prefix: Buffer.from(keyOf(prefixOf(cli))),
+      search: Buffer.from(cli.flags.search ?? ""),
+      serializable: cli.flags.serializable,
+    };
+    await using client = await connect(cli);
+    let count = 0;
+    await mapShards({ cli, client }, async (shard) => {
+      let start: Uint8Array = new Uint8Array(0);
+      do {
+        const page = await shard.request(KEY_VALUE_METHODS.Browse, {
+          ...query,
+          start,
+        });
+        count += page.nodes.length;
+        for (const node of page.nodes) await printNode(cli, node);
+        start = page.next;
+      } while (start.length > 0);
+    });
+    return count > 0 ? EXIT.done : EXIT.notFound;
+  },
+});
+
+function printNode(cli: Invocation, node: TreeNode): Promise<void> {
+  const { key, lease, ...numbers } = node;
+  const name = denoKvText(key, new Uint8Array(0))?.key ?? printable(key);
+  const size = (node.isEstimate ? "~" : "") +
+    format(node.bytes, { binary: true });
+  const expiresAt = isDeadline(lease) ? new Date(deadlineOf(lease)) : undefined;
+  const expiry = expiresAt ? `\texpires ${expiresAt.toISOString()}` : "";
+  return cli.print(
+    { ...bytesField("key", key), ...numbers, expiresAt },
+    `${formatCount(node.keys).padStart(11)}${
+      size.padStart(13)
+    }  ${name}${expiry}`,
+  );
 }
+
+const watch = command({
+  usage: ["[KEY]", "--prefix P", "--from KEY --to KEY"],
+  about: "print changes as they happen",
+  details: [
+    "Without KEY, dkv prints the changes of all keys. It runs until Ctrl-C. Every change is printed exactly once and in order, even if nodes fail.",
+  ],
+  examples: [
+    "dkv watch --prefix gre --revision 1 --limit 1",
+  ],
+  synonyms: ["subscribe"],
+  flags: {
+    ...KEYS_FLAGS,
+    revision: number("start at revision N, which may be in the past"),
+    limit: number("stop after N results", { min: 1 }),
+    ...DATABASE_FLAGS,
+  },
+  async run(cli) {
+    const { revision: from, limit = Infinity } = cli.flags;
+    const target = selectsAll(cli) ? { prefix: "" } : selectedKeys(cli);
+    using stop = new StopSignals();
+    await using client = await connect(cli, { stop });
+    const changes = client.watch({ ...target, ...defined({ from }) });
+    stop.onSignal(() => void changes.return());
+    if ("key" in target && from === undefined) {
+      await suggestPrefix(client, target.key);
+    }
+    let count = 0;
+    for await (const change of changes) {
+      await cli.print(changeJson(change), changeText(change, cli));
+      await cli.out.flush();
+      if (++count >= limit) break;
+    }
+  },
+});
 
 function changeText(
   { type, revision, keyBytes, entry }: Change,
@@ -340,39 +450,86 @@ function changeText(
   return `${dim(String(revision))}\t${label}\t${bold(text(keyBytes))}${value}`;
 }
 
-/** `dkv incr KEY [NUMBER]`: adds to a stored number and prints the result. */
-export async function incr(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const [key, text = "1", ...rest] = [
-    ...args.positionals,
-    ...args.afterDashes ?? [],
-  ];
-  if (key === "") throw new UsageError("KEY is empty");
-  if (key === undefined || rest.length > 0) {
-    throw new UsageError("incr takes KEY and an optional NUMBER");
-  }
-  const operand = parseInt64(text);
-  if (operand === null) {
-    throw new UsageError(
-      `incr takes a 64-bit integer, not ${text || "an empty value"}`,
-    );
-  }
-  const ttlMs = args.duration("ttl");
-  await using client = await connectClient(args);
-  const { revision, results: [result] } = await client.atomic()
-    .increment(key, {
-      by: operand,
-      ...(ttlMs === undefined ? {} : { ttlMs }),
-    }).commit();
-  assert(
-    result?.type === "modify",
-    `Unexpected result of an increment: ${result?.type}`,
-  );
-  const { version } = result;
-  const value = new TextDecoder().decode(result.value);
-  await printResult(invocation, {
-    json: { value, revision, version },
-    text: value,
+const incr = command({
+  usage: ["KEY [NUMBER]"],
+  about: "add to a number and print the result",
+  details: [
+    "NUMBER is 1 by default; write -- before a negative one. A missing key counts as 0. The result is stored as decimal text.",
+    "With --ttl, the key is deleted that long after the first incr: a key that has a TTL keeps it.",
+  ],
+  examples: [
+    "dkv incr visits",
+    "dkv incr visits -- -1",
+    "dkv incr requests/ann --ttl 1m",
+  ],
+  synonyms: ["increment", "add"],
+  flags: { ttl: EXPIRY_FLAGS.ttl, ...DATABASE_FLAGS },
+  async run(cli) {
+    const [key, word = "1", ...rest] = cli.words;
+    if (key === "") throw new UsageError("KEY is empty");
+    if (key === undefined || rest.length > 0) {
+      throw new UsageError("incr takes KEY and an optional NUMBER");
+    }
+    const by = parseInt64(word);
+    if (by === null) throw invalid("incr", "a 64-bit integer", word);
+    await using client = await connect(cli);
+    const { revision, results: [result] } = await client.atomic()
+      .increment(key, defined({ by, ttlMs: cli.flags.ttl })).commit();
+    assert(result?.type === "modify", `An increment returned ${result?.type}`);
+    const value = new TextDecoder().decode(result.value);
+    await cli.print({ value, revision, version: result.version }, value);
+  },
+  operations: {
+    add: arithmetic("add"),
+    min: arithmetic("min"),
+    max: arithmetic("max"),
+    append: operation({
+      usage: ["KEY TEXT"],
+      parse({ expect }) {
+        const [key, operand] = expect("KEY", "TEXT");
+        return { type: "modify", function: "append", key, operand };
+      },
+      report: (result) => reportNewValue(result),
+    }),
+  },
+});
+
+/** An operation that stores its result as decimal text. */
+function arithmetic(name: "add" | "min" | "max") {
+  return operation({
+    usage: ["KEY NUMBER"],
+    parse({ expect }) {
+      const [key, word] = expect("KEY", "NUMBER");
+      const operand = parseInt64(word);
+      if (operand !== null) {
+        return { type: "modify", function: name, key, operand };
+      }
+      throw new UsageError(
+        `${word || "an empty value"} is not a 64-bit integer`,
+      );
+    },
+    report: (result) => reportNewValue(result),
   });
-  return EXIT.done;
 }
+
+function reportNewValue(
+  { version, value }: { version: number; value: Uint8Array },
+) {
+  return {
+    json: { type: "modify", version, ...bytesField("value", value) },
+    lines: [`new value: ${printable(value)}`],
+  };
+}
+
+/** In the order of the help. `dkv txn` takes its operations from this table. */
+export const KEY_COMMANDS: Commands = {
+  put,
+  get,
+  ttl,
+  expire,
+  del,
+  list,
+  browse,
+  watch,
+  incr,
+};

@@ -1,31 +1,31 @@
 /**
- * The commands `lease`, `lock` and `elect`.
+ * The commands for leases, locks and elections.
  *
  * @module
  */
 
 import { bold, dim } from "@std/fmt/colors";
-import {
-  type Arguments,
-  EXIT,
-  lookUp,
-  parseDurationMs,
-  parseLeaseId,
-  UsageError,
-} from "../arguments.ts";
+import { DkvError, hasCode } from "../../base/errors.ts";
+import { printable } from "../../base/text.ts";
 import type { Client, Entry, Keyspace, Lock } from "../../client/client.ts";
 import { bytesField } from "../../client/result.ts";
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
+import { lookUp } from "../arguments.ts";
+import { command, type Commands } from "../command.ts";
+import { connect, DATABASE_FLAGS, mapShards } from "../connection.ts";
+import { EXIT, notFound, UsageError } from "../exit.ts";
 import {
-  type CommandHandler,
-  connectClient,
-  type Invocation,
-  notFound,
-  printResult,
-} from "../invocation.ts";
+  defined,
+  duration,
+  parseDurationMs,
+  parseLeaseId,
+  text,
+  toggle,
+} from "../flags.ts";
+import type { Invocation } from "../invocation.ts";
 import { entryJson } from "../json_lines.ts";
-import { note, oneLine, StopSignals } from "../terminal.ts";
-import { printable } from "../../base/text.ts";
+import { keyOf, prefixOf } from "../selection.ts";
+import { note, oneLine, signalTo, StopSignals } from "../terminal.ts";
 
 /** A command that ignores SIGTERM for this long is killed. */
 const TERMINATE_MS_MAX = 5000;
@@ -37,161 +37,265 @@ const EXIT_NOT_EXECUTABLE = 126;
 
 // ------------------------------------------------------------------ leases
 
-const LEASE_ACTIONS: Readonly<Record<string, CommandHandler>> = {
+const LEASE_FLAGS = {
+  once: toggle("keep-alive: renew once instead of until Ctrl-C"),
+  keys: toggle("ttl: also print the attached keys"),
+  prefix: text("P", "in a sharded database: for the keys that start with P"),
+  ...DATABASE_FLAGS,
+};
+
+type LeaseInvocation = Invocation<typeof LEASE_FLAGS>;
+
+const LEASE_ACTIONS = {
   grant,
   revoke,
   "keep-alive": keepAlive,
   ttl: timeToLive,
 };
 
-/** `dkv lease grant TIME`, `revoke ID`, `keep-alive ID` or `ttl ID`. */
-export async function lease(invocation: Invocation): Promise<number> {
-  const [name = "", ...rest] = invocation.args.positionals;
-  const run = lookUp(LEASE_ACTIONS, name);
-  if (run === undefined || rest.length !== 1) {
-    throw new UsageError(
-      "lease takes grant TIME, revoke ID, keep-alive ID or ttl ID",
-    );
-  }
-  try {
-    return await run(invocation);
-  } catch (error) {
-    if (!(error instanceof DkvError)) throw error;
-    if (error.code === "CROSS_SHARD") {
+const lease = command({
+  usage: ["grant TIME", "revoke ID", "keep-alive ID", "ttl ID"],
+  about: "manage leases: keys that expire unless kept alive",
+  details: [
+    "grant creates a lease and prints its id; put --lease ID attaches a key to it. When the lease expires or is revoked, its keys are deleted. keep-alive renews it until Ctrl-C. ttl prints the time left.",
+  ],
+  examples: [
+    "id=$(dkv lease grant 60s)",
+    "dkv put workers/7 busy --lease $id",
+    "dkv lease keep-alive $id --once",
+    "dkv lease ttl $id --keys",
+    "dkv lease revoke $id",
+  ],
+  actions: Object.keys(LEASE_ACTIONS),
+  flags: LEASE_FLAGS,
+  async run(cli) {
+    const [name = "", word, ...rest] = cli.positionals;
+    const action = lookUp(LEASE_ACTIONS, name);
+    if (action === undefined || word === undefined || rest.length > 0) {
       throw new UsageError(
-        "In a sharded database, lease takes the shard key of its keys, such as --prefix ann/",
+        "lease takes grant TIME, revoke ID, keep-alive ID or ttl ID",
       );
     }
-    if (error.code !== "LEASE_NOT_FOUND") throw error;
-    return notFound(oneLine(error.message));
-  }
-}
+    try {
+      await action(cli, word);
+    } catch (error) {
+      if (hasCode(error, "CROSS_SHARD")) {
+        throw new UsageError(
+          "In a sharded database, lease takes the shard key of its keys, such as --prefix ann/",
+        );
+      }
+      if (!hasCode(error, "LEASE_NOT_FOUND")) throw error;
+      return notFound(oneLine(error.message));
+    }
+  },
+});
 
 /** Each shard has its own leases. */
-function leasesOf(client: Client, args: Arguments): Keyspace {
-  const prefix = args.text("prefix");
-  return prefix === undefined ? client : client.prefix(prefix);
+function leasesOf(client: Client, { flags }: LeaseInvocation): Keyspace {
+  return flags.prefix === undefined ? client : client.prefix(flags.prefix);
 }
 
-function leaseOf({ positionals }: Arguments): bigint {
-  return parseLeaseId(positionals[1] ?? "", `lease ${positionals[0]}`);
+async function grant(cli: LeaseInvocation, time: string): Promise<void> {
+  const requested = { ttlMs: parseDurationMs(time, "lease grant") };
+  await using client = await connect(cli);
+  const { lease, ttlMs } = await leasesOf(client, cli).grant(requested);
+  // Prints only the id, for scripts: id=$(dkv lease grant 60s).
+  await cli.print({ lease: `${lease}`, ttlMs }, `${lease}`);
 }
 
-async function grant(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const requestedMs = parseDurationMs(args.positionals[1] ?? "", "lease grant");
-  await using client = await connectClient(args);
-  const { lease, ttlMs } = await leasesOf(client, args).grant({
-    ttlMs: requestedMs,
-  });
-  await printResult(invocation, {
-    json: { lease: lease.toString(), ttlMs },
-    // Prints only the id, for scripts: id=$(dkv lease grant 60s).
-    text: lease.toString(),
-  });
-  return EXIT.done;
+async function revoke(cli: LeaseInvocation, id: string): Promise<void> {
+  const lease = parseLeaseId(id, "lease revoke");
+  await using client = await connect(cli);
+  await leasesOf(client, cli).revoke(lease);
+  await cli.print({ lease: `${lease}` }, `lease ${lease} revoked`);
 }
 
-async function revoke(invocation: Invocation): Promise<number> {
-  const lease = leaseOf(invocation.args);
-  await using client = await connectClient(invocation.args);
-  await leasesOf(client, invocation.args).revoke(lease);
-  await printResult(invocation, {
-    json: { lease: lease.toString() },
-    text: `lease ${lease} revoked`,
-  });
-  return EXIT.done;
-}
-
-async function keepAlive(invocation: Invocation): Promise<number> {
-  const { args, out } = invocation;
-  const lease = leaseOf(args);
+async function keepAlive(cli: LeaseInvocation, id: string): Promise<void> {
+  const lease = parseLeaseId(id, "lease keep-alive");
   using stop = new StopSignals();
-  await using client = await connectClient(args, { stop });
+  await using client = await connect(cli, { stop });
   const signal = stop.abortSignal;
-  while (true) {
-    const { ttlMs } = await leasesOf(client, args).keepAlive(lease, { signal })
+  do {
+    const { ttlMs } = await leasesOf(client, cli).keepAlive(lease, { signal })
       .catch((error) => {
         // After Ctrl-C, it makes no difference whether the last renewal was applied.
         throw signal.aborted ? signal.reason : error;
       });
-    await printResult(invocation, {
-      json: { lease: lease.toString(), ttlMs },
-      text: `lease ${lease} expires in ${ttlMs} ms`,
-    });
-    await out.flush();
-    if (args.flag("once")) return EXIT.done;
+    const text = `lease ${lease} expires in ${ttlMs} ms`;
+    await cli.print({ lease: `${lease}`, ttlMs }, text);
+    await cli.out.flush();
+    if (cli.flags.once) return;
     await stop.sleep(ttlMs / 3);
-    if (stop.received !== null) return EXIT.done;
-  }
+  } while (!signal.aborted);
 }
 
-async function timeToLive(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const lease = leaseOf(args);
-  const withKeys = args.flag("keys");
-  await using client = await connectClient(args);
-  const status = await leasesOf(client, args).timeToLive(lease, { withKeys });
-  const { ttlMs: grantedTtlMs, remainingMs, keys } = status;
-  const lines = keys.map((key) => `\n${printable(key)}`).join("");
-  await printResult(invocation, {
-    json: {
-      lease: lease.toString(),
-      grantedTtlMs,
-      remainingMs,
-      ...(withKeys ? { keys: keys.map((key) => bytesField("key", key)) } : {}),
-    },
-    text: `${remainingMs} ms of ${grantedTtlMs} ms left${lines}`,
-  });
-  return EXIT.done;
+async function timeToLive(cli: LeaseInvocation, id: string): Promise<void> {
+  const lease = parseLeaseId(id, "lease ttl");
+  const withKeys = cli.flags.keys;
+  await using client = await connect(cli);
+  const status = await leasesOf(client, cli).timeToLive(lease, { withKeys });
+  const { ttlMs: grantedTtlMs, remainingMs } = status;
+  const keys = withKeys
+    ? status.keys.map((key) => bytesField("key", key))
+    : undefined;
+  await cli.print({ lease: `${lease}`, grantedTtlMs, remainingMs, keys }, [
+    `${remainingMs} ms of ${grantedTtlMs} ms left`,
+    ...status.keys.map((key) => printable(key)),
+  ]);
 }
 
-// ------------------------------------------------------------------ locks
+// ------------------------------------------------------------------ locks and elections
 
-/**
- * `dkv lock NAME -- COMMAND`: runs a command while holding a lock, and exits with its exit code.
- * Without a command it holds the lock until Ctrl-C.
- */
-export async function lock(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const [name, ...rest] = args.positionals;
-  if (!name || rest.length > 0) {
-    throw new UsageError("lock takes NAME, then -- and a command");
-  }
-  if (args.afterDashes?.length === 0) {
-    throw new UsageError("lock takes a command after --");
-  }
-  const times = timesOf(args);
-  using stop = new StopSignals();
-  await using client = await connectClient(args, { stop });
-  let held: Lock;
-  try {
-    const waiting = client.lock(name, {
-      ...times,
-      value: processName(),
-      signal: stop.abortSignal,
-    });
-    held = await noteWait(waiting, { client, name, held: "held by" });
-  } catch (error) {
-    const isTaken = hasCode(error, "DEADLINE_EXCEEDED") &&
-      times.waitMs !== undefined;
-    if (isTaken) return notFound(oneLine(error.message));
-    throw error;
-  }
-  try {
-    return args.afterDashes === null
-      ? await hold(invocation, {
-        held,
-        stop,
-        hint: "holding the lock; press Ctrl-C to release it",
-      })
-      : await runWhileHeld(held, { command: args.afterDashes, stop });
-  } finally {
-    await release(held);
-  }
+const HOLDER_TTL = duration(
+  "time until a crashed holder is replaced; default 10s",
+);
+
+const lock = command({
+  usage: ["NAME -- COMMAND [ARGUMENT]…", "NAME"],
+  about: "run a command while holding a lock",
+  details: [
+    "Exits with the exit code of COMMAND. Without COMMAND, dkv holds the lock until Ctrl-C.",
+    "COMMAND gets the lock's key in $DKV_LOCK_KEY and a fencing token in $DKV_LOCK_TOKEN. The token is greater than those of all earlier holders.",
+    "If the lock is lost, dkv stops COMMAND with SIGTERM, or with SIGKILL after 5 s, and exits with code 4.",
+  ],
+  permissions: ["run"],
+  examples: [
+    `dkv lock jobs/nightly --wait 5s -- sh -c 'echo "token $DKV_LOCK_TOKEN"'`,
+  ],
+  flags: {
+    ttl: HOLDER_TTL,
+    wait: duration("how long to wait for the lock; default: forever"),
+    ...DATABASE_FLAGS,
+  },
+  async run(cli) {
+    const { positionals: [name, ...rest], afterDashes: program } = cli;
+    if (!name || rest.length > 0) {
+      throw new UsageError("lock takes NAME, then -- and a command");
+    }
+    if (program?.length === 0) {
+      throw new UsageError("lock takes a command after --");
+    }
+    const { ttl: ttlMs, wait: waitMs } = cli.flags;
+    using stop = new StopSignals();
+    await using client = await connect(cli, { stop });
+    const options = { value: processName(), signal: stop.abortSignal };
+    const waiting = client.lock(name, defined({ ttlMs, waitMs, ...options }));
+    let held: Lock;
+    try {
+      held = await noteWait(waiting, { client, name, held: "held by" });
+    } catch (error) {
+      const isTaken = hasCode(error, "DEADLINE_EXCEEDED") &&
+        waitMs !== undefined;
+      if (isTaken) return notFound(oneLine(error.message));
+      throw error;
+    }
+    const hint = "holding the lock; press Ctrl-C to release it";
+    const holding = program === null
+      ? hold(cli, { held, stop, hint })
+      : runWhileHeld(held, { command: program, stop });
+    return await holding.finally(() => held.release().catch(noteUnreleased));
+  },
+});
+
+const elect = command({
+  usage: ["NAME VALUE", "NAME --leader", "NAME --observe"],
+  about: "take part in a leader election",
+  details: [
+    "Waits until it is elected, then leads until Ctrl-C. VALUE is what --leader and --observe print for this leader.",
+  ],
+  examples: [
+    "dkv elect team/lead worker-7",
+    "dkv elect team/lead --leader",
+  ],
+  synonyms: ["election"],
+  flags: {
+    ttl: HOLDER_TTL,
+    leader: toggle("print the current leader and exit"),
+    observe: toggle("print the leader whenever it changes"),
+    ...DATABASE_FLAGS,
+  },
+  async run(cli) {
+    const { ttl: ttlMs, leader, observe } = cli.flags;
+    if (leader && observe) {
+      throw new UsageError("elect takes --leader or --observe, not both");
+    }
+    const [name, value = ""] = leader || observe
+      ? cli.expect("NAME")
+      : cli.expect("NAME", "VALUE");
+    using stop = new StopSignals();
+    await using client = await connect(cli, { stop });
+    const election = client.election(name);
+    const signal = stop.abortSignal;
+    if (leader) {
+      const entry = await election.leader({ signal });
+      if (entry === null) return notFound(`Election ${name} has no leader`);
+      return await printLeader(cli, { entry, isRaw: !cli.out.isTerminal });
+    }
+    if (observe) {
+      try {
+        for await (const entry of election.observe({ signal })) {
+          await printLeader(cli, { entry, isRaw: false });
+        }
+      } catch (error) {
+        if (!signal.aborted) throw error;
+      }
+      return;
+    }
+    const waiting = election.campaign(value, defined({ signal, ttlMs }));
+    const held = await noteWait(waiting, { client, name, held: "led by" });
+    const hint = "elected; press Ctrl-C to resign";
+    return await hold(cli, { held, stop, hint }).finally(() =>
+      held.resign().catch(noteUnreleased)
+    );
+  },
+});
+
+async function printLeader(
+  cli: Invocation,
+  { entry, isRaw }: { entry: Entry | null; isRaw: boolean },
+): Promise<void> {
+  await cli.print(
+    { leader: entry && entryJson(entry), token: entry?.createRevision },
+    entry === null ? dim("-") : isRaw ? entry.value : printable(entry.value),
+  );
+  await cli.out.flush();
 }
 
-/** How others see this process while it holds a lock: `build7, process 4711`. */
+const locks = command({
+  usage: ["[PREFIX]"],
+  about: "print the holders and waiters of locks",
+  details: [
+    "Also prints the leaders and candidates of elections, and the locks of etcd's clients. To end a lock, revoke its lease. The exit code is 1 if no lock is held.",
+  ],
+  examples: [
+    "dkv lock jobs/nightly -- sleep 3 & until dkv locks jobs/; do sleep 0.1; done",
+  ],
+  flags: DATABASE_FLAGS,
+  async run(cli) {
+    const prefix = Buffer.from(keyOf(prefixOf(cli)));
+    await using client = await connect(cli);
+    const lists = await mapShards(
+      { cli, client },
+      (shard) => shard.request(KEY_VALUE_METHODS.ListLocks, { prefix }),
+    );
+    const all = lists.flatMap(({ locks }) => locks);
+    for (const { name, candidates } of all) {
+      for (const [at, { lease, revision }] of candidates.entries()) {
+        const state = at === 0 ? "holds" : "waits";
+        await cli.print(
+          { ...bytesField("name", name), state, lease: `${lease}`, revision },
+          `${printable(name)}\t${state}\tlease ${lease}\trevision ${revision}`,
+        );
+      }
+    }
+    if (lists.some(({ more }) => more)) {
+      note("dkv: This list is incomplete. Choose a longer prefix");
+    }
+    if (all.length === 0) return notFound("No lock is held");
+  },
+});
+
+/** How other programs see this process while it holds a lock: `build7, process 4711`. */
 function processName(): string {
   const name = `process ${Deno.pid}`;
   const { state } = Deno.permissions.querySync({
@@ -201,76 +305,58 @@ function processName(): string {
   return state === "granted" ? `${Deno.hostname()}, ${name}` : name;
 }
 
-interface Queue {
-  readonly client: Client;
-  /** Of the lock or election. */
-  readonly name: string;
-  /** What its holder does: `held by`. */
-  readonly held: string;
-}
-
-/** Waits for a lock or leadership. After a second, prints the current holder. */
-async function noteWait<T>(waiting: Promise<T>, queue: Queue): Promise<T> {
+/**
+ * Waits for a lock or leadership. After a second, prints the current holder.
+ *
+ * @param options `name` is the name of the lock or election, and `held` what its holder does: `held by`.
+ */
+async function noteWait<T>(
+  waiting: Promise<T>,
+  { client, name, held }: { client: Client; name: string; held: string },
+): Promise<T> {
   const ended = new AbortController();
   const { signal } = ended;
-  const timer = setTimeout(() => void noteHolder(queue, signal), QUIET_MS);
-  try {
-    return await waiting;
-  } finally {
+  const timer = setTimeout(async () => {
+    const holder = await client.election(name).leader({ signal }).catch(
+      (error) => {
+        // The call that waits for the lock reports the error.
+        if (!signal.aborted && !(error instanceof DkvError)) throw error;
+      },
+    );
+    if (!holder || signal.aborted) return;
+    // The value is empty if a program has set none for its lock.
+    const who = holder.value.length > 0 ? holder.value : holder.keyBytes;
+    note(`dkv: Waiting for ${name}, ${held} ${printable(who)}`);
+  }, QUIET_MS);
+  return await waiting.finally(() => {
     clearTimeout(timer);
     ended.abort();
-  }
+  });
 }
 
-async function noteHolder(
-  { client, name, held }: Queue,
-  signal: AbortSignal,
-): Promise<void> {
-  let holder: Entry | null;
-  try {
-    holder = await client.election(name).leader({ signal });
-  } catch (error) {
-    // The call that waits for the lock reports the error.
-    if (signal.aborted || error instanceof DkvError) return;
-    throw error;
-  }
-  if (holder === null || signal.aborted) return;
-  const { value, keyBytes } = holder;
-  // The value is empty if a program has set none for its lock.
-  const who = printable(value.length > 0 ? value : keyBytes);
-  note(`dkv: Waiting for ${name}, ${held} ${who}`);
+/** A failed release is only reported, because the protected work is already done. */
+function noteUnreleased(error: unknown): void {
+  if (!(error instanceof DkvError)) throw error;
+  const reason = oneLine(error.message);
+  note(`dkv: Could not release the lock, so it will expire: ${reason}`);
 }
 
-function timesOf(args: Arguments): { ttlMs?: number; waitMs?: number } {
-  const ttlMs = args.duration("ttl");
-  const waitMs = args.duration("wait");
-  return {
-    ...(ttlMs === undefined ? {} : { ttlMs }),
-    ...(waitMs === undefined ? {} : { waitMs }),
+/** A lock or a leadership. Its signal is aborted when it is lost. */
+type Held = Pick<Lock, "key" | "token" | "signal">;
+
+/** Until the result is disposed of: reports the loss of the lock, and then calls `then`. */
+function onLoss({ key, signal }: Held, then: () => void): Disposable {
+  const listener = () => {
+    const { reason } = signal;
+    const why = reason instanceof Error ? reason.message : String(reason);
+    note(`dkv: Lost ${key}: ${oneLine(why)}`);
+    then();
   };
-}
-
-/** Releases a lock. A failure is only reported, because the protected work is already done. */
-async function release(held: { release(): Promise<void> }): Promise<void> {
-  try {
-    await held.release();
-  } catch (error) {
-    if (!(error instanceof DkvError)) throw error;
-    note(
-      `dkv: Could not release the lock, so it will expire: ${
-        oneLine(error.message)
-      }`,
-    );
-  }
-}
-
-/** A lock or a leadership. */
-interface Held {
-  readonly key: string;
-  /** Fencing token. */
-  readonly token: number;
-  /** Aborted when it is lost. */
-  readonly signal: AbortSignal;
+  if (signal.aborted) listener();
+  signal.addEventListener("abort", listener);
+  return {
+    [Symbol.dispose]: () => signal.removeEventListener("abort", listener),
+  };
 }
 
 /**
@@ -278,31 +364,17 @@ interface Held {
  * user at a terminal.
  */
 async function hold(
-  invocation: Invocation,
+  cli: Invocation,
   { held, stop, hint }: { held: Held; stop: StopSignals; hint: string },
 ): Promise<number> {
   const { key, token } = held;
-  await printResult(invocation, {
-    json: { key, token },
-    text: `${bold(key)}\ttoken ${token}`,
-  });
-  await invocation.out.flush();
-  if (invocation.out.isTerminal) note(hint);
+  await cli.print({ key, token }, `${bold(key)}\ttoken ${token}`);
+  await cli.out.flush();
+  if (cli.out.isTerminal) note(hint);
   const ended = Promise.withResolvers<number>();
   stop.onSignal(() => ended.resolve(EXIT.done));
-  const onLost = () => ended.resolve(reportLost(held));
-  if (held.signal.aborted) onLost();
-  held.signal.addEventListener("abort", onLost);
-  const code = await ended.promise;
-  held.signal.removeEventListener("abort", onLost);
-  return code;
-}
-
-function reportLost({ key, signal }: Held): number {
-  const { reason } = signal;
-  const why = reason instanceof Error ? reason.message : String(reason);
-  note(`dkv: Lost ${key}: ${oneLine(why)}`);
-  return EXIT.error;
+  using _ = onLoss(held, () => ended.resolve(EXIT.error));
+  return await ended.promise;
 }
 
 async function runWhileHeld(
@@ -328,13 +400,10 @@ async function runWhileHeld(
     return isAbsent ? EXIT_COMMAND_NOT_FOUND : EXIT_NOT_EXECUTABLE;
   }
   let timer: ReturnType<typeof setTimeout> | undefined;
-  const onLost = () => {
-    reportLost(held);
+  using _ = onLoss(held, () => {
     signalTo(child, "SIGTERM");
     timer = setTimeout(() => signalTo(child, "SIGKILL"), TERMINATE_MS_MAX);
-  };
-  if (held.signal.aborted) onLost();
-  else held.signal.addEventListener("abort", onLost);
+  });
   // In a terminal, Ctrl-C already sends SIGINT to the command as well.
   stop.onSignal((signal) => {
     const isSentToBoth = signal === "SIGINT" && Deno.stdin.isTerminal();
@@ -342,100 +411,8 @@ async function runWhileHeld(
   });
   const { code } = await child.status;
   clearTimeout(timer);
-  held.signal.removeEventListener("abort", onLost);
   return held.signal.aborted ? EXIT.error : code;
 }
 
-function signalTo(child: Deno.ChildProcess, signal: Deno.Signal): void {
-  try {
-    child.kill(signal);
-  } catch (error) {
-    const hasEnded = error instanceof TypeError ||
-      error instanceof Deno.errors.NotFound;
-    if (!hasEnded) throw error;
-  }
-}
-
-// ------------------------------------------------------------------ elections
-
-/** `dkv elect NAME VALUE`: waits for the leadership and leads until Ctrl-C. */
-export async function elect(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const onlyShow = args.flag("leader");
-  const onlyObserve = args.flag("observe");
-  if (onlyShow && onlyObserve) {
-    throw new UsageError("elect takes --leader or --observe, not both");
-  }
-  const [name, value = ""] = onlyShow || onlyObserve
-    ? args.expect("NAME")
-    : args.expect("NAME", "VALUE");
-  const { ttlMs } = timesOf(args);
-  using stop = new StopSignals();
-  await using client = await connectClient(args, { stop });
-  const query = { client, name, invocation, stop };
-  if (onlyShow) return await showLeader(query);
-  if (onlyObserve) return await observe(query);
-  const waiting = client.election(name).campaign(value, {
-    signal: stop.abortSignal,
-    ...(ttlMs === undefined ? {} : { ttlMs }),
-  });
-  const leadership = await noteWait(waiting, { client, name, held: "led by" });
-  try {
-    return await hold(invocation, {
-      held: leadership,
-      stop,
-      hint: "elected; press Ctrl-C to resign",
-    });
-  } finally {
-    await release({ release: () => leadership.resign() });
-  }
-}
-
-interface ElectionQuery {
-  readonly client: Client;
-  readonly name: string;
-  readonly invocation: Invocation;
-  readonly stop: StopSignals;
-}
-
-async function showLeader(
-  { client, name, invocation, stop }: ElectionQuery,
-): Promise<number> {
-  const signal = stop.abortSignal;
-  const leader = await client.election(name).leader({ signal });
-  if (leader === null) return notFound(`Election ${name} has no leader`);
-  await printLeader(invocation, leader);
-  return EXIT.done;
-}
-
-async function observe(
-  { client, name, invocation, stop }: ElectionQuery,
-): Promise<number> {
-  const signal = stop.abortSignal;
-  try {
-    for await (const leader of client.election(name).observe({ signal })) {
-      await printLeader(invocation, leader);
-      await invocation.out.flush();
-    }
-  } catch (error) {
-    if (stop.received === null) throw error;
-  }
-  return EXIT.done;
-}
-
-async function printLeader(
-  invocation: Invocation,
-  leader: Entry | null,
-): Promise<void> {
-  if (leader === null) {
-    return await printResult(invocation, {
-      json: { leader: null },
-      text: dim("-"),
-    });
-  }
-  const isRaw = !invocation.out.isTerminal && !invocation.args.flag("observe");
-  await printResult(invocation, {
-    json: { leader: entryJson(leader), token: leader.createRevision },
-    text: isRaw ? leader.value : printable(leader.value),
-  });
-}
+/** In the order of the help. */
+export const LOCK_COMMANDS: Commands = { lease, lock, elect, locks };

@@ -6,77 +6,98 @@
  */
 
 import { setTimeout as delay } from "node:timers/promises";
-import { addressProblem, isSameAddress } from "../../base/address.ts";
 import { DkvError } from "../../base/errors.ts";
 import { joinHostPort, splitHostPort } from "../../base/host_port.ts";
-import { call } from "./inspection.ts";
 import type { Client, DatabaseList } from "../../client/client.ts";
-import {
-  type Arguments,
-  CommandError,
-  EXIT,
-  UsageError,
-} from "../arguments.ts";
-import { provideCertificate } from "./certs.ts";
 import {
   isLimited,
   type MemberCondition,
   membersOf,
 } from "../../proto/formats/cluster_summary.ts";
+import {
+  type ChangeMembersRequest,
+  type ChangeMembersResponse,
+  CLUSTER_METHODS,
+} from "../../proto/generated/kvstore_client.ts";
+import { command } from "../command.ts";
+import { CLIENT_FLAGS, connect, timeoutFlag } from "../connection.ts";
+import { CommandError, UsageError } from "../exit.ts";
+import { duration, toggle } from "../flags.ts";
 import { typed } from "../installation.ts";
-import { connectClient, type Invocation, printResult } from "../invocation.ts";
-import { Monitor } from "./status.ts";
+import type { Invocation } from "../invocation.ts";
+import { Monitor } from "../monitor.ts";
 import { note, table } from "../terminal.ts";
 
 const POLL_MS = 500;
 /** A change may have to wait for an election, and for the previous change. */
 const TIMEOUT_MS = 15_000;
 
-/** A `ChangeMembersRequest`. */
-type Change =
-  & { readonly nodeId: string }
-  & ({ readonly add: string } | { readonly move: string } | {
-    readonly remove: true;
-  });
+const FLAGS = {
+  undo: toggle("drain: let the node have data again"),
+  wait: duration("how long to wait for nodes and data; default: forever"),
+  ...CLIENT_FLAGS,
+  timeout: timeoutFlag(TIMEOUT_MS),
+};
 
-/** A `ChangeMembersResponse`. */
-interface NodeSetup {
-  readonly nodeOptions: readonly string[];
-  readonly httpPort: number;
-  readonly httpHosts: readonly string[];
-}
+type MemberInvocation = Invocation<typeof FLAGS>;
 
-/** `dkv member list`, `add`, `drain`, `remove` and `replace`. */
-export async function member(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const action = actionOf(args);
-  await using monitor = new Monitor(args);
-  const rows = await monitor.poll();
-  // A node that leaves can't report the end of its own removal.
-  const others = rows.filter(({ status }) =>
-    status?.notReady === "" && status.nodeId !== args.positionals[1]
-  ).map(({ address }) => address);
-  await using client = await connectClient(args, {
-    ...others.length > 0 && { endpoints: others, timeoutMs: TIMEOUT_MS },
-  });
-  if (isLimited(await client.status())) {
-    throw new DkvError("AUTH_REQUIRED", "Log in as root to manage the members");
-  }
-  await action(new Members(invocation, { client, monitor }));
-  return EXIT.done;
-}
+/** The command `member`. */
+export const member = command({
+  usage: [
+    "[list]",
+    "add ID HOST:PORT",
+    "drain ID [--undo]",
+    "remove ID",
+    "replace ID [HOST:PORT]",
+    "replace ID NEW_ID HOST:PORT",
+  ],
+  about: "list, add, remove and replace nodes",
+  details: [
+    "add prints the command that starts the new node, and creates its certificate if the key of the CA is here. The other nodes need no change and no restart.",
+    "drain moves the replicas of all databases except default to other nodes, and waits for that. remove drains a running node first.",
+    "replace gives the id of a stopped node to a new disk or machine. With NEW_ID, it adds that node, waits until it is ready, and removes the old one, which may be running.",
+  ],
+  permissions: ["write"],
+  examples: ["dkv member list"],
+  synonyms: ["members", "drain"],
+  actions: ["list", "add", "drain", "remove", "replace"],
+  flags: FLAGS,
+  async run(cli) {
+    const action = await actionOf(cli);
+    await using monitor = new Monitor(cli);
+    const rows = await monitor.poll();
+    // A node that leaves can't report the end of its own removal.
+    const others = rows.filter(({ status }) =>
+      status?.notReady === "" && status.nodeId !== cli.positionals[1]
+    ).map(({ address }) => address);
+    await using client = await connect(cli, {
+      ...others.length > 0 && { endpoints: others, timeoutMs: TIMEOUT_MS },
+    });
+    if (isLimited(await client.status())) {
+      throw new DkvError(
+        "AUTH_REQUIRED",
+        "Log in as root to manage the members",
+      );
+    }
+    await action(new Members(cli, { client, monitor }));
+  },
+});
 
 /** @throws {UsageError} */
-function actionOf(args: Arguments): (members: Members) => Promise<void> {
-  const [action = "list", ...words] = args.positionals;
+async function actionOf(
+  cli: MemberInvocation,
+): Promise<(members: Members) => Promise<void>> {
+  const [action = "list", ...words] = cli.positionals;
   const [id = "", second = ""] = words;
   const address = words.length > 1 ? words.at(-1)! : null;
-  if (args.flag("undo") && action !== "drain") {
+  if (cli.flags.undo && action !== "drain") {
     throw new UsageError("--undo requires drain");
   }
-  const problem = address !== null && ["add", "replace"].includes(action) &&
-    addressProblem(address);
-  if (problem) throw new UsageError(problem);
+  if (address !== null && ["add", "replace"].includes(action)) {
+    const { addressProblem } = await import("../../base/address.ts");
+    const problem = addressProblem(address);
+    if (problem) throw new UsageError(problem);
+  }
   switch (`${action} ${words.length}`) {
     case "list 0":
       return (members) => members.list();
@@ -84,7 +105,7 @@ function actionOf(args: Arguments): (members: Members) => Promise<void> {
       return (members) => members.add(id, second);
     case "drain 1":
       return (members) =>
-        args.flag("undo") ? members.undrain(id) : members.drain(id);
+        cli.flags.undo ? members.undrain(id) : members.drain(id);
     case "remove 1":
       return (members) => members.remove(id);
     case "replace 1":
@@ -101,21 +122,21 @@ function actionOf(args: Arguments): (members: Members) => Promise<void> {
 }
 
 class Members {
-  readonly #invocation: Invocation;
+  readonly #cli: MemberInvocation;
   readonly #client: Client;
   readonly #monitor: Monitor;
   /** When `--wait` ends, as `performance.now()`. */
   readonly #endMs: number;
 
   constructor(
-    invocation: Invocation,
+    cli: MemberInvocation,
     { client, monitor }: { client: Client; monitor: Monitor },
   ) {
     this.#monitor = monitor;
-    this.#invocation = invocation;
+    this.#cli = cli;
     this.#client = client;
     this.#endMs = performance.now() +
-      (invocation.args.duration("wait") ?? Infinity);
+      (cli.flags.wait ?? Infinity);
   }
 
   /** Works without a majority, but then doesn't know the replicas. */
@@ -136,11 +157,12 @@ class Members {
       ["NODE", "ADDRESS", "ROLE", "REPLICAS", "STATE"],
       members.map((one) => Object.values(one).map((cell) => `${cell ?? "?"}`)),
     );
-    await this.#print({ members }, lines.join("\n"));
+    await this.#print({ members }, lines);
   }
 
   async add(nodeId: string, address: string): Promise<void> {
     const members = await this.#members();
+    const { isSameAddress } = await import("../../base/address.ts");
     const known = members.find((one) => one.nodeId === nodeId);
     if (known?.isStarted && isSameAddress(known.address, address)) {
       return await this.#print(
@@ -164,14 +186,11 @@ class Members {
   async drain(nodeId: string): Promise<void> {
     await this.#client.databases.drain(nodeId);
     const stuck = await this.#awaitDrain(nodeId);
-    if (stuck.length > 0) {
+    if (stuck !== "") {
+      const undo = typed("member", `drain ${nodeId} --undo`);
       throw new CommandError(
-        `${nodeId} is draining, but keeps its replicas of ${
-          stuck.join(", ")
-        }: too few other nodes are running. ` +
-          `Start or add one, or run: ${
-            typed("member", `drain ${nodeId} --undo`)
-          }`,
+        `${nodeId} is draining, but keeps its replicas of ${stuck}: too few other nodes are running. ` +
+          `Start or add one, or run: ${undo}`,
       );
     }
     await this.#print({ nodeId, isDrained: true }, `${nodeId} is drained`);
@@ -193,7 +212,7 @@ class Members {
     const drains = isRunning && isStarted;
     const wasDraining = (await databases.list()).drainingNodes.includes(nodeId);
     if (drains) await databases.drain(nodeId);
-    const stuck = drains ? await this.#awaitDrain(nodeId) : [];
+    const stuck = drains ? await this.#awaitDrain(nodeId) : "";
     try {
       await this.#change({ nodeId, remove: true });
     } catch (error) {
@@ -203,11 +222,9 @@ class Members {
       }
       throw error;
     }
-    if (stuck.length > 0) {
+    if (stuck !== "") {
       note(
-        `warning: no other node could take its replicas of ${
-          stuck.join(", ")
-        }. Add a node`,
+        `warning: no other node could take its replicas of ${stuck}. Add a node`,
       );
     }
     await this.#print({ nodeId, isRemoved: true }, `${nodeId} was removed`);
@@ -245,9 +262,9 @@ class Members {
     await this.remove(nodeId);
   }
 
-  /** Waits for all replicas that can move. Returns the databases with a replica that can't. */
-  async #awaitDrain(nodeId: string): Promise<string[]> {
-    let stuck: string[] = [];
+  /** Waits for all replicas that can move. Returns the databases with a replica that can't, as text. */
+  async #awaitDrain(nodeId: string): Promise<string> {
+    let stuck = "";
     await this.#waitWhile(async () => {
       const list = await this.#client.databases.list();
       // The list omits the replicas of a database that is being restored, so this node may still have some.
@@ -264,7 +281,7 @@ class Members {
         !lacksMajority &&
         (isMoving || targets.some((one) => !nodes.includes(one.nodeId)))
       );
-      stuck = [...new Set(left.map(({ database }) => database))];
+      stuck = [...new Set(left.map(({ database }) => database))].join(", ");
       if (!canMove) return null;
       const problems = targets.filter(({ problem }) => problem !== "")
         .map((one) => `; ${one.nodeId} is ${one.problem}`);
@@ -292,7 +309,7 @@ class Members {
     { nodeId, address, setup }: {
       nodeId: string;
       address: string;
-      setup: NodeSetup;
+      setup: ChangeMembersResponse;
     },
   ): Promise<void> {
     const { host } = splitHostPort(address);
@@ -314,14 +331,14 @@ class Members {
       lines.push("It needs an unchanged copy of that configuration file.");
     }
     const owner = { id: nodeId, hosts: [host, ...httpHosts] };
-    const advice = await provideCertificate(this.#invocation.args, owner);
+    const { provideCertificate } = await import("../certificate_folder.ts");
+    const advice = await provideCertificate(this.#cli, owner);
     if (advice !== null) lines.push(advice);
-    await this.#print({ nodeId, address, options }, lines.join("\n"));
+    await this.#print({ nodeId, address, options }, lines);
   }
 
-  #change(change: Change): Promise<NodeSetup> {
-    return call(this.#client, "Cluster/ChangeMembers", {
-      ...change,
+  #change(change: ChangeMembersRequest): Promise<ChangeMembersResponse> {
+    return this.#client.request(CLUSTER_METHODS.ChangeMembers, change, {
       write: true,
     });
   }
@@ -346,9 +363,9 @@ class Members {
     );
   }
 
-  async #print(json: object, text: string): Promise<void> {
-    await printResult(this.#invocation, { json, text });
-    await this.#invocation.out.flush();
+  async #print(json: object, text: string | string[]): Promise<void> {
+    await this.#cli.print(json, text);
+    await this.#cli.out.flush();
   }
 }
 

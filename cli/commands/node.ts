@@ -1,93 +1,150 @@
 /**
- * The command `node`. The permissions of a node depend on its configuration, and a process can't narrow
- * its own to some addresses and folders. So the command starts itself again, with the permissions of
- * `launch.ts`. The compiled binary can't, because its permissions are built in.
+ * The commands that run nodes. Their actions import `launch/` and `demo/` dynamically.
  *
  * @module
  */
 
-import { nodeOf } from "../../base/config.ts";
 import { Logger } from "../../base/log.ts";
-import { type Arguments, UsageError } from "../arguments.ts";
+import { command, type Commands } from "../command.ts";
+import { UsageError } from "../exit.ts";
+import { number, text, toggle, type ValuesOf } from "../flags.ts";
 import { certificatesBeside, mayRunDeno } from "../installation.ts";
 import type { Invocation } from "../invocation.ts";
-import {
-  nodeArgs,
-  type NodeSpec,
-  runInForeground,
-} from "../launch/launcher.ts";
-import { configOf } from "../launch/node_config.ts";
+import type { NodeSpec } from "../launch/launcher.ts";
 import { NODE_VARIABLES } from "../launch/node_flags.ts";
+import { NODE_FLAGS } from "../launch/node_options.ts";
 import { StopSignals } from "../terminal.ts";
 
-const LOG_LEVELS = ["debug", "info", "warn", "error"] as const;
+const FLAGS = {
+  ...NODE_FLAGS,
+  without: text(
+    "IDS",
+    "start a new cluster without these nodes; loses the cluster's data if one of them has it",
+  ),
+};
 
-/** `dkv node`: runs a node until a signal arrives, or the node fails. */
-export async function node({ args }: Invocation): Promise<number> {
-  const id = args.text("id");
-  if (id === undefined) throw new UsageError("node needs --id ID");
-  args.expect();
-  const logger = loggerOf(args, id);
-  const spec = {
-    id,
-    config: configOf(args),
-    dataDir: args.text("data") ?? `data/${id}`,
-    certificates: certificatesOf(args),
-    extraArgs: args.optionWords({ except: ["id", "config", "data"] }),
-  };
-  nodeOf(spec.config, id);
-  // No task grants this permission. A user who runs `deno run -A` has chosen the flags of this process.
-  const isUnrestricted =
-    Deno.permissions.querySync({ name: "ffi" }).state === "granted";
-  return mayRunDeno() && !isUnrestricted
-    ? await runInForeground(nodeArgs(spec), NODE_VARIABLES)
-    : await runInProcess(spec, { args, logger });
-}
+/**
+ * The permissions of a node depend on its configuration, and a process can't narrow its own permissions to
+ * some addresses and folders. So the command starts itself again, with the permissions of
+ * `launch/launcher.ts`. The compiled binary can't, because its permissions are built in.
+ */
+const node = command({
+  usage: [
+    "--id ID [--config FILE] [--data DIR]",
+    "--id ID --nodes ID=HOST:PORT,… [--listen HOST:PORT] [--data DIR]",
+  ],
+  about: "run a node",
+  details: [
+    "Runs until Ctrl-C or SIGTERM. The exit code is 1 if the node failed.",
+    "The same command is right for a new node, a restart, and a node that has lost its data: it copies the data from the other nodes. A new cluster starts when all of its nodes are running.",
+    "Environment variables can replace all options except --without: DKV_ID, DKV_NODES, DKV_LISTEN_HTTP and so on. An option takes precedence over its variable, and both over the file. With --nodes, a file is read only if --config names one.",
+  ],
+  permissions: ["run", "write"],
+  examples: [],
+  flags: FLAGS,
+  variables: NODE_FLAGS,
+  async run(cli) {
+    const { id, data = `data/${id}` } = cli.flags;
+    if (id === undefined) throw new UsageError("node needs --id ID");
+    cli.expect();
+    const { nodeOf } = await import("../../base/config.ts");
+    const { configOf } = await import("../launch/node_config.ts");
+    const spec = {
+      id,
+      config: configOf(cli),
+      dataDir: data,
+      certificates: certificatesOf(cli.flags),
+      extraArgs: cli.flagWords(["id", "config", "data"]),
+    };
+    nodeOf(spec.config, id);
+    // No task grants this permission. A user who runs `deno run -A` has chosen the flags of this process.
+    const isUnrestricted =
+      Deno.permissions.querySync({ name: "ffi" }).state === "granted";
+    if (!mayRunDeno() || isUnrestricted) return await runInProcess(spec, cli);
+    const { nodeArgs, runInForeground } = await import("../launch/launcher.ts");
+    return await runInForeground(nodeArgs(spec), NODE_VARIABLES);
+  },
+});
 
 async function runInProcess(
   { id, config, dataDir, certificates }: NodeSpec,
-  { args, logger }: { args: Arguments; logger: Logger },
+  { flags }: Invocation<typeof FLAGS>,
 ): Promise<number> {
   Deno.permissions.revokeSync({ name: "run" });
   // Created before the node starts: a signal may arrive as soon as the node listens.
   using stop = new StopSignals();
   // Imported dynamically: the launcher doesn't need the server.
   const { Node } = await import("../../node.ts");
+  const { "log-level": level = "info", "log-format": format = "text" } = flags;
   const running = await Node.start({
     config,
     id,
     directory: dataDir,
     certificates: certificates ?? certificatesBeside(dataDir, id),
-    without: args.text("without")?.split(",") ?? [],
-    logger,
+    without: flags.without?.split(",") ?? [],
+    logger: new Logger({ node: id, level, format }),
   });
   stop.onSignal(() => void running.stop());
   return await running.ended === undefined ? 0 : 1;
 }
 
-/** Three files, or else a folder, if the options name any. */
-function certificatesOf(args: Arguments): NodeSpec["certificates"] {
-  const [ca, cert, key] = [
-    args.text("tls-ca"),
-    args.text("tls-cert"),
-    args.text("tls-key"),
-  ];
+/** Three files, or else a folder, if the flags name any. */
+function certificatesOf(
+  flags: ValuesOf<typeof FLAGS>,
+): NodeSpec["certificates"] {
+  const { "tls-ca": ca, "tls-cert": cert, "tls-key": key } = flags;
   if (ca && cert && key) return { ca, cert, key };
-  if ((ca ?? cert ?? key) === undefined) return args.text("certs");
+  if ((ca ?? cert ?? key) === undefined) return flags.certs;
   throw new UsageError(
     "node needs all of --tls-ca, --tls-cert and --tls-key, or none",
   );
 }
 
-function loggerOf(args: Arguments, id: string): Logger {
-  const format = args.text("log-format") ?? "text";
-  if (format !== "text" && format !== "json") {
-    throw new UsageError(`--log-format takes text or json, not ${format}`);
-  }
-  const name = args.text("log-level") ?? "info";
-  const level = LOG_LEVELS.find((level) => level === name);
-  if (level !== undefined) return new Logger({ node: id, level, format });
-  throw new UsageError(
-    `--log-level takes ${LOG_LEVELS.join(", ")}, not ${name}`,
-  );
-}
+const cluster = command({
+  usage: ["[--nodes N] [--config FILE] [--data DIR]"],
+  about: "run three nodes on this machine",
+  details: [
+    "Runs the nodes of the configuration file until Ctrl-C, each as a process. With --nodes, new nodes join on free ports.",
+  ],
+  permissions: ["run", "write"],
+  examples: [],
+  flags: {
+    nodes: {
+      ...number("number of nodes; default: as many as last time"),
+      placeholder: "NODES",
+    },
+    config: NODE_FLAGS.config,
+    data: text("DIR", "directory for the data of all nodes; default data"),
+  },
+  async run(cli) {
+    cli.expect();
+    const { runCluster } = await import("../launch/cluster.ts");
+    return await runCluster(cli.flags);
+  },
+});
+
+const demo = command({
+  usage: ["[--private]", "--endpoints HOST:PORT,…"],
+  about: "show what dkv does, on three nodes of its own",
+  details: [
+    "Uses the cluster of config/nodes.json if it is running, and otherwise starts a private one with three nodes and deletes it at the end. Only in a private cluster does it kill a node.",
+  ],
+  permissions: ["run", "write"],
+  examples: [],
+  flags: {
+    endpoints: text("HOST:PORT,…", "use the cluster with these nodes"),
+    private: toggle("always start a private cluster"),
+  },
+  async run(cli) {
+    cli.expect();
+    const { endpoints, private: isPrivate } = cli.flags;
+    if (isPrivate && endpoints !== undefined) {
+      throw new UsageError("--private cannot be combined with --endpoints");
+    }
+    const { runDemo } = await import("../demo/demo.ts");
+    return await runDemo({ endpoints, isPrivate }, cli.flagWords());
+  },
+});
+
+/** In the order of the help. */
+export const NODE_COMMANDS: Commands = { node, cluster, demo };

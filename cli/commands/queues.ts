@@ -1,75 +1,84 @@
 /**
- * The command `queue`: shows queues and their dead letters, and retries or drops those.
+ * The command `queue`: shows queues and their dead letters, and retries or drops dead letters.
  *
  * @module
  */
 
-import { Buffer } from "node:buffer";
-import {
-  DENO_KV_QUEUE,
-  denoKvQueuesPrefix,
-} from "../../proto/formats/queue_format.ts";
-import type { Client, Keyspace, Queue } from "../../client/client.ts";
-import { bytesField } from "../../client/result.ts";
-import { type Arguments, EXIT, UsageError } from "../arguments.ts";
-import {
-  connectClient,
-  type Invocation,
-  notFound,
-  printResult,
-} from "../invocation.ts";
-import { oneLine, table } from "../terminal.ts";
 import {
   counted,
   formatDuration,
   printable,
   shortened,
 } from "../../base/text.ts";
+import type { Client, Keyspace, Queue } from "../../client/client.ts";
+import { bytesField } from "../../client/result.ts";
+import {
+  DENO_KV_QUEUE,
+  denoKvQueuesPrefix,
+} from "../../proto/formats/queue_format.ts";
+import { command } from "../command.ts";
+import { connect, DATABASE_FLAGS } from "../connection.ts";
+import { notFound, UsageError } from "../exit.ts";
+import { text, toggle } from "../flags.ts";
+import type { Invocation } from "../invocation.ts";
+import { oneLine, table } from "../terminal.ts";
 
 /** How much of a value or an error a line shows. */
 const SHOWN_CHARACTERS = 60;
 
-/** `dkv queue list [NAME]`, `dkv queue retry|drop NAME ID|--all`. */
-export async function queue(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const [action = "list", name, id, ...rest] = args.positionals;
-  if (action !== "list" && action !== "retry" && action !== "drop") {
-    throw new UsageError(`queue takes list, retry or drop, not ${action}`);
-  }
-  const all = args.flag("all");
-  const isValid = action === "list"
-    ? id === undefined && !all
-    : name !== undefined && all === (id === undefined) && rest.length === 0;
-  if (!isValid || name === "" || name?.includes("/")) {
-    const takes = action === "list"
-      ? "an optional NAME"
-      : "NAME, and an ID or --all";
-    throw new UsageError(`queue ${action} takes ${takes}`);
-  }
-  await using client = await connectClient(args);
-  const places = await placesOf(client, args);
-  if (name === undefined) return await listQueues(invocation, places);
-  const chosen = (name === DENO_KV_QUEUE ? places.at(-1)! : places[0]!).queue(
-    name,
-  );
-  if (action === "list") return await listDeadLetters(invocation, chosen);
-  const count = await chosen[action](id ?? { all: true });
-  if (count === 0) {
-    return notFound(
-      `The queue ${name} has no dead letter${id ? ` ${id}` : "s"}`,
-    );
-  }
-  const done = action === "retry" ? "ready again" : "dropped";
-  await printResult(invocation, {
-    json: { count },
-    text: `${counted(count, "message")} ${done}`,
-  });
-  return EXIT.done;
-}
+/** The command `queue`. */
+export const queue = command({
+  usage: ["list [NAME]", "retry NAME ID | --all", "drop NAME ID | --all"],
+  about: "show queues; retry or drop dead letters",
+  details: [
+    "list prints how many messages each queue has, and how long the oldest one has waited. With NAME, it prints the dead letters of that queue: the messages that have failed too often, each with its id and its last error.",
+    "retry makes dead letters ready again, and drop deletes them. The queue of Deno KV is called denokv. The exit code is 1 if there is nothing to show or change.",
+  ],
+  examples: [
+    "dkv put queue:mail/dead/1 hello",
+    "dkv queue list mail",
+    "dkv queue retry mail --all",
+    "dkv queue list",
+  ],
+  actions: ["list", "retry", "drop"],
+  flags: {
+    all: toggle("all dead letters of the queue"),
+    prefix: text("P", "the queues of a client for the prefix P"),
+    ...DATABASE_FLAGS,
+  },
+  async run(cli) {
+    const [action = "list", name, id, ...rest] = cli.positionals;
+    if (action !== "list" && action !== "retry" && action !== "drop") {
+      throw new UsageError(`queue takes list, retry or drop, not ${action}`);
+    }
+    const all = cli.flags.all;
+    const isValid = action === "list"
+      ? id === undefined && !all
+      : name !== undefined && all === (id === undefined) && rest.length === 0;
+    if (!isValid || name === "" || name?.includes("/")) {
+      const takes = action === "list"
+        ? "an optional NAME"
+        : "NAME, and an ID or --all";
+      throw new UsageError(`queue ${action} takes ${takes}`);
+    }
+    await using client = await connect(cli);
+    const places = await placesOf(client, cli.flags.prefix);
+    if (name === undefined) return await listQueues(cli, places);
+    const place = name === DENO_KV_QUEUE ? places.at(-1)! : places[0]!;
+    const chosen = place.queue(name);
+    if (action === "list") return await listDeadLetters(cli, chosen);
+    const count = await chosen[action](id ?? { all: true });
+    const letters = id ? `letter ${id}` : "letters";
+    if (count === 0) {
+      return notFound(`The queue ${name} has no dead ${letters}`);
+    }
+    const done = action === "retry" ? "ready again" : "dropped";
+    await cli.print({ count }, `${counted(count, "message")} ${done}`);
+  },
+});
 
 /** Where queues are: below `--prefix`, or at the top and in Deno KV. */
-async function placesOf(client: Client, args: Arguments): Promise<Keyspace[]> {
-  const prefix = args.text("prefix");
+async function placesOf(client: Client, prefix?: string): Promise<Keyspace[]> {
   if (prefix !== undefined) return [client.prefix(prefix)];
   const { database } = await client.status();
   const denoKv = denoKvQueuesPrefix(database || "default");
@@ -77,69 +86,43 @@ async function placesOf(client: Client, args: Arguments): Promise<Keyspace[]> {
 }
 
 async function listQueues(
-  { args, out }: Invocation,
+  cli: Invocation,
   places: readonly Keyspace[],
-): Promise<number> {
-  const headings = [
-    "NAME",
-    "READY",
-    "DELAYED",
-    "RUNNING",
-    "DEAD",
-    "WAITING FOR",
-  ];
+): Promise<number | void> {
   const rows: string[][] = [];
   for (const place of places) {
     for await (const one of place.queues()) {
       const status = await one.status();
-      if (args.flag("json")) {
-        await out.line(JSON.stringify({ name: one.name, ...status }));
-      }
+      if (cli.isJson) await cli.print({ name: one.name, ...status }, "");
       const { ready, delayed, running, dead, ageMs } = status;
+      const counts = [ready, delayed, running, dead].map(String);
       const age = ageMs === 0 ? "-" : formatDuration(ageMs / 1000);
-      rows.push([
-        shown(one.name),
-        ...[ready, delayed, running, dead].map(String),
-        age,
-      ]);
+      rows.push([shown(one.name), ...counts, age]);
     }
   }
   if (rows.length === 0) return notFound("No queue has messages");
-  if (!args.flag("json")) {
-    for (const line of table(headings, rows)) {
-      await out.line(line);
-    }
-  }
-  return EXIT.done;
+  const states = ["READY", "DELAYED", "RUNNING", "DEAD"];
+  const lines = table(["NAME", ...states, "WAITING FOR"], rows);
+  if (!cli.isJson) await cli.out.line(lines.join("\n"));
 }
 
 async function listDeadLetters(
-  { args, out }: Invocation,
+  cli: Invocation,
   chosen: Queue,
-): Promise<number> {
+): Promise<number | void> {
   let count = 0;
-  for await (
-    const { id, attempt, enqueuedAtMs, lastError, value } of chosen
-      .deadLetters()
-  ) {
+  for await (const letter of chosen.deadLetters()) {
     count++;
-    const json = {
-      id,
-      attempts: attempt - 1,
-      enqueuedAtMs,
-      lastError,
-      ...bytesField("value", value),
-    };
-    const text = [
-      id,
-      shown(lastError ?? ""),
-      shortened(printable(value), SHOWN_CHARACTERS),
-    ];
-    await out.line(args.flag("json") ? JSON.stringify(json) : text.join("\t"));
+    const { id, attempt, enqueuedAtMs, lastError, value } = letter;
+    const json = { id, attempts: attempt - 1, enqueuedAtMs, lastError };
+    const start = shortened(printable(value), SHOWN_CHARACTERS);
+    await cli.print(
+      { ...json, ...bytesField("value", value) },
+      `${id}\t${shown(lastError ?? "")}\t${start}`,
+    );
   }
-  return count > 0
-    ? EXIT.done
-    : notFound(`The queue ${chosen.name} has no dead letters`);
+  if (count > 0) return;
+  return notFound(`The queue ${chosen.name} has no dead letters`);
 }
 
 function shown(text: string): string {

@@ -1,41 +1,43 @@
 /**
- * The commands `status` and `transfer-leader`.
+ * The commands that show the state of the nodes, move the leadership, and finish an upgrade.
  *
  * @module
  */
 
-import { dim, green, red, yellow } from "@std/fmt/colors";
 import { format } from "@std/fmt/bytes";
-import { type Arguments, EXIT, UsageError } from "../arguments.ts";
+import { dim, green, red, yellow } from "@std/fmt/colors";
+import { DkvError } from "../../base/errors.ts";
+import type { NodeStatus } from "../../client/client.ts";
 import {
   hasReason,
   isLimited,
-  membersOf,
   type Row,
   STALLED,
   summaryOf,
   UNREACHABLE,
   upgradeOf,
 } from "../../proto/formats/cluster_summary.ts";
-import type {
-  Client,
-  ConnectOptions,
-  NodeStatus,
-} from "../../client/client.ts";
-import { Connections } from "../../client/connections.ts";
-import { Endpoint } from "../../client/endpoints.ts";
-import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import { leaderlessOf, overviewOf } from "./databases.ts";
-import { identityOf } from "../identity.ts";
 import {
-  acceptsConnections,
-  connectClient,
-  endpointsOf,
-  type Invocation,
+  type ActivityEvent,
+  CLUSTER_METHODS,
+} from "../../proto/generated/kvstore_client.ts";
+import { command, type Commands } from "../command.ts";
+import {
+  CLIENT_FLAGS,
+  connect,
   noResponseText,
-  printResult,
   tlsProblemIn,
-} from "../invocation.ts";
+} from "../connection.ts";
+import { EXIT, UsageError } from "../exit.ts";
+import { duration, parseDurationMs, toggle, valued } from "../flags.ts";
+import { targetOf } from "../identity.ts";
+import type { Invocation } from "../invocation.ts";
+import {
+  majorityText,
+  Monitor,
+  pollMembers,
+  STATUS_TIMEOUT_MS,
+} from "../monitor.ts";
 import {
   isDumbTerminal,
   note,
@@ -43,43 +45,61 @@ import {
   StopSignals,
   table,
 } from "../terminal.ts";
+import { leaderlessOf, overviewOf } from "./databases.ts";
 
-/** A node that doesn't respond within this time is shown as unreachable. */
-const TIMEOUT_MS = 2000;
 const INTERVAL_MS = 1000;
 const WAIT_INTERVAL_MS = 250;
 const INTERVAL_MS_MIN = 100;
 const CLEAR_SCREEN = "\x1b[H\x1b[J";
 
-/** `dkv status`: prints a table of all members, including those not in `--endpoints`. */
-export async function status(invocation: Invocation): Promise<number> {
-  const { args, out } = invocation;
-  args.expect();
-  const isLive = args.flag("watch");
-  const intervalMs = args.duration("interval") ?? INTERVAL_MS;
-  if (!isLive && args.givenOptions.includes("interval")) {
-    throw new UsageError("--interval requires --watch");
-  }
-  if (intervalMs < INTERVAL_MS_MIN) {
-    throw new UsageError(`--interval takes at least ${INTERVAL_MS_MIN} ms`);
-  }
-  const waits = args.givenOptions.includes("wait");
-  if (waits && isLive) {
-    throw new UsageError("--wait cannot be combined with --watch");
-  }
-  const endMs = performance.now() +
-    (args.textOrEmpty("wait")
-      ? args.duration("wait")!
-      : args.duration("timeout") ?? Infinity);
-  let noted = "";
-  const monitor = new Monitor(
-    args,
-    Math.min(args.duration("timeout") ?? TIMEOUT_MS, TIMEOUT_MS),
-  );
-  using stop = new StopSignals();
-  let rows: Row[] = [];
-  do {
-    rows = await monitor.poll();
+const STATUS_FLAGS = {
+  watch: toggle("refresh the table until Ctrl-C"),
+  interval: duration("time between refreshes with --watch; default 1s"),
+  wait: valued(
+    "TIME",
+    "return when another node may be stopped; exit code 5 after TIME, which is optional",
+    (text, name) => text === "" ? null : parseDurationMs(text, name),
+  ),
+  ...CLIENT_FLAGS,
+  timeout: duration(
+    "time limit for each node; at most 2s, the default. Also limits --wait",
+  ),
+};
+
+/** Prints a table of all members, including the members that `--endpoints` leaves out. */
+const status = command({
+  usage: [""],
+  about: "print the state of every node",
+  details: [
+    "The first line says how many nodes the cluster can lose. If it doesn't accept writes, the exit code is 5.",
+    "LAG is the number of log entries that a node is behind. --json prints more, such as a hash of each node's data.",
+    "A second table shows the databases, if there are others than default.",
+  ],
+  examples: ["dkv status", "dkv status --json"],
+  synonyms: ["endpoint-status"],
+  flags: STATUS_FLAGS,
+  async run(cli) {
+    cli.expect();
+    const { watch, interval = INTERVAL_MS, wait, timeout = Infinity } =
+      cli.flags;
+    const waits = wait !== undefined;
+    if (!watch && cli.given.has("interval")) {
+      throw new UsageError("--interval requires --watch");
+    }
+    if (interval < INTERVAL_MS_MIN) {
+      throw new UsageError(`--interval takes at least ${INTERVAL_MS_MIN} ms`);
+    }
+    if (waits && watch) {
+      throw new UsageError("--wait cannot be combined with --watch");
+    }
+    const endMs = performance.now() + (wait ?? timeout);
+    await using monitor = new Monitor(
+      cli,
+      Math.min(timeout, STATUS_TIMEOUT_MS),
+    );
+    using stop = new StopSignals();
+    let rows = await monitor.poll();
+    let noted = "";
     while (
       waits && !mayStopNode(rows) && performance.now() < endMs &&
       stop.received === null
@@ -89,26 +109,28 @@ export async function status(invocation: Invocation): Promise<number> {
       await stop.sleep(WAIT_INTERVAL_MS);
       rows = await monitor.poll();
     }
-    await show(invocation, rows);
-    if (!args.flag("json")) {
-      for (const line of await monitor.databases(rows)) await out.line(line);
+    while (true) {
+      await (cli.isJson ? printJson(cli, rows) : show(cli, { rows, monitor }));
+      await cli.out.flush();
+      if (watch) await stop.sleep(interval);
+      if (!watch || stop.received !== null) return exitCodeFor(cli, rows);
+      rows = await monitor.poll();
     }
-    await out.flush();
-    if (isLive) await stop.sleep(intervalMs);
-  } while (isLive && stop.received === null);
-  await monitor.close();
+  },
+});
+
+function exitCodeFor(cli: Invocation, rows: readonly Row[]): number {
   const summary = summaryOf(rows);
   if (summary !== null) {
-    const isDone = waits ? summary.mayStopNode : summary.acceptsWrites;
+    const isDone = cli.given.has("wait")
+      ? summary.mayStopNode
+      : summary.acceptsWrites;
     return isDone ? EXIT.done : EXIT.unavailable;
   }
-  if (rows.some(hasReason)) {
-    return EXIT.unavailable;
-  }
+  if (rows.some(hasReason)) return EXIT.unavailable;
   if (rows.some(({ isStalled }) => isStalled)) return EXIT.unreachable;
-  const causes = rows.flatMap(({ cause }) => cause ?? []);
-  const cause = causes.find((cause) => tlsProblemIn(cause) !== null);
-  note(`dkv: ${noResponseText(endpointsOf(args), cause)}`);
+  const cause = rows.find(({ cause = "" }) => tlsProblemIn(cause))?.cause;
+  note(`dkv: ${noResponseText(targetOf(cli).addresses, cause)}`);
   return EXIT.unreachable;
 }
 
@@ -127,196 +149,6 @@ function mayStopNode(rows: readonly Row[]): boolean {
   return summaryOf(rows)?.mayStopNode ?? false;
 }
 
-/**
- * Polls all nodes once, to name the cause of a failed operation. Its error comes from one node, which only
- * knows that it can't reach a leader. Returns the same error if the cluster seems fine.
- */
-export async function withCause(
-  error: DkvError,
-  args: Arguments,
-): Promise<DkvError> {
-  // Without a leader, the login may fail, too.
-  const rows = await pollMembers(args).catch((): Row[] => []);
-  const summary = summaryOf(rows);
-  const unready = rows.slice(0, endpointsOf(args).length)
-    .find(({ status }) => status?.notReady)?.status;
-  const isKnown = summary?.acceptsWrites === false &&
-    membersOf(rows).length > 0;
-  const cause = isKnown
-    ? summary.text
-    : unready && `${unready.nodeId} is not ready: ${unready.notReady}`;
-  const majority = majorityText(rows);
-  if (majority === null && cause === undefined) return error;
-  const text = majority ?? `The cluster reports: ${cause}`;
-  // A node has responded.
-  if (error.code === "UNREACHABLE") return new DkvError("NO_LEADER", text);
-  const isEnough = majority !== null && error.code !== "OUTCOME_UNKNOWN";
-  return new DkvError(
-    error.code,
-    isEnough ? text : `${error.message}. ${text}`,
-  );
-}
-
-/** Polls all members once. */
-export async function pollMembers(args: Arguments): Promise<Row[]> {
-  await using monitor = new Monitor(args);
-  return await monitor.poll();
-}
-
-/**
- * Explains that too few voters are running. Returns null if there is a leader or a majority, or if
- * nodes are running that wait for something else.
- */
-export function majorityText(rows: readonly Row[]): string | null {
-  const statuses = rows.flatMap(({ status }) => status ?? []);
-  const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
-  if (newest === undefined || isLimited(newest)) return null;
-  if (rows.some((row) => hasReason(row) || row.isStalled)) return null;
-  if (statuses.some(({ leader }) => leader !== "")) return null;
-  const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
-  const running =
-    voters.filter((voter) =>
-      statuses.some(({ nodeId }) => nodeId === voter.nodeId)
-    ).length;
-  const majority = Math.floor(voters.length / 2) + 1;
-  if (running >= majority) return null;
-  return `Only ${running} of ${voters.length} nodes ${
-    running === 1 ? "is" : "are"
-  } running, and ${majority} are needed to read and write. Start another one; until then, only ` +
-    "reads with --serializable work";
-}
-
-/**
- * Polls the status of all members over connections that stay open. Each node gets one attempt
- * without retries, so that a dead one doesn't delay the table.
- */
-export class Monitor implements AsyncDisposable {
-  /** Those given by the user, then those reported by members. */
-  readonly #addresses: string[];
-  readonly #timeoutMs: number;
-  readonly #args: Arguments;
-  /** Connected to all addresses; null until a node has been reached. */
-  #client: Client | null = null;
-
-  constructor(args: Arguments, timeoutMs: number = TIMEOUT_MS) {
-    this.#args = args;
-    this.#addresses = endpointsOf(args);
-    this.#timeoutMs = timeoutMs;
-  }
-
-  async poll(): Promise<Row[]> {
-    const rows = await this.#statuses(this.#addresses);
-    const discovered = this.#discover(rows);
-    if (discovered.length === 0) return rows;
-    this.#addresses.push(...discovered);
-    // The client takes its addresses when it connects.
-    await this.close();
-    return [...rows, ...await this.#statuses(discovered)];
-  }
-
-  /** A table of the databases; nothing if `default` is the only one, or has no leader. */
-  async databases(rows: readonly Row[]): Promise<string[]> {
-    const hasOthers = rows.some(({ status }) => status?.weakestShard);
-    if (!hasOthers || this.#client === null) return [];
-    try {
-      const list = await this.#client.databases.list();
-      return ["", ...overviewOf(list), ...leaderlessOf(list).map(yellow)];
-    } catch (error) {
-      if (!(error instanceof DkvError)) throw error;
-      return ["", `Cannot list the databases: ${oneLine(error.message)}`];
-    }
-  }
-
-  async close(): Promise<void> {
-    await this.#client?.close();
-    this.#client = null;
-  }
-
-  [Symbol.asyncDispose](): Promise<void> {
-    return this.close();
-  }
-
-  async #statuses(addresses: readonly string[]): Promise<Row[]> {
-    const { connect } = await import("../../client/client.ts");
-    const timeoutMs = this.#timeoutMs;
-    // Outside of `try`: if it fails, the nodes have nothing to do with it.
-    const identity = this.#client === null ? await identityOf(this.#args) : {};
-    try {
-      this.#client ??= await connect(this.#addresses, {
-        ...identity,
-        timeoutMs,
-      });
-    } catch (error) {
-      if (!(error instanceof DkvError) || REFUSALS.includes(error.code)) {
-        throw error;
-      }
-      // The error has the reason of only one node.
-      return await Promise.all(
-        addresses.map((address) =>
-          rowWithoutLogin(address, { ...identity, timeoutMs })
-        ),
-      );
-    }
-    const client = this.#client;
-    return await Promise.all(addresses.map(async (address) => {
-      try {
-        return { address, status: await client.status(address, { timeoutMs }) };
-      } catch (error) {
-        return await failureOf(address, error);
-      }
-    }));
-  }
-
-  /**
-   * Finds members that haven't been polled yet. Compares ids, because a node may have two
-   * addresses.
-   */
-  #discover(rows: readonly Row[]): string[] {
-    const ids = new Set(rows.map(({ status }) => status?.nodeId));
-    const members = rows.flatMap(({ status }) => status?.members ?? []);
-    const unknown = members.filter(({ nodeId, address }) =>
-      !ids.has(nodeId) && address !== "" && !this.#addresses.includes(address)
-    );
-    return [...new Set(unknown.map(({ address }) => address))].sort();
-  }
-}
-
-const REFUSALS: readonly ErrorCode[] = [
-  "AUTH_REQUIRED",
-  "AUTH_FAILED",
-  "AUTH_TOKEN_INVALID",
-  "PERMISSION_DENIED",
-];
-
-async function rowWithoutLogin(
-  address: string,
-  { tls, timeoutMs }: ConnectOptions & { timeoutMs: number },
-): Promise<Row> {
-  const connections = new Connections([address], {
-    tls: typeof tls === "object" ? tls : null,
-  });
-  try {
-    const endpoint = new Endpoint(connections.all[0]!);
-    return { address, status: await endpoint.status({ timeoutMs }) };
-  } catch (error) {
-    return await failureOf(address, error);
-  } finally {
-    connections.close();
-  }
-}
-
-/** The row of a node without a status. One that waits for others gives the reason. */
-async function failureOf(address: string, error: unknown): Promise<Row> {
-  if (!(error instanceof DkvError)) throw error;
-  const { code, message } = error;
-  if (code === "NO_LEADER") return { address, error: oneLine(message) };
-  // The node responds, but not to this user.
-  if (REFUSALS.includes(code)) throw error;
-  const isStalled = message.endsWith("does not respond") &&
-    await acceptsConnections(address);
-  return { address, error: UNREACHABLE, cause: message, isStalled };
-}
-
 /** `unreachable`, with the reason if TLS failed. */
 function failureText({ error = "", cause = "", isStalled }: Row): string {
   if (isStalled) return STALLED;
@@ -324,29 +156,32 @@ function failureText({ error = "", cause = "", isStalled }: Row): string {
   return problem === null ? error : `${error}: ${problem}`;
 }
 
+async function printJson(cli: Invocation, rows: readonly Row[]): Promise<void> {
+  const newest = newestIndex(rows);
+  for (const { address: endpoint, status, cause, ...row } of rows) {
+    const error = row.isStalled ? STALLED : row.error;
+    const lag = status && newest - status.appliedIndex;
+    await cli.print({ endpoint, ...status, lag, error, cause }, "");
+  }
+}
+
 async function show(
-  { args, out }: Invocation,
-  rows: readonly Row[],
+  { flags, out }: Invocation<typeof STATUS_FLAGS>,
+  { rows, monitor }: { rows: readonly Row[]; monitor: Monitor },
 ): Promise<void> {
-  if (args.flag("json")) {
-    const newest = newestIndex(rows);
-    for (const { address, status, cause, ...row } of rows) {
-      const error = row.isStalled ? STALLED : row.error;
-      const lag = status === undefined
-        ? {}
-        : { lag: newest - status.appliedIndex };
-      await out.line(
-        JSON.stringify({ endpoint: address, ...status, ...lag, error, cause }),
-      );
-    }
-    return;
+  if (flags.watch) {
+    if (out.isTerminal && !isDumbTerminal()) await out.write(CLEAR_SCREEN);
+    await out.line(dim(new Date().toTimeString().slice(0, 8)));
   }
-  const isLive = args.flag("watch");
-  if (isLive && out.isTerminal && !isDumbTerminal()) {
-    await out.write(CLEAR_SCREEN);
-  }
-  if (isLive) await out.line(dim(new Date().toTimeString().slice(0, 8)));
-  for (const line of statusTable(rows)) await out.line(line);
+  await out.line(statusTable(rows).join("\n"));
+  const databases = await monitor.databases(rows).then(
+    (list) => list && [...overviewOf(list), ...leaderlessOf(list).map(yellow)],
+    (error) => {
+      if (!(error instanceof DkvError)) throw error;
+      return [`Cannot list the databases: ${oneLine(error.message)}`];
+    },
+  );
+  if (databases !== null) await out.line(`\n${databases.join("\n")}`);
 }
 
 /** The highest known log index. A node's lag is its distance from it. */
@@ -359,17 +194,8 @@ function newestIndex(rows: readonly Row[]): number {
   );
 }
 
-/** These fit in 80 columns. `--json` prints everything. */
-const HEADINGS = [
-  "NODE",
-  "ADDRESS",
-  "ROLE",
-  "LAG",
-  "REVISION",
-  "KEYS",
-  "SIZE",
-  "VERSION",
-] as const;
+/** These columns fit in a terminal of 80 characters. `--json` prints everything. */
+const HEADINGS = "NODE ADDRESS ROLE LAG REVISION KEYS SIZE VERSION".split(" ");
 
 /** Formats the summary and the table. Adds advice about a missing majority and certificates. */
 export function statusTable(rows: readonly Row[]): string[] {
@@ -426,24 +252,63 @@ function paint(line: string, [, , role]: readonly string[]): string {
   return role === STALLED || role?.startsWith(UNREACHABLE) ? red(line) : line;
 }
 
-/** `dkv transfer-leader [NODE]`: by default to the most up-to-date follower. */
-export async function transferLeader(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  const [nodeId, ...rest] = args.positionals;
-  if (rest.length > 0 || nodeId === "") {
-    throw new UsageError("transfer-leader takes at most one NODE");
-  }
-  await using client = await connectClient(args);
-  if (nodeId !== undefined) checkCanLead(nodeId, await client.status());
-  const leader = await client.transferLeadership(nodeId);
-  await printResult(invocation, {
-    json: { leader },
-    text: `${leader} is the leader`,
-  });
-  return EXIT.done;
-}
+const events = command({
+  usage: [""],
+  about: "print the recent log lines of all nodes",
+  details: [
+    "Each running node remembers its last 200 lines, such as elections, moves, and slow or full disks. Only for the role root.",
+  ],
+  examples: ["dkv events"],
+  flags: CLIENT_FLAGS,
+  async run(cli) {
+    cli.expect();
+    const all: (ActivityEvent & { nodeId: string })[] = [];
+    const rows = await pollMembers(cli);
+    for (const { address, status, error } of rows) {
+      if (status === undefined) {
+        note(`dkv: No events of ${address}: ${error}`);
+        continue;
+      }
+      await using client = await connect(cli, { endpoints: [address] });
+      const { events } = await client.request(CLUSTER_METHODS.Activity, {
+        sinceMs: 0,
+      });
+      all.push(...events.map((event) => ({ nodeId: status.nodeId, ...event })));
+    }
+    if (rows.every(({ status }) => status === undefined)) {
+      throw new DkvError("UNREACHABLE", "No node has responded");
+    }
+    for (const event of all.sort((a, b) => a.timeMs - b.timeMs)) {
+      const { timeMs, level, nodeId, text } = event;
+      const time = new Date(timeMs).toISOString();
+      await cli.print(
+        event,
+        `${time} ${level.padEnd(5)} ${nodeId} ${oneLine(text)}`,
+      );
+    }
+  },
+});
 
-/** @throws {DkvError} MEMBERSHIP_REFUSED if the node is unknown or down, with those that run. */
+const transferLeader = command({
+  usage: ["[NODE]"],
+  about: "make another node the leader",
+  details: ["Without NODE, the leader picks the most up-to-date node."],
+  examples: ["dkv transfer-leader", "dkv transfer-leader node1"],
+  synonyms: ["move-leader"],
+  flags: CLIENT_FLAGS,
+  async run(cli) {
+    const [nodeId, ...rest] = cli.positionals;
+    if (rest.length > 0 || nodeId === "") {
+      throw new UsageError("transfer-leader takes at most one NODE");
+    }
+    await using client = await connect(cli);
+    if (nodeId !== undefined) checkCanLead(nodeId, await client.status());
+    const leader = await client.transferLeadership(nodeId);
+    await cli.print({ leader }, `${leader} is the leader`);
+  },
+});
+
+/** @throws {DkvError} MEMBERSHIP_REFUSED if the node is unknown or down, with the running nodes. */
 function checkCanLead(nodeId: string, { leader, members }: NodeStatus): void {
   // The node reports this error itself.
   if (leader === "") return;
@@ -462,3 +327,59 @@ function checkCanLead(nodeId: string, { leader, members }: NodeStatus): void {
     `${nodeId} cannot lead: ${reason}. Running nodes: ${running.join(", ")}`,
   );
 }
+
+const upgrade = command({
+  usage: ["[status]", "finalize"],
+  about: "show or finish an upgrade of the nodes",
+  details: [
+    "Restart the nodes with the new release, one at a time. They keep the formats of the old release, so you can go back.",
+    "finalize turns on the new formats and features. It needs all members running the new release, and cannot be undone.",
+  ],
+  examples: ["dkv upgrade", "dkv upgrade finalize"],
+  actions: ["status", "finalize"],
+  flags: CLIENT_FLAGS,
+  async run(cli) {
+    const [action = "status", ...rest] = cli.positionals;
+    if (rest.length > 0 || action !== "status" && action !== "finalize") {
+      throw new UsageError("upgrade takes status or finalize");
+    }
+    await using client = await connect(cli);
+    if (action === "finalize") {
+      await client.request(CLUSTER_METHODS.FinalizeUpgrade, {}, {
+        write: true,
+      });
+    }
+    const { summary, ...json } = upgradeOf(await pollVersions(cli));
+    const cells = json.nodes.map(({ nodeId, release, clusterVersionMax }) =>
+      release === null
+        ? [nodeId, "unreachable"]
+        : [nodeId, release, `up to ${clusterVersionMax}`]
+    );
+    const lines = action === "status"
+      ? table(["NODE", "RELEASE", "CLUSTER VERSIONS"], cells)
+      : [];
+    await cli.print(json, [summary, ...lines]);
+  },
+});
+
+/** @throws {DkvError} AUTH_REQUIRED, UNREACHABLE */
+async function pollVersions(cli: Invocation): Promise<Row[]> {
+  const rows = await pollMembers(cli);
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  if (statuses.length === 0) {
+    throw new DkvError("UNREACHABLE", "No node has sent its status in time");
+  }
+  if (!statuses.some(isLimited)) return rows;
+  throw new DkvError(
+    "AUTH_REQUIRED",
+    "Log in to see the versions of the nodes",
+  );
+}
+
+/** In the order of the help. */
+export const STATUS_COMMANDS: Commands = {
+  status,
+  events,
+  "transfer-leader": transferLeader,
+  upgrade,
+};

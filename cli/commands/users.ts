@@ -4,93 +4,49 @@
  * @module
  */
 
-import type { Keys } from "../../client/keys.ts";
-import {
-  type Access,
-  type DatabaseOption,
-  type Permission,
-  type User,
-  Users,
-} from "../../client/users.ts";
-import { type Arguments, EXIT, UsageError } from "../arguments.ts";
-import {
-  actionOf,
-  type Actions,
-  connectClient,
-  type Invocation,
-  printResult,
-} from "../invocation.ts";
-import { readPassword } from "../identity.ts";
-import { note, table } from "../terminal.ts";
-import { printable } from "../../base/text.ts";
 import { afterChange } from "../../base/outcome.ts";
+import { printable } from "../../base/text.ts";
+import type { Keys } from "../../client/client.ts";
+import type { Access, Permission, User, Users } from "../../client/users.ts";
+import { lookUp } from "../arguments.ts";
+import { command, type Commands } from "../command.ts";
+import { CLIENT_FLAGS, connect } from "../connection.ts";
+import { UsageError } from "../exit.ts";
+import { defined, type Flags, invalid, text, toggle } from "../flags.ts";
+import { readPassword } from "../identity.ts";
+import type { Actions, Invocation } from "../invocation.ts";
+import { KEYS_FLAGS, rangeOf } from "../selection.ts";
+import { note, table } from "../terminal.ts";
 
-interface UserCommand {
-  readonly users: Users;
-  readonly invocation: Invocation;
-  /** The arguments after the action. */
-  readonly names: readonly string[];
+/** An action that changes something. `names` are the arguments after the action. */
+type Action<F extends Flags> = (
+  users: Users,
+  names: readonly string[],
+  cli: Invocation<F>,
+) => Promise<void>;
+
+/** Runs the action that the first argument names. Without an action, calls `list` with all users and roles. */
+async function changeOrList<F extends Flags>(
+  cli: Invocation<F>,
+  actions: Actions<Action<F>>,
+  list: (all: Awaited<ReturnType<Users["list"]>>) => Promise<void>,
+): Promise<void> {
+  const [name = "list", ...names] = cli.positionals;
+  const isList = name === "list" && names.length === 0;
+  const action = isList ? null : cli.action(actions);
+  const { Users } = await import("../../client/users.ts");
+  await using client = await connect(cli);
+  const users = new Users(client);
+  await (action ? action(users, names, cli) : list(await users.list()));
 }
 
-type Action = (command: UserCommand) => Promise<void>;
+// ------------------------------------------------------------------ roles
 
-const USER_ACTIONS: Actions<Action> = {
-  add: [["NAME"], async ({ users, invocation, names: [name = ""] }) => {
-    const { args } = invocation;
-    const denoKv = args.text("deno-kv");
-    const role = args.text("role");
-    const database = databaseOf(args);
-    if (denoKv !== undefined) {
-      const others = [role, database.database].some((one) => one !== undefined);
-      if (others || args.flag("no-password")) {
-        throw new UsageError(
-          "--deno-kv can't be combined with --role, --database or --no-password: the user gets an " +
-            "access token, and can only use that Deno KV database",
-        );
-      }
-      const isReadOnly = args.flag("read-only");
-      const token = await users.addTokenUser(name, {
-        database: denoKv,
-        isReadOnly,
-      });
-      await printResult(invocation, { json: { token }, text: token });
-    } else {
-      if (args.flag("read-only")) {
-        throw new UsageError("--read-only needs --deno-kv");
-      }
-      const password = args.flag("no-password")
-        ? undefined
-        : await readPassword(`New password of ${name}: `);
-      if (role !== undefined) await checkRole(users, role);
-      await users.add(name, password, database);
-      if (role !== undefined) {
-        await afterChange(
-          users.grantRole(name, role),
-          `User ${name} was added, but may lack the role ${role}`,
-        );
-      }
-    }
-    // Only for a hint: the command has succeeded.
-    const listed = await users.list(name).catch(() => null);
-    if (listed?.isAuthEnabled === false) {
-      note(
-        "dkv: Users and roles have no effect yet. Enable them with: dkv auth enable",
-      );
-    }
-  }],
-  password: [["NAME"], async ({ users, names: [name = ""] }) => {
-    const password = await readPassword(`New password of ${name}: `);
-    await users.setPassword(name, password);
-  }],
-  del: [["NAME"], ({ users, names: [name = ""] }) => users.delete(name)],
-  grant: [
-    ["NAME", "ROLE"],
-    ({ users, names: [name = "", role = ""] }) => users.grantRole(name, role),
-  ],
-  revoke: [
-    ["NAME", "ROLE"],
-    ({ users, names: [name = "", role = ""] }) => users.revokeRole(name, role),
-  ],
+const ROLE_FLAGS = {
+  key: text("KEY", "a single key"),
+  ...KEYS_FLAGS,
+  database: text("NAME", "the database with the keys; default: default"),
+  ...CLIENT_FLAGS,
 };
 
 const ACCESSES: Readonly<Record<string, Access>> = {
@@ -99,158 +55,70 @@ const ACCESSES: Readonly<Record<string, Access>> = {
   "read-write": "readWrite",
 };
 
-const ROLE_ACTIONS: Actions<Action> = {
-  add: [["NAME"], ({ users, names: [name = ""] }) => users.addRole(name)],
-  del: [["NAME"], ({ users, names: [name = ""] }) => users.deleteRole(name)],
-  grant: [
-    ["NAME", "ACCESS"],
-    ({ users, invocation, names: [name = "", word = ""] }) => {
-      const access = ACCESSES[word];
-      if (access === undefined) {
-        const known = Object.keys(ACCESSES).join(", ");
-        throw new UsageError(`role grant takes ${known}, not ${word}`);
-      }
-      const { args } = invocation;
-      return users.grantPermission(
+const ROLE_ACTIONS: Actions<Action<typeof ROLE_FLAGS>> = {
+  add: [["NAME"], (users, [name = ""]) => users.addRole(name)],
+  del: [["NAME"], (users, [name = ""]) => users.deleteRole(name)],
+  grant: [["NAME", "ACCESS"], (users, [name = "", word = ""], cli) => {
+    const access = lookUp(ACCESSES, word);
+    if (!access) {
+      throw invalid("role grant", Object.keys(ACCESSES).join(", "), word);
+    }
+    const options = defined({ database: cli.flags.database });
+    return users.grantPermission(name, access, keysOf(cli), options);
+  }],
+  revoke: [["NAME"], (users, [name = ""], cli) => {
+    const options = defined({ database: cli.flags.database });
+    return users.revokePermission(name, keysOf(cli), options);
+  }],
+};
+
+const role = command({
+  usage: [
+    "",
+    "add | del NAME",
+    "grant NAME read | write | read-write KEYS [--database DATABASE]",
+    "revoke NAME KEYS [--database DATABASE]",
+  ],
+  about: "list and change roles, which allow access to keys",
+  details: [
+    "KEYS is one of --key, --prefix, and --from with --to. --prefix '' allows all keys of the database.",
+  ],
+  examples: [
+    "dkv role add orders",
+    "dkv role grant orders read-write --prefix orders/",
+    "dkv role",
+  ],
+  actions: Object.keys(ROLE_ACTIONS),
+  flags: ROLE_FLAGS,
+  run: (cli) =>
+    changeOrList(cli, ROLE_ACTIONS, ({ roles }) => {
+      const json = roles.map(({ name, permissions }) => ({
         name,
-        access,
-        keysOf(args),
-        databaseOf(args),
+        permissions: permissions.map((one) => ({
+          access: one.access === "readWrite" ? "read-write" : one.access,
+          keys: rangeText(one),
+          database: one.database,
+        })),
+      }));
+      const rows = json.flatMap(({ name, permissions }) =>
+        permissions.length === 0
+          ? [[name, "nothing", "", ""]]
+          : permissions.map((one) => [name, ...Object.values(one)])
       );
-    },
-  ],
-  revoke: [
-    ["NAME"],
-    ({ users, invocation: { args }, names: [name = ""] }) =>
-      users.revokePermission(name, keysOf(args), databaseOf(args)),
-  ],
-};
+      return cli.print(json, table(["ROLE", "MAY", "KEYS", "DATABASE"], rows));
+    }),
+});
 
-const AUTH_ACTIONS: Actions<Action> = {
-  enable: [[], ({ users }) => users.enableAuth()],
-  disable: [[], ({ users }) => users.disableAuth()],
-};
-
-/** `dkv user`, `dkv user add NAME` and others. */
-export async function user(invocation: Invocation): Promise<number> {
-  if (await changed(invocation, USER_ACTIONS)) return EXIT.done;
-  await using client = await connectClient(invocation.args);
-  const { users } = await new Users(client).list();
-  const rows = users.map((
-    one,
-  ) => [one.name, loginOf(one), usedBy(one), one.roles.join(", ")]);
-  await printResult(invocation, {
-    json: users,
-    text: table(["USER", "LOGIN", "DATABASE", "ROLES"], rows).join("\n"),
-  });
-  return EXIT.done;
-}
-
-/** How a user identifies itself. */
-function loginOf({ hasPassword, denoKvDatabase }: User): string {
-  if (denoKvDatabase !== undefined) return "access token";
-  return hasPassword ? "password" : "certificate";
-}
-
-/** The database that it uses unless its program chooses another one. */
-function usedBy({ database, denoKvDatabase, isReadOnly }: User): string {
-  if (denoKvDatabase === undefined) return database;
-  return `${denoKvDatabase} of Deno KV${isReadOnly ? ", read-only" : ""}`;
-}
-
-/** `dkv role`, `dkv role add NAME` and others. */
-export async function role(invocation: Invocation): Promise<number> {
-  if (await changed(invocation, ROLE_ACTIONS)) return EXIT.done;
-  await using client = await connectClient(invocation.args);
-  const { roles } = await new Users(client).list();
-  const rows = roles.flatMap(({ name, permissions }) =>
-    permissions.length === 0
-      ? [[name, "nothing", "", ""]]
-      : permissions.map((one) => [
-        name,
-        wordOf(one.access),
-        rangeText(one),
-        one.database,
-      ])
-  );
-  await printResult(invocation, {
-    json: roles.map(({ name, permissions }) => ({
-      name,
-      permissions: permissions.map((one) => ({
-        access: wordOf(one.access),
-        keys: rangeText(one),
-        database: one.database,
-      })),
-    })),
-    text: table(["ROLE", "MAY", "KEYS", "DATABASE"], rows).join("\n"),
-  });
-  return EXIT.done;
-}
-
-/** `dkv auth`, `dkv auth enable` and `dkv auth disable`. */
-export async function auth(invocation: Invocation): Promise<number> {
-  if (await changed(invocation, AUTH_ACTIONS)) return EXIT.done;
-  await using client = await connectClient(invocation.args);
-  const { isAuthEnabled } = await new Users(client).list();
-  await printResult(invocation, {
-    json: { isAuthEnabled },
-    text: `Authentication is ${isAuthEnabled ? "enabled" : "disabled"}`,
-  });
-  return EXIT.done;
-}
-
-/** Runs an action that changes something. False if the command has no action. */
-async function changed(
-  invocation: Invocation,
-  actions: Actions<Action>,
-): Promise<boolean> {
-  const { args } = invocation;
-  const [name, ...names] = args.positionals;
-  if (name === undefined || name === "list" && names.length === 0) return false;
-  const run = actionOf(args, actions);
-  await using client = await connectClient(args);
-  await run({ users: new Users(client), invocation, names });
-  return true;
-}
-
-async function checkRole(users: Users, role: string): Promise<void> {
-  const { roles } = await users.list();
-  if (role === "root" || roles.some(({ name }) => name === role)) return;
-  throw new UsageError(
-    `There is no role ${role}. Add it with: dkv role add ${role}`,
-  );
-}
-
-/** The database that `--database` names. */
-function databaseOf(args: Arguments): DatabaseOption {
-  const database = args.text("database");
-  return database === undefined ? {} : { database };
-}
-
-/** The keys that the options name: one of --key, --prefix, and --from with --to. */
-function keysOf(args: Arguments): Keys {
-  const [key, prefix, start, end] = [
-    args.text("key"),
-    args.textOrEmpty("prefix"),
-    args.text("from"),
-    args.text("to"),
-  ];
-  const given = [key, prefix, start ?? end].filter((one) => one !== undefined);
-  if (given.length !== 1) {
-    throw new UsageError("role needs --key, --prefix, or --from and --to");
-  }
-  if (prefix !== undefined) return { prefix };
-  if (key !== undefined) return { range: { start: key, end: `${key}\0` } };
-  return {
-    range: {
-      ...(start !== undefined && { start }),
-      ...(end !== undefined && { end }),
-    },
-  };
-}
-
-function wordOf(access: Access): string {
-  return access === "readWrite" ? "read-write" : access;
+/** The keys that the flags name: one of --key, --prefix, and --from with --to. */
+function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
+  const { key, prefix } = cli.flags;
+  const [keys, ...others] = [
+    key === undefined ? undefined : { range: { start: key, end: `${key}\0` } },
+    prefix === undefined ? undefined : { prefix },
+    rangeOf(cli),
+  ].filter((one) => one !== undefined);
+  if (keys !== undefined && others.length === 0) return keys;
+  throw new UsageError("role needs --key, --prefix, or --from and --to");
 }
 
 /** `orders/…` for a prefix, `a` for a single key, otherwise the bounds. */
@@ -268,3 +136,153 @@ function rangeText({ start, end }: Permission): string {
     end.length === 0 ? "the end" : printable(end)
   }`;
 }
+
+// ------------------------------------------------------------------ users
+
+const USER_FLAGS = {
+  role: text("ROLE", "role to grant to the new user"),
+  "no-password": toggle("the user has only a certificate"),
+  database: text(
+    "NAME",
+    "for programs that don't choose one, such as those for etcd",
+  ),
+  "deno-kv": text(
+    "DATABASE",
+    "add a user who can only use this Deno KV database; prints its token",
+  ),
+  "read-only": toggle("with --deno-kv: refuse writes"),
+  ...CLIENT_FLAGS,
+};
+
+const USER_ACTIONS: Actions<Action<typeof USER_FLAGS>> = {
+  add: [["NAME"], async (users, [name = ""], cli) => {
+    await addUser(users, { name, cli });
+    // Only for a hint: the command has succeeded.
+    const listed = await users.list(name).catch(() => null);
+    if (listed?.isAuthEnabled !== false) return;
+    note(
+      "dkv: Users and roles have no effect yet. Enable them with: dkv auth enable",
+    );
+  }],
+  password: [["NAME"], async (users, [name = ""]) => {
+    await users.setPassword(name, await newPassword(name));
+  }],
+  del: [["NAME"], (users, [name = ""]) => users.delete(name)],
+  grant: [
+    ["NAME", "ROLE"],
+    (users, [name = "", role = ""]) => users.grantRole(name, role),
+  ],
+  revoke: [
+    ["NAME", "ROLE"],
+    (users, [name = "", role = ""]) => users.revokeRole(name, role),
+  ],
+};
+
+const user = command({
+  usage: [
+    "",
+    "add NAME [--role ROLE] [--no-password] [--database DATABASE]",
+    "add NAME --deno-kv DATABASE [--read-only]",
+    "password | del NAME",
+    "grant | revoke NAME ROLE",
+  ],
+  about: "list and change users",
+  details: [
+    "Passwords are read from the terminal, or from standard input. With --deno-kv, the user gets an access token instead, for DENO_KV_ACCESS_TOKEN. It is printed only once.",
+  ],
+  examples: [
+    "echo secret | dkv user add ann --role orders",
+    "dkv user add web --deno-kv default",
+    "dkv user add monitor --no-password",
+    "dkv user",
+  ],
+  actions: Object.keys(USER_ACTIONS),
+  flags: USER_FLAGS,
+  run: (cli) =>
+    changeOrList(cli, USER_ACTIONS, ({ users }) => {
+      const rows = users.map((
+        one,
+      ) => [one.name, loginOf(one), usedBy(one), one.roles.join(", ")]);
+      const headings = ["USER", "LOGIN", "DATABASE", "ROLES"];
+      return cli.print(users, table(headings, rows));
+    }),
+});
+
+async function addUser(
+  users: Users,
+  { name, cli }: { name: string; cli: Invocation<typeof USER_FLAGS> },
+): Promise<void> {
+  const { role, database, "deno-kv": denoKv } = cli.flags;
+  const { "no-password": noPassword, "read-only": isReadOnly } = cli.flags;
+  if (denoKv !== undefined) {
+    if (role || database || noPassword) {
+      throw new UsageError(
+        "--deno-kv can't be combined with --role, --database or --no-password: the user gets an " +
+          "access token, and can only use that Deno KV database",
+      );
+    }
+    const options = { database: denoKv, isReadOnly };
+    const token = await users.addTokenUser(name, options);
+    return await cli.print({ token }, token);
+  }
+  if (isReadOnly) throw new UsageError("--read-only needs --deno-kv");
+  const password = noPassword ? undefined : await newPassword(name);
+  if (role !== undefined) await checkRole(users, role);
+  await users.add(name, password, defined({ database }));
+  if (role === undefined) return;
+  await afterChange(
+    users.grantRole(name, role),
+    `User ${name} was added, but may lack the role ${role}`,
+  );
+}
+
+function newPassword(name: string): Promise<string> {
+  return readPassword(`New password of ${name}: `);
+}
+
+async function checkRole(users: Users, role: string): Promise<void> {
+  const { roles } = await users.list();
+  if (role === "root" || roles.some(({ name }) => name === role)) return;
+  throw new UsageError(
+    `There is no role ${role}. Add it with: dkv role add ${role}`,
+  );
+}
+
+/** How a user identifies itself. */
+function loginOf({ hasPassword, denoKvDatabase }: User): string {
+  if (denoKvDatabase !== undefined) return "access token";
+  return hasPassword ? "password" : "certificate";
+}
+
+/** The database that a user works with, unless its program chooses another database. */
+function usedBy({ database, denoKvDatabase, isReadOnly }: User): string {
+  if (denoKvDatabase === undefined) return database;
+  return `${denoKvDatabase} of Deno KV${isReadOnly ? ", read-only" : ""}`;
+}
+
+// ------------------------------------------------------------------ authentication
+
+const AUTH_ACTIONS: Actions<Action<typeof CLIENT_FLAGS>> = {
+  enable: [[], (users) => users.enableAuth()],
+  disable: [[], (users) => users.disableAuth()],
+};
+
+const auth = command({
+  usage: ["", "enable | disable"],
+  about: "turn authentication on or off",
+  details: [
+    "With authentication, users may only do what their roles allow. Without it, everyone may do everything.",
+    "In a new cluster with certificates, authentication is enabled from the start. enable also adds the user root with all permissions.",
+  ],
+  examples: ["dkv auth"],
+  actions: Object.keys(AUTH_ACTIONS),
+  flags: CLIENT_FLAGS,
+  run: (cli) =>
+    changeOrList(cli, AUTH_ACTIONS, ({ isAuthEnabled }) => {
+      const state = isAuthEnabled ? "enabled" : "disabled";
+      return cli.print({ isAuthEnabled }, `Authentication is ${state}`);
+    }),
+});
+
+/** In the order of the help. */
+export const USER_COMMANDS: Commands = { role, user, auth };

@@ -1,14 +1,19 @@
 /**
- * The cluster that the demo uses: a private one that it starts and deletes, or a running one, in
+ * The cluster that the demo uses: a private cluster that it starts and deletes, or a running cluster, in
  * which it only touches keys with a prefix of its own.
  *
  * @module
  */
 
-import { type Client, connect, type NodeStatus } from "../../client/client.ts";
+import { existsSync } from "node:fs";
+import { setTimeout as delay } from "node:timers/promises";
 import { readConfig } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
+import { writeJson } from "../../base/files.ts";
+import { type Client, connect, type NodeStatus } from "../../client/client.ts";
+import { tempDirectory } from "../installation.ts";
 import { ClusterLauncher } from "../launch/launcher.ts";
+import { STATUS_TIMEOUT_MS } from "../monitor.ts";
 
 /** A node of the cluster. */
 export interface DemoNode {
@@ -19,193 +24,134 @@ export interface DemoNode {
 }
 
 const WAIT_MS_MAX = 15_000;
-const PROBE_MS = 1000;
 const POLL_MS = 10;
 
 /**
- * Polls until `poll` returns something else than undefined. A DkvError counts as undefined.
+ * Polls until `poll` returns something other than false. A DkvError counts as false.
  *
  * @param condition what it waits for, for the error message.
  * @throws {DkvError} DEADLINE_EXCEEDED after `timeoutMs`.
  */
 export async function until<T>(
   condition: string,
-  poll: () => Promise<T | undefined>,
-  timeoutMs: number = WAIT_MS_MAX,
+  poll: () => Promise<T | false> | T | false,
+  timeoutMs = WAIT_MS_MAX,
 ): Promise<T> {
-  const end = performance.now() + timeoutMs;
+  const endMs = performance.now() + timeoutMs;
   let reason = "";
-  do {
+  for (; performance.now() < endMs; await delay(POLL_MS)) {
     try {
       const result = await poll();
-      if (result !== undefined) return result;
+      if (result !== false) return result;
     } catch (error) {
       if (!(error instanceof DkvError)) throw error;
       reason = `: ${error.message}`;
     }
-    await new Promise((resolve) => setTimeout(resolve, POLL_MS));
-  } while (performance.now() < end);
-  throw new DkvError(
-    "DEADLINE_EXCEEDED",
-    `Timed out after ${timeoutMs} ms waiting until ${condition}${reason}`,
-  );
+  }
+  const text = `Timed out after ${timeoutMs} ms waiting until ${condition}`;
+  throw new DkvError("DEADLINE_EXCEEDED", text + reason);
 }
 
-/** See the module comment. Disposing of it cleans up everything the demo has created. */
-export class DemoCluster implements AsyncDisposable {
-  /** All keys of the demo start with this. */
-  readonly prefix: string;
-  /** True if the demo itself starts the nodes, and therefore may kill them. */
-  readonly isPrivate: boolean;
-  nodes: readonly DemoNode[] = [];
-  /** Where to start private nodes; empty if the cluster is running already. */
-  readonly #addresses: readonly string[];
-  readonly #tempDir: string;
+/** The nodes that the demo uses, and everything that it must clean up. */
+export class DemoCluster {
+  /** All keys of the demo start with this prefix. */
+  readonly prefix = `demo/${crypto.randomUUID().slice(0, 8)}/`;
+  readonly nodes: DemoNode[] = [];
   /** The processes of a private cluster. */
   readonly launcher = new ClusterLauncher((id) => ({
     config: readConfig(`${this.#directory}/nodes.json`),
     id,
     dataDir: `${this.#directory}/${id}`,
   }));
-  readonly #clients = new Set<Client>();
+  readonly #cleanup = new AsyncDisposableStack();
   #directory = "";
-  /** The parent of `#directory`, if the demo has created it. */
-  #createdRoot = "";
-  #closed = false;
 
-  /** A private cluster gets a new directory in `tempDir`, when {@linkcode start} is called. */
-  constructor(addresses: readonly string[], tempDir: string) {
-    this.#addresses = addresses;
-    this.#tempDir = tempDir;
-    this.isPrivate = addresses.length > 0;
-    this.prefix = `demo/${crypto.randomUUID().slice(0, 8)}/`;
-  }
-
-  /** Connects to a running cluster. */
-  static async connect(addresses: readonly string[]): Promise<DemoCluster> {
-    const cluster = new DemoCluster([], "");
-    try {
-      const nodes: DemoNode[] = [];
-      for (const address of addresses) {
-        const client = await cluster.client([address]);
-        const { nodeId } = await client.status();
-        if (nodes.some(({ id }) => id === nodeId)) continue;
-        nodes.push({ id: nodeId, address, client });
-      }
-      cluster.nodes = nodes;
-    } catch (error) {
-      await cluster[Symbol.asyncDispose]();
-      throw error;
+  /** Starts a private node at each address, with data in a temporary directory. */
+  async start(addresses: readonly string[]): Promise<void> {
+    const dir = tempDirectory();
+    if (!existsSync(dir)) {
+      Deno.mkdirSync(dir, { recursive: true });
+      // The removal fails if another program has put something there.
+      this.#cleanup.defer(() => Deno.remove(dir).catch(() => {}));
     }
-    return cluster;
-  }
-
-  /** Starts a node at each address, with data in a temporary directory. */
-  async start(): Promise<void> {
-    // An interrupted demo goes on until it notices; it must not create files.
-    if (this.#closed) throw new DkvError("CANCELLED", "The demo has ended");
-    const dir = this.#tempDir;
-    if (makeDirectory(dir)) this.#createdRoot = dir;
     this.#directory = Deno.makeTempDirSync({ dir, prefix: "dkv-demo-" });
-    const specs = this.#addresses.map((address, at) => ({
+    this.#cleanup.defer(() =>
+      Deno.remove(this.#directory, { recursive: true })
+    );
+    this.#cleanup.defer(() => this.launcher.stopAll(0));
+    const nodes = addresses.map((address, at) => ({
       id: `node${at + 1}`,
       address,
     }));
-    const path = `${this.#directory}/nodes.json`;
-    const text = JSON.stringify({ cluster: "demo", nodes: specs });
-    Deno.writeTextFileSync(path, text);
-    await Promise.all(specs.map(({ id }) => this.launcher.restart(id)));
-    const nodes: DemoNode[] = [];
-    for (const { id, address } of specs) {
-      nodes.push({ id, address, client: await this.client([address]) });
+    writeJson(`${this.#directory}/nodes.json`, { cluster: "demo", nodes });
+    await Promise.all(nodes.map(({ id }) => this.launcher.restart(id)));
+    for (const node of nodes) {
+      this.nodes.push({ ...node, client: await this.client([node.address]) });
     }
-    this.nodes = nodes;
+  }
+
+  /** Connects to the nodes of a running cluster. */
+  async join(addresses: readonly string[]): Promise<void> {
+    for (const address of addresses) {
+      const client = await this.client([address]);
+      const { nodeId: id } = await client.status();
+      if (this.nodes.every((node) => node.id !== id)) {
+        this.nodes.push({ id, address, client });
+      }
+    }
+    this.#cleanup.defer(async () => {
+      await this.at(0).client.delete({ prefix: this.prefix });
+    });
   }
 
   /** Connects a client, which is closed together with the cluster. */
   async client(addresses: readonly string[]): Promise<Client> {
-    const client = await connect(addresses);
-    this.#clients.add(client);
-    return client;
+    return this.#cleanup.use(await connect(addresses));
   }
 
-  node(id: string): DemoNode {
-    const node = this.nodes.find((node) => node.id === id);
-    assert(node !== undefined, `No node ${id} in the cluster`);
+  /** The node at an index; wraps around if the cluster has fewer nodes. */
+  at(index: number): DemoNode {
+    const node = this.nodes[index % this.nodes.length];
+    assert(node !== undefined, "The cluster has no nodes");
     return node;
   }
 
-  /** Waits until all given nodes report the same leader, and returns its id. */
-  async leader(nodes: readonly DemoNode[] = this.nodes): Promise<string> {
-    return await until("the nodes agree on a leader", async () => {
-      const states = await statuses(nodes);
-      const { leader = "" } = states[0] ?? {};
-      const agreed = leader !== "" && nodes.some(({ id }) => id === leader) &&
-        states.every((state) => state.leader === leader);
-      return agreed ? leader : undefined;
+  /** Sends a request to every node. */
+  onAll<T>(
+    request: (client: Client) => Promise<T>,
+    nodes: readonly DemoNode[] = this.nodes,
+  ): Promise<T[]> {
+    return Promise.all(nodes.map(({ client }) => request(client)));
+  }
+
+  statuses(nodes?: readonly DemoNode[]): Promise<NodeStatus[]> {
+    const options = { timeoutMs: STATUS_TIMEOUT_MS };
+    return this.onAll((client) => client.status(undefined, options), nodes);
+  }
+
+  /** Waits until all given nodes report the same leader among them, and returns its id. */
+  leader(nodes: readonly DemoNode[] = this.nodes): Promise<string> {
+    return until("the nodes agree on a leader", async () => {
+      const statuses = await this.statuses(nodes);
+      const leader = nodes.find(({ id }) =>
+        statuses.every((one) => one.leader === id)
+      );
+      return leader?.id ?? false;
     });
   }
 
+  /** Waits until all nodes have applied the same index, and returns their statuses. */
+  agreed(timeoutMs?: number): Promise<NodeStatus[]> {
+    return until("all nodes have applied the same index", async () => {
+      const all = await this.statuses();
+      return all.every(({ leader, appliedIndex }) =>
+        leader !== "" && appliedIndex === all[0]?.appliedIndex
+      ) && all;
+    }, timeoutMs);
+  }
+
   /** Stops the private nodes and deletes their files, or deletes the keys of the demo. */
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.#closed = true;
-    try {
-      const [node] = this.nodes;
-      if (!this.isPrivate && node !== undefined) {
-        await node.client.delete({ prefix: this.prefix });
-      }
-    } finally {
-      for (const client of this.#clients) await client.close();
-      await this.launcher.stopAll(0);
-      if (this.#directory !== "") {
-        Deno.removeSync(this.#directory, { recursive: true });
-      }
-      if (this.#createdRoot !== "") removeIfEmpty(this.#createdRoot);
-    }
-  }
-}
-
-/** Fetches the status of several nodes. */
-export async function statuses(
-  nodes: readonly DemoNode[],
-): Promise<NodeStatus[]> {
-  return await Promise.all(
-    nodes.map(({ client }) => client.status(undefined, { timeoutMs: 2000 })),
-  );
-}
-
-/** The addresses of the nodes in a configuration file that are running and know a leader. */
-export async function runningNodes(path: string): Promise<string[]> {
-  const { cluster, nodes } = readConfig(path);
-  const found = await Promise.all(nodes.map(async ({ address, host, port }) => {
-    try {
-      // Usually no cluster is running, and a plain connection is refused much faster than gRPC.
-      (await Deno.connect({ hostname: host, port })).close();
-      await using client = await connect(address, { timeoutMs: PROBE_MS });
-      const state = await client.status();
-      return state.cluster === cluster && state.leader !== "" ? [address] : [];
-    } catch {
-      return [];
-    }
-  }));
-  return found.flat();
-}
-
-/** Returns false if the directory exists already. */
-function makeDirectory(path: string): boolean {
-  try {
-    Deno.mkdirSync(path);
-    return true;
-  } catch (error) {
-    if (error instanceof Deno.errors.AlreadyExists) return false;
-    throw error;
-  }
-}
-
-function removeIfEmpty(path: string): void {
-  try {
-    Deno.removeSync(path);
-  } catch {
-    // Not empty, or already deleted.
+  close(): Promise<void> {
+    return this.#cleanup.disposeAsync();
   }
 }

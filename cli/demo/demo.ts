@@ -5,127 +5,167 @@
  * @module
  */
 
-import { parseAddresses } from "../../client/addresses.ts";
+import { bold, dim, green, red } from "@std/fmt/colors";
+import { type Config, readConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
-import { defaultConfig, typed } from "../installation.ts";
-import { onStop } from "../launch/launcher.ts";
-import { counted } from "../../base/text.ts";
-import { Report, seconds, VerificationError } from "./report.ts";
-import { DemoCluster, runningNodes } from "./cluster.ts";
+import { parseAddresses } from "../../client/addresses.ts";
+import { connect } from "../../client/client.ts";
+import { acceptsConnections } from "../connection.ts";
+import { EXIT } from "../exit.ts";
+import {
+  defaultConfig,
+  programOf,
+  tempDirectory,
+  typed,
+} from "../installation.ts";
+import {
+  freeAddresses,
+  listed,
+  onStop,
+  runInForeground,
+} from "../launch/launcher.ts";
+import { readVariable } from "../terminal.ts";
+import { DemoCluster } from "./cluster.ts";
+import { crash } from "./crash.ts";
+import {
+  printNote,
+  printTable,
+  seconds,
+  stepCount,
+  WrongResult,
+} from "./report.ts";
+
 import * as steps from "./steps.ts";
 
-const CONFIG = defaultConfig();
+const PRIVATE_NODES = 3;
+/** Passes the addresses of the private cluster to the second process. */
+const ADDRESSES_VARIABLE = "DKV_DEMO_ADDRESSES";
 
-/** Exit code after Ctrl-C, as in a shell. */
-const INTERRUPTED = 130;
-
-export interface DemoOptions {
-  /** `private`, the addresses of a running cluster, or undefined to look for one. */
-  readonly where: string | undefined;
-  /** For the nodes of a private cluster. */
-  readonly privateAddresses: readonly string[];
-  /** For the data of a private cluster. */
-  readonly tempDir: string;
+/** The flags of `dkv demo`. With neither, the demo looks for the cluster of the configuration file. */
+interface DemoOptions {
+  readonly endpoints: string | undefined;
+  readonly isPrivate: boolean;
 }
 
-/** Runs the demo and returns the exit code. */
-export async function runDemo(options: DemoOptions): Promise<number> {
-  const report = new Report();
+/**
+ * Runs the demo and returns the exit code. The ports of a private cluster aren't known before the start, so
+ * the command starts itself again with `flagWords`, and with permission to connect only to its nodes.
+ */
+export async function runDemo(
+  options: DemoOptions,
+  flagWords: readonly string[],
+): Promise<number> {
   try {
-    return await run(report, options);
+    const chosen = readVariable(ADDRESSES_VARIABLE)?.split(",");
+    const own = chosen ?? freeAddresses(PRIVATE_NODES);
+    const { endpoints, isPrivate } = options;
+    const config = isPrivate || endpoints ? null : readConfig(defaultConfig());
+    const others = endpoints
+      ? parseAddresses(endpoints)
+      : config?.nodes.map(({ address }) => address) ?? [];
+    if (chosen !== undefined || Deno.build.standalone) {
+      const running = config ? await runningNodes(config) : others;
+      return await run({ own, running, path: config?.path });
+    }
+    const { flags, main } = programOf();
+    return await runInForeground([
+      ...["run", "-q", ...flags, "--no-prompt", "-P=demo"],
+      `--allow-net=${[...own, ...others]}`,
+      `--allow-write=${listed([tempDirectory()])}`,
+      ...[main, "demo", ...flagWords],
+    ], { [ADDRESSES_VARIABLE]: own.join() });
   } catch (error) {
-    report.failed(messageOf(error));
+    if (!(error instanceof Error)) throw error;
+    const isKnown = error instanceof DkvError || error instanceof WrongResult;
+    printFailure(`${isKnown ? "" : "internal error: "}${error.message}`);
     return 1;
   }
 }
 
-async function run(
-  report: Report,
-  { where, privateAddresses, tempDir }: DemoOptions,
-): Promise<number> {
-  const startedMs = performance.now();
-  const interrupted = Promise.withResolvers<number>();
-  onStop(() => interrupted.resolve(INTERRUPTED));
-  const addresses = where === undefined
-    ? await runningNodes(CONFIG)
-    : where === "private"
-    ? []
-    : parseAddresses(where);
-  const cluster = addresses.length > 0
-    ? await DemoCluster.connect(addresses)
-    : new DemoCluster(privateAddresses, tempDir);
-  const running = runSteps(cluster, { report, isNamed: where !== undefined });
-  // After Ctrl-C the steps fail because the cluster is gone. That error is ignored.
-  running.catch(() => {});
-  let code: number;
-  try {
-    code = await Promise.race([running.then(() => 0), interrupted.promise]);
-  } finally {
-    await cluster[Symbol.asyncDispose]();
-  }
-  if (code === INTERRUPTED) {
-    report.failed("interrupted; everything was deleted");
-    return code;
-  }
-  const summary = `${counted(report.steps, "step")}, all results verified`;
-  report.done(summary, ` in ${seconds(performance.now() - startedMs)}`);
-  return code;
+/** The addresses of the nodes in a configuration that are running and know a leader. */
+async function runningNodes({ cluster, nodes }: Config): Promise<string[]> {
+  const found = await Promise.all(
+    nodes.map(async ({ address }) => {
+      // Usually no cluster is running, and a plain connection is refused much faster than gRPC.
+      if (!await acceptsConnections(address)) return [];
+      await using client = await connect(address, { timeoutMs: 1000 });
+      const status = await client.status();
+      return status.cluster === cluster && status.leader !== ""
+        ? [address]
+        : [];
+    }).map((probe) => probe.catch(() => [])),
+  );
+  return found.flat();
 }
 
+/** The addresses for a private cluster, the addresses of a running cluster, and the file that lists them. */
+interface Places {
+  readonly own: readonly string[];
+  readonly running: readonly string[];
+  readonly path: string | undefined;
+}
+
+async function run(places: Places): Promise<number> {
+  const startedMs = performance.now();
+  const interrupted = Promise.withResolvers<null>();
+  onStop(() => interrupted.resolve(null));
+  const cluster = new DemoCluster();
+  // After Ctrl-C the steps fail because the cluster is gone. The race ignores that error.
+  const count = await Promise.race([
+    runSteps(cluster, places),
+    interrupted.promise,
+  ]).finally(() => cluster.close());
+  if (count === null) {
+    printFailure("interrupted; everything was deleted");
+    return EXIT.interrupted;
+  }
+  const summary = bold(`${green("✓")} ${count} steps, all results verified`);
+  console.log(
+    `\n${summary} ${dim(`in ${seconds(performance.now() - startedMs)}`)}\n`,
+  );
+  return EXIT.done;
+}
+
+/** Returns the number of steps. */
 async function runSteps(
   cluster: DemoCluster,
-  { report, isNamed }: { report: Report; isNamed: boolean },
-): Promise<void> {
-  if (cluster.isPrivate) {
-    report.title(
-      "dkv demo",
-      " on three nodes, each a process with its own data directory",
-    );
-    await cluster.start();
+  { own, running, path }: Places,
+): Promise<number> {
+  const isPrivate = running.length === 0;
+  const title = (rest: string) =>
+    console.log(`\n${bold("dkv demo")} ${dim(rest)}\n`);
+  if (isPrivate) {
+    title("on three nodes, each a process with its own data directory");
+    await cluster.start(own);
   } else {
-    report.title(
-      "dkv demo",
-      isNamed
-        ? " on a running cluster"
-        : ` on the running cluster of ${CONFIG}`,
-    );
+    await cluster.join(running);
+    title(path ? `on the running cluster of ${path}` : "on a running cluster");
   }
   const leader = await cluster.leader();
-  report.table(
+  printTable(
     ["NODE", "ADDRESS", ""],
-    cluster.nodes.map(({ id, address }) => [
-      id,
-      address,
-      id === leader ? "leader" : "",
-    ]),
+    cluster.nodes.map((
+      { id, address },
+    ) => [id, address, id === leader ? "leader" : ""]),
   );
-  if (!cluster.isPrivate) {
-    report.note(
+  if (!isPrivate) {
+    printNote(
       `all keys start with ${cluster.prefix} and are deleted at the end;`,
     );
-    report.note("no node is killed, because the cluster isn't the demo's own:");
-    report.note(`for that, run ${typed("demo", "--private")}`);
+    printNote("no node is killed, because the cluster isn't the demo's own:");
+    printNote(`for that, run ${typed("demo", "--private")}`);
   }
-  const watched = cluster.nodes[2 % cluster.nodes.length];
-  if (watched === undefined) throw new VerificationError("no node responded");
-  const watch = watched.client.watch({ prefix: cluster.prefix });
+  const watch = cluster.at(2).client.watch({ prefix: cluster.prefix });
   await watch.started();
-  const context = { cluster, report, watch, changes: [] };
-  await steps.putAndRead(context);
-  await steps.deleteAndRead(context);
-  await steps.compete(context);
-  await steps.checkWatch(context);
-  await watch.return();
-  if (cluster.isPrivate) await steps.crash(context);
-  else await steps.compare(context);
+  await steps.checkWatch(cluster, watch, [
+    ...await steps.putAndRead(cluster),
+    await steps.deleteAndRead(cluster),
+    await steps.compete(cluster),
+  ]);
+  await (isPrivate ? crash(cluster) : steps.compare(cluster));
+  return stepCount();
 }
 
-function messageOf(error: unknown): string {
-  if (error instanceof VerificationError) {
-    return `wrong result: ${error.message}`;
-  }
-  if (error instanceof DkvError) return error.message;
-  return error instanceof Error
-    ? `internal error: ${error.message}`
-    : String(error);
+function printFailure(text: string): void {
+  console.log(`\n   ${red("✗")} ${text}`);
 }

@@ -17,6 +17,8 @@ import {
 } from "@std/fmt/colors";
 import { type Config, readConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
+import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
+import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
 import {
   BECAME_LEADER,
   ClusterLauncher,
@@ -25,10 +27,7 @@ import {
   type NodeProcess,
   onStop,
 } from "./launcher.ts";
-import { certificatesBeside, defaultConfig, typed } from "../installation.ts";
-import type { Invocation } from "../invocation.ts";
 import { localConfig } from "./local_cluster.ts";
-import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
 
 const DEFAULT_DATA = "data";
 
@@ -44,12 +43,16 @@ const SAME_SIGNAL_MS = 1000;
 const LINE_REGEXP =
   /^(?<time>\d{4}-\d\d-\d\dT[\d:.]+Z) (?<level>[a-z]+) +\S+ (?<rest>.*)$/s;
 
-/** `dkv cluster`. */
-export async function cluster({ args }: Invocation): Promise<number> {
-  args.expect();
-  const data = args.text("data") ?? DEFAULT_DATA;
-  const count = args.number("nodes") ?? null;
-  const file = readConfig(args.text("config") ?? defaultConfig());
+/** `dkv cluster`, with the values of its flags. Returns the exit code. */
+export async function runCluster(
+  flags: {
+    nodes: number | undefined;
+    config: string | undefined;
+    data: string | undefined;
+  },
+): Promise<number> {
+  const { data = DEFAULT_DATA, nodes: count = null } = flags;
+  const file = readConfig(flags.config ?? defaultConfig());
   lockDirectory(data);
   const config = localConfig(file, { data, count, isFree });
   checkCertificates(config, data);

@@ -14,27 +14,28 @@
 import type { Config } from "../../base/config.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { parentDirectory } from "../../base/files.ts";
-import { variableOf } from "../arguments.ts";
-import { COMMANDS } from "../help.ts";
 import {
   type CertificatePaths,
   rootNamesPath,
 } from "../../base/tls/certificate_files.ts";
+import { variableOf } from "../flags.ts";
 import {
   certificatesBeside,
   executable,
   programOf,
   readableFolders,
 } from "../installation.ts";
+import { signalTo } from "../terminal.ts";
 import { permittedAddresses } from "./net_permission.ts";
 import {
   NODE_V8_FLAGS,
   NODE_VARIABLES,
   PARENT_VARIABLE,
 } from "./node_flags.ts";
+import { NODE_FLAGS } from "./node_options.ts";
 
 /**
- * The environment variables that a node may read: those that grpc-js reads when it is imported and
+ * The environment variables that a node may read: the variables that grpc-js reads when it is imported and
  * when it connects. `deno.json` repeats the list for other programs.
  */
 export const READABLE_VARIABLES: readonly string[] = [
@@ -205,15 +206,7 @@ export class Subprocess implements AsyncDisposable {
 
   /** Sends a signal, unless the process has exited. */
   kill(signal: Deno.Signal): void {
-    if (this.#exit !== null) return;
-    try {
-      this.#child.kill(signal);
-    } catch (error) {
-      // The process has exited, but `exited` hasn't resolved yet.
-      const gone = error instanceof Deno.errors.NotFound ||
-        error instanceof TypeError;
-      if (!gone) throw error;
-    }
+    if (this.#exit === null) signalTo(this.#child, signal);
   }
 
   /**
@@ -297,7 +290,7 @@ export class NodeProcess extends Subprocess {
 
   constructor(spec: NodeSpec) {
     // Variables such as DKV_LISTEN are meant for one node, and the compiled binary may read them.
-    const unset = COMMANDS.node.variables.map((name) => [variableOf(name), ""]);
+    const unset = Object.keys(NODE_FLAGS).map((name) => [variableOf(name), ""]);
     const env = {
       ...Object.fromEntries(unset),
       ...NODE_VARIABLES,
@@ -333,7 +326,7 @@ export class ClusterLauncher {
   }
 
   /**
-   * Starts a stopped or new node, which may have to wait for others before it listens.
+   * Starts a stopped or new node, which may have to wait for other nodes before it listens.
    *
    * @throws {DkvError} `CANCELLED` after {@linkcode stopAll}, so that an interrupted program leaves no
    * process behind.
@@ -389,14 +382,9 @@ export async function runInForeground(
     env: { ...env, ...AS_PARENT },
     stdin: "null",
   }).spawn();
-  let isRunning = true;
-  onStop((signal) => {
-    // After Ctrl-C, the child also gets SIGINT from the terminal.
-    if (isRunning) child.kill(signal);
-  });
-  const { code } = await child.status;
-  isRunning = false;
-  return code;
+  // After Ctrl-C, the child also gets SIGINT from the terminal.
+  onStop((signal) => signalTo(child, signal));
+  return (await child.status).code;
 }
 
 /** Calls `stop` for each SIGINT (Ctrl-C), SIGTERM and SIGHUP. */
@@ -439,6 +427,6 @@ function realPath(path: string): string {
 }
 
 /** Joins paths for a permission flag, in which a comma inside a path is doubled. */
-function listed(paths: readonly string[]): string {
+export function listed(paths: readonly string[]): string {
   return paths.map((path) => path.replaceAll(",", ",,")).join(",");
 }

@@ -11,14 +11,14 @@ import { Buffer } from "node:buffer";
 import { readFileSync } from "node:fs";
 import { isDeepStrictEqual } from "node:util";
 import { crc32 } from "node:zlib";
+import { DkvError } from "../../base/errors.ts";
+import { fetchBackup } from "../../cli/backup.ts";
+import { type Client, connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
 import { archiveFiles } from "../../cluster/backup/archive.ts";
 import { openBackup } from "../../cluster/backup/open.ts";
 import { FULL_BACKUP } from "../../cluster/backup/request.ts";
 import { saveBackup } from "../../cluster/backup/save.ts";
-import { DkvError } from "../../base/errors.ts";
-import { fetchBackup } from "../../cli/commands/backup.ts";
-import { type Client, connect } from "../../client/client.ts";
-import { Users } from "../../client/users.ts";
 import {
   clusterTest,
   eventually,

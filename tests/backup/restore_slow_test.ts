@@ -1,5 +1,10 @@
-import { writeRestoreStep } from "../../proto/generated/entry.ts";
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { encode } from "../../base/protobuf.ts";
+import { EXIT } from "../../cli/exit.ts";
+import { connect } from "../../client/client.ts";
+import { Users } from "../../client/users.ts";
 import type { Backup } from "../../cluster/backup/backup.ts";
 import { openBackup } from "../../cluster/backup/open.ts";
 import {
@@ -7,13 +12,8 @@ import {
   restoreBackup,
   revisionAfter,
 } from "../../cluster/backup/restore.ts";
-import { DkvError } from "../../base/errors.ts";
-import { LIMITS } from "../../base/limits.ts";
-import { encode } from "../../base/protobuf.ts";
+import { writeRestoreStep } from "../../proto/generated/entry.ts";
 import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
-import { EXIT } from "../../cli/arguments.ts";
-import { connect } from "../../client/client.ts";
-import { Users } from "../../client/users.ts";
 import { TOKEN } from "../denokv/process.ts";
 import { Wire } from "../denokv/wire.ts";
 import { clusterTest, TestCluster } from "../harness/cluster.ts";

@@ -1,42 +1,34 @@
 /** Parsing of the command line, and the messages for mistakes. */
 
-import {
-  assert,
-  assertEquals,
-  assertMatch,
-  assertStrictEquals,
-  assertThrows,
-} from "@std/assert";
-import {
-  type Arguments,
-  closestMatch,
-  parseArguments,
-  parseDurationMs,
-  parseLeaseId,
-  UsageError,
-} from "../../cli/arguments.ts";
-import { COMMANDS, SYNONYMS } from "../../cli/help.ts";
+import { assertEquals, assertMatch, assertThrows } from "@std/assert";
+import { parseArguments } from "../../cli/arguments.ts";
+import { COMMANDS } from "../../cli/commands/all.ts";
+import { UsageError } from "../../cli/exit.ts";
+import { number, parseDurationMs, parseLeaseId } from "../../cli/flags.ts";
 
-function parse(line: string): Arguments {
-  const args = line.split(" ").filter((word) => word !== "");
-  return parseArguments(args, { commands: COMMANDS, synonyms: SYNONYMS });
+function parse(line: string) {
+  const words = line.split(" ").filter((word) => word !== "");
+  return parseArguments(words, COMMANDS);
 }
 
 Deno.test("arguments: positionals, options, and everything after --", () => {
-  const args = parse("lock a/b --ttl 30s --json -- make -j4 --json");
-  assertEquals([args.command, args.positionals], ["lock", ["a/b"]]);
-  assertEquals(args.afterDashes, ["make", "-j4", "--json"]);
-  assertEquals(args.duration("ttl"), 30_000);
-  assert(args.flag("json"));
-  assertStrictEquals(args.text("wait"), undefined);
+  assertEquals(parse("--json lock a/b --ttl 30s -- make -j4 --json"), {
+    name: "lock",
+    positionals: ["a/b"],
+    afterDashes: ["make", "-j4", "--json"],
+    given: new Map([["ttl", ["30s"]], ["json", ["true"]]]),
+  });
   // `deno task` passes on the first `--`.
-  const task = parse("-- put a 007");
-  assertEquals(task.expect("KEY", "VALUE"), ["a", "007"]);
-  assertEquals(parse("put t -- -5").expect("KEY", "VALUE"), ["t", "-5"]);
-  const txn = parse("txn --if=version(a)=0 --then a --then b");
-  assertEquals(txn.list("if"), ["version(a)=0"]);
-  assertEquals(txn.list("then"), ["a", "b"]);
-  assertEquals(parse("list --prefix=").textOrEmpty("prefix"), "");
+  assertEquals(parse("-- put a 007").positionals, ["a", "007"]);
+  const { given } = parse("txn --if=version(a)=0 --then a --then b");
+  assertEquals([...given], [["if", ["version(a)=0"]], ["then", ["a", "b"]]]);
+  for (const value of ["", "-"]) {
+    const { given, positionals } = parseArguments(
+      ["list", "--prefix", value],
+      COMMANDS,
+    );
+    assertEquals([given.get("prefix"), positionals], [[value], []]);
+  }
 });
 
 Deno.test("arguments: an error suggests the right command or option", () => {
@@ -45,6 +37,7 @@ Deno.test("arguments: an error suggests the right command or option", () => {
     ["satus", /did you mean status\?/],
     ["transfer", /did you mean transfer-leader\?/],
     ["ls", /did you mean list\?/],
+    ["x", /Unknown command x$/],
     ["frobnicate", /Unknown command frobnicate$/],
     ["constructor", /Unknown command constructor$/],
     ["list --limt 3", /no option --limt; did you mean --limit\?/],
@@ -57,7 +50,6 @@ Deno.test("arguments: an error suggests the right command or option", () => {
     const error = assertThrows(() => parse(line), UsageError);
     assertMatch(error.message, message, line);
   }
-  assertEquals(closestMatch("x", ["put", "get"]), undefined);
 });
 
 Deno.test("arguments: times, numbers and lease ids", () => {
@@ -72,19 +64,9 @@ Deno.test("arguments: times, numbers and lease ids", () => {
   for (const text of ["", "0", "-0", "x", "9223372036854775808"]) {
     assertThrows(() => parseLeaseId(text, "it"), UsageError);
   }
-  assertEquals(parse("list --limit 3").number("limit"), 3);
+  const limit = (text: string) => number("").parse(["1", text], "--limit");
+  assertEquals(limit("3"), 3);
   for (const text of ["-3", "3.5", "x", "1e3", "12345678901234567"]) {
-    const args = parse(`list --limit=${text}`);
-    assertThrows(() => args.number("limit"), UsageError);
-  }
-});
-
-Deno.test("arguments: an option's value may be empty or a dash", () => {
-  for (const value of ["", "-"]) {
-    const args = parseArguments(["list", "--prefix", value], {
-      commands: COMMANDS,
-      synonyms: SYNONYMS,
-    });
-    assertEquals([args.textOrEmpty("prefix"), args.positionals], [value, []]);
+    assertThrows(() => limit(text), UsageError);
   }
 });

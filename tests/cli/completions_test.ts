@@ -1,48 +1,40 @@
-/** Completion scripts. `help_slow_test.ts` checks that the shells accept them. */
+/** The definitions of the commands, and what derives from them. `help_slow_test.ts` runs the shells. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { OPTIONS } from "../../cli/arguments.ts";
-import {
-  commandHelp,
-  type CommandName,
-  COMMANDS,
-  specOf,
-  SYNONYMS,
-} from "../../cli/help.ts";
-import { completions } from "../../cli/completions.ts";
+import { COMMANDS } from "../../cli/commands/all.ts";
+import { SHELLS } from "../../cli/completions.ts";
+import { commandHelp } from "../../cli/help.ts";
 
-Deno.test("completions: the script for each shell has every command and option", () => {
-  for (const shell of ["bash", "zsh", "fish"]) {
-    const script = completions(shell);
-    for (const name of Object.keys(COMMANDS)) {
-      assertStringIncludes(script, name);
-    }
-    for (const name of Object.keys(OPTIONS)) assertStringIncludes(script, name);
+const NAMED = Object.entries(COMMANDS);
+
+Deno.test("completions: the script for each shell has every command and flag", () => {
+  const words = NAMED.flatMap((
+    [name, { flags }],
+  ) => [name, ...Object.keys(flags)]);
+  for (const [shell, scriptOf] of Object.entries(SHELLS)) {
+    const script = scriptOf(NAMED);
+    for (const word of words) assertStringIncludes(script, word);
     // An unbalanced quote would break the rest of the script.
     assertEquals(script.split("'").length % 2, 1, shell);
   }
 });
 
-Deno.test("commands: the help describes options as the command uses them", () => {
-  const meanings = (Object.keys(COMMANDS) as CommandName[]).flatMap((name) =>
-    Object.entries(specOf(name).meanings ?? {}).map(([option, meaning]) => {
-      assertStringIncludes(commandHelp(name), `--${option}`);
-      assertStringIncludes(commandHelp(name), meaning);
-      assertStringIncludes(completions("fish"), meaning.replaceAll("'", "’"));
-      return `${name} --${option}`;
-    })
-  );
-  assert(meanings.includes("export --file"));
-  assertStringIncludes(commandHelp("put"), "file to read");
-  assertStringIncludes(commandHelp("export"), "file to write");
+Deno.test("commands: the help describes a flag as the command uses it", () => {
+  const helpOf = (name: string) => commandHelp(name, COMMANDS[name]!);
+  assertStringIncludes(helpOf("put"), "file to read");
+  assertStringIncludes(helpOf("export"), "file to write");
+  assertStringIncludes(helpOf("txn"), "  del --prefix P\n");
 });
 
-Deno.test("commands: each has a short description, and no option twice", () => {
-  for (const [name, { about, options }] of Object.entries(COMMANDS)) {
+Deno.test("commands: short descriptions, and no name with two meanings", () => {
+  const takesValue = new Map<string, boolean>();
+  for (const [name, { about, flags, synonyms = [] }] of NAMED) {
     assert(about.length > 0 && about.length < 60, name);
-    assertEquals(new Set<string>(options).size, options.length, name);
-  }
-  for (const name of Object.keys(SYNONYMS)) {
-    assert(!Object.hasOwn(COMMANDS, name), name);
+    assertEquals(synonyms.filter((one) => one in COMMANDS), []);
+    // The parser skips the flags before the command, so it must know which of them take a value.
+    for (const [flag, { placeholder }] of Object.entries(flags)) {
+      assertEquals(takesValue.get(flag) ?? !!placeholder, !!placeholder, flag);
+      takesValue.set(flag, !!placeholder);
+    }
   }
 });

@@ -6,8 +6,7 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { COMMANDS, specOf } from "../../cli/help.ts";
-import type { CommandName } from "../../cli/help.ts";
+import { COMMANDS } from "../../cli/commands/all.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import {
   endpoints,
@@ -29,7 +28,7 @@ const ENDLESS: readonly string[] = ["dkv elect team/lead worker-7"];
 const SEVERAL_NODES: readonly string[] = ["dkv transfer-leader"];
 
 /** Examples that delete what others need. */
-const LAST = [...COMMANDS.del.examples, ...COMMANDS.compact.examples];
+const LAST = ["del", "compact"].flatMap((name) => COMMANDS[name]!.examples);
 
 /** Exit codes other than 0. */
 const CODES: Readonly<Record<string, number>> = {
@@ -72,8 +71,8 @@ async function runExamples(cluster: TestCluster): Promise<void> {
   Deno.mkdirSync(cluster.path("config"));
   Deno.copyFileSync(cluster.configPath, cluster.path("config/nodes.json"));
   const skipped = [...ENDLESS, ...SEVERAL_NODES, ...LAST];
-  const examples = (Object.keys(COMMANDS) as CommandName[]).map((name) =>
-    specOf(name).examples.filter((line) => !skipped.includes(line))
+  const examples = Object.values(COMMANDS).map(({ examples }) =>
+    examples.filter((line) => !skipped.includes(line))
   );
   const all = [...examples.flat(), ...LAST];
   for (const line of Object.keys(OUTPUT)) {

@@ -6,15 +6,16 @@ import {
   assertRejects,
   assertThrows,
 } from "@std/assert";
-import fc from "fast-check";
-import "../harness/seed.ts";
-import { CommandError } from "../../cli/arguments.ts";
+import { CommandError } from "../../cli/exit.ts";
 import {
   formatRecord,
   LINE_BYTES_MAX,
   parseRecord,
   readLines,
 } from "../../cli/json_lines.ts";
+
+import fc from "fast-check";
+import "../harness/seed.ts";
 
 /** Characters with a special meaning in JSON, in lines or in UTF-8. */
 const CHARACTERS = ["a", "\n", "\0", '"', "\\", "\u2028", "\ufeff", "ü", "😀"];

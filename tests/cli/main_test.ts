@@ -6,7 +6,6 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { completions } from "../../cli/completions.ts";
 import { clusterTest, type TestCluster } from "../harness/cluster.ts";
 import {
   endpoints,
@@ -466,18 +465,6 @@ needs(CLUSTER_NEEDS, "cli: help and version", async () => {
   const { version: own, deno } = JSON.parse(json.out);
   assertEquals(`dkv ${own}, Deno ${deno}\n`, version.out);
 });
-
-needs(
-  CLUSTER_NEEDS,
-  "cli: completions prints the script unchanged",
-  async () => {
-    for (const shell of ["bash", "zsh", "fish"]) {
-      const { code, out, err } = await run(["completions", shell]);
-      assertEquals([code, err], [0, ""]);
-      assertEquals(out, `${completions(shell)}\n`);
-    }
-  },
-);
 
 clusterTest(
   "cli: bench prints a table, or JSON",

@@ -1,18 +1,18 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { isLocal, nodeOf } from "../../base/config.ts";
-import { parseArguments } from "../../cli/arguments.ts";
-import { COMMANDS } from "../../cli/help.ts";
+import { parseArguments, withVariables } from "../../cli/arguments.ts";
+import { COMMANDS } from "../../cli/commands/all.ts";
 import { permittedAddresses } from "../../cli/launch/net_permission.ts";
 import { configOf } from "../../cli/launch/node_config.ts";
+import { NODE_FLAGS } from "../../cli/launch/node_options.ts";
 import { needs } from "../harness/needs.ts";
 import { outcomeOf } from "../harness/outcome.ts";
 
 function parse(line: string, variables: Record<string, string> = {}) {
   const words = `node ${line}`.split(" ");
-  const args = parseArguments(words, { commands: COMMANDS, synonyms: {} });
-  return configOf(
-    args.withVariables(COMMANDS.node.variables, (name) => variables[name]),
-  );
+  const { given } = parseArguments(words, COMMANDS);
+  const read = (name: string) => variables[name];
+  return configOf({ given: withVariables(given, NODE_FLAGS, read) });
 }
 
 needs(

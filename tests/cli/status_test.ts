@@ -2,9 +2,9 @@
 
 import { assertEquals } from "@std/assert";
 import { setColorEnabled } from "@std/fmt/colors";
-import { noResponseText } from "../../cli/invocation.ts";
-import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
 import { statusTable } from "../../cli/commands/status.ts";
+import { noResponseText } from "../../cli/connection.ts";
+import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
 
 Deno.test("status: lag is counted from the highest index", () => {
   setColorEnabled(false);

@@ -1,10 +1,8 @@
 /** Parsing of the conditions and operations of `dkv txn`. */
 
 import { assertEquals, assertMatch, assertThrows } from "@std/assert";
-import { UsageError } from "../../cli/arguments.ts";
-import { parseTransaction } from "../../cli/commands/txn.ts";
-
-const NONE = { if: [], then: [], else: [] };
+import { parseCondition, parseOperation } from "../../cli/commands/txn.ts";
+import { UsageError } from "../../cli/exit.ts";
 
 Deno.test("txn: conditions", () => {
   const cases: [string, object][] = [
@@ -25,8 +23,7 @@ Deno.test("txn: conditions", () => {
     ["missing(a)", { key: "a", relation: "equal", version: 0 }],
   ];
   for (const [text, compare] of cases) {
-    const { compares } = parseTransaction({ ...NONE, if: [text] });
-    assertEquals(compares, [compare as NonNullable<typeof compares>[number]]);
+    assertEquals(parseCondition(text), compare, text);
   }
 });
 
@@ -57,13 +54,12 @@ Deno.test("txn: operations", () => {
     ],
   ];
   for (const [text, operation] of cases) {
-    const { then } = parseTransaction({ ...NONE, then: [text] });
-    assertEquals(then, [operation as NonNullable<typeof then>[number]], text);
+    assertEquals(parseOperation(text).operation, operation, text);
   }
 });
 
 Deno.test("txn: an error explains what is invalid", () => {
-  const wrong: [keyof typeof NONE, string, RegExp][] = [
+  const wrong: ["if" | "then" | "else", string, RegExp][] = [
     ["if", "", /expected a form like version\(KEY\) = 0/],
     ["if", "version a = 0", /expected a form like/],
     ["if", "version() = 0", /the key is missing/],
@@ -88,7 +84,7 @@ Deno.test("txn: an error explains what is invalid", () => {
   ];
   for (const [name, text, message] of wrong) {
     const error = assertThrows(
-      () => parseTransaction({ ...NONE, [name]: [text] }),
+      () => (name === "if" ? parseCondition : parseOperation)(text),
       UsageError,
     );
     assertMatch(error.message, message, text);

@@ -4,11 +4,11 @@
  * @module
  */
 
-import { eventually } from "./cluster.ts";
-import { freeAddresses } from "./ports.ts";
-import { acceptsConnections } from "../../cli/invocation.ts";
+import { acceptsConnections } from "../../cli/connection.ts";
 import { Subprocess } from "../../cli/launch/launcher.ts";
+import { eventually } from "./cluster.ts";
 import { ROOT } from "./needs.ts";
+import { freeAddresses } from "./ports.ts";
 
 /** Runs `deno task cluster`. */
 export function clusterTask(

@@ -10,7 +10,10 @@ import {
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { encodeKey } from "../../proto/formats/denokv_key.ts";
 import { Random } from "../sim/random.ts";
-import { call } from "../../cli/commands/inspection.ts";
+import {
+  HISTORY_METHODS,
+  KEY_VALUE_METHODS,
+} from "../../proto/generated/kvstore_client.ts";
 import { type Client, connect, DkvError } from "../../client/client.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
@@ -79,9 +82,15 @@ async function checkTree(
     wanted.set(name, (wanted.get(name) ?? 0) + 1);
   }
   const request = { prefix: fromLatin1(prefix), search: bytes(search) };
-  const pages = await pagesOf<{ nodes: { key: Uint8Array; keys: number }[] }>((
+  const pages = await pagesOf((
     start,
-  ) => call(kv, "KeyValue/Browse", { ...request, start }));
+  ) =>
+    kv.request(KEY_VALUE_METHODS.Browse, {
+      ...request,
+      start,
+      serializable: false,
+    })
+  );
   assertEquals(
     pages.flatMap(({ nodes }) => nodes).map((
       { key, keys },
@@ -100,15 +109,11 @@ async function checkDiff(
     .map((key) => [key, a.get(key), b.get(key)]).filter(([, from, to]) =>
       from !== to
     );
-  type Page = {
-    differences: { from: WireEntry; to: WireEntry }[];
-    deleted: number;
-  };
   const [pages, counts] = await Promise.all(
     [false, true].map((countOnly) =>
-      pagesOf<Page>((start) =>
-        call(kv, "History/Diff", {
-          range: { start },
+      pagesOf((start) =>
+        kv.request(HISTORY_METHODS.Diff, {
+          range: { start, end: NONE },
           fromRevision,
           toRevision,
           countOnly,
@@ -132,11 +137,9 @@ async function checkVersions(
   states: State[],
   key: string,
 ): Promise<void> {
-  type Page = {
-    versions: { revision: number; timeMs: number; entry: WireEntry }[];
-  };
-  const { versions } = await call<Page>(kv, "History/Versions", {
+  const { versions } = await kv.request(HISTORY_METHODS.Versions, {
     key: fromLatin1(key),
+    revision: 0,
   });
   const changes = [...states.keys()].filter((at) =>
     states[at]!.get(key) !== states[at - 1]?.get(key)
@@ -147,7 +150,7 @@ async function checkVersions(
   );
   const range = { start: fromLatin1(key), end: fromLatin1(`${key}\0`) };
   const lastChange = async (revision: number) =>
-    (await call<{ revision: number }>(kv, "History/LastChange", {
+    (await kv.request(HISTORY_METHODS.LastChange, {
       range,
       revision,
     })).revision;
@@ -163,7 +166,7 @@ async function checkVersions(
       states[revision]!.get(key),
     );
     const locate = (timeMs: number) =>
-      call<{ revision: number }>(kv, "History/Locate", { timeMs });
+      kv.request(HISTORY_METHODS.Locate, { timeMs });
     assertLess(revision - 1, (await locate(timeMs)).revision);
     if (revision > 100) {
       assertLess((await locate(timeMs - 1)).revision, revision);
@@ -230,11 +233,9 @@ clusterTest(
     const { revision: toRevision } = await kv.put("new", "n");
     await kv.put("later", "newer");
     const revert = async () => {
-      const pages = await pagesOf<
-        Record<"reverted" | "conflicts" | "skipped", number>
-      >((start) =>
-        call(kv, "History/Revert", {
-          range: { start },
+      const pages = await pagesOf((start) =>
+        kv.request(HISTORY_METHODS.Revert, {
+          range: { start, end: NONE },
           fromRevision,
           toRevision,
         })
@@ -275,12 +276,12 @@ clusterTest(
     const timeMs = Date.now() - 100;
     await kv.delete("a");
     assertEquals(
-      (await call<{ revision: number }>(kv, "History/Locate", { timeMs }))
+      (await kv.request(HISTORY_METHODS.Locate, { timeMs }))
         .revision,
       revision,
     );
     const error = await assertRejects(
-      () => call(kv, "History/Locate", { timeMs: startMs - 1000 }),
+      () => kv.request(HISTORY_METHODS.Locate, { timeMs: startMs - 1000 }),
       DkvError,
     );
     assertEquals(error.code, "REVISION_COMPACTED");
@@ -349,11 +350,12 @@ clusterTest("history: unusual keys neither mislead nor block the commands", {
   const huge = `k${"a".repeat(1_000_000)}`;
   await kv.put(huge, "v");
   const { revision } = await kv.put("kept", "v");
-  const { next, nodes } = await call<Paged & { nodes: [] }>(
-    kv,
-    "KeyValue/Browse",
-    { search: bytes("a".repeat(3000)) },
-  );
+  const { next, nodes } = await kv.request(KEY_VALUE_METHODS.Browse, {
+    prefix: NONE,
+    start: NONE,
+    search: bytes("a".repeat(3000)),
+    serializable: false,
+  });
   assertEquals([next, nodes], [NONE, []]);
   await kv.delete({ prefix: "ka" });
   await kv.put("kept", "v", { ttlMs: 3_600_000 });

@@ -5,54 +5,63 @@
  * @module
  */
 
-import { KEY_VALUE_METHODS } from "../../proto/generated/kvstore_client.ts";
-import { Buffer } from "node:buffer";
-import type { Backup } from "../../cluster/backup/backup.ts";
-import { isSqlite, openDenoKvFile } from "../../cluster/backup/denokv_file.ts";
-import { formatTime } from "../../cluster/backup/frame.ts";
-import { openBackup } from "../../cluster/backup/open.ts";
+import { hasCode } from "../base/errors.ts";
+import { encode } from "../base/protobuf.ts";
+import { counted } from "../base/text.ts";
+import { Users } from "../client/users.ts";
+import type { Backup } from "../cluster/backup/backup.ts";
+import { isSqlite, openDenoKvFile } from "../cluster/backup/denokv_file.ts";
+import { formatTime } from "../cluster/backup/frame.ts";
+import { openBackup } from "../cluster/backup/open.ts";
 import {
   type GroupConnection,
   onlyDatabase,
   restoreBackup,
   revisionAfter,
-} from "../../cluster/backup/restore.ts";
-import { Users } from "../../client/users.ts";
-import { DEFAULT } from "../../store/catalogue.ts";
-import { decodeRow } from "../../store/records.ts";
-import { hasCode } from "../../base/errors.ts";
-import { encode } from "../../base/protobuf.ts";
-import { ROOT_USER } from "../../store/users.ts";
-import { readUser, writeRestoreStep } from "../../proto/generated/entry.ts";
-import { type Arguments, EXIT, UsageError } from "../arguments.ts";
+} from "../cluster/backup/restore.ts";
+import { readUser, writeRestoreStep } from "../proto/generated/entry.ts";
+import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
+import { DEFAULT } from "../store/catalogue.ts";
+import { decodeRow } from "../store/records.ts";
+import { ROOT_USER } from "../store/users.ts";
 import { scratchDirectory, seekable } from "./backup.ts";
-import { connectClient, type Invocation, printResult } from "../invocation.ts";
-import { note, ProgressBar } from "../terminal.ts";
-import { counted } from "../../base/text.ts";
+import { connect } from "./connection.ts";
+import { UsageError } from "./exit.ts";
+import { defined } from "./flags.ts";
+import type { Invocation } from "./invocation.ts";
+import { note, ProgressBar } from "./terminal.ts";
 
 /** For one step. Long enough for an election, or for a node that restarts. */
 const TIMEOUT_MS = 60_000;
 /** Sending blocks again sooner would add to the work of a cluster that is already slow. */
 const ATTEMPT_MS = 15_000;
 
-/** `dkv restore`. */
-export async function restore(invocation: Invocation): Promise<number> {
-  const { args } = invocation;
-  if (args.flag("cancel")) return await cancel(invocation);
-  const [path] = args.expect("FILE");
+/** What to restore: the file, and the values of the flags of `dkv restore`. */
+interface Selection {
+  readonly path: string;
+  readonly database: string | undefined;
+  readonly as: string | undefined;
+  readonly atMs: number | undefined;
+  readonly atRevision: number | undefined;
+}
+
+/** Restores, and prints a summary. */
+export async function restore(
+  cli: Invocation,
+  selection: Selection,
+): Promise<void> {
+  const { path, database, as, atMs, atRevision } = selection;
   using file = await seekable(path);
   using scratch = isSqlite(file.path) ? scratchDirectory({}) : null;
-  const { as, ...selection } = selectionOf(args, {
-    isDenoKv: scratch !== null,
-  });
+  checkSelection(selection, { isDenoKv: scratch !== null });
   const whole = scratch === null
-    ? await openBackup(file.path, selection)
+    ? await openBackup(file.path, defined({ database, atMs, atRevision }))
     : await openDenoKvFile(file.path, scratch.path);
   const backup = as === undefined
     ? whole
     : onlyDatabase(whole, { database: whole.databases[0]!, as });
   const { enablesAuthentication, ...users } = await planUsers(backup, {
-    args,
+    cli,
     wasProtected: whole.isAuthEnabled,
   });
   const warnings = [...backup.warnings, ...users.warnings];
@@ -67,7 +76,7 @@ export async function restore(invocation: Invocation): Promise<number> {
   let versions: number | null = null;
   let isCommitting = false;
   await restoreBackup(backup, {
-    connect: (name) => connectGroup(args, name),
+    connect: (name) => connectGroup(cli, name),
     revision,
     enablesAuthentication,
     onCommit: () => isCommitting = true,
@@ -93,35 +102,27 @@ export async function restore(invocation: Invocation): Promise<number> {
   }
   const databases = backup.databases.map(({ name }) => name);
   const time = formatTime(backup.wallTimeMs);
-  const text =
-    `Restored ${counted(databases.length, "database")} as of ${time} in ${
-      bar.end().toFixed(1)
-    } s. ` +
-    `Revisions continue from ${revision}.`;
-  await printResult(invocation, {
-    text,
-    json: { databases, time, revision, warnings },
-  });
-  return EXIT.done;
+  const count = counted(databases.length, "database");
+  const seconds = bar.end().toFixed(1);
+  await cli.print(
+    { databases, time, revision, warnings },
+    `Restored ${count} as of ${time} in ${seconds} s. Revisions continue from ${revision}.`,
+  );
 }
 
-async function cancel(invocation: Invocation): Promise<number> {
-  invocation.args.expect();
-  await using cluster = await connectGroup(invocation.args, DEFAULT);
+/** Discards the data of unfinished restores. */
+export async function cancel(cli: Invocation): Promise<void> {
+  cli.expect();
+  await using cluster = await connectGroup(cli, DEFAULT);
   await cluster.send({ type: "cancel" });
-  await printResult(invocation, {
-    text: "No restore is unfinished now.",
-    json: {},
-  });
-  return EXIT.done;
+  await cli.print({}, "No restore is unfinished now.");
 }
 
 /** @throws {UsageError} */
-function selectionOf(args: Arguments, { isDenoKv }: { isDenoKv: boolean }) {
-  const database = args.text("database");
-  const as = args.text("as") ?? database;
-  const atMs = args.moment("at");
-  const atRevision = args.number("at-revision");
+function checkSelection(
+  { database, as, atMs, atRevision }: Selection,
+  { isDenoKv }: { isDenoKv: boolean },
+): void {
   if (isDenoKv && (atMs ?? atRevision) !== undefined) {
     throw new UsageError(
       "A file of Deno KV has only one state: leave out --at and --at-revision",
@@ -130,11 +131,9 @@ function selectionOf(args: Arguments, { isDenoKv }: { isDenoKv: boolean }) {
   if (!isDenoKv && database === undefined && as !== undefined) {
     throw new UsageError("--as needs --database");
   }
-  if (atMs === undefined) return { database, as, atRevision };
-  if (atRevision !== undefined) {
+  if (atMs !== undefined && atRevision !== undefined) {
     throw new UsageError("--at and --at-revision exclude each other");
   }
-  return { database, as, atMs };
 }
 
 function hasRootPassword({ users }: Backup): boolean {
@@ -144,18 +143,18 @@ function hasRootPassword({ users }: Backup): boolean {
   );
 }
 
-/** Compares the users of the backup with those of the cluster. */
+/** Compares the users of the backup with the users of the cluster. */
 async function planUsers(
   backup: Backup,
-  { args, wasProtected }: { args: Arguments; wasProtected: boolean },
+  { cli, wasProtected }: { cli: Invocation; wasProtected: boolean },
 ): Promise<{ enablesAuthentication: boolean; warnings: string[] }> {
-  await using client = await connectClient(args, {
+  await using client = await connect(cli, {
     shard: DEFAULT,
     timeoutMs: TIMEOUT_MS,
   });
   const { isAuthEnabled, users, roles } = await new Users(client).list();
   const existing = new Set([
-    // A new cluster with certificates has a root without a password, who gets that of the backup.
+    // A new cluster with certificates has a root without a password, who gets the password in the backup.
     ...users.filter(({ name, hasPassword }) =>
       name !== ROOT_USER || hasPassword
     ).map(({ name }) => `user ${name}`),
@@ -184,10 +183,10 @@ async function planUsers(
 }
 
 async function connectGroup(
-  args: Arguments,
+  cli: Invocation,
   name: string,
 ): Promise<GroupConnection> {
-  const client = await connectClient(args, {
+  const client = await connect(cli, {
     shard: name,
     timeoutMs: TIMEOUT_MS,
   });

@@ -1,0 +1,247 @@
+/**
+ * `dkv backup`: saves a running cluster or stopped nodes, follows a cluster, and verifies backups.
+ *
+ * @module
+ */
+
+import { format as formatBytes } from "@std/fmt/bytes";
+import { DkvError } from "../base/errors.ts";
+import { parentDirectory } from "../base/files.ts";
+import { counted, formatCount } from "../base/text.ts";
+import type { ClientCall } from "../client/channel.ts";
+import type { Client } from "../client/client.ts";
+import { type Endpoint, isTransient } from "../client/endpoints.ts";
+import { Archive } from "../cluster/backup/archive.ts";
+import { isBolt } from "../cluster/backup/bbolt.ts";
+import { follow } from "../cluster/backup/follower.ts";
+import { formatTime } from "../cluster/backup/frame.ts";
+import {
+  type BackupRequest,
+  decodeBackupResponse,
+  encodeBackupRequest,
+  FULL_BACKUP,
+} from "../cluster/backup/request.ts";
+import { copyBackup, saveBackup, type Saved } from "../cluster/backup/save.ts";
+import { CLUSTER_METHODS } from "../proto/generated/kvstore_client.ts";
+import { connect } from "./connection.ts";
+import { CommandError } from "./exit.ts";
+import type { Invocation } from "./invocation.ts";
+import { note, ProgressBar, type StopSignals, table } from "./terminal.ts";
+
+/** Responses that may wait for the disk. Each has about 256 KiB. */
+const QUEUED_RESPONSES = 8;
+
+/** Saves a running cluster to a file, or to standard output for `-`. */
+export async function saveCluster(
+  cli: Invocation,
+  { path, stop }: { path: string; stop: StopSignals },
+): Promise<void> {
+  await using client = await connect(cli, { stop });
+  const signal = stop.abortSignal;
+  const chunks = fetchBackup(client, { request: FULL_BACKUP, signal });
+  await save(chunks, { cli, path });
+}
+
+async function save(
+  chunks: AsyncIterable<Uint8Array>,
+  { cli, path }: { cli: Invocation; path: string },
+): Promise<Saved> {
+  const bar = new ProgressBar("saving");
+  const onProgress = bar.update.bind(bar);
+  const saving = path === "-"
+    ? copyBackup(chunks, { sink: Deno.stdout, onProgress })
+    : saveBackup(chunks, { path, onProgress });
+  const saved = await saving.catch((error) => {
+    bar.end();
+    // Other commands succeed in this case, as in `dkv list | head`.
+    if (!(error instanceof Deno.errors.BrokenPipe)) throw error;
+    throw new CommandError("The pipe was closed before the end of the backup");
+  });
+  const { sections, warnings, bytes } = saved;
+  const keys = sections.reduce((sum, { keys }) => sum + keys, 0);
+  const databases =
+    new Set(sections.map(({ name }) => name.split("#")[0])).size;
+  const contents = `${counted(databases, "database")} with ${
+    counted(keys, "key")
+  }`;
+  const seconds = bar.end().toFixed(1);
+  const text = `Saved ${contents}, ${formatBytes(bytes)}, in ${seconds} s. ` +
+    "Each database or shard is consistent by itself.";
+  for (const warning of warnings) note(`warning: ${warning}`);
+  if (path === "-") note(text);
+  else await cli.print({ databases, keys, bytes, warnings }, text);
+  return saved;
+}
+
+/** Saves the data directories of stopped nodes. */
+export async function saveDirectories(
+  cli: Invocation,
+  { path, directories, stop }: {
+    path: string;
+    directories: string[];
+    stop: StopSignals;
+  },
+): Promise<void> {
+  // Imported dynamically: the other modes don't need the store.
+  const { offlineBackup } = await import("../cluster/backup/offline.ts");
+  // Next to the backup, because the system's temporary directory is often small.
+  using scratch = scratchDirectory(
+    path === "-" ? {} : { dir: parentDirectory(path) },
+  );
+  async function* chunks() {
+    for await (const chunk of offlineBackup(directories, scratch.path)) {
+      stop.abortSignal.throwIfAborted();
+      yield chunk;
+    }
+  }
+  const { missing } = await save(chunks(), { cli, path });
+  if (missing.length === 0) return;
+  const names = missing.map(({ name }) => name).join(", ");
+  throw new DkvError(
+    "BACKUP_INCOMPLETE",
+    `The backup lacks ${names}. Everything else in it can be restored`,
+  );
+}
+
+/** Keeps a base and every later change in a directory, until a signal arrives. */
+export async function followCluster(
+  cli: Invocation,
+  { directory, retainMs, stop }: {
+    directory: string;
+    retainMs: number;
+    stop: StopSignals;
+  },
+): Promise<void> {
+  await using client = await connect(cli, { stop });
+  await follow(directory, {
+    retainMs,
+    fetch: (request, signal) => fetchBackup(client, { request, signal }),
+    isTransient,
+    log: (text) => note(`${formatTime(Date.now())} ${text}`),
+    signal: stop.abortSignal,
+  });
+}
+
+/** Checks a backup, and prints its contents. */
+export async function verify(cli: Invocation, name: string): Promise<void> {
+  using file = await seekable(name);
+  const { path } = file;
+  const { backupOf, describePeriods, openBackup } = await import(
+    "../cluster/backup/open.ts"
+  );
+  const bar = new ProgressBar("verifying");
+  const archive = isBolt(path)
+    ? null
+    : await Archive.read(path, bar.update.bind(bar)).finally(() => bar.end());
+  const { clusterId, wallTimeMs, warnings, ...contents } =
+    await (archive === null ? openBackup(path) : backupOf(archive));
+  const isFollowed = archive !== null && Deno.statSync(path).isDirectory;
+  const groups = contents.databases.flatMap(({ name, isSharded, groups }) =>
+    groups.map(({ id, keys, revision }, shard) => ({
+      name: isSharded ? `${name}#${shard}` : name,
+      keys,
+      revision,
+      ...isFollowed && { restorable: describePeriods(archive, id) },
+    }))
+  );
+  const current = contents.databases.flatMap(({ groups }) =>
+    groups.map(({ id }) => id)
+  );
+  for (const [id, sections] of isFollowed ? archive.sections : []) {
+    if (current.includes(id)) continue;
+    const { name, keys, end: { revision } } = sections.at(-1)!;
+    const restorable = `${describePeriods(archive!, id)}, then deleted`;
+    groups.push({ name, keys, revision, restorable });
+  }
+  const users = contents.users.filter(({ kind }) => kind === "user").length;
+  const roles = contents.users.length - users;
+  const time = formatTime(wallTimeMs);
+  const text = [
+    `Intact backup of ${time}, with ${counted(users, "user")} and ${
+      counted(roles, "role")
+    }`,
+    ...table(
+      ["DATABASE", "KEYS", "REVISION", ...isFollowed ? ["RESTORABLE"] : []],
+      groups.map((
+        { name, keys, revision, restorable = "" },
+      ) => [name, formatCount(keys), String(revision), restorable]),
+    ),
+    ...warnings.map((warning) => `warning: ${warning}`),
+  ];
+  const json = { clusterId, time, users, roles, groups, warnings };
+  await cli.print(json, text);
+}
+
+interface Fetch {
+  readonly request: BackupRequest;
+  readonly signal?: AbortSignal | undefined;
+}
+
+/** The bytes of a backup. It tries other nodes until one begins to respond. */
+export async function* fetchBackup(
+  client: Client,
+  { request, signal }: Fetch,
+): AsyncGenerator<Uint8Array> {
+  // A full backup spares the leader. Incremental backups stay with one node, which keeps rows for them.
+  const spread = request.cursors.size === 0;
+  const responses = await client.retry(
+    (endpoint) => startCall(endpoint, { request, signal }),
+    { signal, spread },
+  );
+  for await (const response of responses) yield decodeBackupResponse(response);
+}
+
+/** Resolves with the first response. The node then sends only as fast as the stream is read. */
+function startCall(
+  endpoint: Endpoint,
+  { request, signal }: Fetch,
+): Promise<ReadableStream<Uint8Array>> {
+  const started = Promise.withResolvers<ReadableStream<Uint8Array>>();
+  let call: ClientCall;
+  const responses: ReadableStream<Uint8Array> = new ReadableStream({
+    start(queue) {
+      call = endpoint.open(CLUSTER_METHODS.Backup, {
+        onMessage(message) {
+          queue.enqueue(message);
+          if (queue.desiredSize! <= 0) call.pause();
+          started.resolve(responses);
+        },
+        onEnd(error) {
+          if (error === null) {
+            queue.close();
+            return started.resolve(responses);
+          }
+
+          queue.error(signal?.aborted ? signal.reason : error);
+          started.reject(error);
+        },
+      }, { signal });
+      call.send(encodeBackupRequest(request));
+      call.end();
+    },
+    pull: () => call.resume(),
+    cancel: () => call.cancel(),
+  }, { highWaterMark: QUEUED_RESPONSES });
+  return started.promise;
+}
+
+/** The path itself, or for `-` the path of a temporary copy of standard input. */
+export async function seekable(
+  path: string,
+): Promise<{ path: string } & Disposable> {
+  using stack = new DisposableStack();
+  if (path === "-") {
+    path = `${stack.use(scratchDirectory({})).path}/standard-input`;
+    await Deno.writeFile(path, Deno.stdin.readable);
+  }
+  return Object.assign(stack.move(), { path });
+}
+
+/** A directory that only this user can read. */
+export function scratchDirectory(options: Deno.MakeTempOptions) {
+  const path = Deno.makeTempDirSync({ prefix: "dkv-backup-", ...options });
+  return {
+    path,
+    [Symbol.dispose]: () => Deno.removeSync(path, { recursive: true }),
+  };
+}

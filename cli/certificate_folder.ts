@@ -1,0 +1,315 @@
+/**
+ * The folder in which `dkv certs` keeps the certificates of nodes and users.
+ *
+ * ```text
+ *   data/certs/ca/      ca.crt  ca.key       keep the key somewhere safe: it can sign anyone
+ *   data/certs/node1/   ca.crt  node.crt    node.key
+ *   data/certs/admin/   ca.crt  client.crt  client.key
+ * ```
+ *
+ * @module
+ */
+
+import { X509Certificate } from "node:crypto";
+import { existsSync, statSync } from "node:fs";
+import { isIpAddress } from "../base/address.ts";
+import type { Config } from "../base/config.ts";
+import { parentDirectory } from "../base/files.ts";
+import {
+  certificatesIn,
+  certificateWithKey,
+  readIfExists,
+  ROOT_NAMES_FILE,
+} from "../base/tls/certificate_files.ts";
+import {
+  createAuthority,
+  createCertificate,
+  type KeyPair,
+  type Owner,
+} from "../base/tls/issuer.ts";
+import { subjectOf } from "../base/tls/subject.ts";
+import { parseFlags } from "./arguments.ts";
+import { CommandError, UsageError } from "./exit.ts";
+import {
+  DEFAULT_CERTIFICATES,
+  IDENTITY_FLAGS,
+  identityOf,
+} from "./identity.ts";
+import type { Invocation } from "./invocation.ts";
+import { note } from "./terminal.ts";
+
+const CA = "ca";
+const CA_KEY = `${CA}/ca.key`;
+/** Nodes are always reachable at these hosts from their own machine. */
+const LOCAL_HOSTS = ["localhost", "127.0.0.1", "::1"];
+/** The folder of the certificate for the user root. */
+const ADMIN = "admin";
+/** The certificates with which programs connect to the etcd of kubeadm, below its `--cert-dir`. */
+const KUBEADM_CLIENTS = [
+  "apiserver-etcd-client.crt",
+  "etcd/healthcheck-client.crt",
+  "etcd/peer.crt",
+  "etcd/server.crt",
+];
+
+/** The common name in the API server's certificate, which kubeadm may not have created yet. */
+const KUBEADM_API_SERVER = "kube-apiserver-etcd-client";
+
+/**
+ * Creates the certificate of a new or moved node, if the key of the cluster's CA is beside the certificate
+ * of this client.
+ *
+ * @returns the operator's next step; null if the cluster doesn't use TLS.
+ */
+export async function provideCertificate(
+  cli: Invocation,
+  { id, hosts }: { id: string; hosts: readonly string[] },
+): Promise<string | null> {
+  const { tls } = await identityOf(cli);
+  if (typeof tls !== "object") return null;
+  const own = parseFlags(IDENTITY_FLAGS, cli.given).certs;
+  const path = own === undefined
+    ? DEFAULT_CERTIFICATES
+    : parentDirectory(own.replace(/\/+$/, ""));
+  const read = (name: string) => readIfExists(`${path}/${name}`)?.text ?? null;
+  if (!existsSync(`${path}/${CA_KEY}`) || read(`${CA}/ca.crt`) !== tls.ca) {
+    return `It needs a certificate from your CA. If dkv has created the CA, run there: dkv certs node ${id} --hosts ${hosts}`;
+  }
+  const pem = read(`${id}/node.crt`);
+  const old = pem === null ? null : new X509Certificate(pem);
+  const fits = old !== null && Date.parse(old.validTo) > Date.now() &&
+    hosts.every((host) =>
+      isIpAddress(host) ? old.checkIP(host) : old.checkHost(host)
+    );
+  if (!fits) await new CertificateFolder(path).addNode(id, hosts);
+  return `Its certificate is in ${path}/${id}. On another machine, pass a copy as --certs.`;
+}
+
+function folderOf(owner: Owner): string {
+  if (owner.type === "node") return owner.id;
+  return owner.name === "root" ? ADMIN : owner.name;
+}
+
+/** A CA, and a subfolder for each certificate that it has signed. */
+export class CertificateFolder {
+  readonly path: string;
+
+  constructor(path: string) {
+    this.path = path;
+  }
+
+  /**
+   * Creates a CA, a certificate for each node of the configuration, and one for the administrator.
+   *
+   * @param pki The folder of kubeadm, whose CA for etcd takes the place of a new CA.
+   */
+  async init(config: Config, pki: string | undefined): Promise<void> {
+    const { certificate, key, rootNames } = pki === undefined
+      ? { ...await createAuthority(config.cluster), rootNames: [] }
+      : kubeadmAuthority(pki);
+    if (this.#has(`${CA}/ca.crt`)) {
+      throw new CommandError(
+        `${this.path} already has certificates. Renew them with: dkv certs renew`,
+      );
+    }
+    this.#write(CA, {
+      "ca.crt": certificate,
+      "ca.key": key,
+      ...pki && { [ROOT_NAMES_FILE]: `${rootNames.join("\n")}\n` },
+    });
+    if (pki) {
+      note(
+        `certificates with these names count as root: ${rootNames.join(", ")}`,
+      );
+    }
+    for (const { id, host, http } of config.nodes) {
+      const hosts = [host, ...http === null ? [] : [http.host]];
+      await this.addNode(id, [...hosts, ...config.httpHosts]);
+    }
+    await this.add({ type: "user", name: "root" });
+  }
+
+  /** Creates or replaces the certificate of a node. */
+  async addNode(id: string, hosts: readonly string[]): Promise<void> {
+    const all = [...new Set([...hosts, ...LOCAL_HOSTS])];
+    await this.add({ type: "node", id, hosts: all });
+  }
+
+  /** Creates or replaces the certificate of a node or a user. */
+  async add(
+    owner: Owner,
+    name = folderOf(owner),
+  ): Promise<void> {
+    if (!/^[\w.@-]+$/.test(name) || name === CA || name.startsWith(".")) {
+      throw new UsageError(`${name} cannot be the name of a folder`);
+    }
+    const authority = {
+      certificate: this.#authorities()[0] ?? "",
+      key: this.#read(CA_KEY),
+    };
+    const { certificate, key } = await createCertificate(owner, authority);
+    const kind = owner.type === "node" ? "node" : "client";
+    const rootNames = kind === "node" &&
+      readIfExists(`${this.path}/${CA}/${ROOT_NAMES_FILE}`);
+    this.#write(name, {
+      ...rootNames && { [ROOT_NAMES_FILE]: rootNames.text },
+      "ca.crt": this.#read(`${CA}/ca.crt`),
+      [`${kind}.crt`]: certificate,
+      [`${kind}.key`]: key,
+    });
+  }
+
+  /** Replaces all certificates except the CA's certificate. */
+  async renew(): Promise<void> {
+    // All are read first, so that a damaged certificate doesn't leave the folder half renewed.
+    const owners = this.#names().map((name) =>
+      [name, this.#ownerOf(name)] as const
+    );
+    for (const [name, owner] of owners) await this.add(owner, name);
+  }
+
+  /**
+   * Creates a new CA. The old CA stays valid beside it, and so do the certificates that it has signed:
+   * nodes and clients can be updated one after the other.
+   */
+  async renewAuthority(): Promise<void> {
+    const [current = ""] = this.#authorities();
+    const cluster = new X509Certificate(current).subject.replace(
+      /^CN=(dkv )?/,
+      "",
+    );
+    const authority = await createAuthority(cluster);
+    const both = { "ca.crt": authority.certificate + current };
+    this.#write(CA, { ...both, "ca.key": authority.key });
+    for (const name of this.#names()) this.#write(name, both);
+    note(
+      "Now copy each folder to its node or client. Then run dkv certs renew, and copy them again. " +
+        "The old CA stays valid until you do the same with dkv certs drop-old-ca",
+    );
+  }
+
+  /** Completes the change of the CA: certificates of the old CA are refused from now on. */
+  dropOldAuthority(): void {
+    const { publicKey } = this.#certificateOf(CA);
+    const names = this.#names();
+    const old = names.find((name) =>
+      !this.#certificateOf(name).verify(publicKey)
+    );
+    if (old !== undefined) {
+      throw new CommandError(
+        `${this.path}/${old} still needs the old CA. First run: dkv certs renew`,
+      );
+    }
+    const [current = ""] = this.#authorities();
+    for (const name of [CA, ...names]) this.#write(name, { "ca.crt": current });
+  }
+
+  list(): { name: string; owner: string; expires: Date }[] {
+    const hasOld = this.#authorities().length > 1;
+    return [CA, ...this.#names()].map((name) => {
+      const certificate = this.#certificateOf(name);
+      const { nodeId, user } = namesOf(certificate);
+      const owner = name === CA
+        ? `certificate authority${hasOld ? ", and the old one" : ""}`
+        : nodeId === null
+        ? `user ${user}`
+        : `node ${nodeId}`;
+      return { name, owner, expires: new Date(certificate.validTo) };
+    });
+  }
+
+  #ownerOf(name: string): Owner {
+    const certificate = this.#certificateOf(name);
+    const { nodeId, user } = namesOf(certificate);
+    if (nodeId === null) return { type: "user", name: user ?? name };
+    const hosts = (certificate.subjectAltName ?? "").split(", ").flatMap((
+      text,
+    ) => /^(?:DNS|IP Address):(.+)$/.exec(text)?.[1] ?? []);
+    return { type: "node", id: nodeId, hosts };
+  }
+
+  #certificateOf(name: string): X509Certificate {
+    const files = name === CA ? ["ca.crt"] : ["node.crt", "client.crt"];
+    const file = files.find((file) => this.#has(`${name}/${file}`)) ?? files[0];
+    const text = this.#read(`${name}/${file}`);
+    try {
+      return new X509Certificate(text);
+    } catch {
+      const action = name === CA
+        ? "Copy it from another folder"
+        : file === "node.crt"
+        ? `Replace it with: dkv certs node ${name}`
+        : `Replace it with: dkv certs client ${name === ADMIN ? "root" : name}`;
+      throw new CommandError(
+        `${this.path}/${name}/${file} is damaged. ${action}`,
+      );
+    }
+  }
+
+  #names(): string[] {
+    return [...Deno.readDirSync(this.path)].filter(({ name, isDirectory }) =>
+      isDirectory && name !== CA &&
+      (this.#has(`${name}/node.crt`) || this.#has(`${name}/client.crt`))
+    ).map(({ name }) => name).sort();
+  }
+
+  #has(path: string): boolean {
+    return statSync(`${this.path}/${path}`, { throwIfNoEntry: false })
+      ?.isFile() ?? false;
+  }
+
+  /** The certificates of the CAs in PEM format, the current CA first. */
+  #authorities(): string[] {
+    const pem = /-----BEGIN[^-]+-----[^-]+-----END[^-]+-----\n?/g;
+    return this.#read(`${CA}/ca.crt`).match(pem) ?? [];
+  }
+
+  #read(path: string): string {
+    try {
+      return Deno.readTextFileSync(`${this.path}/${path}`);
+    } catch (error) {
+      if (!(error instanceof Deno.errors.NotFound)) throw error;
+      const advice = path === CA_KEY && this.#has(`${CA}/ca.crt`)
+        ? "Copy it back, or create a new CA with: dkv certs renew --ca"
+        : "Create certificates with: dkv certs init";
+      throw new CommandError(`${this.path}/${path} does not exist. ${advice}`);
+    }
+  }
+
+  #write(name: string, files: Readonly<Record<string, string>>): void {
+    const directory = `${this.path}/${name}`;
+    Deno.mkdirSync(directory, { recursive: true, mode: 0o700 });
+    for (const [file, text] of Object.entries(files)) {
+      // Renamed, so that a running node never reads half a file.
+      const path = `${directory}/${file}`;
+      Deno.writeTextFileSync(`${path}.new`, text, { mode: 0o600 });
+      Deno.renameSync(`${path}.new`, path);
+    }
+    note(`wrote ${directory}/${Object.keys(files).join(", ")}`);
+  }
+}
+
+/** kubeadm's CA for etcd, and the names of its clients, which get the full access that they have in etcd. */
+function kubeadmAuthority(pki: string): KeyPair & { rootNames: string[] } {
+  const [ca, key] = ["crt", "key"].map((type) =>
+    readIfExists(`${pki}/etcd/ca.${type}`)
+  );
+  if (!ca || !key) {
+    throw new CommandError(
+      `${pki} lacks etcd/ca.crt or etcd/ca.key. Pass kubeadm's folder, usually /etc/kubernetes/pki, ` +
+        "or create them with: kubeadm init phase certs etcd-ca",
+    );
+  }
+  certificateWithKey(ca, key);
+  const found = KUBEADM_CLIENTS.flatMap((path) =>
+    readIfExists(`${pki}/${path}`) ?? []
+  )
+    .flatMap((file) => namesOf(certificatesIn(file)[0]!).user ?? []);
+  const rootNames = [...new Set([KUBEADM_API_SERVER, ...found])];
+  return { certificate: ca.text, key: key.text, rootNames };
+}
+
+function namesOf(certificate: X509Certificate) {
+  const [, name = ""] = certificate.subject.match(/^CN=(.*)$/m) ?? [];
+  return subjectOf({ subject: { CN: name }, raw: certificate.raw });
+}

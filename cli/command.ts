@@ -1,0 +1,76 @@
+/**
+ * What a command consists of. The modules in `commands/` define all commands in this form, and the parser,
+ * the help, the completion scripts and `dkv txn` derive from those definitions.
+ *
+ * @module
+ */
+
+import type { Operation, OperationResult } from "../client/client.ts";
+import { type Flags, toggle, type ValuesOf } from "./flags.ts";
+import type { Invocation } from "./invocation.ts";
+
+/** A command of `dkv`. */
+export interface Command<F extends Flags = Flags> {
+  /** The forms in which it can be called, without its name. */
+  readonly usage: readonly string[];
+  /** What it does, starting with a verb. Shown in the list of commands. */
+  readonly about: string;
+  /** Paragraphs for its own help. A paragraph that starts with spaces keeps its line breaks. */
+  readonly details?: readonly string[];
+  /** Shell commands. The tests run them in this order. */
+  readonly examples: readonly string[];
+  /** Names that other tools use for this command, which dkv answers with a suggestion. */
+  readonly synonyms?: readonly string[];
+  /** Possible values of the first argument, for shell completion. */
+  readonly actions?: readonly string[];
+  /** Permissions it needs, besides reading files and using the network. */
+  readonly permissions?: readonly ("run" | "write")[];
+  /** In the order of the help. */
+  readonly flags: F;
+  /** The flags that environment variables can replace. */
+  readonly variables?: Flags;
+  /** What `dkv txn` can do with this command, by the name of the operation. */
+  readonly operations?: Readonly<Record<string, TxnOperation>>;
+  /** Resolves with the exit code, or with nothing after a success. */
+  run(cli: Invocation<F>): Promise<number | void>;
+}
+
+/** Commands by their names. */
+export type Commands = Readonly<Record<string, Command>>;
+
+/** The flag that every command has. */
+export const HELP_FLAGS = { help: toggle("print help") };
+
+/** Defines a command, and adds `--help` to its flags. */
+export function command<F extends Flags>(definition: Command<F>): Command {
+  return { ...definition, flags: { ...definition.flags, ...HELP_FLAGS } };
+}
+
+/** An operation of `dkv txn`, such as `put KEY VALUE`. */
+export interface TxnOperation<
+  F extends Flags = Flags,
+  O extends Operation = Operation,
+> {
+  /** The forms in which it can be written, without its name. */
+  readonly usage: readonly string[];
+  readonly flags?: F;
+  /** @throws {UsageError} */
+  parse(clause: Clause<F>): O;
+  /** What `dkv txn` prints for the result: with `--json`, and without. */
+  report(
+    result: Extract<OperationResult, { type: O["type"] }>,
+  ): { json: object; lines: string[] };
+}
+
+/** The text of an operation, split into flags and the words after its name. */
+export interface Clause<F extends Flags>
+  extends Pick<Invocation, "words" | "expect"> {
+  readonly flags: ValuesOf<F>;
+}
+
+/** Defines an operation of `dkv txn`. */
+export function operation<F extends Flags, O extends Operation>(
+  definition: TxnOperation<F, O>,
+): TxnOperation {
+  return definition;
+}

@@ -1,0 +1,174 @@
+/**
+ * Connects a command to the cluster, and explains why that failed.
+ *
+ * @module
+ */
+
+import { DkvError, hasCode } from "../base/errors.ts";
+import { splitHostPort } from "../base/host_port.ts";
+import { DEFAULT_ENDPOINTS } from "../client/addresses.ts";
+import type { Client, NodeStatus } from "../client/client.ts";
+import { STALLED } from "../proto/formats/cluster_summary.ts";
+import { parseFlags } from "./arguments.ts";
+import { defined, duration, text } from "./flags.ts";
+import { IDENTITY_FLAGS, identityOf, targetOf } from "./identity.ts";
+import { typed } from "./installation.ts";
+import { type Invocation, JSON_FLAGS } from "./invocation.ts";
+import { note, readVariable, type StopSignals } from "./terminal.ts";
+
+/** The flag `--timeout` of a command with this default. */
+export function timeoutFlag(defaultMs: number) {
+  return duration(
+    `time limit per request: 800ms, 5s, 2m; default ${defaultMs / 1000}s`,
+  );
+}
+
+/** The flags of all commands that connect to a cluster. */
+export const CLIENT_FLAGS = {
+  ...IDENTITY_FLAGS,
+  timeout: timeoutFlag(5000),
+  ...JSON_FLAGS,
+};
+
+/** The flags of all commands that use the keys of one database. */
+export const DATABASE_FLAGS = {
+  database: text("NAME", "database to use; default: $DKV_DATABASE, or default"),
+  ...CLIENT_FLAGS,
+};
+
+/** Options of {@linkcode connect}. */
+export interface Connecting {
+  /** Default: `--endpoints`, or DKV_ENDPOINTS, or three local nodes. */
+  readonly endpoints?: readonly string[];
+  /** Replaces the client's default, but not `--timeout`. */
+  readonly timeoutMs?: number;
+  /** A signal ends the wait for a connection. */
+  readonly stop?: StopSignals;
+  /** The name of a shard, in place of the database. */
+  readonly shard?: string;
+}
+
+/** Connects to the cluster that the flags and the environment name. */
+export async function connect(
+  cli: Invocation,
+  options: Connecting = {},
+): Promise<Client> {
+  const { timeoutMs, stop, shard, endpoints = targetOf(cli).addresses } =
+    options;
+  // Imported dynamically: a node and `dkv help` don't need it.
+  const library = await import("../client/client.ts");
+  const identity = await identityOf(cli);
+  const settings = defined({
+    database: shard ?? databaseOf(cli),
+    timeoutMs: parseFlags(CLIENT_FLAGS, cli.given).timeout ?? timeoutMs,
+    signal: stop?.abortSignal,
+  });
+  try {
+    const client = await library.connect(endpoints, {
+      ...identity,
+      ...settings,
+    });
+    if (timeoutMs !== undefined) explainWait(client);
+    return client;
+  } catch (error) {
+    if (!hasCode(error, "UNREACHABLE")) throw error;
+    const [, silent] = error.message.match(/(\S+) does not respond$/) ?? [];
+    const text = silent !== undefined && await acceptsConnections(silent)
+      ? `The node at ${silent} accepts connections, but is ${STALLED}`
+      : noResponseText(endpoints, error.message);
+    throw new ConnectError("UNREACHABLE", text);
+  }
+}
+
+/** Undefined for commands that concern the whole cluster, even if they have a `--database` of their own. */
+function databaseOf(cli: Invocation): string | undefined {
+  if (cli.declared["database"] !== DATABASE_FLAGS.database) return undefined;
+  return parseFlags(DATABASE_FLAGS, cli.given).database ??
+    targetOf(cli).database ??
+    (readVariable("DKV_DATABASE") || undefined);
+}
+
+/** Calls `run` with a client for each shard, one after the other; with `client` if there are no shards. */
+export async function mapShards<T>(
+  { cli, client, ...options }: { cli: Invocation; client: Client } & Connecting,
+  run: (shard: Client) => Promise<T>,
+): Promise<T[]> {
+  const { shards, database } = await client.status();
+  if (shards === 0) return [await run(client)];
+  const results: T[] = [];
+  for (let at = 0; at < shards; at++) {
+    await using one = await connect(cli, {
+      ...options,
+      shard: `${database}#${at}`,
+    });
+    results.push(await run(one));
+  }
+  return results;
+}
+
+/** A command with a long timeout waits this long before it reports a missing leader. */
+const SILENT_MS_MAX = 3000;
+
+/** After {@linkcode SILENT_MS_MAX}, prints the reason if the client is still open and its node has no leader. */
+function explainWait(client: Client): void {
+  const explain = ({ nodeId, leader, notReady }: NodeStatus) => {
+    if (leader !== "" || notReady === "") return;
+    note(`waiting: ${nodeId} is not ready: ${notReady}`);
+  };
+  // A failed status call needs no message, because the command reports its own errors.
+  const ask = () => client.status().then(explain, () => {});
+  Deno.unrefTimer(setTimeout(ask, SILENT_MS_MAX));
+}
+
+/** No node could be used. The message already says why. */
+export class ConnectError extends DkvError {}
+
+const CONNECT_MS_MAX = 500;
+
+/** True if a process listens at the address. The kernel accepts connections even while that process is blocked. */
+export async function acceptsConnections(address: string): Promise<boolean> {
+  const { host: hostname, port } = splitHostPort(address);
+  try {
+    const signal = AbortSignal.timeout(CONNECT_MS_MAX);
+    (await Deno.connect({ hostname, port, signal })).close();
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+/** What to do if a node responds, but TLS fails, by the end of the client's error. */
+const TLS_ADVICE: readonly (readonly [problem: string, advice: string])[] = [
+  ["connections: use TLS", "Pass the folder with your certificate as --certs"],
+  [
+    "from an unknown authority",
+    "Renew it with dkv certs renew, or pass the folder with your certificate as --certs",
+  ],
+  ["the node doesn't use TLS", "Restart it with its certificate"],
+  ["has expired", "Renew it with: dkv certs renew"],
+  ["for other addresses", "Replace it with: dkv certs node ID --hosts HOST,…"],
+];
+
+/** Why TLS failed, and what to do; null if the client's error has another cause. */
+export function tlsProblemIn(cause: string): string | null {
+  const advice = TLS_ADVICE.find(([problem]) => cause.endsWith(problem))?.[1];
+  if (advice === undefined) return null;
+  return `${cause.slice(cause.lastIndexOf(": the ") + 2)}. ${advice}`;
+}
+
+/** Explains that no node can be used, and what to do. `cause` is the client's error. */
+export function noResponseText(
+  endpoints: readonly string[],
+  cause = "",
+): string {
+  const tlsProblem = tlsProblemIn(cause);
+  if (tlsProblem !== null) {
+    return `Cannot connect to ${endpoints.join(", ")}: ${tlsProblem}`;
+  }
+  const [lookup] = cause.match(/getaddrinfo \S+( \S+)?/) ?? [];
+  const reason = lookup === undefined ? "" : ` (${lookup})`;
+  const advice = endpoints.join() === DEFAULT_ENDPOINTS
+    ? `Start a cluster with: ${typed("cluster")}`
+    : "Check the addresses, and that the nodes are running";
+  return `No node responds at ${endpoints.join(", ")}${reason}. ${advice}`;
+}

@@ -1,0 +1,57 @@
+/**
+ * Reads the files that commands name, and standard input.
+ *
+ * @module
+ */
+
+import { joinBytes } from "../base/bytes.ts";
+import { DkvError } from "../base/errors.ts";
+import { LIMITS } from "../base/limits.ts";
+import { CommandError } from "./exit.ts";
+import { text } from "./flags.ts";
+
+/** The flag of commands that read a file. */
+export const FILE_FLAGS = {
+  file: text("FILE", "file to read; - is standard input"),
+};
+
+/**
+ * Opens a file for reading.
+ *
+ * @throws {CommandError} if it doesn't exist or is a directory.
+ */
+export async function openFile(path: string): Promise<Deno.FsFile> {
+  let file: Deno.FsFile;
+  try {
+    file = await Deno.open(path);
+  } catch (error) {
+    if (error instanceof Deno.errors.NotFound) {
+      throw new CommandError(`File not found: ${path}`);
+    }
+    throw error;
+  }
+  // Opening a directory succeeds; only reading it would fail.
+  if (!(await file.stat()).isDirectory) return file;
+  file.close();
+  throw new CommandError(`${path} is a directory`);
+}
+
+/** The bytes of a file, or of standard input for `-`. */
+export async function streamOf(path: string) {
+  return (path === "-" ? Deno.stdin : await openFile(path)).readable;
+}
+
+/** Reads the value of a key from a file, or from standard input for `-`. */
+export async function readValue(path: string): Promise<Uint8Array> {
+  const chunks: Uint8Array[] = [];
+  let length = 0;
+  for await (const chunk of await streamOf(path)) {
+    chunks.push(chunk);
+    length += chunk.length;
+    if (length <= LIMITS.commandBytesMax) continue;
+    const name = path === "-" ? "standard input" : path;
+    const text = `more than ${LIMITS.commandBytesMax} bytes in ${name}`;
+    throw new DkvError("VALUE_TOO_LARGE", `Value is too large: ${text}`);
+  }
+  return joinBytes(chunks);
+}

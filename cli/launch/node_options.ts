@@ -1,0 +1,86 @@
+/**
+ * The flags of `dkv node`. `dkv certs` reads the cluster from the same flags, and the launcher clears their
+ * environment variables.
+ *
+ * @module
+ */
+
+import { invalid, nonEmpty, text, toggle, valued } from "../flags.ts";
+
+/** The flags that describe the cluster. */
+export const CLUSTER_FLAGS = {
+  config: text("FILE", "configuration file; default config/nodes.json"),
+  cluster: text("NAME", "name of the cluster; default dkv"),
+  nodes: pairs(
+    "NODES",
+    "all nodes with advertised addresses: ID=HOST:PORT,…",
+    "ID=HOST:PORT",
+  ),
+  "http-hosts": valued(
+    "HOST,…",
+    "other names that HTTP clients use for the nodes",
+    itemsOf,
+  ),
+};
+
+/** The flags of a node that environment variables can replace. */
+export const NODE_FLAGS = {
+  id: text("ID", "id of the node in --nodes or the configuration file"),
+  ...CLUSTER_FLAGS,
+  listen: text("HOST:PORT", "where to listen; default: the advertised address"),
+  http: text("HOST:PORT", "advertised address for Deno KV and monitoring"),
+  "listen-http": text("HOST:PORT", "where to listen for HTTP; default: --http"),
+  zone: text("NAME", "rack or data center of the node"),
+  "allowed-peers": valued(
+    "LIST",
+    "where nodes may be added, such as 10.0.0.0/24:50051",
+    itemsOf,
+  ),
+  settings: pairs(
+    "NAME=N,…",
+    "settings that differ from the defaults",
+    "NAME=NUMBER",
+  ),
+  insecure: toggle("serve other machines without a certificate"),
+  data: text("DIR", "data directory of the node; default data/ID"),
+  certs: text(
+    "DIR",
+    "folder with the node's certificate; default certs/ID beside the data",
+  ),
+  "tls-ca": text("FILE", "the trusted CAs, instead of --certs"),
+  "tls-cert": text("FILE", "the node's certificate and its intermediate CAs"),
+  "tls-key": text("FILE", "the node's private key"),
+  "log-level": valued(
+    "LEVEL",
+    "debug, info, warn or error; default info",
+    (text, name) => {
+      const levels = ["debug", "info", "warn", "error"] as const;
+      const level = levels.find((level) => level === text);
+      if (level !== undefined) return level;
+      throw invalid(name, levels.join(", "), text);
+    },
+  ),
+  "log-format": valued("FORMAT", "text or json; default text", (text, name) => {
+    if (text === "text" || text === "json") return text;
+    throw invalid(name, "text or json", text);
+  }),
+};
+
+function itemsOf(text: string, name: string): string[] {
+  // Long lists in YAML files and systemd units have line breaks.
+  return nonEmpty(text, name).split(/[\s,]+/).filter((item) => item !== "");
+}
+
+/** A list of items with an equals sign, in the given `form`. */
+function pairs(placeholder: string, about: string, form: string) {
+  return valued(
+    placeholder,
+    about,
+    (text, name) =>
+      itemsOf(text, name).map((item) => {
+        const at = item.indexOf("=");
+        if (at > 0) return [item.slice(0, at), item.slice(at + 1)] as const;
+        throw invalid(name, `${form},…`, item);
+      }),
+  );
+}

@@ -1,0 +1,220 @@
+/**
+ * Polls the status of all nodes, for the commands that show it and to explain why a command has failed.
+ *
+ * @module
+ */
+
+import { DkvError, type ErrorCode } from "../base/errors.ts";
+import type { Client, ConnectOptions, DatabaseList } from "../client/client.ts";
+import {
+  hasReason,
+  isLimited,
+  membersOf,
+  type Row,
+  summaryOf,
+  UNREACHABLE,
+} from "../proto/formats/cluster_summary.ts";
+import { acceptsConnections, ConnectError } from "./connection.ts";
+import { identityOf, targetOf } from "./identity.ts";
+import type { Invocation } from "./invocation.ts";
+import { oneLine } from "./terminal.ts";
+
+/** A node that doesn't respond within this time is shown as unreachable. */
+export const STATUS_TIMEOUT_MS = 2000;
+
+/** The errors that the state of the cluster may explain. */
+const OUTAGES: readonly ErrorCode[] = [
+  "NO_LEADER",
+  "OUTCOME_UNKNOWN",
+  "DEADLINE_EXCEEDED",
+  "UNREACHABLE",
+];
+
+/**
+ * Polls all nodes once, to name the cause of a failed operation. Its error comes from one node, which only
+ * knows that it can't reach a leader. Returns the same error if the cluster seems fine.
+ */
+export async function withCause(
+  error: unknown,
+  cli: Invocation,
+): Promise<unknown> {
+  const isOutage = error instanceof DkvError &&
+    !(error instanceof ConnectError) && OUTAGES.includes(error.code);
+  if (!isOutage) return error;
+  // Without a leader, the login may fail, too.
+  const rows = await pollMembers(cli).catch((): Row[] => []);
+  const summary = summaryOf(rows);
+  const unready = rows.slice(0, targetOf(cli).addresses.length)
+    .find(({ status }) => status?.notReady)?.status;
+  const isKnown = summary?.acceptsWrites === false &&
+    membersOf(rows).length > 0;
+  const cause = isKnown
+    ? summary.text
+    : unready && `${unready.nodeId} is not ready: ${unready.notReady}`;
+  const majority = majorityText(rows);
+  if (majority === null && cause === undefined) return error;
+  const text = majority ?? `The cluster reports: ${cause}`;
+  // A node has responded.
+  if (error.code === "UNREACHABLE") return new DkvError("NO_LEADER", text);
+  const isEnough = majority !== null && error.code !== "OUTCOME_UNKNOWN";
+  return new DkvError(
+    error.code,
+    isEnough ? text : `${error.message}. ${text}`,
+  );
+}
+
+/** Polls all members once. */
+export async function pollMembers(cli: Invocation): Promise<Row[]> {
+  await using monitor = new Monitor(cli);
+  return await monitor.poll();
+}
+
+/**
+ * Explains that too few voters are running. Returns null if there is a leader or a majority, or if
+ * nodes are running that wait for something else.
+ */
+export function majorityText(rows: readonly Row[]): string | null {
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const [newest] = statuses.toSorted((a, b) => b.lastIndex - a.lastIndex);
+  if (newest === undefined || isLimited(newest)) return null;
+  if (rows.some((row) => hasReason(row) || row.isStalled)) return null;
+  if (statuses.some(({ leader }) => leader !== "")) return null;
+  const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
+  const running =
+    voters.filter((voter) =>
+      statuses.some(({ nodeId }) => nodeId === voter.nodeId)
+    ).length;
+  const majority = Math.floor(voters.length / 2) + 1;
+  if (running >= majority) return null;
+  const verb = running === 1 ? "is" : "are";
+  return `Only ${running} of ${voters.length} nodes ${verb} running, and ${majority} are needed to read and ` +
+    "write. Start another one; until then, only reads with --serializable work";
+}
+
+/**
+ * Polls the status of all members over connections that stay open. Each node gets one attempt
+ * without retries, so that a dead one doesn't delay the table.
+ */
+export class Monitor implements AsyncDisposable {
+  /** The addresses that the user has given, then the addresses that members have reported. */
+  readonly #addresses: string[];
+  readonly #timeoutMs: number;
+  readonly #cli: Invocation;
+  /** Connected to all addresses; null until a node has been reached. */
+  #client: Client | null = null;
+
+  constructor(cli: Invocation, timeoutMs: number = STATUS_TIMEOUT_MS) {
+    this.#cli = cli;
+    this.#addresses = [...targetOf(cli).addresses];
+    this.#timeoutMs = timeoutMs;
+  }
+
+  async poll(): Promise<Row[]> {
+    const rows = await this.#statuses(this.#addresses);
+    const discovered = this.#discover(rows);
+    if (discovered.length === 0) return rows;
+    this.#addresses.push(...discovered);
+    // The client takes its addresses when it connects.
+    await this.close();
+    return [...rows, ...await this.#statuses(discovered)];
+  }
+
+  /** The databases; null if `default` is the only database, or has no leader. */
+  async databases(rows: readonly Row[]): Promise<DatabaseList | null> {
+    const hasOthers = rows.some(({ status }) => status?.weakestShard);
+    return hasOthers && this.#client
+      ? await this.#client.databases.list()
+      : null;
+  }
+
+  async close(): Promise<void> {
+    await this.#client?.close();
+    this.#client = null;
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.close();
+  }
+
+  async #statuses(addresses: readonly string[]): Promise<Row[]> {
+    const { connect } = await import("../client/client.ts");
+    const timeoutMs = this.#timeoutMs;
+    // Outside of `try`: if it fails, the nodes have nothing to do with it.
+    const identity = this.#client === null ? await identityOf(this.#cli) : {};
+    try {
+      this.#client ??= await connect(this.#addresses, {
+        ...identity,
+        timeoutMs,
+      });
+    } catch (error) {
+      if (!(error instanceof DkvError) || REFUSALS.includes(error.code)) {
+        throw error;
+      }
+      // The error has the reason of only one node.
+      return await Promise.all(
+        addresses.map((address) =>
+          rowWithoutLogin(address, { ...identity, timeoutMs })
+        ),
+      );
+    }
+    const client = this.#client;
+    return await Promise.all(addresses.map(async (address) => {
+      try {
+        return { address, status: await client.status(address, { timeoutMs }) };
+      } catch (error) {
+        return await failureOf(address, error);
+      }
+    }));
+  }
+
+  /**
+   * Finds members that haven't been polled yet. Compares ids, because a node may have two
+   * addresses.
+   */
+  #discover(rows: readonly Row[]): string[] {
+    const ids = new Set(rows.map(({ status }) => status?.nodeId));
+    const members = rows.flatMap(({ status }) => status?.members ?? []);
+    const unknown = members.filter(({ nodeId, address }) =>
+      !ids.has(nodeId) && address !== "" && !this.#addresses.includes(address)
+    );
+    return [...new Set(unknown.map(({ address }) => address))].sort();
+  }
+}
+
+const REFUSALS: readonly ErrorCode[] = [
+  "AUTH_REQUIRED",
+  "AUTH_FAILED",
+  "AUTH_TOKEN_INVALID",
+  "PERMISSION_DENIED",
+];
+
+async function rowWithoutLogin(
+  address: string,
+  { tls, timeoutMs }: ConnectOptions & { timeoutMs: number },
+): Promise<Row> {
+  const { Connections } = await import("../client/connections.ts");
+  const { Endpoint } = await import("../client/endpoints.ts");
+  const connections = new Connections([address], {
+    tls: typeof tls === "object" ? tls : null,
+  });
+  try {
+    const endpoint = new Endpoint(connections.all[0]!);
+    return { address, status: await endpoint.status({ timeoutMs }) };
+  } catch (error) {
+    return await failureOf(address, error);
+  } finally {
+    connections.close();
+  }
+}
+
+/** The row of a node without a status. A node that waits for other nodes gives the reason. */
+async function failureOf(address: string, error: unknown): Promise<Row> {
+  if (!(error instanceof DkvError)) throw error;
+  const { code, message } = error;
+  if (code === "NO_LEADER") return { address, error: oneLine(message) };
+  // The node responds, but not to this user.
+  if (REFUSALS.includes(code)) throw error;
+  const isStalled = message.endsWith("does not respond") &&
+    await acceptsConnections(address);
+  return { address, error: UNREACHABLE, cause: message, isStalled };
+}
