@@ -344,7 +344,10 @@ export class Replica {
   #transfer(target: MemberId | null): void {
     if (this.#leader !== null) return this.#leader.transfer(target);
     if (this.#leaderId === null) return;
-    this.#send(this.#leaderId, { type: "transferLeadership", target });
+    this.#send(this.#leaderId, {
+      type: "transferLeadership",
+      target: target ?? undefined,
+    });
   }
 
   #snapshotInstalled(meta: SnapshotMeta): void {
@@ -399,7 +402,7 @@ export class Replica {
       case "readIndexReply":
         return this.#onReadIndexReply(message);
       case "transferLeadership":
-        return this.#leader?.transfer(message.target);
+        return this.#leader?.transfer(message.target ?? null);
       default:
         return unreachable(message);
     }
@@ -534,12 +537,12 @@ export class Replica {
 
   #onReadIndex({ from, id }: Received<"readIndex">): void {
     if (this.#leader !== null) return this.#leader.read({ from, id });
-    this.#send(from, { type: "readIndexReply", id, index: null });
+    this.#send(from, { type: "readIndexReply", id });
   }
 
   #onReadIndexReply({ id, index }: Received<"readIndexReply">): void {
     if (!this.#forwardedReads.take(id)) return;
-    if (index === null) this.#emit({ type: "readLost", id });
+    if (index === undefined) this.#emit({ type: "readLost", id });
     else this.#emit({ type: "readReady", id, index });
   }
 

@@ -44,6 +44,11 @@ const DEPTH_MAX = 256;
 /** The value of an absent bytes field. */
 export const NO_BYTES: Uint8Array = new Uint8Array(0);
 
+/** A message that its reader is still completing. */
+export type Mutable<Message> = {
+  -readonly [Name in keyof Message]: Message[Name];
+};
+
 /** `stream`: one request and many responses. `duplex`: many of both. */
 export type MethodKind = "unary" | "stream" | "duplex";
 
@@ -93,6 +98,15 @@ export class Writer {
   #start = 0;
   /** Where the next byte goes. */
   #at = 0;
+  readonly #lengthBytesMin: number;
+
+  /**
+   * The length of each nested message is padded to `lengthBytesMin`. With 3, {@linkcode Writer.close} never
+   * has to move a body of up to 2 MiB, however deeply it is nested.
+   */
+  constructor({ lengthBytesMin = 1 } = {}) {
+    this.#lengthBytesMin = lengthBytesMin;
+  }
 
   /**
    * Discards everything written since the last `finish`, such as a message that threw halfway. Knowing
@@ -115,6 +129,11 @@ export class Writer {
     if (this.#buffer.length > SLAB_BYTES) this.#at = this.#buffer.length;
     this.#start = this.#at;
     return message;
+  }
+
+  /** Returns the message without keeping it: the next `reset` reuses its memory. */
+  view(): Uint8Array {
+    return this.#buffer.subarray(this.#start, this.#at);
   }
 
   /** Writes a safe integer as a field of type int64, uint64, bool or an enum. */
@@ -238,7 +257,7 @@ export class Writer {
     this.#reserve(20 + bytes);
     this.#small(field << 3 | BYTES);
     const opened = this.#at - this.#start;
-    const lengthBytes = varintBytes(bytes);
+    const lengthBytes = Math.max(varintBytes(bytes), this.#lengthBytesMin);
     this.#buffer[this.#at] = lengthBytes;
     this.#at += lengthBytes;
     return opened;
@@ -252,15 +271,20 @@ export class Writer {
       this.#buffer[this.#start + opened] = length;
       return;
     }
-    const shift = varintBytes(length) - lengthBytes;
+    const shift = Math.max(varintBytes(length), this.#lengthBytesMin) -
+      lengthBytes;
     if (shift !== 0) {
       this.#reserve(4);
       const body = this.#start + opened + lengthBytes;
       this.#buffer.copyWithin(body + shift, body, this.#at);
     }
-    this.#at = this.#start + opened;
-    this.#small(length);
-    this.#at += length;
+    let at = this.#start + opened;
+    let rest = length;
+    for (const last = at + lengthBytes + shift - 1; at < last; rest >>>= 7) {
+      this.#buffer[at++] = rest & 127 | 128;
+    }
+    this.#buffer[at] = rest;
+    this.#at += shift;
   }
 
   /** Writes a string with one byte for each code unit; returns all units combined with OR. */

@@ -8,12 +8,8 @@
 import type { Clock } from "../base/clock.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import {
-  clusterVersionsOf,
-  type Hello,
-  protocolVersionsAt,
-  type Report,
-} from "./peer/frame.ts";
+import { clusterVersionsOf, protocolVersionsAt } from "./peer/frame.ts";
+import type { Hello, Report } from "../proto/generated/peer.ts";
 import { withDigest } from "./peer/handshake.ts";
 import { digestOf, type Identity, type KnownMembers } from "./peer/identity.ts";
 import type { Ask, Question } from "./peer/questions.ts";
@@ -341,7 +337,10 @@ export class Bootstrap {
         : "";
       respond({
         hello: { ...withDigest(this.#hello()), clusterId: "" },
-        founders: isInitialMember ? known.founders : new Map(),
+        founders: Array.from(
+          isInitialMember ? known.founders : [],
+          ([nodeId, incarnation]) => ({ nodeId, incarnation }),
+        ),
         members,
         learners: storage?.configuration.configuration.learners ?? [],
         configurationIndex: storage?.configuration.index ?? 0,
@@ -379,6 +378,9 @@ function answerOf(
   const clusterVersion = memberId === "" ? max : current;
   return {
     ...report,
+    founders: new Map(
+      report.founders.map((one) => [one.nodeId, one.incarnation]),
+    ),
     nodeId,
     incarnation,
     fingerprint,

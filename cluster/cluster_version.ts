@@ -13,7 +13,8 @@
 import { DkvError } from "../base/errors.ts";
 import { isNoSpace } from "../base/files.ts";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
-import { clusterVersionsOf, type Hello } from "./peer/frame.ts";
+import { clusterVersionsOf } from "./peer/frame.ts";
+import type { Hello } from "../proto/generated/peer.ts";
 
 export interface ClusterVersionOptions {
   /** The version in the data directory. */

@@ -17,7 +17,7 @@ import { isAddress, isSameAddress } from "../base/address.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
 import type { Logger } from "../base/log.ts";
-import type { Hello } from "./peer/frame.ts";
+import type { Hello } from "../proto/generated/peer.ts";
 import {
   invitedMember,
   isInvited,

@@ -500,7 +500,7 @@ export class Leader {
 
   #loseRead({ from, id }: Read): void {
     if (from === null) this.#host.emit({ type: "readLost", id });
-    else this.#host.send(from, { type: "readIndexReply", id, index: null });
+    else this.#host.send(from, { type: "readIndexReply", id });
   }
 
   #sendTimeoutNow(): void {

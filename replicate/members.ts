@@ -364,9 +364,13 @@ function majorityVote(
   return voters.length - refused < majority ? "lost" : "pending";
 }
 
+type CompleteChange = {
+  [Part in keyof ConfigurationChange]-?: NonNullable<ConfigurationChange[Part]>;
+};
+
 function checkChange(
   current: Configuration,
-  change: Required<ConfigurationChange>,
+  change: CompleteChange,
 ): void {
   const all = [
     ...change.addLearners,
@@ -403,7 +407,7 @@ function checkChange(
 /** Refuses addresses that another remaining member has. */
 function checkPlaces(
   current: Configuration,
-  { addLearners, remove, places }: Required<ConfigurationChange>,
+  { addLearners, remove, places }: CompleteChange,
 ): void {
   const members = [...membersOf(current), ...addLearners];
   const moved = places.map(({ member }) => member);

@@ -136,7 +136,6 @@ const FUNCTION_LINES_MAX = 70;
 const BARE_FIELDS: Readonly<Record<string, number>> = {
   "proto/health.proto": 1,
   "proto/kvstore.proto": 60,
-  "proto/peer.proto": 15,
 };
 
 /** Where `any` stands for what a library's types cannot say. */

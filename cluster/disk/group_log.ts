@@ -5,14 +5,11 @@
  * @module
  */
 
+import type { JournalRecord } from "../../proto/generated/journal.ts";
 import { assert } from "../../base/errors.ts";
 import { entryBytes } from "../../replicate/log.ts";
 import type { Entry, HardState, Index, Term } from "../../replicate/message.ts";
-import {
-  type EntryLocation,
-  type JournalRecord,
-  readEntry,
-} from "./journal_frame.ts";
+import { type EntryLocation, readEntry } from "./journal_frame.ts";
 
 /** What the last commit of a group's SQLite file recorded about the journal. */
 export interface JournalMark {
@@ -34,8 +31,7 @@ export interface JournalMark {
 export type ReplayedRecord =
   & { readonly frame: number }
   & (
-    | { readonly type: "state"; readonly hardState: HardState }
-    | { readonly type: "truncate"; readonly index: Index }
+    | Extract<JournalRecord, { type: "state" | "truncate" }>
     | {
       readonly type: "entry";
       readonly index: Index;
@@ -145,9 +141,15 @@ export class GroupLog {
 
   // ---------------------------------------------------------------- writing
 
-  saveHardState(hardState: HardState): void {
+  saveHardState({ term, vote, commit }: HardState): void {
     const { group } = this;
-    this.#options.write({ group, type: "state", hardState });
+    this.#options.write({
+      group,
+      type: "state",
+      term,
+      vote: vote ?? undefined,
+      commit,
+    });
   }
 
   /** Removes the entries from `index` on. */
@@ -206,7 +208,8 @@ export class GroupLog {
     const { mark } = this;
     if (frame <= mark.voidFrame) return;
     if (record.type === "state") {
-      if (frame > mark.frame) this.#hardState = record.hardState;
+      const { term, vote = null, commit } = record;
+      if (frame > mark.frame) this.#hardState = { term, vote, commit };
     } else if (record.type === "truncate") {
       this.#slots.splice(Math.max(0, record.index - this.#first));
     } else {

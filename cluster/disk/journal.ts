@@ -27,6 +27,11 @@
  * @module
  */
 
+import type { Mutable } from "../../base/protobuf.ts";
+import type {
+  JournalRecord,
+  SegmentUse,
+} from "../../proto/generated/journal.ts";
 import { type DkvError, hasCode } from "../../base/errors.ts";
 import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import type { Histogram } from "../../base/metrics.ts";
@@ -36,9 +41,7 @@ import {
   type EntryLocation,
   hasLaterFrame,
   type JournalFrame,
-  type JournalRecord,
   locateEntries,
-  type SegmentUse,
 } from "./journal_frame.ts";
 import { entryBytes } from "../../replicate/log.ts";
 import type { Index } from "../../replicate/message.ts";
@@ -76,7 +79,7 @@ interface LiveSegment extends NumberedSegment {
   /** Where the next frame goes. */
   end: number;
   /** What each group has written to it. */
-  readonly uses: Map<string, SegmentUse>;
+  readonly uses: Map<string, Mutable<SegmentUse>>;
 }
 
 const SEGMENT_BYTES = 8 * 1024 * 1024;
@@ -310,15 +313,21 @@ export class Journal {
     let frame = encodeFrame(number, records, this.format);
     const live = this.#segmentFor(frame.length);
     const { segment, end } = live;
+    let all = records;
     if (end === 0) {
-      const lastUses = [...this.#lastUses]
-        .map(([group, use]) => ({ group, type: "lastUse", use } as const));
-      frame = encodeFrame(number, [...lastUses, ...records], this.format);
+      const lastUses = [...this.#lastUses].map((
+        [group, use],
+      ) => ({ ...use, group, type: "lastUse" } as const));
+      all = [...lastUses, ...records];
+      frame = encodeFrame(number, all, this.format);
     }
     segment.write(end, frame);
     live.end += frame.length;
     this.#lastFrame++;
-    this.#noteLocations(records, locateEntries(frame, { segment, start: end }));
+    this.#noteLocations(
+      records,
+      locateEntries(frame, { records: all, segment, start: end }),
+    );
     // While clients are always waiting, nobody calls `reserve`.
     const lowBytes = this.#reserveBytes * 3 / 4;
     while (!this.#isFull && this.#allocatedBytes < lowBytes) this.reserve();
@@ -499,7 +508,7 @@ export class Journal {
   }
 
   /** Records that a group has written to the last frame. */
-  #noteUse({ uses }: LiveSegment, group: string): SegmentUse {
+  #noteUse({ uses }: LiveSegment, group: string): Mutable<SegmentUse> {
     let use = uses.get(group);
     if (use === undefined) {
       use = { frame: 0, index: 0 };
@@ -566,6 +575,7 @@ export class Journal {
       live.end += frame.bytes;
       this.#lastFrame = frame.number;
       const locations = locateEntries(bytes.subarray(start), {
+        records: frame.records,
         segment,
         start,
       });
@@ -601,8 +611,8 @@ export class Journal {
         this.#unopened.set(group, replayed);
       }
       if (record.type === "lastUse") {
-        this.#lastUses.set(group, record.use);
-        if (live === this.#live[0]) this.#releasedUses.set(group, record.use);
+        this.#lastUses.set(group, record);
+        if (live === this.#live[0]) this.#releasedUses.set(group, record);
         continue;
       }
       const use = this.#noteUse(live, group);

@@ -3,55 +3,29 @@
  * one checksum.
  *
  * ```text
- *   frame     crc32 4 │ length 4 │ number 8 │ records … │ padding to a multiple of 8
- *
- *   records   1 state      length 4 │ term, vote and commit index as JSON
- *             2 truncate   index 8                     removes the entries from this index on
- *             3 entry      index 8 │ term 8 │ type 1 │ length 4 │ data
- *             4 group      length 1 │ id                the next records belong to this group
- *             5 last use   frame 8 │ index 8           the group's last records in earlier segments
- *             6 format     format 1                     the first record
+ *   crc32 4 │ length 4 │ number 8 │ format 1 │ JournalRecords of proto/journal.proto │ padding
  * ```
  *
- * Each field is followed by its size in bytes. Numbers are little-endian; numbers of 8 bytes are
- * doubles. The checksum covers everything after itself except for the padding. Records before the
- * first group belong to the group `default`.
+ * Each field is followed by its size in bytes. Numbers are little-endian, and `number` is a double. The
+ * checksum covers everything after itself except for the padding, which ends at a multiple of 8.
  *
  * @module
  */
 
-import { Buffer } from "node:buffer";
+import type { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
-import {
-  decodeConfiguration,
-  encodeConfiguration,
-} from "../../replicate/entry_codec.ts";
 import { toBuffer } from "../../base/bytes.ts";
-import type { Segment } from "./journal_segments.ts";
-import { DkvError, unreachable } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
+import { Reader, Writer } from "../../base/protobuf.ts";
+import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import {
-  CLUSTER_VERSION_MAX,
-  CLUSTER_VERSION_MIN,
-  RELEASE,
-} from "../../base/version.ts";
-import type { Entry, HardState, Index } from "../../replicate/message.ts";
-
-/** The last records of a group in a segment. */
-export interface SegmentUse {
-  frame: number;
-  /** The highest index of its entries; 0 if there is none. */
-  index: Index;
-}
-
-/** A change of a group's log, or of its term, vote and commit index. */
-export type JournalRecord =
-  & { readonly group: string }
-  & (
-    | { readonly type: "state"; readonly hardState: HardState }
-    | { readonly type: "truncate"; readonly index: Index }
-    | { readonly type: "entry"; readonly entry: Entry }
-    | { readonly type: "lastUse"; readonly use: SegmentUse }
-  );
+  type JournalRecord,
+  readJournalRecord,
+  readJournalRecords,
+  writeJournalRecords,
+} from "../../proto/generated/journal.ts";
+import type { Entry } from "../../replicate/message.ts";
+import type { Segment } from "./journal_segments.ts";
 
 /** A decoded frame. */
 export interface JournalFrame {
@@ -63,73 +37,44 @@ export interface JournalFrame {
 }
 
 /** Frames begin at multiples of this, so a search needs to check fewer positions. */
-export const FRAME_ALIGNMENT = 8;
+const FRAME_ALIGNMENT = 8;
+/** Offsets in the header. */
+const AT = { crc: 0, length: 4, number: 8, format: 16 } as const;
+const HEADER_BYTES = 17;
+const BLANK_HEADER = new Uint8Array(HEADER_BYTES);
+/** By their length. */
+const PADDINGS = Array.from(
+  { length: FRAME_ALIGNMENT },
+  (_, bytes) => new Uint8Array(bytes),
+);
 
-const HEADER_BYTES = 16;
-const STATE = 1;
-const TRUNCATE = 2;
-const ENTRY = 3;
-const GROUP = 4;
-const LAST_USE = 5;
-const FORMAT = 6;
-const STATE_HEADER_BYTES = 5;
-const TRUNCATE_BYTES = 9;
-const ENTRY_HEADER_BYTES = 22;
-const GROUP_HEADER_BYTES = 2;
-const LAST_USE_BYTES = 17;
-const FORMAT_BYTES = 2;
-const FIRST_GROUP = "default";
-const ENTRY_TYPES = ["empty", "batch", "configuration"] as const;
-const EMPTY = new Uint8Array(0);
-
-/** The buffer for encoded frames, unless they don't fit. */
-const scratch = Buffer.alloc(1024 * 1024);
-
-/** A record with its encoded data. */
-interface Prepared {
-  readonly record: JournalRecord;
-  readonly data: Uint8Array;
-}
+/** It copies the data of an entry only once, and reuses its buffer for all frames. */
+const writer = new Writer({ lengthBytesMin: 3 });
 
 /** Encodes a frame. The result is valid until the next call. */
 export function encodeFrame(
   number: number,
   records: readonly JournalRecord[],
-  format = CLUSTER_VERSION_MIN,
+  format: number,
 ): Uint8Array {
-  const prepared = records.map((record) => ({ record, data: dataOf(record) }));
-  const start = HEADER_BYTES + FORMAT_BYTES;
-  let length = start;
-  let group = FIRST_GROUP;
-  for (const { record, data } of prepared) {
-    if (record.group !== group) {
-      ({ group } = record);
-      length += GROUP_HEADER_BYTES + group.length;
-    }
-    length += headerBytes(record) + data.length;
-  }
-  const bytes = aligned(length);
-  const frame = bytes <= scratch.length
-    ? scratch.subarray(0, bytes)
-    : Buffer.alloc(bytes);
-  frame.writeUInt32LE(length, 4);
-  frame.writeDoubleLE(number, 8);
-  frame.set([FORMAT, format], HEADER_BYTES);
-  let at = start;
-  group = FIRST_GROUP;
-  for (const one of prepared) {
-    if (one.record.group !== group) {
-      ({ group } = one.record);
-      at = writeGroup(frame, at, group);
-    }
-    at = write(frame, at, one);
-  }
-  frame.fill(0, at);
-  frame.writeUInt32LE(crc32(frame.subarray(4, length)), 0);
+  writer.reset();
+  writer.raw(BLANK_HEADER);
+  writeJournalRecords(writer, { records });
+  const { length } = writer.view();
+  writer.raw(PADDINGS[aligned(length) - length]!);
+  const frame = toBuffer(writer.view());
+  frame.writeUInt32LE(length, AT.length);
+  frame.writeDoubleLE(number, AT.number);
+  frame.writeUInt8(format, AT.format);
+  frame.writeUInt32LE(crc32(frame.subarray(AT.length, length)), AT.crc);
   return frame;
 }
 
-/** Decodes the frame at `at`; null if there is no intact one. Its data are views of `bytes`. */
+/**
+ * Decodes the frame at `at`; null if there is no intact frame. Its data are views of `bytes`.
+ *
+ * @throws {DkvError} FORMAT_UNSUPPORTED
+ */
 export function decodeFrame(
   bytes: Uint8Array,
   at: number,
@@ -137,11 +82,14 @@ export function decodeFrame(
   const buffer = toBuffer(bytes);
   const number = numberAt(buffer, at);
   if (number === null) return null;
-  const length = buffer.readUInt32LE(at + 4);
+  const length = buffer.readUInt32LE(at + AT.length);
   if (length < HEADER_BYTES || at + length > buffer.length) return null;
-  const crc = crc32(buffer.subarray(at + 4, at + length));
+  const crc = crc32(buffer.subarray(at + AT.length, at + length));
   if (crc !== buffer.readUInt32LE(at)) return null;
-  const records = readAll(buffer.subarray(at + HEADER_BYTES, at + length));
+  checkFormat(buffer.readUInt8(at + AT.format));
+  const { records } = readJournalRecords(
+    readerOf(buffer.subarray(at + HEADER_BYTES, at + length)),
+  );
   return { number, records, bytes: aligned(length) };
 }
 
@@ -156,23 +104,23 @@ export interface EntryLocation {
   readonly crc: number;
 }
 
-/** The locations of all entries of an intact frame, which begins at `start` in `segment`. */
+/** The locations of the entries among the `records` of an intact frame, which begins at `start` in `segment`. */
 export function locateEntries(
   frame: Uint8Array,
-  { segment, start }: { segment: Segment; start: number },
+  { records, segment, start }: {
+    records: readonly JournalRecord[];
+    segment: Segment;
+    start: number;
+  },
 ): EntryLocation[] {
-  const buffer = toBuffer(frame);
-  const length = buffer.readUInt32LE(4);
+  const reader = readerOf(frame.subarray(HEADER_BYTES));
   const locations: EntryLocation[] = [];
-  for (let at = HEADER_BYTES; at < length;) {
-    const bytes = recordBytes(buffer, at);
-    if (buffer[at] === ENTRY) {
-      const crc = crc32(
-        new Uint8Array(frame.buffer, frame.byteOffset + at, bytes),
-      );
-      locations.push({ segment, at: start + at, bytes, crc });
-    }
-    at += bytes;
+  for (const { type } of records) {
+    reader.tag();
+    const record = reader.bytes();
+    if (type !== "entry") continue;
+    const at = start + HEADER_BYTES + reader.at - record.length;
+    locations.push({ segment, at, bytes: record.length, crc: crc32(record) });
   }
   return locations;
 }
@@ -181,8 +129,9 @@ export function locateEntries(
 export function readEntry(
   { segment, at, bytes, crc }: EntryLocation,
 ): Entry | null {
-  const record = toBuffer(segment.read(at, bytes));
-  return crc32(record) === crc ? entryOf(record) : null;
+  const data = segment.read(at, bytes);
+  const record = crc32(data) === crc ? readJournalRecord(readerOf(data)) : null;
+  return record?.type === "entry" ? record.entry : null;
 }
 
 /** True if there is an intact frame with a higher number after offset `from`. */
@@ -197,7 +146,7 @@ export function hasLaterFrame(
     at += FRAME_ALIGNMENT
   ) {
     // The number alone rules out nearly all positions.
-    const found = view.getFloat64(at + 8, true);
+    const found = view.getFloat64(at + AT.number, true);
     if (found <= number || !Number.isSafeInteger(found)) continue;
     if (decodeFrame(bytes, at) !== null) return true;
   }
@@ -207,7 +156,7 @@ export function hasLaterFrame(
 /** The number of the frame at `at`; null if there can't be a frame at that offset. */
 function numberAt(buffer: Buffer, at: number): number | null {
   if (at + HEADER_BYTES > buffer.length) return null;
-  const number = buffer.readDoubleLE(at + 8);
+  const number = buffer.readDoubleLE(at + AT.number);
   return Number.isSafeInteger(number) && number > 0 ? number : null;
 }
 
@@ -215,126 +164,8 @@ function aligned(bytes: number): number {
   return Math.ceil(bytes / FRAME_ALIGNMENT) * FRAME_ALIGNMENT;
 }
 
-function dataOf(record: JournalRecord): Uint8Array {
-  switch (record.type) {
-    case "state":
-      return Buffer.from(JSON.stringify(record.hardState));
-    case "truncate":
-    case "lastUse":
-      return EMPTY;
-    case "entry":
-      return entryData(record.entry);
-    default:
-      return unreachable(record);
-  }
-}
-
-function entryData(entry: Entry): Uint8Array {
-  switch (entry.type) {
-    case "empty":
-      return EMPTY;
-    case "batch":
-      return entry.data;
-    case "configuration":
-      return encodeConfiguration(entry.configuration);
-    default:
-      return unreachable(entry);
-  }
-}
-
-function headerBytes({ type }: JournalRecord): number {
-  switch (type) {
-    case "state":
-      return STATE_HEADER_BYTES;
-    case "truncate":
-      return TRUNCATE_BYTES;
-    case "lastUse":
-      return LAST_USE_BYTES;
-    case "entry":
-      return ENTRY_HEADER_BYTES;
-    default:
-      return unreachable(type);
-  }
-}
-
-/** Group ids are ASCII. */
-function writeGroup(frame: Buffer, at: number, group: string): number {
-  frame[at] = GROUP;
-  frame[at + 1] = group.length;
-  frame.write(group, at + GROUP_HEADER_BYTES, "latin1");
-  return at + GROUP_HEADER_BYTES + group.length;
-}
-
-/** Writes a record at `at`, and returns the offset of the next one. */
-function write(frame: Buffer, at: number, { record, data }: Prepared): number {
-  switch (record.type) {
-    case "state":
-      frame[at] = STATE;
-      frame.writeUInt32LE(data.length, at + 1);
-      break;
-    case "truncate":
-      frame[at] = TRUNCATE;
-      frame.writeDoubleLE(record.index, at + 1);
-      break;
-    case "lastUse":
-      frame[at] = LAST_USE;
-      frame.writeDoubleLE(record.use.frame, at + 1);
-      frame.writeDoubleLE(record.use.index, at + 9);
-      break;
-    case "entry": {
-      const { index, term, type } = record.entry;
-      frame[at] = ENTRY;
-      frame.writeDoubleLE(index, at + 1);
-      frame.writeDoubleLE(term, at + 9);
-      frame[at + 17] = ENTRY_TYPES.indexOf(type);
-      frame.writeUInt32LE(data.length, at + 18);
-      break;
-    }
-    default:
-      unreachable(record);
-  }
-  const dataAt = at + headerBytes(record);
-  frame.set(data, dataAt);
-  return dataAt + data.length;
-}
-
-/** Decodes the records of an intact frame. @throws {DkvError} FORMAT_UNSUPPORTED */
-function readAll(body: Buffer): JournalRecord[] {
-  const records: JournalRecord[] = [];
-  let group = FIRST_GROUP;
-  for (let at = 0; at < body.length;) {
-    const record = body.subarray(at, at + recordBytes(body, at));
-    at += record.length;
-    switch (record[0]) {
-      case FORMAT:
-        checkFormat(record.readUInt8(1));
-        break;
-      case GROUP:
-        group = record.toString("latin1", GROUP_HEADER_BYTES);
-        break;
-      case STATE: {
-        const text = record.toString("utf8", STATE_HEADER_BYTES);
-        records.push({ group, type: "state", hardState: JSON.parse(text) });
-        break;
-      }
-      case TRUNCATE:
-        records.push({
-          group,
-          type: "truncate",
-          index: record.readDoubleLE(1),
-        });
-        break;
-      case LAST_USE: {
-        const frame = record.readDoubleLE(1);
-        const index = record.readDoubleLE(9);
-        records.push({ group, type: "lastUse", use: { frame, index } });
-        break;
-      }
-      default:
-        records.push({ group, type: "entry", entry: entryOf(record) });
-    }
-  }
-  return records;
+function readerOf(bytes: Uint8Array): Reader {
+  return new Reader(bytes, "The journal", "DATA_CORRUPT").strict();
 }
 
 function checkFormat(format: number): void {
@@ -344,42 +175,4 @@ function checkFormat(format: number): void {
     `The journal has format ${format}, dkv ${RELEASE} reads formats up to ${CLUSTER_VERSION_MAX}: ` +
       "start the node with the newer version of dkv that wrote it",
   );
-}
-
-function recordBytes(frame: Buffer, at: number): number {
-  switch (frame[at]) {
-    case FORMAT:
-      return FORMAT_BYTES;
-    case GROUP:
-      return GROUP_HEADER_BYTES + frame.readUInt8(at + 1);
-    case STATE:
-      return STATE_HEADER_BYTES + frame.readUInt32LE(at + 1);
-    case TRUNCATE:
-      return TRUNCATE_BYTES;
-    case LAST_USE:
-      return LAST_USE_BYTES;
-    default:
-      return ENTRY_HEADER_BYTES + frame.readUInt32LE(at + 18);
-  }
-}
-
-function entryOf(record: Buffer): Entry {
-  const index = record.readDoubleLE(1);
-  const term = record.readDoubleLE(9);
-  const type = ENTRY_TYPES[record.readUInt8(17)];
-  const data = record.subarray(ENTRY_HEADER_BYTES);
-  switch (type) {
-    case "empty":
-      return { index, term, type };
-    case "batch":
-      return { index, term, type, data };
-    case "configuration":
-      return { index, term, type, configuration: decodeConfiguration(data) };
-    case undefined:
-      throw new RangeError(
-        `Entry ${index} has the unknown type ${record[17]}`,
-      );
-    default:
-      return unreachable(type);
-  }
 }

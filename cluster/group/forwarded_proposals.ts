@@ -10,6 +10,7 @@
  * @module
  */
 
+import type { RefusalCode } from "../../proto/generated/peer.ts";
 import { type Command, decodeCommand } from "../../store/command.ts";
 import type { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -32,7 +33,7 @@ export interface ForwardedProposal {
 /** The proposals of a message that the leader refused. */
 export interface Refusal {
   readonly ids: readonly number[];
-  readonly code: "OVERLOADED" | "DISK_FULL" | "MALFORMED";
+  readonly code: RefusalCode;
 }
 
 /** The forwarded proposals of one term as leader. */
@@ -62,7 +63,7 @@ export class ForwardedProposals {
   ): Refusal[] {
     const { from, origin, settledBelow } = message;
     const seen = this.#seenOf(origin, settledBelow);
-    const refused = new Map<Refusal["code"], number[]>();
+    const refused = new Map<RefusalCode, number[]>();
     for (const { id, data } of message.commands) {
       if (id < seen.floor || seen.ids.has(id)) continue;
       seen.ids.add(id);
@@ -79,18 +80,18 @@ export class ForwardedProposals {
   #refusalOf(
     { origin, id, data }: ForwardedProposal,
     isFull: boolean,
-  ): Refusal["code"] | null {
+  ): RefusalCode | null {
     let command: Command;
     try {
       command = decodeCommand(data);
       checkCommand(command, data.length);
     } catch (error) {
-      if (error instanceof DkvError) return "MALFORMED";
+      if (error instanceof DkvError) return "malformed";
       throw error;
     }
-    if (command.origin !== origin || command.id !== id) return "MALFORMED";
-    if (isFull && growsStore(command.request)) return "DISK_FULL";
-    return this.#bytes.lacking(data.length) === null ? null : "OVERLOADED";
+    if (command.origin !== origin || command.id !== id) return "malformed";
+    if (isFull && growsStore(command.request)) return "diskFull";
+    return this.#bytes.lacking(data.length) === null ? null : "overloaded";
   }
 
   /**
@@ -136,20 +137,20 @@ export class ForwardedProposals {
 }
 
 /** The error for a client whose write the leader refused. */
-export function refusalError(code: Refusal["code"]): DkvError {
+export function refusalError(code: RefusalCode): DkvError {
   switch (code) {
-    case "DISK_FULL":
+    case "diskFull":
       return new DkvError(
         "DISK_FULL",
         "The disk of the leader or those of most nodes are nearly full. Nothing was changed. Deletes " +
           "are still accepted, other writes once there is free space",
       );
-    case "OVERLOADED":
+    case "overloaded":
       return new DkvError(
         "OVERLOADED",
         "Too many writes are pending on the leader. Nothing was changed",
       );
-    case "MALFORMED":
+    case "malformed":
       return new DkvError(
         "MALFORMED",
         "The leader does not accept the write, for example because it runs another version of dkv. " +

@@ -354,7 +354,7 @@ export class Group {
     // The follower may not know yet that its data is wrong.
     if (isRequest && this.stateCheck.isOutvoted(message.from)) return;
     const clientsWait = isRequest ||
-      "awaitsCommit" in message;
+      message.type === "appendReply" && message.awaitsCommit;
     if (clientsWait) this.#pacing.clientsWait();
     switch (message.type) {
       case "forward":
@@ -885,7 +885,7 @@ export class Group {
   #refuseGrowth(): void {
     if (!this.fullDisks.mustRefuse(this.#core.configuration)) return;
     for (const { id, grows } of this.#proposals.next(Infinity)) {
-      if (grows) this.#proposals.settle(id, refusalError("DISK_FULL"));
+      if (grows) this.#proposals.settle(id, refusalError("diskFull"));
     }
   }
 

@@ -10,7 +10,8 @@ import {
   CLUSTER_VERSION_MIN,
   RESTORE_ADVICE,
 } from "../../base/version.ts";
-import { clusterVersionsOf, type Hello, protocolVersionsAt } from "./frame.ts";
+import { clusterVersionsOf, protocolVersionsAt } from "./frame.ts";
+import type { Hello } from "../../proto/generated/peer.ts";
 import { digestOf, isRejoined } from "./identity.ts";
 
 /** The id of a node in the configuration file. */

@@ -5,27 +5,22 @@
  * @module
  */
 
-import { toBuffer } from "../../base/bytes.ts";
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import { assert, DkvError, unreachable } from "../../base/errors.ts";
-import type { Envelope } from "./message_codec.ts";
-import { decodeFrame, encodeReply, type Frame, type Hello } from "./frame.ts";
+import {
+  type Frame,
+  type FrameReply,
+  type Hello,
+  type Messages,
+  writeFrameReply,
+} from "../../proto/generated/peer.ts";
+import { decodeFrame, encodeForPeer } from "./frame.ts";
 import type { NodeId } from "./handshake.ts";
 import { type PeerLimits, refuse } from "./rpc.ts";
 
 /** The accepting end of a call from another node. */
 export type ServerCall = grpc.ServerDuplexStream<Buffer, Buffer>;
-
-/** The messages in one frame, and how far the sender's journal has come. */
-export interface PeerMessages {
-  readonly envelopes: readonly Envelope[];
-  readonly position: number;
-  /** The cluster version that the sender knows. Default: the one in its hello. */
-  readonly clusterVersion?: number;
-  /** The sender's clock, as Unix time in milliseconds; absent or 0 if unknown. */
-  readonly wallMs?: number;
-}
 
 /** How to make an {@linkcode Inbound}. */
 export interface InboundOptions {
@@ -36,7 +31,7 @@ export interface InboundOptions {
   readonly refusalOf: (hello: Hello) => string | null;
   /** Called when both nodes have accepted each other. */
   readonly onOpen: (inbound: Inbound, hello: Hello) => void;
-  readonly onMessages: (from: Hello, messages: PeerMessages) => void;
+  readonly onMessages: (from: Hello, messages: Messages) => void;
   /** Called once. The error is null if the other node ended the stream. */
   readonly onEnd: (inbound: Inbound, error: DkvError | null) => void;
 }
@@ -55,7 +50,7 @@ export class Inbound {
   #bytes = 0;
   /** The value of `#bytes` in the last acknowledgement. */
   #acknowledgedBytes = 0;
-  #pong = 0;
+
   #unacknowledgedFrames = 0;
   /** When the last frame was received, as `performance.now()`. */
   #receivedMs = performance.now();
@@ -124,11 +119,6 @@ export class Inbound {
   }
 
   #checkFrame(frame: Frame): void {
-    const isSnapshot = frame.type === "messages" &&
-      frame.envelopes.some(({ message }) => message.type === "snapshot");
-    if (isSnapshot) {
-      throw new DkvError("MALFORMED", "A snapshot message without a snapshot");
-    }
     if ((frame.type === "hello") === (this.#hello === null)) return;
     throw new DkvError(
       "MALFORMED",
@@ -141,15 +131,13 @@ export class Inbound {
   #handle(frame: Frame): void {
     switch (frame.type) {
       case "hello":
-        return this.#welcome(frame.hello);
+        return this.#welcome(frame);
       case "messages":
         this.#open();
         assert(this.#hello !== null, "Messages are accepted after the hello");
         return this.#options.onMessages(this.#hello, frame);
       case "ping":
-        this.#open();
-        this.#pong = frame.id;
-        return;
+        return this.#open();
       case "goodbye":
         return this.end(new DkvError("IDENTITY_MISMATCH", frame.reason));
       default:
@@ -164,9 +152,7 @@ export class Inbound {
       return this.end(new DkvError("IDENTITY_MISMATCH", refusal));
     }
     this.#hello = hello;
-    this.#call.write(
-      toBuffer(encodeReply({ type: "welcome", hello: this.#options.hello() })),
-    );
+    this.#write({ ...this.#options.hello(), type: "welcome" });
   }
 
   #open(): void {
@@ -186,23 +172,16 @@ export class Inbound {
     const { peerAcknowledgeBytes, peerAcknowledgeFrames } =
       this.#options.limits;
     if (
-      isPing || unackedBytes >= peerAcknowledgeBytes ||
-      this.#unacknowledgedFrames >= peerAcknowledgeFrames
-    ) this.#writeAcknowledgement();
-  }
-
-  #writeAcknowledgement(): void {
+      !isPing && unackedBytes < peerAcknowledgeBytes &&
+      this.#unacknowledgedFrames < peerAcknowledgeFrames
+    ) return;
     this.#unacknowledgedFrames = 0;
     this.#acknowledgedBytes = this.#bytes;
-    this.#call.write(
-      toBuffer(
-        encodeReply({
-          type: "acknowledge",
-          bytes: this.#bytes,
-          pong: this.#pong,
-        }),
-      ),
-    );
+    this.#write({ type: "acknowledge", bytes: this.#bytes });
+  }
+
+  #write(reply: FrameReply): void {
+    this.#call.write(encodeForPeer(writeFrameReply, reply));
   }
 
   /** Returns false if the stream was already closed. */

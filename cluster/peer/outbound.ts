@@ -15,14 +15,20 @@
  * @module
  */
 
-import { toBuffer } from "../../base/bytes.ts";
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
-import type { Message } from "../../replicate/message.ts";
+
 import { assert, DkvError } from "../../base/errors.ts";
 import { Histogram, NETWORK_BOUNDS_S } from "../../base/metrics.ts";
-import { type Envelope, messageBytes } from "./message_codec.ts";
-import { decodeReply, encodeFrame, type Frame, type Hello } from "./frame.ts";
+import { Reader } from "../../base/protobuf.ts";
+import {
+  type Envelope,
+  type Frame,
+  type Hello,
+  type Message,
+  readFrameReply,
+} from "../../proto/generated/peer.ts";
+import { encodeFrame, messageBytes } from "./frame.ts";
 import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import type { NodeId } from "./handshake.ts";
 import {
@@ -121,7 +127,6 @@ export class Outbound {
   /** True if a message has been dropped since the last flush. */
   #dropped = false;
 
-  #ping = 0;
   /** When the other node last responded, as `performance.now()`. */
   #receivedMs = 0;
   /** When {@linkcode tick} last ran. A long gap means that this process was paused. */
@@ -252,7 +257,7 @@ export class Outbound {
       if (silentMs > limits.peerSilenceMsMax) {
         this.#lose(attempt, unreachableAfter("no response", silentMs));
       } else {
-        this.#sendPing(attempt);
+        this.#write(attempt, { type: "ping" });
       }
     } else if (now - attempt.startedMs > limits.peerHandshakeMsMax) {
       const ms = now - attempt.startedMs;
@@ -296,14 +301,9 @@ export class Outbound {
     this.#inFlightMessages += envelopes.length;
   }
 
-  #sendPing(attempt: Attempt): void {
-    this.#ping++;
-    this.#write(attempt, { type: "ping", id: this.#ping });
-  }
-
   /** Writes a frame that is acknowledged, which the hello and the goodbye are not. */
   #write(attempt: Attempt, frame: Frame): void {
-    const bytes = toBuffer(encodeFrame(frame));
+    const bytes = encodeFrame(frame);
     this.#sentBytes += bytes.length;
     this.#inFlight.push({
       endBytes: this.#sentBytes,
@@ -333,18 +333,18 @@ export class Outbound {
       attempt.ended.resolve();
       this.#lose(attempt, attempt.leaving ?? errorOf(status));
     });
-    call.write(toBuffer(encodeFrame({ type: "hello", hello: hello() })));
+    call.write(encodeFrame({ ...hello(), type: "hello" }));
   }
 
   #receive(attempt: Attempt, bytes: Buffer): void {
     if (attempt !== this.#attempt || attempt.leaving !== null) return;
     try {
-      const reply = decodeReply(bytes);
+      const reply = readFrameReply(new Reader(bytes, "FrameReply"));
       if (this.#state === "dialing") {
         if (reply.type !== "welcome") {
           throw new DkvError("MALFORMED", "it sent no welcome");
         }
-        return this.#welcome(attempt, reply.hello);
+        return this.#welcome(attempt, reply);
       }
       if (reply.type !== "acknowledge") {
         throw new DkvError("MALFORMED", "it sent a second welcome");
@@ -364,7 +364,7 @@ export class Outbound {
       attempt.leaving = new DkvError("IDENTITY_MISMATCH", refusal);
       const { call } = attempt.dial;
       call.write(
-        toBuffer(encodeFrame({ type: "goodbye", reason: refusal })),
+        encodeFrame({ type: "goodbye", reason: refusal }),
       );
       call.end();
       return;
@@ -376,7 +376,7 @@ export class Outbound {
     this.#refusal = null;
     this.#receivedMs = performance.now();
     // Tells the other node that this one has accepted it.
-    this.#sendPing(attempt);
+    this.#write(attempt, { type: "ping" });
     log("info", `connected to ${nodeId}`, {
       address: this.#dialed,
       version: welcome.softwareVersion,

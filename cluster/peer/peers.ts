@@ -21,7 +21,7 @@
 import type * as grpc from "@grpc/grpc-js";
 import type { Message, SnapshotMeta } from "../../replicate/message.ts";
 import { assert, DkvError } from "../../base/errors.ts";
-import type { Hello } from "./frame.ts";
+import type { Hello, Messages } from "../../proto/generated/peer.ts";
 import {
   helloOf,
   type NodeId,
@@ -37,7 +37,7 @@ import {
   PEER_SERVICE,
   type PeerLimits,
 } from "./rpc.ts";
-import { Inbound, type PeerMessages, type ServerCall } from "./inbound.ts";
+import { Inbound, type ServerCall } from "./inbound.ts";
 import { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { Outbound } from "./outbound.ts";
 import {
@@ -47,8 +47,7 @@ import {
   type SnapshotSource,
 } from "./snapshot_transfer.ts";
 
-export type { Envelope } from "./message_codec.ts";
-export type { Hello } from "./frame.ts";
+export type { Envelope, Hello } from "../../proto/generated/peer.ts";
 export type { NodeId, PeerIdentity } from "./handshake.ts";
 export type { SnapshotSink, SnapshotSource } from "./snapshot_transfer.ts";
 export { type LogFunction, PEER_LIMITS, type PeerLimits } from "./rpc.ts";
@@ -75,7 +74,7 @@ export interface PeersOptions {
    * Receives the messages from another node, in order. They are acknowledged after this returns. The
    * handshake has verified its hello, but not the `from` of each message.
    */
-  readonly onMessages: (from: Hello, messages: PeerMessages) => void;
+  readonly onMessages: (from: Hello, messages: Messages) => void;
   /** Called when this node can send to the other one. */
   readonly onConnected?: (nodeId: NodeId) => void;
   /** Called when the other node no longer has a stream to this one. */

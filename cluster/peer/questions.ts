@@ -6,17 +6,17 @@
 
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
-import { toBuffer } from "../../base/bytes.ts";
+
 import { DkvError } from "../../base/errors.ts";
 import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
+import { Reader } from "../../base/protobuf.ts";
 import {
-  decodeHello,
-  decodeReport,
-  encodeHello,
-  encodeReport,
   type Hello,
+  readReport,
   type Report,
-} from "./frame.ts";
+  writeReport,
+} from "../../proto/generated/peer.ts";
+import { decodeFrame, encodeForPeer, encodeFrame } from "./frame.ts";
 import {
   ask,
   certificateRefusal,
@@ -43,11 +43,13 @@ export type Ask = (
 export function askWith(credentials: PeerCredentials): Ask {
   return ({ nodeId, address }, { hello, timeoutMs, respond }) =>
     ask(address, {
-      request: toBuffer(encodeHello(hello)),
+      request: encodeFrame({ ...hello, type: "hello" }),
       timeoutMs,
       limits: PEER_LIMITS,
       credentials: credentials.to(nodeId),
-    }).then(decodeReport).catch(toDkvError).then(respond);
+    }).then((bytes) => readReport(new Reader(bytes, "Report"))).catch(
+      toDkvError,
+    ).then(respond);
 }
 
 /** Adds the method to a server. */
@@ -63,9 +65,12 @@ export function serveQuestions(
       const respond = (response: Report | DkvError) =>
         response instanceof DkvError
           ? send(statusOfError(response))
-          : send(null, toBuffer(encodeReport(response)));
+          : send(null, encodeForPeer(writeReport, response));
       try {
-        const hello = decodeHello(call.request);
+        const hello = decodeFrame(call.request);
+        if (hello.type !== "hello") {
+          throw new DkvError("MALFORMED", "The question has no hello");
+        }
         const { nodeId } = hello;
         const refusal = nodeId === "" ? null : certificateRefusal(call, nodeId);
         if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);

@@ -17,22 +17,25 @@
  * @module
  */
 
-import { toBuffer } from "../../base/bytes.ts";
 import { createHash } from "node:crypto";
 import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { SnapshotMeta } from "../../replicate/message.ts";
 import { assert, AssertionError, DkvError } from "../../base/errors.ts";
+import { Reader } from "../../base/protobuf.ts";
 import {
-  decodeSnapshotChunk,
-  decodeSnapshotReply,
-  encodeSnapshotChunk,
-  encodeSnapshotReply,
+  type Envelope,
   type Hello,
+  readSnapshotChunk,
+  readSnapshotReply,
   type SnapshotChunk,
-  type SnapshotMessage,
+  type SnapshotData,
+  type SnapshotHeader,
   type SnapshotReply,
-} from "./frame.ts";
+  writeSnapshotChunk,
+  writeSnapshotReply,
+} from "../../proto/generated/peer.ts";
+import { encodeForPeer, type SnapshotMessage } from "./frame.ts";
 import type { NodeId } from "./handshake.ts";
 import { dial, errorOf, type PeerLimits, refuse, toDkvError } from "./rpc.ts";
 import type { ServerCall } from "./inbound.ts";
@@ -187,12 +190,12 @@ class SnapshotSender {
   }
 
   #write(chunk: SnapshotChunk): void {
-    this.#dial.call.write(toBuffer(encodeSnapshotChunk(chunk)));
+    this.#dial.call.write(encodeForPeer(writeSnapshotChunk, chunk));
   }
 
   #receive(bytes: Buffer): void {
     try {
-      this.#take(decodeSnapshotReply(bytes));
+      this.#take(readSnapshotReply(new Reader(bytes, "SnapshotReply")));
     } catch (error) {
       this.#failure.reject(error);
     }
@@ -200,7 +203,7 @@ class SnapshotSender {
 
   #take(reply: SnapshotReply): void {
     if (reply.type === "welcome") {
-      const refusal = this.#options.refusalOf(reply.hello);
+      const refusal = this.#options.refusalOf(reply);
       if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
       this.#welcomed = true;
     } else {
@@ -262,10 +265,7 @@ export interface SnapshotReceiverOptions {
     snapshot: { group: string; meta: SnapshotMeta; bytes: number },
   ) => SnapshotSink;
   /** Delivers the snapshot's message. Called once the snapshot is stored. */
-  readonly onDelivered: (
-    from: Hello,
-    envelope: { group: string; message: SnapshotMessage },
-  ) => void;
+  readonly onDelivered: (from: Hello, envelope: Envelope) => void;
   /**
    * Called once. The error is null if the snapshot was delivered, or if the sender ended the call.
    */
@@ -282,7 +282,7 @@ export class SnapshotReceiver {
   /** Encoded size of the chunks in the queue and of the one that is being handled. */
   #queueBytes = 0;
   #draining = false;
-  #header: (SnapshotChunk & { type: "header" }) | null = null;
+  #header: SnapshotHeader | null = null;
   /** Null before the header, and after the sink has finished or was aborted. */
   #sink: SnapshotSink | null = null;
   #receivedBytes = 0;
@@ -326,7 +326,7 @@ export class SnapshotReceiver {
     if (this.#ended) return;
     this.#movedMs = performance.now();
     try {
-      const chunk = decodeSnapshotChunk(bytes);
+      const chunk = readSnapshotChunk(new Reader(bytes, "SnapshotChunk"));
       const { limits } = this.#options;
       this.#queueBytes += bytes.length;
       // A correct sender stays below this limit, because it waits for the written bytes.
@@ -385,21 +385,27 @@ export class SnapshotReceiver {
     else await this.#complete(chunk.sha256);
   }
 
-  #open(header: SnapshotChunk & { type: "header" }): void {
+  #open(header: SnapshotHeader): void {
     const { hello, refusalOf, onOpen, sink } = this.#options;
+    const { group, message, bytes } = header;
+    if (message.type !== "snapshot") {
+      throw new DkvError(
+        "MALFORMED",
+        `The header of a snapshot has the message ${message.type}`,
+      );
+    }
     const { nodeId } = header.hello;
     this.#claimedId = nodeId;
     const refusal = refusalOf(header.hello);
     if (refusal !== null) throw new DkvError("IDENTITY_MISMATCH", refusal);
     onOpen(this, nodeId);
-    const { group, message, bytes } = header;
     this.#sink = sink(nodeId, { group, meta: message.meta, bytes });
     this.#header = header;
-    this.#write({ type: "welcome", hello: hello() });
+    this.#write({ ...hello(), type: "welcome" });
   }
 
   async #take(
-    { offset, data }: { offset: number; data: Uint8Array },
+    { offset, data }: SnapshotData,
   ): Promise<void> {
     const bytes = this.#header?.bytes ?? 0;
     if (offset !== this.#receivedBytes || offset + data.length > bytes) {
@@ -440,7 +446,9 @@ export class SnapshotReceiver {
   }
 
   #write(reply: SnapshotReply): void {
-    if (!this.#ended) this.#call.write(toBuffer(encodeSnapshotReply(reply)));
+    if (!this.#ended) {
+      this.#call.write(encodeForPeer(writeSnapshotReply, reply));
+    }
   }
 
   /** Returns false if the transfer had already ended. */

@@ -995,7 +995,7 @@ export function numberOfAtomicOperationEncoding(name: AtomicOperationEncoding): 
 export type Operation = { readonly type: "put" } & Put | { readonly type: "delete" } & Delete | { readonly type: "get" } & Get | { readonly type: "list" } & List | { readonly type: "atomic" } & AtomicOperation | { readonly type: "range" } & RangeRead | { readonly type: "transact" } & Transact;
 
 export function readOperation(reader: pb.Reader): Operation {
-  let $operation: Operation | null = null;
+  let $operation: pb.Mutable<Operation> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2120,7 +2120,7 @@ export function writeChangeUsers(writer: pb.Writer, message: ChangeUsers): void 
 export type UserChange = { readonly type: "addUser" } & UserWithPassword | { readonly type: "setPassword" } & UserWithPassword | { readonly type: "deleteUser" } & UserName | { readonly type: "grantRole" } & imported.ChangeUsersRequestMembership | { readonly type: "revokeRole" } & imported.ChangeUsersRequestMembership | { readonly type: "addRole" } & RoleName | { readonly type: "deleteRole" } & RoleName | { readonly type: "grantPermission" } & RolePermission | { readonly type: "revokePermission" } & RoleRange | { readonly type: "enableAuth" } & EnableAuth | { readonly type: "disableAuth" } & DisableAuth | { readonly type: "addTokenUser" } & TokenUser;
 
 export function readUserChange(reader: pb.Reader): UserChange {
-  let $change: UserChange | null = null;
+  let $change: pb.Mutable<UserChange> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2961,7 +2961,7 @@ export function writeChangeCatalogue(writer: pb.Writer, message: ChangeCatalogue
 export type CatalogueChange = { readonly type: "createDatabase" } & NewDatabase | { readonly type: "deleteDatabase" } & DatabaseName | { readonly type: "setQuota" } & imported.SetQuota | { readonly type: "drainNode" } & imported.DrainNode | { readonly type: "placeGroup" } & PlaceGroup | { readonly type: "settleGroup" } & SettleGroup | { readonly type: "setAlarm" } & SetAlarm;
 
 export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
-  let $change: CatalogueChange | null = null;
+  let $change: pb.Mutable<CatalogueChange> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -3545,7 +3545,7 @@ export function writeRestore(writer: pb.Writer, message: Restore): void {
 export type RestoreStep = { readonly type: "begin" } & RestoreBegin | { readonly type: "load" } & RestoreLoad | { readonly type: "addUsers" } & RestoreUsers | { readonly type: "commit" } & RestoreCommit | { readonly type: "cancel" } & RestoreCancel;
 
 export function readRestoreStep(reader: pb.Reader): RestoreStep {
-  let $step: RestoreStep | null = null;
+  let $step: pb.Mutable<RestoreStep> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -4553,7 +4553,7 @@ export function writeStoredResult(writer: pb.Writer, message: StoredResult): voi
 export type Result = { readonly type: "put" } & PutResult | { readonly type: "delete" } & DeleteResult | { readonly type: "transact" } & TransactResult | { readonly type: "lease" } & LeaseResult | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & DoneResult | { readonly type: "error" } & ErrorResult | { readonly type: "atomicWrite" } & AtomicWriteResult;
 
 export function readResult(reader: pb.Reader): Result {
-  let $result: Result | null = null;
+  let $result: pb.Mutable<Result> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5169,7 +5169,7 @@ export function writeDoneResult(_writer: pb.Writer, _message: DoneResult): void 
 export type OperationResult = { readonly type: "put" } & PutOperationResult | { readonly type: "delete" } & DeleteOperationResult | { readonly type: "get" } & GetOperationResult | { readonly type: "list" } & ListOperationResult | { readonly type: "atomic" } & AtomicOperationResult | { readonly type: "range" } & RangeOperationResult | { readonly type: "transact" } & TransactOperationResult;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
-  let $result: OperationResult | null = null;
+  let $result: pb.Mutable<OperationResult> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {

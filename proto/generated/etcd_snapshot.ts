@@ -8,10 +8,15 @@ import * as pb from "../../base/protobuf.ts";
 
 /** A version of a key, in the bucket `key`. */
 export interface KeyValue {
+  /** Not empty. */
   readonly key: string;
+  /** The revision that created the key. */
   readonly createRevision: number;
+  /** The number of puts since then. */
   readonly version: number;
+  /** May be empty. */
   readonly value: Uint8Array;
+  /** 0 for none. */
   readonly lease: bigint;
 }
 
@@ -69,7 +74,9 @@ export function writeKeyValue(writer: pb.Writer, message: KeyValue): void {
 
 /** In the bucket `lease`. */
 export interface Lease {
+  /** The id of the lease. */
   readonly lease: bigint;
+  /** The lease expires this long after a renewal. */
   readonly ttlSeconds: number;
   /** 0 unless etcd was started with lease checkpoints. */
   readonly remainingSeconds: number;
@@ -115,7 +122,9 @@ export function writeLease(writer: pb.Writer, message: Lease): void {
 export interface User {
   /** A bcrypt hash. */
   readonly password: string;
+  /** The names of its roles. */
   readonly roles: readonly (string)[];
+  /** May be absent. */
   readonly options: UserOptions | null;
 }
 
@@ -160,6 +169,7 @@ export function writeUser(writer: pb.Writer, message: User): void {
   }
 }
 
+/** How a user was added. */
 export interface UserOptions {
   /** The user can never get a password. */
   readonly noPassword: boolean;
@@ -187,6 +197,7 @@ export function writeUserOptions(writer: pb.Writer, message: UserOptions): void 
 
 /** In the bucket `authRoles`. */
 export interface Role {
+  /** Sorted by their first keys. */
   readonly permissions: readonly (Permission)[];
 }
 
@@ -215,9 +226,13 @@ export function writeRole(writer: pb.Writer, message: Role): void {
   }
 }
 
+/** Allows a role to access a range of keys. */
 export interface Permission {
+  /** The allowed access. */
   readonly access: PermissionAccess;
+  /** The first key of the range. */
   readonly key: string;
+  /** Exclusive. Absent for a single key, and a zero byte for no upper bound. */
   readonly rangeEnd: string;
 }
 
@@ -257,6 +272,7 @@ export function writePermission(writer: pb.Writer, message: Permission): void {
   }
 }
 
+/** What may be done with the keys. */
 export type PermissionAccess = "read" | "write" | "readWrite";
 
 export function readPermissionAccess(reader: pb.Reader): PermissionAccess {

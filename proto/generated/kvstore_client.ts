@@ -1499,7 +1499,7 @@ export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse):
 export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest;
 
 export function readOperation(reader: pb.Reader): Operation {
-  let $operation: Operation | null = null;
+  let $operation: pb.Mutable<Operation> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1763,7 +1763,7 @@ function readOperation_modify(reader: pb.Reader) {
 export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
-  let $result: OperationResult | null = null;
+  let $result: pb.Mutable<OperationResult> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2139,7 +2139,7 @@ export function writeTransactResponse(writer: pb.Writer, message: TransactRespon
 export type WatchRequest = { readonly type: "create" } & CreateWatch | { readonly type: "cancel" } & CancelWatch;
 
 export function readWatchRequest(reader: pb.Reader): WatchRequest {
-  let $request: WatchRequest | null = null;
+  let $request: pb.Mutable<WatchRequest> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -5896,7 +5896,7 @@ export function writeLogInResponse(writer: pb.Writer, message: LogInResponse): v
 export type ChangeUsersRequest = { readonly type: "addUser" } & ChangeUsersRequestAddUser | { readonly type: "setPassword" } & ChangeUsersRequestAddUser | { readonly type: "deleteUser"; readonly value: string } | { readonly type: "grantRole" } & ChangeUsersRequestMembership | { readonly type: "revokeRole" } & ChangeUsersRequestMembership | { readonly type: "addRole"; readonly value: string } | { readonly type: "deleteRole"; readonly value: string } | { readonly type: "grantPermission" } & ChangeUsersRequestRolePermission | { readonly type: "revokePermission" } & ChangeUsersRequestRolePermission | { readonly type: "enableAuth"; readonly value: boolean } | { readonly type: "disableAuth"; readonly value: boolean } | { readonly type: "addTokenUser" } & ChangeUsersRequestAddTokenUser;
 
 export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
-  let $change: ChangeUsersRequest | null = null;
+  let $change: pb.Mutable<ChangeUsersRequest> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -6979,7 +6979,7 @@ export function writeShard(writer: pb.Writer, message: Shard): void {
 export type ChangeDatabasesRequest = { readonly type: "create" } & CreateDatabase | { readonly type: "delete"; readonly value: string } | { readonly type: "setQuota" } & SetQuota | { readonly type: "drain" } & DrainNode;
 
 export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRequest {
-  let $change: ChangeDatabasesRequest | null = null;
+  let $change: pb.Mutable<ChangeDatabasesRequest> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {

@@ -32,7 +32,7 @@ export const PEER_METHODS: {
   },
 };
 
-/** How a node introduces itself, at both ends of a connection. */
+/** How a node introduces itself, at both ends of a connection. Every version must keep it as field 1 of `Frame`, `FrameReply` and `Report`, so that nodes of different releases can say why they refuse each other. */
 export interface Hello {
   /** The version of this protocol that the node speaks now, which follows the cluster version. Two nodes agree on the higher of theirs, and refuse each other if one of them can't speak it. */
   readonly protocolVersion: number;
@@ -168,105 +168,304 @@ export function writeHello(writer: pb.Writer, message: Hello): void {
   }
 }
 
-/** A message of the node that opened the stream. It has exactly one of the four kinds of content: `hello` in the first frame, another one in all later frames. */
-export interface Frame {
-  /** Opens the stream. */
-  readonly hello: Hello | null;
-  /** In the order in which they were sent. */
-  readonly envelopes: readonly (Envelope)[];
-  /** Requests a reply with the same number, starting at 1. */
-  readonly ping: number;
-  /** Why the dialer refuses the node that has accepted it. The dialer then disconnects. */
-  readonly goodbye: string;
-  /** With `envelopes`: how far the sender's journal has come. */
-  readonly position: number;
-  /** With `envelopes`: the cluster version that the sender knows. */
-  readonly clusterVersion: number;
-  /** With `envelopes`: the sender's clock, as Unix time in milliseconds. */
-  readonly wallMs: number;
-}
+/** A message of the node that opened the stream. */
+export type Frame = { readonly type: "hello" } & Hello | { readonly type: "messages" } & Messages | { readonly type: "ping" } & Ping | { readonly type: "goodbye" } & Goodbye;
 
 export function readFrame(reader: pb.Reader): Frame {
-  let $hello: Frame["hello"] | null = null;
-  const $envelopes: Frame["envelopes"][number][] = [];
-  let $ping: Frame["ping"] = 0;
-  let $goodbye: Frame["goodbye"] = "";
-  let $position: Frame["position"] = 0;
-  let $clusterVersion: Frame["clusterVersion"] = 0;
-  let $wallMs: Frame["wallMs"] = 0;
+  let $content: pb.Mutable<Frame> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $hello = readHello(reader);
+        $content = readFrame_hello(reader);
         reader.leave(outer);
         break;
       }
       case 18: {
+        const outer = reader.enter();
+        $content = readFrame_messages(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $content = readFrame_ping(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $content = readFrame_goodbye(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  if ($content === null) throw reader.malformed("Frame has no known content");
+  return $content;
+}
+
+export function writeFrame(writer: pb.Writer, message: Frame): void {
+  switch (message?.type) {
+    case "hello": {
+      const opened = writer.open(1);
+      writeHello(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "messages": {
+      const opened = writer.open(2);
+      writeMessages(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "ping": {
+      const opened = writer.open(3);
+      writePing(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "goodbye": {
+      const opened = writer.open(4);
+      writeGoodbye(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+function readFrame_hello(reader: pb.Reader) {
+  let $protocolVersion: Hello["protocolVersion"] = 0;
+  let $clusterName: Hello["clusterName"] = "";
+  let $fingerprint: Hello["fingerprint"] = "";
+  let $clusterId: Hello["clusterId"] = "";
+  let $nodeId: Hello["nodeId"] = "";
+  let $memberId: Hello["memberId"] = "";
+  let $incarnation: Hello["incarnation"] = "";
+  let $softwareVersion: Hello["softwareVersion"] = "";
+  let $address: Hello["address"] = "";
+  let $position: Hello["position"] = 0;
+  let $protocolVersionMax: Hello["protocolVersionMax"];
+  let $zone: Hello["zone"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $protocolVersion = reader.uint64();
+        break;
+      }
+      case 18: {
+        $clusterName = reader.string();
+        break;
+      }
+      case 26: {
+        $fingerprint = reader.string();
+        break;
+      }
+      case 34: {
+        $clusterId = reader.string();
+        break;
+      }
+      case 42: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 50: {
+        $memberId = reader.string();
+        break;
+      }
+      case 58: {
+        $incarnation = reader.string();
+        break;
+      }
+      case 66: {
+        $softwareVersion = reader.string();
+        break;
+      }
+      case 74: {
+        $address = reader.string();
+        break;
+      }
+      case 114: {
+        $zone = reader.string();
+        break;
+      }
+      case 80: {
+        $position = reader.uint64();
+        break;
+      }
+      case 88: {
+        $protocolVersionMax = reader.uint64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
+    }
+  }
+  return { type: "hello" as const, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
+}
+
+function readFrame_messages(reader: pb.Reader) {
+  const $envelopes: Messages["envelopes"][number][] = [];
+  let $position: Messages["position"] = 0;
+  let $clusterVersion: Messages["clusterVersion"];
+  let $wallMs: Messages["wallMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
         const outer = reader.enter();
         reader.countElement($envelopes);
         $envelopes.push(readEnvelope(reader));
         reader.leave(outer);
         break;
       }
-      case 24: {
-        $ping = reader.uint64();
-        break;
-      }
-      case 34: {
-        $goodbye = reader.string();
-        break;
-      }
-      case 40: {
+      case 16: {
         $position = reader.uint64();
         break;
       }
-      case 48: {
+      case 24: {
         $clusterVersion = reader.uint64();
         break;
       }
-      case 56: {
+      case 32: {
         $wallMs = reader.uint64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { hello: $hello, envelopes: $envelopes, ping: $ping, goodbye: $goodbye, position: $position, clusterVersion: $clusterVersion, wallMs: $wallMs };
+  return { type: "messages" as const, envelopes: $envelopes, position: $position, clusterVersion: $clusterVersion, wallMs: $wallMs };
 }
 
-export function writeFrame(writer: pb.Writer, message: Frame): void {
-  if (message.hello !== null) {
-    const opened = writer.open(1);
-    writeHello(writer, message.hello);
-    writer.close(opened);
+function readFrame_ping(reader: pb.Reader) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
   }
+  return { type: "ping" as const,  };
+}
+
+function readFrame_goodbye(reader: pb.Reader) {
+  let $reason: Goodbye["reason"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $reason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "goodbye" as const, reason: $reason };
+}
+
+/** The messages in one frame. */
+export interface Messages {
+  /** In the order in which they were sent. */
+  readonly envelopes: readonly (Envelope)[];
+  /** How far the sender's journal has come. It contains the votes and acknowledgements in this frame. */
+  readonly position: number;
+  /** The cluster version that the sender knows. Default: the version in its hello. */
+  readonly clusterVersion?: number | undefined;
+  /** The sender's clock, as Unix time in milliseconds. */
+  readonly wallMs?: number | undefined;
+}
+
+export function readMessages(reader: pb.Reader): Messages {
+  const $envelopes: Messages["envelopes"][number][] = [];
+  let $position: Messages["position"] = 0;
+  let $clusterVersion: Messages["clusterVersion"];
+  let $wallMs: Messages["wallMs"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($envelopes);
+        $envelopes.push(readEnvelope(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $position = reader.uint64();
+        break;
+      }
+      case 24: {
+        $clusterVersion = reader.uint64();
+        break;
+      }
+      case 32: {
+        $wallMs = reader.uint64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { envelopes: $envelopes, position: $position, clusterVersion: $clusterVersion, wallMs: $wallMs };
+}
+
+export function writeMessages(writer: pb.Writer, message: Messages): void {
   for (const one of message.envelopes) {
-    const opened = writer.open(2);
+    const opened = writer.open(1);
     writeEnvelope(writer, one);
     writer.close(opened);
   }
-  if (message.ping !== 0) {
-    writer.uint64(3, message.ping);
-  }
-  if (message.goodbye !== "") {
-    writer.string(4, message.goodbye);
-  }
   if (message.position !== 0) {
-    writer.uint64(5, message.position);
+    writer.uint64(2, message.position);
   }
-  if (message.clusterVersion !== 0) {
-    writer.uint64(6, message.clusterVersion);
+  if (message.clusterVersion !== undefined) {
+    writer.uint64(3, message.clusterVersion);
   }
-  if (message.wallMs !== 0) {
-    writer.uint64(7, message.wallMs);
+  if (message.wallMs !== undefined) {
+    writer.uint64(4, message.wallMs);
+  }
+}
+
+/** Requests an acknowledgement at once. */
+export interface Ping {
+}
+
+export function readPing(reader: pb.Reader): Ping {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return {  };
+}
+
+export function writePing(_writer: pb.Writer, _message: Ping): void {
+}
+
+/** Ends a stream. */
+export interface Goodbye {
+  /** Why the dialer refuses the other node. */
+  readonly reason: string;
+}
+
+export function readGoodbye(reader: pb.Reader): Goodbye {
+  let $reason: Goodbye["reason"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $reason = reader.string();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { reason: $reason };
+}
+
+export function writeGoodbye(writer: pb.Writer, message: Goodbye): void {
+  if (message.reason !== "") {
+    writer.string(1, message.reason);
   }
 }
 
 /** What a node tells another one that starts. */
 export interface Report {
   /** How the node introduces itself. */
-  readonly hello: Hello | null;
+  readonly hello: Hello;
   /** The initial members, if the asking node's data directory is one of theirs. */
   readonly founders: readonly (Founder)[];
   /** The members in the last committed configuration. */
@@ -277,7 +476,7 @@ export interface Report {
   readonly position: number;
   /** Whether a majority confirms the leader now. Only for a node without data. */
   readonly hasLeader: boolean;
-  /** Those of the members that don't vote. */
+  /** The members that don't vote. */
   readonly learners: readonly (string)[];
   /** Why the asking node must not replace its former member; empty if it may. */
   readonly joinRefusal: string;
@@ -336,6 +535,7 @@ export function readReport(reader: pb.Reader): Report {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
+  $hello ??= reader.absent(readHello);
   return { hello: $hello, founders: $founders, members: $members, configurationIndex: $configurationIndex, position: $position, hasLeader: $hasLeader, learners: $learners, joinRefusal: $joinRefusal };
 }
 
@@ -410,7 +610,8 @@ export function writeFounder(writer: pb.Writer, message: Founder): void {
 export interface Envelope {
   /** The id of the group. */
   readonly group: string;
-  readonly message: Message | null;
+  /** The message. */
+  readonly message: Message;
 }
 
 export function readEnvelope(reader: pb.Reader): Envelope {
@@ -431,6 +632,7 @@ export function readEnvelope(reader: pb.Reader): Envelope {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
+  $message ??= reader.absent(readMessage);
   return { group: $group, message: $message };
 }
 
@@ -445,72 +647,166 @@ export function writeEnvelope(writer: pb.Writer, message: Envelope): void {
   }
 }
 
-/** A message of the node that accepted the stream. The first one has only `hello`, later ones the rest. */
-export interface FrameReply {
-  /** The response to the dialer's `hello`. */
-  readonly hello: Hello | null;
-  /** Size of all encoded frames after the hello that were received on this stream. */
-  readonly bytes: number;
-  /** The number of the last ping; 0 if there was none. */
-  readonly pong: number;
-}
+/** A message of the node that accepted the stream. */
+export type FrameReply = { readonly type: "welcome" } & Hello | { readonly type: "acknowledge" } & Acknowledgement;
 
 export function readFrameReply(reader: pb.Reader): FrameReply {
-  let $hello: FrameReply["hello"] | null = null;
-  let $bytes: FrameReply["bytes"] = 0;
-  let $pong: FrameReply["pong"] = 0;
+  let $content: pb.Mutable<FrameReply> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $hello = readHello(reader);
+        $content = readFrameReply_welcome(reader);
         reader.leave(outer);
         break;
       }
-      case 16: {
-        $bytes = reader.uint64();
+      case 18: {
+        const outer = reader.enter();
+        $content = readFrameReply_acknowledge(reader);
+        reader.leave(outer);
         break;
       }
-      case 24: {
-        $pong = reader.uint64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { hello: $hello, bytes: $bytes, pong: $pong };
+  if ($content === null) throw reader.malformed("FrameReply has no known content");
+  return $content;
 }
 
 export function writeFrameReply(writer: pb.Writer, message: FrameReply): void {
-  if (message.hello !== null) {
-    const opened = writer.open(1);
-    writeHello(writer, message.hello);
-    writer.close(opened);
-  }
-  if (message.bytes !== 0) {
-    writer.uint64(2, message.bytes);
-  }
-  if (message.pong !== 0) {
-    writer.uint64(3, message.pong);
+  switch (message?.type) {
+    case "welcome": {
+      const opened = writer.open(1);
+      writeHello(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "acknowledge": {
+      const opened = writer.open(2);
+      writeAcknowledgement(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
-/** A message between two replicas. replicate/message.ts explains each type. */
-export interface Message {
-  /** The member that sends it. */
-  readonly from: string;
-  /** The member that receives it. */
-  readonly to: string;
-  /** The sender's term, or for a pre-vote, the term of the election it would start. */
-  readonly term: number;
-  readonly body: { readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & SnapshotMeta | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load | null;
+function readFrameReply_welcome(reader: pb.Reader) {
+  let $protocolVersion: Hello["protocolVersion"] = 0;
+  let $clusterName: Hello["clusterName"] = "";
+  let $fingerprint: Hello["fingerprint"] = "";
+  let $clusterId: Hello["clusterId"] = "";
+  let $nodeId: Hello["nodeId"] = "";
+  let $memberId: Hello["memberId"] = "";
+  let $incarnation: Hello["incarnation"] = "";
+  let $softwareVersion: Hello["softwareVersion"] = "";
+  let $address: Hello["address"] = "";
+  let $position: Hello["position"] = 0;
+  let $protocolVersionMax: Hello["protocolVersionMax"];
+  let $zone: Hello["zone"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $protocolVersion = reader.uint64();
+        break;
+      }
+      case 18: {
+        $clusterName = reader.string();
+        break;
+      }
+      case 26: {
+        $fingerprint = reader.string();
+        break;
+      }
+      case 34: {
+        $clusterId = reader.string();
+        break;
+      }
+      case 42: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 50: {
+        $memberId = reader.string();
+        break;
+      }
+      case 58: {
+        $incarnation = reader.string();
+        break;
+      }
+      case 66: {
+        $softwareVersion = reader.string();
+        break;
+      }
+      case 74: {
+        $address = reader.string();
+        break;
+      }
+      case 114: {
+        $zone = reader.string();
+        break;
+      }
+      case 80: {
+        $position = reader.uint64();
+        break;
+      }
+      case 88: {
+        $protocolVersionMax = reader.uint64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
+    }
+  }
+  return { type: "welcome" as const, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
 }
+
+function readFrameReply_acknowledge(reader: pb.Reader) {
+  let $bytes: Acknowledgement["bytes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $bytes = reader.uint64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "acknowledge" as const, bytes: $bytes };
+}
+
+/** Confirms the frames so far. */
+export interface Acknowledgement {
+  /** Size of all encoded frames after the hello that were received on this stream. */
+  readonly bytes: number;
+}
+
+export function readAcknowledgement(reader: pb.Reader): Acknowledgement {
+  let $bytes: Acknowledgement["bytes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $bytes = reader.uint64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { bytes: $bytes };
+}
+
+export function writeAcknowledgement(writer: pb.Writer, message: Acknowledgement): void {
+  if (message.bytes !== 0) {
+    writer.uint64(1, message.bytes);
+  }
+}
+
+/** A message between two replicas. The Raft core handles `append` to `snapshot`, and `transfer_leadership`. The node handles `load`, and the group all others. */
+export type Message = { readonly from: string; readonly to: string; readonly term: number } & ({ readonly type: "append" } & Append | { readonly type: "appendReply" } & AppendReply | { readonly type: "appendReject" } & AppendReject | { readonly type: "heartbeat" } & Heartbeat | { readonly type: "heartbeatReply" } & HeartbeatReply | { readonly type: "vote" } & Vote | { readonly type: "voteReply" } & VoteReply | { readonly type: "timeoutNow" } & TimeoutNow | { readonly type: "readIndex" } & ReadIndex | { readonly type: "readIndexReply" } & ReadIndexReply | { readonly type: "snapshot" } & Snapshot | { readonly type: "forward" } & Forward | { readonly type: "forwardRefused" } & ForwardRefused | { readonly type: "transferLeadership" } & TransferLeadership | { readonly type: "configure" } & Configure | { readonly type: "configureRefused" } & ConfigureRefused | { readonly type: "stateHash" } & StateHash | { readonly type: "sleep" } & Sleep | { readonly type: "load" } & Load);
 
 export function readMessage(reader: pb.Reader): Message {
   let $from: Message["from"] = "";
   let $to: Message["to"] = "";
   let $term: Message["term"] = 0;
-  let $body: Message["body"] | null = null;
+  let $body: pb.Mutable<Message> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -642,7 +938,11 @@ export function readMessage(reader: pb.Reader): Message {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]);
     }
   }
-  return { from: $from, to: $to, term: $term, body: $body };
+  if ($body === null) throw reader.malformed("Message has no known body");
+  $body.from = $from;
+  $body.to = $to;
+  $body.term = $term;
+  return $body;
 }
 
 export function writeMessage(writer: pb.Writer, message: Message): void {
@@ -655,118 +955,118 @@ export function writeMessage(writer: pb.Writer, message: Message): void {
   if (message.term !== 0) {
     writer.uint64(3, message.term);
   }
-  switch (message.body?.type) {
+  switch (message?.type) {
     case "append": {
       const opened = writer.open(4);
-      writeAppend(writer, message.body);
+      writeAppend(writer, message);
       writer.close(opened);
       break;
     }
     case "appendReply": {
       const opened = writer.open(5);
-      writeAppendReply(writer, message.body);
+      writeAppendReply(writer, message);
       writer.close(opened);
       break;
     }
     case "appendReject": {
       const opened = writer.open(6);
-      writeAppendReject(writer, message.body);
+      writeAppendReject(writer, message);
       writer.close(opened);
       break;
     }
     case "heartbeat": {
       const opened = writer.open(7);
-      writeHeartbeat(writer, message.body);
+      writeHeartbeat(writer, message);
       writer.close(opened);
       break;
     }
     case "heartbeatReply": {
       const opened = writer.open(8);
-      writeHeartbeatReply(writer, message.body);
+      writeHeartbeatReply(writer, message);
       writer.close(opened);
       break;
     }
     case "vote": {
       const opened = writer.open(9);
-      writeVote(writer, message.body);
+      writeVote(writer, message);
       writer.close(opened);
       break;
     }
     case "voteReply": {
       const opened = writer.open(10);
-      writeVoteReply(writer, message.body);
+      writeVoteReply(writer, message);
       writer.close(opened);
       break;
     }
     case "timeoutNow": {
       const opened = writer.open(11);
-      writeTimeoutNow(writer, message.body);
+      writeTimeoutNow(writer, message);
       writer.close(opened);
       break;
     }
     case "readIndex": {
       const opened = writer.open(12);
-      writeReadIndex(writer, message.body);
+      writeReadIndex(writer, message);
       writer.close(opened);
       break;
     }
     case "readIndexReply": {
       const opened = writer.open(13);
-      writeReadIndexReply(writer, message.body);
+      writeReadIndexReply(writer, message);
       writer.close(opened);
       break;
     }
     case "snapshot": {
       const opened = writer.open(14);
-      writeSnapshotMeta(writer, message.body);
+      writeSnapshot(writer, message);
       writer.close(opened);
       break;
     }
     case "forward": {
       const opened = writer.open(15);
-      writeForward(writer, message.body);
+      writeForward(writer, message);
       writer.close(opened);
       break;
     }
     case "forwardRefused": {
       const opened = writer.open(16);
-      writeForwardRefused(writer, message.body);
+      writeForwardRefused(writer, message);
       writer.close(opened);
       break;
     }
     case "transferLeadership": {
       const opened = writer.open(17);
-      writeTransferLeadership(writer, message.body);
+      writeTransferLeadership(writer, message);
       writer.close(opened);
       break;
     }
     case "configure": {
       const opened = writer.open(18);
-      writeConfigure(writer, message.body);
+      writeConfigure(writer, message);
       writer.close(opened);
       break;
     }
     case "configureRefused": {
       const opened = writer.open(19);
-      writeConfigureRefused(writer, message.body);
+      writeConfigureRefused(writer, message);
       writer.close(opened);
       break;
     }
     case "stateHash": {
       const opened = writer.open(20);
-      writeStateHash(writer, message.body);
+      writeStateHash(writer, message);
       writer.close(opened);
       break;
     }
     case "sleep": {
       const opened = writer.open(21);
-      writeSleep(writer, message.body);
+      writeSleep(writer, message);
       writer.close(opened);
       break;
     }
     case "load": {
       const opened = writer.open(22);
-      writeLoad(writer, message.body);
+      writeLoad(writer, message);
       writer.close(opened);
       break;
     }
@@ -802,12 +1102,12 @@ function readMessage_append(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "append" as const, previousIndex: $previousIndex, previousTerm: $previousTerm, entries: $entries, commit: $commit };
+  return { type: "append" as const, from: "", to: "", term: 0, previousIndex: $previousIndex, previousTerm: $previousTerm, entries: $entries, commit: $commit };
 }
 
 function readMessage_appendReply(reader: pb.Reader) {
   let $index: AppendReply["index"] = 0;
-  let $awaitsCommit: AppendReply["awaitsCommit"] = false;
+  let $awaitsCommit: AppendReply["awaitsCommit"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -821,7 +1121,7 @@ function readMessage_appendReply(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "appendReply" as const, index: $index, awaitsCommit: $awaitsCommit };
+  return { type: "appendReply" as const, from: "", to: "", term: 0, index: $index, awaitsCommit: $awaitsCommit };
 }
 
 function readMessage_appendReject(reader: pb.Reader) {
@@ -850,7 +1150,7 @@ function readMessage_appendReject(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "appendReject" as const, index: $index, hintIndex: $hintIndex, hintTerm: $hintTerm, lastIndex: $lastIndex };
+  return { type: "appendReject" as const, from: "", to: "", term: 0, index: $index, hintIndex: $hintIndex, hintTerm: $hintTerm, lastIndex: $lastIndex };
 }
 
 function readMessage_heartbeat(reader: pb.Reader) {
@@ -869,13 +1169,13 @@ function readMessage_heartbeat(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "heartbeat" as const, commit: $commit, readRound: $readRound };
+  return { type: "heartbeat" as const, from: "", to: "", term: 0, commit: $commit, readRound: $readRound };
 }
 
 function readMessage_heartbeatReply(reader: pb.Reader) {
   let $readRound: HeartbeatReply["readRound"] = 0;
-  let $diskFull: HeartbeatReply["diskFull"] = false;
-  let $unfit: HeartbeatReply["unfit"] = false;
+  let $diskFull: HeartbeatReply["diskFull"];
+  let $unfit: HeartbeatReply["unfit"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -893,7 +1193,7 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "heartbeatReply" as const, readRound: $readRound, diskFull: $diskFull, unfit: $unfit };
+  return { type: "heartbeatReply" as const, from: "", to: "", term: 0, readRound: $readRound, diskFull: $diskFull, unfit: $unfit };
 }
 
 function readMessage_vote(reader: pb.Reader) {
@@ -922,7 +1222,7 @@ function readMessage_vote(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "vote" as const, preVote: $preVote, lastIndex: $lastIndex, lastTerm: $lastTerm, transfer: $transfer };
+  return { type: "vote" as const, from: "", to: "", term: 0, preVote: $preVote, lastIndex: $lastIndex, lastTerm: $lastTerm, transfer: $transfer };
 }
 
 function readMessage_voteReply(reader: pb.Reader) {
@@ -941,7 +1241,7 @@ function readMessage_voteReply(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "voteReply" as const, preVote: $preVote, granted: $granted };
+  return { type: "voteReply" as const, from: "", to: "", term: 0, preVote: $preVote, granted: $granted };
 }
 
 function readMessage_timeoutNow(reader: pb.Reader) {
@@ -950,7 +1250,7 @@ function readMessage_timeoutNow(reader: pb.Reader) {
       default: reader.skipUnknown(tag, []);
     }
   }
-  return { type: "timeoutNow" as const,  };
+  return { type: "timeoutNow" as const, from: "", to: "", term: 0,  };
 }
 
 function readMessage_readIndex(reader: pb.Reader) {
@@ -964,7 +1264,7 @@ function readMessage_readIndex(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "readIndex" as const, id: $id };
+  return { type: "readIndex" as const, from: "", to: "", term: 0, id: $id };
 }
 
 function readMessage_readIndexReply(reader: pb.Reader) {
@@ -983,33 +1283,24 @@ function readMessage_readIndexReply(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "readIndexReply" as const, id: $id, index: $index };
+  return { type: "readIndexReply" as const, from: "", to: "", term: 0, id: $id, index: $index };
 }
 
 function readMessage_snapshot(reader: pb.Reader) {
-  let $index: SnapshotMeta["index"] = 0;
-  let $term: SnapshotMeta["term"] = 0;
-  let $configuration: SnapshotMeta["configuration"] | null = null;
+  let $meta: Snapshot["meta"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 8: {
-        $index = reader.uint64();
-        break;
-      }
-      case 16: {
-        $term = reader.uint64();
-        break;
-      }
-      case 26: {
+      case 10: {
         const outer = reader.enter();
-        $configuration = readConfiguration(reader);
+        $meta = readSnapshotMeta(reader);
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "snapshot" as const, index: $index, term: $term, configuration: $configuration };
+  $meta ??= reader.absent(readSnapshotMeta);
+  return { type: "snapshot" as const, from: "", to: "", term: 0, meta: $meta };
 }
 
 function readMessage_forward(reader: pb.Reader) {
@@ -1036,13 +1327,13 @@ function readMessage_forward(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "forward" as const, origin: $origin, settledBelow: $settledBelow, commands: $commands };
+  return { type: "forward" as const, from: "", to: "", term: 0, origin: $origin, settledBelow: $settledBelow, commands: $commands };
 }
 
 function readMessage_forwardRefused(reader: pb.Reader) {
   let $origin: ForwardRefused["origin"] = 0;
   const $ids: ForwardRefused["ids"][number][] = [];
-  let $code: ForwardRefused["code"] = "";
+  let $code: ForwardRefused["code"] = "overloaded";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1063,14 +1354,14 @@ function readMessage_forwardRefused(reader: pb.Reader) {
         reader.leave(outer);
         break;
       }
-      case 26: {
-        $code = reader.string();
+      case 24: {
+        $code = readRefusalCode(reader);
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "forwardRefused" as const, origin: $origin, ids: $ids, code: $code };
+  return { type: "forwardRefused" as const, from: "", to: "", term: 0, origin: $origin, ids: $ids, code: $code };
 }
 
 function readMessage_transferLeadership(reader: pb.Reader) {
@@ -1084,59 +1375,29 @@ function readMessage_transferLeadership(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "transferLeadership" as const, target: $target };
+  return { type: "transferLeadership" as const, from: "", to: "", term: 0, target: $target };
 }
 
 function readMessage_configure(reader: pb.Reader) {
-  const $addLearners: Configure["addLearners"][number][] = [];
-  const $hold: Configure["hold"][number][] = [];
-  const $promote: Configure["promote"][number][] = [];
-  const $demote: Configure["demote"][number][] = [];
-  const $remove: Configure["remove"][number][] = [];
-  const $places: Configure["places"][number][] = [];
+  let $change: Configure["change"] | null = null;
   let $id: Configure["id"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        reader.countElement($addLearners);
-        $addLearners.push(reader.string());
-        break;
-      }
-      case 18: {
-        reader.countElement($hold);
-        $hold.push(reader.string());
-        break;
-      }
-      case 26: {
-        reader.countElement($promote);
-        $promote.push(reader.string());
-        break;
-      }
-      case 34: {
-        reader.countElement($demote);
-        $demote.push(reader.string());
-        break;
-      }
-      case 42: {
-        reader.countElement($remove);
-        $remove.push(reader.string());
-        break;
-      }
-      case 50: {
         const outer = reader.enter();
-        reader.countElement($places);
-        $places.push(readPlace(reader));
+        $change = readConfigurationChange(reader);
         reader.leave(outer);
         break;
       }
-      case 56: {
+      case 16: {
         $id = reader.uint64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "configure" as const, addLearners: $addLearners, hold: $hold, promote: $promote, demote: $demote, remove: $remove, places: $places, id: $id };
+  $change ??= reader.absent(readConfigurationChange);
+  return { type: "configure" as const, from: "", to: "", term: 0, change: $change, id: $id };
 }
 
 function readMessage_configureRefused(reader: pb.Reader) {
@@ -1160,7 +1421,7 @@ function readMessage_configureRefused(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "configureRefused" as const, id: $id, reason: $reason, isBusy: $isBusy };
+  return { type: "configureRefused" as const, from: "", to: "", term: 0, id: $id, reason: $reason, isBusy: $isBusy };
 }
 
 function readMessage_stateHash(reader: pb.Reader) {
@@ -1179,7 +1440,7 @@ function readMessage_stateHash(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "stateHash" as const, index: $index, hash: $hash };
+  return { type: "stateHash" as const, from: "", to: "", term: 0, index: $index, hash: $hash };
 }
 
 function readMessage_sleep(reader: pb.Reader) {
@@ -1193,7 +1454,7 @@ function readMessage_sleep(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { type: "sleep" as const, index: $index };
+  return { type: "sleep" as const, from: "", to: "", term: 0, index: $index };
 }
 
 function readMessage_load(reader: pb.Reader) {
@@ -1226,7 +1487,7 @@ function readMessage_load(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "load" as const, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting };
+  return { type: "load" as const, from: "", to: "", term: 0, isDiskFull: $isDiskFull, groups: $groups, epoch: $epoch, notVoting: $notVoting };
 }
 
 /** Leader to follower: appends entries to the log. */
@@ -1295,12 +1556,12 @@ export interface AppendReply {
   /** The index of the last of them. */
   readonly index: number;
   /** Clients of the follower are waiting, so send the next commit index immediately. */
-  readonly awaitsCommit: boolean;
+  readonly awaitsCommit?: boolean | undefined;
 }
 
 export function readAppendReply(reader: pb.Reader): AppendReply {
   let $index: AppendReply["index"] = 0;
-  let $awaitsCommit: AppendReply["awaitsCommit"] = false;
+  let $awaitsCommit: AppendReply["awaitsCommit"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1321,7 +1582,7 @@ export function writeAppendReply(writer: pb.Writer, message: AppendReply): void 
   if (message.index !== 0) {
     writer.uint64(1, message.index);
   }
-  if (message.awaitsCommit !== false) {
+  if (message.awaitsCommit !== undefined) {
     writer.boolean(2, message.awaitsCommit);
   }
 }
@@ -1422,16 +1683,16 @@ export function writeHeartbeat(writer: pb.Writer, message: Heartbeat): void {
 export interface HeartbeatReply {
   /** The read round of the heartbeat. */
   readonly readRound: number;
-  /** The follower's disk is nearly full. */
-  readonly diskFull: boolean;
+  /** The follower's disk is nearly full. If most disks are, the leader refuses writes. */
+  readonly diskFull?: boolean | undefined;
   /** The follower should not become the leader: its disk is full or slow, or its data is wrong. */
-  readonly unfit: boolean;
+  readonly unfit?: boolean | undefined;
 }
 
 export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
   let $readRound: HeartbeatReply["readRound"] = 0;
-  let $diskFull: HeartbeatReply["diskFull"] = false;
-  let $unfit: HeartbeatReply["unfit"] = false;
+  let $diskFull: HeartbeatReply["diskFull"];
+  let $unfit: HeartbeatReply["unfit"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1456,10 +1717,10 @@ export function writeHeartbeatReply(writer: pb.Writer, message: HeartbeatReply):
   if (message.readRound !== 0) {
     writer.uint64(1, message.readRound);
   }
-  if (message.diskFull !== false) {
+  if (message.diskFull !== undefined) {
     writer.boolean(2, message.diskFull);
   }
-  if (message.unfit !== false) {
+  if (message.unfit !== undefined) {
     writer.boolean(3, message.unfit);
   }
 }
@@ -1472,7 +1733,7 @@ export interface Vote {
   readonly lastIndex: number;
   /** The term of the candidate's last entry. */
   readonly lastTerm: number;
-  /** Whether the leader has started this election, to transfer leadership. */
+  /** The leader has requested this election, so voters must respond even though the leader is alive. */
   readonly transfer: boolean;
 }
 
@@ -1602,7 +1863,7 @@ export function writeReadIndex(writer: pb.Writer, message: ReadIndex): void {
 export interface ReadIndexReply {
   /** The id of the request. */
   readonly id: number;
-  /** The read index; absent if the leader has none. */
+  /** The read index; absent if the read has failed. */
   readonly index?: number | undefined;
 }
 
@@ -1634,6 +1895,37 @@ export function writeReadIndexReply(writer: pb.Writer, message: ReadIndexReply):
   }
 }
 
+/** Leader to follower, delivered once the snapshot's file has been received and verified. */
+export interface Snapshot {
+  /** The state in the file. */
+  readonly meta: SnapshotMeta;
+}
+
+export function readSnapshot(reader: pb.Reader): Snapshot {
+  let $meta: Snapshot["meta"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $meta = readSnapshotMeta(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $meta ??= reader.absent(readSnapshotMeta);
+  return { meta: $meta };
+}
+
+export function writeSnapshot(writer: pb.Writer, message: Snapshot): void {
+  if (message.meta !== null) {
+    const opened = writer.open(1);
+    writeSnapshotMeta(writer, message.meta);
+    writer.close(opened);
+  }
+}
+
 /** Describes the state in a snapshot. */
 export interface SnapshotMeta {
   /** The index of the last entry that the state includes. */
@@ -1641,7 +1933,7 @@ export interface SnapshotMeta {
   /** The term of that entry. */
   readonly term: number;
   /** The configuration at that index. */
-  readonly configuration: Configuration | null;
+  readonly configuration: Configuration;
 }
 
 export function readSnapshotMeta(reader: pb.Reader): SnapshotMeta {
@@ -1667,6 +1959,7 @@ export function readSnapshotMeta(reader: pb.Reader): SnapshotMeta {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
+  $configuration ??= reader.absent(readConfiguration);
   return { index: $index, term: $term, configuration: $configuration };
 }
 
@@ -1684,11 +1977,11 @@ export function writeSnapshotMeta(writer: pb.Writer, message: SnapshotMeta): voi
   }
 }
 
-/** Follower to leader: proposals of the follower's clients. */
+/** Follower to leader: proposals of the follower's clients, valid only in the message's term. */
 export interface Forward {
   /** Random id that the sending node chose when it started. */
   readonly origin: number;
-  /** All proposals with a lower id are settled. */
+  /** All proposals with a lower id are settled, so the leader needn't remember them to detect duplicates. */
   readonly settledBelow: number;
   /** The proposals, in order. */
   readonly commands: readonly (ForwardedCommand)[];
@@ -1777,14 +2070,14 @@ export interface ForwardRefused {
   readonly origin: number;
   /** Their ids. */
   readonly ids: readonly (number)[];
-  /** OVERLOADED, DISK_FULL or MALFORMED. */
-  readonly code: string;
+  /** Why they were refused. */
+  readonly code: RefusalCode;
 }
 
 export function readForwardRefused(reader: pb.Reader): ForwardRefused {
   let $origin: ForwardRefused["origin"] = 0;
   const $ids: ForwardRefused["ids"][number][] = [];
-  let $code: ForwardRefused["code"] = "";
+  let $code: ForwardRefused["code"] = "overloaded";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -1805,8 +2098,8 @@ export function readForwardRefused(reader: pb.Reader): ForwardRefused {
         reader.leave(outer);
         break;
       }
-      case 26: {
-        $code = reader.string();
+      case 24: {
+        $code = readRefusalCode(reader);
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -1826,14 +2119,32 @@ export function writeForwardRefused(writer: pb.Writer, message: ForwardRefused):
     }
     writer.close(opened);
   }
-  if (message.code !== "") {
-    writer.string(3, message.code);
+  if (message.code !== "overloaded") {
+    writer.int64(3, numberOfRefusalCode(message.code));
   }
+}
+
+/** Why a leader refuses a proposal. */
+export type RefusalCode = "overloaded" | "diskFull" | "malformed";
+
+export function readRefusalCode(reader: pb.Reader): RefusalCode {
+  const number = reader.int64();
+  if (number === 0) return "overloaded";
+  if (number === 1) return "diskFull";
+  if (number === 2) return "malformed";
+  throw reader.malformed(`unknown refusalcode ${number}`);
+}
+
+export function numberOfRefusalCode(name: RefusalCode): number {
+  if (name === "overloaded") return 0;
+  if (name === "diskFull") return 1;
+  if (name === "malformed") return 2;
+  throw new RangeError(`Unknown refusalcode: ${name}`);
 }
 
 /** Any node to the leader: transfer leadership. */
 export interface TransferLeadership {
-  /** The member that should become the leader; absent if the leader may choose. */
+  /** The member that should become the leader; absent for the most advanced voter. */
   readonly target?: string | undefined;
 }
 
@@ -1859,97 +2170,140 @@ export function writeTransferLeadership(writer: pb.Writer, message: TransferLead
 
 /** Any node to the leader: change the membership. */
 export interface Configure {
-  /** New members, which become learners. */
-  readonly addLearners: readonly (string)[];
-  /** Those new learners that are not promoted automatically. */
-  readonly hold: readonly (string)[];
-  /** Learners that become voters. */
-  readonly promote: readonly (string)[];
-  /** Voters that become learners. */
-  readonly demote: readonly (string)[];
-  /** Members to remove. */
-  readonly remove: readonly (string)[];
-  /** New addresses of members. */
-  readonly places: readonly (Place)[];
+  /** The change. */
+  readonly change: ConfigurationChange;
   /** Chosen by the sender, for the refusal. */
   readonly id: number;
 }
 
 export function readConfigure(reader: pb.Reader): Configure {
-  const $addLearners: Configure["addLearners"][number][] = [];
-  const $hold: Configure["hold"][number][] = [];
-  const $promote: Configure["promote"][number][] = [];
-  const $demote: Configure["demote"][number][] = [];
-  const $remove: Configure["remove"][number][] = [];
-  const $places: Configure["places"][number][] = [];
+  let $change: Configure["change"] | null = null;
   let $id: Configure["id"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        reader.countElement($addLearners);
+        const outer = reader.enter();
+        $change = readConfigurationChange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $id = reader.uint64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $change ??= reader.absent(readConfigurationChange);
+  return { change: $change, id: $id };
+}
+
+export function writeConfigure(writer: pb.Writer, message: Configure): void {
+  if (message.change !== null) {
+    const opened = writer.open(1);
+    writeConfigurationChange(writer, message.change);
+    writer.close(opened);
+  }
+  if (message.id !== 0) {
+    writer.uint64(2, message.id);
+  }
+}
+
+/** A membership change. Its parts can be combined: to replace a member, promote one and remove another. */
+export interface ConfigurationChange {
+  /** New members, which start as learners. */
+  readonly addLearners?: readonly (string)[] | undefined;
+  /** The new members that must not be promoted automatically. */
+  readonly hold?: readonly (string)[] | undefined;
+  /** Learners that become voters. They must have caught up. */
+  readonly promote?: readonly (string)[] | undefined;
+  /** Voters that become learners. */
+  readonly demote?: readonly (string)[] | undefined;
+  /** Voters or learners to remove. */
+  readonly remove?: readonly (string)[] | undefined;
+  /** New addresses of members, replacing the known addresses. */
+  readonly places?: readonly (Place)[] | undefined;
+}
+
+export function readConfigurationChange(reader: pb.Reader): ConfigurationChange {
+  let $addLearners: NonNullable<ConfigurationChange["addLearners"]>[number][] | undefined;
+  let $hold: NonNullable<ConfigurationChange["hold"]>[number][] | undefined;
+  let $promote: NonNullable<ConfigurationChange["promote"]>[number][] | undefined;
+  let $demote: NonNullable<ConfigurationChange["demote"]>[number][] | undefined;
+  let $remove: NonNullable<ConfigurationChange["remove"]>[number][] | undefined;
+  let $places: NonNullable<ConfigurationChange["places"]>[number][] | undefined;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        reader.countElement($addLearners ??= []);
         $addLearners.push(reader.string());
         break;
       }
       case 18: {
-        reader.countElement($hold);
+        reader.countElement($hold ??= []);
         $hold.push(reader.string());
         break;
       }
       case 26: {
-        reader.countElement($promote);
+        reader.countElement($promote ??= []);
         $promote.push(reader.string());
         break;
       }
       case 34: {
-        reader.countElement($demote);
+        reader.countElement($demote ??= []);
         $demote.push(reader.string());
         break;
       }
       case 42: {
-        reader.countElement($remove);
+        reader.countElement($remove ??= []);
         $remove.push(reader.string());
         break;
       }
       case 50: {
         const outer = reader.enter();
-        reader.countElement($places);
+        reader.countElement($places ??= []);
         $places.push(readPlace(reader));
         reader.leave(outer);
         break;
       }
-      case 56: {
-        $id = reader.uint64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  return { addLearners: $addLearners, hold: $hold, promote: $promote, demote: $demote, remove: $remove, places: $places, id: $id };
+  return { addLearners: $addLearners, hold: $hold, promote: $promote, demote: $demote, remove: $remove, places: $places };
 }
 
-export function writeConfigure(writer: pb.Writer, message: Configure): void {
-  for (const one of message.addLearners) {
-    writer.string(1, one);
+export function writeConfigurationChange(writer: pb.Writer, message: ConfigurationChange): void {
+  if (message.addLearners !== undefined) {
+    for (const one of message.addLearners) {
+      writer.string(1, one);
+    }
   }
-  for (const one of message.hold) {
-    writer.string(2, one);
+  if (message.hold !== undefined) {
+    for (const one of message.hold) {
+      writer.string(2, one);
+    }
   }
-  for (const one of message.promote) {
-    writer.string(3, one);
+  if (message.promote !== undefined) {
+    for (const one of message.promote) {
+      writer.string(3, one);
+    }
   }
-  for (const one of message.demote) {
-    writer.string(4, one);
+  if (message.demote !== undefined) {
+    for (const one of message.demote) {
+      writer.string(4, one);
+    }
   }
-  for (const one of message.remove) {
-    writer.string(5, one);
+  if (message.remove !== undefined) {
+    for (const one of message.remove) {
+      writer.string(5, one);
+    }
   }
-  for (const one of message.places) {
-    const opened = writer.open(6);
-    writePlace(writer, one);
-    writer.close(opened);
-  }
-  if (message.id !== 0) {
-    writer.uint64(7, message.id);
+  if (message.places !== undefined) {
+    for (const one of message.places) {
+      const opened = writer.open(6);
+      writePlace(writer, one);
+      writer.close(opened);
+    }
   }
 }
 
@@ -2005,7 +2359,7 @@ export interface Load {
   readonly isDiskFull: boolean;
   /** Only to the leader of `default`: the groups that the node leads. */
   readonly groups: readonly (GroupLoad)[];
-  /** The epoch of the node's catalogue; 0 from versions without `not_voting`. */
+  /** The epoch of the node's catalogue. */
   readonly epoch: number;
   /** The groups in which the node should have a voting replica, but hasn't. */
   readonly notVoting: readonly (string)[];
@@ -2196,14 +2550,14 @@ export interface Place {
   readonly member: string;
   /** host:port. */
   readonly address: string;
-  /** The address by which its node was invited; empty if it was invited by id. */
-  readonly invitedAs: string;
+  /** The node's provisional name, if it was invited by address before its own name was known. */
+  readonly invitedAs?: string | undefined;
 }
 
 export function readPlace(reader: pb.Reader): Place {
   let $member: Place["member"] = "";
   let $address: Place["address"] = "";
-  let $invitedAs: Place["invitedAs"] = "";
+  let $invitedAs: Place["invitedAs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2231,31 +2585,18 @@ export function writePlace(writer: pb.Writer, message: Place): void {
   if (message.address !== "") {
     writer.string(2, message.address);
   }
-  if (message.invitedAs !== "") {
+  if (message.invitedAs !== undefined) {
     writer.string(3, message.invitedAs);
   }
 }
 
 /** One entry of the log. */
-export interface Entry {
-  /** Its index. */
-  readonly index: number;
-  /** The term in which it was appended. */
-  readonly term: number;
-  /** Appended by a new leader, to commit the entries before it. */
-  readonly empty?: Empty | undefined;
-  /** Commands for the store, as the store encodes them. */
-  readonly batch?: Uint8Array | undefined;
-  /** A new membership configuration. */
-  readonly configuration?: Configuration | undefined;
-}
+export type Entry = { readonly index: number; readonly term: number } & ({ readonly type: "empty" } & Empty | { readonly type: "batch" } & Batch | { readonly type: "configuration" } & NewConfiguration);
 
 export function readEntry(reader: pb.Reader): Entry {
   let $index: Entry["index"] = 0;
   let $term: Entry["term"] = 0;
-  let $empty: Entry["empty"];
-  let $batch: Entry["batch"];
-  let $configuration: Entry["configuration"];
+  let $payload: pb.Mutable<Entry> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -2268,30 +2609,29 @@ export function readEntry(reader: pb.Reader): Entry {
       }
       case 26: {
         const outer = reader.enter();
-        $empty = readEmpty(reader);
-        $batch = undefined;
-        $configuration = undefined;
+        $payload = readEntry_empty(reader);
         reader.leave(outer);
         break;
       }
       case 34: {
-        $batch = reader.bytes();
-        $empty = undefined;
-        $configuration = undefined;
+        const outer = reader.enter();
+        $payload = readEntry_batch(reader);
+        reader.leave(outer);
         break;
       }
       case 42: {
         const outer = reader.enter();
-        $configuration = readConfiguration(reader);
-        $empty = undefined;
-        $batch = undefined;
+        $payload = readEntry_configuration(reader);
         reader.leave(outer);
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { index: $index, term: $term, empty: $empty, batch: $batch, configuration: $configuration };
+  if ($payload === null) throw reader.malformed("Entry has no known payload");
+  $payload.index = $index;
+  $payload.term = $term;
+  return $payload;
 }
 
 export function writeEntry(writer: pb.Writer, message: Entry): void {
@@ -2301,19 +2641,66 @@ export function writeEntry(writer: pb.Writer, message: Entry): void {
   if (message.term !== 0) {
     writer.uint64(2, message.term);
   }
-  if (message.empty !== undefined) {
-    const opened = writer.open(3);
-    writeEmpty(writer, message.empty);
-    writer.close(opened);
+  switch (message?.type) {
+    case "empty": {
+      const opened = writer.open(3);
+      writeEmpty(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "batch": {
+      const opened = writer.open(4, message.data.length + 2);
+      writeBatch(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "configuration": {
+      const opened = writer.open(5);
+      writeNewConfiguration(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
-  if (message.batch !== undefined) {
-    writer.bytes(4, message.batch);
+}
+
+function readEntry_empty(reader: pb.Reader) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
   }
-  if (message.configuration !== undefined) {
-    const opened = writer.open(5);
-    writeConfiguration(writer, message.configuration);
-    writer.close(opened);
+  return { type: "empty" as const, index: 0, term: 0,  };
+}
+
+function readEntry_batch(reader: pb.Reader) {
+  let $data: Batch["data"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $data = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
   }
+  return { type: "batch" as const, index: 0, term: 0, data: $data };
+}
+
+function readEntry_configuration(reader: pb.Reader) {
+  let $configuration: NewConfiguration["configuration"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $configuration = readConfiguration(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $configuration ??= reader.absent(readConfiguration);
+  return { type: "configuration" as const, index: 0, term: 0, configuration: $configuration };
 }
 
 /** Has no fields. */
@@ -2332,20 +2719,77 @@ export function readEmpty(reader: pb.Reader): Empty {
 export function writeEmpty(_writer: pb.Writer, _message: Empty): void {
 }
 
-/** A membership configuration. */
+/** Commands for the store. */
+export interface Batch {
+  /** Message CommandBatch of entry.proto. */
+  readonly data: Uint8Array;
+}
+
+export function readBatch(reader: pb.Reader): Batch {
+  let $data: Batch["data"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $data = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { data: $data };
+}
+
+export function writeBatch(writer: pb.Writer, message: Batch): void {
+  if (message.data.length !== 0) {
+    writer.bytes(1, message.data);
+  }
+}
+
+/** Changes the members. */
+export interface NewConfiguration {
+  /** The members from this entry on. */
+  readonly configuration: Configuration;
+}
+
+export function readNewConfiguration(reader: pb.Reader): NewConfiguration {
+  let $configuration: NewConfiguration["configuration"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $configuration = readConfiguration(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  $configuration ??= reader.absent(readConfiguration);
+  return { configuration: $configuration };
+}
+
+export function writeNewConfiguration(writer: pb.Writer, message: NewConfiguration): void {
+  if (message.configuration !== null) {
+    const opened = writer.open(1);
+    writeConfiguration(writer, message.configuration);
+    writer.close(opened);
+  }
+}
+
+/** The members of a group (Raft thesis, 4.3: joint consensus). All lists are sorted and without duplicates. Replicas also store it as JSON, so renaming a field changes the file format. */
 export interface Configuration {
-  /** Sorted, without duplicates, never empty. */
+  /** Never empty. */
   readonly voters: readonly (string)[];
   /** The voters of the previous configuration during a joint configuration. */
   readonly votersOutgoing: readonly (string)[];
-  /** Members that receive the log but don't vote. */
+  /** Members that receive the log but don't vote. None of them is in either list of voters. */
   readonly learners: readonly (string)[];
   /** Outgoing voters that become learners when the joint configuration ends. */
   readonly learnersNext: readonly (string)[];
   /** Learners that are not promoted automatically. */
-  readonly learnersHeld: readonly (string)[];
-  /** The known addresses of members, sorted by member. */
-  readonly places: readonly (Place)[];
+  readonly learnersHeld?: readonly (string)[] | undefined;
+  /** The addresses that the cluster knows. They override the configuration files. */
+  readonly places?: readonly (Place)[] | undefined;
 }
 
 export function readConfiguration(reader: pb.Reader): Configuration {
@@ -2353,8 +2797,8 @@ export function readConfiguration(reader: pb.Reader): Configuration {
   const $votersOutgoing: Configuration["votersOutgoing"][number][] = [];
   const $learners: Configuration["learners"][number][] = [];
   const $learnersNext: Configuration["learnersNext"][number][] = [];
-  const $learnersHeld: Configuration["learnersHeld"][number][] = [];
-  const $places: Configuration["places"][number][] = [];
+  let $learnersHeld: NonNullable<Configuration["learnersHeld"]>[number][] | undefined;
+  let $places: NonNullable<Configuration["places"]>[number][] | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -2378,13 +2822,13 @@ export function readConfiguration(reader: pb.Reader): Configuration {
         break;
       }
       case 42: {
-        reader.countElement($learnersHeld);
+        reader.countElement($learnersHeld ??= []);
         $learnersHeld.push(reader.string());
         break;
       }
       case 50: {
         const outer = reader.enter();
-        reader.countElement($places);
+        reader.countElement($places ??= []);
         $places.push(readPlace(reader));
         reader.leave(outer);
         break;
@@ -2408,84 +2852,213 @@ export function writeConfiguration(writer: pb.Writer, message: Configuration): v
   for (const one of message.learnersNext) {
     writer.string(4, one);
   }
-  for (const one of message.learnersHeld) {
-    writer.string(5, one);
+  if (message.learnersHeld !== undefined) {
+    for (const one of message.learnersHeld) {
+      writer.string(5, one);
+    }
   }
-  for (const one of message.places) {
-    const opened = writer.open(6);
-    writePlace(writer, one);
-    writer.close(opened);
+  if (message.places !== undefined) {
+    for (const one of message.places) {
+      const opened = writer.open(6);
+      writePlace(writer, one);
+      writer.close(opened);
+    }
   }
 }
 
-/** A message of the node that sends a snapshot: first `header`, then the data in order, last `sha256`. */
-export interface SnapshotChunk {
-  /** Starts the transfer. */
-  readonly header: SnapshotHeader | null;
-  /** The offset of `data` in the snapshot. */
-  readonly offset: number;
-  /** A part of the snapshot. */
-  readonly data: Uint8Array;
-  /** The hash of the whole snapshot, 32 bytes. */
-  readonly sha256: Uint8Array;
-}
+/** A message of the node that sends a snapshot. */
+export type SnapshotChunk = { readonly type: "header" } & SnapshotHeader | { readonly type: "data" } & SnapshotData | { readonly type: "end" } & SnapshotEnd;
 
 export function readSnapshotChunk(reader: pb.Reader): SnapshotChunk {
-  let $header: SnapshotChunk["header"] | null = null;
-  let $offset: SnapshotChunk["offset"] = 0;
-  let $data: SnapshotChunk["data"] = pb.NO_BYTES;
-  let $sha256: SnapshotChunk["sha256"] = pb.NO_BYTES;
+  let $content: pb.Mutable<SnapshotChunk> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $header = readSnapshotHeader(reader);
+        $content = readSnapshotChunk_header(reader);
         reader.leave(outer);
         break;
       }
-      case 16: {
-        $offset = reader.uint64();
+      case 18: {
+        const outer = reader.enter();
+        $content = readSnapshotChunk_data(reader);
+        reader.leave(outer);
         break;
       }
       case 26: {
-        $data = reader.bytes();
+        const outer = reader.enter();
+        $content = readSnapshotChunk_end(reader);
+        reader.leave(outer);
         break;
       }
-      case 34: {
-        $sha256 = reader.bytes();
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  if ($content === null) throw reader.malformed("SnapshotChunk has no known content");
+  return $content;
+}
+
+export function writeSnapshotChunk(writer: pb.Writer, message: SnapshotChunk): void {
+  switch (message?.type) {
+    case "header": {
+      const opened = writer.open(1);
+      writeSnapshotHeader(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "data": {
+      const opened = writer.open(2, message.data.length + 2);
+      writeSnapshotData(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "end": {
+      const opened = writer.open(3, message.sha256.length + 2);
+      writeSnapshotEnd(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+function readSnapshotChunk_header(reader: pb.Reader) {
+  let $hello: SnapshotHeader["hello"] | null = null;
+  let $group: SnapshotHeader["group"] = "";
+  let $message: SnapshotHeader["message"] | null = null;
+  let $bytes: SnapshotHeader["bytes"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $hello = readHello(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        $group = reader.string();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $message = readMessage(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $bytes = reader.uint64();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { header: $header, offset: $offset, data: $data, sha256: $sha256 };
+  $hello ??= reader.absent(readHello);
+  $message ??= reader.absent(readMessage);
+  return { type: "header" as const, hello: $hello, group: $group, message: $message, bytes: $bytes };
 }
 
-export function writeSnapshotChunk(writer: pb.Writer, message: SnapshotChunk): void {
-  if (message.header !== null) {
-    const opened = writer.open(1);
-    writeSnapshotHeader(writer, message.header);
-    writer.close(opened);
+function readSnapshotChunk_data(reader: pb.Reader) {
+  let $offset: SnapshotData["offset"] = 0;
+  let $data: SnapshotData["data"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $offset = reader.uint64();
+        break;
+      }
+      case 18: {
+        $data = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
   }
+  return { type: "data" as const, offset: $offset, data: $data };
+}
+
+function readSnapshotChunk_end(reader: pb.Reader) {
+  let $sha256: SnapshotEnd["sha256"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $sha256 = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "end" as const, sha256: $sha256 };
+}
+
+/** A part of a snapshot. */
+export interface SnapshotData {
+  /** The offset of `data` in the snapshot. */
+  readonly offset: number;
+  /** The next bytes. */
+  readonly data: Uint8Array;
+}
+
+export function readSnapshotData(reader: pb.Reader): SnapshotData {
+  let $offset: SnapshotData["offset"] = 0;
+  let $data: SnapshotData["data"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $offset = reader.uint64();
+        break;
+      }
+      case 18: {
+        $data = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { offset: $offset, data: $data };
+}
+
+export function writeSnapshotData(writer: pb.Writer, message: SnapshotData): void {
   if (message.offset !== 0) {
-    writer.uint64(2, message.offset);
+    writer.uint64(1, message.offset);
   }
   if (message.data.length !== 0) {
-    writer.bytes(3, message.data);
+    writer.bytes(2, message.data);
   }
+}
+
+/** Follows the last part of a snapshot. */
+export interface SnapshotEnd {
+  /** The hash of the whole snapshot, 32 bytes. */
+  readonly sha256: Uint8Array;
+}
+
+export function readSnapshotEnd(reader: pb.Reader): SnapshotEnd {
+  let $sha256: SnapshotEnd["sha256"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $sha256 = reader.bytes();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { sha256: $sha256 };
+}
+
+export function writeSnapshotEnd(writer: pb.Writer, message: SnapshotEnd): void {
   if (message.sha256.length !== 0) {
-    writer.bytes(4, message.sha256);
+    writer.bytes(1, message.sha256);
   }
 }
 
 /** Describes a snapshot. */
 export interface SnapshotHeader {
   /** How the sender introduces itself. */
-  readonly hello: Hello | null;
+  readonly hello: Hello;
   /** The group whose state it contains. */
   readonly group: string;
   /** Delivered to the group at the receiver, once the snapshot is stored. */
-  readonly message: Message | null;
+  readonly message: Message;
   /** The size of the snapshot. */
   readonly bytes: number;
 }
@@ -2520,6 +3093,8 @@ export function readSnapshotHeader(reader: pb.Reader): SnapshotHeader {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
+  $hello ??= reader.absent(readHello);
+  $message ??= reader.absent(readMessage);
   return { hello: $hello, group: $group, message: $message, bytes: $bytes };
 }
 
@@ -2542,52 +3117,169 @@ export function writeSnapshotHeader(writer: pb.Writer, message: SnapshotHeader):
   }
 }
 
-/** A message of the node that receives a snapshot. The first one has only `hello`, later ones the rest. */
-export interface SnapshotReply {
-  /** The response to the header. */
-  readonly hello: Hello | null;
+/** A message of the node that receives a snapshot. */
+export type SnapshotReply = { readonly type: "welcome" } & Hello | { readonly type: "written" } & SnapshotProgress;
+
+export function readSnapshotReply(reader: pb.Reader): SnapshotReply {
+  let $content: pb.Mutable<SnapshotReply> | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $content = readSnapshotReply_welcome(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $content = readSnapshotReply_written(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  if ($content === null) throw reader.malformed("SnapshotReply has no known content");
+  return $content;
+}
+
+export function writeSnapshotReply(writer: pb.Writer, message: SnapshotReply): void {
+  switch (message?.type) {
+    case "welcome": {
+      const opened = writer.open(1);
+      writeHello(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "written": {
+      const opened = writer.open(2);
+      writeSnapshotProgress(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+function readSnapshotReply_welcome(reader: pb.Reader) {
+  let $protocolVersion: Hello["protocolVersion"] = 0;
+  let $clusterName: Hello["clusterName"] = "";
+  let $fingerprint: Hello["fingerprint"] = "";
+  let $clusterId: Hello["clusterId"] = "";
+  let $nodeId: Hello["nodeId"] = "";
+  let $memberId: Hello["memberId"] = "";
+  let $incarnation: Hello["incarnation"] = "";
+  let $softwareVersion: Hello["softwareVersion"] = "";
+  let $address: Hello["address"] = "";
+  let $position: Hello["position"] = 0;
+  let $protocolVersionMax: Hello["protocolVersionMax"];
+  let $zone: Hello["zone"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $protocolVersion = reader.uint64();
+        break;
+      }
+      case 18: {
+        $clusterName = reader.string();
+        break;
+      }
+      case 26: {
+        $fingerprint = reader.string();
+        break;
+      }
+      case 34: {
+        $clusterId = reader.string();
+        break;
+      }
+      case 42: {
+        $nodeId = reader.string();
+        break;
+      }
+      case 50: {
+        $memberId = reader.string();
+        break;
+      }
+      case 58: {
+        $incarnation = reader.string();
+        break;
+      }
+      case 66: {
+        $softwareVersion = reader.string();
+        break;
+      }
+      case 74: {
+        $address = reader.string();
+        break;
+      }
+      case 114: {
+        $zone = reader.string();
+        break;
+      }
+      case 80: {
+        $position = reader.uint64();
+        break;
+      }
+      case 88: {
+        $protocolVersionMax = reader.uint64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
+    }
+  }
+  return { type: "welcome" as const, protocolVersion: $protocolVersion, clusterName: $clusterName, fingerprint: $fingerprint, clusterId: $clusterId, nodeId: $nodeId, memberId: $memberId, incarnation: $incarnation, softwareVersion: $softwareVersion, address: $address, position: $position, protocolVersionMax: $protocolVersionMax, zone: $zone };
+}
+
+function readSnapshotReply_written(reader: pb.Reader) {
+  let $bytes: SnapshotProgress["bytes"] = 0;
+  let $done: SnapshotProgress["done"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $bytes = reader.uint64();
+        break;
+      }
+      case 16: {
+        $done = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "written" as const, bytes: $bytes, done: $done };
+}
+
+/** How far the receiver of a snapshot has come. */
+export interface SnapshotProgress {
   /** How many bytes of the snapshot are written. */
   readonly bytes: number;
   /** Whether the snapshot is stored and its message was delivered. */
   readonly done: boolean;
 }
 
-export function readSnapshotReply(reader: pb.Reader): SnapshotReply {
-  let $hello: SnapshotReply["hello"] | null = null;
-  let $bytes: SnapshotReply["bytes"] = 0;
-  let $done: SnapshotReply["done"] = false;
+export function readSnapshotProgress(reader: pb.Reader): SnapshotProgress {
+  let $bytes: SnapshotProgress["bytes"] = 0;
+  let $done: SnapshotProgress["done"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $hello = readHello(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
+      case 8: {
         $bytes = reader.uint64();
         break;
       }
-      case 24: {
+      case 16: {
         $done = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { hello: $hello, bytes: $bytes, done: $done };
+  return { bytes: $bytes, done: $done };
 }
 
-export function writeSnapshotReply(writer: pb.Writer, message: SnapshotReply): void {
-  if (message.hello !== null) {
-    const opened = writer.open(1);
-    writeHello(writer, message.hello);
-    writer.close(opened);
-  }
+export function writeSnapshotProgress(writer: pb.Writer, message: SnapshotProgress): void {
   if (message.bytes !== 0) {
-    writer.uint64(2, message.bytes);
+    writer.uint64(1, message.bytes);
   }
   if (message.done !== false) {
-    writer.boolean(3, message.done);
+    writer.boolean(2, message.done);
   }
 }

@@ -44,7 +44,10 @@ export function enumCodec(one: protobuf.Enum, schema: Schema): string[] {
 export function messageCodec(message: protobuf.Type, schema: Schema): string[] {
   const name = schema.nameOf(message);
   const properties = schema.propertiesOf(message);
-  const isUnion = schema.unionOf(message) !== null;
+  const union = schema.unionOf(message);
+  const common = schema.commonOf(message).map((one) =>
+    `${one.name}: ${defaultOf(schema.kindOf(one))}, `
+  ).join("");
   const unused = properties.length === 0 ? "_" : "";
   return [
     `export function read${name}(reader: pb.Reader): ${name} {`,
@@ -55,7 +58,7 @@ export function messageCodec(message: protobuf.Type, schema: Schema): string[] {
     ...properties.flatMap((one) =>
       writeProperty(one, {
         schema,
-        value: isUnion ? "message" : `message.${one.name}`,
+        value: one === union ? "message" : `message.${one.name}`,
       })
     ),
     "}",
@@ -69,7 +72,7 @@ export function messageCodec(message: protobuf.Type, schema: Schema): string[] {
         `function read${name}_${member.name}(reader: pb.Reader) {`,
         ...readerBody(spread, {
           schema,
-          tag: `type: "${member.name}" as const, `,
+          tag: `type: "${member.name}" as const, ${common}`,
         }),
         "}",
         "",
@@ -93,7 +96,7 @@ function readerBody(
     ...properties.map((one) =>
       declaration(one, {
         schema,
-        type: union ? name : `${name}["${one.name}"]`,
+        type: one === union ? `pb.Mutable<${name}>` : `${name}["${one.name}"]`,
       })
     ),
     "for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {",
@@ -104,6 +107,9 @@ function readerBody(
     "}",
     ...properties.filter((one) => one === union || schema.isRequired(one))
       .map((one) => requirement(one, schema)),
+    ...schema.commonOf(message).map((one) =>
+      `${localOf(union!)}.${one.name} = ${localOf(one)};`
+    ),
     union
       ? `return ${localOf(union)};`
       : `return { ${tag}${fields.join(", ")} };`,
@@ -121,6 +127,9 @@ function declaration(
 ): string {
   const local = localOf(property);
   if (property instanceof protobuf.Field) {
+    if (property.repeated && schema.isOptional(property)) {
+      return `let ${local}: NonNullable<${type}>[number][] | undefined;`;
+    }
     if (property.repeated) return `const ${local}: ${type}[number][] = [];`;
     if (schema.isOptional(property)) return `let ${local}: ${type};`;
     const empty = defaultOf(schema.kindOf(property));
@@ -173,7 +182,8 @@ function assignmentsOf(field: protobuf.Field, schema: Schema): string[] {
     : `${schema.nameOf(kind, "read")}(reader)`;
   const local = localOf(field);
   if (field.repeated) {
-    return [`reader.countElement(${local});`, `${local}.push(${value});`];
+    const list = schema.isOptional(field) ? `${local} ??= []` : local;
+    return [`reader.countElement(${list});`, `${local}.push(${value});`];
   }
   const { partOf, name } = field;
   const message = field.parent as protobuf.Type;
@@ -203,13 +213,16 @@ function writeProperty(property: Property, source: Source): string[] {
   const { schema, value } = source;
   if (property instanceof protobuf.OneOf) return writeUnion(property, source);
   const kind = schema.kindOf(property);
-  if (property.repeated) return writeList(property, source);
+  if (property.repeated && !schema.isOptional(property)) {
+    return writeList(property, source);
+  }
   const isPresent = schema.isOptional(property)
     ? `${value} !== undefined`
     : defaultOf(kind) === SCALARS.bytes[1]
     ? `${value}.length !== 0`
     : `${value} !== ${defaultOf(kind)}`;
-  return [`if (${isPresent}) {`, ...writeValue(property, source), "}"];
+  const write = property.repeated ? writeList : writeValue;
+  return [`if (${isPresent}) {`, ...write(property, source), "}"];
 }
 
 function writeUnion(

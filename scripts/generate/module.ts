@@ -48,7 +48,13 @@ function messageType(message: protobuf.Type, schema: Schema): string[] {
   const name = schema.nameOf(message);
   const union = schema.unionOf(message);
   if (union !== null) {
-    const type = unionType(union, schema);
+    const members = unionType(union, schema);
+    const common = schema.commonOf(message).map((one) =>
+      `readonly ${propertyType(one, schema)}`
+    );
+    const type = common.length === 0
+      ? members
+      : `{ ${common.join("; ")} } & (${members})`;
     return [...docstring(message), `export type ${name} = ${type};`, ""];
   }
   return [
@@ -69,11 +75,11 @@ function propertyType(property: Property, schema: Schema): string {
   if (property instanceof protobuf.OneOf) {
     return `${name}: ${unionType(property, schema)}${orNull}`;
   }
-  const type = valueType(property, schema);
-  if (property.repeated) return `${name}: readonly (${type})[]`;
+  const element = valueType(property, schema);
+  const type = property.repeated ? `readonly (${element})[]` : element;
   if (schema.isOptional(property)) return `${name}?: ${type} | undefined`;
   const isMessage = schema.kindOf(property) instanceof protobuf.Type;
-  return `${name}: ${type}${isMessage ? orNull : ""}`;
+  return `${name}: ${type}${isMessage && !property.repeated ? orNull : ""}`;
 }
 
 function unionType({ fieldsArray }: protobuf.OneOf, schema: Schema): string {

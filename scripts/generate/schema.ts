@@ -107,13 +107,22 @@ export class Schema {
     return [...new Set(properties)];
   }
 
-  /** The oneof of a message that has nothing else; null for other messages. */
+  /** The oneof of a message that has nothing else, or that is `flat`; null for other messages. */
   unionOf(message: protobuf.Type): protobuf.OneOf | null {
-    const [first, ...others] = this.propertiesOf(message);
-    return first instanceof protobuf.OneOf && others.length === 0 &&
-        !this.target.isOpen
-      ? first
-      : null;
+    const properties = this.propertiesOf(message);
+    const union = properties.find((one) => one instanceof protobuf.OneOf);
+    if (union === undefined || this.target.isOpen) return null;
+    const isFlat = this.#targetOf(union).flat?.test(pathOf(union));
+    return properties.length === 1 || isFlat ? union : null;
+  }
+
+  /** The fields that all members of a `flat` oneof have; none for other messages. */
+  commonOf(message: protobuf.Type): protobuf.Field[] {
+    return this.unionOf(message) === null
+      ? []
+      : this.propertiesOf(message).filter((one) =>
+        one instanceof protobuf.Field
+      );
   }
 
   #isUnion({ fieldsArray: members, parent }: protobuf.OneOf): boolean {

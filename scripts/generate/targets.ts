@@ -20,7 +20,9 @@ export interface Target {
   readonly scalars?: readonly (readonly [type: string, RegExp, Scalar])[];
   /** Messages and oneofs that are never null. An absent message is read like an empty message. */
   readonly required?: RegExp;
-  /** Messages that are treated as if they were `optional`, so that code which doesn't need them can omit them. */
+  /** Oneofs of messages whose members stand next to the other fields: `{ type, ...member, ...others }`. */
+  readonly flat?: RegExp;
+  /** Messages and lists that are treated as if they were `optional`, so that code which doesn't need them can omit them. */
   readonly optional?: RegExp;
   /**
    * Lets the handlers decide about what only a newer client sends: an unknown value of an enum is its
@@ -53,6 +55,15 @@ const KVSTORE: Target = {
   optional: /\.(header|writeId)$/,
 };
 
+const PEER: Target = {
+  name: "peer",
+  files: ["peer.proto"],
+  side: "server",
+  required: /\.(hello|message|meta|configuration|change)$/,
+  optional: /^ConfigurationChange\.|^Configuration\.(learnersHeld|places)$/,
+  flat: /^(Message|Entry)\./,
+};
+
 export const TARGETS: readonly Target[] = [
   KVSTORE,
   {
@@ -77,7 +88,15 @@ export const TARGETS: readonly Target[] = [
     required:
       /^(Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access)$/,
   },
-  { name: "peer", files: ["peer.proto"], side: "server" },
+  PEER,
+  {
+    name: "journal",
+    files: ["journal.proto"],
+    imports: PEER,
+    side: "server",
+    required: /\.entry$/,
+    flat: /^JournalRecord\./,
+  },
   { name: "kvconnect", files: ["kvconnect.proto"], side: "server" },
   {
     name: "etcd_snapshot",

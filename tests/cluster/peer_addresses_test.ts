@@ -3,7 +3,7 @@ import { parseConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { JoinRequest } from "../../cluster/group/join.ts";
 import { PeerAddresses } from "../../cluster/peer_addresses.ts";
-import type { Hello } from "../../cluster/peer/frame.ts";
+import type { Hello } from "../../proto/generated/peer.ts";
 import {
   changeConfiguration,
   MEMBERS_MAX,

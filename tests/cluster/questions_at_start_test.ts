@@ -5,7 +5,7 @@ import type { FinalDecision } from "../../cluster/bootstrap.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { Buffer } from "node:buffer";
 import { parseConfig } from "../../base/config.ts";
-import { encodeHello, PROTOCOL_VERSION } from "../../cluster/peer/frame.ts";
+import { encodeFrame, PROTOCOL_VERSION } from "../../cluster/peer/frame.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { Rpc } from "../harness/rpc.ts";
 import { freeAddresses } from "../harness/ports.ts";
@@ -74,18 +74,21 @@ needs(
     await using dir = await tempDir();
     const addresses = freeAddresses(IDS.length);
     const start = (id: string) => startNode(id, { dir, addresses });
-    const request = Buffer.from(encodeHello({
-      protocolVersion: PROTOCOL_VERSION,
-      clusterName: "c",
-      fingerprint: "f",
-      clusterId: "",
-      nodeId: "node2",
-      memberId: "",
-      incarnation: "false",
-      softwareVersion: "0",
-      address: "127.0.0.1:1",
-      position: 0,
-    }));
+    const request = Buffer.from(
+      encodeFrame({
+        type: "hello",
+        protocolVersion: PROTOCOL_VERSION,
+        clusterName: "c",
+        fingerprint: "f",
+        clusterId: "",
+        nodeId: "node2",
+        memberId: "",
+        incarnation: "false",
+        softwareVersion: "0",
+        address: "127.0.0.1:1",
+        position: 0,
+      }),
+    );
     const credentials = grpc.credentials.createInsecure();
     const limits = PEER_LIMITS;
     const claim = () =>

@@ -1,14 +1,11 @@
 /** What a program achieves that reaches the nodes and knows their names, but isn't one of them. */
 
+import { type Frame, writeSnapshotChunk } from "../../proto/generated/peer.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 import { LIMITS } from "../../base/limits.ts";
-import {
-  encodeFrame,
-  encodeSnapshotChunk,
-  type Frame,
-} from "../../cluster/peer/frame.ts";
+import { encodeForPeer, encodeFrame } from "../../cluster/peer/frame.ts";
 import { helloOf, ping, rawCall, SNAPSHOT } from "../peer/test_peer.ts";
 import { connect } from "../../mod.ts";
 
@@ -37,7 +34,7 @@ clusterTest(
       return { type: "messages", envelopes, position };
     };
     await using unauthenticated = await rawCall(port("node1"), "Exchange");
-    unauthenticated.write(encodeFrame({ type: "hello", hello }));
+    unauthenticated.write(encodeFrame({ ...hello, type: "hello" }));
     unauthenticated.write(encodeFrame(speakAs("node2")));
     unauthenticated.write(ping());
     await eventually(
@@ -47,11 +44,11 @@ clusterTest(
     unauthenticated.end();
 
     const [welcome] = unauthenticated.replies;
-    const node1 = welcome?.type === "welcome" ? welcome.hello : hello;
+    const node1 = welcome?.type === "welcome" ? welcome : hello;
     assertEquals(node1.nodeId, "node1");
     await using second = await rawCall(port("node3"), "Exchange");
     const posing = { ...node1, position };
-    second.write(encodeFrame({ type: "hello", hello: posing }));
+    second.write(encodeFrame({ ...posing, type: "hello" }));
     second.write(encodeFrame(speakAs("node1")));
     second.write(ping());
     const status = await Promise.race([
@@ -84,8 +81,8 @@ clusterTest(
     const hello = helloOf("node3", { clusterName: "test" });
     const message = SNAPSHOT;
     const first = {
-      Exchange: encodeFrame({ type: "hello", hello }),
-      InstallSnapshot: encodeSnapshotChunk({
+      Exchange: encodeFrame({ ...hello, type: "hello" }),
+      InstallSnapshot: encodeForPeer(writeSnapshotChunk, {
         type: "header",
         hello,
         group: "default",

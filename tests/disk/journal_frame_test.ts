@@ -11,3 +11,22 @@ Deno.test("journal frame: a newer format is refused, and doesn't count as damage
   const { code } = assertThrows(() => read(CLUSTER_VERSION_MAX + 1), DkvError);
   assertEquals(code, "FORMAT_UNSUPPORTED");
 });
+
+Deno.test("journal frame: doesn't depend on what the buffer contained before", () => {
+  const frameOf = (bytes: number) => {
+    const data = new Uint8Array(bytes).fill(250);
+    const entry = { index: 1, term: 1, type: "batch", data } as const;
+    return Uint8Array.from(
+      encodeFrame(
+        1,
+        [{ group: "g1", type: "entry", entry }],
+        CLUSTER_VERSION_MAX,
+      ),
+    );
+  };
+  const sizes = [3, 4, 5, 6, 7, 8, 9, 10];
+  const fresh = sizes.map(frameOf);
+  frameOf(500);
+  assertEquals(sizes.map(frameOf), fresh);
+  assertEquals(fresh.filter(({ length }) => length % 8 !== 0), []);
+});

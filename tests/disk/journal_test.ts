@@ -11,7 +11,7 @@ import "../harness/seed.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { GroupLog, JournalMark } from "../../cluster/disk/group_log.ts";
 import { Journal } from "../../cluster/disk/journal.ts";
-import { decodeFrame, encodeFrame } from "../../cluster/disk/journal_frame.ts";
+import { decodeFrame } from "../../cluster/disk/journal_frame.ts";
 import type { Entry } from "../../replicate/message.ts";
 import {
   type Segment,
@@ -19,6 +19,7 @@ import {
   type Segments,
   SegmentsInMemory,
 } from "../../cluster/disk/journal_segments.ts";
+import { plain } from "../harness/bytes.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 
 const NEW: JournalMark = { start: 0, frame: 0, voidFrame: 0 };
@@ -132,13 +133,8 @@ Deno.test("journal: entries of every type, the term and the vote survive a resta
   for (const one of [{ journal, log }, open(segments)]) {
     assertEquals(one.journal.frame, 2);
     assertEquals(one.log.lastIndex, 4);
-    for (const entry of entries) {
-      const read = one.log.entry(entry.index);
-      assertEquals(
-        read.type === "batch" ? { ...read, data: [...read.data] } : read,
-        entry.type === "batch" ? { ...entry, data: [...entry.data] } : entry,
-      );
-    }
+    const read = entries.map(({ index }) => one.log.entry(index));
+    assertEquals(plain(read), plain(entries));
   }
   const again = open(segments);
   assertEquals(again.log.hardState, { term: 2 ** 40, vote: null, commit: 3 });
@@ -510,19 +506,6 @@ Deno.test("journal: a missing segment is damage", () => {
       number === 1 ? "its journal has lost frame" : "fails its checksum",
     );
   }
-});
-
-Deno.test("journal: a frame doesn't depend on what the buffer contained before", () => {
-  const records = [3, 4, 5, 6, 7, 8, 9, 10].map((bytes) => [
-    { group: "g1", type: "entry" as const, entry: batch(1, 1, bytes) },
-  ]);
-  const fresh = records.map((one) => Uint8Array.from(encodeFrame(1, one)));
-  encodeFrame(1, [{ group: "g1", type: "entry", entry: batch(250, 1, 500) }]);
-  assertEquals(
-    records.map((one) => Uint8Array.from(encodeFrame(1, one))),
-    fresh,
-  );
-  assertEquals(fresh.map(({ length }) => length % 8), records.map(() => 0));
 });
 
 Deno.test("journal: reuses the segments of dropped entries, but not before the commit", () => {

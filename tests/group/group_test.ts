@@ -17,7 +17,7 @@ import { DkvError } from "../../base/errors.ts";
 import { Group } from "../../cluster/group/group.ts";
 import { Membership } from "../../service/membership.ts";
 import { put, putEntry } from "../harness/put_entry.ts";
-import { messageBytes } from "../../cluster/peer/message_codec.ts";
+import { messageBytes } from "../../cluster/peer/frame.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
 import type { Result } from "../../store/result.ts";
@@ -380,7 +380,7 @@ Deno.test("group: a malformed proposal of another node is refused", () => {
     to: follower.member,
     term: leader.core.term,
     origin: copy.origin,
-    code: "MALFORMED",
+    code: "malformed",
     ids: [7, 8, 9, 10],
   }]);
   assertEquals(leader.core.lastIndex, lastIndex);

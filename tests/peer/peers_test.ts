@@ -5,6 +5,11 @@
  * @module
  */
 
+import {
+  type Hello,
+  type SnapshotChunk,
+  writeSnapshotChunk,
+} from "../../proto/generated/peer.ts";
 import { KIB, MIB } from "../../base/limits.ts";
 import { randomBytes } from "node:crypto";
 import { Buffer } from "node:buffer";
@@ -18,15 +23,11 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
-import {
-  encodeFrame,
-  encodeSnapshotChunk,
-  type Hello,
-  type SnapshotChunk,
-} from "../../cluster/peer/frame.ts";
+import { encodeForPeer, encodeFrame } from "../../cluster/peer/frame.ts";
 import { digestOf } from "../../cluster/peer/identity.ts";
 import type { PeerLimits, PeersOptions } from "../../cluster/peer/peers.ts";
 import { type Need, needs } from "../harness/needs.ts";
+import { plain } from "../harness/bytes.ts";
 import { Proxy } from "../harness/proxy.ts";
 
 import {
@@ -456,7 +457,7 @@ for (const [name, changed, text] of FOREIGN_HELLOS) {
   check(`peers: ${name} is refused with a status`, async () => {
     await using n1 = await startedPeer("n1", { addresses: { n2: NOWHERE } });
     await using call = await rawCall(n1.port, "Exchange");
-    call.write(encodeFrame({ type: "hello", hello: helloOf("n2", changed) }));
+    call.write(encodeFrame({ ...helloOf("n2", changed), type: "hello" }));
     const status = await call.status;
     assertEquals(status.code, 9);
     assertEquals(status.metadata.get("dkv-code"), ["IDENTITY_MISMATCH"]);
@@ -538,12 +539,12 @@ check("peers: snapshots of any size arrive, each from its start", async () => {
     const content = randomBytes(bytes);
     await nodes.n1.peers.sendSnapshot("n2", snapshotOf(content, pieceBytes));
     const { snapshot, sink } = received.pop()!;
-    assertEquals(snapshot, { group: "g", meta: SNAPSHOT.meta, bytes });
+    assertEquals(plain(snapshot), { group: "g", meta: SNAPSHOT.meta, bytes });
     assertEquals(sink.end, "finished");
     assert(content.equals(Buffer.concat(sink.written)));
   }
   assertEquals(
-    messages(nodes.n2),
+    plain(messages(nodes.n2)),
     sizes.map(() => ({ group: "g", message: SNAPSHOT })),
   );
 });
@@ -679,7 +680,9 @@ check(
     await using n1 = await receiver();
     for (const [name, chunks, code] of BAD_TRANSFERS) {
       await using call = await rawCall(n1.port, "InstallSnapshot");
-      for (const chunk of chunks) call.write(encodeSnapshotChunk(chunk));
+      for (const chunk of chunks) {
+        call.write(encodeForPeer(writeSnapshotChunk, chunk));
+      }
       if (name === "an early end") call.end();
       assertEquals((await call.status).metadata.get("dkv-code"), [code], name);
       await until(() => n1.sinks.every(({ end }) => end === "aborted"));
@@ -691,10 +694,10 @@ check(
 check("peers: a node's newer snapshot replaces its older one", async () => {
   await using n1 = await receiver();
   await using first = await rawCall(n1.port, "InstallSnapshot");
-  first.write(encodeSnapshotChunk(HEADER));
+  first.write(encodeForPeer(writeSnapshotChunk, HEADER));
   await until(() => n1.sinks.length === 1);
   await using second = await rawCall(n1.port, "InstallSnapshot");
-  second.write(encodeSnapshotChunk(HEADER));
+  second.write(encodeForPeer(writeSnapshotChunk, HEADER));
   assertEquals((await first.status).metadata.get("dkv-code"), ["CANCELLED"]);
   await until(() => n1.sinks.length === 2);
   assertEquals(n1.sinks.map(({ end }) => end), ["aborted", null]);

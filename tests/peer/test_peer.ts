@@ -4,6 +4,13 @@
  * @module
  */
 
+import {
+  type FrameReply,
+  type Hello,
+  readFrameReply,
+  writeFrameReply,
+} from "../../proto/generated/peer.ts";
+import { Reader } from "../../base/protobuf.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { Buffer } from "node:buffer";
 import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
@@ -11,10 +18,8 @@ import type * as Grpc from "@grpc/grpc-js";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import {
   decodeFrame,
-  decodeReply,
+  encodeForPeer,
   encodeFrame,
-  encodeReply,
-  type Hello,
   PROTOCOL_VERSION,
 } from "../../cluster/peer/frame.ts";
 import type { Message } from "../../replicate/message.ts";
@@ -191,12 +196,12 @@ export function helloOf(nodeId: string, changed: Partial<Hello> = {}): Hello {
 }
 
 export function hello(nodeId: string): Uint8Array {
-  return encodeFrame({ type: "hello", hello: helloOf(nodeId) });
+  return encodeFrame({ ...helloOf(nodeId), type: "hello" });
 }
 
 /** What a dialer sends once it has accepted the other node. */
 export function ping(): Uint8Array {
-  return encodeFrame({ type: "ping", id: 1 });
+  return encodeFrame({ type: "ping" });
 }
 
 export function frameOf(message: Message): Uint8Array {
@@ -222,11 +227,8 @@ export async function silentServer({ welcomes = true } = {}) {
         if (frame.type !== "hello") return;
         hellos++;
         if (!welcomes) return;
-        const welcome = encodeReply({
-          type: "welcome",
-          hello: helloOf("mute"),
-        });
-        call.write(Buffer.from(welcome));
+        const welcome = { ...helloOf("mute"), type: "welcome" } as const;
+        call.write(encodeForPeer(writeFrameReply, welcome));
       });
     },
   });
@@ -254,8 +256,11 @@ export async function rawCall(
     limits: PEER_LIMITS,
     credentials: credentials ?? grpc.credentials.createInsecure(),
   });
-  const replies: ReturnType<typeof decodeReply>[] = [];
-  call.on("data", (bytes: Buffer) => replies.push(decodeReply(bytes)));
+  const replies: FrameReply[] = [];
+  call.on(
+    "data",
+    (bytes: Buffer) => replies.push(readFrameReply(new Reader(bytes))),
+  );
   const status = new Promise<Grpc.StatusObject>((resolve) =>
     call.on("status", resolve)
   );

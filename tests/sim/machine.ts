@@ -14,7 +14,7 @@ import { Scheduler } from "../../base/scheduler.ts";
 import { Bootstrap, type FinalDecision } from "../../cluster/bootstrap.ts";
 import { NodeHost } from "../../cluster/host.ts";
 import { NodeMetrics } from "../../cluster/metrics.ts";
-import type { Report } from "../../cluster/peer/frame.ts";
+import type { Report } from "../../proto/generated/peer.ts";
 import {
   asMember,
   KnownMembers,

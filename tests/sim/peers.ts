@@ -9,11 +9,8 @@
 import { type DkvError, hasCode } from "../../base/errors.ts";
 import type { Network, SnapshotTransfers } from "../../cluster/environment.ts";
 import type { SnapshotOwner } from "../../cluster/environment.ts";
-import {
-  decodeFrame,
-  encodeFrame,
-  type Hello,
-} from "../../cluster/peer/frame.ts";
+import { decodeFrame, encodeFrame } from "../../cluster/peer/frame.ts";
+import type { Hello } from "../../proto/generated/peer.ts";
 import {
   helloOf,
   refusalOf,

@@ -5,13 +5,10 @@
  * @module
  */
 
+import { type Hello, readFrameReply } from "../../proto/generated/peer.ts";
+import { Reader } from "../../base/protobuf.ts";
 import { Buffer } from "node:buffer";
-import {
-  decodeReply,
-  encodeFrame,
-  type Hello,
-  PROTOCOL_VERSION,
-} from "../../cluster/peer/frame.ts";
+import { encodeFrame, PROTOCOL_VERSION } from "../../cluster/peer/frame.ts";
 import type { Message } from "../../replicate/message.ts";
 import { openSocket, prefixed, RawClient } from "../harness/raw_http2.ts";
 import type { Random } from "../sim/random.ts";
@@ -128,9 +125,9 @@ async function impersonate(
     },
   ];
   const envelopes = messages.map((message) => ({ group: "default", message }));
-  call.write(Buffer.from(encodeFrame({ type: "hello", hello })));
+  call.write(Buffer.from(encodeFrame({ ...hello, type: "hello" })));
   call.on("data", (bytes: Buffer) => {
-    if (decodeReply(bytes).type !== "welcome") return;
+    if (readFrameReply(new Reader(bytes)).type !== "welcome") return;
     const frame = { type: "messages", envelopes, position: 0 } as const;
     call.write(Buffer.from(encodeFrame(frame)));
   });
