@@ -7,45 +7,45 @@
 import * as pb from "../../base/protobuf.ts";
 
 /** The type of a value. */
-export type Encoding = "encodingUnspecified" | "encodingV8" | "encodingU64" | "encodingBytes";
+export type Encoding = "unspecified" | "v8" | "u64" | "bytes" | number;
 
 export function readEncoding(reader: pb.Reader): Encoding {
   const number = reader.int64();
-  if (number === 0) return "encodingUnspecified";
-  if (number === 1) return "encodingV8";
-  if (number === 2) return "encodingU64";
-  if (number === 3) return "encodingBytes";
-  throw reader.malformed(`unknown encoding ${number}`);
+  if (number === 0) return "unspecified";
+  if (number === 1) return "v8";
+  if (number === 2) return "u64";
+  if (number === 3) return "bytes";
+  return number;
 }
 
 export function numberOfEncoding(name: Encoding): number {
-  if (name === "encodingUnspecified") return 0;
-  if (name === "encodingV8") return 1;
-  if (name === "encodingU64") return 2;
-  if (name === "encodingBytes") return 3;
-  throw new RangeError(`Unknown encoding: ${name}`);
+  if (name === "unspecified") return 0;
+  if (name === "v8") return 1;
+  if (name === "u64") return 2;
+  if (name === "bytes") return 3;
+  return name as number;
 }
 
 /** The outcome of a read. */
-export type ReadStatus = "readUnspecified" | "readSuccess" | "readDisabled";
+export type ReadStatus = "readUnspecified" | "readSuccess" | "readDisabled" | number;
 
 export function readReadStatus(reader: pb.Reader): ReadStatus {
   const number = reader.int64();
   if (number === 0) return "readUnspecified";
   if (number === 1) return "readSuccess";
   if (number === 2) return "readDisabled";
-  throw reader.malformed(`unknown readstatus ${number}`);
+  return number;
 }
 
 export function numberOfReadStatus(name: ReadStatus): number {
   if (name === "readUnspecified") return 0;
   if (name === "readSuccess") return 1;
   if (name === "readDisabled") return 2;
-  throw new RangeError(`Unknown readstatus: ${name}`);
+  return name as number;
 }
 
 /** The outcome of an atomic write. */
-export type WriteStatus = "writeUnspecified" | "writeSuccess" | "writeCheckFailed" | "writeDisabled";
+export type WriteStatus = "writeUnspecified" | "writeSuccess" | "writeCheckFailed" | "writeDisabled" | number;
 
 export function readWriteStatus(reader: pb.Reader): WriteStatus {
   const number = reader.int64();
@@ -53,7 +53,7 @@ export function readWriteStatus(reader: pb.Reader): WriteStatus {
   if (number === 1) return "writeSuccess";
   if (number === 2) return "writeCheckFailed";
   if (number === 5) return "writeDisabled";
-  throw reader.malformed(`unknown writestatus ${number}`);
+  return number;
 }
 
 export function numberOfWriteStatus(name: WriteStatus): number {
@@ -61,7 +61,7 @@ export function numberOfWriteStatus(name: WriteStatus): number {
   if (name === "writeSuccess") return 1;
   if (name === "writeCheckFailed") return 2;
   if (name === "writeDisabled") return 5;
-  throw new RangeError(`Unknown writestatus: ${name}`);
+  return name as number;
 }
 
 /** Reads several ranges at the same revision. */
@@ -98,9 +98,9 @@ export function writeSnapshotRead(writer: pb.Writer, message: SnapshotRead): voi
 /** A range of keys. */
 export interface ReadRange {
   /** The first key. */
-  readonly start: Uint8Array;
+  readonly start: string;
   /** Exclusive. */
-  readonly end: Uint8Array;
+  readonly end: string;
   /** The maximum number of entries, at least 1. */
   readonly limit: number;
   /** Return entries in descending key order. `start` and `end` keep their meaning. */
@@ -108,18 +108,18 @@ export interface ReadRange {
 }
 
 export function readReadRange(reader: pb.Reader): ReadRange {
-  let $start: ReadRange["start"] = pb.NO_BYTES;
-  let $end: ReadRange["end"] = pb.NO_BYTES;
+  let $start: ReadRange["start"] = "";
+  let $end: ReadRange["end"] = "";
   let $limit: ReadRange["limit"] = 0;
   let $reverse: ReadRange["reverse"] = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $start = reader.bytes();
+        $start = reader.latin1();
         break;
       }
       case 18: {
-        $end = reader.bytes();
+        $end = reader.latin1();
         break;
       }
       case 24: {
@@ -137,11 +137,11 @@ export function readReadRange(reader: pb.Reader): ReadRange {
 }
 
 export function writeReadRange(writer: pb.Writer, message: ReadRange): void {
-  if (message.start.length !== 0) {
-    writer.bytes(1, message.start);
+  if (message.start !== "") {
+    writer.latin1(1, message.start);
   }
-  if (message.end.length !== 0) {
-    writer.bytes(2, message.end);
+  if (message.end !== "") {
+    writer.latin1(2, message.end);
   }
   if (message.limit !== 0) {
     writer.int64(3, message.limit);
@@ -246,24 +246,24 @@ export function writeReadRangeOutput(writer: pb.Writer, message: ReadRangeOutput
 /** A key and its value. */
 export interface Entry {
   /** As encoded by Deno. */
-  readonly key: Uint8Array;
+  readonly key: string;
   /** The encoded value. */
   readonly value: Uint8Array;
   /** The type of the value. */
   readonly encoding: Encoding;
   /** 10 bytes: the revision of the write as a 64-bit big-endian integer, and two zero bytes. */
-  readonly versionstamp: Uint8Array;
+  readonly versionstamp: string;
 }
 
 export function readEntry(reader: pb.Reader): Entry {
-  let $key: Entry["key"] = pb.NO_BYTES;
+  let $key: Entry["key"] = "";
   let $value: Entry["value"] = pb.NO_BYTES;
-  let $encoding: Entry["encoding"] = "encodingUnspecified";
-  let $versionstamp: Entry["versionstamp"] = pb.NO_BYTES;
+  let $encoding: Entry["encoding"] = "unspecified";
+  let $versionstamp: Entry["versionstamp"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.latin1();
         break;
       }
       case 18: {
@@ -275,7 +275,7 @@ export function readEntry(reader: pb.Reader): Entry {
         break;
       }
       case 34: {
-        $versionstamp = reader.bytes();
+        $versionstamp = reader.latin1();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -285,17 +285,17 @@ export function readEntry(reader: pb.Reader): Entry {
 }
 
 export function writeEntry(writer: pb.Writer, message: Entry): void {
-  if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
   }
   if (message.value.length !== 0) {
     writer.bytes(2, message.value);
   }
-  if (message.encoding !== "encodingUnspecified") {
+  if (message.encoding !== "unspecified") {
     writer.int64(3, numberOfEncoding(message.encoding));
   }
-  if (message.versionstamp.length !== 0) {
-    writer.bytes(4, message.versionstamp);
+  if (message.versionstamp !== "") {
+    writer.latin1(4, message.versionstamp);
   }
 }
 
@@ -363,22 +363,22 @@ export function writeAtomicWrite(writer: pb.Writer, message: AtomicWrite): void 
 /** The key must have a certain versionstamp. */
 export interface Check {
   /** The key. */
-  readonly key: Uint8Array;
+  readonly key: string;
   /** 10 bytes; empty if the key must not exist. */
-  readonly versionstamp: Uint8Array;
+  readonly versionstamp: string;
 }
 
 export function readCheck(reader: pb.Reader): Check {
-  let $key: Check["key"] = pb.NO_BYTES;
-  let $versionstamp: Check["versionstamp"] = pb.NO_BYTES;
+  let $key: Check["key"] = "";
+  let $versionstamp: Check["versionstamp"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.latin1();
         break;
       }
       case 18: {
-        $versionstamp = reader.bytes();
+        $versionstamp = reader.latin1();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -388,18 +388,18 @@ export function readCheck(reader: pb.Reader): Check {
 }
 
 export function writeCheck(writer: pb.Writer, message: Check): void {
-  if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
   }
-  if (message.versionstamp.length !== 0) {
-    writer.bytes(2, message.versionstamp);
+  if (message.versionstamp !== "") {
+    writer.latin1(2, message.versionstamp);
   }
 }
 
 /** A change in an atomic write. */
 export interface Mutation {
   /** The key. */
-  readonly key: Uint8Array;
+  readonly key: string;
   /** The new value, or the operand. Ignored by DELETE. */
   readonly value: Value | null;
   /** The kind of change. */
@@ -415,7 +415,7 @@ export interface Mutation {
 }
 
 export function readMutation(reader: pb.Reader): Mutation {
-  let $key: Mutation["key"] = pb.NO_BYTES;
+  let $key: Mutation["key"] = "";
   let $value: Mutation["value"] | null = null;
   let $mutationType: Mutation["mutationType"] = "unspecified";
   let $expireAtMs: Mutation["expireAtMs"] = 0;
@@ -425,7 +425,7 @@ export function readMutation(reader: pb.Reader): Mutation {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.latin1();
         break;
       }
       case 18: {
@@ -461,8 +461,8 @@ export function readMutation(reader: pb.Reader): Mutation {
 }
 
 export function writeMutation(writer: pb.Writer, message: Mutation): void {
-  if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
   }
   if (message.value !== null) {
     const opened = writer.open(2, message.value.data.length + 2);
@@ -487,7 +487,7 @@ export function writeMutation(writer: pb.Writer, message: Mutation): void {
 }
 
 /** The kind of change. */
-export type MutationType = "unspecified" | "set" | "delete" | "sum" | "max" | "min" | "setSuffixVersionstampedKey";
+export type MutationType = "unspecified" | "set" | "delete" | "sum" | "max" | "min" | "setSuffixed" | number;
 
 export function readMutationType(reader: pb.Reader): MutationType {
   const number = reader.int64();
@@ -497,8 +497,8 @@ export function readMutationType(reader: pb.Reader): MutationType {
   if (number === 3) return "sum";
   if (number === 4) return "max";
   if (number === 5) return "min";
-  if (number === 9) return "setSuffixVersionstampedKey";
-  throw reader.malformed(`unknown type ${number}`);
+  if (number === 9) return "setSuffixed";
+  return number;
 }
 
 export function numberOfMutationType(name: MutationType): number {
@@ -508,8 +508,8 @@ export function numberOfMutationType(name: MutationType): number {
   if (name === "sum") return 3;
   if (name === "max") return 4;
   if (name === "min") return 5;
-  if (name === "setSuffixVersionstampedKey") return 9;
-  throw new RangeError(`Unknown type: ${name}`);
+  if (name === "setSuffixed") return 9;
+  return name as number;
 }
 
 /** A value in a request. */
@@ -522,7 +522,7 @@ export interface Value {
 
 export function readValue(reader: pb.Reader): Value {
   let $data: Value["data"] = pb.NO_BYTES;
-  let $encoding: Value["encoding"] = "encodingUnspecified";
+  let $encoding: Value["encoding"] = "unspecified";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -543,7 +543,7 @@ export function writeValue(writer: pb.Writer, message: Value): void {
   if (message.data.length !== 0) {
     writer.bytes(1, message.data);
   }
-  if (message.encoding !== "encodingUnspecified") {
+  if (message.encoding !== "unspecified") {
     writer.int64(2, numberOfEncoding(message.encoding));
   }
 }
@@ -553,14 +553,14 @@ export interface AtomicWriteOutput {
   /** The outcome. */
   readonly status: WriteStatus;
   /** The versionstamp of the write, larger than all earlier ones. Only set on success. */
-  readonly versionstamp: Uint8Array;
+  readonly versionstamp: string;
   /** The indexes of the failed checks. */
   readonly failedChecks: readonly (number)[];
 }
 
 export function readAtomicWriteOutput(reader: pb.Reader): AtomicWriteOutput {
   let $status: AtomicWriteOutput["status"] = "writeUnspecified";
-  let $versionstamp: AtomicWriteOutput["versionstamp"] = pb.NO_BYTES;
+  let $versionstamp: AtomicWriteOutput["versionstamp"] = "";
   const $failedChecks: AtomicWriteOutput["failedChecks"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -569,7 +569,7 @@ export function readAtomicWriteOutput(reader: pb.Reader): AtomicWriteOutput {
         break;
       }
       case 18: {
-        $versionstamp = reader.bytes();
+        $versionstamp = reader.latin1();
         break;
       }
       case 32: {
@@ -596,8 +596,8 @@ export function writeAtomicWriteOutput(writer: pb.Writer, message: AtomicWriteOu
   if (message.status !== "writeUnspecified") {
     writer.int64(1, numberOfWriteStatus(message.status));
   }
-  if (message.versionstamp.length !== 0) {
-    writer.bytes(2, message.versionstamp);
+  if (message.versionstamp !== "") {
+    writer.latin1(2, message.versionstamp);
   }
   if (message.failedChecks.length !== 0) {
     const opened = writer.open(4);
@@ -713,15 +713,15 @@ export function writeWatch(writer: pb.Writer, message: Watch): void {
 /** A key to watch. */
 export interface WatchKey {
   /** The key. */
-  readonly key: Uint8Array;
+  readonly key: string;
 }
 
 export function readWatchKey(reader: pb.Reader): WatchKey {
-  let $key: WatchKey["key"] = pb.NO_BYTES;
+  let $key: WatchKey["key"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.bytes();
+        $key = reader.latin1();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -731,8 +731,8 @@ export function readWatchKey(reader: pb.Reader): WatchKey {
 }
 
 export function writeWatchKey(writer: pb.Writer, message: WatchKey): void {
-  if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
   }
 }
 

@@ -97,7 +97,13 @@ export const TARGETS: readonly Target[] = [
     required: /\.entry$/,
     flat: /^JournalRecord\./,
   },
-  { name: "kvconnect", files: ["kvconnect.proto"], side: "server" },
+  {
+    name: "kvconnect",
+    files: ["kvconnect.proto"],
+    side: "server",
+    scalars: [["bytes", /\.(key|start|end|versionstamp)$/, "latin1"]],
+    isOpen: true,
+  },
   {
     name: "etcd_snapshot",
     files: ["etcd_snapshot.proto"],

@@ -18,14 +18,12 @@
  * @module
  */
 
-import type { Key } from "../../store/command.ts";
 import { type ApiOptions, toError } from "../server/handler.ts";
-import type { Config, DenoKvLimits } from "../../base/config.ts";
+import type { Config } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
 import {
   type Access,
   accessOf,
-  type DenoKvDatabase,
   DEVELOPMENT_TOKEN,
   developmentAccess,
 } from "./databases.ts";
@@ -37,31 +35,18 @@ import {
   textResponse,
 } from "../server/http_routes.ts";
 import {
-  type AtomicWrite,
-  type DenoKvEntry,
-  readAtomicWrite,
-  type ReadRange,
-  readSnapshotRead,
-  readWatch,
-  type WireMutation,
-  writeAtomicWrite,
-} from "./messages.ts";
-import {
-  entryKey,
-  entryPrefixLength,
-} from "../../proto/formats/denokv_keys.ts";
-import {
-  decodeStoredValue,
-  type DenoKvValue,
-  encodingOf,
-  toVersionstamp,
-} from "../../proto/formats/denokv_value.ts";
+  refuse,
+  RequestError,
+  type Scope,
+  toAtomicWrite,
+  toReads,
+  toWatchedKeys,
+} from "./convert.ts";
+import { encode } from "../../base/protobuf.ts";
+import { toVersionstamp } from "../../proto/formats/denokv_value.ts";
+import { writeAtomicWriteOutput } from "../../proto/generated/kvconnect.ts";
 import { snapshotRead } from "./snapshot_reads.ts";
-import { watchBody } from "./watch.ts";
-import type {
-  AtomicWriteRequest,
-  Mutation,
-} from "../../store/denokv_atomic_write.ts";
+import { KeysWatch } from "./watch.ts";
 import type { TokenUser } from "../authentication.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { CallHandle } from "../../base/call.ts";
@@ -83,33 +68,27 @@ const METADATA_BYTES_MAX = 16 * 1024;
 const UNVERIFIED_BYTES_MAX = 16 * 1024;
 /** How long a write waits for its result: much longer than an election. */
 const WRITE_WAIT_MS = 60_000;
-const VERSIONSTAMP_BYTES = 10;
-const U64_BYTES = 8;
-/** A range that ends after the longest key has a bound that is one byte longer. */
-const BOUND_BYTES_MAX = LIMITS.denoKvKeyBytesMax + 1;
 
 const ADVICE =
   "An administrator can create one with: dkv user add NAME --deno-kv DATABASE";
 
-/** An invalid request, with the status of the response. */
-class RequestError extends Error {
-  readonly status: number;
-
-  constructor(status: number, text: string) {
-    super(text);
-    this.status = status;
-  }
+/** A request on the data path, whose token is valid. */
+interface DataCall extends Scope {
+  /** For the database of the catalogue that has the data. */
+  readonly service: KeyValueService;
+  readonly caller: Access["caller"];
+  readonly reader: CallHandle;
+  /** Reports a defect or damaged data, after the response has begun. */
+  onError(error: unknown): void;
 }
 
 /** Serves the clients of Deno KV on one node. */
 export class KvConnect {
   readonly #options: KvConnectOptions;
-  readonly #limits: DenoKvLimits;
   readonly #development: Access | null;
 
   constructor(options: KvConnectOptions) {
     this.#options = options;
-    this.#limits = options.config.denoKvLimits;
     this.#development = developmentAccess(options.config);
   }
 
@@ -194,16 +173,8 @@ export class KvConnect {
 
   #data(request: HttpRequest): AcceptedRequest {
     const name = request.path.slice(DATA_PATH.length);
-    const handlers: Record<string, typeof this.read> = {
-      snapshot_read: this.read,
-      atomic_write: this.write,
-      watch: this.watch,
-    };
-    const handler = Object.hasOwn(handlers, name) ? handlers[name] : undefined;
-    if (handler === undefined) throw new RequestError(404, "Not found");
-    if (request.method !== "POST") {
-      throw new RequestError(405, "Only POST is allowed");
-    }
+    const handler = DATA_HANDLERS.get(name) ?? refuse("Not found", 404);
+    if (request.method !== "POST") refuse("Only POST is allowed", 405);
     const token = tokenOf(request);
     const known = this.#knownAccess(token);
     const isWrite = name === "atomic_write";
@@ -215,7 +186,7 @@ export class KvConnect {
         hopOf(request.header),
       );
       return target === null
-        ? await handler.call(this, access, body, client)
+        ? await handler(body, this.#callOf(access, client))
         : await this.#options.proxy.forward(request, { ...target, body });
     };
     const length = Number(request.header("content-length") ?? 0);
@@ -230,135 +201,58 @@ export class KvConnect {
     };
   }
 
-  #serviceOf({ home }: DenoKvDatabase): KeyValueService {
-    return this.#options.router.serviceOf(home);
-  }
-
-  // ---------------------------------------------------------------- reads
-
-  async read(
-    { database, caller }: Access,
-    body: Uint8Array,
-    reader: CallHandle,
-  ): Promise<HttpResponse> {
-    const ranges = readSnapshotRead(body);
-    this.#checkRanges(ranges);
-    const encoded = await snapshotRead({
-      service: this.#serviceOf(database),
+  #callOf({ database, caller }: Access, reader: CallHandle): DataCall {
+    return {
       database: database.name,
-      ranges,
+      limits: this.#options.config.denoKvLimits,
+      service: this.#options.router.serviceOf(database.home),
+      caller,
       reader,
-      caller,
-    });
-    if (!("next" in encoded)) return protobuf(encoded);
-    // The response has begun, so an error can only cut it off. `toError` reports defects and damage.
-    const cutOff = (error: unknown) => {
-      toError(error, this.#options);
-      return null;
-    };
-    return protobuf({ ...encoded, next: () => encoded.next().catch(cutOff) });
-  }
-
-  #checkRanges(ranges: readonly ReadRange[]): void {
-    const { rangesMax, entriesMax } = this.#limits;
-    checkCount("ranges", ranges.length, rangesMax);
-    let entries = 0;
-    for (const { start, end, limit } of ranges) {
-      if (limit <= 0) {
-        throw new RequestError(
-          400,
-          `The limit of a range must be positive, not ${limit}`,
-        );
-      }
-      entries += limit;
-      const bytes = Math.max(start.length, end.length);
-      checkCount("bytes in the bound of a range", bytes, BOUND_BYTES_MAX);
-    }
-    checkCount("entries in one read", entries, entriesMax);
-  }
-
-  // ---------------------------------------------------------------- writes
-
-  async write(
-    { database, caller }: Access,
-    body: Uint8Array,
-  ): Promise<HttpResponse> {
-    const write = readAtomicWrite(body);
-    this.#checkWrite(write);
-    const request: AtomicWriteRequest = {
-      type: "atomicWrite",
-      database: database.name,
-      checks: write.checks,
-      mutations: write.mutations.map((one) => toMutation(one, this.#limits)),
-    };
-    const { revision, failedChecks } = await this.#serviceOf(database)
-      .atomicWrite(request, { caller, timeoutMs: WRITE_WAIT_MS });
-    return protobuf(writeAtomicWrite(
-      failedChecks.length > 0
-        ? { failedChecks }
-        : { versionstamp: toVersionstamp(revision) },
-    ));
-  }
-
-  #checkWrite({ checks, mutations, enqueues }: AtomicWrite): void {
-    const { checksMax, mutationsMax, payloadBytesMax } = this.#limits;
-    if (enqueues > 0) {
-      throw new RequestError(
-        422,
-        "Queues are not supported: enqueue() is refused",
-      );
-    }
-    checkCount("checks", checks.length, checksMax);
-    checkCount("mutations", mutations.length, mutationsMax);
-    let bytes = 0;
-    for (const { key, versionstamp } of checks) {
-      checkDenoKvKey(key);
-      const { length } = versionstamp;
-      if (length !== 0 && length !== VERSIONSTAMP_BYTES) {
-        throw new RequestError(
-          400,
-          `A versionstamp has ${length} bytes, not 10`,
-        );
-      }
-      bytes += key.length;
-    }
-    for (const { key, value, min, max } of mutations) {
-      checkDenoKvKey(key);
-      bytes += key.length + (value?.data.length ?? 0) + min.length + max.length;
-    }
-    if (bytes > payloadBytesMax) {
-      const text = `A write has ${bytes} bytes, at most ${payloadBytesMax}`;
-      throw new RequestError(413, text);
-    }
-  }
-
-  // ---------------------------------------------------------------- watches
-
-  async watch(
-    { database, caller }: Access,
-    request: Uint8Array,
-  ): Promise<HttpResponse> {
-    const service = this.#serviceOf(database);
-    const keys = readWatch(request);
-    checkCount("watched keys", keys.length, this.#limits.watchedKeysMax);
-    for (const key of keys) checkDenoKvKey(key);
-    await service.ready({ serializable: false, timeoutMs: null });
-    const prefixLength = entryPrefixLength(database.name);
-    const body = watchBody({
-      service,
-      caller,
-      keys: keys.map((key) => entryKey(database.name, key)),
-      read: (key): DenoKvEntry | null => {
-        const entry = service.getNow(key, { caller, revision: 0 });
-        if (entry === null) return null;
-        const versionstamp = toVersionstamp(entry.modRevision);
-        const value = decodeStoredValue(entry.value);
-        return { key: key.slice(prefixLength), ...value, versionstamp };
-      },
       onError: (error) => void toError(error, this.#options),
-    });
-    return { status: 200, type: "application/octet-stream", body };
+    };
   }
+}
+
+// ------------------------------------------------------------------ the data path
+
+const DATA_HANDLERS = new Map([
+  ["snapshot_read", read],
+  ["atomic_write", write],
+  ["watch", watch],
+]);
+
+async function read(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
+  const encoded = await snapshotRead(toReads(body, call), call);
+  if (!("next" in encoded)) return protobuf(encoded);
+  // The response has begun, so an error can only cut it off.
+  const cutOff = (error: unknown) => {
+    call.onError(error);
+    return null;
+  };
+  return protobuf({ ...encoded, next: () => encoded.next().catch(cutOff) });
+}
+
+async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
+  const { revision, failedChecks } = await call.service.atomicWrite(
+    toAtomicWrite(body, call),
+    { caller: call.caller, timeoutMs: WRITE_WAIT_MS },
+  );
+  const isApplied = failedChecks.length === 0;
+  return protobuf(encode(writeAtomicWriteOutput, {
+    status: isApplied ? "writeSuccess" : "writeCheckFailed",
+    versionstamp: isApplied ? toVersionstamp(revision) : "",
+    failedChecks,
+  }));
+}
+
+async function watch(
+  request: Uint8Array,
+  call: DataCall,
+): Promise<HttpResponse> {
+  const keys = toWatchedKeys(request, call);
+  await call.service.ready({ serializable: false, timeoutMs: null });
+  const body = new KeysWatch(keys, call);
+  return { status: 200, type: "application/octet-stream", body };
 }
 
 // ------------------------------------------------------------------ requests
@@ -391,8 +285,7 @@ function metadataResponse(
   const supported = supportedVersions(body);
   const version = VERSIONS.find((one) => supported.includes(one));
   if (version === undefined) {
-    throw new RequestError(
-      400,
+    refuse(
       `The server supports versions 1 to 3 of KV Connect, not ${supported}`,
     );
   }
@@ -423,7 +316,7 @@ function supportedVersions(body: Uint8Array): readonly unknown[] {
   } catch {
     // Handled below.
   }
-  throw new RequestError(400, 'The body must be {"supportedVersions": […]}');
+  refuse('The body must be {"supportedVersions": […]}');
 }
 
 function checkHeaders(request: HttpRequest, { database }: Access): void {
@@ -432,97 +325,12 @@ function checkHeaders(request: HttpRequest, { database }: Access): void {
     ? request.header("x-transaction-domain-id")
     : request.header("x-denokv-database-id");
   if (version !== null && version !== "2" && version !== "3") {
-    throw new RequestError(
-      400,
-      "The server supports versions 1 to 3 of KV Connect",
-    );
+    refuse("The server supports versions 1 to 3 of KV Connect");
   }
   // A database of the catalogue gets a new id in a restore, which running programs don't know. Their token
   // is enough, because it is deleted with its database.
   if (database.home !== DEFAULT || id?.toLowerCase() === database.id) return;
-  throw new RequestError(400, `The token is for database ${database.id}`);
-}
-
-function checkCount(what: string, count: number, max: number): void {
-  if (count <= max) return;
-  throw new RequestError(400, `Too many ${what}: ${count}, at most ${max}`);
-}
-
-function checkDenoKvKey(key: Key): void {
-  if (key === "") throw new RequestError(400, "A key is empty");
-  const max = LIMITS.denoKvKeyBytesMax;
-  if (key.length > max) {
-    throw new RequestError(
-      400,
-      `A key has ${key.length} bytes, at most ${max}`,
-    );
-  }
-}
-
-/** `Mutation.Type` in `proto/kvconnect.proto`. */
-const MUTATION = {
-  set: 1,
-  delete: 2,
-  sum: 3,
-  max: 4,
-  min: 5,
-  setSuffixed: 9,
-} as const;
-
-function toMutation(wire: WireMutation, limits: DenoKvLimits): Mutation {
-  const { key, type, min, max, clamp } = wire;
-  switch (type) {
-    case MUTATION.set:
-    case MUTATION.setSuffixed: {
-      const value = toValue(wire, limits);
-      const expireAtMs = toExpiry(wire.expireAtMs);
-      const name = type === MUTATION.set ? "set" : "setSuffixed";
-      return { type: name, key, value, expireAtMs };
-    }
-    case MUTATION.delete:
-      return { type: "delete", key };
-    case MUTATION.sum:
-      return {
-        type: "sum",
-        key,
-        value: toValue(wire, limits),
-        min,
-        max,
-        clamp,
-      };
-    case MUTATION.max:
-      return { type: "max", key, value: toValue(wire, limits) };
-    case MUTATION.min:
-      return { type: "min", key, value: toValue(wire, limits) };
-    default:
-      throw new RequestError(400, `Unknown mutation type ${type}`);
-  }
-}
-
-function toValue(
-  { value }: WireMutation,
-  { valueBytesMax }: DenoKvLimits,
-): DenoKvValue {
-  if (value === null) throw new RequestError(400, "A mutation has no value");
-  const { data } = value;
-  const encoding = encodingOf(value.encoding);
-  if (encoding === null) {
-    throw new RequestError(400, `Unknown value encoding ${value.encoding}`);
-  }
-  if (data.length > valueBytesMax) {
-    const text = `A value has ${data.length} bytes, at most ${valueBytesMax}`;
-    throw new RequestError(413, text);
-  }
-  if (encoding === "u64" && data.length !== U64_BYTES) {
-    throw new RequestError(400, `A KvU64 has ${data.length} bytes, not 8`);
-  }
-  return { encoding, data };
-}
-
-function toExpiry(expireAtMs: number): number {
-  if (expireAtMs === -1) return 0;
-  if (expireAtMs >= 0) return expireAtMs;
-  throw new RequestError(400, `Invalid expiry time ${expireAtMs}`);
+  refuse(`The token is for database ${database.id}`);
 }
 
 function protobuf(body: HttpResponse["body"]): HttpResponse {

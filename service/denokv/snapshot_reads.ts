@@ -6,39 +6,37 @@
  * @module
  */
 
-import { sumBytes } from "../../store/result.ts";
-import { type RangeQuery, readOf } from "../../store/range.ts";
-import type { RangeReader } from "../../store/range_read.ts";
-import type { Steps } from "../../base/scheduler.ts";
-import type { Encoded, Parts } from "../../base/bytes.ts";
-import type { Caller } from "../../store/caller.ts";
-import type { KeyValueService } from "../key_value_service.ts";
+import { type Encoded, lengthOf, type Parts } from "../../base/bytes.ts";
 import type { CallHandle } from "../../base/call.ts";
-import {
-  entryKey,
-  entryPrefixLength,
-} from "../../proto/formats/denokv_keys.ts";
-import {
-  decodeStoredValue,
-  toVersionstamp,
-} from "../../proto/formats/denokv_value.ts";
-import {
-  type DenoKvEntry,
-  type ReadRange,
-  writeEntries,
-  writeSnapshotRead,
-} from "./messages.ts";
+import { encode } from "../../base/protobuf.ts";
+import type { Steps } from "../../base/scheduler.ts";
+import * as kv from "../../proto/generated/kvconnect.ts";
+import type { Caller } from "../../store/caller.ts";
+import type { RangeOperation, StoredEntry } from "../../store/command.ts";
+import { sumBytes } from "../../store/result.ts";
+import type { KeyValueService } from "../key_value_service.ts";
+import { fromEntry } from "./convert.ts";
 
 interface ReadOptions {
   /** For the database that has the data. */
   readonly service: KeyValueService;
   readonly database: string;
-  readonly ranges: readonly ReadRange[];
   /** The request that the read is for. */
   readonly reader: CallHandle;
   /** Whose permissions count. */
   readonly caller: Caller;
 }
+
+/** The number of the field `SnapshotReadOutput.ranges`. */
+const RANGES = 1;
+
+/** The fields of a `SnapshotReadOutput` that follow its ranges. */
+const OUTPUT_END: kv.SnapshotReadOutput = {
+  ranges: [],
+  readDisabled: false,
+  readIsStronglyConsistent: true,
+  status: "readSuccess",
+};
 
 /** A page takes about as long as reading this much, even if it has only a few entries. */
 const PAGE_COST_BYTES = 1024;
@@ -58,35 +56,28 @@ interface Page {
  * @throws {DkvError} DEADLINE_EXCEEDED, PERMISSION_DENIED and others
  */
 export function snapshotRead(
-  { service, database, ranges, reader, caller }: ReadOptions,
+  operations: readonly RangeOperation[],
+  { service, database, reader, caller }: ReadOptions,
 ): Promise<Encoded> {
-  const operations = ranges.map(({ start, end, limit, reverse }) =>
-    readOf({ start: entryKey(database, start), end: entryKey(database, end) }, {
-      limit,
-      sortOrder: reverse ? "descend" : "none",
-    })
-  );
   return service.read(operations, {
     reader,
     caller,
     timeoutMs: null,
     serializable: false,
-    layout(at, ranges) {
-      const options = { ranges, database };
-      return layoutOf(
+    layout: (at, ranges) =>
+      layoutOf(
         operations.map((operation) => () =>
-          pagesOf({ operation, at }, options)
+          ranges.pages({ operation, at }).map((rows) => pageOf(rows, database))
         ),
-      );
-    },
+      ),
   });
 }
 
-type Reads = readonly (() => Generator<Page>)[];
+type Reads = readonly (() => IteratorObject<Page>)[];
 
 function* layoutOf(reads: Reads): Steps<Parts> {
   const small = readIfSmall(reads);
-  if (small !== null) return writeSnapshotRead(small);
+  if (small !== null) return outputOf(small);
   yield;
   const lazy: Parts[] = [];
   for (const pages of reads) {
@@ -97,7 +88,7 @@ function* layoutOf(reads: Reads): Steps<Parts> {
     }
     lazy.push([{ length, pieces: () => pages().map(({ piece }) => piece) }]);
   }
-  return writeSnapshotRead(lazy);
+  return outputOf(lazy);
 }
 
 /** The pieces of each range; null if they take more than one step. */
@@ -115,20 +106,17 @@ function readIfSmall(reads: Reads): Uint8Array[][] | null {
   return all;
 }
 
-function* pagesOf(
-  query: RangeQuery,
-  { ranges, database }: { ranges: RangeReader; database: string },
-): Generator<Page> {
-  const prefixLength = entryPrefixLength(database);
-  for (const rows of ranges.pages(query)) {
-    const entries = rows.map(({ key, value, modRevision }): DenoKvEntry => ({
-      key: key.slice(prefixLength),
-      ...decodeStoredValue(value),
-      versionstamp: toVersionstamp(modRevision),
-    }));
-    yield {
-      piece: writeEntries(entries),
-      costBytes: PAGE_COST_BYTES + sumBytes(rows),
-    };
-  }
+function pageOf(rows: readonly StoredEntry[], database: string): Page {
+  const values = rows.map((row) => fromEntry(row, database));
+  const piece = encode(kv.writeReadRangeOutput, { values });
+  return { piece, costBytes: PAGE_COST_BYTES + sumBytes(rows) };
+}
+
+/** Joins the pieces of each `ReadRangeOutput` to a `SnapshotReadOutput`. */
+function outputOf(ranges: readonly Parts[]): Parts {
+  const parts = ranges.flatMap((range) => [
+    encode((writer, bytes) => writer.head(RANGES, bytes), lengthOf(range)),
+    ...range,
+  ]);
+  return [...parts, encode(kv.writeSnapshotReadOutput, OUTPUT_END)];
 }

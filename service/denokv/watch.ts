@@ -9,36 +9,30 @@
  */
 
 import type { Caller } from "../../store/caller.ts";
-import { type DenoKvEntry, writeWatch } from "./messages.ts";
+import { encode } from "../../base/protobuf.ts";
+import { writeWatchOutput } from "../../proto/generated/kvconnect.ts";
+import { fromEntry } from "./convert.ts";
 import type { BodySource } from "../server/http_routes.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import { rangeOf } from "../../store/range.ts";
 
-export interface WatchBodyOptions {
+interface WatchBodyOptions {
   readonly service: KeyValueService;
   /** Whose permissions count. */
   readonly caller: Caller;
-  /** The watched keys, as keys of the store. */
-  readonly keys: readonly string[];
-  readonly read: (key: string) => DenoKvEntry | null;
+  readonly database: string;
   /** Called if a frame can't be created. */
   readonly onError: (error: unknown) => void;
 }
 
 /** An empty frame is sent after this time without changes. */
 const PING_MS = 5000;
-const PING = new Uint8Array(4);
+/** A frame begins with the size of its message, in little-endian order. */
+const PREFIX_BYTES = 4;
+const PING = new Uint8Array(PREFIX_BYTES);
 
-/**
- * Starts the watches and returns the body. Await `KeyValueService.ready` first.
- *
- * @throws {DkvError} OVERLOADED
- */
-export function watchBody(options: WatchBodyOptions): BodySource {
-  return new KeysWatch(options);
-}
-
-class KeysWatch implements BodySource {
+export class KeysWatch implements BodySource {
+  readonly #keys: readonly string[];
   readonly #options: WatchBodyOptions;
   readonly #stops: (() => void)[] = [];
   /** True if the state has changed since the last frame. */
@@ -46,10 +40,16 @@ class KeysWatch implements BodySource {
   #isEnded = false;
   #wake: (() => void) | null = null;
 
-  constructor(options: WatchBodyOptions) {
+  /**
+   * Starts to watch keys of the store. Await `KeyValueService.ready` first.
+   *
+   * @throws {DkvError} OVERLOADED
+   */
+  constructor(keys: readonly string[], options: WatchBodyOptions) {
+    this.#keys = keys;
     this.#options = options;
     try {
-      for (const key of new Set(options.keys)) this.#watch(key);
+      for (const key of new Set(keys)) this.#watch(key);
     } catch (error) {
       this.stop();
       throw error;
@@ -92,13 +92,28 @@ class KeysWatch implements BodySource {
     if (!this.#isDirty) return PING;
     this.#isDirty = false;
     try {
-      const { keys, read } = this.#options;
-      return writeWatch(keys.map(read));
+      return this.#frame();
     } catch (error) {
       this.stop();
       this.#options.onError(error);
       return null;
     }
+  }
+
+  #frame(): Uint8Array {
+    const { service, caller, database } = this.#options;
+    const keys = this.#keys.map((key) => {
+      const entry = service.getNow(key, { caller, revision: 0 });
+      return {
+        changed: true,
+        entryIfChanged: entry && fromEntry(entry, database),
+      };
+    });
+    const message = encode(writeWatchOutput, { status: "readSuccess", keys });
+    const frame = new Uint8Array(PREFIX_BYTES + message.length);
+    new DataView(frame.buffer).setUint32(0, message.length, true);
+    frame.set(message, PREFIX_BYTES);
+    return frame;
   }
 
   #sleep(ms: number): Promise<void> {

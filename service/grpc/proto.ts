@@ -16,17 +16,13 @@ import type { Buffer } from "node:buffer";
 import protobuf from "protobufjs";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError, hasCode } from "../../base/errors.ts";
-import { encode, Reader, type ReaderLimits } from "../../base/protobuf.ts";
-import { type EncodedResponse, InvalidRequest } from "../server/call.ts";
+import { encode } from "../../base/protobuf.ts";
+import {
+  type EncodedResponse,
+  InvalidRequest,
+  requestReader,
+} from "../server/call.ts";
 import type { Served } from "../server/handler.ts";
-
-/** Two bytes of a request can become an object of a hundred bytes. */
-const REQUEST_LIMITS: ReaderLimits = {
-  fieldsMax: LIMITS.requestFieldsMax,
-  elementsMax: LIMITS.requestElementsMax,
-  listLengthMax: LIMITS.messageFieldsMax,
-  depthMax: 100,
-};
 
 /** `files`: the text of the files, including the files that they import. */
 export function loadProtos(
@@ -71,7 +67,7 @@ function codecsOf({ readRequest, writeResponse }: Served["method"]) {
       : encode(writeResponse, response as never);
   return {
     requestDeserialize: (bytes: Uint8Array) =>
-      readRequest(new Reader(bytes, "it").limit(REQUEST_LIMITS)),
+      readRequest(requestReader(bytes, "it")),
     // Unlike the server of grpc-js, dkv's server takes any bytes, and also pieces and streams.
     responseSerialize: serialize as grpc.serialize<object>,
   };

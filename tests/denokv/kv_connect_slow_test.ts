@@ -208,6 +208,12 @@ async function testErrors(cluster: TestCluster): Promise<void> {
   );
   const eleven = new Uint8Array(33).map((_, at) => hex("0a 01 0a")[at % 3]!);
   assertEquals(await status("watch", eleven), 400);
+  const elements = "\n\0".repeat(100_000);
+  for (const method of ["atomic_write", "snapshot_read", "watch"]) {
+    const request = { bearer, headers, body: elements };
+    const response = await post(`${url}/v2/${method}`, request);
+    assertMatch(`${response.status} ${response.text}`, /^400 Too many fields/);
+  }
   const get = await fetch(`${url}/v2/watch`, { headers });
   await get.body?.cancel();
   assertEquals(get.status, 405);

@@ -1,0 +1,189 @@
+/**
+ * Decodes and validates the requests of KV Connect, and converts between its messages and the types of
+ * the store. Clients don't retry after any of the statuses here.
+ *
+ * @module
+ */
+
+import type { DenoKvLimits } from "../../base/config.ts";
+import { LIMITS } from "../../base/limits.ts";
+import {
+  entryKey,
+  entryPrefixLength,
+} from "../../proto/formats/denokv_keys.ts";
+import {
+  decodeStoredValue,
+  type DenoKvValue,
+  toVersionstamp,
+} from "../../proto/formats/denokv_value.ts";
+import * as kv from "../../proto/generated/kvconnect.ts";
+import type { Key, RangeOperation, StoredEntry } from "../../store/command.ts";
+import type {
+  AtomicWriteRequest,
+  Mutation,
+} from "../../store/denokv_atomic_write.ts";
+import { readOf } from "../../store/range.ts";
+import { requestReader } from "../server/call.ts";
+
+const VERSIONSTAMP_BYTES = 10;
+const U64_BYTES = 8;
+/** A range that ends after the longest key has a bound that is one byte longer. */
+const BOUND_BYTES_MAX = LIMITS.denoKvKeyBytesMax + 1;
+
+/** An invalid request, with the HTTP status of the response. */
+export class RequestError extends Error {
+  readonly status: number;
+
+  constructor(status: number, text: string) {
+    super(text);
+    this.status = status;
+  }
+}
+
+/** The Deno KV database of a request, and the node's limits for it. */
+export interface Scope {
+  readonly database: string;
+  readonly limits: DenoKvLimits;
+}
+
+/** @throws {RequestError | DkvError} if the body is no valid `SnapshotRead`. */
+export function toReads(
+  body: Uint8Array,
+  { database, limits }: Scope,
+): RangeOperation[] {
+  const { ranges } = kv.readSnapshotRead(requestReader(body, "Request"));
+  checkCount("ranges", ranges.length, limits.rangesMax);
+  let entries = 0;
+  const reads = ranges.map(({ start, end, limit, reverse }) => {
+    if (limit <= 0) {
+      refuse(`The limit of a range must be positive, not ${limit}`);
+    }
+    entries += limit;
+    const bytes = Math.max(start.length, end.length);
+    checkCount("bytes in the bound of a range", bytes, BOUND_BYTES_MAX);
+    const range = {
+      start: entryKey(database, start),
+      end: entryKey(database, end),
+    };
+    return readOf(range, { limit, sortOrder: reverse ? "descend" : "none" });
+  });
+  checkCount("entries in one read", entries, limits.entriesMax);
+  return reads;
+}
+
+/** The watched keys, as keys of the store. @throws {RequestError | DkvError} if the body is no valid `Watch`. */
+export function toWatchedKeys(
+  body: Uint8Array,
+  { database, limits }: Scope,
+): Key[] {
+  const { keys } = kv.readWatch(requestReader(body, "Request"));
+  checkCount("watched keys", keys.length, limits.watchedKeysMax);
+  keys.forEach(checkKey);
+  return keys.map(({ key }) => entryKey(database, key));
+}
+
+/** @throws {RequestError | DkvError} if the body is no valid `AtomicWrite`. */
+export function toAtomicWrite(
+  body: Uint8Array,
+  { database, limits }: Scope,
+): AtomicWriteRequest {
+  const { checks, mutations, enqueues } = kv.readAtomicWrite(
+    requestReader(body, "Request"),
+  );
+  if (enqueues.length > 0) {
+    refuse("Queues are not supported: enqueue() is refused", 422);
+  }
+  checkCount("checks", checks.length, limits.checksMax);
+  checkCount("mutations", mutations.length, limits.mutationsMax);
+  let bytes = 0;
+  for (const check of checks) {
+    checkKey(check);
+    const { length } = check.versionstamp;
+    if (length !== 0 && length !== VERSIONSTAMP_BYTES) {
+      refuse(`A versionstamp has ${length} bytes, not 10`);
+    }
+    bytes += check.key.length;
+  }
+  for (const mutation of mutations) {
+    checkKey(mutation);
+    const { key, value, sumMin, sumMax } = mutation;
+    bytes += key.length + (value?.data.length ?? 0) + sumMin.length +
+      sumMax.length;
+  }
+  if (bytes > limits.payloadBytesMax) {
+    refuse(
+      `A write has ${bytes} bytes, at most ${limits.payloadBytesMax}`,
+      413,
+    );
+  }
+  const converted = mutations.map((one) => toMutation(one, limits));
+  return { type: "atomicWrite", database, checks, mutations: converted };
+}
+
+function toMutation(mutation: kv.Mutation, limits: DenoKvLimits): Mutation {
+  const { key, mutationType: type, expireAtMs } = mutation;
+  switch (type) {
+    case "set":
+    case "setSuffixed": {
+      const value = toValue(mutation, limits);
+      if (expireAtMs < -1) refuse(`Invalid expiry time ${expireAtMs}`);
+      return { type, key, value, expireAtMs: Math.max(0, expireAtMs) };
+    }
+    case "delete":
+      return { type, key };
+    case "sum": {
+      const { sumMin: min, sumMax: max, sumClamp: clamp } = mutation;
+      return { type, key, value: toValue(mutation, limits), min, max, clamp };
+    }
+    case "max":
+    case "min":
+      return { type, key, value: toValue(mutation, limits) };
+    default:
+      refuse(`Unknown mutation type ${kv.numberOfMutationType(type)}`);
+  }
+}
+
+function toValue(
+  { value }: kv.Mutation,
+  { valueBytesMax }: DenoKvLimits,
+): DenoKvValue {
+  if (value === null) refuse("A mutation has no value");
+  const { data, encoding } = value;
+  if (typeof encoding === "number" || encoding === "unspecified") {
+    refuse(`Unknown value encoding ${kv.numberOfEncoding(encoding)}`);
+  }
+  if (data.length > valueBytesMax) {
+    refuse(`A value has ${data.length} bytes, at most ${valueBytesMax}`, 413);
+  }
+  if (encoding === "u64" && data.length !== U64_BYTES) {
+    refuse(`A KvU64 has ${data.length} bytes, not 8`);
+  }
+  return { encoding, data };
+}
+
+/** An entry as clients receive it: its key doesn't have the prefix that dkv adds in the store. */
+export function fromEntry(entry: StoredEntry, database: string): kv.Entry {
+  const { data, encoding } = decodeStoredValue(entry.value);
+  const key = entry.key.slice(entryPrefixLength(database));
+  return {
+    key,
+    value: data,
+    encoding,
+    versionstamp: toVersionstamp(entry.modRevision),
+  };
+}
+
+function checkCount(what: string, count: number, max: number): void {
+  if (count > max) refuse(`Too many ${what}: ${count}, at most ${max}`);
+}
+
+function checkKey({ key }: { key: Key }): void {
+  if (key === "") refuse("A key is empty");
+  const max = LIMITS.denoKvKeyBytesMax;
+  if (key.length > max) refuse(`A key has ${key.length} bytes, at most ${max}`);
+}
+
+/** @throws {RequestError} always */
+export function refuse(text: string, status = 400): never {
+  throw new RequestError(status, text);
+}
