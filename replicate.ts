@@ -155,10 +155,6 @@ export class Replica {
   get configuration(): Configuration {
     return this.#history.latest.configuration;
   }
-  /** The index of the entry with that configuration; 0 for the bootstrap configuration. */
-  get configurationIndex(): Index {
-    return this.#history.latest.index;
-  }
   /** The newest round of reads, if this replica leads. */
   get readRound(): number {
     return this.#leader?.readRound ?? 0;
@@ -427,9 +423,10 @@ export class Replica {
     if (message.type === "voteReply" && message.preVote && message.granted) {
       return true;
     }
-    const isFromLeader = message.type === "append" ||
-      message.type === "heartbeat" || message.type === "snapshot";
-    this.#becomeFollower(message.term, isFromLeader ? message.from : null);
+    this.#becomeFollower(
+      message.term,
+      isFromLeader(message) ? message.from : null,
+    );
     return true;
   }
 
@@ -440,7 +437,7 @@ export class Replica {
    */
   #rejectOldTerm(message: CoreMessage): void {
     const { from, type } = message;
-    if (type === "append" || type === "heartbeat" || type === "snapshot") {
+    if (isFromLeader(message)) {
       this.#sendWhenDurable(from, { type: "appendReply", index: 0 });
     } else if (type === "vote") {
       const { preVote } = message;
@@ -632,7 +629,6 @@ export class Replica {
 
   #becomeLeader(): void {
     this.#changeRole("leader", { term: this.#term, leader: this.#id });
-    const options = this.#options;
     this.#leader = new Leader({
       id: this.#id,
       log: this.#log,
@@ -641,13 +637,7 @@ export class Replica {
       commitTo: (index) => this.#commitTo(index),
       send: (to, body) => this.#send(to, body),
       emit: (effect) => this.#emit(effect),
-    }, {
-      ...options,
-      limits: {
-        messagesMax: options.inflightMessagesMax,
-        bytesMax: options.inflightBytesMax,
-      },
-    });
+    }, this.#options);
   }
 
   // The log.
@@ -664,16 +654,20 @@ export class Replica {
     if (from === undefined) return;
     const isRolledBack = this.#history.truncate(from);
     this.#log.append(entries);
-    let isChanged = isRolledBack;
+    if (!this.#pushConfigurations(entries) && !isRolledBack) return;
+    this.#emit({ type: "configuration", ...this.#history.latest });
+    this.#leader?.configurationChanged();
+  }
+
+  /** Adds the configurations among these entries to the history; false if there are none. */
+  #pushConfigurations(entries: readonly Entry[]): boolean {
+    const { latest } = this.#history;
     for (const entry of entries) {
       if (entry.type !== "configuration") continue;
       const { index, configuration } = entry;
       this.#history.push({ index, configuration });
-      isChanged = true;
     }
-    if (!isChanged) return;
-    this.#emit({ type: "configuration", ...this.#history.latest });
-    this.#leader?.configurationChanged();
+    return this.#history.latest !== latest;
   }
 
   #commitTo(index: Index): boolean {
@@ -687,11 +681,7 @@ export class Replica {
     let next = Math.max(from, log.firstIndex);
     while (next <= log.lastIndex) {
       const entries = log.entries(next, log.lastIndex + 1, SCAN_BYTES_MAX);
-      for (const entry of entries) {
-        if (entry.type !== "configuration") continue;
-        const { index, configuration } = entry;
-        this.#history.push({ index, configuration });
-      }
+      this.#pushConfigurations(entries);
       next += entries.length;
     }
   }
@@ -728,17 +718,17 @@ export class Replica {
     return Object.assign({ from: this.#id, to, term }, body) as Message;
   }
 
+  get #hardState(): HardState {
+    return { term: this.#term, vote: this.#vote, commit: this.#log.commit };
+  }
+
   /**
    * Emits one effect for the hard state and the entries, so that no entry becomes durable before
    * its term.
    */
   #persist(): void {
     const unwritten = this.#log.takeUnwritten();
-    const hardState = {
-      term: this.#term,
-      vote: this.#vote,
-      commit: this.#log.commit,
-    };
+    const hardState = this.#hardState;
     const { term, vote, commit } = this.#emittedHardState;
     const isPromise = hardState.term !== term || hardState.vote !== vote;
     if (unwritten === null && !isPromise) return;
@@ -759,11 +749,7 @@ export class Replica {
    * must contain this replica's term and vote.
    */
   #emitHardState(): void {
-    this.#emittedHardState = {
-      term: this.#term,
-      vote: this.#vote,
-      commit: this.#log.commit,
-    };
+    this.#emittedHardState = this.#hardState;
     this.#isHardStatePending = true;
     this.#emit({
       type: "persist",
@@ -774,11 +760,7 @@ export class Replica {
   }
 
   #emitRole(): void {
-    const now = {
-      role: this.#role,
-      term: this.#term,
-      leader: this.#leaderId,
-    };
+    const now = { role: this.#role, term: this.#term, leader: this.#leaderId };
     const { role, term, leader } = this.#emittedRole;
     if (now.role === role && now.term === term && now.leader === leader) return;
     this.#emittedRole = now;
@@ -790,6 +772,10 @@ export class Replica {
     const entries = this.#log.takeCommitted(this.#options.applyBytesMax);
     if (entries.length > 0) this.#emit({ type: "apply", entries });
   }
+}
+
+function isFromLeader({ type }: CoreMessage): boolean {
+  return type === "append" || type === "heartbeat" || type === "snapshot";
 }
 
 function checkOptions(options: ReplicaOptions): void {

@@ -21,14 +21,13 @@ import {
   type Decision,
 } from "./placement/balancer.ts";
 import type { Group } from "./group/group.ts";
-import type { HostedReplica } from "./hosted_replica.ts";
 import type {
   BalancerGroup,
   BalancerNode,
   ClusterState,
   NodeLocation,
 } from "./placement/planned_cluster.ts";
-import { Redundancy } from "./placement/redundancy.ts";
+import { Redundancy, type RedundancyOptions } from "./placement/redundancy.ts";
 import { futureMembersOf } from "../replicate/members.ts";
 
 const REPORT_TICKS = 40;
@@ -47,19 +46,18 @@ const REPORTS_AVERAGED = 5;
 /** What a node reports about a group that it leads. */
 type GroupLoad = (Message & { type: "load" })["groups"][number];
 
-export interface BalancingOptions {
-  readonly host: HostId;
+export interface BalancingOptions extends RedundancyOptions {
   /** The group `default`. */
   readonly main: Group;
-  readonly groups: () => Iterable<HostedReplica>;
+  readonly groups: () => Iterable<{
+    group: Group;
+    disk: { rows: { usedBytes: number } };
+  }>;
   /** How many reads of clients the replica on this node has served. */
   readonly readsOf: (group: Group) => number;
   readonly tickMs: number;
   /** All members of `default`, even if they are down. */
   readonly locations: () => readonly NodeLocation[];
-  readonly isUp: (host: HostId) => boolean;
-  /** Whether this node's replica of a group votes, and has the right data. */
-  readonly votesIn: (group: string) => boolean;
   readonly isDiskFull: () => boolean;
   readonly send: (message: Message) => void;
   readonly change: (change: CatalogueChange) => void;
@@ -67,14 +65,8 @@ export interface BalancingOptions {
   readonly balancer?: Partial<BalancerOptions>;
 }
 
-interface Report {
-  readonly host: HostId;
-  readonly tick: number;
-  readonly writes: number;
-  readonly reads: number;
-  readonly bytes: number;
-  readonly voters: readonly MemberId[];
-}
+/** The load of a group, averaged over the last reports, and the sender and time of the newest report. */
+type Report = GroupLoad & { readonly host: HostId; readonly tick: number };
 
 export class Balancing {
   readonly redundancy: Redundancy;
@@ -87,7 +79,7 @@ export class Balancing {
   readonly #reports = new Map<string, Report>();
   readonly #fullDisks = new Set<HostId>();
   /** Nodes that are down, and since when. */
-  readonly #downSinceMs = new Map<HostId, number>();
+  #downSinceMs = new Map<HostId, number>();
   /** How much each replica had done at the time of the last report. A new replica of a group counts from 0. */
   readonly #done = new WeakMap<Group, { writes: number; reads: number }>();
 
@@ -144,22 +136,23 @@ export class Balancing {
     { from, groups, isDiskFull, epoch, notVoting }: Message & { type: "load" },
   ): void {
     const { main } = this.#options;
+    // Until the catalogue first changes, no group depends on the reports.
     if (epoch > 0) {
       this.redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
     }
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
-    for (const { group, writes, reads, bytes, voters } of groups) {
+    for (const load of groups) {
+      const { group, writes, reads } = load;
       if (main.store.catalogue.group(group) === null) continue;
       // A new leader has only a part of the first period.
-      const before = this.#reports.get(group) ?? { writes, reads };
+      const before = this.#reports.get(group) ?? load;
       this.#reports.set(group, {
+        ...load,
         host: from,
         tick: main.ticks,
         writes: before.writes + (writes - before.writes) / REPORTS_AVERAGED,
         reads: before.reads + (reads - before.reads) / REPORTS_AVERAGED,
-        bytes,
-        voters,
       });
     }
   }
@@ -188,16 +181,12 @@ export class Balancing {
 
   #noteDown(): void {
     const { main, locations, isUp } = this.#options;
-    const nodes = new Set(locations().map(({ host }) => host));
-    for (const host of nodes) {
-      if (isUp(host)) this.#downSinceMs.delete(host);
-      else if (!this.#downSinceMs.has(host)) {
-        this.#downSinceMs.set(host, main.logTimeMs);
-      }
-    }
-    for (const host of this.#downSinceMs.keys()) {
-      if (!nodes.has(host)) this.#downSinceMs.delete(host);
-    }
+    const down = locations().filter(({ host }) => !isUp(host));
+    this.#downSinceMs = new Map(
+      down.map((
+        { host },
+      ) => [host, this.#downSinceMs.get(host) ?? main.logTimeMs]),
+    );
   }
 
   /** The state of the cluster. Only the leader of `default` knows the loads. */

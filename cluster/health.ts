@@ -107,8 +107,7 @@ export class NodeHealth {
   get readiness(): Readiness {
     const { group, isResponsive, refusalOf, isReachedBy, addressOf } =
       this.#options;
-    const { core, store, member } = group;
-    const { configuration } = group;
+    const { core, store, member, configuration } = group;
     const { voters, learners } = configuration;
     const isLearner = learners.includes(member);
     const others = voters.filter((id) => id !== member).map(nodeOfMember);
@@ -204,9 +203,9 @@ export class NodeHealth {
     const { redundancy, replicas } = this.#options;
     const groups = replicas.all.map(({ group }) => group);
     const having = (verdict: StateVerdict) =>
-      groups.filter(({ stateCheck }) => stateCheck.verdict === verdict).map((
-        { id },
-      ) => id);
+      groups.filter((one) => one.stateCheck.verdict === verdict).map((one) =>
+        one.id
+      );
     const [wrong, undecided] = [having("minority"), having("undecided")];
     if (wrong.length > 0) {
       return `the replica of ${

@@ -10,7 +10,13 @@
  */
 
 import { assert } from "../base/errors.ts";
-import type { Effect, Input, MessageBody, RefusedReason } from "./effect.ts";
+import type {
+  Effect,
+  Input,
+  MessageBody,
+  RefusedReason,
+  ReplicaOptions,
+} from "./effect.ts";
 import { entryBytes, type Log } from "./log.ts";
 import type {
   Configuration,
@@ -30,12 +36,7 @@ import {
   membersOf,
   refuse,
 } from "./members.ts";
-import {
-  type InflightLimits,
-  Inflights,
-  Progress,
-  type ProgressState,
-} from "./progress.ts";
+import { Inflights, Progress, type ProgressState } from "./progress.ts";
 import { type Read, type ReadAt, ReadRounds } from "./read_index.ts";
 
 /**
@@ -51,7 +52,7 @@ export type Payload =
   | { readonly type: "configuration"; readonly configuration: Configuration };
 
 /** What a leader needs from its replica. */
-export interface LeaderHost {
+interface LeaderHost {
   readonly id: MemberId;
   readonly log: Log;
   readonly history: ConfigurationHistory;
@@ -66,15 +67,6 @@ export interface LeaderHost {
   emit(effect: Effect): void;
 }
 
-/** The options of the replica that concern a leader. */
-export interface LeaderOptions {
-  readonly electionTicksMin: number;
-  readonly heartbeatTicks: number;
-  readonly appendBytesMax: number;
-  readonly uncommittedBytesMax: number;
-  readonly limits: InflightLimits;
-}
-
 /** A member's progress, for status reports. */
 export interface MemberProgress {
   readonly match: Index;
@@ -87,7 +79,7 @@ export interface MemberProgress {
 /** The leader's part of a replica, for one term. */
 export class Leader {
   readonly #host: LeaderHost;
-  readonly #options: LeaderOptions;
+  readonly #options: ReplicaOptions;
   /** All other members of the configuration in effect. */
   readonly #followers = new Map<MemberId, Progress>();
   readonly #reads = new ReadRounds();
@@ -104,7 +96,7 @@ export class Leader {
   /** Set when this replica must stop leading; it steps down at the end of the step. */
   #hasResigned = false;
 
-  constructor(host: LeaderHost, options: LeaderOptions) {
+  constructor(host: LeaderHost, options: ReplicaOptions) {
     this.#host = host;
     this.#options = options;
     // All followers count as active at first, since a majority has just voted.
@@ -252,11 +244,8 @@ export class Leader {
     const { log, history } = this.#host;
     // New members count as inactive until they respond, so that they can't make up a majority.
     this.#updateFollowers(log.lastIndex, this.#options.electionTicksMin);
-    const target = this.#transfer?.target;
-    if (
-      target !== undefined &&
-      !history.latest.configuration.voters.includes(target)
-    ) {
+    const { voters } = history.latest.configuration;
+    if (this.#transfer && !voters.includes(this.#transfer.target)) {
       this.#transfer = null;
     }
   }
@@ -354,13 +343,11 @@ export class Leader {
   /** The progress of every member including the leader, for status reports. */
   progress(): Map<MemberId, MemberProgress> {
     const { id, log } = this.#host;
-    const all = new Map<MemberId, MemberProgress>();
-    all.set(id, {
-      match: log.stable,
-      next: log.lastIndex + 1,
+    const own = { match: log.stable, next: log.lastIndex + 1, isActive: true };
+    const all = new Map<MemberId, MemberProgress>([[id, {
+      ...own,
       state: "replicate",
-      isActive: true,
-    });
+    }]]);
     for (const [member, { match, next, state }] of this.#followers) {
       const isActive = this.#isActive(member);
       all.set(member, { match, next, state, isActive });
@@ -427,7 +414,7 @@ export class Leader {
 
   /** Requests a snapshot for the follower, unless it is inactive and couldn't receive it. */
   #startSnapshot(id: MemberId, follower: Progress): void {
-    if (follower.silentTicks >= this.#options.electionTicksMin) return;
+    if (!this.#isActive(id)) return;
     follower.becomeSnapshot();
     this.#host.emit({ type: "sendSnapshot", member: id });
   }
@@ -553,7 +540,7 @@ export class Leader {
     for (const id of this.#followers.keys()) {
       if (!members.includes(id)) this.#followers.delete(id);
     }
-    const { limits } = this.#options;
+    const limits = this.#options;
     for (const id of members) {
       if (id === this.#host.id || this.#followers.has(id)) continue;
       this.#followers.set(

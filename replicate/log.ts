@@ -45,7 +45,7 @@ export interface Position {
 }
 
 /** Entries to write, after deleting everything from `truncateFrom` on (null: nothing to delete). */
-export interface Unwritten {
+interface Unwritten {
   readonly truncateFrom: Index | null;
   readonly entries: readonly Entry[];
 }
@@ -54,7 +54,7 @@ export interface Unwritten {
  * Durable and applied entries stay in memory up to this size, for followers that are slightly
  * behind.
  */
-export const RECENT_BYTES_MAX = 8 * 1024 * 1024;
+const RECENT_BYTES_MAX = 8 * 1024 * 1024;
 
 /** The size of an entry for all limits: its data plus a constant. */
 export function entryBytes(entry: Entry): number {

@@ -155,8 +155,8 @@ export function changeConfiguration(
   if (voters.length === 0) {
     refuse("the change leaves no voter");
   }
-  if (voters.length + learners.length + demote.length > MEMBERS_MAX) {
-    const members = voters.length + learners.length + demote.length;
+  const members = voters.length + learners.length + demote.length;
+  if (members > MEMBERS_MAX) {
     refuse(`the group would have ${members} members, more than ${MEMBERS_MAX}`);
   }
   const { votersMax } = LIMITS;
@@ -204,7 +204,7 @@ export function leaveJoint(joint: Configuration): Configuration {
 }
 
 /** Throws unless the configuration satisfies every rule stated at {@linkcode Configuration}. */
-export function assertConfiguration(configuration: Configuration): void {
+function assertConfiguration(configuration: Configuration): void {
   const problem = configurationProblem(configuration);
   assert(problem === null, problem ?? "");
 }

@@ -13,6 +13,7 @@
  */
 
 import { assert } from "../base/errors.ts";
+import type { ReplicaOptions } from "./effect.ts";
 import type { Index } from "./message.ts";
 
 /**
@@ -25,10 +26,10 @@ import type { Index } from "./message.ts";
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /** How much may be in flight to one follower. */
-export interface InflightLimits {
-  readonly messagesMax: number;
-  readonly bytesMax: number;
-}
+type InflightLimits = Pick<
+  ReplicaOptions,
+  "inflightMessagesMax" | "inflightBytesMax"
+>;
 
 /** A queue of sizes, ordered by index: appends in flight, or entries that are not committed yet. */
 export class Inflights {
@@ -136,8 +137,8 @@ export class Progress {
 
   /** True if no further append with entries may be sent. */
   get isFull(): boolean {
-    return this.#inflights.count >= this.#limits.messagesMax ||
-      this.#inflights.bytes >= this.#limits.bytesMax;
+    return this.#inflights.count >= this.#limits.inflightMessagesMax ||
+      this.#inflights.bytes >= this.#limits.inflightBytesMax;
   }
 
   tick(): void {
@@ -281,13 +282,13 @@ export class Progress {
       `${this.#inflights.count} appends in flight in ${this.#state}`,
     );
     assert(
-      this.#inflights.count <= this.#limits.messagesMax,
-      `${this.#inflights.count} appends in flight, at most ${this.#limits.messagesMax}`,
+      this.#inflights.count <= this.#limits.inflightMessagesMax,
+      `${this.#inflights.count} appends in flight, at most ${this.#limits.inflightMessagesMax}`,
     );
     const { bytes, lastBytes, count } = this.#inflights;
     assert(
-      count === 0 || bytes - lastBytes < this.#limits.bytesMax,
-      `${bytes} bytes in flight, ${lastBytes} of them in the last append, at most ${this.#limits.bytesMax}`,
+      count === 0 || bytes - lastBytes < this.#limits.inflightBytesMax,
+      `${bytes} bytes in flight, ${lastBytes} of them in the last append, at most ${this.#limits.inflightBytesMax}`,
     );
   }
 

@@ -2,8 +2,8 @@
  * Decides where the replicas and leaders of all groups should be. It runs on the leader of `default`,
  * which calls it regularly with the state of the cluster and carries out its decisions:
  *
- * - `place`: a new list of hosts for a group, which differs from the current one by one replica. If
- *   it replaces the leader's, the leadership goes to the new replica.
+ * - `place`: a new list of hosts for a group, which differs from the current list by one replica. If
+ *   it replaces the leader's replica, the leadership goes to the new replica.
  * - `transferLeadership`: another replica of a group becomes its leader.
  *
  * Repairs come first. Then the balancer makes the nodes more even
@@ -21,6 +21,7 @@ import type { GroupId, HostId } from "../../store/catalogue.ts";
 import { MIB } from "../../base/limits.ts";
 import {
   addedConflicts,
+  bestNode,
   chooseNodes,
   conflictsAmong,
   conflictsWith,
@@ -51,20 +52,24 @@ export type Decision =
     readonly target: HostId;
   };
 
-export interface BalancerOptions extends RepairLimits {
+export interface BalancerOptions {
   /** A node that is down for longer loses its replicas. */
   readonly replaceAfterMs: number;
   /** Before the balancer acts, nodes must have had too much or too little for this long. */
   readonly unevenMs: number;
   /** How long a group isn't balanced again. */
   readonly restMs: number;
+  /** No further repair starts while this many bytes are being copied. */
+  readonly repairBytesMax: number;
+  /** The same limit, for the copies to one node. */
+  readonly repairBytesPerNodeMax: number;
   /** Balancing isn't urgent: it waits while this many replicas are being copied. */
   readonly copiesMax: number;
   /** Balancing also waits while this many replicas are being copied to one node. */
   readonly copiesPerNodeMax: number;
 }
 
-export const BALANCER_DEFAULTS: BalancerOptions = {
+const BALANCER_DEFAULTS: BalancerOptions = {
   replaceAfterMs: 300_000,
   unevenMs: 20_000,
   restMs: 30_000,
@@ -103,10 +108,9 @@ export class Balancer {
 
   /** Decides on at most one change per group. It changes a moving group only if the move has failed. */
   decide(state: ClusterState): Decision[] {
-    const cluster = new PlannedCluster(state, this.#options);
-    const repairs = repairReplicas(cluster, this.#options);
+    const cluster = new PlannedCluster(state, this.#options.replaceAfterMs);
     return [
-      ...repairs.map((repair) => ({ type: "place" as const, ...repair })),
+      ...repairReplicas(cluster, this.#options),
       ...this.#balance(cluster, state.timeMs),
     ];
   }
@@ -276,20 +280,7 @@ function emptiestFirst(
 
 /** The most urgent first. */
 const REASONS = ["lost", "count", "drain", "apart"] as const;
-export type RepairReason = typeof REASONS[number];
-
-interface Repair {
-  readonly group: GroupId;
-  readonly hosts: readonly HostId[];
-  readonly reason: RepairReason;
-}
-
-export interface RepairLimits {
-  /** No further repair starts while this many bytes are being copied. */
-  readonly repairBytesMax: number;
-  /** No further repair goes to a node while this many bytes are being copied to it. */
-  readonly repairBytesPerNodeMax: number;
-}
+type RepairReason = typeof REASONS[number];
 
 /** A replica that must be replaced, added (`from` is null) or removed. */
 interface Need {
@@ -301,12 +292,12 @@ interface Need {
 /** Decides on the most urgent repairs, as many as the limits allow. */
 function repairReplicas(
   cluster: PlannedCluster,
-  limits: RepairLimits,
-): Repair[] {
+  limits: BalancerOptions,
+): Decision[] {
   const needs = needsOf(cluster).sort((a, b) =>
     REASONS.indexOf(a.reason) - REASONS.indexOf(b.reason)
   );
-  const repairs: Repair[] = [];
+  const repairs: Decision[] = [];
   const isReady = ({ incomingBytes }: PlannedNode) =>
     incomingBytes < limits.repairBytesPerNodeMax;
   for (const need of needs) {
@@ -321,7 +312,9 @@ function repairReplicas(
     const hosts = to === null && !isSurplus
       ? withoutTarget(cluster, need)
       : cluster.replace(planned, { from, to: isGrowing ? null : to });
-    if (hosts !== null) repairs.push({ group: group.id, hosts, reason });
+    if (hosts !== null) {
+      repairs.push({ type: "place", group: group.id, hosts, reason });
+    }
   }
   return repairs;
 }
@@ -385,7 +378,7 @@ function failedMove(
   const from = hosts.find((host) => {
     if (voters.includes(host)) return false;
     const node = nodes.get(host);
-    // A node that is down may return soon, one with a full disk may not.
+    // A node that is down may return soon, but a full disk may stay full.
     return node === undefined || node.mustLeave ||
       node.isUp && !node.isAvailable;
   });
@@ -463,23 +456,14 @@ function chooseTarget(
     // A busy node still counts: it is better to wait for it than to break the rule.
     return isReady(node) ? evenness.cost(node.amounts, added) : Infinity;
   };
-  let best: PlannedNode | null = null;
-  let bestCost = Infinity;
   const leaving = replicas.find(({ host }) => host === from);
-  let bestConflicts = reason === "apart" && leaving !== undefined
+  const conflictsMax = reason === "apart" && leaving !== undefined
     ? conflictsWith(leaving, others) - 1
     : Infinity;
-  for (const node of available) {
-    if (taken.includes(node.nodeId) || node.host === from) continue;
-    const conflicts = conflictsWith(node, others);
-    if (conflicts > bestConflicts) continue;
-    const nodeCost = cost(node);
-    if (conflicts === bestConflicts && nodeCost >= bestCost) continue;
-    best = node;
-    bestCost = nodeCost;
-    bestConflicts = conflicts;
-  }
+  const free = available.filter(({ nodeId, host }) =>
+    !taken.includes(nodeId) && host !== from
+  );
+  const best = bestNode(free, { others, cost, conflictsMax });
   // A draining node keeps the replicas that no other node can take, even if it has lost its disk.
-  if (from !== null) best ??= cluster.successorOf(from) ?? null;
-  return best;
+  return from === null ? best : best ?? cluster.successorOf(from) ?? null;
 }

@@ -8,6 +8,8 @@
  * A zone can be anything that fails as a whole, such as a rack. A machine belongs to one zone, or to
  * none.
  *
+ * This module chooses the nodes of new groups, and computes the steps in which a group moves.
+ *
  * @module
  */
 
@@ -62,10 +64,32 @@ export function conflictsAmong(nodes: readonly NodeLocation[]): number {
 }
 
 /**
- * Chooses nodes for the replicas of one group. Of the nodes that break the rule least, it takes the
- * one with the lowest `cost`. Returns fewer nodes only if there aren't enough.
- *
- * Taking the best node at each step gives the best set, because machines are nested in zones.
+ * The node for one more replica next to `others`: among the nodes that break the rule least, the node with
+ * the lowest `cost`. Null if no node has at most `conflictsMax` conflicts.
+ */
+export function bestNode<T extends NodeLocation>(
+  nodes: readonly T[],
+  { others, cost, conflictsMax = Infinity }: {
+    others: readonly T[];
+    cost: (node: T) => number;
+    conflictsMax?: number;
+  },
+): T | null {
+  let best: T | null = null;
+  let bestCost = Infinity;
+  for (const node of nodes) {
+    const conflicts = conflictsWith(node, others);
+    if (conflicts > conflictsMax) continue;
+    const nodeCost = cost(node);
+    if (conflicts === conflictsMax && nodeCost >= bestCost) continue;
+    [best, bestCost, conflictsMax] = [node, nodeCost, conflicts];
+  }
+  return best;
+}
+
+/**
+ * Chooses nodes for the replicas of one group; fewer than `count` only if there aren't enough. Taking the
+ * best node at each step gives the best set, because machines are nested in zones.
  */
 export function chooseNodes<T extends NodeLocation>(
   nodes: readonly T[],
@@ -73,44 +97,26 @@ export function chooseNodes<T extends NodeLocation>(
 ): T[] {
   const chosen: T[] = [];
   while (chosen.length < count) {
-    let best: T | null = null;
-    let bestConflicts = Infinity;
-    let bestCost = Infinity;
-    for (const node of nodes) {
-      if (chosen.includes(node)) continue;
-      const conflicts = conflictsWith(node, chosen);
-      if (conflicts > bestConflicts) continue;
-      const nodeCost = cost(node);
-      if (conflicts === bestConflicts && nodeCost >= bestCost) continue;
-      best = node;
-      bestConflicts = conflicts;
-      bestCost = nodeCost;
-    }
+    const free = nodes.filter((node) => !chosen.includes(node));
+    const best = bestNode(free, { others: chosen, cost });
     if (best === null) break;
     chosen.push(best);
   }
   return chosen;
 }
 
-// ---------------------------------------------------------------- new groups
-
-// Chooses the nodes for the groups of a new database.
-//
-// Nobody knows yet which of its shards will be busy, so each node gets the same number of them. Where
-// that leaves a choice, the nodes with the least to do get more.
-
 /**
- * Returns the hosts of each new group. The first is the one that should become the leader. If the
- * cluster has fewer nodes than `replicas`, the groups have fewer, and the balancer adds the others
- * when there are more nodes.
+ * Returns the hosts of each group of a new database. The first host should lead. If the cluster has fewer
+ * nodes than `replicas`, the groups have fewer replicas, and the balancer adds the others later.
+ *
+ * Nobody knows yet which shards will be busy, so each node gets the same number of them. Where that leaves
+ * a choice, the nodes with the least to do get more.
  */
 export function placeNewGroups(
   state: ClusterState,
   { groups, replicas }: { groups: number; replicas: number },
 ): HostId[][] {
-  const { available, evenness } = new PlannedCluster(state, {
-    replaceAfterMs: Infinity,
-  });
+  const { available, evenness } = new PlannedCluster(state);
   /** Below 1, so that it only decides between nodes with equally many new replicas. */
   const fullness = new Map<PlannedNode, number>();
   for (const node of available) {
@@ -119,39 +125,31 @@ export function placeNewGroups(
   }
   const members = new Map(fullness);
   const leaders = new Map(fullness);
-  const costIn = (counts: Map<PlannedNode, number>) => (node: PlannedNode) =>
-    counts.get(node) ?? 0;
   return Array.from({ length: groups }, () => {
     const chosen = chooseNodes(available, {
       count: replicas,
-      cost: costIn(members),
+      cost: (node) => members.get(node)!,
     });
-    const cost = costIn(leaders);
-    chosen.sort((a, b) => cost(a) - cost(b));
+    chosen.sort((a, b) => leaders.get(a)! - leaders.get(b)!);
     for (const [at, node] of chosen.entries()) {
-      members.set(node, costIn(members)(node) + 1);
-      if (at === 0) leaders.set(node, cost(node) + 1);
+      members.set(node, members.get(node)! + 1);
+      if (at === 0) leaders.set(node, leaders.get(node)! + 1);
     }
     return chosen.map(({ host }) => host);
   });
 }
 
-// ------------------------------------------------------------------ changes of members
-// Moves a group to the replicas that the catalogue wants: computes the next change of its members,
-// which its leader then proposes.
-//
-// ```text
-//   {a b c}  ── d instead of c ──▶  {a b c}, learner d  ── d has the log ──▶  {a b d}
-// ```
-//
-// The old replica stays until the new one can replace it, so the group never has fewer copies than
-// before.
-
-type Leader = Pick<Replica, "configuration" | "lastIndex" | "progress">;
-
-/** Null if the group has the wanted members, or if the leader must wait. */
+/**
+ * The next change that moves a group to the members that the catalogue wants; null if the group has these
+ * members, or if its leader must wait. The old replica stays until the new replica can replace it, so the
+ * group never has fewer copies than before.
+ *
+ * ```text
+ *   {a b c}  ── d instead of c ──▶  {a b c}, learner d  ── d has the log ──▶  {a b d}
+ * ```
+ */
 export function placementChange(
-  leader: Leader,
+  leader: Pick<Replica, "configuration" | "lastIndex" | "progress">,
   wanted: readonly MemberId[],
 ): ConfigurationChange | null {
   const { configuration, lastIndex } = leader;

@@ -23,6 +23,39 @@ export interface NodeLocation {
   readonly zone: string | null;
 }
 
+/** A node, as the leader of `default` knows it. */
+export interface BalancerNode extends NodeLocation {
+  /** Log time since when the node is unreachable, or null if it is up. */
+  readonly downSinceMs: number | null;
+  readonly isDraining: boolean;
+  /** The node stores what it has, but accepts no more replicas. */
+  readonly isDiskFull: boolean;
+}
+
+/** A group, as the catalogue places it and its leader reports it. */
+export interface BalancerGroup {
+  readonly id: GroupId;
+  /** The hosts where the catalogue wants the replicas. */
+  readonly hosts: readonly HostId[];
+  /** The hosts of the voters that the group has now. They differ from `hosts` during a move. */
+  readonly voters: readonly HostId[];
+  /** True while the catalogue lists former replicas, which the group's leader may not have removed yet. */
+  readonly hasFormer: boolean;
+  /** How many replicas the group should have: 3 or 5. */
+  readonly replicasWanted: number;
+  /** The leader's host, or null while there is none. */
+  readonly leader: HostId | null;
+  /**
+   * CPU seconds per second that the group costs its leader's node, averaged over a window. After a
+   * leader change, this is the former leader's value until the new leader has a whole window.
+   */
+  readonly leaderLoad: number;
+  /** CPU seconds per second that the group costs the node of each follower. */
+  readonly followerLoad: number;
+  /** The size of one replica. */
+  readonly bytes: number;
+}
+
 export interface ClusterState {
   /** Log time. */
   readonly timeMs: number;
@@ -63,10 +96,6 @@ export interface PlannedGroup {
   isFixed: boolean;
 }
 
-export interface PlannedClusterOptions {
-  readonly replaceAfterMs: number;
-}
-
 export class PlannedCluster {
   readonly nodes: ReadonlyMap<HostId, PlannedNode>;
   /** The nodes that can get replicas. */
@@ -77,9 +106,10 @@ export class PlannedCluster {
   copies = 0;
   copyBytes = 0;
 
+  /** A node that is down for longer than `replaceAfterMs` must lose its replicas. */
   constructor(
     { nodes, groups, timeMs }: ClusterState,
-    { replaceAfterMs }: PlannedClusterOptions,
+    replaceAfterMs = Infinity,
   ) {
     this.nodes = new Map(nodes.map((node) => {
       const { host, machine, zone, downSinceMs, isDraining } = node;
@@ -104,22 +134,20 @@ export class PlannedCluster {
   }
 
   #add(group: BalancerGroup): PlannedGroup {
-    const replicas: PlannedNode[] = [];
-    for (const host of group.hosts) {
-      const node = this.nodes.get(host);
-      if (node !== undefined) replicas.push(node);
-    }
-    const leader = group.leader === null
-      ? null
-      : this.nodes.get(group.leader) ?? null;
+    const replicas = group.hosts.map((host) => this.nodes.get(host)).filter((
+      node,
+    ) => node !== undefined);
+    const leader = this.nodes.get(group.leader ?? "") ?? null;
     const isMoving = group.hasFormer || !isSame(group.hosts, group.voters);
-    const isFixed = false;
-    const planned = { group, replicas, leader, isMoving, isFixed };
+    const planned = { group, replicas, leader, isMoving, isFixed: false };
     for (const node of replicas) {
       add(node, amountsOn(node, planned));
       node.groups.push(planned);
+      // A copy to a node that is down doesn't use anything.
+      const isCopying = isMoving && node.isUp &&
+        !group.voters.includes(node.host);
+      if (isCopying) this.#addCopy(group, node);
     }
-    if (isMoving) this.#countCopy(planned);
     return planned;
   }
 
@@ -135,14 +163,6 @@ export class PlannedCluster {
   isRemoved(host: HostId): boolean {
     const nodeId = nodeOfMember(host);
     return this.nodes.values().every((node) => node.nodeId !== nodeId);
-  }
-
-  /** A copy to a node that is down doesn't use anything. */
-  #countCopy({ group, replicas }: PlannedGroup): void {
-    for (const node of replicas) {
-      if (!node.isUp || group.voters.includes(node.host)) continue;
-      this.#addCopy(group, node);
-    }
   }
 
   #addCopy(group: BalancerGroup, node: PlannedNode): void {
@@ -165,7 +185,7 @@ export class PlannedCluster {
     const old = from === null ? undefined : this.nodes.get(from);
     // A leader that leaves hands over to the replica that replaces it.
     const moved = amountsOn(old, planned);
-    if (old !== undefined) remove(old, moved);
+    if (old !== undefined) add(old, moved, -1);
     if (to !== null) {
       add(to, moved);
       this.#addCopy(group, to);
@@ -182,7 +202,7 @@ export class PlannedCluster {
   /** Transfers the leadership of a group. */
   transfer(planned: PlannedGroup, to: PlannedNode): void {
     const moved = leadershipAmounts(planned);
-    if (planned.leader !== null) remove(planned.leader, moved);
+    if (planned.leader !== null) add(planned.leader, moved, -1);
     add(to, moved);
     planned.isFixed = true;
   }
@@ -214,12 +234,8 @@ function isSame(a: readonly HostId[], b: readonly HostId[]): boolean {
   return a.length === b.length && a.every((host) => b.includes(host));
 }
 
-function add({ amounts }: PlannedNode, added: Amounts): void {
-  for (let at = 0; at < amounts.length; at++) amounts[at]! += added[at]!;
-}
-
-function remove({ amounts }: PlannedNode, removed: Amounts): void {
-  for (let at = 0; at < amounts.length; at++) amounts[at]! -= removed[at]!;
+function add({ amounts }: PlannedNode, added: Amounts, sign: 1 | -1 = 1): void {
+  for (let at = 0; at < amounts.length; at++) amounts[at]! += sign * added[at]!;
 }
 
 // ---------------------------------------------------------------- evenness
@@ -234,39 +250,6 @@ function remove({ amounts }: PlannedNode, removed: Amounts): void {
 //
 // A node's load is the sum over its groups, so a move changes it at once, while a measurement of the
 // node itself would follow late and cause further moves.
-
-/** A node, as the leader of `default` knows it. */
-export interface BalancerNode extends NodeLocation {
-  /** Log time since when the node is unreachable, or null if it is up. */
-  readonly downSinceMs: number | null;
-  readonly isDraining: boolean;
-  /** The node stores what it has, but accepts no more replicas. */
-  readonly isDiskFull: boolean;
-}
-
-/** A group, as the catalogue places it and its leader reports it. */
-export interface BalancerGroup {
-  readonly id: GroupId;
-  /** The hosts where the catalogue wants the replicas. */
-  readonly hosts: readonly HostId[];
-  /** The hosts of the voters that the group has now. They differ from `hosts` during a move. */
-  readonly voters: readonly HostId[];
-  /** True while the catalogue lists former replicas, which the group's leader may not have removed yet. */
-  readonly hasFormer: boolean;
-  /** How many replicas the group should have: 3 or 5. */
-  readonly replicasWanted: number;
-  /** The leader's host, or null while there is none. */
-  readonly leader: HostId | null;
-  /**
-   * CPU seconds per second that the group costs its leader's node, averaged over a window. After a
-   * leader change, this is the former leader's value until the new leader has a whole window.
-   */
-  readonly leaderLoad: number;
-  /** CPU seconds per second that the group costs the node of each follower. */
-  readonly followerLoad: number;
-  /** The size of one replica. */
-  readonly bytes: number;
-}
 
 interface Measure {
   /** How much the measure counts, compared with the others. */

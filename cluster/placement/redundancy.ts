@@ -65,7 +65,7 @@ export interface RedundancyOptions {
 
 export class Redundancy {
   readonly #options: RedundancyOptions;
-  /** The running members of `default`, with their reports; null until the first one arrives. */
+  /** The running members of `default`, each with its last report; null until the first one. */
   readonly #running = new Map<HostId, ReplicaReport | null>();
   /** Groups in which {@linkcode awaitedGroups} has found this node's replica without a vote. */
   readonly #awaited = new Set<GroupId>();
@@ -85,14 +85,15 @@ export class Redundancy {
 
   /** Call on every tick. Returns true if a node has connected, which then needs a report. */
   tick(): boolean {
-    const { main: { core }, isUp } = this.#options;
+    const { isUp } = this.#options;
     for (const host of this.#running.keys()) {
       if (isUp(host)) continue;
       this.#running.delete(host);
       this.#cached = null;
     }
-    const connected = futureMembersOf(core.configuration)
-      .filter((host) => !this.#running.has(host) && isUp(host));
+    const connected = this.#hosts.filter((host) =>
+      !this.#running.has(host) && isUp(host)
+    );
     for (const host of connected) {
       this.#running.set(host, null);
       this.#cached = null;
@@ -105,11 +106,10 @@ export class Redundancy {
    * report.
    */
   receive(from: HostId, report: ReplicaReport): boolean {
-    const { isUp } = this.#options;
     const last = this.#running.get(from);
     const isSame = last?.epoch === report.epoch &&
       last.notVoting.symmetricDifference(report.notVoting).size === 0;
-    if (isSame || !isUp(from)) return false;
+    if (isSame || !this.#options.isUp(from)) return false;
     this.#running.set(from, report);
     this.#cached = null;
     return true;
@@ -161,9 +161,7 @@ export class Redundancy {
   }
 
   #isComplete(group: GroupPlacement): boolean {
-    const nodes = futureMembersOf(this.#options.main.core.configuration).filter(
-      (host) => !isInvited(host),
-    );
+    const nodes = this.#hosts.filter((host) => !isInvited(host));
     const wanted = this.#catalogue.database(group.database)!.replicas;
     // With one or two replicas, a majority is all of them.
     const count = group.replicas.length;
@@ -177,7 +175,7 @@ export class Redundancy {
       (replica) => {
         const { host } = replica;
         // A replica that is part of a move doesn't vote at its beginning or its end.
-        return isIncoming(replica, group) || group.former.includes(replica)
+        return isReplacement(replica, group) || group.former.includes(replica)
           ? !this.#options.isUp(host)
           : this.#votes(group.id, { host, epoch: epochOf(replica) }) === false;
       },
@@ -232,9 +230,7 @@ export class Redundancy {
 
   /** Why a node must not start over with an empty data directory; empty if it may. */
   refusalToReplace(nodeId: string): string {
-    const hosts = futureMembersOf(this.#options.main.core.configuration).filter(
-      (host) => nodeOfMember(host) === nodeId,
-    );
+    const hosts = this.#hosts.filter((host) => nodeOfMember(host) === nodeId);
     return this.refusalToRemove(hosts)?.reason ?? "";
   }
 
@@ -244,7 +240,7 @@ export class Redundancy {
    * all nodes from serving the other databases.
    */
   awaitedGroups(): GroupId[] {
-    const members = futureMembersOf(this.#options.main.core.configuration);
+    const members = this.#hosts;
     const hasDisk = ({ host }: PlacedReplica) => members.includes(host);
     return this.#catalogue.groups()
       .filter((group) => this.#awaits(group, hasDisk)).map(({ id }) => id);
@@ -296,6 +292,11 @@ export class Redundancy {
     return this.#options.main.store.catalogue;
   }
 
+  /** The members of `default` that aren't leaving. */
+  get #hosts(): HostId[] {
+    return futureMembersOf(this.#options.main.core.configuration);
+  }
+
   /** `unknown`: whether to count the replicas that no report covers yet. */
   #spare(
     group: GroupPlacement,
@@ -308,7 +309,7 @@ export class Redundancy {
       const { host } = replica;
       if (without.includes(host)) return false;
       // The group needs the vote of an incoming replica only once the replica has the data.
-      if (isIncoming(replica, group)) return this.#options.isUp(host);
+      if (isReplacement(replica, group)) return this.#options.isUp(host);
       const epoch = epochOf(replica);
       return this.#votes(group.id, { host, epoch }) ?? unknown;
     });
@@ -323,14 +324,14 @@ export class Redundancy {
     if (!isUp(host)) return false;
     if (host === own) return votesIn(group);
     const report = this.#running.get(host);
-    return !report || report.epoch < epoch
-      ? null
-      : !report.notVoting.has(group);
+    return report && report.epoch >= epoch
+      ? !report.notVoting.has(group)
+      : null;
   }
 }
 
-/** True for a replica that takes the place of another one in a move that isn't complete. */
-function isIncoming(replica: PlacedReplica, group: GroupPlacement): boolean {
+/** True for a new replica that takes the place of another one in a move that isn't complete. */
+function isReplacement(replica: PlacedReplica, group: GroupPlacement): boolean {
   return group.former.length > 0 && epochOf(replica) === group.epoch;
 }
 
@@ -340,7 +341,7 @@ function isIncoming(replica: PlacedReplica, group: GroupPlacement): boolean {
  */
 function voterSetsOf(group: GroupPlacement): (readonly PlacedReplica[])[] {
   const { replicas, former } = group;
-  const staying = replicas.filter((one) => !isIncoming(one, group));
+  const staying = replicas.filter((one) => !isReplacement(one, group));
   return [replicas, ...former.map((one) => [...staying, one])];
 }
 

@@ -185,13 +185,8 @@ export class Machine {
         });
       case "change":
         return this.#step({ type: "configure", change: event.change });
-      case "compact": {
-        const { disk } = this.#node;
-        const { applied: index } = disk.written;
-        disk.compact(index);
-        disk.synced = disk.written;
-        return this.#step({ type: "compacted", index });
-      }
+      case "compact":
+        return this.#cluster.compact(this.#node.id, this.replica.applied);
       default:
         return this.#step(event);
     }

@@ -11,6 +11,7 @@ import {
   type LogStorage,
   type Position,
 } from "../../replicate/log.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
 import type {
   Configuration,
   Entry,
@@ -26,7 +27,6 @@ import {
   type Effect,
   type Input,
   Replica,
-  type ReplicaOptions,
 } from "../../replicate.ts";
 
 /**
@@ -165,6 +165,35 @@ export const TEST_LIMITS = {
 
 export type TestLimits = typeof TEST_LIMITS;
 
+export const THREE = simpleConfiguration(["1", "2", "3"]);
+
+/** Starts the replica 1 of {@linkcode THREE} in term 1, without the others. Its writes aren't synced by themselves. */
+export function startReplica(
+  limits: Partial<TestLimits> = {},
+  disk = new MemoryDisk(THREE),
+) {
+  const hardState = { term: 1, vote: null, commit: 0 };
+  const options = { ...TEST_LIMITS, ...limits, ...disk.synced, hardState };
+  const replica = new Replica({ ...options, id: "1", storage: disk });
+  function step(input: Input): Effect[] {
+    const effects = replica.step(input);
+    for (const effect of effects) {
+      if (effect.type === "persist") disk.write(effect);
+    }
+    replica.assertInvariants();
+    return effects;
+  }
+  function receive(from: MemberId, body: object, term = 1): Effect[] {
+    const message = { from, to: "1", term, ...body } as CoreMessage;
+    return step({ type: "message", message });
+  }
+  function sync(): Effect[] {
+    const index = disk.lastIndex;
+    return step({ type: "persisted", index, term: disk.term(index) });
+  }
+  return { disk, replica, step, receive, sync };
+}
+
 /** A replica, its disk, and the messages that must leave only after the next sync. */
 export interface Node {
   readonly id: MemberId;
@@ -172,6 +201,8 @@ export interface Node {
   /** Null while the node is down. */
   replica: Replica | null;
   afterPersist: Message[];
+  /** The ids of the reads that have no answer yet. */
+  readonly reads: Set<number>;
   /** True if there are unsynced writes or messages waiting for a sync. */
   isDirty: boolean;
   /** True: sync at the end of each turn. False: only when the test calls `persist`. */
@@ -207,6 +238,7 @@ export class TestCluster {
       disk: new MemoryDisk(configuration),
       replica: null,
       afterPersist: [],
+      reads: new Set(),
       isDirty: false,
       syncsItself: true,
     };
@@ -227,27 +259,17 @@ export class TestCluster {
     return replica;
   }
 
-  /** The replicas that are running. */
-  get alive(): Replica[] {
-    return [...this.nodes.values()].flatMap((node) => node.replica ?? []);
-  }
-
   /** Starts a replica from the synced contents of its disk. */
   start(id: MemberId): void {
     const node = this.node(id);
-    node.disk.written = node.disk.synced;
-    const { hardState, applied, configuration, configurationIndex } =
-      node.disk.synced;
-    const options: ReplicaOptions = {
+    const { disk } = node;
+    disk.written = disk.synced;
+    node.replica = new Replica({
       ...this.#limits,
+      ...disk.synced,
       id,
-      storage: node.disk,
-      hardState,
-      applied,
-      configuration,
-      configurationIndex,
-    };
-    node.replica = new Replica(options);
+      storage: disk,
+    });
   }
 
   /** Stops a replica; unsynced writes are lost. */
@@ -255,6 +277,7 @@ export class TestCluster {
     const node = this.node(id);
     node.replica = null;
     node.afterPersist = [];
+    node.reads.clear();
     node.isDirty = false;
   }
 
@@ -291,10 +314,7 @@ export class TestCluster {
     if (node.replica === null) return;
     const state = this.#files.get(message);
     if (state !== undefined) this.#arriving = state;
-    this.turn(message.to, {
-      type: "message",
-      message: message as CoreMessage,
-    });
+    this.turn(message.to, { type: "message", message: message as CoreMessage });
   }
 
   send(message: Message): void {
@@ -316,8 +336,17 @@ export class TestCluster {
     this.turn(from, { type: "snapshotSent", member: to, ok, index });
   }
 
+  /** Drops the entries up to `index` from a log, durably. Call {@linkcode turn} afterwards. */
+  compact(id: MemberId, index: Index): void {
+    const node = this.node(id);
+    node.disk.compact(index);
+    node.disk.synced = node.disk.written;
+    this.step(node, { type: "compacted", index });
+  }
+
   step(node: Node, input: Input): void {
     if (node.replica === null) return;
+    if (input.type === "read") node.reads.add(input.id);
     for (const effect of node.replica.step(input)) this.#perform(node, effect);
     node.replica?.assertInvariants();
   }
@@ -348,6 +377,12 @@ export class TestCluster {
         const { applied } = disk.written;
         return this.step(node, { type: "applied", index: applied });
       }
+      case "readReady":
+      case "readLost":
+        return assert(
+          node.reads.delete(effect.id),
+          `Read ${effect.id} ends twice`,
+        );
       case "sendSnapshot":
         if (!this.sendsSnapshots) return;
         return this.ship(id, { to: effect.member, ok: true });

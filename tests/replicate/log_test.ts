@@ -106,22 +106,12 @@ Deno.test("findConflict returns the first entry that is missing or differs", () 
 Deno.test("findConflictByTerm skips whole terms", () => {
   const { log } = openLog();
   log.append(entries(1, [1, 3, 3, 3, 5, 5, 5]));
-  assertEquals(log.findConflictByTerm({ index: 6, term: 2 }), {
-    index: 1,
-    term: 1,
-  });
-  assertEquals(log.findConflictByTerm({ index: 6, term: 4 }), {
-    index: 4,
-    term: 3,
-  });
-  assertEquals(log.findConflictByTerm({ index: 99, term: 9 }), {
-    index: 7,
-    term: 5,
-  });
-  assertEquals(log.findConflictByTerm({ index: 6, term: 0 }), {
-    index: 0,
-    term: 0,
-  });
+  const hint = (index: number, term: number) =>
+    log.findConflictByTerm({ index, term });
+  assertEquals(hint(6, 2), { index: 1, term: 1 });
+  assertEquals(hint(6, 4), { index: 4, term: 3 });
+  assertEquals(hint(99, 9), { index: 7, term: 5 });
+  assertEquals(hint(6, 0), { index: 0, term: 0 });
 });
 
 Deno.test("isUpToDate compares the last term, then the length (Raft paper, 5.4.1)", () => {

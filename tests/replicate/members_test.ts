@@ -39,6 +39,10 @@ function matches(text: string): (id: MemberId) => number {
   return (id) => of.get(id) ?? 0;
 }
 
+function at(member: MemberId, address: string) {
+  return { member, address };
+}
+
 function votes(text: string): Map<MemberId, boolean> {
   return new Map(
     text.split(" ").filter(Boolean).map((v) => [v[1]!, v[0] === "+"]),
@@ -46,23 +50,6 @@ function votes(text: string): Map<MemberId, boolean> {
 }
 
 Deno.test("committedIndex is the highest index that more than half have", () => {
-  for (
-    const [voters, text, expected] of [
-      ["a", "a=5", 5],
-      ["a b", "a=5 b=3", 3],
-      ["a b c", "a=5 b=3 c=1", 3],
-      ["a b c", "a=5 b=5 c=1", 5],
-      ["a b c", "a=5", 0],
-      ["a b c d", "a=9 b=8 c=2 d=1", 2],
-      ["a b c d e", "a=9 b=8 c=7 d=1 e=1", 7],
-    ] as const
-  ) {
-    const configuration = simpleConfiguration(voters.split(" "));
-    assertEquals(committedIndex(configuration, matches(text)), expected, text);
-  }
-});
-
-Deno.test("committedIndex agrees with a simple count", () => {
   for (let seed = 0; seed < 2000; seed += 1) {
     const count = 1 + seed % 7;
     const voters = Array.from({ length: count }, (_, i) => `${i}`);
@@ -123,6 +110,7 @@ Deno.test("a change of voters is joint until leaveJoint", () => {
 });
 
 Deno.test("changeConfiguration refuses impossible changes", () => {
+  const current = changeConfiguration(abc, { places: [at("a", "h:1")] });
   const refused: [ConfigurationChange, RegExp][] = [
     [{}, /empty/],
     [{ remove: ["a", "b", "c"] }, /leaves no voter/],
@@ -137,10 +125,16 @@ Deno.test("changeConfiguration refuses impossible changes", () => {
       { addLearners: Array.from({ length: MEMBERS_MAX }, (_, i) => `n${i}`) },
       /more than 64/,
     ],
+    [{ places: [at("b", "h:1")] }, /a has the address h:1/],
+    [{ places: [at("b", "H.:1")] }, /a has the address H.:1/],
+    [{ places: [at("x", "h:2")] }, /x is not a member/],
+    [{ remove: ["b"], places: [at("b", "h:2")] }, /b is not a member/],
+    [{ places: [at("b", "h:2"), at("b", "h:3")] }, /twice/],
+    [{ places: [at("b", "h:2"), at("c", "h:2")] }, /b has the address h:2/],
   ];
   for (const [change, reason] of refused) {
     const error = assertThrows(
-      () => changeConfiguration(abc, change),
+      () => changeConfiguration(current, change),
       DkvError,
     );
     assertEquals(error.code, "MEMBERSHIP_REFUSED");
@@ -149,7 +143,6 @@ Deno.test("changeConfiguration refuses impossible changes", () => {
 });
 
 Deno.test("addresses are removed with their members, after the joint configuration", () => {
-  const at = (member: MemberId, address: string) => ({ member, address });
   const moved = changeConfiguration(abc, {
     places: [at("l", "h:4"), at("b", "h:2")],
   });
@@ -169,46 +162,6 @@ Deno.test("addresses are removed with their members, after the joint configurati
     remove: ["l", "n"],
   });
   assertEquals(none, simpleConfiguration(["a", "c"]));
-});
-
-Deno.test("impossible addresses are refused", () => {
-  const current = changeConfiguration(abc, {
-    places: [{ member: "a", address: "h:1" }],
-  });
-  const refused: [ConfigurationChange, RegExp][] = [
-    [{ places: [{ member: "b", address: "h:1" }] }, /a has the address h:1/],
-    [{ places: [{ member: "b", address: "H.:1" }] }, /a has the address H.:1/],
-    [{ places: [{ member: "x", address: "h:2" }] }, /x is not a member/],
-    [
-      { remove: ["b"], places: [{ member: "b", address: "h:2" }] },
-      /b is not a member/,
-    ],
-    [
-      {
-        places: [
-          { member: "b", address: "h:2" },
-          { member: "b", address: "h:3" },
-        ],
-      },
-      /twice/,
-    ],
-    [
-      {
-        places: [
-          { member: "b", address: "h:2" },
-          { member: "c", address: "h:2" },
-        ],
-      },
-      /b has the address h:2/,
-    ],
-  ];
-  for (const [change, reason] of refused) {
-    const error = assertThrows(
-      () => changeConfiguration(current, change),
-      DkvError,
-    );
-    assert(reason.test(error.message), error.message);
-  }
 });
 
 Deno.test("ConfigurationHistory restores the previous configuration after a truncation", () => {

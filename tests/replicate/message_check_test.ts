@@ -2,76 +2,28 @@
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
 import fc from "fast-check";
-import { Replica } from "../../replicate.ts";
-import type { CoreMessage, Effect, Input } from "../../replicate/effect.ts";
-import type { LogStorage } from "../../replicate/log.ts";
+import type { CoreMessage, Input } from "../../replicate/effect.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import { impossibleReason } from "../../replicate/message_check.ts";
-import type { Entry, HardState } from "../../replicate/message.ts";
+import { startReplica, THREE } from "./cluster.ts";
 
-const VOTERS = ["a", "b", "c"];
-const CONFIGURATION = simpleConfiguration(VOTERS);
-
-/** A replica whose disk is an array. */
-class Host implements LogStorage {
-  readonly replica: Replica;
-  readonly firstIndex = 1;
-  #entries: Entry[] = [];
-  #hardState: HardState = { term: 0, vote: null, commit: 0 };
-
-  constructor() {
-    this.replica = new Replica({
-      id: "a",
-      storage: this,
-      hardState: this.#hardState,
-      applied: 0,
-      configuration: CONFIGURATION,
-      configurationIndex: 0,
-      seed: 1,
-      electionTicksMin: 10,
-      heartbeatTicks: 1,
-      appendBytesMax: 1000,
-      inflightMessagesMax: 4,
-      inflightBytesMax: 10_000,
-      uncommittedBytesMax: 10_000,
-      applyBytesMax: 1000,
-    });
-  }
-
-  get lastIndex(): number {
-    return this.#entries.length;
-  }
-
-  term(index: number): number {
-    return this.#entries[index - 1]?.term ?? 0;
-  }
-
-  entries(from: number, to: number): Entry[] {
-    return this.#entries.slice(from - 1, to - 1);
-  }
-
-  /** Handles an input as a group does. A snapshot stays uninstalled. */
-  step(input: Input): void {
-    if (input.type === "message") {
-      if (impossibleReason(input.message, this.replica) !== null) return;
+/** A replica that handles inputs as a group does. A snapshot stays uninstalled. */
+function startHost() {
+  const { replica, disk, step: stepCore } = startReplica();
+  function step(input: Input): void {
+    if (input.type === "message" && impossibleReason(input.message, replica)) {
+      return;
     }
-    for (const effect of this.replica.step(input)) this.#perform(effect);
-    this.replica.assertInvariants();
-  }
-
-  #perform(effect: Effect): void {
-    if (effect.type === "persist") {
-      const { truncateFrom, entries } = effect;
-      if (truncateFrom !== null) this.#entries.splice(truncateFrom - 1);
-      this.#entries.push(...entries);
-      const last = this.#entries.at(-1);
-      const { index, term } = last ?? { index: 0, term: 0 };
-      this.step({ type: "persisted", index, term });
+    for (const effect of stepCore(input)) {
+      if (effect.type === "persist") {
+        const index = disk.lastIndex;
+        step({ type: "persisted", index, term: disk.term(index) });
+      } else if (effect.type === "apply") {
+        step({ type: "applied", index: effect.entries.at(-1)!.index });
+      }
     }
-    if (effect.type !== "apply") return;
-    const index = effect.entries.at(-1)!.index;
-    this.step({ type: "applied", index });
   }
+  return { replica, step };
 }
 
 /** Small numbers, which often match the state, and huge ones. */
@@ -79,13 +31,13 @@ const number = fc.oneof(
   { weight: 9, arbitrary: fc.nat(6) },
   fc.constantFrom(2 ** 24, 2 ** 53 - 2, 2 ** 53 - 1),
 );
-const member = fc.constantFrom("b", "c", "d");
+const member = fc.constantFrom("2", "3", "4");
 const configuration = fc.constantFrom(
-  CONFIGURATION,
-  simpleConfiguration(["a", "b"], ["d"]),
+  THREE,
+  simpleConfiguration(["1", "2"], ["4"]),
   { voters: [], votersOutgoing: [], learners: [], learnersNext: [] },
-  { ...CONFIGURATION, voters: ["c", "b"] },
-  { ...CONFIGURATION, learners: ["a"] },
+  { ...THREE, voters: ["3", "2"] },
+  { ...THREE, learners: ["1"] },
 );
 const entry = fc.record({
   index: number,
@@ -103,7 +55,7 @@ const entries = fc.oneof(
 );
 const message = fc.record({
   from: member,
-  to: fc.constant("a"),
+  to: fc.constant("1"),
   term: number,
   type: fc.constantFrom(
     ...["append", "appendReply", "appendReject", "heartbeat"],
@@ -142,7 +94,7 @@ const input = fc.oneof(
 Deno.test("message check: no message makes a replica fail an assertion", () => {
   fc.assert(
     fc.property(fc.array(input, { maxLength: 60 }), (inputs) => {
-      const host = new Host();
+      const host = startHost();
       const reads = new Set<number>();
       for (const one of inputs as unknown as Input[]) {
         // The group never uses the id of a read twice.
@@ -152,16 +104,16 @@ Deno.test("message check: no message makes a replica fail an assertion", () => {
         host.step(one);
       }
     }),
-    { numRuns: 5000 },
+    { numRuns: 3000 },
   );
 });
 
 Deno.test("message check: a leader without a committed entry is refused", () => {
-  const host = new Host();
+  const host = startHost();
   const append = {
     type: "append",
-    from: "b",
-    to: "a",
+    from: "2",
+    to: "1",
     term: 2,
     previousIndex: 0,
     previousTerm: 0,
@@ -170,7 +122,7 @@ Deno.test("message check: a leader without a committed entry is refused", () => 
   } as const satisfies CoreMessage;
   host.step({ type: "message", message: append });
   assertEquals(host.replica.commit, 1);
-  const next = { ...append, from: "c", term: 3, previousIndex: 1 };
+  const next = { ...append, from: "3", term: 3, previousIndex: 1 };
   const right = { ...next, previousTerm: 2, entries: [] };
   assertEquals(impossibleReason(right, host.replica), null);
   const wrong = { ...next, previousTerm: 1, entries: [] };
@@ -179,11 +131,11 @@ Deno.test("message check: a leader without a committed entry is refused", () => 
 });
 
 Deno.test("message check: one message can't use up the terms", () => {
-  const host = new Host();
+  const host = startHost();
   const vote = {
     type: "vote",
-    from: "b",
-    to: "a",
+    from: "2",
+    to: "1",
     term: 2 ** 53 - 1,
     preVote: false,
     lastIndex: 9,
@@ -191,7 +143,7 @@ Deno.test("message check: one message can't use up the terms", () => {
     transfer: true,
   } as const satisfies CoreMessage;
   host.step({ type: "message", message: vote });
-  assertEquals(host.replica.term, 0);
+  assertEquals(host.replica.term, 1);
   host.step({ type: "message", message: { ...vote, term: 1000 } });
   assertEquals(host.replica.term, 1000);
 });

@@ -1,7 +1,7 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { Inflights, Progress } from "../../replicate/progress.ts";
 
-const limits = { messagesMax: 2, bytesMax: 100 };
+const limits = { inflightMessagesMax: 2, inflightBytesMax: 100 };
 
 function probing(next: number): Progress {
   return new Progress(next, { limits, silentTicks: 0 });

@@ -113,7 +113,8 @@ class Script {
       case "restart":
         return cluster.start(first);
       case "compact":
-        return this.#compact(first, Number(second));
+        cluster.compact(first, Number(second));
+        return cluster.turn(first);
       case "snapshots":
         cluster.sendsSnapshots = first === "auto";
         return;
@@ -160,13 +161,10 @@ class Script {
       case "campaign":
         return cluster.turn(id, { type: "campaign" });
       case "propose": {
+        const bytes = Number(options.get("bytes") ?? 0);
         const inputs = [second, ...rest].map((text) => ({
           type: "propose" as const,
-          data: new TextEncoder().encode(
-            options.has("bytes")
-              ? text.padEnd(Number(options.get("bytes")), ".")
-              : text,
-          ),
+          data: new TextEncoder().encode(text.padEnd(bytes, ".")),
         }));
         return cluster.turn(id, ...inputs);
       }
@@ -217,13 +215,6 @@ class Script {
       }
       batch = onlyNow ? [] : cluster.queue.filter(isMeant);
     }
-  }
-
-  #compact(id: MemberId, index: number): void {
-    const { disk } = this.#cluster!.node(id);
-    disk.compact(index);
-    disk.synced = disk.written;
-    this.#cluster!.turn(id, { type: "compacted", index });
   }
 
   #isCut(message: Message): boolean {
@@ -381,16 +372,7 @@ function bodyText(message: Message): string {
       }`;
     case "transferLeadership":
       return ` target=${message.target ?? "-"}`;
-    case "timeoutNow":
-    case "forward":
-    case "forwardRefused":
-    case "configure":
-    case "configureRefused":
-    case "stateHash":
-    case "sleep":
-    case "load":
-      return "";
     default:
-      return unreachable(message);
+      return "";
   }
 }

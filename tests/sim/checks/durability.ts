@@ -102,12 +102,29 @@ export class Durability {
   }
 }
 
-/** Checks that the sender of a message will keep its vote or its entries after a crash. */
+/** The messages that the sender may only send in a term that is on its disk. */
+const NEEDS_DURABLE_TERM: ReadonlySet<Message["type"]> = new Set([
+  "append",
+  "appendReply",
+  "appendReject",
+  "heartbeat",
+  "heartbeatReply",
+  "snapshot",
+  "timeoutNow",
+]);
+
+/** Checks that the sender of a message will keep its term, its vote and its entries after a crash. */
 export function checkPromise(message: Message, durable: DiskContents): void {
   const { from, term } = message;
+  const { hardState } = durable;
+  must(
+    hardState.term >= term || !NEEDS_DURABLE_TERM.has(message.type),
+    "terms are durable before they are sent",
+    () =>
+      `${from} sends ${message.type} in term ${term}, but its disk has term ${hardState.term}`,
+  );
   const candidate = votedFor(message);
   if (candidate !== null) {
-    const { hardState } = durable;
     must(
       hardState.term > term ||
         hardState.term === term && hardState.vote === candidate,
