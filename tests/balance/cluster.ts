@@ -16,7 +16,9 @@ import {
 import type {
   BalancerGroup,
   BalancerNode,
+  ClusterState,
 } from "../../cluster/placement/planned_cluster.ts";
+import { placeNewGroups } from "../../cluster/placement/placement.ts";
 import { nodeOfMember } from "../../cluster/peer/identity.ts";
 import { Random } from "../sim/random.ts";
 
@@ -84,6 +86,29 @@ export class ModelCluster {
     return added;
   }
 
+  /** Adds groups with three replicas, placed like the shards of a new database. */
+  addGroups(groups: number, propertiesOf: () => Partial<BalancerGroup>): void {
+    for (const hosts of placeNewGroups(this.state, { groups, replicas: 3 })) {
+      this.addGroup({
+        id: `g${this.groups.size + 1}`,
+        hosts,
+        ...propertiesOf(),
+      });
+    }
+  }
+
+  /** Gives a node an empty disk, and so the host `HOST/7f3a`. */
+  replaceDisk(host: string): ModelNode {
+    const node = this.nodes.get(host);
+    this.nodes.delete(host);
+    return this.addNode({ ...node, host: `${host}/7f3a` });
+  }
+
+  get state(): ClusterState {
+    const { timeMs, nodes, groups } = this;
+    return { timeMs, nodes: [...nodes.values()], groups: [...groups.values()] };
+  }
+
   stopNode(host: string): void {
     this.nodes.get(host)!.downSinceMs ??= this.timeMs;
   }
@@ -125,11 +150,7 @@ export class ModelCluster {
     this.#elect();
     this.#copy();
     const before = process.cpuUsage();
-    const decisions = this.#balancer.decide({
-      timeMs: this.timeMs,
-      nodes: [...this.nodes.values()],
-      groups: [...this.groups.values()],
-    });
+    const decisions = this.#balancer.decide(this.state);
     const { user, system } = process.cpuUsage(before);
     this.callMs.push((user + system) / 1000);
     const changed = new Set(decisions.map(({ group }) => group));
@@ -214,10 +235,6 @@ export class ModelCluster {
     return this.#sums(({ leader, leaderLoad, followerLoad }, host) =>
       host === leader ? leaderLoad : followerLoad
     );
-  }
-
-  bytes(): Map<string, number> {
-    return this.#sums(({ bytes }) => bytes);
   }
 
   replicas(): Map<string, number> {

@@ -4,7 +4,6 @@
  * @module
  */
 
-import { placeNewGroups } from "../../cluster/placement/placement.ts";
 import { ModelCluster, type ModelNode, spread } from "./cluster.ts";
 
 export interface Row {
@@ -45,15 +44,11 @@ export function largeCluster(
 ): ModelCluster {
   const cluster = new ModelCluster({ seed, stepMs: STEP_MS });
   for (let n = 0; n < nodes; n++) addNode(cluster);
-  const hosts = placeNewGroups(
-    { timeMs: 0, nodes: [...cluster.nodes.values()], groups: [] },
-    { groups, replicas: 3 },
+  // Most groups are small: a tenth of them has more than half of the data.
+  cluster.addGroups(
+    groups,
+    () => ({ bytes: 4e8 / (1 + cluster.random.below(1000) / 20) }),
   );
-  for (const [at, one] of hosts.entries()) {
-    // Most groups are small: a tenth of them has more than half of the data.
-    const bytes = 4e8 / (1 + cluster.random.below(1000) / 20);
-    cluster.addGroup({ id: `g${at + 1}`, hosts: one, bytes });
-  }
   return cluster;
 }
 
@@ -163,10 +158,7 @@ export const SCENARIOS: readonly Scenario[] = [
     }
   }, { quietMs: DEATH_QUIET_MS }),
   scenario("a node loses its disk", (cluster) => {
-    const [node] = someNodes(cluster, 1);
-    if (node === undefined) return;
-    cluster.nodes.delete(node.host);
-    cluster.addNode({ ...node, host: `${node.host}/7f3a` });
+    for (const { host } of someNodes(cluster, 1)) cluster.replaceDisk(host);
   }),
   scenario("a tenth of the nodes drains", (cluster) => {
     for (const node of someNodes(cluster, tenth(cluster))) {
@@ -182,10 +174,7 @@ export const SCENARIOS: readonly Scenario[] = [
       );
       const row = measured(cluster, () => {
         const hourMs = 3_600_000;
-        for (
-          const untilMs = cluster.timeMs + hourMs;
-          cluster.timeMs < untilMs;
-        ) {
+        for (let ms = 0; ms < hourMs; ms += STEP_MS) {
           for (const { group, load } of usual) {
             group.leaderLoad = load * cluster.random.between(80, 120) / 100;
           }

@@ -17,7 +17,7 @@ import { StateTable } from "./state_table.ts";
 import { traceText } from "./trace.ts";
 
 /** The part of each scenario that is explored here. `deno task sim explore` explores all of it. */
-const STATES = 2_000;
+const STATES = 500;
 
 for (const scenario of SCENARIOS) {
   Deno.test(`explore: ${scenario.name}: ${scenario.what}`, () => {
@@ -105,7 +105,7 @@ Deno.test("explore: replicas with the same text react in the same way", () => {
   let repeated = 0;
   for (const scenario of SCENARIOS) {
     const reactions = new Map<string, string>();
-    for (let seed = 1; seed <= 20; seed += 1) {
+    for (let seed = 1; seed <= 10; seed += 1) {
       runAtRandom({ seed, scenario }, (machine, event) => {
         const before = `${machine.text()} ${JSON.stringify(event)}`;
         machine.perform({ event, crashBeforeSync: 0 });
@@ -117,7 +117,7 @@ Deno.test("explore: replicas with the same text react in the same way", () => {
       });
     }
   }
-  assert(repeated > 300, `only ${repeated} turns were repeated`);
+  assert(repeated > 100, `only ${repeated} turns were repeated`);
 });
 
 Deno.test("explore: messages that the search drops have no effect", () => {

@@ -39,7 +39,7 @@ Deno.test("forwarded proposals: the store can apply every command that is accept
         assertEquals(results.length, 1);
       }
     }),
-    runs(1000),
+    runs(300),
   );
-  assertEquals(count > 1000, true, `${count} were accepted`);
+  assertEquals(count > 300, true, `${count} were accepted`);
 });

@@ -1,6 +1,6 @@
 /** Three replicas of a group, with a network in which messages can be lost. */
 
-import { ANONYMOUS, TRUSTED } from "../../store/caller.ts";
+import { ANONYMOUS } from "../../store/caller.ts";
 import {
   assert,
   assertEquals,
@@ -16,6 +16,7 @@ import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
 import { DkvError } from "../../base/errors.ts";
 import { Group } from "../../cluster/group/group.ts";
 import { Membership } from "../../service/membership.ts";
+import { smallerLimits } from "../harness/limits.ts";
 import { put, putEntry } from "../harness/put_entry.ts";
 import { messageBytes } from "../../cluster/peer/frame.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
@@ -30,6 +31,14 @@ const TICKS_MAX = 400;
 interface Call {
   outcome: string | null;
   result: Result | null;
+}
+
+interface CallOptions {
+  readonly writeId?: WriteId;
+  readonly timeoutMs?: number;
+  readonly valueBytes?: number;
+  /** See {@linkcode World.run}. */
+  readonly announce?: boolean;
 }
 
 /** The replicas and their network, which delivers every message that is not `lost`. */
@@ -165,19 +174,38 @@ class World {
     }
   }
 
-  put(
-    group: Group,
-    key: string,
-    options: { writeId?: WriteId; timeoutMs?: number } = {},
-  ): Call {
-    return this.propose(group, put(key), options);
+  /** Proposes a put, without running the replicas. */
+  put(group: Group, key: string, options: CallOptions = {}): Call {
+    const value = new Uint8Array(options.valueBytes ?? 1);
+    return this.propose(group, { ...put(key), value }, options);
   }
 
-  propose(
-    group: Group,
-    request: Request,
-    options: { writeId?: WriteId; timeoutMs?: number } = {},
-  ): Call {
+  /** Proposes a put, and runs the replicas until nothing is left to do. */
+  write(group: Group, key: string, options: CallOptions = {}): Call {
+    const call = this.put(group, key, options);
+    this.run(options);
+    return call;
+  }
+
+  /** Ticks until a call has ended, and returns its outcome. */
+  finish(call: Call): string | null {
+    this.tickUntil(() => call.outcome !== null);
+    return call.outcome;
+  }
+
+  /** From now on, the appends to a replica are lost. */
+  loseAppendsTo({ member }: Group): void {
+    this.lost = ({ to, type }) => to === member && type === "append";
+  }
+
+  /** The messages that are sent during some ticks. */
+  sentIn(ticks: number): Message[] {
+    const before = this.sent.length;
+    this.tick(ticks);
+    return this.sent.slice(before);
+  }
+
+  propose(group: Group, request: Request, options: CallOptions = {}): Call {
     const call: Call = { outcome: null, result: null };
     group.propose(request, {
       caller: ANONYMOUS,
@@ -247,22 +275,22 @@ function diskWith(key: string | undefined): ReplicaStorage {
   return disk;
 }
 
-function elected(): { world: World; leader: Group; follower: Group } {
-  const world = new World();
+function elected(world = new World()) {
   const leader = world.elect();
   // The first leader proposes the id of the cluster.
   world.tick(2);
-  const [follower] = world.followers;
-  assert(follower !== undefined);
-  return { world, leader, follower };
+  const [follower, other] = world.followers as [Group, Group];
+  return { world, leader, follower, other };
+}
+
+function mayQuiesce(settings: Partial<Settings> = {}) {
+  return elected(new World(settings, [], { mayQuiesce: true }));
 }
 
 Deno.test("group: any replica accepts writes, and responds when it has applied them", () => {
   const { world, leader } = elected();
   for (const [at, group] of [leader, ...world.followers].entries()) {
-    const call = world.put(group, "a");
-    world.run();
-    assertEquals(call.outcome, "done");
+    assertEquals(world.write(group, "a").outcome, "done");
     assertEquals(group.store.get("a", 0)?.version, at + 1);
   }
 });
@@ -282,14 +310,12 @@ Deno.test("group: a forwarded proposal is submitted again if the leader died wit
   const { world, leader, follower } = elected();
   // The leader appends the write but dies before it can send it.
   world.lost = (message) => message.from === leader.member;
-  const call = world.put(follower, "a");
-  world.run();
+  const call = world.write(follower, "a");
   assertEquals(call.outcome, null);
   assertGreater(world.forwards().length, 0);
   world.dead.add(leader.member);
   world.lost = () => false;
-  world.tickUntil(() => call.outcome !== null);
-  assertEquals(call.outcome, "done");
+  assertEquals(world.finish(call), "done");
   assertEquals(world.version("a"), 1);
   // The old leader returns with the write in its log, and truncates it.
   world.dead.clear();
@@ -304,8 +330,7 @@ Deno.test("group: a forwarded proposal is not submitted again if the dead leader
     message.from === leader.member && message.type === "heartbeat" ||
     message.from === leader.member && message.type === "append" &&
       message.entries.length === 0;
-  const call = world.put(follower, "a");
-  world.run();
+  const call = world.write(follower, "a");
   world.dead.add(leader.member);
   world.lost = () => false;
   world.tickUntil(() => call.outcome !== null);
@@ -317,32 +342,27 @@ Deno.test("group: a forwarded proposal that was lost is resent; if only the resp
   const { world, leader, follower } = elected();
   let losses = 0;
   world.lost = (message) => message.type === "forward" && losses++ === 0;
-  const lost = world.put(follower, "lost");
-  world.run();
+  const lost = world.write(follower, "lost");
   assertEquals(lost.outcome, null);
-  world.tickUntil(() => lost.outcome !== null);
-  assertEquals([lost.outcome, world.version("lost")], ["done", 1]);
+  assertEquals([world.finish(lost), world.version("lost")], ["done", 1]);
 
   // The proposal arrives, but the sender receives no entries for a while and forwards it again.
-  world.lost = ({ to, type }) => to === follower.member && type === "append";
+  world.loseAppendsTo(follower);
   const slow = world.put(follower, "slow");
   const before = world.forwards().length;
   world.tickUntil(() => world.forwards().length >= before + 3);
   world.lost = () => false;
-  world.tickUntil(() => slow.outcome !== null);
-  assertEquals([slow.outcome, world.version("slow")], ["done", 1]);
+  assertEquals([world.finish(slow), world.version("slow")], ["done", 1]);
   assertEquals(world.leader.member, leader.member);
 });
 
 Deno.test("group: a late copy of a forwarded proposal is ignored", () => {
   const { world, leader, follower } = elected();
-  const first = world.put(follower, "a");
-  world.run();
+  const first = world.write(follower, "a");
   const [copy] = world.forwards();
   assert(copy !== undefined);
   // The next message tells the leader that the first proposal has a result.
-  const second = world.put(follower, "b");
-  world.run();
+  const second = world.write(follower, "b");
   leader.receive(copy);
   world.run();
   assertEquals([first.outcome, second.outcome], ["done", "done"]);
@@ -357,11 +377,9 @@ Deno.test("group: a late copy of a forwarded proposal is ignored", () => {
 
 Deno.test("group: a malformed proposal of another node is refused", () => {
   const { world, leader, follower } = elected();
-  const valid = world.put(follower, "a");
-  world.run();
-  const [copy] = world.forwards();
-  const data = copy?.commands[0]?.data;
-  assert(copy !== undefined && data !== undefined && valid.outcome === "done");
+  world.write(follower, "a");
+  const copy = world.forwards()[0]!;
+  const { data } = copy.commands[0]!;
   const tooLarge = new Uint8Array(LIMITS.commandBytesMax + 1);
   const commands = [
     { id: 7, data: Uint8Array.of(0xff, 0xff) },
@@ -384,8 +402,7 @@ Deno.test("group: a malformed proposal of another node is refused", () => {
     ids: [7, 8, 9, 10],
   }]);
   assertEquals(leader.core.lastIndex, lastIndex);
-  assertEquals(world.put(follower, "b").outcome, null);
-  world.run();
+  world.write(follower, "b");
   assertEquals(world.version("b"), 1);
 });
 
@@ -415,8 +432,7 @@ Deno.test("group: sessions of closed clients end with other writes, or soon", ()
     [...world.groups.values()].map(({ store }) => store.metrics.sessions);
   const write = (client: string) => {
     const writeId = { client, sequence: 1, doneBelow: 1 };
-    world.put(follower, "a", { writeId });
-    world.run();
+    world.write(follower, "a", { writeId });
   };
   write("c1");
   assertEquals(sessions(), [1, 1, 1]);
@@ -433,13 +449,10 @@ Deno.test("group: sessions of closed clients end with other writes, or soon", ()
 
 Deno.test("group: a write that a full disk refused is not applied later", () => {
   const { world, leader, follower } = elected();
-  const warm = world.put(follower, "kept");
-  world.run();
-  assertEquals(warm.outcome, "done");
+  assertEquals(world.write(follower, "kept").outcome, "done");
   world.full.add(leader.member);
   const own = world.put(leader, "a");
-  const forwarded = world.put(follower, "a");
-  world.run();
+  const forwarded = world.write(follower, "a");
   assertEquals([own.outcome, forwarded.outcome], ["DISK_FULL", "DISK_FULL"]);
   const refused = world.forwards().at(-1);
   assert(refused !== undefined);
@@ -459,12 +472,10 @@ Deno.test("group: a write that a full disk refused is not applied later", () => 
 });
 
 Deno.test("group: a late refusal doesn't count for a write that has gone to the next leader", () => {
-  const { world, leader, follower } = elected();
-  const next = world.followers.find((one) => one !== follower)!;
+  const { world, leader, follower, other: next } = elected();
   world.full.add(leader.member);
   world.lost = ({ type }) => type === "forwardRefused";
-  const write = world.put(follower, "a");
-  world.run();
+  const write = world.write(follower, "a");
   const refusal = world.sent.find(({ type }) => type === "forwardRefused")!;
   world.lost = ({ type }) => type === "forward";
   leader.transferLeadership(next.member);
@@ -476,21 +487,20 @@ Deno.test("group: a late refusal doesn't count for a write that has gone to the 
 });
 
 Deno.test("group: the leader refuses writes if the disks of most voters are full", () => {
-  const { world, leader, follower } = elected();
-  const [one, other] = world.followers;
+  const { world, leader, follower, other } = elected();
   const outcomes = () => {
     const calls = [world.put(leader, "a"), world.put(follower, "b")];
     world.run();
     return calls.map(({ outcome }) => outcome);
   };
-  world.full.add(one!.member);
+  world.full.add(follower.member);
   world.tick(10);
   assertEquals(outcomes(), ["done", "done"]);
-  world.full.add(other!.member);
+  world.full.add(other.member);
   world.tick(10);
   assertEquals(outcomes(), ["DISK_FULL", "DISK_FULL"]);
   assertEquals(world.leader, leader);
-  world.full.delete(one!.member);
+  world.full.delete(follower.member);
   world.tick(10);
   assertEquals(outcomes(), ["done", "done"]);
 });
@@ -580,16 +590,13 @@ Deno.test("group: writes and reads end at their deadline", () => {
 Deno.test("group: a read on a follower includes every write acknowledged before", () => {
   const { world, leader, follower } = elected();
   // The follower lags, but is connected to the leader.
-  world.lost = ({ to, type }) => to === follower.member && type === "append";
-  const write = world.put(leader, "a");
-  world.run();
-  assertEquals(write.outcome, "done");
+  world.loseAppendsTo(follower);
+  assertEquals(world.write(leader, "a").outcome, "done");
   const read = world.read(follower);
   world.tick(2);
   assertEquals(read.outcome, null);
   world.lost = () => false;
-  world.tickUntil(() => read.outcome !== null);
-  assertEquals(read.outcome, "done");
+  assertEquals(world.finish(read), "done");
   assertEquals(follower.store.get("a", 0)?.version, 1);
 });
 
@@ -601,8 +608,7 @@ Deno.test("group: a read is repeated if its request or response is lost", () => 
     const read = world.read(follower);
     world.run();
     assertEquals(read.outcome, null);
-    world.tickUntil(() => read.outcome !== null);
-    assertEquals(read.outcome, "done");
+    assertEquals(world.finish(read), "done");
   }
 });
 
@@ -681,8 +687,7 @@ Deno.test("group: reads go on while all disks sync, and the write waits for a ma
   const { world, leader, follower } = elected();
   const [endLeader, endFollower] = [leader, ...world.followers]
     .map(({ member }) => holdSyncs(world.disks.get(member)!));
-  const write = world.put(leader, "a");
-  world.run();
+  const write = world.write(leader, "a");
   const reads: unknown[] = [];
   for (const group of [leader, follower]) {
     group.read((error) => reads.push(error ?? group.store.get("a", 0)), 1000);
@@ -701,8 +706,7 @@ Deno.test("group: writes go on while the leader's disk hangs", () => {
   const { world, leader } = elected();
   holdSyncs(world.disks.get(leader.member)!);
   for (const key of ["a", "b", "c"]) {
-    const write = world.put(leader, key);
-    world.run();
+    const write = world.write(leader, key);
     world.tick();
     assertEquals(write.outcome, "done");
   }
@@ -713,8 +717,7 @@ Deno.test("group: a follower whose disk hangs keeps a bounded number of syncs, a
   const endSyncs = holdSyncs(world.disks.get(follower.member)!);
   const writes = 6 * LIMITS.inflightMessagesMax;
   for (let at = 0; at < writes; at++) {
-    world.put(leader, "a");
-    world.run();
+    world.write(leader, "a");
     world.tick(2);
   }
   const waiting = endSyncs();
@@ -730,8 +733,7 @@ Deno.test("group: a follower with watchers gets the commit index at once", () =>
   const put = (): void => {
     // Until the leader no longer assumes that clients of followers wait.
     world.tick(5);
-    world.put(leader, "a");
-    world.run({ announce: false });
+    world.write(leader, "a", { announce: false });
   };
   put();
   assertEquals(follower.store.revision, leader.store.revision - 1);
@@ -762,10 +764,7 @@ Deno.test("group: followers learn at once that a large entry is committed", () =
   const { world, leader, follower } = elected();
   const lagAfter = (valueBytes: number) => {
     world.tick(5);
-    const value = new Uint8Array(valueBytes);
-    const put = { type: "put", key: "a", value, lease: 0n } as const;
-    world.propose(leader, { ...put, returnPrevious: false });
-    world.run({ announce: false });
+    world.write(leader, "a", { valueBytes, announce: false });
     return leader.store.revision - follower.store.revision;
   };
   assertEquals([100, 50_000, 100].map(lagAfter), [1, 0, 1]);
@@ -773,13 +772,11 @@ Deno.test("group: followers learn at once that a large entry is committed", () =
 
 /** A leader whose followers have no waiting clients, after a write that has begun a pause. */
 function pausing() {
-  const { world, leader } = elected();
+  const { world, leader, follower: prompt, other } = elected();
   world.tick(10);
-  const [prompt, other] = world.followers as [Group, Group];
   const put = (key: string) => {
     const { commit } = leader.core;
-    world.put(leader, key);
-    world.run({ announce: false });
+    world.write(leader, key, { announce: false });
     return leader.core.commit > commit;
   };
   const read = () => {
@@ -798,12 +795,8 @@ function pausing() {
 
 Deno.test("group: during a pause, requests go to a majority, and the other follower then gets one message", () => {
   const { world, leader, other, put, read, sentTo } = pausing();
-  assertEquals([put("a"), read(), put("b"), put("c")], [
-    true,
-    [null],
-    true,
-    true,
-  ]);
+  const outcomes = [put("a"), read(), put("b"), put("c")];
+  assertEquals(outcomes, [true, [null], true, true]);
   assertEquals(sentTo(other), []);
   world.endPauses();
   world.run({ announce: false });
@@ -853,12 +846,9 @@ Deno.test("group: a commit index that was sent with entries is not announced aga
 Deno.test("group: a follower that returns gets all entries that it lacks", () => {
   const { world, leader, follower } = elected();
   const { lastIndex } = follower.core;
-  world.lost = ({ to, type }) => to === follower.member && type === "append";
+  world.loseAppendsTo(follower);
   for (const key of ["a", "b", "c"]) {
-    const value = new Uint8Array(LIMITS.appendBytesMax);
-    const put = { type: "put", key, value, lease: 0n } as const;
-    world.propose(leader, { ...put, returnPrevious: false });
-    world.run();
+    world.write(leader, key, { valueBytes: LIMITS.appendBytesMax });
   }
   assertEquals(leader.core.commit, lastIndex + 3);
   world.lost = () => false;
@@ -894,10 +884,8 @@ Deno.test("group: the status names a member that no longer responds, although it
 });
 
 Deno.test("group: entries that are truncated in the same turn are not acknowledged", () => {
-  const { world, leader, follower } = elected();
+  const { world, leader, follower, other: third } = elected();
   const { term, lastIndex } = follower.core;
-  const third = world.followers.find((group) => group !== follower);
-  assert(third !== undefined);
   world.lost = () => true;
   const previous = { previousIndex: lastIndex, previousTerm: term, commit: 0 };
   const append = (from: Group, own: number, count: number): Message => ({
@@ -927,19 +915,11 @@ Deno.test("group: entries that are truncated in the same turn are not acknowledg
 Deno.test("group: a former leader sends no snapshot", () => {
   const { world, leader } = elected();
   const { term } = leader.core;
-  const meta = {
-    index: leader.core.applied,
-    term,
-    configuration: leader.core.configuration,
-  };
-  const to = world.followers[0]!.member;
-  assertEquals(leader.snapshotMessage(to, { term, meta }), {
-    type: "snapshot",
-    from: leader.member,
-    to,
-    term,
-    meta,
-  });
+  const { applied: index, configuration } = leader.core;
+  const meta = { index, term, configuration };
+  const [from, to] = [leader.member, world.followers[0]!.member];
+  const message = { type: "snapshot", from, to, term, meta } as const;
+  assertEquals(leader.snapshotMessage(to, { term, meta }), message);
   leader.transferLeadership(null);
   world.tickUntil(() => leader.core.role !== "leader");
   assertGreater(leader.core.term, term);
@@ -949,9 +929,9 @@ Deno.test("group: a former leader sends no snapshot", () => {
 });
 
 Deno.test("group: the log after a snapshot is kept until the member has caught up", () => {
-  const world = new World({ catchUpEntries: 10 });
-  const leader = world.elect();
-  const away = world.followers[0]!;
+  const { world, leader, follower: away } = elected(
+    new World({ catchUpEntries: 10 }),
+  );
   const write = (count: number) => {
     for (let i = 0; i < count; i++) {
       world.put(leader, "a");
@@ -976,16 +956,13 @@ Deno.test("group: the log after a snapshot is kept until the member has caught u
 });
 
 Deno.test("group: the log is limited by its size, too", () => {
+  using _limits = smallerLimits({ catchUpBytesMax: 3_200_000 });
   const { world, leader } = elected();
-  const value = new Uint8Array(1_500_000);
-  const put = { type: "put", key: "a", value, lease: 0n } as const;
-  for (let i = 0; i < 60; i++) {
-    world.propose(leader, { ...put, returnPrevious: false });
-    world.run();
-  }
+  const valueBytes = 150_000;
+  for (let i = 0; i < 30; i++) world.write(leader, "a", { valueBytes });
   world.tick(10);
   const kept = leader.core.lastIndex + 1 - leader.core.firstIndex;
-  assertEquals(kept, Math.floor(LIMITS.catchUpBytesMax / value.length));
+  assertEquals(kept, Math.floor(LIMITS.catchUpBytesMax / valueBytes));
   // A full disk needs the space.
   for (const { member } of world.groups.values()) world.full.add(member);
   world.tick(20);
@@ -1048,17 +1025,15 @@ Deno.test("group: closing a replica ends its pending writes and reads", () => {
 Deno.test("group: a replica with other data than the majority notices it, and doesn't lead", () => {
   // The same index and term, but another write: an old copy of a disk was restored.
   const world = new World({}, ["a", "a", "b"]);
-  const [first, second, wrong] = [...world.groups.values()];
-  assert(first !== undefined && second !== undefined && wrong !== undefined);
+  const wrong = world.group("n3");
   const leader = world.elect();
   if (leader !== wrong) leader.transferLeadership(wrong.member);
   world.tickUntil(() => wrong.core.role === "leader");
   world.tickUntil(() => wrong.stateCheck.verdict === "minority");
   world.tickUntil(() => wrong.core.role !== "leader");
   world.tick(100);
-  for (const group of [first, second]) {
-    assertEquals(group.stateCheck.verdict, "same");
-  }
+  const verdicts = MEMBERS.map((id) => world.group(id).stateCheck.verdict);
+  assertEquals(verdicts, ["same", "same", "minority"]);
 });
 
 Deno.test("group: a replica still knows after a restart that its data is wrong", () => {
@@ -1107,50 +1082,36 @@ Deno.test("group: a leader that stops prefers a fit successor", () => {
   }
 });
 
-Deno.test("Group: an idle one sends nothing, and serves the next request at once", () => {
-  const world = new World({}, [], { mayQuiesce: true });
-  const leader = world.elect();
-  const write = (group: Group, key: string) => {
-    const outcome = world.put(group, key);
-    world.run();
-    return outcome.result?.type;
-  };
-  assertEquals(write(leader, "a"), "put");
+Deno.test("group: an idle group sends nothing, and serves the next request at once", () => {
+  const { world, leader, follower } = mayQuiesce();
+  assertEquals(world.write(leader, "a").outcome, "done");
   world.tick(200);
-  world.sent.length = 0;
-  world.tick(1000);
-  assertEquals(world.sent, []);
+  assertEquals(world.sentIn(1000), []);
   // Through a follower: the request wakes the leader.
-  assertEquals(write(world.followers[0]!, "b"), "put");
+  assertEquals(world.write(follower, "b").outcome, "done");
   world.tick(200);
   assertEquals(world.leader, leader, "there was no election");
-  world.sent.length = 0;
-  world.tick(100);
-  assertEquals(world.sent, []);
+  assertEquals(world.sentIn(100), []);
 });
 
-Deno.test("Group: a sleeping one replaces its leader when the node of the leader is down", () => {
-  const world = new World({}, [], { mayQuiesce: true });
-  const leader = world.elect();
+Deno.test("group: a sleeping group replaces its leader when the node of the leader is down", () => {
+  const { world, leader } = mayQuiesce();
   world.tick(300);
   world.dead.add(leader.member);
   world.tick(100);
   assert(world.leader !== leader);
   // It sleeps again, although one member is down. That member wakes the group when it is back.
   world.tick(300);
-  world.sent.length = 0;
-  world.tick(100);
-  assertEquals(world.sent, []);
+  assertEquals(world.sentIn(100), []);
   world.dead.clear();
   world.tick(300);
   assertEquals(leader.core.leader, world.leader.member);
   assertEquals(leader.core.lastIndex, world.leader.core.lastIndex);
 });
 
-Deno.test("Group: a sleeping one deletes old versions when they are due", () => {
+Deno.test("group: a sleeping group deletes old versions when they are due", () => {
   const settings = { historyMs: 30_000, historyRevisionsMax: 1000 };
-  const world = new World(settings, [], { mayQuiesce: true });
-  const leader = world.elect();
+  const { world, leader } = mayQuiesce(settings);
   for (let count = 0; count < 200; count++) world.put(leader, "a");
   const removed = () =>
     [...world.groups.values()].map(({ store }) => store.state.physicalRevision);
@@ -1165,16 +1126,7 @@ Deno.test("group: a backlog is applied in steps, between which Raft goes on and 
   const leader = world.elect();
   const { core: { term }, store: { revision } } = leader;
   world.jobs = [];
-  const value = new Uint8Array(100_000);
-  for (const key of "abcde") {
-    leader.propose({ ...put(key), value }, {
-      caller: TRUSTED,
-      writeId: null,
-      timeoutMs: 60_000,
-      settle() {},
-    });
-    world.run();
-  }
+  for (const key of "abcde") world.write(leader, key, { valueBytes: 100_000 });
   const seen: unknown[] = [];
   for (const group of world.groups.values()) {
     group.read(
@@ -1193,9 +1145,8 @@ Deno.test("group: a backlog is applied in steps, between which Raft goes on and 
   assertEquals(seen, [5, 5, 5]);
 });
 
-Deno.test("Group: a quiescent leader that is cut off steps down", () => {
-  const world = new World({}, [], { mayQuiesce: true });
-  const leader = world.elect();
+Deno.test("group: a quiescent leader that is cut off steps down", () => {
+  const { world, leader } = mayQuiesce();
   world.tickUntil(() => leader.quiescence.isQuiescent);
   for (const { member } of world.followers) world.dead.add(member);
   world.tickUntil(() => leader.core.leader === null);

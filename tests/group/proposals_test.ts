@@ -13,20 +13,10 @@ import {
   Proposals,
   type ProposalsOptions,
 } from "../../cluster/group/proposals.ts";
+import { put } from "../harness/put_entry.ts";
 import type { Result } from "../../store/result.ts";
 
 const DONE: Result = { type: "done" };
-const BYTES = 10;
-
-function put(key: string, valueBytes: number = BYTES): Request {
-  return {
-    type: "put",
-    key,
-    value: new Uint8Array(valueBytes),
-    lease: 0n,
-    returnPrevious: false,
-  };
-}
 
 class Fixture {
   readonly proposals: Proposals;
@@ -53,7 +43,10 @@ class Fixture {
         this.results.set(key, text);
       },
     };
-    this.proposals.add(put(key, options.bytes), {
+    this.proposals.add({
+      ...put(key),
+      value: new Uint8Array(options.bytes ?? 10),
+    }, {
       waiter,
       deadlineTick: options.deadlineTick ?? 100,
     });
@@ -83,29 +76,25 @@ function assertRefuses(
   assert(message.test(error.message), error.message);
 }
 
-Deno.test("proposals: are submitted in order, at least one at a time", () => {
+Deno.test("proposals: are submitted in order, at least one at a time, with an origin and increasing ids", () => {
   const fixture = new Fixture();
   for (const key of ["a", "b", "c"]) fixture.add(key);
   const { proposals } = fixture;
   const [first] = proposals.next(1);
   assertEquals(proposals.next(1).length, 1);
   assertEquals(proposals.next(2 * (first?.data.length ?? 0)).length, 2);
+  const commands = proposals.next(Infinity).map((one) =>
+    decodeCommand(one.data)
+  );
+  assertEquals(commands.map(({ origin, id }) => `${origin} ${id}`), [
+    "7 1",
+    "7 2",
+    "7 3",
+  ]);
   assertEquals(proposals.queued, 3);
   assertEquals(fixture.submit(1), ["a", "b", "c"]);
   assertEquals(proposals.queued, 0);
   assertEquals(proposals.size, 3);
-});
-
-Deno.test("proposals: have an origin and increasing ids", () => {
-  const fixture = new Fixture();
-  fixture.add("a");
-  fixture.add("b");
-  const commands = fixture.proposals.next(Infinity)
-    .map(({ data }) => decodeCommand(data));
-  assertEquals(commands.map(({ origin, id }) => [origin, id]), [[7, 1], [
-    7,
-    2,
-  ]]);
 });
 
 Deno.test("proposals: get one result; later ones are ignored", () => {
@@ -201,24 +190,18 @@ Deno.test("proposals: are limited in number and size", () => {
   small.add("b", { bytes: 600 });
 });
 
-Deno.test("proposals: after a snapshot, the outcome of submitted ones is unknown", () => {
+Deno.test("proposals: a snapshot ends the submitted proposals, and closing ends all", () => {
   const fixture = new Fixture();
-  fixture.add("submitted");
+  fixture.add("a");
   fixture.submit(1);
-  fixture.add("queued");
+  fixture.add("b");
   fixture.proposals.settleSubmittedUnknown();
-  assertEquals(fixture.results.get("submitted"), "OUTCOME_UNKNOWN");
-  assertEquals(fixture.submit(2), ["queued"]);
-});
-
-Deno.test("proposals: closing ends all of them", () => {
-  const fixture = new Fixture();
-  fixture.add("submitted");
-  fixture.submit(1);
-  fixture.add("queued");
+  assertEquals([...fixture.results], [["a", "OUTCOME_UNKNOWN"]]);
+  assertEquals(fixture.submit(2), ["b"]);
+  fixture.add("c");
   fixture.proposals.close();
-  assertEquals(fixture.results.get("submitted"), "OUTCOME_UNKNOWN");
-  assertEquals(fixture.results.get("queued"), "SHUTTING_DOWN");
+  assertEquals(fixture.results.get("b"), "OUTCOME_UNKNOWN");
+  assertEquals(fixture.results.get("c"), "SHUTTING_DOWN");
   assertEquals([fixture.proposals.size, fixture.proposals.queued], [0, 0]);
 });
 

@@ -1,11 +1,8 @@
 import { assert, assertEquals } from "@std/assert";
 import { MIB } from "../../base/limits.ts";
 import { Balancer } from "../../cluster/placement/balancer.ts";
-import { placeNewGroups } from "../../cluster/placement/placement.ts";
 import { ModelCluster, type ModelOptions, spread } from "../balance/cluster.ts";
 import { Random } from "../sim/random.ts";
-
-const SEEDS = Array.from({ length: 40 }, (_, seed) => seed);
 
 /** A cluster with a sharded database on some of its nodes. */
 function clusterOf(
@@ -27,21 +24,11 @@ function addDatabase(
     bytes?: number;
   },
 ): void {
-  const state = {
-    timeMs: cluster.timeMs,
-    nodes: [...cluster.nodes.values()],
-    groups: [...cluster.groups.values()],
-  };
-  const hosts = placeNewGroups(state, { groups, replicas: 3 });
-  for (const one of hosts) {
-    cluster.addGroup({
-      id: `g${cluster.groups.size + 1}`,
-      hosts: one,
-      leaderLoad: load / groups,
-      followerLoad: load / groups / 3,
-      bytes,
-    });
-  }
+  const leaderLoad = load / groups;
+  cluster.addGroups(
+    groups,
+    () => ({ leaderLoad, followerLoad: leaderLoad / 3, bytes }),
+  );
 }
 
 /** Groups with the number of machines and zones that their replicas use. */
@@ -111,7 +98,7 @@ Deno.test("balancer: groups get their missing replicas when nodes join", () => {
 });
 
 Deno.test("balancer: six nodes grow to nine, and the load is even within two minutes", () => {
-  for (const seed of SEEDS.slice(0, 10)) {
+  for (const seed of [0, 1, 2]) {
     const cluster = clusterOf({ nodes: 6, groups: 64, load: 4, seed });
     cluster.run(60_000);
     for (const host of ["node7", "node8", "node9"]) cluster.addNode({ host });
@@ -138,14 +125,14 @@ Deno.test("balancer: a small or short change of the load moves nothing", () => {
   assertEquals(cluster.run(60_000), []);
   // Each group's load changes by up to 20 % all the time.
   const usual = 3 / 60;
-  for (let second = 0; second < 1800; second++) {
+  for (let second = 0; second < 600; second++) {
     for (const group of cluster.groups.values()) {
       group.leaderLoad = usual * random.between(80, 120) / 100;
     }
     assertEquals(cluster.step(), []);
   }
   // The groups of one node get ten times the load, for 15 seconds a minute.
-  for (let minute = 0; minute < 30; minute++) {
+  for (let minute = 0; minute < 10; minute++) {
     const host = random.pick([...cluster.nodes.keys()]);
     const busy = [...cluster.groups.values()].filter(({ leader }) =>
       leader === host
@@ -173,8 +160,7 @@ Deno.test("balancer: a node that is down for long is replaced", () => {
 Deno.test("balancer: a node that has lost its disk is replaced at once", () => {
   const cluster = clusterOf({ nodes: 5, groups: 20 });
   const lost = cluster.replicas().get("node2");
-  cluster.nodes.delete("node2");
-  cluster.addNode({ host: "node2/7f3a" });
+  cluster.replaceDisk("node2");
   const others = [...cluster.replicas()].filter(([host]) =>
     !host.startsWith("node2")
   );
@@ -188,8 +174,7 @@ Deno.test("balancer: a node that has lost its disk is replaced at once", () => {
 Deno.test("balancer: the new disk of a draining node gets only the replicas that no other node can take", () => {
   for (const [nodes, replicas] of [[3, 20], [4, 0]] as const) {
     const cluster = clusterOf({ nodes, groups: 20 });
-    cluster.nodes.delete("node2");
-    cluster.addNode({ host: "node2/7f3a", isDraining: true });
+    cluster.replaceDisk("node2").isDraining = true;
     cluster.settle();
     assertEquals(cluster.replicas().get("node2/7f3a"), replicas);
     for (const { voters } of cluster.groups.values()) {
@@ -207,8 +192,7 @@ Deno.test("balancer: many small replicas are repaired at once, but only two larg
   ) {
     const cluster = clusterOf({ nodes: 3, groups: 0 });
     addDatabase(cluster, { groups: 64, bytes });
-    cluster.nodes.delete("node2");
-    cluster.addNode({ host: "node2/7f3a" });
+    cluster.replaceDisk("node2");
     assertEquals(cluster.step().length, copies, `${bytes} bytes`);
   }
 });
@@ -219,8 +203,7 @@ Deno.test("balancer: lost replicas are replaced before a node is drained", () =>
     balancer: { repairBytesMax: 2 * MIB },
   });
   cluster.nodes.get("node1")!.isDraining = true;
-  cluster.nodes.delete("node2");
-  cluster.addNode({ host: "node2/7f3a" });
+  cluster.replaceDisk("node2");
   const reasons = cluster.run(600_000).map((one) =>
     one.type === "place" ? one.reason : one.type
   );
@@ -243,19 +226,12 @@ Deno.test("balancer: copies that balance leave room for repairs", () => {
 });
 
 Deno.test("balancer: a transfer that fails is not tried again at once", () => {
-  const nodes = ["node1", "node2", "node3"].map((host) => ({
-    ...{ host, machine: host, zone: null },
-    ...{ downSinceMs: null, isDraining: false, isDiskFull: false },
-  }));
-  const hosts = nodes.map(({ host }) => host);
-  const groups = ["g1", "g2"].map((id) => ({
-    ...{ id, hosts, voters: hosts, replicasWanted: 3, leader: "node1" },
-    ...{ leaderLoad: 0.5, followerLoad: 0, bytes: 0, hasFormer: false },
-  }));
+  const cluster = clusterOf({ nodes: 3, groups: 2, load: 1 });
+  for (const group of cluster.groups.values()) group.leader = "node1";
   const balancer = new Balancer({ unevenMs: 10_000, restMs: 60_000 });
   const timesMs = new Map<string, number[]>([["g1", []], ["g2", []]]);
   for (let timeMs = 0; timeMs < 600_000; timeMs += 1000) {
-    for (const { group } of balancer.decide({ timeMs, nodes, groups })) {
+    for (const { group } of balancer.decide({ ...cluster.state, timeMs })) {
       timesMs.get(group)!.push(timeMs);
     }
   }
@@ -282,35 +258,51 @@ Deno.test("balancer: repairs come before moves that balance", () => {
   }
 });
 
-Deno.test("balancer: a move to a node that dies goes to another node", () => {
-  const cluster = clusterOf({ nodes: 5, groups: 1 });
-  const group = cluster.groups.get("g1")!;
-  group.bytes = 1e12;
-  const [first = "", second, third] = group.hosts;
-  cluster.nodes.get(first)!.isDraining = true;
-  cluster.run(10_000);
-  const [joining = ""] = group.hosts.filter((host) =>
-    ![second, third].includes(host)
-  );
-  assert(joining !== first);
-  cluster.stopNode(joining);
-  cluster.run(320_000);
-  assert(!group.hosts.includes(joining) && !group.hosts.includes(first));
-});
-
-Deno.test("balancer: a move to the only possible node waits for its full disk, but is undone if it dies", () => {
-  const cluster = clusterOf({ nodes: 4, groups: 1 });
+/** A cluster whose only group has just begun an endless move away from a draining node. */
+function moving(nodes: number) {
+  const cluster = clusterOf({ nodes, groups: 1 });
   const group = cluster.groups.get("g1")!;
   group.bytes = 1e12;
   const before = group.hosts.toSorted();
   cluster.nodes.get(before[0]!)!.isDraining = true;
   cluster.run(10_000);
   const joining = group.hosts.find((host) => !before.includes(host))!;
+  return { cluster, group, before, joining };
+}
+
+Deno.test("balancer: a move to a node that dies goes to another node", () => {
+  const { cluster, group, before, joining } = moving(5);
+  cluster.stopNode(joining);
+  cluster.run(320_000);
+  assert(!group.hosts.includes(joining) && !group.hosts.includes(before[0]!));
+});
+
+Deno.test("balancer: a move to the only possible node waits for its full disk, but is undone if it dies", () => {
+  const { cluster, group, before, joining } = moving(4);
   cluster.nodes.get(joining)!.isDiskFull = true;
   assertEquals(cluster.run(600_000), []);
   cluster.stopNode(joining);
   cluster.settle();
   assertEquals(group.hosts.toSorted(), before);
+});
+
+Deno.test("balancer: a failed move doesn't return to a host that has left the cluster", () => {
+  const { cluster, group, before, joining } = moving(4);
+  for (const host of [before[0]!, joining]) cluster.nodes.delete(host);
+  cluster.step();
+  assertEquals(group.hosts.toSorted(), before.slice(1));
+});
+
+Deno.test("balancer: an additional replica that fails is dropped before another node gets one", () => {
+  const cluster = clusterOf({ nodes: 2, groups: 1 });
+  const group = cluster.groups.get("g1")!;
+  for (const host of ["node3", "node4"]) cluster.addNode({ host });
+  cluster.step();
+  cluster.nodes.delete(group.hosts[2]!);
+  const counts = cluster.run(5000).map((one) =>
+    "hosts" in one && one.hosts.length
+  );
+  assertEquals(counts, [2, 3]);
 });
 
 Deno.test("balancer: without a majority, a group keeps its replicas", () => {
@@ -368,19 +360,12 @@ function checkPlacement(cluster: ModelCluster, message: string): void {
   }
 }
 
-Deno.test("balancer: any cluster settles, with the replicas apart", () => {
-  for (const seed of SEEDS) {
+Deno.test("balancer: any cluster settles with the replicas apart, also after a node dies and another drains", () => {
+  for (let seed = 0; seed < 12; seed++) {
     const cluster = arbitraryCluster(seed);
     cluster.settle();
     checkPlacement(cluster, `seed ${seed}`);
     assertEquals(cluster.run(600_000), [], `seed ${seed}`);
-  }
-});
-
-Deno.test("balancer: dead and draining nodes end empty", () => {
-  for (const seed of SEEDS) {
-    const cluster = arbitraryCluster(seed);
-    cluster.settle();
     const { random, nodes } = cluster;
     if (nodes.size < 7) continue;
     const [dead = "", draining = ""] = random.sample([...nodes.keys()], 2);

@@ -47,7 +47,6 @@ function clusterOf(hosts: string, members = "a b c d e f") {
   for (const host of all) report(host);
   return {
     redundancy,
-    main,
     up,
     own,
     report,

@@ -13,12 +13,13 @@ import type {
   KeyRange,
   PutOperation,
   Request,
+  StoredEntry,
 } from "../../store/command.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { Group } from "../../cluster/group/group.ts";
 import type { Result } from "../../store/result.ts";
 import type { Watch } from "../../store/watch.ts";
-import { textOf } from "./checks/states.ts";
+import { listAll, textOf } from "./checks/states.ts";
 import { WatchCheck } from "./checks/watches.ts";
 import type { SimGroup } from "./group.ts";
 import { GUEST, WEB } from "../store/permission_model.ts";
@@ -47,6 +48,8 @@ export interface ClientPlan {
   /** Before 1,000 calls, how often a client closes and continues as a new one. */
   readonly renewals: number;
 }
+
+type Transaction = Request & { type: "transact" };
 
 /** The result of one attempt. */
 type Reply =
@@ -120,27 +123,16 @@ export class Client {
   #requestDenoKv(): void {
     const random = this.#random;
     const nowMs = trueWallMs(this.#host.clock) + random.below(WALL_CLOCK_MS);
-    const linearizable = { revision: 0, isLinearizable: true };
-    switch (random.below(8)) {
-      case 0:
-      case 1:
-      case 2:
-      case 3:
-        return this.#query(
-          { range: only(COUNT_KEY), ...linearizable },
-          ({ entries: [entry] }) => {
-            const name = `${this.name}.${++this.#counts}`;
-            this.#write(countUp(entry, name));
-          },
-        );
-      case 4:
-      case 5:
-        return this.#read({ start: "denokv", end: null }, {
-          isLinearizable: random.chance(500),
-        });
-      default:
-        return this.#write(anyWrite(random, nowMs));
+    const kind = random.below(8) >> 1;
+    if (kind === 3) return this.#write(anyWrite(random, nowMs));
+    if (kind === 2) {
+      const isLinearizable = random.chance(500);
+      return this.#read({ start: "denokv", end: null }, { isLinearizable });
     }
+    this.#readNewest(
+      COUNT_KEY,
+      (entry) => this.#write(countUp(entry, `${this.name}.${++this.#counts}`)),
+    );
   }
 
   /** Ends its session, if that is safe, and continues under another id. */
@@ -167,7 +159,7 @@ export class Client {
       case 0:
       case 1:
       case 2:
-        return this.#write({ ...this.#put(key), returnPrevious: false });
+        return this.#write(this.#put(key));
       case 3:
       case 4:
       case 5:
@@ -188,16 +180,11 @@ export class Client {
       case 10:
         return this.#compareAndSet(key);
       case 11:
-        return this.#write({
-          type: "transact",
-          compares: [],
-          then: [
-            this.#put(key),
-            this.#put(`k${random.below(this.#plan.keys)}.both`),
-            { type: "get", key },
-          ],
-          else: [],
-        });
+        return this.#transact([
+          this.#put(key),
+          this.#put(`k${random.below(this.#plan.keys)}.both`),
+          { type: "get", key },
+        ]);
       case 12:
         return random.chance(300) ? this.#count() : this.#modify();
       case 13:
@@ -224,36 +211,24 @@ export class Client {
       return this.#read(only(key), { isLinearizable: true });
     }
     this.#seen.delete(key);
-    this.#write({
-      type: "transact",
-      compares: [{
-        key,
-        relation: "equal",
-        target: { type: "value", value: bytesOf(seen) },
-      }],
-      then: [this.#put(key)],
+    const target = { type: "value", value: bytesOf(seen) } as const;
+    this.#transact([this.#put(key)], {
+      compares: [{ key, relation: "equal", target }],
       else: [{ type: "get", key }],
     });
   }
 
   /** Increments a counter shared by all clients, with a read and a conditional write. */
   #count(): void {
-    const range = only("c");
-    this.#query({ range, revision: 0, isLinearizable: true }, (response) => {
-      const [entry] = response.entries;
+    this.#readNewest("c", (entry) => {
       const count = Number(entry === undefined ? 0 : textOf(entry.value));
-      this.#write({
-        type: "transact",
-        compares: [{
-          key: "c",
-          relation: "equal",
-          target: { type: "modRevision", number: entry?.modRevision ?? 0 },
-        }],
-        then: [{
-          ...this.#put("c"),
-          value: bytesOf(String(count + 1)),
-        }],
-        else: [],
+      const put = { ...this.#put("c"), value: bytesOf(String(count + 1)) };
+      const target = {
+        type: "modRevision",
+        number: entry?.modRevision ?? 0,
+      } as const;
+      this.#transact([put], {
+        compares: [{ key: "c", relation: "equal", target }],
       });
     });
   }
@@ -280,12 +255,7 @@ export class Client {
       function: "append",
       operand: bytesOf(`${this.name}.${this.#sequence + 1} `),
     };
-    this.#write({
-      type: "transact",
-      compares: [],
-      then: random.chance(500) ? [add, append] : [add],
-      else: [],
-    });
+    this.#transact(random.chance(500) ? [add, append] : [add]);
   }
 
   #useLease(): void {
@@ -349,6 +319,18 @@ export class Client {
 
   // Calls.
 
+  #readNewest(
+    key: string,
+    then: (entry: StoredEntry | undefined) => void,
+  ): void {
+    const query = { range: only(key), revision: 0, isLinearizable: true };
+    this.#query(query, ({ entries }) => then(entries[0]));
+  }
+
+  #transact(then: Transaction["then"], rest: Partial<Transaction> = {}): void {
+    this.#write({ type: "transact", compares: [], then, else: [], ...rest });
+  }
+
   #query(query: Query, then: (response: QueryResponse) => void): void {
     const operation = this.#begin(null, query);
     this.#run(operation, (reply) => {
@@ -369,7 +351,7 @@ export class Client {
   }
 
   #begin(request: Request | null, query: Query | null): Operation {
-    const { clock, history, leaseTimes } = this.#host;
+    const { history, leaseTimes } = this.#host;
     let writeId = null;
     // A write without an id is never retried, so its outcome may stay unknown.
     const isPlain = request?.type === "put" || request?.type === "delete" ||
@@ -381,14 +363,7 @@ export class Client {
       writeId = { client: this.#id, sequence, doneBelow: sequence };
       leaseTimes.called(this.#id, sequence);
     }
-    const callMs = clock.nowMs;
-    return history.begin({
-      client: this.name,
-      request,
-      query,
-      writeId,
-      callMs,
-    });
+    return history.begin({ client: this.name, request, query, writeId });
   }
 
   #run(operation: Operation, done: (reply: Reply) => void): void {
@@ -404,11 +379,8 @@ export class Client {
     };
     const attempt = () => {
       attempts++;
-      if (
-        operation.writeId !== null && this.#random.chance(
-          this.#plan.doubledWrites,
-        )
-      ) {
+      const { doubledWrites } = this.#plan;
+      if (operation.writeId !== null && this.#random.chance(doubledWrites)) {
         const other = this.#random.pick(this.#host.clientTargets());
         if (other !== this.#replica) {
           uncertain();
@@ -416,16 +388,12 @@ export class Client {
         }
       }
       this.#call(this.#replica, operation, (reply) => {
-        switch (reply.type) {
-          case "result":
-            this.#checkSequence(operation, reply.result);
-            history.succeeded(operation, { result: reply.result });
-            return done(reply);
-          case "query":
-            history.succeeded(operation, { response: reply.response });
-            return done(reply);
-          case "error":
-            break;
+        if (reply.type === "result") {
+          this.#checkSequence(operation, reply.result);
+        }
+        if (reply.type !== "error") {
+          history.succeeded(operation, reply);
+          return done(reply);
         }
         if (!(reply.error?.noEffect ?? false)) uncertain();
         this.#replica = this.#random.pick(this.#host.clientTargets());
@@ -540,18 +508,9 @@ function isRefusal(result: Result): result is Result & { type: "error" } {
 
 function readLocally(group: Group, { range, revision }: Query): QueryResponse {
   const { store } = group;
-  if (range.end === range.start + "\0") {
-    const entry = store.get(range.start, revision);
-    const entries = entry === null ? [] : [entry];
-    return { entries, revision: store.revision };
-  }
-  const { entries } = store.list(range, {
-    revision,
-    limit: 0,
-    keysOnly: false,
-    reverse: false,
-    bytesMax: 2 ** 30,
-  });
+  const entries = range.end === range.start + "\0"
+    ? [store.get(range.start, revision)].filter((entry) => entry !== null)
+    : listAll(store, { range, revision });
   return { entries, revision: store.revision };
 }
 
@@ -571,6 +530,8 @@ export class WatchClient {
   /** Checks of the events delivered since the last Ready cycle. */
   #pending: (() => void)[] = [];
   #isStable = false;
+  /** Identifies the current watch, so that the callbacks of earlier watches have no effect. */
+  #session: object = {};
 
   constructor(name: string, host: SimGroup) {
     const random = new Random(host.cluster.plan.seed, `${host.id} ${name}`);
@@ -695,8 +656,6 @@ export class WatchClient {
       },
     });
   }
-
-  #session: object = {};
 }
 
 function only(key: string): KeyRange {

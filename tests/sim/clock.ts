@@ -23,11 +23,6 @@ export class Clock {
     return this.#nowMs;
   }
 
-  /** The number of scheduled events. */
-  get size(): number {
-    return this.#events.length;
-  }
-
   /** Schedules a function. Functions scheduled for the same time run in the order of the calls. */
   after(delayMs: number, run: () => void): void {
     assert(delayMs >= 0, `Cannot schedule an event ${-delayMs} ms ago`);

@@ -122,7 +122,7 @@ export class Cluster {
   }
 
   note(who: string, what: string, detail: string | Message): void {
-    this.trace.add(this.clock.nowMs, { who, what, detail });
+    this.trace.add({ atMs: this.clock.nowMs, who, what, detail });
   }
 
   count(name: string, count = 1): void {

@@ -24,7 +24,6 @@ import { Elections } from "./checks/elections.ts";
 import { LeaseTimes } from "./checks/leases.ts";
 import { Logs } from "./checks/logs.ts";
 import { States } from "./checks/states.ts";
-import { Terms } from "./checks/terms.ts";
 import { Client, WatchClient } from "./clients.ts";
 import type { Clock } from "./clock.ts";
 import type { Cluster } from "./cluster.ts";
@@ -62,7 +61,6 @@ export class SimGroup {
   readonly states = new States(this.oracle);
   readonly #logs = new Logs(this.oracle);
   readonly #durability = new Durability(this.oracle);
-  readonly #terms = new Terms();
   /** Members that have sent messages, and so perhaps votes. */
   readonly #active = new Set<MemberId>();
   #parts = 0;
@@ -234,7 +232,7 @@ export class SimGroup {
     this.cluster.note(from.name, this.id, message);
     this.#active.add(message.from);
     this.#durability.sent(this.on(from), message);
-    this.#terms.sent(message);
+    this.elections.sent(message);
     this.#relyOnJournal(from);
   }
 
@@ -256,7 +254,6 @@ export class SimGroup {
       throw error;
     }
     if (!replica.isUp) return result; // It has found damage.
-    this.#terms.afterCycle(replica);
     this.#updateOracle(replica);
     this.states.afterCycle(replica);
     (core as Replica).assertInvariants();

@@ -47,7 +47,6 @@ export interface Operation {
   readonly request: Request | null;
   readonly query: Query | null;
   readonly writeId: WriteId | null;
-  readonly callMs: number;
   /** Increases with every call and return of the run. */
   readonly call: number;
   /** The highest revision acknowledged to any client before the call. */
@@ -74,7 +73,7 @@ export class History {
   begin(
     called: Pick<
       Operation,
-      "client" | "request" | "query" | "writeId" | "callMs"
+      "client" | "request" | "query" | "writeId"
     >,
   ): Operation {
     const operation: Operation = {
@@ -244,15 +243,8 @@ export class History {
 
   /** Checks each key for linearizability, from the clients' point of view alone. */
   #checkRegisters(): void {
-    const parts = new Map<string, Placed<RegisterInput, RegisterOutput>[]>();
-    for (const operation of this.operations) {
-      for (const { key, placed } of registersOf(operation)) {
-        const part = parts.get(key) ?? [];
-        part.push(placed);
-        parts.set(key, part);
-      }
-    }
-    for (const [key, part] of parts) {
+    const registers = this.operations.flatMap(registersOf);
+    for (const [key, part] of Map.groupBy(registers, ({ key }) => key)) {
       // Usually, this is enough, and it saves nearly all of the time: operations with an unknown
       // outcome can be placed at the end, so a valid order without them proves one with them.
       if (check(REGISTER, withoutUnseen(part)).type === "ok") continue;
@@ -299,106 +291,56 @@ function isAddition({ request, result, outcome }: Operation): boolean {
  * The prefix of the keys that are checked as registers. Other keys can disappear when a lease
  * expires.
  */
-export const REGISTER_PREFIX = "k";
+const REGISTER_PREFIX = "k";
 
-type Register = {
-  readonly key: string;
-  readonly placed: Placed<RegisterInput, RegisterOutput>;
-};
+/** A read or a write of a single key. */
+type Access = { key: string; input: RegisterInput; output: RegisterOutput };
 
-/** The reads and writes of single keys that an operation consists of. */
-function registersOf(operation: Operation): Register[] {
-  const { request, query, response, outcome } = operation;
+/** The reads and writes of registers that an operation consists of. */
+function registersOf(operation: Operation) {
+  const { call, request, outcome } = operation;
   if (outcome === "failed") return [];
-  const place = (
-    key: string,
-    { input, output }: { input: RegisterInput; output: RegisterOutput },
-  ): Register[] =>
-    key.startsWith(REGISTER_PREFIX)
-      ? [{
-        key,
-        placed: {
-          call: operation.call,
-          return: outcome === "ok" ? operation.return : Infinity,
-          input,
-          output,
-        },
-      }]
-      : [];
-  if (query !== null) {
-    if (response === null || !query.isLinearizable || query.revision !== 0) {
-      return [];
-    }
-    if (query.range.end !== query.range.start + "\0") return [];
-    const value = textOf(response.entries[0]?.value ?? new Uint8Array(0));
-    return place(query.range.start, {
-      input: { type: "read" },
-      output: { type: "value", value },
-    });
-  }
-  return writesOf(operation, request!).flatMap(({ key, ...how }) =>
-    place(key, how)
-  );
+  const end = outcome === "ok" ? operation.return : Infinity;
+  return (request === null ? readsOf(operation) : writesOf(operation, request))
+    .filter(({ key }) => key.startsWith(REGISTER_PREFIX))
+    .map((access) => ({ ...access, call, return: end }));
 }
 
-function writesOf(
-  { result, outcome }: Operation,
-  request: Request,
-): { key: string; input: RegisterInput; output: RegisterOutput }[] {
-  const isKnown = outcome === "ok";
-  if (isKnown && result?.type === "error") return [];
-  switch (request.type) {
-    case "put":
-    case "delete":
-      return [{
-        ...writeOf(request)!,
-        output: isKnown ? { type: "written" } : null,
-      }];
-    case "transact": {
-      const [compare] = request.compares;
-      if (compare === undefined) {
-        return request.then.flatMap((operation) => {
-          const write = writeOf(operation);
-          if (write === null) return [];
-          return [{ ...write, output: isKnown ? { type: "written" } : null }];
-        });
-      }
-      if (compare.target.type !== "value") return [];
-      const [first] = request.then;
-      return [{
-        key: compare.key,
-        input: {
-          type: "compareAndSet",
-          expected: textOf(compare.target.value),
-          value: first?.type === "put" ? textOf(first.value) : "",
-        },
-        output: result?.type === "transact"
-          ? { type: "compared", succeeded: result.succeeded }
-          : null,
-      }];
-    }
-    default:
-      return [];
-  }
+function readsOf({ query, response }: Operation): Access[] {
+  const { range: { start: key, end }, isLinearizable, revision } = query!;
+  const isNewest = isLinearizable && revision === 0;
+  if (response === null || !isNewest || end !== key + "\0") return [];
+  const value = textOf(response.entries[0]?.value ?? new Uint8Array(0));
+  return [{ key, input: { type: "read" }, output: { type: "value", value } }];
+}
+
+function writesOf({ result, outcome }: Operation, request: Request): Access[] {
+  if (result?.type === "error") return [];
+  const output = outcome === "ok" ? { type: "written" } as const : null;
+  if (request.type !== "transact") return writeOf(request, output);
+  const { compares: [compare], then } = request;
+  if (compare === undefined) return then.flatMap((one) => writeOf(one, output));
+  if (compare.target.type !== "value") return [];
+  const expected = textOf(compare.target.value);
+  const value = then[0]?.type === "put" ? textOf(then[0].value) : "";
+  return [{
+    key: compare.key,
+    input: { type: "compareAndSet", expected, value },
+    output: result?.type === "transact"
+      ? { type: "compared", succeeded: result.succeeded }
+      : null,
+  }];
 }
 
 function writeOf(
-  operation: StoreOperation,
-): { key: string; input: RegisterInput } | null {
-  switch (operation.type) {
-    case "put":
-      return {
-        key: operation.key,
-        input: { type: "write", value: textOf(operation.value) },
-      };
-    case "delete":
-      return {
-        key: operation.range.start,
-        input: { type: "write", value: "" },
-      };
-    default:
-      return null;
-  }
+  write: Request | StoreOperation,
+  output: RegisterOutput,
+): Access[] {
+  if (write.type !== "put" && write.type !== "delete") return [];
+  const [key, value] = write.type === "put"
+    ? [write.key, textOf(write.value)]
+    : [write.range.start, ""];
+  return [{ key, input: { type: "write", value }, output }];
 }
 
 /** Compares results without the entries in them, because the response to a retry may omit them. */

@@ -13,143 +13,84 @@ import { Random } from "./random.ts";
 type Op = Operation<RegisterInput, RegisterOutput>;
 
 function read(call: number, end: number, value: string): Op {
-  return {
-    call,
-    return: end,
-    input: { type: "read" },
-    output: { type: "value", value },
-  };
+  const output = { type: "value", value } as const;
+  return { call, return: end, input: { type: "read" }, output };
 }
 
 function write(call: number, end: number, value: string): Op {
-  return {
-    call,
-    return: end,
-    input: { type: "write", value },
-    output: end === Infinity ? null : { type: "written" },
-  };
+  const output = end === Infinity ? null : { type: "written" } as const;
+  return { call, return: end, input: { type: "write", value }, output };
 }
 
-function compareAndSet(
-  [call, end]: [number, number],
-  [expected, value]: [string, string],
-  succeeded: boolean | null,
-): Op {
-  return {
-    call,
-    return: end,
-    input: { type: "compareAndSet", expected, value },
-    output: succeeded === null ? null : { type: "compared", succeeded },
-  };
-}
-
-const GOOD: Record<string, Op[]> = {
-  "an empty history": [],
-  "sequential operations": [write(0, 1, "a"), read(2, 3, "a")],
-  "a read during a write returns the old or the new value": [
-    write(0, 10, "a"),
-    read(1, 2, ""),
-    read(3, 4, "a"),
-  ],
-  "a call at the moment of a return is concurrent with it": [
-    write(0, 5, "a"),
-    read(5, 6, ""),
-  ],
-  "concurrent writes in either order": [
-    write(0, 10, "a"),
-    write(0, 10, "b"),
-    read(11, 12, "a"),
-  ],
-  "an unknown write that took effect late": [
-    write(0, Infinity, "a"),
-    read(1, 2, ""),
-    write(3, 4, "b"),
-    read(5, 6, "b"),
-    read(7, 8, "a"),
-  ],
-  "an unknown write that never took effect": [
-    write(0, Infinity, "a"),
-    write(3, 4, "b"),
-    read(5, 6, "b"),
-  ],
-  "compare-and-set that succeeds and fails": [
-    write(0, 1, "a"),
-    compareAndSet([2, 9], ["a", "b"], true),
-    compareAndSet([2, 9], ["a", "c"], false),
-    read(10, 11, "b"),
-  ],
-  "an unknown compare-and-set": [
-    write(0, 1, "a"),
-    compareAndSet([2, Infinity], ["a", "b"], null),
-    read(3, 4, "a"),
-    read(5, 6, "b"),
-  ],
-  "a write that returns the previous value": [
-    write(0, 1, "a"),
-    { ...write(2, 3, "b"), output: { type: "value", value: "a" } },
-  ],
-};
-
-const BAD: Record<string, Op[]> = {
-  "a stale read": [write(0, 1, "a"), write(2, 3, "b"), read(4, 5, "a")],
-  "a lost write": [write(0, 1, "a"), read(2, 3, "")],
-  "a read of a value never written": [read(0, 1, "x")],
-  "two reads in different orders": [
-    write(0, 10, "a"),
-    write(0, 10, "b"),
-    read(11, 12, "a"),
-    read(13, 14, "b"),
-  ],
-  "an old value after a new one, during a write": [
-    write(0, 10, "a"),
-    read(1, 2, "a"),
-    read(3, 4, ""),
-  ],
-  "split brain: both sides succeed": [
-    write(0, 1, "a"),
-    compareAndSet([2, 9], ["a", "b"], true),
-    compareAndSet([2, 9], ["a", "c"], true),
-  ],
-  "split brain: each side reads its own value": [
-    write(0, 1, "a"),
-    write(2, 3, "b"),
-    write(2, 3, "c"),
-    read(4, 5, "b"),
-    read(6, 7, "c"),
-  ],
-  "an unknown write that took effect and was undone": [
-    write(0, Infinity, "a"),
-    read(1, 2, "a"),
-    read(3, 4, ""),
-  ],
-  "an unknown write that takes effect before its call": [
-    read(0, 1, "a"),
-    write(2, Infinity, "a"),
-  ],
-  "a failed compare-and-set that should have succeeded": [
-    write(0, 1, "a"),
-    compareAndSet([2, 3], ["a", "b"], false),
-  ],
-  "a write that returns a wrong previous value": [
-    write(0, 1, "a"),
-    { ...write(2, 3, "b"), output: { type: "value", value: "" } },
-  ],
-};
-
-for (const [name, history] of Object.entries(GOOD)) {
-  Deno.test(`linearizable: ${name}`, () => {
-    assertEquals(check(REGISTER, history).type, "ok");
+/**
+ * Parses a history such as `0-1 write a, 2-? cas a b true, 3-4 read a`. `?` stands for an unknown outcome,
+ * and a missing value for a missing key. `swap a b` writes b and returns the previous value a.
+ */
+function parse(text: string): Op[] {
+  return text.split(", ").filter(Boolean).map((operation) => {
+    const [times = "", type, value = "", next = "", result] = operation.split(
+      " ",
+    );
+    const [call = 0, end = 0] = times.replace("?", "Infinity").split("-").map(
+      Number,
+    );
+    if (type === "read") return read(call, end, value);
+    if (type === "write") return write(call, end, value);
+    if (type === "swap") {
+      return { ...write(call, end, next), output: { type: "value", value } };
+    }
+    const output = end === Infinity
+      ? null
+      : { type: "compared", succeeded: result === "true" } as const;
+    const input = {
+      type: "compareAndSet",
+      expected: value,
+      value: next,
+    } as const;
+    return { call, return: end, input, output };
   });
 }
 
-for (const [name, history] of Object.entries(BAD)) {
-  Deno.test(`linearizable: refuses ${name}`, () => {
+Deno.test("linearizable: accepts histories that have a valid order", () => {
+  for (
+    const text of [
+      "",
+      "0-1 write a, 2-3 read a",
+      "0-10 write a, 1-2 read, 3-4 read a",
+      "0-5 write a, 5-6 read", // A call at the moment of a return is concurrent with it.
+      "0-10 write a, 0-10 write b, 11-12 read a",
+      "0-? write a, 1-2 read, 3-4 write b, 5-6 read b, 7-8 read a", // It took effect late,
+      "0-? write a, 3-4 write b, 5-6 read b", // or never.
+      "0-1 write a, 2-9 cas a b true, 2-9 cas a c false, 10-11 read b",
+      "0-1 write a, 2-? cas a b, 3-4 read a, 5-6 read b",
+      "0-1 write a, 2-3 swap a b",
+    ]
+  ) assertEquals(check(REGISTER, parse(text)).type, "ok", text);
+});
+
+Deno.test("linearizable: refuses other histories, and names an operation without a place", () => {
+  for (
+    const text of [
+      "0-1 write a, 2-3 write b, 4-5 read a", // A stale read.
+      "0-1 write a, 2-3 read", // A lost write.
+      "0-1 read x",
+      "0-10 write a, 0-10 write b, 11-12 read a, 13-14 read b",
+      "0-10 write a, 1-2 read a, 3-4 read",
+      "0-1 write a, 2-9 cas a b true, 2-9 cas a c true", // Split brain.
+      "0-1 write a, 2-3 write b, 2-3 write c, 4-5 read b, 6-7 read c",
+      "0-? write a, 1-2 read a, 3-4 read", // The write took effect and was undone,
+      "0-1 read a, 2-? write a", // or took effect before its call.
+      "0-1 write a, 2-3 cas a b false",
+      "0-1 write a, 2-3 swap x b",
+    ]
+  ) {
+    const history = parse(text);
     const verdict = check(REGISTER, history);
-    assert(verdict.type === "illegal", verdict.type);
+    assert(verdict.type === "illegal", text);
     assert(history.includes(verdict.stuck));
     assert(!verdict.order.includes(verdict.stuck));
-  });
-}
+  }
+});
 
 /** A counter that returns its revision, which must never decrease. */
 const REVISION: Specification<"write" | "read", number> = {
@@ -201,19 +142,14 @@ Deno.test("linearizable: agrees with a search of all orders", () => {
       const call = random.below(12);
       const end = call + random.between(0, 6);
       const value = random.pick(["", "a", "b"]);
-      switch (random.below(4)) {
-        case 0:
-          return write(call, end, value);
-        case 1:
-          return write(call, Infinity, value);
-        case 2:
-          return compareAndSet([call, end], [
-            value,
-            random.pick(["a", "b"]),
-          ], random.chance(1, 2));
-        default:
-          return read(call, end, value);
-      }
+      const next = `${random.pick(["a", "b"])} ${random.chance(500)}`;
+      const kind = random.pick([
+        `${end} write`,
+        "? write",
+        `${end} cas`,
+        `${end} read`,
+      ]);
+      return parse(`${call}-${kind} ${value} ${next}`)[0]!;
     });
     const verdict = check(REGISTER, history).type;
     assert(verdict !== "timeout");

@@ -4,9 +4,9 @@
  * @module
  */
 
-import { LIMITS } from "../../base/limits.ts";
+import { smallerLimits } from "../harness/limits.ts";
 import { Cluster } from "./cluster.ts";
-import { type Limits, type PlanChanges, planOf } from "./plan.ts";
+import { type PlanChanges, planOf } from "./plan.ts";
 
 /** The result of a run. */
 export interface Outcome {
@@ -25,13 +25,12 @@ export function runSeed(seed: number, changes: PlanChanges = {}): Outcome {
   const plan = planOf(seed, changes);
   const cluster = new Cluster(plan);
   let error: Error | null = null;
-  withLimits(plan.limits, () => {
-    try {
-      cluster.run();
-    } catch (thrown) {
-      error = thrown as Error;
-    }
-  });
+  try {
+    using _limits = smallerLimits(plan.limits);
+    cluster.run();
+  } catch (thrown) {
+    error = thrown as Error;
+  }
   for (const { process } of cluster.machines) process?.files?.crash(); // Frees SQLite's memory.
   for (const { elections, history } of cluster.groups.values()) {
     cluster.count("groups");
@@ -43,18 +42,6 @@ export function runSeed(seed: number, changes: PlanChanges = {}): Outcome {
   const { clock: { nowMs: simulatedMs }, counts } = cluster;
   const trace = (count: number) => cluster.trace.last(count);
   return { seed, error, simulatedMs, counts, trace };
-}
-
-/** Runs a function while some of the product's limits are smaller. */
-function withLimits(changes: Limits, run: () => void): void {
-  const limits = LIMITS as Record<string, number>;
-  const before = { ...limits };
-  Object.assign(limits, changes);
-  try {
-    run();
-  } finally {
-    Object.assign(limits, before);
-  }
 }
 
 /** Finds the parts of a failing run that can be left out while it still fails. */

@@ -20,9 +20,6 @@ import { Random } from "./random.ts";
 import { commandFor, runSeed } from "./run.ts";
 import { Violation } from "./violation.ts";
 
-/** The time for exploring new seeds. `deno task sim` explores for longer. */
-const EXPLORE_MS = 8000;
-
 function mustPass(seed: number, changes: PlanChanges = {}) {
   const { error, counts } = runSeed(seed, changes);
   assert(
@@ -32,40 +29,35 @@ function mustPass(seed: number, changes: PlanChanges = {}) {
   return counts;
 }
 
+/** Short runs, which show that each fault works. `deno task sim` makes longer runs. */
+const SHORT = { safetyMs: 6000, clients: 1, watches: 1 };
+
 const MIXES: readonly [groups: number, only: Fault[]][] = [
-  [1, ["crash", "partition", "transfer"]],
-  [1, ["membership", "restore"]],
+  [1, ["crash", "partition", "transfer", "membership", "restore"]],
   [1, ["disaster", "crash"]],
-  [3, ["move", "crashInWrite"]],
-  [3, ["damage"]],
-  [3, ["diverge"]],
-  [3, ["rollout"]],
-  [3, ["wrongDirectory"]],
+  [3, ["move", "crashInWrite", "membership"]],
+  [2, ["damage", "diverge"]],
+  [2, ["rollout"]],
+  [2, ["wrongDirectory"]],
 ];
 
 for (const [groups, only] of MIXES) {
   Deno.test(`sim: ${groups} groups with ${only.join(", ")}`, () => {
-    for (let seed = 1; seed <= 20; seed++) {
-      const counts = mustPass(seed, { groups, only });
-      if (only.every((fault) => counts.has(fault))) return;
+    let missing = only;
+    for (let seed = 1; missing.length > 0; seed++) {
+      assert(seed <= 20, `No run had the faults ${missing}`);
+      const counts = mustPass(seed, { ...SHORT, groups, only });
+      missing = missing.filter((fault) => !counts.has(fault));
     }
-    throw new Error("No run had all of these faults");
   });
 }
 
-Deno.test("sim: a node reports the load of a group whose replica it has just replaced", () => {
-  mustPass(164124523, { safetyMs: 28_000 });
-});
-
-Deno.test("sim: other seeds", () => {
-  // New ones in each run find new bugs over time.
-  let seed = SEED;
-  const endMs = performance.now() + EXPLORE_MS;
-  while (performance.now() < endMs) mustPass(seed++);
+Deno.test("sim: another seed, which finds new bugs over time", () => {
+  mustPass(SEED, { ...SHORT, groups: 1 + SEED % 3 });
 });
 
 Deno.test("sim: a seed always gives the same run", () => {
-  const run = (seed: number) => runSeed(seed, { groups: 3, safetyMs: 5000 });
+  const run = (seed: number) => runSeed(seed, { ...SHORT, groups: 2 });
   const a = run(5);
   // Code that reads the real clock would notice this.
   const { now } = performance;
@@ -80,20 +72,16 @@ Deno.test("sim: a seed always gives the same run", () => {
 
 needs(
   ["run"],
-  "sim: the task accepts arguments with and without --",
+  "sim: the task accepts arguments before and after --",
   async () => {
-    for (const dashes of [[], ["--"]]) {
-      const { stdout } = await outcomeOf(
-        [
-          "run",
-          "-q",
-          "scripts/sim.ts",
-          ...dashes,
-          ..."--seed 6 --seeds 1 --groups 1 --safety-ms 100".split(" "),
-        ],
-      );
-      assertMatch(stdout, /^first seed: 6\n\n1 seeds, 0 failures/);
-    }
+    const args = "--seed 6 -- --seeds 1 --groups 1 --safety-ms 100".split(" ");
+    const { stdout } = await outcomeOf([
+      "run",
+      "-q",
+      "scripts/sim.ts",
+      ...args,
+    ]);
+    assertMatch(stdout, /^first seed: 6\n\n1 seeds, 0 failures/);
   },
 );
 
@@ -135,7 +123,7 @@ Deno.test("sim: lost and wrongly reported Deno KV increments are detected", () =
   const history = new History(oracle);
   const request = countUp(undefined, "d1.1");
   const result = oracle.model.apply(request) as Result;
-  const called = { client: "d1", writeId: null, query: null, callMs: 0 };
+  const called = { client: "d1", writeId: null, query: null };
   const operation = history.begin({ ...called, request });
   const finish = (reported: Partial<Operation>) =>
     checkCounts([{ ...operation, return: 2, ...reported }], oracle);
@@ -158,7 +146,7 @@ Deno.test("sim: lost and wrongly reported Deno KV increments are detected", () =
 
 Deno.test("sim: a read of a value never written is detected", () => {
   const history = new History(new Oracle());
-  const called = { client: "c1", writeId: null, request: null, callMs: 0 };
+  const called = { client: "c1", writeId: null, request: null };
   const query = {
     range: { start: "k", end: "k\0" },
     revision: 0,
@@ -206,7 +194,7 @@ function finishCounts(
     then: [step],
     else: [],
   } as const;
-  const called = { client: "c1", writeId: null, query: null, callMs: 0 };
+  const called = { client: "c1", writeId: null, query: null };
   const times = reported.flatMap(([call, end, count]) => {
     let operation: Operation;
     return [

@@ -1,11 +1,12 @@
 /**
  * Election safety and leader completeness: each term has at most one leader, and each leader has
- * all committed entries (Raft paper, figure 3).
+ * all committed entries (Raft paper, figure 3). A term starts only with a candidate: a pre-vote doesn't
+ * raise any term (Raft thesis, 9.6).
  *
  * @module
  */
 
-import type { MemberId, Term } from "../../../replicate/message.ts";
+import type { MemberId, Message, Term } from "../../../replicate/message.ts";
 import { contains } from "../disk.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
@@ -15,6 +16,8 @@ import { must } from "../violation.ts";
 export class Elections {
   readonly #leaders = new Map<Term, MemberId>();
   readonly #oracle: Oracle;
+  /** The highest term in which a member has campaigned. */
+  #campaigned: Term = 0;
 
   constructor(oracle: Oracle) {
     this.#oracle = oracle;
@@ -38,6 +41,7 @@ export class Elections {
 
   /** Checks a replica after a cycle, before the oracle contains what it committed. */
   afterCycle(replica: SimReplica): void {
+    this.#checkTerm(replica);
     const { role, term } = replica.group!.core;
     if (role !== "leader") return;
     const isKnown = this.#leaders.has(term);
@@ -54,5 +58,31 @@ export class Elections {
         `${replica.member} leads in term ${term} without the committed entry ` +
         `${last?.index} of term ${last?.term}`,
     );
+  }
+
+  /** Checks a message that a replica sends. */
+  sent(message: Message): void {
+    if (message.type === "vote" && !message.preVote) this.#rose(message.term);
+    // A single voter sends no vote requests, and may die before its first cycle as leader ends.
+    const leads = message.type === "heartbeat" || message.type === "append";
+    if (leads) this.#rose(message.term);
+  }
+
+  #checkTerm(replica: SimReplica): void {
+    const { role, term } = replica.group!.core;
+    // A candidate that died before it sent a request has at least voted for itself.
+    if (role === "candidate" || role === "leader") this.#rose(term);
+    const { hardState } = replica.disk.durable;
+    if (hardState.vote === replica.member) this.#rose(hardState.term);
+    must(
+      term <= this.#campaigned,
+      "only candidates raise terms",
+      () =>
+        `${replica.member} is in term ${term}, but no node campaigned after term ${this.#campaigned}`,
+    );
+  }
+
+  #rose(term: Term): void {
+    this.#campaigned = Math.max(this.#campaigned, term);
   }
 }

@@ -8,6 +8,7 @@
 import { DkvError } from "../../../base/errors.ts";
 import type { Group } from "../../../cluster/group/group.ts";
 import type { Store } from "../../../store.ts";
+import type { KeyRange, StoredEntry } from "../../../store/command.ts";
 import type { SimReplica } from "../replica.ts";
 import type { Oracle } from "../oracle.ts";
 import { must } from "../violation.ts";
@@ -104,12 +105,9 @@ export class States {
   compareContents(replica: SimReplica): void {
     const { store } = replica.group!;
     store.assertInvariants();
-    const { entries } = store.list({ start: "", end: null }, {
+    const entries = listAll(store, {
+      range: { start: "", end: null },
       revision: 0,
-      limit: 0,
-      keysOnly: false,
-      reverse: false,
-      bytesMax: 2 ** 30,
     });
     const expected = this.#oracle.model.revisions[store.revision]!;
     must(
@@ -144,17 +142,17 @@ function checkRefusal(group: Group): void {
   }
 }
 
-interface EntryLike {
-  readonly key: string;
-  readonly value: Uint8Array;
-  readonly createRevision: number;
-  readonly modRevision: number;
-  readonly version: number;
-  readonly lease: bigint;
+/** The entries of a range at a revision, where 0 is the current revision. */
+export function listAll(
+  store: Store,
+  { range, revision }: { range: KeyRange; revision: number },
+) {
+  const options = { limit: 0, keysOnly: false, reverse: false };
+  return store.list(range, { ...options, revision, bytesMax: 2 ** 30 }).entries;
 }
 
 /** True if all fields of two entries are equal. */
-export function isSameEntry(a: EntryLike, b: EntryLike): boolean {
+export function isSameEntry(a: StoredEntry, b: StoredEntry): boolean {
   return a.key === b.key && a.createRevision === b.createRevision &&
     a.modRevision === b.modRevision && a.version === b.version &&
     a.lease === b.lease && textOf(a.value) === textOf(b.value);
@@ -166,7 +164,7 @@ export function textOf(bytes: Uint8Array): string {
 }
 
 /** Formats an entry for a message. */
-export function show(entry: EntryLike | null | undefined): string {
+export function show(entry: StoredEntry | null | undefined): string {
   if (entry === null || entry === undefined) return "nothing";
   const { key, value, modRevision, version } = entry;
   return `${key}=${
