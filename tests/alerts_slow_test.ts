@@ -4,13 +4,14 @@
  */
 
 import { assertEquals } from "@std/assert";
-import { eventually, TestCluster } from "./harness/cluster.ts";
+import { setTimeout as delay } from "node:timers/promises";
+import { eventually, PATIENT, TestCluster } from "./harness/cluster.ts";
 import { createDatabase } from "./harness/kinds.ts";
 import { diverge } from "./harness/diverge.ts";
 import { bytes } from "./harness/load.ts";
 import { needs, ROOT, tempDir } from "./harness/needs.ts";
 import { programTest } from "./harness/programs.ts";
-import { alertsIn, firing, scrape } from "./harness/prometheus.ts";
+import { alertsIn, firing, type Scrape, scrape } from "./harness/prometheus.ts";
 import { Rpc } from "./harness/rpc.ts";
 import { mayMount, SmallDisks } from "./harness/small_disks.ts";
 
@@ -78,42 +79,99 @@ async function alertsOf(
   return await firing(RULES, { before, after: await scrape(cluster) });
 }
 
-async function assertAlerts(
-  cluster: TestCluster,
+function assertFired(
+  fired: readonly string[],
   state: keyof typeof EXPECTED,
-  during: () => Promise<void> | void,
-): Promise<void> {
+): void {
   const expected: readonly string[] = EXPECTED[state];
-  // Two scrapes stand for an hour. An election or a stall between them hides series, or changes their codes.
-  await eventually(`the alerts for ${state} fire`, async () => {
-    const fired = await alertsOf(cluster, during);
-    assertEquals(fired.filter((one) => expected.includes(one)), expected);
-    return true;
-  }, 90_000);
+  assertEquals(fired.filter((one) => expected.includes(one)), expected, state);
 }
 
-const pause = (ms: number) => new Promise<void>((done) => setTimeout(done, ms));
+/** The alerts that fire if the metrics stay as they are in the first scrape that shows the fault. */
+async function alertsWhen(
+  cluster: TestCluster,
+  showsFault: (values: (metric: string) => number[]) => boolean,
+): Promise<string[]> {
+  const scraped = await eventually("the metrics show the fault", async () => {
+    const scraped = await scrape(cluster);
+    return showsFault((metric) => valuesOf(scraped, metric)) && scraped;
+  });
+  return await firing(RULES, { before: scraped, after: scraped });
+}
+
+/** The values of a metric on all nodes. */
+function valuesOf(scraped: Scrape, metric: string): number[] {
+  return [...scraped].flatMap(([series, value]) =>
+    series.startsWith(`${metric}{`) ? value : []
+  );
+}
+
+/** Waits until the sum of a counter on all nodes has grown by `amount`. */
+async function grown(
+  cluster: TestCluster,
+  { metric, amount, work }: {
+    metric: string;
+    amount: number;
+    work?: () => Promise<void>;
+  },
+): Promise<void> {
+  const sum = async () =>
+    valuesOf(await scrape(cluster), metric).reduce((a, b) => a + b, 0);
+  const wanted = await sum() + amount;
+  await eventually(`${metric} grows by ${amount}`, async () => {
+    await work?.();
+    return await sum() >= wanted;
+  });
+}
+
+async function loseMajority(cluster: TestCluster, id: string): Promise<void> {
+  const [first = "", second = ""] = cluster.ids.filter((one) => one !== id);
+  await cluster.kill(first);
+  await eventually(
+    `${id} notices the loss`,
+    async () => await cluster.metric(id, "dkv_failures_tolerated") === 0,
+  );
+  assertFired(
+    await alertsOf(cluster, () => write(cluster, { id, count: 50 })),
+    "a lost node",
+  );
+
+  await cluster.kill(second);
+  await eventually(`${id} gives up`, async () => {
+    const { leader, notReady } = await cluster.status(id);
+    return leader === "" && notReady !== "";
+  });
+  const work = () =>
+    write(cluster, { id, count: 1, parallel: 100, timeoutMs: 2000 });
+  // The client may give up before the node has counted a write, or even received it.
+  const failWrites = () =>
+    grown(cluster, {
+      metric: "etcd_server_proposals_failed_total",
+      amount: 100,
+      work,
+    });
+  assertFired(await alertsOf(cluster, failWrites), "no majority");
+}
 
 programTest(
   ["promtool"],
   "alerts: fire if nodes fail, not before",
   async () => {
-    await using cluster = await TestCluster.start({ proxied: true });
-    const [id = ""] = cluster.ids;
-    await write(cluster, { id, count: 10 });
-    // A busy machine may cause an election, and then the cluster isn't healthy.
-    const healthy = await eventually("a time without an election", async () => {
-      const { term } = await cluster.status(id);
-      for (const one of cluster.ids) await cluster.ready(one);
-      const fired = await alertsOf(cluster, async () => {
-        await write(cluster, { id, count: 100 });
-        await cluster.agreed(); // Otherwise, the lag of a moment would be extrapolated to an hour.
-      });
-      return (await cluster.status(id)).term === term && fired;
-    }, 90_000);
+    // Two scrapes stand for an hour, so a busy machine must cause no election between them.
+    await using cluster = await TestCluster.start({
+      proxied: true,
+      settings: PATIENT,
+    });
+    for (const id of cluster.ids) await cluster.ready(id);
+    await write(cluster, { id: "node1", count: 10 });
+    await cluster.agreed();
+    const healthy = await alertsOf(cluster, async () => {
+      await write(cluster, { id: "node1", count: 100 });
+      await cluster.agreed(); // Otherwise, the lag of a moment would be extrapolated to an hour.
+    });
     assertEquals(healthy.filter((one) => !SLOWNESS.includes(one)), []);
 
-    await assertAlerts(cluster, "many elections", async () => {
+    const elect = async () => {
       for (let at = 0; at < 4; at++) {
         const { leader } = await cluster.call<{ leader: string }>(
           await cluster.leader(),
@@ -123,50 +181,22 @@ programTest(
         );
         assertEquals(await cluster.leader(), leader);
       }
-    });
+    };
+    assertFired(await alertsOf(cluster, elect), "many elections");
 
     const leader = await cluster.leader();
-    const [slow = "", lost = ""] = cluster.ids.filter((one) => one !== leader);
-    cluster.proxy(leader, slow).delay(150);
-    // Nodes send a ping every second.
-    await assertAlerts(cluster, "a slow network", () => pause(3000));
-    cluster.proxy(leader, slow).delay(0);
-
-    await cluster.kill(lost);
-    await cluster.ready(await cluster.leader());
-    await eventually("a node notices the loss", async () => {
-      const tolerated = await Promise.all(
-        [leader, slow].map((one) =>
-          cluster.metric(one, "dkv_failures_tolerated")
-        ),
-      );
-      return tolerated.includes(0);
-    });
-    await assertAlerts(
-      cluster,
-      "a lost node",
-      () => write(cluster, { id: leader, count: 50 }),
-    );
-    await cluster.kill(slow);
-    await eventually(
-      "the last node isn't ready",
-      async () => (await cluster.status(leader)).notReady !== "",
-    );
-    await assertAlerts(cluster, "no majority", async () => {
-      const failed = () =>
-        cluster.metric(leader, "etcd_server_proposals_failed_total");
-      const wanted = await failed() + 100;
-      // The client may give up before the node has counted a write, or even received it.
-      await eventually("the node counts the failed writes", async () => {
-        await write(cluster, {
-          id: leader,
-          count: 1,
-          parallel: 100,
-          timeoutMs: 300,
-        });
-        return await failed() >= wanted;
+    const link = cluster.proxy(leader, (await cluster.followers())[0]!);
+    link.delay(300);
+    // Each node pings both others every second, so the slow link has at least two of these pings.
+    const ping = () =>
+      grown(cluster, {
+        metric: "etcd_network_peer_round_trip_time_seconds_count",
+        amount: 18,
       });
-    });
+    assertFired(await alertsOf(cluster, ping), "a slow network");
+    link.delay(0);
+
+    await loseMajority(cluster, leader);
   },
 );
 
@@ -180,24 +210,24 @@ programTest(
       replicas: 1,
     });
     await cluster.kill(await database.leaderOf(""));
-    const id = await cluster.leader();
-    await cluster.ready(id);
-    await eventually(
-      `${id} notices it`,
-      async () => await cluster.metric(id, "dkv_failures_tolerated") < 0,
+    const fired = await alertsWhen(
+      cluster,
+      (values) =>
+        values("dkv_ready").join() === "1,1" &&
+        values("dkv_failures_tolerated").some((count) => count < 0),
     );
-    await assertAlerts(cluster, "a lost database", () => {});
+    assertFired(fired, "a lost database");
   },
 );
 
 programTest(["promtool"], "alerts: fire if the data differs", async () => {
   await using cluster = await TestCluster.start();
-  const id = await diverge(cluster);
-  await eventually(
-    `${id} notices it`,
-    async () => (await cluster.status(id)).notReady.includes("other data"),
+  await diverge(cluster);
+  const fired = await alertsWhen(
+    cluster,
+    (values) => values("dkv_data_differs").includes(1),
   );
-  await assertAlerts(cluster, "different data", () => {});
+  assertFired(fired, "different data");
 });
 
 programTest(
@@ -222,11 +252,11 @@ programTest(
     await using cluster = await TestCluster.start({ nodes: 1, settings });
     const key = new Uint8Array(MIB - 1000);
     await cluster.call("node1", "KeyValue.Put", { key }, { timeoutMs: 30_000 });
-    await eventually(
-      "the node has measured the key",
-      async () => await cluster.metric("node1", "dkv_index_bytes") > key.length,
+    const fired = await alertsWhen(
+      cluster,
+      (values) => values("dkv_index_bytes")[0]! > key.length,
     );
-    await assertAlerts(cluster, "many keys", () => {});
+    assertFired(fired, "many keys");
   },
 );
 
@@ -235,18 +265,19 @@ programTest(["promtool"], "alerts: fire if a node is slow", async () => {
     nodes: 1,
     program: `${ROOT}tests/harness/slow_disk_node.ts`,
   });
-  await assertAlerts(cluster, "too little CPU time", async () => {
+  const stall = async () => {
     const delayS = () =>
       cluster.metric("node1", "dkv_event_loop_delay_seconds_sum");
     const beforeS = await delayS();
     cluster.freeze("node1");
-    await pause(3000);
+    await delay(3000); // The fault itself.
     cluster.thaw("node1");
     await eventually("a late tick", async () => await delayS() > beforeS + 2);
-  });
+  };
+  assertFired(await alertsOf(cluster, stall), "too little CPU time");
   await Deno.writeTextFile(`${cluster.dataDir("node1")}/slow`, "");
-  const load = { id: "node1", count: 5 };
-  await assertAlerts(cluster, "a slow disk", () => write(cluster, load));
+  const load = () => write(cluster, { id: "node1", count: 5 });
+  assertFired(await alertsOf(cluster, load), "a slow disk");
 });
 
 if (mayMount()) {
@@ -261,20 +292,21 @@ if (mayMount()) {
     const load = { id: "node1", count: 20, valueBytes: MIB };
     await write(cluster, load);
     const available = () => cluster.metric("node1", "dkv_disk_available_bytes");
-    await assertAlerts(cluster, "a disk that fills up", async () => {
+    const fill = async () => {
       // The node reuses space of its journal, so not every write takes new space.
       const wanted = await available() - 20 * MIB;
       await eventually("the free space shrinks", async () => {
         await write(cluster, { ...load, count: 2 });
         return await available() < wanted;
       });
+    };
+    assertFired(await alertsOf(cluster, fill), "a disk that fills up");
+    const fired = await alertsWhen(cluster, (values) => {
+      // The node makes space by dropping its log, so the ballast must keep growing.
+      disks.addBallast("node1", 0);
+      return values("dkv_disk_full").includes(1);
     });
-    // The node makes space by dropping its log, so each attempt takes that, too.
-    await assertAlerts(
-      cluster,
-      "a full disk",
-      () => disks.addBallast("node1", 0),
-    );
+    assertFired(fired, "a full disk");
   });
 }
 

@@ -122,10 +122,12 @@ async function testShop(example: Example, cluster: TestCluster): Promise<void> {
   const keysOf = (keys: Keyspace) =>
     Array.fromAsync(keys.list({ prefix: "orders/" }), ({ key }) => key);
   assertEquals(await keysOf(kv), orders.sort());
-  await eventually("all receipts", async () => {
-    assertEquals(await keysOf(kv.prefix("receipts/")), orders);
-    return true;
-  });
+  const receipts = () => keysOf(kv.prefix("receipts/"));
+  await eventually(
+    "all receipts",
+    async () => (await receipts()).length >= orders.length,
+  );
+  assertEquals(await receipts(), orders);
   cluster.launch(leader);
   await cluster.ready(leader);
 }

@@ -39,7 +39,7 @@ needs(
       const result = await run([...words.slice(1), ...more], {
         ...(input !== undefined && { input: `${input}\n` }),
       });
-      assertEquals(result.code, 0, `${line}: ${result.err}`);
+      if (result.code !== 0) throw new Error(`${line}: ${result.err}`);
       return result.out;
     };
     const admin = ["--certs", `${certs}/admin`, "--endpoints", endpoints];

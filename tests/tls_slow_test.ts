@@ -9,6 +9,7 @@ import {
 import {
   clusterTest,
   eventually,
+  eventuallyMatches,
   type TestCluster,
 } from "./harness/cluster.ts";
 import { run, type RunOptions } from "./harness/dkv.ts";
@@ -95,13 +96,14 @@ clusterTest(
       [["user", "add", "ann", ...admin], { input: "x" }, "dkv auth enable"],
     ];
     for (const [args, options, expected] of cases) {
-      const check = async () => {
+      const output = async () => {
         const { out, err } = await run([...args, ...endpoints], options);
-        assertStringIncludes(out + err, expected, args.join(" "));
-        return true;
+        return out + err;
       };
       // `status` gives the nodes two seconds at most, and may happen to see an election.
-      await (args[0] === "status" ? eventually(expected, check) : check());
+      if (args[0] === "status") {
+        await eventuallyMatches(output, new RegExp(RegExp.escape(expected)));
+      } else assertStringIncludes(await output(), expected, args.join(" "));
     }
   },
 );

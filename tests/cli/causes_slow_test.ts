@@ -5,6 +5,7 @@ import { connect, DkvError } from "../../client/client.ts";
 import {
   clusterTest,
   eventually,
+  eventuallyMatches,
   type TestCluster,
 } from "../harness/cluster.ts";
 import { endpoints, OutputReader, ROOT, runOn, start } from "../harness/dkv.ts";
@@ -101,21 +102,16 @@ async function breakLink(cluster: TestCluster): Promise<void> {
       cluster.proxy(follower, leader).pause();
     }
     const { out, err } = await runOn(cluster, "status");
-    assertMatch(
-      out + err,
-      new RegExp(`^cannot lose.*${follower} .*link to the leader ${leader}`),
-    );
-    return true;
+    return new RegExp(
+      `^cannot lose.*${follower} .*link to the leader ${leader}`,
+    ).test(out + err);
   }, 60_000);
   // The follower may notice the broken link later than the leader.
-  await eventually("the follower names the broken link", async () => {
-    const { text } = await cluster.page(follower, "/readyz");
-    assert(
-      text.includes(`cannot reach ${leader}`) && !text.includes("election"),
-      text,
-    );
-    return true;
-  });
+  const reason = await eventuallyMatches(
+    async () => (await cluster.page(follower, "/readyz")).text,
+    new RegExp(`cannot reach ${leader}`),
+  );
+  assert(!reason.includes("election"), reason);
   cluster.reconnect(follower);
   await cluster.ready(follower);
 }
@@ -125,9 +121,8 @@ async function prints(
   line: string,
   expected: RegExp,
 ): Promise<void> {
-  await eventually(`dkv ${line}`, async () => {
+  await eventuallyMatches(async () => {
     const { out, err } = await runOn(cluster, ...line.split(" "));
-    assertMatch(out + err, expected);
-    return true;
-  });
+    return out + err;
+  }, expected);
 }

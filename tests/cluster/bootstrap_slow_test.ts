@@ -1,12 +1,13 @@
 /** Checks with real nodes how they start: the simulator tries many more orders. */
 
-import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
+import { assertEquals, assertStringIncludes, fail } from "@std/assert";
 import { EtcdClient } from "../etcd/client.ts";
 import { run, runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import {
   clusterTest,
   eventually,
+  eventuallyMatches,
   type TestCluster,
 } from "../harness/cluster.ts";
 
@@ -63,14 +64,15 @@ clusterTest(
         () => cluster.node(id).lines.some((line) => line.includes(said)),
       );
       // It gives another reason while one of the others is slow to answer.
-      await eventually(`${id} tells clients why`, async () => {
-        const error = await assertRejects(() =>
-          cluster.call(id, "KeyValue.Put", PUT)
-        );
-        assertStringIncludes((error as Error).message, said);
-        assertStringIncludes((error as Error).message, "--data DIR…");
-        return true;
-      });
+      const refusal = await eventuallyMatches(
+        () =>
+          cluster.call(id, "KeyValue.Put", PUT).then(
+            () => fail(`${id} accepts writes`),
+            String,
+          ),
+        new RegExp(said),
+      );
+      assertStringIncludes(refusal, "--data DIR…");
     }
     // The remaining node still serves serializable reads.
     const addresses = [cluster.address("node1")];
@@ -96,8 +98,8 @@ clusterTest(
     await hasValue(cluster, "node3");
     await eventually("node1 lists each node once", async () => {
       const { members } = await cluster.status("node1");
-      assertEquals(members.map(({ nodeId }) => nodeId).sort(), cluster.ids);
-      return true;
+      return members.map(({ nodeId }) => nodeId).sort().join() ===
+        cluster.ids.join();
     });
   },
 );

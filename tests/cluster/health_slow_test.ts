@@ -42,16 +42,19 @@ async function becomes(
   });
 }
 
-/** Waits until `dkv status` succeeds and begins with `start`. An election may change it for a moment. */
+/** Waits until `dkv status` begins with `start`, and returns its exit code. An election may change the status for a moment. */
 async function statusBecomes(
   cluster: TestCluster,
   start: string,
-): Promise<void> {
-  await eventually(`the status begins with ${start}`, async () => {
-    const { code, out } = await runOn(cluster, "status");
-    assertEquals([code, out.startsWith(start)], [0, true], out);
-    return true;
-  });
+): Promise<number> {
+  const { code } = await eventually(
+    `the status begins with ${start}`,
+    async () => {
+      const status = await runOn(cluster, "status");
+      return status.out.startsWith(start) && status;
+    },
+  );
+  return code;
 }
 
 const READY = /^$/;
@@ -63,13 +66,19 @@ clusterTest(
     for (const id of cluster.ids) await becomes(cluster, { id, reason: READY });
     // The health check has waited for the first leader, but no client has.
     assert(!cluster.output().includes("request=read"), "a slow read is logged");
-    await statusBecomes(cluster, "survives the loss of 1 node\n");
+    assertEquals(
+      await statusBecomes(cluster, "survives the loss of 1 node\n"),
+      0,
+    );
 
     await cluster.kill("node2");
     await cluster.leader("node2");
-    await statusBecomes(
-      cluster,
-      "cannot lose another node: node2 is unreachable\n",
+    assertEquals(
+      await statusBecomes(
+        cluster,
+        "cannot lose another node: node2 is unreachable\n",
+      ),
+      0,
     );
 
     await cluster.kill("node3");
@@ -82,12 +91,8 @@ clusterTest(
         `^no majority: cannot reach ${node2} and ${node3}$`,
       ),
     });
-    await eventually("the status reports no majority", async () => {
-      const lost = await runOn(cluster, "status");
-      assertEquals(lost.code, 5);
-      assertMatch(lost.out, /^no majority: node2 and node3 are unreachable\n/);
-      return true;
-    });
+    const lost = "no majority: node2 and node3 are unreachable\n";
+    assertEquals(await statusBecomes(cluster, lost), 5);
 
     await cluster.restart("node2");
     await becomes(cluster, { id: "node1", reason: READY });
@@ -147,9 +152,12 @@ clusterTest(
     for (const id of cluster.ids.filter((id) => id !== victim)) {
       await becomes(cluster, { id, reason: READY });
     }
-    await statusBecomes(
-      cluster,
-      `cannot lose another node: ${victim} is not ready`,
+    assertEquals(
+      await statusBecomes(
+        cluster,
+        `cannot lose another node: ${victim} is not ready`,
+      ),
+      0,
     );
     // Alone, the node has nothing to compare its data with.
     await cluster.stop(victim);

@@ -5,7 +5,6 @@
  * @module
  */
 
-import { assertEquals } from "@std/assert";
 import type { Root } from "protobufjs";
 
 const MESSAGES = {
@@ -48,7 +47,7 @@ export class Wire {
       body: '{"supportedVersions":[3]}',
     });
     const text = await response.text();
-    assertEquals(response.status, 200, text);
+    if (response.status !== 200) throw new Error(`${response.status}: ${text}`);
     const { token, databaseId } = JSON.parse(text);
     const headers = {
       authorization: `Bearer ${token}`,

@@ -11,7 +11,6 @@
  * @module
  */
 
-import { assert, assertEquals } from "@std/assert";
 import { Subprocess } from "../../cli/launch/launcher.ts";
 import { denoArgs, shellWord } from "../harness/dkv.ts";
 import { ROOT, tempDir } from "../harness/needs.ts";
@@ -126,7 +125,7 @@ export class Machines implements AsyncDisposable {
     const [out, err] = [stdout, stderr].map((one) =>
       new TextDecoder().decode(one)
     );
-    assertEquals(code, 0, `${script}\n${out}${err}`);
+    if (code !== 0) throw new Error(`${script}\n${out}${err}`);
     return out!;
   }
 
@@ -139,7 +138,7 @@ export class Machines implements AsyncDisposable {
   /** Runs a command that must succeed, and returns its output. */
   async run(host: string, container: Container): Promise<string> {
     const process = this.#spawn(host, container);
-    assert((await process.exited).code === 0, process.output);
+    if ((await process.exited).code !== 0) throw new Error(process.output);
     return process.output;
   }
 

@@ -117,7 +117,7 @@ async function recovered(small: SmallCluster, key: string): Promise<void> {
   const { cluster } = small;
   await eventually("every node accepts writes again", async () => {
     for (const id of cluster.ids) {
-      assertEquals((await cluster.status(id)).writeRefusal, "", id);
+      if ((await cluster.status(id)).writeRefusal !== "") return false;
       await put(small.rpc(id), key);
     }
     return true;

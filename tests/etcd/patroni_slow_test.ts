@@ -60,7 +60,7 @@ class Member implements AsyncDisposable {
     const url = `postgresql://postgres@${this.#address}`;
     const args = [SCRIPT, "psql", url, "-XAtqc", sql];
     const { code, stdout, stderr } = await run("bash", args);
-    assertEquals(code, 0, decoder.decode(stderr));
+    if (code !== 0) throw new Error(decoder.decode(stderr));
     return decoder.decode(stdout).trim();
   }
 

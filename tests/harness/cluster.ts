@@ -79,6 +79,12 @@ export interface Status extends Omit<NodeStatus, "nodeId" | "revision"> {
   readonly header: Pick<NodeStatus, "nodeId" | "revision">;
 }
 
+/** Settings with which a busy machine causes no election. A real election then takes seconds. */
+export const PATIENT: Partial<Settings> = {
+  electionTicksMin: 50,
+  requestTimeoutMs: 10_000,
+};
+
 const START_MS_MAX = 60_000;
 const WAIT_MS_MAX = 30_000;
 const POLL_MS_MAX = 20;
@@ -107,31 +113,53 @@ export function clusterTest(
 }
 
 /**
- * Calls `attempt` until it returns anything but undefined or false. Errors count as false.
+ * Waits until `condition` returns anything but undefined or false, and returns that value. A call that fails
+ * counts as false, because nodes refuse calls while they start or elect. A failed assertion ends the wait:
+ * wait for a condition here, and assert afterwards.
  *
- * @param what What the test waits for, for the error message.
+ * @param what What the test waits for, for the error message. A function can add what it saw last.
  */
 export async function eventually<T>(
-  what: string,
-  attempt: () => Promise<T | undefined | false> | T | undefined | false,
+  what: string | (() => string),
+  condition: () => Promise<T | undefined | false> | T | undefined | false,
   timeoutMs: number = WAIT_MS_MAX,
 ): Promise<T> {
-  const end = performance.now() + timeoutMs;
+  const endMs = performance.now() + timeoutMs;
   let last: unknown;
   let polls = 0;
   do {
     try {
-      const result = await attempt();
+      const result = await condition();
       if (result !== undefined && result !== false) return result;
       last = undefined;
     } catch (error) {
-      if (error instanceof Diverged) throw error;
+      if (error instanceof Error && error.name === "AssertionError") {
+        throw error;
+      }
       last = error;
     }
     await delay(Math.min(++polls, POLL_MS_MAX));
-  } while (performance.now() < end);
+  } while (performance.now() < endMs);
+  const awaited = typeof what === "string" ? what : what();
   const why = last instanceof Error ? `: ${last.message}` : "";
-  throw new Error(`Not within ${timeoutMs} ms: ${what}${why}`, { cause: last });
+  throw new Error(`Not within ${timeoutMs} ms: ${awaited}${why}`, {
+    cause: last,
+  });
+}
+
+/** Waits until `read` returns a text that matches, and returns the text. */
+export async function eventuallyMatches(
+  read: () => Promise<string> | string,
+  pattern: RegExp,
+  timeoutMs?: number,
+): Promise<string> {
+  let text = "";
+  await eventually(
+    () => `a match of ${pattern}, last seen:\n${text}`,
+    async () => pattern.test(text = await read()),
+    timeoutMs,
+  );
+  return text;
 }
 
 /** A running cluster. Use {@linkcode clusterTest} or {@linkcode TestCluster.start} to get one. */
@@ -408,11 +436,12 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 
   /** Waits until the health check of a node passes. */
   async ready(id: string): Promise<void> {
-    await eventually(`${id} is ready`, async () => {
-      const { status, text } = await this.page(id, "/health");
-      assert(status === 200, text);
-      return true;
-    }, START_MS_MAX);
+    let page = { status: 0, text: "" };
+    await eventually(
+      () => `${id} is ready: ${page.text}`,
+      async () => (page = await this.page(id, "/health")).status === 200,
+      START_MS_MAX,
+    );
   }
 
   /** All nodes except the leader. */
@@ -429,22 +458,23 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     database = "default",
     ids: readonly string[] = this.running(),
   ): Promise<Status[]> {
-    return await eventually(
+    const states = await eventually(
       `equal applied indexes of ${database} on ${ids}`,
       async () => {
-        const states = await Promise.all(
+        const all = await Promise.all(
           ids.map((id) => this.status(id, { database })),
         );
-        const [first] = states;
-        if (states.some((s) => s.appliedIndex !== first?.appliedIndex)) {
-          return undefined;
-        }
-        const hashes = new Set(states.map((s) => s.stateHash));
-        // Fail immediately: replicas that have diverged stay different.
-        if (hashes.size > 1) throw new Diverged(states);
-        return states;
+        return new Set(all.map((one) => one.appliedIndex)).size <= 1 && all;
       },
     );
+    const each = states.map((state) =>
+      `${state.header.nodeId} ${state.stateHash} at ${state.appliedIndex}`
+    );
+    assert(
+      new Set(states.map((state) => state.stateHash)).size <= 1,
+      `Replicas diverged: ${each.join(", ")}`,
+    );
+    return states;
   }
 
   /** The latest output of all nodes, for error messages. */
@@ -553,16 +583,6 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 function withOutput(error: unknown, cluster: TestCluster): Error {
   const message = error instanceof Error ? error.message : String(error);
   return new Error(`${message}\n${cluster.output()}`, { cause: error });
-}
-
-/** Replicas have the same applied index, but different states. */
-class Diverged extends Error {
-  constructor(states: readonly Status[]) {
-    const each = states.map((state) =>
-      `${state.header.nodeId} ${state.stateHash} at ${state.appliedIndex}`
-    );
-    super(`Replicas diverged: ${each.join(", ")}`);
-  }
 }
 
 /** Resolves when the packages that nodes need are in Deno's cache. */

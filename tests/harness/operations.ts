@@ -45,7 +45,7 @@ export function readOperationsPage(): string {
  * Registers a test with the cluster of {@linkcode fill}. It fails unless it runs all commands of the
  * sections that it opens.
  *
- * @param options `programs` are those that the commands need, besides dkv.
+ * @param options `programs` are the programs that the commands need, besides dkv.
  */
 export function operationsTest(
   name: string,
@@ -185,7 +185,7 @@ export interface StepOptions {
 /** The commands below one heading, which run in the order of the page. */
 export class Section {
   readonly text: string;
-  /** Those that have not been run. */
+  /** The commands that have not been run. */
   readonly commands: ShownCommand[];
   readonly #page: OperationsPage;
 
@@ -198,8 +198,18 @@ export class Section {
   /** Runs the next command, checks it with {@linkcode matchesShown}, and returns its output. */
   async next({ code = 0, retry = false }: StepOptions = {}): Promise<string> {
     const command = this.#take();
-    const run = () => this.#run(command, code);
-    return await (retry ? eventually(command.line, run) : run());
+    const shown = this.#page.localized(command.output, command.machine);
+    let last = { code: NaN, output: "" };
+    const isAsShown = async () => {
+      last = await this.#run(command);
+      return last.code === code && matchesShown(last.output, shown);
+    };
+    const difference = () =>
+      `$ ${command.line}\n${last.output}(exit code ${last.code}), but expected:\n` +
+      `${shown}(exit code ${code})`;
+    if (retry) await eventually(difference, isAsShown);
+    else assert(await isAsShown(), difference());
+    return last.output;
   }
 
   /** Runs the commands before the next one that contains `text`. */
@@ -224,24 +234,19 @@ export class Section {
     return command;
   }
 
-  async #run(command: ShownCommand, code: number): Promise<string> {
-    const { line, machine } = command;
+  async #run(
+    { line, machine }: ShownCommand,
+  ): Promise<{ code: number; output: string }> {
     const [, action] = line.match(/^systemctl (stop|start|restart) dkv$/) ?? [];
     if (action !== undefined) {
       if (action !== "start") await this.#page.cluster.stop(machine);
       if (action !== "stop") await this.#page.cluster.restart(machine);
-      return "";
+      return { code: 0, output: "" };
     }
     const process = this.#page.start(line, machine);
     const timer = setTimeout(() => process.kill("SIGKILL"), COMMAND_MS_MAX);
-    const exit = await process.exited;
+    const { code } = await process.exited;
     clearTimeout(timer);
-    const shown = this.#page.localized(command.output, machine);
-    assert(
-      exit.code === code && matchesShown(process.output, shown),
-      `$ ${line}\n${process.output}(exit code ${exit.code}), but expected:\n` +
-        `${shown}(exit code ${code})`,
-    );
-    return process.output;
+    return { code, output: process.output };
   }
 }

@@ -13,6 +13,8 @@ import { tempDir } from "./needs.ts";
 /** The name of the job, which both dkv's and etcd's rules select. */
 const JOB = "dkv-etcd";
 const MINUTES = 60;
+/** Prometheus' default. */
+const SCRAPE_MS_MAX = 10_000;
 
 /** The value of each series, such as `dkv_ready{job="dkv-etcd",instance="node1"}`. */
 export type Scrape = ReadonlyMap<string, number>;
@@ -37,7 +39,7 @@ export async function scrape(cluster: TestCluster): Promise<Scrape> {
 
 /** Null if the node doesn't respond. */
 export async function metricsOf(address: string): Promise<string | null> {
-  const signal = AbortSignal.timeout(2000);
+  const signal = AbortSignal.timeout(SCRAPE_MS_MAX);
   const response = await fetch(`http://${address}/metrics`, { signal })
     .catch(() => null);
   return response === null ? null : await response.text();

@@ -1,4 +1,3 @@
-import { assert } from "@std/assert";
 import { connect } from "../../client/client.ts";
 import { eventually } from "../harness/cluster.ts";
 import { ROOT } from "../harness/needs.ts";
@@ -15,13 +14,14 @@ operationsTest("operations: the log of a slow request blames the slow disk", {
     database: "events",
   });
   await Deno.writeTextFile(`${cluster.dataDir("node1")}/slow`, "");
-  await eventually("a slow put in the log", async () => {
-    await kv.put("a", "b");
-    const line = cluster.node("node1").lines.findLast((one) =>
-      /database=events .*request=put/.test(one)
-    );
-    assert(Number(line?.match(/diskMs=(\d+)/)?.[1]) >= 300, line);
-    return true;
-  });
+  await kv.put("a", "b");
+  await eventually(
+    "the slow put in the log",
+    () =>
+      cluster.node("node1").lines.find((one) =>
+        /database=events .*request=put/.test(one) &&
+        Number(one.match(/diskMs=(\d+)/)?.[1]) >= 300
+      ),
+  );
   await page.section("Slow requests").rest();
 });

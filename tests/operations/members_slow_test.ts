@@ -3,7 +3,7 @@
 import { assertEquals, assertMatch } from "@std/assert";
 import { splitHostPort } from "../../base/host_port.ts";
 import { LISTENING } from "../../cli/launch/launcher.ts";
-import { eventually } from "../harness/cluster.ts";
+import { eventuallyMatches } from "../harness/cluster.ts";
 import {
   ANN,
   type OperationsPage,
@@ -110,10 +110,7 @@ async function prints(
   line: string,
   expected: RegExp,
 ): Promise<void> {
-  await eventually(line, async () => {
-    assertMatch(await outputOf(page, line), expected);
-    return true;
-  });
+  await eventuallyMatches(() => outputOf(page, line), expected);
 }
 
 async function outputOf(page: OperationsPage, line: string): Promise<string> {

@@ -251,7 +251,7 @@ async function write(
 async function memberOn(cluster: TestCluster, on: string, of: string) {
   const { members } = await cluster.status(on);
   const member = members.find(({ nodeId }) => nodeId === of);
-  assert(member !== undefined, `${on} does not know ${of}`);
+  if (member === undefined) throw new Error(`${on} does not know ${of}`);
   return member;
 }
 

@@ -64,11 +64,12 @@ export class Databases {
 
   /** Waits until every replica is where it should be, and is up to date. */
   async settled(timeoutMs: number = CHANGE_MS_MAX): Promise<void> {
-    await eventually("all databases have their replicas", async () => {
-      const problem = await this.problem();
-      if (problem !== null) throw new Error(problem);
-      return true;
-    }, timeoutMs);
+    let problem: string | null = null;
+    await eventually(
+      () => `all databases have their replicas: ${problem}`,
+      async () => (problem = await this.problem()) === null,
+      timeoutMs,
+    );
   }
 
   /** Why a database could lose data if a node lost its disk now; null if none could. */

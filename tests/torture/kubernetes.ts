@@ -407,7 +407,7 @@ async function etcdctl(
     `--endpoints=${addresses}`,
     ...args,
   ]);
-  assertEquals(code, 0, new TextDecoder().decode(stderr));
+  if (code !== 0) throw new Error(new TextDecoder().decode(stderr));
   return new TextDecoder().decode(stdout);
 }
 

@@ -19,7 +19,11 @@ import { Subprocess, taskArgs } from "../../cli/launch/launcher.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { isTransient } from "../../client/endpoints.ts";
 import { liveKeys, savedKeys } from "../backup/contents.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import {
+  eventually,
+  eventuallyMatches,
+  TestCluster,
+} from "../harness/cluster.ts";
 import { denoArgs } from "../harness/dkv.ts";
 import { createKinds, KINDS } from "../harness/kinds.ts";
 import { tempDir } from "../harness/needs.ts";
@@ -150,10 +154,7 @@ async function record(archive: string, steps: number): Promise<Moment[]> {
   const follow = () => stack.use(dkv(cluster, "backup", archive, "--follow"));
   let follower = follow();
   const following = () =>
-    eventually("the follower", () => {
-      assert(/following\s*$/.test(follower.output), follower.output);
-      return true;
-    });
+    eventuallyMatches(() => follower.output, /following\s*$/);
   await following();
   const model: Model = {};
   const clients = new Map<string, Client>();

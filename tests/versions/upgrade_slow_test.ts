@@ -1,11 +1,15 @@
 /** Nodes of the next release work with the running nodes and the data directories of this release. */
 
-import { assert, assertEquals, assertRejects } from "@std/assert";
+import { assert, assertEquals, assertRejects, fail } from "@std/assert";
 import { CLUSTER_VERSION_MAX, RELEASE } from "../../base/version.ts";
 import { openLoop } from "../../cli/load.ts";
 import { Users } from "../../client/users.ts";
 import { EtcdClient, type WireMember } from "../etcd/client.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import {
+  eventually,
+  eventuallyMatches,
+  TestCluster,
+} from "../harness/cluster.ts";
 import {
   createDatabase,
   createKinds,
@@ -47,14 +51,13 @@ async function finalize(cluster: TestCluster, upgraded: Set<string>) {
     await cluster.ready(id);
   };
   const refused = (reason: string) =>
-    eventually(
-      reason,
+    eventuallyMatches(
       () =>
-        assertRejects(
-          () => cluster.call("node1", "Cluster.FinalizeUpgrade", {}),
-          Error,
-          reason,
+        cluster.call("node1", "Cluster.FinalizeUpgrade", {}).then(
+          () => fail("The upgrade was finalized"),
+          String,
         ),
+      new RegExp(RegExp.escape(reason)),
     );
   const page = new OperationsPage(cluster);
   const steps = page.section("Upgrade");
