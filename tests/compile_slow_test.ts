@@ -46,6 +46,7 @@ needs(
     const output = args.indexOf("dist/dkv");
     assert(output > 0, "the task writes dist/dkv");
     args[output] = binary;
+    args.splice(1, 0, "--no-check"); // `deno check` covers the same modules.
     // The real one is downloaded, and differs from release to release.
     const env = { DENORT_BIN: "/bin/true", NO_COLOR: "1" };
     const { code, stderr } = await outcomeOf(args, { env });

@@ -32,7 +32,7 @@ console.log(entries.map((entry) => \`\${entry.key}=\${entry.text()}\`).join());
 /** The files that `deno publish` would publish. */
 async function publishedFiles(): Promise<string[]> {
   const { success, stdout, stderr } = await outcomeOf(
-    ["publish", "--dry-run", "--allow-dirty"],
+    ["publish", "--dry-run", "--allow-dirty", "--no-check"],
     { env: { NO_COLOR: "1" } },
   );
   assert(success, stderr);

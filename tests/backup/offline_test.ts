@@ -39,7 +39,7 @@ clusterTest(
 
 clusterTest(
   "backup/offline: an older copy of a directory doesn't prove that nothing is missing",
-  {},
+  { inProcess: true },
   async (cluster) => {
     const [copy, path] = [cluster.path("copy"), cluster.path("file")];
     await cluster.stop("node2");

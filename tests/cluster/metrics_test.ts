@@ -4,6 +4,7 @@ import { assert, assertEquals, assertGreater } from "@std/assert";
 import {
   clusterTest,
   eventually,
+  ONE_NODE,
   type TestCluster,
 } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
@@ -47,9 +48,7 @@ async function usedLeader(cluster: TestCluster): Promise<string> {
   return await (await fetch(`${url}/metrics`)).text();
 }
 
-clusterTest("metrics: every node serves what the documentation lists", {
-  kvConnect: {},
-}, async (cluster) => {
+clusterTest("metrics: every node serves what the documentation lists", { kvConnect: {}, inProcess: true }, async (cluster) => {
   const text = await usedLeader(cluster);
   const names = Array.from(
     text.matchAll(/^# TYPE (\w+) /gm),
@@ -75,24 +74,26 @@ clusterTest("metrics: every node serves what the documentation lists", {
   assertGreater(Number(calls), 0);
 });
 
-clusterTest("metrics: the other examples of the documentation work", {
-  nodes: 1,
-}, async (cluster) => {
-  const page = await readPage();
-  const [, url = "", expected] = page.match(/^\$ curl (http:\S+)\n(.*)$/m) ??
-    [];
-  const address = cluster.address("node1");
-  await eventually("the node is ready", async () => {
-    const response = await fetch(url.replace("127.0.0.1:50051", address));
-    return await response.text() === expected;
-  });
-  if (missingProgram("promtool") !== null) return;
-  const [config = ""] = blocksOf(page, "yaml");
-  const rules = decodeURIComponent(
-    new URL("../../config/alerts.yml", import.meta.url).pathname,
-  );
-  const path = cluster.path("prometheus.yml");
-  await Deno.writeTextFile(path, config.replace("alerts.yml", rules));
-  const { code, stderr } = await run("promtool", ["check", "config", path]);
-  assertEquals(code, 0, new TextDecoder().decode(stderr));
-});
+clusterTest(
+  "metrics: the other examples of the documentation work",
+  ONE_NODE,
+  async (cluster) => {
+    const page = await readPage();
+    const [, url = "", expected] = page.match(/^\$ curl (http:\S+)\n(.*)$/m) ??
+      [];
+    const address = cluster.address("node1");
+    await eventually("the node is ready", async () => {
+      const response = await fetch(url.replace("127.0.0.1:50051", address));
+      return await response.text() === expected;
+    });
+    if (missingProgram("promtool") !== null) return;
+    const [config = ""] = blocksOf(page, "yaml");
+    const rules = decodeURIComponent(
+      new URL("../../config/alerts.yml", import.meta.url).pathname,
+    );
+    const path = cluster.path("prometheus.yml");
+    await Deno.writeTextFile(path, config.replace("alerts.yml", rules));
+    const { code, stderr } = await run("promtool", ["check", "config", path]);
+    assertEquals(code, 0, new TextDecoder().decode(stderr));
+  },
+);

@@ -2,7 +2,7 @@
 
 import { type Frame, writeSnapshotChunk } from "../../proto/generated/peer.ts";
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { RawClient } from "../harness/raw_http2.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { encodeForPeer, encodeFrame } from "../../cluster/peer/frame.ts";
@@ -11,7 +11,7 @@ import { connect } from "../../mod.ts";
 
 clusterTest(
   "unauthenticated clients: a program that takes the place of a stopped node can't pose as a member",
-  {},
+  { inProcess: true },
   async (cluster) => {
     await cluster.stop("node2");
     const port = (id: string) => Number(cluster.address(id).split(":")[1]);
@@ -67,7 +67,7 @@ clusterTest(
 
 clusterTest(
   "unauthenticated clients: a node can't speak for another one",
-  { secure: true, nodes: 2 },
+  { secure: true, nodes: 2, inProcess: true },
   async (cluster) => {
     const { NodeCertificate } = await import(
       "../../base/tls/node_certificate.ts"
@@ -101,10 +101,7 @@ clusterTest(
 
 clusterTest(
   "unauthenticated clients: a large request is refused without decoding it",
-  {
-    secure: true,
-    nodes: 1,
-  },
+  { ...ONE_NODE, secure: true },
   async (cluster) => {
     const tls = { ca: cluster.tls.ca };
     const max = LIMITS.unauthenticatedMessageBytesMax;

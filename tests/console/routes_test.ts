@@ -2,7 +2,7 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import PROTO from "../../proto/kvstore.proto" with { type: "text" };
-import { clusterTest } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { assertConsoleComplete } from "../harness/console.ts";
 import { endpoints, run } from "../harness/dkv.ts";
 import { openSocket } from "../harness/raw_http2.ts";
@@ -51,7 +51,7 @@ const REQUEST = {
 
 clusterTest(
   "console: its routes give nothing to other sites, strangers and users without permissions",
-  { nodes: 1, kvConnect: {} },
+  { ...ONE_NODE, kvConnect: {} },
   async (cluster) => {
     const url = cluster.httpUrl("node1");
     await assertConsoleComplete(url);

@@ -9,7 +9,7 @@ const OPERATIONS = [["set", ["city"], "Oslo"], ["get", ["city"]]];
 
 clusterTest(
   "denokv: all clients connect over TLS, if they know the CA",
-  { secure: true, kvConnect: {} },
+  { secure: true, kvConnect: {}, inProcess: true },
   async (cluster) => {
     const token = await addTokenUser(cluster);
     const args = [cluster.httpUrl("node1"), JSON.stringify(OPERATIONS)];

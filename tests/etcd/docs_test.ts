@@ -59,7 +59,7 @@ needs(
       "tests/etcd3/program.ts",
     ]);
     if (await cannotFetch(t, cached)) return;
-    await using cluster = await TestCluster.start();
+    await using cluster = await TestCluster.start({ inProcess: true });
     const [program = ""] = blocksOf(pageFor(cluster), "js");
     const path = cluster.path("program.ts");
     await Deno.writeTextFile(path, program);

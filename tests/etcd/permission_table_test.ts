@@ -4,7 +4,7 @@ import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import type { Wire } from "../../service/server/call.ts";
-import { clusterTest, TestCluster } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE, TestCluster } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
 import { programTest } from "../harness/programs.ts";
@@ -146,7 +146,7 @@ programTest(
   "etcd/permissions: each caller gets the same outcome as in etcd",
   async () => {
     await using etcd = await startEtcd({ args: ["--bcrypt-cost=4"] });
-    await using dkv = await TestCluster.start({ nodes: 1 });
+    await using dkv = await TestCluster.start(ONE_NODE);
     const [expected, actual] = await Promise.all([
       outcomesAt(etcd.address),
       outcomesAt(dkv.address("node1")),
@@ -160,7 +160,7 @@ programTest(
 
 clusterTest(
   "etcd/permissions: a user gets neither leases nor the revision of a foreign database",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await using root = await connect(cluster.addresses, { timeoutMs: 20_000 });
     const users = new Users(root);

@@ -1,5 +1,6 @@
 /** Users of dkv may do the same as users of a real etcd. */
 
+import { ONE_NODE } from "../harness/cluster.ts";
 import { SEED } from "../harness/seed.ts";
 import { assert } from "@std/assert";
 import { programTest } from "../harness/programs.ts";
@@ -14,7 +15,7 @@ programTest(
   async () => {
     const { TestCluster } = await import("../harness/cluster.ts");
     await using etcd = await startEtcd();
-    await using dkv = await TestCluster.start({ nodes: 1 });
+    await using dkv = await TestCluster.start(ONE_NODE);
     const { allowed, refused } = await comparePermissions(
       [etcd.address, dkv.address("node1")],
       { seed: SEED, requests: REQUESTS },

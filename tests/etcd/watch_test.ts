@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { EtcdClient, type Message } from "./client.ts";
 
 const WATCHES = 10_000;
@@ -13,7 +13,7 @@ function keyOf(at: number): Buffer {
 
 clusterTest(
   "etcd: a stream can have 10,000 watches, which stay open when the client has sent everything",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     using client = await EtcdClient.open(cluster.address("node1"));
     const messages: Message[] = [];
@@ -44,7 +44,7 @@ clusterTest(
 
 clusterTest(
   "etcd: a watch gets no progress before its start revision, which must not be negative",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     using client = await EtcdClient.open(cluster.address("node1"));
     const { version } = await client.call("Maintenance.Status");
@@ -71,7 +71,7 @@ clusterTest(
 
 clusterTest(
   "etcd: unknown filters and comparisons are refused",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     using client = await EtcdClient.open(cluster.address("node1"));
     const key = keyOf(0);

@@ -2,7 +2,7 @@
 
 import { assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
-import { clusterTest } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { rejectsWith } from "../client/helpers.ts";
 import { kindsTest } from "../harness/kinds.ts";
 import { Users } from "../../client/users.ts";
@@ -10,7 +10,7 @@ import { connect } from "../../mod.ts";
 
 kindsTest(
   "permissions: a user reads only what its role allows, and only while it has the role",
-  { secure: true, nodes: 1 },
+  { ...ONE_NODE, secure: true },
   async (cluster, database) => {
     const { name } = database;
     const password = "correct horse battery staple";
@@ -43,7 +43,7 @@ kindsTest(
 
 clusterTest(
   "permissions: unauthenticated clients don't learn how many shards a database has",
-  { secure: true, nodes: 1 },
+  { ...ONE_NODE, secure: true },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
     const { tls } = cluster;

@@ -8,7 +8,7 @@ import { assert, assertEquals, assertMatch } from "@std/assert";
 import { Buffer } from "node:buffer";
 import type * as Grpc from "@grpc/grpc-js";
 import type { Owner } from "../../base/tls/issuer.ts";
-import { clusterTest } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { connect, Users } from "../../mod.ts";
 
@@ -358,7 +358,7 @@ const INDIRECT:
 
 clusterTest(
   "permissions: nested and indirect access needs the same permissions",
-  { secure: true, nodes: 1 },
+  { ...ONE_NODE, secure: true },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
     const { createCertificate } = await import("../../base/tls/issuer.ts");
@@ -399,7 +399,7 @@ clusterTest(
 
 clusterTest(
   "permissions: an unauthenticated client can't keep the node busy with the passwords of new users",
-  { secure: true, nodes: 1 },
+  { ...ONE_NODE, secure: true },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
     const method = (await clientMethods())["kvstore.v1.Users.ChangeUsers"]!;
@@ -422,7 +422,7 @@ clusterTest(
 
 clusterTest(
   "permissions: the id of another user's write doesn't reveal its result",
-  { secure: true, nodes: 1 },
+  { ...ONE_NODE, secure: true },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
     const { createCertificate } = await import("../../base/tls/issuer.ts");

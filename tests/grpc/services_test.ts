@@ -1120,6 +1120,7 @@ const CLUSTER: Steps = {
 
 clusterSteps("grpc/services: every method works on every node", {
   protos: ["kvstore.proto", "health.proto"],
+  inProcess: true,
 }, {
   ...KEYS,
   ...TRANSACTIONS,

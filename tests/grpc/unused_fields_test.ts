@@ -1,4 +1,4 @@
-import { clusterTest } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 import { assertRefused, Rpc } from "../harness/rpc.ts";
 
@@ -16,7 +16,7 @@ const REQUESTS = [
 
 clusterTest(
   "grpc: a field that would have no effect is refused",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     using rpc = await Rpc.open(cluster.address("node1"));
     for (const [method, request] of REQUESTS) {

@@ -1,5 +1,5 @@
 /**
- * Runs a cluster of real node processes for a test, on free ports and in a temporary directory.
+ * Runs a cluster of real nodes for a test, on free ports and in a temporary directory.
  * Cleans up even if the test fails.
  *
  *     clusterTest("cluster: survives its leader", { proxied: true }, async (cluster) => {
@@ -26,11 +26,13 @@ import {
   ClusterLauncher,
   type Exit,
   exitText,
+  type NodeProcess,
   type NodeSpec,
 } from "../../cli/launch/launcher.ts";
 import { CLUSTER_NEEDS, needs, type TempDir, tempDir } from "./needs.ts";
 import { freeAddresses, listenAnywhere } from "./ports.ts";
 import { type Direction, Proxy } from "./proxy.ts";
+import { InProcessNode } from "./in_process.ts";
 import { GrpcClient } from "./grpc_client.ts";
 import { setTimeout as delay } from "node:timers/promises";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
@@ -39,6 +41,11 @@ import type { NodeStatus } from "../../proto/formats/node_status.ts";
 export interface TestClusterOptions {
   /** The number of nodes. Default: 3. */
   readonly nodes?: number;
+  /**
+   * Run the nodes in the process of the test, which is much cheaper. They can be stopped and restarted, but
+   * not killed or frozen. `runOn` then runs its commands in this process, too.
+   */
+  readonly inProcess?: boolean;
   /** Connect the nodes through proxies, one for each ordered pair. */
   readonly proxied?: boolean;
   /** Create certificates, with which the nodes use TLS and authentication. */
@@ -78,6 +85,9 @@ export interface RpcOptions {
 export interface Status extends Omit<NodeStatus, "nodeId" | "revision"> {
   readonly header: Pick<NodeStatus, "nodeId" | "revision">;
 }
+
+/** The cheapest cluster. */
+export const ONE_NODE = { nodes: 1, inProcess: true } as const;
 
 /** Settings with which a busy machine causes no election. A real election then takes seconds. */
 export const PATIENT: Partial<Settings> = {
@@ -183,6 +193,8 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
   /** In every configuration file from the start, so that nodes may connect to relocated ones. */
   readonly #spareAddresses: readonly string[];
   readonly #channels = new Map<string, Promise<GrpcClient>>();
+  /** Only with `inProcess`. */
+  readonly #inProcessNodes = new Map<string, InProcessNode>();
 
   private constructor(options: TestClusterOptions, dir: TempDir) {
     super((id) => this.#specOf(id));
@@ -208,10 +220,9 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 
   /** Starts a cluster and waits until all nodes have the same leader. */
   static async start(options: TestClusterOptions = {}): Promise<TestCluster> {
-    packages ??= options.program === undefined
-      ? fetchPackages()
-      : Promise.resolve();
-    await packages;
+    if (options.program === undefined && !options.inProcess) {
+      await (packages ??= fetchPackages());
+    }
     const cluster = new TestCluster(options, await tempDir());
     try {
       if (options.secure) await cluster.#createCertificates();
@@ -297,9 +308,23 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     return this.ids.map((id) => this.address(id));
   }
 
-  /** The nodes whose process is running. */
+  get isInProcess(): boolean {
+    return this.#options.inProcess ?? false;
+  }
+
+  /** The nodes that are running. */
   running(): string[] {
-    return this.ids.filter((id) => this.processes.get(id)?.exit === null);
+    return this.ids.filter((id) => this.#nodes.get(id)?.exit === null);
+  }
+
+  override async restart(
+    id: string,
+    moreArgs?: readonly string[],
+  ): Promise<void> {
+    if (!this.isInProcess) return await super.restart(id, moreArgs);
+    const node = new InProcessNode(this.#specOf(id));
+    this.#inProcessNodes.set(id, node);
+    await node.started;
   }
 
   /** Kills all nodes at the same time. */
@@ -310,7 +335,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 
   /** Stops a node with SIGTERM, as an operator would. */
   async stop(id: string): Promise<Exit> {
-    return await this.node(id).stop();
+    return await (this.#inProcessNodes.get(id) ?? this.node(id)).stop();
   }
 
   /**
@@ -479,7 +504,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 
   /** The latest output of all nodes, for error messages. */
   output(): string {
-    return [...this.processes.values()].map((node) => {
+    return [...this.#nodes.values()].map((node) => {
       const state = node.exit === null ? "running" : exitText(node.exit);
       const lines = node.lines.slice(-LINES_SHOWN);
       return [`── ${node.id} (${state})`, ...lines].join("\n");
@@ -492,12 +517,17 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
       for (const listener of this.#spares) listener.close();
       // Without a grace period: a test that needs a clean shutdown calls `stop`.
       await this.stopAll(0);
+      await Promise.all(this.#inProcessNodes.values().map((one) => one.stop()));
       for (const proxy of this.#proxies.values()) {
         await proxy[Symbol.asyncDispose]();
       }
     } finally {
       await this.#dir[Symbol.asyncDispose]();
     }
+  }
+
+  get #nodes(): ReadonlyMap<string, InProcessNode | NodeProcess> {
+    return this.isInProcess ? this.#inProcessNodes : this.processes;
   }
 
   async #start(): Promise<void> {

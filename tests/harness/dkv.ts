@@ -7,7 +7,9 @@
 
 import { assert } from "@std/assert";
 import { existsSync } from "node:fs";
+import { NODE_V8_FLAGS } from "../../cli/launch/node_flags.ts";
 import type { TestCluster } from "./cluster.ts";
+import { runInProcess } from "./in_process.ts";
 import { CLUSTER_NEEDS, has, needs, ROOT } from "./needs.ts";
 
 export { ROOT };
@@ -28,6 +30,8 @@ export interface RunOptions {
   /** Addresses it may connect to, besides the addresses in the permission set. */
   readonly net?: readonly string[];
   readonly env?: Readonly<Record<string, string>>;
+  /** Run it in the process of the test, which is much cheaper, but ignores `permissions` and `net`. */
+  readonly inProcess?: boolean;
 }
 
 /** The arguments with which `deno` runs the command. */
@@ -43,6 +47,8 @@ export function denoArgs(
     "--frozen",
     "--no-prompt",
     "--cached-only",
+    // Nodes and commands share one code cache, and V8 discards what it compiled with other flags.
+    `--v8-flags=${NODE_V8_FLAGS}`,
     `-P=${permissions}`,
     ...net.length > 0 ? [`--allow-net=${net.join(",")}`] : [],
     `${ROOT}cli/main.ts`,
@@ -79,20 +85,29 @@ export async function runRaw(
   args: readonly string[],
   options: RunOptions = {},
 ): Promise<{ code: number; out: Uint8Array; err: string }> {
-  const child = start(args, options);
-  if (options.input !== undefined) {
-    const writer = child.stdin.getWriter();
-    const { input } = options;
-    // The command may exit before it has read everything.
-    const written = writer.write(
-      typeof input === "string" ? new TextEncoder().encode(input) : input,
-    ).then(() => writer.close());
-    written.catch(() => {});
-  }
-  const { code, stdout, stderr } = await child.output();
+  const { code, stdout, stderr } = options.inProcess
+    ? await runInProcess(args, options)
+    : await runAsProcess(args, options);
   const err = new TextDecoder().decode(stderr);
   assert(!/^\s+at /m.test(err), `a stack trace:\n${err}`);
   return { code, out: stdout, err };
+}
+
+function runAsProcess(
+  args: readonly string[],
+  options: RunOptions,
+): Promise<Deno.CommandOutput> {
+  const child = start(args, options);
+  const { input } = options;
+  if (input !== undefined) {
+    const writer = child.stdin.getWriter();
+    // The command may exit before it has read everything.
+    writer.write(
+      typeof input === "string" ? new TextEncoder().encode(input) : input,
+    )
+      .then(() => writer.close()).catch(() => {});
+  }
+  return child.output();
 }
 
 /** Runs the command on a cluster. */
@@ -100,7 +115,7 @@ export function runOn(
   cluster: TestCluster,
   ...args: string[]
 ): Promise<Result> {
-  return run(args, { env: endpoints(cluster) });
+  return run(args, { env: endpoints(cluster), inProcess: cluster.isInProcess });
 }
 
 /** The environment variables with which a command connects to a cluster. */

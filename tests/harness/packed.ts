@@ -5,8 +5,9 @@
  */
 
 import { assert } from "@std/assert";
+import { existsSync } from "node:fs";
 import { ClusterTask, freeNodes } from "./cluster_task.ts";
-import type { TempDir } from "./needs.ts";
+import { type TempDir, tempDir } from "./needs.ts";
 import { freeAddresses } from "./ports.ts";
 import { cannotFetch, outcomeOf } from "./outcome.ts";
 
@@ -23,8 +24,26 @@ export async function packInto(
 ): Promise<boolean> {
   const args = ["cache", ...BUNDLER, "--frozen", "scripts/pack/bundle.ts"];
   if (await cannotFetch(t, await outcomeOf(args))) return false;
-  const packed = await outcomeOf(["task", "-q", "pack", "--out", path]);
-  assert(packed.success, packed.stderr);
+  // Packing is slow, so the test files of one `deno task test:slow` share one build.
+  await using own = await tempDir();
+  const shared = Deno.env.get("TESTS_SHARED_DIR") ?? own.path;
+  using lock = await Deno.create(`${shared}/packed.lock`);
+  await lock.lock(true);
+  if (!existsSync(`${shared}/packed`)) {
+    const packed = await outcomeOf([
+      "task",
+      "-q",
+      "pack",
+      "--out",
+      `${shared}/packing`,
+    ]);
+    assert(packed.success, packed.stderr);
+    await Deno.rename(`${shared}/packing`, `${shared}/packed`);
+  }
+  await Deno.mkdir(path, { recursive: true });
+  for await (const { name } of Deno.readDir(`${shared}/packed`)) {
+    await Deno.copyFile(`${shared}/packed/${name}`, `${path}/${name}`);
+  }
   return true;
 }
 

@@ -15,7 +15,7 @@ import {
   KEY_VALUE_METHODS,
 } from "../../proto/generated/kvstore_client.ts";
 import { type Client, connect, DkvError } from "../../client/client.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 
@@ -176,7 +176,7 @@ async function checkVersions(
 
 clusterTest(
   "history: the tree, versions, differences and reverts match a model",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const random = new Random(20261226);
@@ -208,7 +208,7 @@ clusterTest(
 
 clusterTest(
   "history: a revert leaves later changes, locks and ended TTLs alone",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const large = new Uint8Array(1_000_000);
@@ -259,7 +259,7 @@ clusterTest(
 
 clusterTest(
   "history: a quiet database knows the moment before its first change in a long time",
-  { nodes: 1, settings: { historyMs: 4000 } },
+  { ...ONE_NODE, settings: { historyMs: 4000 } },
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const startMs = Date.now();
@@ -290,7 +290,7 @@ clusterTest(
 
 clusterTest(
   "history: the commands work on each shard, from a node of any role",
-  {},
+  { inProcess: true },
   async (cluster) => {
     await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
     await admin.databases.create("events", { shards: 3, replicas: 1 });
@@ -326,15 +326,29 @@ clusterTest(
   },
 );
 
-clusterTest("history: unusual keys neither mislead nor block the commands", {
-  nodes: 1,
-}, async (cluster) => {
-  await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
-  const dkv = async (...args: string[]) => (await runOn(cluster, ...args)).out;
-  for (const parts of [["a"], ["a", 1], ["a\0b", 1]]) {
-    await kv.put(
-      Uint8Array.of(...bytes("denokv/x/"), ...encodeKey(parts)),
-      "v",
+clusterTest(
+  "history: unusual keys neither mislead nor block the commands",
+  ONE_NODE,
+  async (cluster) => {
+    await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+    const dkv = async (...args: string[]) =>
+      (await runOn(cluster, ...args)).out;
+    for (const parts of [["a"], ["a", 1], ["a\0b", 1]]) {
+      await kv.put(
+        Uint8Array.of(...bytes("denokv/x/"), ...encodeKey(parts)),
+        "v",
+      );
+    }
+    assertEquals(
+      (await dkv("browse", "denokv/x/")).match(/\d+(?= +1 B)|\[.*/g),
+      [
+        "1",
+        '["a"]',
+        "1",
+        '["a"]',
+        "1",
+        '["a\\u0000b"]',
+      ],
     );
   }
   assertEquals((await dkv("browse", "denokv/x/")).match(/\d+(?= +1 B)|\[.*/g), [
@@ -368,7 +382,7 @@ clusterTest("history: unusual keys neither mislead nor block the commands", {
 
 clusterTest(
   "history: locks, events, --search, --until and --limit print what the help says",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
     const json = async (...args: string[]) => {

@@ -5,7 +5,7 @@ import { DkvError } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { EtcdClient, type Message } from "../etcd/client.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { bytes } from "../harness/load.ts";
 
 const ROOT = { name: "root", password: "secret" };
@@ -17,25 +17,30 @@ async function enableAuth(etcd: EtcdClient): Promise<void> {
   etcd.token = String((await etcd.call("Auth.Authenticate", ROOT))["token"]);
 }
 
-clusterTest("logins: a login ignores the token that comes with it", {
-  nodes: 1,
-}, async (cluster) => {
-  using etcd = await EtcdClient.open(cluster.address("node1"));
-  await enableAuth(etcd);
-  await etcd.call("Auth.AuthDisable");
-  await etcd.call("Auth.AuthEnable");
-  assert("error" in await etcd.tryCall("Auth.UserList"), "the token has ended");
-  await etcd.call("Auth.Authenticate", ROOT);
-  const login = { user: ROOT.name, password: ROOT.password };
-  await cluster.call("node1", "Users.LogIn", login, {
-    token: etcd.token,
-    timeoutMs: 10_000,
-  });
-});
+clusterTest(
+  "logins: a login ignores the token that comes with it",
+  ONE_NODE,
+  async (cluster) => {
+    using etcd = await EtcdClient.open(cluster.address("node1"));
+    await enableAuth(etcd);
+    await etcd.call("Auth.AuthDisable");
+    await etcd.call("Auth.AuthEnable");
+    assert(
+      "error" in await etcd.tryCall("Auth.UserList"),
+      "the token has ended",
+    );
+    await etcd.call("Auth.Authenticate", ROOT);
+    const login = { user: ROOT.name, password: ROOT.password };
+    await cluster.call("node1", "Users.LogIn", login, {
+      token: etcd.token,
+      timeoutMs: 10_000,
+    });
+  },
+);
 
 clusterTest(
   "logins: no password change sets the empty password",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     using etcd = await EtcdClient.open(cluster.address("node1"));
     await enableAuth(etcd);
@@ -69,7 +74,7 @@ clusterTest(
 
 clusterTest(
   "logins: a burst succeeds, and a lost permission ends only its own watch",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     using root = await EtcdClient.open(cluster.address("node1"));
     using app = await EtcdClient.open(cluster.address("node1"));

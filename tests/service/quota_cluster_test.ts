@@ -2,12 +2,12 @@
 
 import { assertEquals, assertLess } from "@std/assert";
 import { rejectsWith } from "../client/helpers.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { connect } from "../../mod.ts";
 
 clusterTest(
   "quota: a database that has reached it refuses clients, while another one works",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await using main = await connect(cluster.addresses);
     const { databases } = main;

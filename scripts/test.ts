@@ -1,0 +1,124 @@
+/**
+ * `deno task test` and `test:slow`: runs `deno test`, and prints its failures and a summary instead of a line
+ * for each test.
+ *
+ *     deno task test                              all tests but the slow ones
+ *     deno task test tests/store --filter lease   arguments go to `deno test`
+ *
+ * @module
+ */
+
+import { createInterface } from "node:readline";
+import { Readable } from "node:stream";
+import { stripVTControlCharacters } from "node:util";
+
+const SLOW_SUFFIX = "_slow_test.ts";
+/** These files start first, because no core should be idle while one of them finishes. */
+const LONGEST =
+  /kubernetes|browser|deployments|patroni|events|pack_|adapters|versions_|upgrade|disk_full|sim_test|model_test/;
+/** Tests of real nodes wait for about half of their time: for elections, leases and disks. */
+const JOBS_PER_CORE = 2;
+const SLOWEST_SHOWN = 3;
+/** `./tests/a_test.ts => name ... step ... ok (1m5s)` */
+const RESULT_REGEXP =
+  /^\.\/(\S+) => (.*) \.\.\. (ok|ignored|FAILED|cancelled)\b.*?(?:\((?:(\d+)m)?(\d+)s\))?$/;
+
+function testFiles(folder: string): string[] {
+  return [...Deno.readDirSync(folder)].flatMap(({ name, isDirectory }) => {
+    const path = `${folder}/${name}`;
+    if (isDirectory) return name === "node_modules" ? [] : testFiles(path);
+    return name.endsWith("_test.ts") ? [path] : [];
+  }).sort();
+}
+
+/** The arguments of `deno test`. A file that is named runs even if it belongs to the other task. */
+function argumentsOf([kind, ...words]: readonly string[]): string[] {
+  const args = words.filter((word) => word !== "--");
+  const isPath = (word: string) => /^(\.\/)?tests(\/|$)/.test(word);
+  const paths = args.some(isPath) ? args.filter(isPath) : ["tests"];
+  const files = paths.flatMap((path) =>
+    path.endsWith(".ts")
+      ? [path]
+      : testFiles(path.replace(/\/$/, "")).filter((file) =>
+        file.endsWith(SLOW_SUFFIX) === (kind === "slow")
+      )
+  ).sort((a, b) => Number(LONGEST.test(b)) - Number(LONGEST.test(a)));
+  return [
+    ...["test", "-q", "--parallel", "--no-check", "--lock", "--frozen"],
+    ...["--no-prompt", "-P=test", "--preload=./tests/harness/preload.ts"],
+    ...files,
+    ...args.filter((word) => !isPath(word)),
+  ];
+}
+
+/** Passes on all output except the lines of tests that have passed or were ignored. */
+async function report(output: ReadableStream<Uint8Array>): Promise<void> {
+  const secondsByFile = new Map<string, number>();
+  const ignored = new Set<string>();
+  let count = 0;
+  for await (const line of createInterface({ input: Readable.from(output) })) {
+    const text = stripVTControlCharacters(line);
+    const [, file, name = "", outcome, minutes = 0, seconds = 0] =
+      text.match(RESULT_REGEXP) ?? [];
+    showProgress("");
+    if (/^(ok|FAILED) \| /.test(text)) printNotes({ secondsByFile, ignored });
+    if (outcome !== "ok" && outcome !== "ignored") {
+      if (text !== "") console.log(line);
+    }
+    if (file === undefined || name.includes(" ... ") && outcome === "ok") {
+      continue;
+    }
+    if (outcome === "ignored") {
+      ignored.add(name.match(/\(ignored: (.*)\)/)?.[1] ?? name);
+    }
+    secondsByFile.set(
+      file,
+      (secondsByFile.get(file) ?? 0) + 60 * Number(minutes) + Number(seconds),
+    );
+    showProgress(`${++count} tests, ${file}`);
+  }
+}
+
+function showProgress(text: string): void {
+  if (!Deno.stdout.isTerminal()) return;
+  Deno.stdout.writeSync(new TextEncoder().encode(`\r\x1b[K${text}`));
+}
+
+function printNotes(
+  { secondsByFile, ignored }: {
+    secondsByFile: ReadonlyMap<string, number>;
+    ignored: ReadonlySet<string>;
+  },
+): void {
+  for (const reason of ignored) console.log(`ignored: ${reason}`);
+  const slowest = [...secondsByFile].sort(([, a], [, b]) => b - a).slice(
+    0,
+    SLOWEST_SHOWN,
+  );
+  for (const [file, seconds] of slowest) {
+    if (seconds > 0) console.log(`slowest: ${file}, ${seconds} s`);
+  }
+}
+
+async function main(): Promise<number> {
+  Deno.mkdirSync(".tmp", { recursive: true });
+  const shared = Deno.realPathSync(Deno.makeTempDirSync({ dir: ".tmp" }));
+  const jobs = Deno.env.get("DENO_JOBS") ??
+    String(JOBS_PER_CORE * navigator.hardwareConcurrency);
+  const child = new Deno.Command("deno", {
+    args: argumentsOf(Deno.args),
+    env: { DENO_JOBS: jobs, TESTS_SHARED_DIR: shared },
+    stdin: "null",
+    stdout: "piped",
+  }).spawn();
+  // After SIGINT, `deno test` names the tests that were still running.
+  for (const signal of ["SIGINT", "SIGTERM"] as const) {
+    Deno.addSignalListener(signal, () => child.kill("SIGINT"));
+  }
+  await report(child.stdout);
+  const { code } = await child.status;
+  Deno.removeSync(shared, { recursive: true });
+  return code;
+}
+
+Deno.exit(await main());
