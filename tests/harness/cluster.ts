@@ -43,7 +43,7 @@ export interface TestClusterOptions {
   readonly nodes?: number;
   /**
    * Run the nodes in the process of the test, which is much cheaper. They can be stopped and restarted, but
-   * not killed or frozen. `runOn` then runs its commands in this process, too.
+   * not killed or frozen.
    */
   readonly inProcess?: boolean;
   /** Connect the nodes through proxies, one for each ordered pair. */
@@ -308,10 +308,6 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     return this.ids.map((id) => this.address(id));
   }
 
-  get isInProcess(): boolean {
-    return this.#options.inProcess ?? false;
-  }
-
   /** The nodes that are running. */
   running(): string[] {
     return this.ids.filter((id) => this.#nodes.get(id)?.exit === null);
@@ -321,7 +317,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     id: string,
     moreArgs?: readonly string[],
   ): Promise<void> {
-    if (!this.isInProcess) return await super.restart(id, moreArgs);
+    if (!this.#options.inProcess) return await super.restart(id, moreArgs);
     const node = new InProcessNode(this.#specOf(id));
     this.#inProcessNodes.set(id, node);
     await node.started;
@@ -527,7 +523,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
   }
 
   get #nodes(): ReadonlyMap<string, InProcessNode | NodeProcess> {
-    return this.isInProcess ? this.#inProcessNodes : this.processes;
+    return this.#options.inProcess ? this.#inProcessNodes : this.processes;
   }
 
   async #start(): Promise<void> {

@@ -1,6 +1,6 @@
 /**
- * Runs the `dkv` command as a process, with the permissions of `deno task dkv`: in a pipe, in a
- * terminal or in a shell.
+ * Runs the `dkv` command: in the process of the test, or as a process with the permissions of
+ * `deno task dkv`, in a pipe, in a terminal or in a shell.
  *
  * @module
  */
@@ -110,12 +110,17 @@ function runAsProcess(
   return child.output();
 }
 
-/** Runs the command on a cluster. */
+/** Commands that write files or run programs. Only a process shows that they keep the permissions for that. */
+const PROCESS_COMMANDS =
+  /^(backup|restore|export|import|lock|elect|certs|bench)$/;
+
+/** Runs the command on a cluster, if possible in the process of the test. */
 export function runOn(
   cluster: TestCluster,
   ...args: string[]
 ): Promise<Result> {
-  return run(args, { env: endpoints(cluster), inProcess: cluster.isInProcess });
+  const inProcess = !PROCESS_COMMANDS.test(args[0] ?? "");
+  return run(args, { env: endpoints(cluster), inProcess });
 }
 
 /** The environment variables with which a command connects to a cluster. */
