@@ -91,7 +91,7 @@ function reasonOf(output: string): string {
 /** The modules of the workers: Deno loads them with the node's permissions, unlike the program itself. */
 const SOURCE_FOLDERS: readonly string[] = IS_PACKAGE
   ? ["lib"]
-  : ["base", "disk", "replicate", "service", "store"];
+  : ["base", "cluster", "proto", "replicate", "service", "store"];
 
 let packages: string | undefined;
 

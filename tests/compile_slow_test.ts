@@ -3,6 +3,7 @@
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { READABLE_VARIABLES } from "../cli/launch/launcher.ts";
 import { NODE_V8_FLAGS } from "../cli/launch/node_flags.ts";
+import { readableFolders } from "../cli/installation.ts";
 import { importsOf, resolved } from "./harness/imports.ts";
 import { needs, ROOT, tempDir } from "./harness/needs.ts";
 import { outcomeOf } from "./harness/outcome.ts";
@@ -109,5 +110,19 @@ needs(
       sys: ["hostname", "statfs"],
     });
     assertEquals(dkv, compile);
+  },
+);
+
+needs(
+  ["read", "run"],
+  "workers: a node may read every module of its workers",
+  () => {
+    const workers = settings().tasks.compile.command.match(/\S+_worker\.ts/g)!;
+    const folders = readableFolders();
+    const unreadable = workers.flatMap((path) => [...modulesFrom(path).keys()])
+      .filter((path) =>
+        !folders.some((folder) => `${ROOT}${path}`.startsWith(`${folder}/`))
+      );
+    assertEquals(unreadable, []);
   },
 );
