@@ -48,7 +48,10 @@ async function usedLeader(cluster: TestCluster): Promise<string> {
   return await (await fetch(`${url}/metrics`)).text();
 }
 
-clusterTest("metrics: every node serves what the documentation lists", { kvConnect: {}, inProcess: true }, async (cluster) => {
+clusterTest("metrics: every node serves what the documentation lists", {
+  kvConnect: {},
+  inProcess: true,
+}, async (cluster) => {
   const text = await usedLeader(cluster);
   const names = Array.from(
     text.matchAll(/^# TYPE (\w+) /gm),
