@@ -350,35 +350,30 @@ clusterTest(
         '["a\\u0000b"]',
       ],
     );
-  }
-  assertEquals((await dkv("browse", "denokv/x/")).match(/\d+(?= +1 B)|\[.*/g), [
-    "1",
-    '["a"]',
-    "1",
-    '["a"]',
-    "1",
-    '["a\\u0000b"]',
-  ]);
-  assertMatch(await dkv("del", "--prefix", 'denokv/x/["a"]'), /^1 key deleted/);
-  // A transaction has this key twice, which is more than a request may have.
-  const huge = `k${"a".repeat(1_000_000)}`;
-  await kv.put(huge, "v");
-  const { revision } = await kv.put("kept", "v");
-  const { next, nodes } = await kv.request(KEY_VALUE_METHODS.Browse, {
-    prefix: NONE,
-    start: NONE,
-    search: bytes("a".repeat(3000)),
-    serializable: false,
-  });
-  assertEquals([next, nodes], [NONE, []]);
-  await kv.delete({ prefix: "ka" });
-  await kv.put("kept", "v", { ttlMs: 3_600_000 });
-  assertMatch(
-    await dkv("revert", "--prefix", "k", "--revision", `${revision}`),
-    /^1 key reverted; 1 left alone/,
-  );
-  assertEquals(await kv.ttl("kept"), Infinity);
-});
+    assertMatch(
+      await dkv("del", "--prefix", 'denokv/x/["a"]'),
+      /^1 key deleted/,
+    );
+    // A transaction has this key twice, which is more than a request may have.
+    const huge = `k${"a".repeat(1_000_000)}`;
+    await kv.put(huge, "v");
+    const { revision } = await kv.put("kept", "v");
+    const { next, nodes } = await kv.request(KEY_VALUE_METHODS.Browse, {
+      prefix: NONE,
+      start: NONE,
+      search: bytes("a".repeat(3000)),
+      serializable: false,
+    });
+    assertEquals([next, nodes], [NONE, []]);
+    await kv.delete({ prefix: "ka" });
+    await kv.put("kept", "v", { ttlMs: 3_600_000 });
+    assertMatch(
+      await dkv("revert", "--prefix", "k", "--revision", `${revision}`),
+      /^1 key reverted; 1 left alone/,
+    );
+    assertEquals(await kv.ttl("kept"), Infinity);
+  },
+);
 
 clusterTest(
   "history: locks, events, --search, --until and --limit print what the help says",
