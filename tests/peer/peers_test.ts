@@ -459,7 +459,7 @@ for (const [name, changed, text] of FOREIGN_HELLOS) {
     await using call = await rawCall(n1.port, "Exchange");
     call.write(encodeFrame({ ...helloOf("n2", changed), type: "hello" }));
     const status = await call.status;
-    assertEquals(status.code, 9);
+    assertEquals(status.code, 9, status.details);
     assertEquals(status.metadata.get("dkv-code"), ["IDENTITY_MISMATCH"]);
     assertStringIncludes(status.details, text);
   });
