@@ -4,6 +4,7 @@
  * @module
  */
 
+import { CLUSTER_VERSION_MIN } from "../../base/version.ts";
 import {
   type FrameReply,
   type Hello,
@@ -175,7 +176,7 @@ export function identityOf(
     memberId: `${nodeId}-member`,
     incarnation: `${nodeId}-disk`,
     softwareVersion: "0.0.0",
-    clusterVersion: () => 1,
+    clusterVersion: () => CLUSTER_VERSION_MIN,
     address: `${nodeId}:1`,
     position: () => 0,
     ...changed,

@@ -91,5 +91,8 @@ function isSame(a: Entry, b: Entry): boolean {
     return a.data === b.data || a.data.length === b.data.length &&
         a.data.every((byte, i) => byte === b.data[i]);
   }
-  return JSON.stringify(a) === JSON.stringify(b);
+  if (a.type !== "configuration" || b.type !== "configuration") {
+    return a.type === b.type;
+  }
+  return JSON.stringify(a.configuration) === JSON.stringify(b.configuration);
 }
