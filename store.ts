@@ -5,37 +5,23 @@
  *
  * @module
  */
-import { type ErrorResult, errorResult, type Result } from "./store/result.ts";
-import {
-  type Command,
-  type CommandBatch,
-  type DeleteOperation,
-  type Key,
-  type KeyRange,
-  keysToPut,
-  type PutOperation,
-  type Request,
-  type StoredEntry,
-} from "./store/command.ts";
-import {
-  type DatabaseUsers,
-  type UserDirectory,
-  type UserLimits,
-  Users,
-} from "./store/users.ts";
-import type {
-  CatalogueChange,
-  UserChange,
-  UserRow,
-} from "./proto/generated/entry.ts";
+import { assert } from "./base/errors.ts";
+import { deadlineOf } from "./proto/formats/deadline.ts";
+import type { UserRow } from "./proto/generated/entry.ts";
+import { refusalOf, usesData } from "./store/authorization.ts";
+import type { Caller } from "./store/caller.ts";
 import {
   Catalogue,
-  type CatalogueLimits,
   type CatalogueReader,
   type CatalogueRow,
   DEFAULT,
-  unknownDatabase,
 } from "./store/catalogue.ts";
+import type { Command, CommandBatch } from "./store/command.ts";
+import { Digest, RecentHashes } from "./store/digest.ts";
+import type { Footprint } from "./store/footprint.ts";
+import { KeyLoader } from "./store/index/key_loader.ts";
+import { Keys } from "./store/keys.ts";
+import { type LeaseRow, Leases } from "./store/leases.ts";
 import {
   type HistoryOptions,
   type HistoryPage,
@@ -44,38 +30,29 @@ import {
   Mvcc,
   type WatchEvent,
 } from "./store/mvcc.ts";
-import { KeyLoader } from "./store/index/key_loader.ts";
-import { type Access, refusalOf, usesData } from "./store/authorization.ts";
-import type { Caller } from "./store/caller.ts";
-import { Digest, RecentHashes } from "./store/digest.ts";
-import { assert, unreachable } from "./base/errors.ts";
-import type { KeyRecord } from "./store/index/key_index.ts";
-import { type LeaseRow, Leases, unknownLease } from "./store/leases.ts";
-import { applyAtomicWrite } from "./store/operations/denokv_atomic_write_apply.ts";
+import { commandOf } from "./store/operations/table.ts";
+import type { StoreLimits, StoreParts } from "./store/parts.ts";
 import {
-  deadlineOf,
-  isDeadline,
-  isLease,
-  leaseOfDeadline,
-} from "./proto/formats/deadline.ts";
-import { Renewals } from "./store/renewals.ts";
-import { readOf } from "./store/range.ts";
+  isWithin,
+  type Key,
+  type KeyRange,
+  type StoredEntry,
+} from "./store/range.ts";
 import type { RangeSource } from "./store/range_read.ts";
+import { Renewals } from "./store/renewals.ts";
 import { Restore, restoringError } from "./store/restore.ts";
+import type { ErrorResult, Result } from "./store/result.ts";
 import type { Rows, StoreState } from "./store/rows.ts";
 import {
   type LogPosition,
-  type SessionLimits,
   type SessionRow,
   Sessions,
 } from "./store/sessions.ts";
 import {
-  applyTransaction,
-  responseBytes,
-  responseTooLarge,
-  type TransactionLimits,
-  type TransactionStore,
-} from "./store/operations/transaction_apply.ts";
+  type DatabaseUsers,
+  type UserDirectory,
+  Users,
+} from "./store/users.ts";
 
 export type {
   CatalogueRow,
@@ -85,6 +62,7 @@ export type {
   ListOptions,
   ListPage,
   SessionRow,
+  StoreLimits,
   UserRow,
   WatchEvent,
 };
@@ -102,12 +80,6 @@ export const KEY_EXPIRIES_PER_ENTRY_MAX = 4000;
 const EXPIRED_KEYS_SEARCHED_MAX = 256;
 /** The records of more keys would push each other out of the processor's first caches. */
 const PREFETCH_COMMANDS = 32;
-
-/** `apply` depends on these limits: they must be the same on all replicas. */
-export interface StoreLimits
-  extends SessionLimits, UserLimits, CatalogueLimits, TransactionLimits {
-  readonly leasesMax: number;
-}
 
 /** A decoded log entry; `batch` is null for an empty or a configuration entry. */
 export interface AppliedEntry {
@@ -147,23 +119,11 @@ export interface StoreMetrics {
   readonly leases: number;
 }
 
-/**
- * Marks changes other than those of keys in the digest. `store/leases.ts` uses 1 to 3, and
- * `store/users.ts` and `store/catalogue.ts` the higher numbers.
- */
-const DIGEST_KIND = { compact: 4, identify: 5 } as const;
-const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
-
 export class Store {
-  readonly #limits: StoreLimits;
+  readonly #parts: StoreParts;
   readonly #mvcc: Mvcc;
   readonly #leases: Leases;
   readonly #renewals: Renewals;
-  readonly #sessions: Sessions;
-  readonly #administration: Administration;
-  readonly #restore: Restore;
-  readonly #digest: Digest;
-  readonly #transactionStore: TransactionStore;
   #appliedIndex: number;
   #appliedTerm: number;
   #timeMs: number;
@@ -171,9 +131,6 @@ export class Store {
   #wallTimeMs: number;
   #hash: number;
   readonly #recentHashes: RecentHashes;
-  #clusterId: string;
-  /** The changes made by the log entry that is being applied. */
-  #events: WatchEvent[] = [];
 
   /** Loads the store from its rows and the state that was committed with them. */
   static load(rows: Rows, state: StoreState, limits: StoreLimits): Store {
@@ -190,38 +147,34 @@ export class Store {
     },
   ) {
     const { state, limits, loader = new KeyLoader() } = options;
-    this.#limits = limits;
-    this.#digest = new Digest(state.hash);
+    const digest = new Digest(state.hash);
     while (loader.step(rows));
-    this.#leases = new Leases(rows, {
-      index: loader.leases,
-      digest: this.#digest,
-      limits,
-    });
-    this.#renewals = new Renewals(rows, {
-      index: loader.renewals,
-      digest: this.#digest,
-    });
-    this.#sessions = new Sessions(rows, { limits, digest: this.#digest });
-    const shared = { limits, digest: this.#digest, state };
-    this.#administration = {
-      users: new Users(rows, shared),
-      catalogue: new Catalogue(rows, shared),
-    };
-    this.#mvcc = new Mvcc(rows, { state, loader });
-    this.#restore = new Restore({
-      ...this.#administration,
+    const leases = new Leases(rows, { index: loader.leases, digest, limits });
+    const renewals = new Renewals(rows, { index: loader.renewals, digest });
+    const parts = {
       rows,
-      mvcc: this.#mvcc,
-      leases: this.#leases,
-      renewals: this.#renewals,
-      digest: this.#digest,
-    }, state.restore);
+      limits,
+      digest,
+      leases,
+      renewals,
+      sessions: new Sessions(rows, { limits, digest }),
+      users: new Users(rows, { limits, digest, state }),
+      catalogue: new Catalogue(rows, { limits, digest, state }),
+      mvcc: new Mvcc(rows, { state, loader }),
+    };
+    this.#parts = {
+      ...parts,
+      keys: new Keys(parts, this),
+      restore: new Restore(parts, state.restore),
+      clusterId: state.clusterId,
+    };
+    this.#mvcc = parts.mvcc;
+    this.#leases = leases;
+    this.#renewals = renewals;
     assert(
       this.isRestoring || this.#leases.missing === 0,
       "Keys are attached to unknown leases",
     );
-    this.#transactionStore = this.#makeTransactionStore();
     this.#appliedIndex = state.appliedIndex;
     this.#appliedTerm = state.appliedTerm;
     this.#timeMs = state.timeMs;
@@ -230,25 +183,13 @@ export class Store {
     this.#hash = state.hash;
     const { appliedIndex: index, hash } = state;
     this.#recentHashes = new RecentHashes({ index, hash });
-    this.#clusterId = state.clusterId;
-  }
-
-  #makeTransactionStore(): TransactionStore {
-    return {
-      mvcc: this.#mvcc,
-      limits: this.#limits,
-      checkPut: (put) => this.#checkPut(put),
-      put: (put, revision) => this.#applyPut(put, revision),
-      renew: (put) => this.#renew(put),
-      delete: (operation, revision) => this.#applyDelete(operation, revision),
-    };
   }
 
   /** Must be committed together with the rows, after each `apply` and each `removeCompacted`. */
   get state(): StoreState {
     // Without spreads, which would cost as much as a put.
     const mvcc = this.#mvcc.state;
-    const { users, catalogue: { state: catalogue } } = this.#administration;
+    const { users, catalogue: { state: catalogue } } = this.#parts;
     const state = {
       revision: mvcc.revision,
       position: mvcc.position,
@@ -261,20 +202,20 @@ export class Store {
       clusterVersion: this.#clusterVersion,
       wallTimeMs: this.#wallTimeMs,
       hash: this.#hash,
-      clusterId: this.#clusterId,
+      clusterId: this.#parts.clusterId,
       userRevision: users.revision,
       tokenSecret: users.tokenSecret,
       catalogueEpoch: catalogue.catalogueEpoch,
       lastGroup: catalogue.lastGroup,
       hosts: catalogue.hosts,
     };
-    const restore = this.#restore.state;
+    const restore = this.#parts.restore.state;
     return restore === undefined ? state : Object.assign(state, { restore });
   }
 
   /** True while a restore loads keys. Clients can't use them, and leases don't expire. */
   get isRestoring(): boolean {
-    return this.#restore.isLoading;
+    return this.#parts.restore.isLoading;
   }
 
   /** The databases that an unfinished restore hides. Only the store of the group `default` knows them. */
@@ -287,7 +228,7 @@ export class Store {
 
   /** The id of the restore that has loaded all keys of this store; undefined if none has. */
   get restoredBy(): string | undefined {
-    return this.isRestoring ? undefined : this.#restore.state?.id;
+    return this.isRestoring ? undefined : this.#parts.restore.state?.id;
   }
 
   get revision(): number {
@@ -326,17 +267,17 @@ export class Store {
   }
 
   get users(): UserDirectory {
-    return this.#administration.users;
+    return this.#parts.users;
   }
 
   get catalogue(): CatalogueReader {
-    return this.#administration.catalogue;
+    return this.#parts.catalogue;
   }
 
   get metrics(): StoreMetrics {
     return {
       keys: this.#mvcc.size,
-      sessions: this.#sessions.size,
+      sessions: this.#parts.sessions.size,
       leases: this.#leases.size,
     };
   }
@@ -357,15 +298,15 @@ export class Store {
       index === this.#appliedIndex + 1,
       () => `Entry ${index} applied after entry ${this.#appliedIndex}`,
     );
-    this.#digest.number(index);
-    this.#digest.number(term);
+    this.#parts.digest.number(index);
+    this.#parts.digest.number(term);
     const events: WatchEvent[] = [];
-    this.#events = events;
-    if (members !== undefined) this.#administration.catalogue.setHosts(members);
+    this.#parts.keys.events = events;
+    if (members !== undefined) this.#parts.catalogue.setHosts(members);
     if (batch !== null) this.#advance(batch);
-    this.#digest.number(this.#timeMs);
+    this.#parts.digest.number(this.#timeMs);
     if (!this.isRestoring) this.#expireLeases();
-    this.#sessions.expire(this.#timeMs);
+    this.#parts.sessions.expire(this.#timeMs);
     if (batch?.commands.length === 0) {
       this.#expireKeys(KEY_EXPIRIES_PER_ENTRY_MAX);
     }
@@ -385,10 +326,10 @@ export class Store {
         result: this.#applyCommand(command, at),
       });
     }
-    this.#sessions.flush();
+    this.#parts.sessions.flush();
     this.#appliedIndex = index;
     this.#appliedTerm = term;
-    this.#hash = this.#digest.seal();
+    this.#hash = this.#parts.digest.seal();
     this.#recentHashes.add(this.#hash);
     return { results, events };
   }
@@ -402,7 +343,7 @@ export class Store {
     if (wallTimeMs > 0) this.#wallTimeMs = wallTimeMs;
     if (clusterVersion <= this.#clusterVersion) return;
     this.#clusterVersion = clusterVersion;
-    this.#digest.number(clusterVersion);
+    this.#parts.digest.number(clusterVersion);
   }
 
   /** Ends expired leases in the order of their deadlines, each in its own revision. */
@@ -410,29 +351,22 @@ export class Store {
     for (let count = 0; count < LEASE_EXPIRIES_PER_ENTRY_MAX; count++) {
       const next = this.#leases.next;
       if (next === undefined || next.deadlineMs > this.#timeMs) return;
-      this.#endLease(next.lease);
+      this.#parts.keys.endLease(next.lease);
     }
   }
 
-  /** Deletes expired keys in the order of their deadlines, in one revision. */
   #expireKeys(countMax: number): void {
-    const revision = this.#mvcc.revision + 1;
-    for (let count = 0; count < countMax; count++) {
-      if (this.nextKeyDeadlineMs > this.#wallTimeMs) return;
-      const record = this.#mvcc.nextToExpire;
-      this.#detach(record);
-      this.#deleteKey(record, revision);
-    }
+    if (!this.isRestoring) this.#parts.keys.expire(countMax);
   }
 
   /** Applies a command. A retry with a write id returns the result of the first attempt. */
   #applyCommand(command: Command, at: LogPosition): Result {
     const { writeId } = command;
     if (writeId === null) return this.#applyRequest(command, at);
-    const earlier = this.#sessions.admit(writeId, at);
+    const earlier = this.#parts.sessions.admit(writeId, at);
     if (earlier !== null) return earlier;
     const result = this.#applyRequest(command, at);
-    this.#sessions.remember(writeId, { result, at });
+    this.#parts.sessions.remember(writeId, { result, at });
     return result;
   }
 
@@ -441,233 +375,52 @@ export class Store {
    * same step. `default` has the users of all databases.
    */
   refusalOf(
-    access: Access,
+    footprint: Footprint,
     caller: Caller,
-    of?: DatabaseUsers,
+    { users, database }: DatabaseUsers = {
+      users: this.users,
+      database: DEFAULT,
+    },
   ): ErrorResult | null {
-    const grant = (of?.users ?? this.users).grantOf(caller);
+    return this.#refusalOf(footprint, {
+      users,
+      database,
+      caller,
+      isApplying: false,
+    });
+  }
+
+  #refusalOf(
+    footprint: Footprint,
+    options: DatabaseUsers & { caller: Caller; isApplying: boolean },
+  ): ErrorResult | null {
+    const { users, database, caller, isApplying } = options;
+    const grant = users.grantOf(caller);
     if ("type" in grant) return grant;
-    const database = of?.database ?? DEFAULT;
-    return refusalOf(access, grant.in(database), this.#leases) ??
-      (this.isRestoring && usesData(access) ? restoringError(database) : null);
-  }
-
-  #applyRequest(
-    { request, caller }: Pick<Command, "request" | "caller">,
-    at: LogPosition,
-  ): Result {
-    const refusal = this.refusalOf(request, caller);
-    if (refusal !== null) return refusal;
-    switch (request.type) {
-      case "put":
-        return this.#put(request);
-      case "delete":
-        return this.#delete(request);
-      case "transact":
-        return applyTransaction(request, this.#transactionStore);
-      case "atomicWrite":
-        return applyAtomicWrite(request, this.#transactionStore);
-      case "changeUsers":
-        return changeUsers(request.change, this.#administration);
-      case "changeCatalogue":
-        return changeCatalogue(request.change, this.#administration);
-      case "restore":
-        return this.#restore.apply(request.step, at.timeMs);
-      case "grant": {
-        // A restored group has a new log. The ids of the old group's leases must not recur.
-        const index = at.index + (this.#restore.state?.revision ?? 0);
-        return this.#leases.grant(request, { ...at, index });
-      }
-      case "revoke": {
-        if (this.#leases.get(request.lease) === undefined) {
-          return unknownLease(request.lease);
-        }
-        const deleted = this.#endLease(request.lease);
-        return { type: "revoked", revision: this.#mvcc.revision, deleted };
-      }
-      case "keepAlive":
-        return this.#leases.keepAlive(request.lease, this.#timeMs);
-      case "compact":
-        return this.#compact(request);
-      case "identify":
-        return this.#identify(request.clusterId);
-      case "endSessions":
-        for (const client of request.clients) this.#sessions.end(client);
-        return { type: "done" };
-      default:
-        return unreachable(request);
-    }
-  }
-
-  #put(put: PutOperation): Result {
-    const error = this.#checkPut(put);
-    if (error !== null) return error;
-    const revision = this.#mvcc.revision + 1;
-    const { event, previous } = this.#applyPut(put, revision);
-    return { type: "put", revision, version: event.version, previous };
-  }
-
-  #delete(operation: DeleteOperation): Result {
-    if (operation.deferReads && operation.returnPrevious) {
-      const at = { revision: this.#mvcc.revision };
-      const deferred = { operation: readOf(operation.range), at };
-      const plain = { ...operation, returnPrevious: false };
-      const done = this.#applyDelete(plain, at.revision + 1);
-      return { type: "delete", revision: this.revision, ...done, deferred };
-    }
-    const bytes = responseBytes(operation, {
-      mvcc: this.#mvcc,
-      bytesMax: this.#limits.responseBytesMax,
-    });
-    if (typeof bytes !== "number") return bytes;
-    if (bytes > this.#limits.responseBytesMax) {
-      return responseTooLarge(this.#limits);
-    }
-    const { deleted, previous } = this.#applyDelete(
-      operation,
-      this.#mvcc.revision + 1,
-    );
-    return {
-      type: "delete",
-      revision: this.#mvcc.revision,
-      deleted,
-      previous,
+    const rules = {
+      grant: grant.in(database),
+      leases: this.#leases,
+      isApplying,
     };
+    return refusalOf(footprint, rules) ??
+      (this.isRestoring && usesData(footprint)
+        ? restoringError(database)
+        : null);
   }
 
-  #checkPut(put: PutOperation): ErrorResult | null {
-    if (put.key === "") return errorResult("KEY_EMPTY", "Key is empty");
-    if (isDeadline(put.lease)) return null;
-    return this.#leases.checkPut(put, this.#timeMs);
-  }
-
-  /** The lease or the deadline that a key has after a put. */
-  #leaseAfter({ lease, ttlMs }: PutOperation): bigint {
-    return ttlMs === undefined
-      ? lease
-      : leaseOfDeadline(this.#wallTimeMs + ttlMs);
-  }
-
-  #renew(put: PutOperation): StoredEntry {
-    const record = this.#mvcc.record(put.key)!;
-    const lease = this.#leaseAfter(put);
-    this.#mvcc.renew(record, lease);
-    this.#renewals.add(record, lease);
-    const { key, createRevision, revision: modRevision, version } = record;
-    const { value } = put;
-    return { key, value, createRevision, modRevision, version, lease };
-  }
-
-  /** Separates the newest version of a key from its lease or its renewal. */
-  #detach(record: KeyRecord): void {
-    const { key, lease } = record;
-    if (isLease(lease)) this.#leases.detach(key, lease);
-    else if (lease !== 0n) this.#renewals.end(record);
-  }
-
-  #applyPut(
-    put: PutOperation,
-    revision: number,
-  ): { event: WatchEvent; previous: StoredEntry | null } {
-    const { key, value } = put;
-    const record = this.#mvcc.record(key);
-    const previous =
-      put.returnPrevious && record !== undefined && record.version !== 0
-        ? this.#mvcc.read(record.position)
-        : null;
-    const lease = this.#leaseAfter(put);
-    const event = this.#mvcc.change({
-      type: "put",
-      key,
-      record,
-      value,
-      lease,
-      revision,
-    });
-    const isAttached = isLease(lease);
-    if (!isAttached || lease !== record?.lease) {
-      if (record !== undefined) this.#detach(record);
-      if (isAttached) this.#leases.attach(key, lease);
-    }
-    this.#recordEvent(event);
-    return { event, previous };
-  }
-
-  #applyDelete(
-    operation: DeleteOperation,
-    revision: number,
-  ): { deleted: number; previous: StoredEntry[] } {
-    let deleted = 0;
-    const previous: StoredEntry[] = [];
-    this.#mvcc.visit(operation.range, (record) => {
-      this.#detach(record);
-      if (operation.returnPrevious) {
-        previous.push(this.#mvcc.read(record.position));
-      }
-      this.#deleteKey(record, revision);
-      deleted++;
-      return true;
-    });
-    return { deleted, previous };
-  }
-
-  /** The key must not be attached to a lease anymore. */
-  #deleteKey(record: KeyRecord, revision: number): void {
-    const { key } = record;
-    const change = {
-      type: "delete",
-      key,
-      record,
-      value: EMPTY_VALUE,
-      lease: 0n,
-      revision,
-    } as const;
-    this.#recordEvent(this.#mvcc.change(change));
-  }
-
-  /** Adds a change to the digest and to the entry's events. Every change must go through it. */
-  #recordEvent(event: WatchEvent): void {
-    const digest = this.#digest;
-    digest.number(event.modRevision);
-    digest.text(event.key);
-    digest.number(event.version);
-    if (event.lease !== 0n) digest.bigint(event.lease);
-    digest.bytes(event.value);
-    this.#events.push(event);
-  }
-
-  /** Deletes a lease and, in one revision, its keys. Returns the number of keys. */
-  #endLease(lease: bigint): number {
-    const keys = this.#leases.end(lease);
-    const revision = this.#mvcc.revision + 1;
-    for (const key of keys) this.#deleteKey(this.#mvcc.record(key)!, revision);
-    return keys.length;
-  }
-
-  #compact(request: Request & { type: "compact" }): Result {
-    const error = compactionError(request, this.#mvcc);
-    if (error !== null) return error;
-    const { revision } = request;
-    this.#mvcc.compact(revision);
-    this.#digest.number(DIGEST_KIND.compact);
-    this.#digest.number(revision);
-    return { type: "done" };
-  }
-
-  #identify(clusterId: string): Result {
-    if (clusterId === "") {
-      return errorResult("IDENTITY_MISMATCH", "Cluster id is empty");
-    }
-    if (this.#clusterId !== "" && this.#clusterId !== clusterId) {
-      return errorResult(
-        "IDENTITY_MISMATCH",
-        `Cluster id is ${this.#clusterId} and cannot change to ${clusterId}`,
-      );
-    }
-    this.#clusterId = clusterId;
-    this.#digest.number(DIGEST_KIND.identify);
-    this.#digest.text(clusterId);
-    return { type: "done" };
+  #applyRequest(command: Command, at: LogPosition): Result {
+    const { request, caller, deferReads = false } = command;
+    const definition = commandOf(request);
+    const footprint = definition.footprint(request);
+    const { users } = this;
+    const access = { users, database: DEFAULT, caller, isApplying: true };
+    return this.#refusalOf(footprint, access) ??
+      definition.apply(request, {
+        store: this.#parts,
+        at,
+        footprint,
+        deferReads,
+      });
   }
 
   /**
@@ -756,10 +509,9 @@ export class Store {
       if (typeof target === "string") {
         return deadlineOf(this.leaseOfKey(target) ?? 0n) <= wallMs;
       }
-      const { start, end } = target;
       due ??= this.#mvcc.keysDue(wallMs, EXPIRED_KEYS_SEARCHED_MAX);
       return due.length === EXPIRED_KEYS_SEARCHED_MAX ||
-        due.some((key) => key >= start && (end === null || key < end));
+        due.some((key) => isWithin(target, key));
     });
   }
 
@@ -789,76 +541,11 @@ export class Store {
   }
 }
 
-/** Users and databases depend on each other: permissions are for databases that exist, and end with them. */
-interface Administration {
-  readonly users: Users;
-  readonly catalogue: Catalogue;
-}
-
-function changeUsers(
-  change: UserChange,
-  { users, catalogue }: Administration,
-): Result {
-  const { database } = change.type === "grantPermission"
-    ? change.permission
-    : change.type === "addUser"
-    ? change
-    : change.type === "addTokenUser" && change.access.isInCatalogue
-    ? change.access
-    : {};
-  const isKnown = database === undefined ||
-    catalogue.database(database) !== null;
-  return isKnown ? users.apply(change) : unknownDatabase(database);
-}
-
-function changeCatalogue(
-  change: CatalogueChange,
-  { users, catalogue }: Administration,
-): Result {
-  const result = catalogue.apply(change);
-  if (change.type === "deleteDatabase" && result.type === "done") {
-    users.databaseDeleted(change.name);
+/** The keys of all puts outside of transactions. */
+function keysToPut(commands: readonly Command[]): Key[] {
+  const keys: Key[] = [];
+  for (const { request } of commands) {
+    if (request.type === "put") keys.push(request.key);
   }
-  return result;
-}
-
-/**
- * Leaves enough revisions for later changes. Some encodings double revisions, so the store can't go
- * beyond 2^52.
- */
-const RAISED_REVISION_MAX = 2 ** 50;
-
-/** The error if the store can't be compacted to this revision, otherwise null. */
-function compactionError(
-  { revision, raise = false }: Request & { type: "compact" },
-  { revision: current, compactRevision }: {
-    readonly revision: number;
-    readonly compactRevision: number;
-  },
-): ErrorResult | null {
-  if (!Number.isSafeInteger(revision) || revision <= 0) {
-    return errorResult(
-      "REVISION_INVALID",
-      `Revision is not a positive integer: ${revision}`,
-    );
-  }
-  if (raise && revision > RAISED_REVISION_MAX) {
-    return errorResult(
-      "REVISION_INVALID",
-      `Revision is too high: ${revision}`,
-    );
-  }
-  if (revision > current && !raise) {
-    return errorResult(
-      "REVISION_FUTURE",
-      `Cannot compact to revision ${revision}: the store is at revision ${current}`,
-    );
-  }
-  if (revision <= compactRevision) {
-    return errorResult(
-      "REVISION_COMPACTED",
-      `Cannot compact to revision ${revision}: already compacted to revision ${compactRevision}`,
-    );
-  }
-  return null;
+  return keys;
 }

@@ -15,7 +15,7 @@
  * @module
  */
 import { allocate } from "./buffer_pool.ts";
-import { assert, DkvError, type ErrorCode } from "./errors.ts";
+import { assert, DkvError, type ErrorCode, hasCode } from "./errors.ts";
 import { latin1At } from "./latin1.ts";
 
 /** Wire types: the low three bits of a tag. The other bits are the field number. */
@@ -216,6 +216,11 @@ export class Writer {
     if (this.#units(field, value) > 255) {
       assert(false, `String is not latin1: ${JSON.stringify(value)}`);
     }
+  }
+
+  /** Writes what {@linkcode Reader.upperBound} returns. */
+  upperBound(field: number, value: string | null): void {
+    this.latin1(field, value ?? "");
   }
 
   /** Writes a string field, as UTF-8. */
@@ -462,12 +467,6 @@ export class Reader {
     return this.#end;
   }
 
-  /** Continues at another position, inside a message that ends at `end`. */
-  moveTo(at: number, end: number): void {
-    this.#at = at;
-    this.#end = end;
-  }
-
   /** True until the end of the message or packed field. */
   get more(): boolean {
     return this.#at < this.#end;
@@ -500,6 +499,31 @@ export class Reader {
     const message = read(this);
     this.leave(outer);
     return message;
+  }
+
+  /**
+   * Like {@linkcode Reader.message}, but a malformed message doesn't end the outer message: `recover` gets
+   * the error and the bytes, and returns a substitute.
+   */
+  attempt<Message>(
+    read: (reader: Reader) => Message,
+    recover: (error: DkvError, bytes: Uint8Array) => Message,
+  ): Message {
+    const outer = this.enter();
+    const start = this.#at;
+    const end = this.#end;
+    const depthLeft = this.#depthLeft;
+    try {
+      return read(this);
+    } catch (error) {
+      const isLimit = hasCode(error, "TOO_MANY_OPERATIONS");
+      if (!(error instanceof DkvError) || isLimit) throw error;
+      return recover(error, this.#data.subarray(start, end));
+    } finally {
+      this.#end = end;
+      this.#depthLeft = depthLeft;
+      this.leave(outer);
+    }
   }
 
   /** Reads a nested message that was left out, like an empty message. Call it at the end of the outer message. */

@@ -282,6 +282,9 @@ export type OperationResult =
 /** The members of `Operation` in `proto/kvstore.proto`. */
 type OperationType = api.Operation["type"];
 
+/** The client doesn't offer the operations that exist for etcd's API. */
+type OfferedType = Exclude<OperationType, "range" | "transact">;
+
 /** The member of a union with this `type`. */
 type Member<Union, Type> = Extract<Union, { readonly type: Type }>;
 
@@ -311,7 +314,7 @@ interface Definition<Type extends OperationType> {
   ): ResultOf<Type>;
 }
 
-const OPERATIONS: { readonly [Type in OperationType]: Definition<Type> } = {
+const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
   put: {
     fields: {
       key: "bytes",
@@ -442,10 +445,11 @@ const OPERATIONS: { readonly [Type in OperationType]: Definition<Type> } = {
   },
 };
 
+/** The client sends only operations that have a definition, and so gets only their results. */
 export function definitionOf<Type extends OperationType>(
   { type }: { readonly type: Type },
 ): Definition<Type> {
-  return OPERATIONS[type];
+  return OPERATIONS[type as OfferedType] as unknown as Definition<Type>;
 }
 
 export function checkOperation(operation: Operation): void {

@@ -43,7 +43,8 @@ import { printable } from "../store/operations/validate.ts";
 import { TRUSTED } from "../store/caller.ts";
 import type { Request } from "../store/command.ts";
 import type { Settings } from "../base/config.ts";
-import type { Access } from "../store/authorization.ts";
+import type { Access } from "../store/footprint.ts";
+import { commandOf } from "../store/operations/table.ts";
 import { Authentication, type Credentials } from "./authentication.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { expectResult, type Result } from "../store/result.ts";
@@ -214,7 +215,10 @@ export class AdminService {
   /** Quotas don't apply: an administrator must be able to raise them. */
   async #write(request: Request, options: CallOptions): Promise<void> {
     const timeoutMs = this.#admission.timeoutOf(options);
-    await this.#admission.authorize(request, options);
+    await this.#admission.authorize(
+      commandOf(request).footprint(request),
+      options,
+    );
     const { promise, resolve: settle } = Promise.withResolvers<
       Result | Error
     >();
@@ -455,7 +459,10 @@ export class AdminService {
       const request = { type: "restore", step } as const;
       // Blocks skip this wait, and so stay in order.
       if (step.type !== "load") {
-        await this.#admission.checkNow(request, options);
+        await this.#admission.checkNow(
+          commandOf(request).footprint(request),
+          options,
+        );
       }
       if (step.type !== "begin") return await this.#write(request, options);
       await this.#writePlanned(() => {

@@ -10,10 +10,15 @@ import {
   isRootCertificate,
   isUnverified,
 } from "../store/caller.ts";
-import type { Key, Request, TransactRequest } from "../store/command.ts";
-import { keyAfter, type KeyRange } from "../store/range.ts";
+import type { Request } from "../store/command.ts";
+import {
+  accessesOf,
+  type Footprint,
+  rangeOfAccess,
+} from "../store/footprint.ts";
+import { isOneKey, type Key, type KeyRange } from "../store/range.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
-import { type Access, usesData } from "../store/authorization.ts";
+import { usesData } from "../store/authorization.ts";
 import { type CatalogueReader, DEFAULT } from "../store/catalogue.ts";
 import { restoringError, SUPERSEDED } from "../store/restore.ts";
 import { type ErrorResult, errorResult } from "../store/result.ts";
@@ -55,7 +60,7 @@ export class Admission {
    *
    * @throws {DkvError} AUTH_REQUIRED, AUTH_TOKEN_INVALID, PERMISSION_DENIED
    */
-  check(access: Access, caller: Caller): void {
+  check(access: Footprint, caller: Caller): void {
     const refusal = this.refusalOf(access, caller);
     if (refusal !== null) throw new DkvError(refusal.code, refusal.message);
   }
@@ -71,7 +76,7 @@ export class Admission {
   }
 
   /** The error if the caller may not do this, as far as this node knows; otherwise null. */
-  refusalOf(access: Access, caller: Caller): ErrorResult | null {
+  refusalOf(access: Footprint, caller: Caller): ErrorResult | null {
     // The store can't be read any more.
     if (this.#group.isClosed) {
       const text = "The node is stopping, or no longer has this database";
@@ -146,17 +151,19 @@ export class Admission {
     const grant = users.grantOf(caller);
     if ("type" in grant) throw new DkvError(grant.code, grant.message);
     const { writable } = grant.in(database);
-    return writable === null ? write : { ...write, writable };
+    return writable === null
+      ? write
+      : { ...write, writable: { ranges: writable } };
   }
 
   /** Resolves when the current state can be read. Then throws unless the caller may do this. */
-  async checkNow(access: Access, options: CallOptions): Promise<void> {
+  async checkNow(access: Footprint, options: CallOptions): Promise<void> {
     await this.readyFor(access, { ...options, serializable: false });
     this.check(access, options.caller);
   }
 
   /** Like {@linkcode checkNow}, but a caller with known permissions needs no majority. */
-  async authorize(access: Access, options: CallOptions): Promise<void> {
+  async authorize(access: Footprint, options: CallOptions): Promise<void> {
     await this.readyFor(access, { ...options, serializable: true });
     this.check(access, options.caller);
   }
@@ -190,7 +197,7 @@ export class Admission {
    * {@linkcode check} right before each read.
    */
   readyFor(
-    access: Access,
+    access: Footprint,
     options: CallOptions & { serializable: boolean },
   ): Promise<void> | void {
     if (this.refusalOf(access, options.caller) === null) {
@@ -248,27 +255,13 @@ export class Admission {
   }
 }
 
-/** The keys and ranges that an access reads; undefined for any. */
-function keysOf(access: Access): readonly (Key | KeyRange)[] | undefined {
-  if (access.type === "transact") return targetsOf(access);
-  if (access.type !== "read") return usesData(access) ? undefined : [];
-  const { start, end } = access.range;
-  return [end === keyAfter(start) ? start : access.range];
-}
-
-function targetsOf(request: TransactRequest): (Key | KeyRange)[] {
-  return [
-    ...request.compares.map(({ key, end }) =>
-      end === undefined ? key : { start: key, end }
-    ),
-    ...[...request.then, ...request.else].flatMap((one) =>
-      one.type === "transact"
-        ? targetsOf(one)
-        : "key" in one
-        ? one.key
-        : one.range
-    ),
-  ];
+/** The keys and ranges that a read concerns; undefined for any. */
+function keysOf(footprint: Footprint): readonly (Key | KeyRange)[] | undefined {
+  const ranges = accessesOf(footprint).flatMap((one) =>
+    rangeOfAccess(one) ?? []
+  );
+  if (ranges.length === 0 && usesData(footprint)) return undefined;
+  return ranges.map((range) => isOneKey(range) ? range.start : range);
 }
 
 /** Clients wait a second for the status of a node. */

@@ -219,7 +219,7 @@ export async function revert(
   const attempt = async (some: readonly Difference[]): Promise<void> => {
     if (some.length === 0) return;
     try {
-      const { succeeded } = await service.transact(
+      const { succeeded } = await service.write(
         {
           type: "transact",
           compares: some.map(unchanged),
@@ -264,8 +264,7 @@ function* withoutChanged(
 }
 
 function unchanged({ key, to }: Difference): Compare {
-  const target = { type: "modRevision", number: to?.modRevision ?? 0 } as const;
-  return { key, relation: "equal", target };
+  return { key, relation: "equal", modRevision: to?.modRevision ?? 0 };
 }
 
 function undo({ key, from }: Difference): Operation {

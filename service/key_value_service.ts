@@ -14,22 +14,18 @@ import {
 } from "../base/bytes.ts";
 import { allSteps, type Steps } from "../base/scheduler.ts";
 import {
-  keyAfter,
+  isOneKey,
   rangeAfter,
   rangeOf,
   readOf,
   type ReadPoint,
 } from "../store/range.ts";
 import { RangeReader } from "../store/range_read.ts";
-import { query } from "../store/operations/query.ts";
+import { query } from "../store/query.ts";
 import type { ReadQueue } from "./read_queue.ts";
 import type {
-  AtomicWriteRequest,
-  DeleteOperation,
   Key,
   KeyRange,
-  Operation,
-  PutOperation,
   RangeOperation,
   Request,
   StoredEntry,
@@ -37,20 +33,27 @@ import type {
   WriteId,
 } from "../store/command.ts";
 import {
-  checkAtomicWrite,
+  type Access,
+  findIn,
+  type Footprint,
+  largestSum,
+} from "../store/footprint.ts";
+import { checkRangeOperation } from "../store/operations/range.ts";
+import {
+  checkRequest,
+  commandOf,
+  onlyReads,
+  type ResultFor,
+} from "../store/operations/table.ts";
+import {
   checkCount,
   checkKey,
   checkLease,
-  checkOperation,
-  checkRangeOperation,
   checkRevision,
   checkSizes,
-  checkTransaction,
   printable,
 } from "../store/operations/validate.ts";
-import { onlyReads } from "../store/operations/transaction_apply.ts";
 import type { Settings } from "../base/config.ts";
-import { type Access, accessOf } from "../store/authorization.ts";
 import { type Caller, TRUSTED } from "../store/caller.ts";
 import { LIMITS } from "../base/limits.ts";
 import { DkvError } from "../base/errors.ts";
@@ -63,7 +66,7 @@ import type { Audit } from "./audit.ts";
 import type { Group } from "../cluster/group/group.ts";
 import { nodeOfMember } from "../cluster/peer/identity.ts";
 import type { CallLimits } from "../base/call.ts";
-import { QuotaCheck, type QuotaCheckOptions, writtenEntries } from "./quota.ts";
+import { QuotaCheck, type QuotaCheckOptions } from "./quota.ts";
 import type { WriteWaiter } from "../cluster/group/proposals.ts";
 import {
   entryBytes,
@@ -82,7 +85,7 @@ import type {
 import type { Watch, WatchOptions } from "../store/watch.ts";
 import { changesCluster } from "../store/restore.ts";
 import type { RestoreStep } from "../proto/generated/entry.ts";
-import { deadlineOf, isDeadline, isLease } from "../proto/formats/deadline.ts";
+import { deadlineOf, isDeadline } from "../proto/formats/deadline.ts";
 import { Buffer } from "node:buffer";
 import { shardOf } from "../proto/formats/shard_key.ts";
 
@@ -103,14 +106,18 @@ export interface KeyValueServiceOptions
   readonly bytes: () => number;
   /** True while the disk takes no more log entries. */
   readonly isDiskExhausted: () => boolean;
-  /** That of the node. */
+  /** Shared by all groups of the node. */
   readonly reads: ReadQueue;
   readonly audit: Audit;
 }
 
 export interface WriteOptions extends CallOptions {
-  /** Identifies the write, so that a retry is not applied again. Null: there are no retries. */
-  readonly writeId: WriteId | null;
+  /** Identifies the write, so that a retry is not applied again. Without it, there are no retries. */
+  readonly writeId?: WriteId | null;
+  /** For a transaction that only reads: read what this node has applied, which may be stale. */
+  readonly serializable?: boolean;
+  /** See `defer_reads` in `proto/entry.proto`. */
+  readonly deferReads?: boolean;
 }
 
 export interface ReadOptions extends CallOptions {
@@ -161,7 +168,7 @@ export interface ReplicaState {
 export class KeyValueService {
   readonly database: string;
   readonly isDiskExhausted: () => boolean;
-  /** That of the node. */
+  /** Shared by all groups of the node. */
   readonly reads: ReadQueue;
   readonly #group: Group;
   readonly #settings: Settings;
@@ -247,65 +254,87 @@ export class KeyValueService {
   // ---------------------------------------------------------------- writes
 
   /**
-   * Starts a write that ends with a callback: with thousands in flight, promises cost more.
+   * Makes any change. Rejects with the errors of the operation's module in `store/operations/`, and with
+   * QUOTA_EXCEEDED, PERMISSION_DENIED, NO_LEADER, OUTCOME_UNKNOWN and others.
+   */
+  write<Some extends Request>(
+    request: Some,
+    options: WriteOptions,
+  ): Promise<ResultFor<Some>> {
+    const { promise, resolve, reject } = Promise.withResolvers<
+      ResultFor<Some>
+    >();
+    const settle = (outcome: Result | Error) => {
+      const result = expectResult(outcome, commandOf(request).result);
+      if (result instanceof Error) reject(result);
+      else resolve(result as ResultFor<Some>);
+    };
+    // A spread would take several times as long.
+    const { caller, timeoutMs, reader, serializable, deferReads } = options;
+    const writeId = options.writeId ?? null;
+    try {
+      this.startWrite(request, {
+        caller,
+        timeoutMs,
+        reader,
+        writeId,
+        serializable,
+        deferReads,
+        settle,
+      });
+    } catch (error) {
+      reject(error);
+    }
+    return promise;
+  }
+
+  /**
+   * Like {@linkcode write}, with a callback: with thousands of writes in flight, promises cost more.
    * {@linkcode expectResult} turns the outcome into a result or an error.
    *
    * @throws {DkvError} if the request is invalid or cannot be accepted
    */
   startWrite(
-    request:
-      | PutOperation
-      | DeleteOperation
-      | TransactRequest
-      | AtomicWriteRequest,
-    waiter: WriteWaiter,
+    request: Request,
+    waiter: WriteWaiter & { readonly serializable?: boolean | undefined },
   ): void {
-    if (request.type === "atomicWrite") this.#checkAtomicWrite(request);
-    else if (request.type !== "transact") checkOperation(request);
-    else if (this.#changesNothing(request)) {
-      const settle = (outcome: Result | Error) => waiter.settle(outcome);
-      return void this.#query(request, waiter).then(settle, settle);
+    const footprint = checkRequest(request, this.#settings);
+    const settle = (outcome: Result | Error) => waiter.settle(outcome);
+    if (request.type === "transact" && onlyReads(request)) {
+      return void this.#query(request, { footprint, waiter }).then(
+        settle,
+        settle,
+      );
     }
     this.#admission.timeoutOf(waiter);
-    this.#propose(request, waiter);
-  }
-
-  #checkAtomicWrite(request: AtomicWriteRequest): void {
-    if (this.#shard !== null) {
-      const text = `Deno KV can't use the sharded database ${this.database}`;
-      throw new DkvError("DATABASE_INVALID", text);
-    }
-    checkAtomicWrite(request);
-  }
-
-  /** Proposes a write. In `default`, every replica checks the permissions again. */
-  #propose(request: Request, waiter: WriteWaiter): void {
+    checkSizes(footprint, this.#settings.requestBytesMax);
     const { caller, timeoutMs } = waiter;
-    checkSizes(request, this.#settings.requestBytesMax);
-    const propose = () => {
-      if (this.#shard !== null) checkShard(request, this.#shard);
-      const write = this.#admission.withPermissions(request, caller);
-      this.#reserveAndPropose(write, waiter);
-    };
-    const access = accessOf(request);
-    if (this.#admission.refusalOf(access, caller) === null) return propose();
+    // In `default`, every replica checks the permissions again.
+    if (this.#admission.refusalOf(footprint, caller) === null) {
+      return this.#propose(request, { footprint, waiter });
+    }
     // The state may be stale, and the user new.
-    this.#admission.checkNow(access, { caller, timeoutMs })
-      .then(propose)
-      .catch((error) => waiter.settle(error));
+    this.#admission.checkNow(footprint, { caller, timeoutMs })
+      .then(() => this.#propose(request, { footprint, waiter }))
+      .catch(settle);
   }
 
   /**
    * Holds room in the quota until a write ends, and memory for the entries that it returns: results are
    * made when writes are applied, many at once. Without that memory, the write waits like a read.
    */
-  #reserveAndPropose(request: Request, waiter: WriteWaiter): void {
-    const releaseQuota = this.quota.checkWrite(request);
-    const bytes = "deferReads" in request ? 0 : reservedBytes(request);
+  #propose(
+    checked: Request,
+    { footprint, waiter }: { footprint: Footprint; waiter: WriteWaiter },
+  ): void {
+    const { writeId, caller, timeoutMs, deferReads } = waiter;
+    if (this.#shard !== null) this.#checkShard(footprint, this.#shard);
+    const request = this.#admission.withPermissions(checked, caller);
+    const releaseQuota = this.quota.checkWrite(footprint);
+    const bytes = deferReads ? 0 : reservedBytes(footprint);
     if (releaseQuota === null && bytes === 0) {
       return this.#group.propose(request, waiter);
     }
-    const { writeId, caller, timeoutMs } = waiter;
     const startMs = performance.now();
     let heldBytes = 0;
     const settle = (outcome: Result | Error) => {
@@ -321,6 +350,7 @@ export class KeyValueService {
           writeId,
           caller,
           timeoutMs: leftMs,
+          deferReads,
           settle,
         });
       } catch (error) {
@@ -332,52 +362,56 @@ export class KeyValueService {
     else waiting.then(propose, settle);
   }
 
-  put(request: PutOperation, options: WriteOptions): Promise<ResultOf<"put">> {
-    checkOperation(request);
-    return this.#write(request, options, "put");
-  }
-
-  delete(
-    request: DeleteOperation,
-    options: WriteOptions,
-  ): Promise<ResultOf<"delete">> {
-    checkOperation(request);
-    return this.#write(request, options, "delete");
-  }
-
-  transact(
-    request: TransactRequest,
-    options: WriteOptions & { serializable?: boolean },
-  ): Promise<ResultOf<"transact">> {
-    if (this.#changesNothing(request)) return this.#query(request, options);
-    return this.#write(request, options, "transact");
-  }
-
   /**
-   * Like `transact` and `delete`, with a response of any size. The result that `layout` gets may have
-   * `deferred` reads.
+   * A key in the wrong shard would be listed, but could be neither read nor deleted.
+   *
+   * @throws {DkvError} CROSS_SHARD, DATABASE_INVALID
    */
+  #checkShard(footprint: Footprint, shard: Shard): void {
+    findIn(footprint, (access) => {
+      if (access.type === "useDenoKv") {
+        const text = `Deno KV can't use the sharded database ${this.database}`;
+        throw new DkvError("DATABASE_INVALID", text);
+      }
+      if (access.type !== "store") return null;
+      checkShardOf(access.key, shard);
+      if (access.from !== undefined) checkShardOf(access.from, shard);
+      return null;
+    });
+  }
+
+  /** A transaction that cannot change anything is a read: it needs no log entry and no write id. */
+  #query(
+    request: TransactRequest,
+    { footprint, waiter }: {
+      footprint: Footprint;
+      waiter: WriteWaiter & { readonly serializable?: boolean | undefined };
+    },
+  ): Promise<ResultOf<"transact">> {
+    const { caller, timeoutMs, reader } = waiter;
+    const { serializable = false, deferReads = false } = waiter;
+    const { responseBytesMax } = LIMITS;
+    return this.inspect(
+      footprint,
+      { caller, timeoutMs, reader, serializable, bytesOf: resultBytes },
+      (group) =>
+        query(request, {
+          store: () => group.store,
+          responseBytesMax,
+          deferReads,
+        }),
+    );
+  }
+
+  /** Like {@linkcode write}, with a response of any size. The result that `layout` gets may have `deferred` reads. */
   async execute(
-    request: TransactRequest | DeleteOperation,
+    request: Request & { type: "transact" | "delete" },
     options: ResponseOptions<ResultOf<"transact" | "delete">>,
   ): Promise<Encoded> {
-    if (request.type === "delete") checkOperation(request);
-    const isQuery = request.type === "transact" &&
-      this.#changesNothing(request);
-    const defers = reservedBytes(request) > 0;
     const unpin = this.#pin();
     let result;
     try {
-      result = isQuery
-        ? await this.#query({ ...request, deferReads: true }, options)
-        : await this.#write(
-          defers ? { ...request, deferReads: true } : request,
-          {
-            ...options,
-            writeId: null,
-          },
-          request.type,
-        );
+      result = await this.write(request, { ...options, deferReads: true });
     } catch (error) {
       unpin();
       throw error;
@@ -388,32 +422,15 @@ export class KeyValueService {
       unpin();
       return allPieces(allSteps(steps));
     }
-    const kind = reservedBytes(request) > KEY_BYTES ? "range" : "key";
+    const bytes = reservedBytes(commandOf(request).footprint(request));
     const response = this.reads.respond(steps, {
       ...options,
-      kind,
+      kind: bytes > KEY_BYTES ? "range" : "key",
       ranges,
       onEnd: unpin,
     });
-    if (isQuery) return await response;
+    if (onlyReads(request)) return await response;
     return mapErrors(await response.catch(failAfterWrite), failAfterWrite);
-  }
-
-  #changesNothing(request: TransactRequest): boolean {
-    const operationsMax = this.#settings.transactionOperationsMax;
-    checkTransaction(request, { operationsMax });
-    return onlyReads(request);
-  }
-
-  /** An atomic write of Deno KV, which `denokv/` has checked. */
-  atomicWrite(
-    request: AtomicWriteRequest,
-    options: CallOptions,
-  ): Promise<ResultOf<"atomicWrite">> {
-    return this.#write(request, {
-      ...options,
-      writeId: null,
-    }, "atomicWrite");
   }
 
   /** Loads a part of a backup into a group other than `default`: see `store/restore.ts`. */
@@ -425,31 +442,12 @@ export class KeyValueService {
       throw new DkvError("MALFORMED", text);
     }
     await this.#admission.checkRestore(step.id, options);
-    await this.#write(request, { ...options, writeId: null }, "done");
+    await this.write(request, options);
   }
 
   /** Ends the session of a client that has closed. `client` is the one of its `WriteId`s. */
   endSession(client: string): void {
     this.#group.endSession(client);
-  }
-
-  #write<Type extends Result["type"]>(
-    request: Request,
-    options: WriteOptions,
-    expected: Type,
-  ): Promise<ResultOf<Type>> {
-    const { promise, resolve, reject } = Promise.withResolvers<
-      ResultOf<Type>
-    >();
-    const settle = (outcome: Result | Error) => {
-      const result = expectResult(outcome, expected);
-      if (result instanceof Error) reject(result);
-      else resolve(result);
-    };
-    this.#admission.timeoutOf(options);
-    const { caller, timeoutMs, writeId, reader } = options;
-    this.#propose(request, { caller, timeoutMs, writeId, reader, settle });
-    return promise;
   }
 
   // ---------------------------------------------------------------- reads
@@ -532,19 +530,6 @@ export class KeyValueService {
     return this.#group.store.list(range, options);
   }
 
-  /** A transaction that cannot change anything is a read: it needs no log entry and no write id. */
-  #query(
-    request: TransactRequest,
-    options: CallOptions & { serializable?: boolean },
-  ): Promise<ResultOf<"transact">> {
-    const { responseBytesMax } = LIMITS;
-    return this.inspect(
-      request,
-      { ...options, bytesOf: resultBytes },
-      (group) => query(request, { store: () => group.store, responseBytesMax }),
-    );
-  }
-
   /**
    * Reads ranges for a single response of any size, all at the `revision` of the first. As in etcd,
    * permissions and compactions count only at the start.
@@ -569,7 +554,7 @@ export class KeyValueService {
     const at = this.#group.store.ranges.pointOf(first?.revision ?? 0);
     const ranges = this.#newReader();
     const isSmall = operations.every(({ range, limit }) =>
-      limit === 1 || range.end === keyAfter(range.start)
+      limit === 1 || isOneKey(range)
     );
     return await this.reads.respond(options.layout(at, ranges), {
       reader,
@@ -582,7 +567,7 @@ export class KeyValueService {
 
   /** Runs a read of bounded size in steps. Rejects like {@linkcode read}. */
   async inspect<T>(
-    access: Access,
+    access: Footprint,
     options: CallOptions & {
       serializable?: boolean;
       bytesOf: (result: T) => number;
@@ -728,58 +713,12 @@ export class KeyValueService {
 
   // ---------------------------------------------------------------- leases
 
-  grant(
-    { lease, ttlMs }: { lease: bigint; ttlMs: number },
-    options: CallOptions,
-  ): Promise<ResultOf<"lease">> {
-    if (ttlMs < LIMITS.leaseTtlMsMin || ttlMs > LIMITS.leaseTtlMsMax) {
-      throw new DkvError(
-        "LEASE_INVALID",
-        `The TTL of a lease must be ${LIMITS.leaseTtlMsMin} to ${LIMITS.leaseTtlMsMax} ms, not ${ttlMs}`,
-      );
-    }
-    // The store refuses such an id, too, but with the misleading LEASE_EXISTS.
-    if (lease !== 0n && !isLease(lease)) {
-      const text =
-        `The lease id ${lease} is reserved for the deadlines of keys`;
-      throw new DkvError("LEASE_INVALID", text);
-    }
-    const { leases } = this.#group.store.metrics;
-    if (leases >= LIMITS.leasesMax) {
-      throw new DkvError(
-        "OVERLOADED",
-        `Too many leases: ${leases}, at most ${LIMITS.leasesMax}`,
-      );
-    }
-    return this.#write({ type: "grant", lease, ttlMs }, {
-      ...options,
-      writeId: null,
-    }, "lease");
-  }
-
-  revoke(lease: bigint, options: CallOptions): Promise<ResultOf<"revoked">> {
-    checkLease(lease);
-    return this.#write({ type: "revoke", lease }, {
-      ...options,
-      writeId: null,
-    }, "revoked");
-  }
-
-  /** Renews a lease. A write, so that success proves that it hadn't expired. */
-  keepAlive(lease: bigint, options: CallOptions): Promise<ResultOf<"lease">> {
-    checkLease(lease);
-    return this.#write({ type: "keepAlive", lease }, {
-      ...options,
-      writeId: null,
-    }, "lease");
-  }
-
   async timeToLive(
     lease: bigint,
     options: CallOptions,
   ): Promise<LeaseInfo & { keys: () => readonly Key[] }> {
     checkLease(lease);
-    await this.#admission.checkNow({ type: "inspectLease" }, options);
+    await this.#admission.checkNow({ type: "inspectData" }, options);
     const { store } = this.#group;
     const info = this.#leaseInfo(lease);
     if (info === null) {
@@ -828,17 +767,9 @@ export class KeyValueService {
     { revision, raise = false }: { revision: number; raise?: boolean },
     options: CallOptions,
   ): Promise<void> {
-    checkRevision(revision);
-    const request = { type: "compact", revision, ...(raise && { raise }) };
-    await this.#audit.run(
-      "compact the history",
-      options,
-      () =>
-        this.#write(request as Request, {
-          ...options,
-          writeId: null,
-        }, "done"),
-    );
+    const write = () =>
+      this.write({ type: "compact", revision, raise }, options);
+    await this.#audit.run("compact the history", options, write);
   }
 
   /** Resolves when this node has deleted the rows of all compacted versions. */
@@ -918,21 +849,14 @@ export class KeyValueService {
   }
 }
 
-/**
- * A key in the wrong shard would be listed, but could be neither read nor deleted.
- *
- * @throws {DkvError} CROSS_SHARD
- */
-function checkShard(request: Request, { number, count }: Shard): void {
-  for (const { key } of writtenEntries(request)) {
-    const isAscii = !/[\x80-\xff]/.test(key);
-    const shard = shardOf(isAscii ? key : Buffer.from(key, "latin1"), count);
-    if (shard === number) continue;
-    const text = `The key ${
-      printable(key)
-    } belongs to shard ${shard}, not to shard ${number}`;
-    throw new DkvError("CROSS_SHARD", text);
-  }
+function checkShardOf(key: Key, { number, count }: Shard): void {
+  const isAscii = !/[\x80-\xff]/.test(key);
+  const shard = shardOf(isAscii ? key : Buffer.from(key, "latin1"), count);
+  if (shard === number) return;
+  const text = `The key ${
+    printable(key)
+  } belongs to shard ${shard}, not to shard ${number}`;
+  throw new DkvError("CROSS_SHARD", text);
 }
 
 /** The errors of reads promise that a request had no effect, which is wrong after a write. */
@@ -949,32 +873,17 @@ function failAfterWrite(cause: unknown): never {
 const KEY_BYTES = 64 * 1024;
 
 /** The memory for the entries that a write returns. */
-function reservedBytes(request: Request | Operation): number {
-  switch (request.type) {
-    case "put":
-    case "atomic":
-      return request.returnPrevious ? KEY_BYTES : 0;
-    case "get":
-      return KEY_BYTES;
-    case "delete":
-      return request.returnPrevious ? rangeBytes(request.range, 0) : 0;
-    case "list":
-    case "range":
-      return request.keysOnly
-        ? KEY_BYTES
-        : rangeBytes(request.range, request.limit);
-    case "transact": {
-      const [a, b] = [request.then, request.else].map((operations) =>
-        operations.reduce((sum, one) => sum + reservedBytes(one), 0)
-      );
-      return Math.min(Math.max(a!, b!), LIMITS.responseBytesMax);
-    }
-    default:
-      return 0;
-  }
+function reservedBytes(footprint: Footprint): number {
+  return Math.min(
+    largestSum(footprint, returnedBytes),
+    LIMITS.responseBytesMax,
+  );
 }
 
-function rangeBytes({ start, end }: KeyRange, limit: number): number {
-  if (end === start + "\0") return KEY_BYTES;
-  return Math.min((limit || Infinity) * KEY_BYTES, LIMITS.responseBytesMax);
+function returnedBytes(access: Access): number {
+  if (access.type !== "return") return 0;
+  const { range, limit, keysOnly } = access.selection;
+  return keysOnly || isOneKey(range)
+    ? KEY_BYTES
+    : (limit || Infinity) * KEY_BYTES;
 }

@@ -11,23 +11,17 @@ import { DkvError } from "../base/errors.ts";
 import { queueFolderOf } from "../proto/formats/queue_format.ts";
 import type { CatalogueReader } from "../store/catalogue.ts";
 import type { Quota } from "../proto/generated/kvstore.ts";
-import type { Key, Operation, Request } from "../store/command.ts";
+import {
+  type Access,
+  accessesOf,
+  type Footprint,
+  someOf,
+  type StoreAccess,
+} from "../store/footprint.ts";
 import type { Store } from "../store.ts";
-import { entryKey } from "../proto/formats/denokv_keys.ts";
 
 /** How often the size on disk is measured at most. */
 const MEASURE_MS = 100;
-/**
- * Not limited: an administrator must be able to raise the quota, and a client to keep its locks.
- */
-const EXEMPT: ReadonlySet<Request["type"]> = new Set([
-  "changeCatalogue",
-  "changeUsers",
-  "compact",
-  "keepAlive",
-  "restore",
-]);
-
 /** Only listeners empty a queue that has filled the quota, and they write each message once more. */
 const LISTENER_FACTOR = 3;
 
@@ -37,7 +31,7 @@ const ALARM =
 export interface QuotaCheckOptions {
   readonly database: string;
   readonly catalogue: () => CatalogueReader;
-  readonly store: () => Pick<Store, "has" | "metrics">;
+  readonly store: () => Pick<Store, "has" | "get" | "metrics">;
   /** The size of the data on disk. */
   readonly bytes: () => number;
   /** Why the node has no memory for more keys or versions; null if it has. */
@@ -87,19 +81,20 @@ export class QuotaCheck {
    *
    * @throws {DkvError} QUOTA_EXCEEDED
    */
-  checkWrite(request: Request): (() => void) | null {
+  checkWrite(footprint: Footprint): (() => void) | null {
     this.#update();
     const refusal = this.#hasAlarm ? ALARM : this.#options.indexRefusal?.();
-    if (refusal && needsRoom(request)) {
+    if (refusal && someOf(footprint, needsRoom)) {
       throw new DkvError("QUOTA_EXCEEDED", refusal);
     }
     const { bytes, keys, requestsPerSecond } = this.#limits;
     if (bytes + keys + requestsPerSecond === 0) return null;
-    if (EXEMPT.has(request.type)) return null;
+    const accesses = accessesOf(footprint);
+    if (accesses.some(isExempt)) return null;
     this.#takeToken();
-    if (!needsRoom(request)) return null;
-    const entries = writtenEntries(request);
-    const factor = isListenerWrite(request) ? LISTENER_FACTOR : 1;
+    if (!accesses.some(needsRoom)) return null;
+    const entries = accesses.filter((one) => one.type === "store");
+    const factor = isListenerWrite(accesses) ? LISTENER_FACTOR : 1;
     const newKeys = keys && this.#checkKeys(entries, factor * keys);
     const newBytes = bytes && this.#checkBytes(entries, factor * bytes);
     this.#pendingKeys += newKeys;
@@ -142,28 +137,31 @@ export class QuotaCheck {
   }
 
   /** Returns the number of new keys. */
-  #checkKeys(entries: readonly WrittenEntry[], limit: number): number {
+  #checkKeys(entries: readonly StoreAccess[], limit: number): number {
     const store = this.#options.store();
-    const added =
-      [...new Set(entries.map(({ key }) => key))].filter((key) =>
-        !store.has(key)
-      ).length;
+    const added = new Set(
+      entries.filter(({ key, from }) =>
+        !store.has(key) && (from === undefined || !store.has(from))
+      ).map(({ key }) => key),
+    ).size;
     const keys = store.metrics.keys + this.#pendingKeys;
     if (added === 0 || keys + added <= limit) return added;
     throw this.#exceeded(`${keys} keys and ${added} more, at most ${limit}`);
   }
 
   /** Returns the size of the entries. */
-  #checkBytes(entries: readonly WrittenEntry[], limit: number): number {
+  #checkBytes(entries: readonly StoreAccess[], limit: number): number {
     const nowMs = this.#nowMs();
     if (nowMs - this.#measuredMs >= MEASURE_MS) {
       this.#bytes = this.#options.bytes();
       this.#measuredMs = nowMs;
     }
-    const added = entries.reduce(
-      (sum, { key, value }) => sum + key.length + value.length,
-      0,
-    );
+    const store = this.#options.store();
+    let added = 0;
+    for (const { key, valueBytes, from } of entries) {
+      const kept = from === undefined ? null : store.get(from, 0);
+      added += key.length + valueBytes + (kept?.value.length ?? 0);
+    }
     const bytes = this.#bytes + this.#pendingBytes;
     if (bytes + added < limit) return added;
     throw this.#exceeded(`${bytes} bytes and ${added} more, at most ${limit}`);
@@ -180,49 +178,30 @@ export class QuotaCheck {
   }
 }
 
-/** True for what the listener of a queue writes: its lease, its key, and moves of messages. */
-function isListenerWrite(request: Request): boolean {
-  if (request.type === "grant") return true;
-  if (request.type === "put") return queueFolderOf(request.key) === "listeners";
-  if (request.type !== "transact" || request.else.length > 0) return false;
-  return request.then.length % 2 === 0 &&
-    request.then.every((one, at) =>
+/** An administrator must be able to raise the quota, and a client to keep its locks. */
+function isExempt({ type }: Access): boolean {
+  return type === "administer" || type === "renewLease";
+}
+
+function needsRoom({ type }: Access): boolean {
+  return type === "store" || type === "grantLease";
+}
+
+/** True for the writes of a queue's listener: its lease, its key, and moves of messages. */
+function isListenerWrite(accesses: readonly Access[]): boolean {
+  const [first] = accesses;
+  if (first?.type === "grantLease") return true;
+  if (first?.type === "store") {
+    const isAlone = accesses.every((one) => one === first || !needsRoom(one));
+    return isAlone && queueFolderOf(first.key) === "listeners";
+  }
+  const writes = accesses.filter((one) =>
+    one.type === "store" || one.type === "delete"
+  );
+  return writes.length % 2 === 0 &&
+    writes.every((one, at) =>
       at % 2 === 0
         ? one.type === "delete" && queueFolderOf(one.range.start) !== undefined
-        : one.type === "put" && queueFolderOf(one.key) !== undefined
+        : one.type === "store" && queueFolderOf(one.key) !== undefined
     );
-}
-
-function needsRoom(request: Request): boolean {
-  return request.type === "grant" || writtenEntries(request).length > 0;
-}
-
-interface WrittenEntry {
-  readonly key: Key;
-  /** The new value, or the operand of an atomic operation. */
-  readonly value: Uint8Array;
-}
-
-/** A placeholder for the versionstamp in a key, which is only known when the write is applied. */
-const NEW_SUFFIX = "\xff".repeat(22);
-
-/** The entries that a request may store. Includes both branches of a transaction. */
-export function writtenEntries(request: Request | Operation): WrittenEntry[] {
-  switch (request.type) {
-    case "put":
-      return [request];
-    case "atomic":
-      return [{ key: request.key, value: request.operand }];
-    case "transact":
-      return [...request.then, ...request.else].flatMap(writtenEntries);
-    case "atomicWrite":
-      return request.mutations.flatMap((one) => {
-        if (!("value" in one)) return [];
-        const suffix = one.type === "setSuffixed" ? NEW_SUFFIX : "";
-        const key = entryKey(request.database, one.key + suffix);
-        return [{ key, value: one.value.data }];
-      });
-    default:
-      return [];
-  }
 }

@@ -1,70 +1,40 @@
 /**
- * The permissions that each request needs. All APIs and all replicas decide with
- * {@linkcode refusalOf}, so a request without a rule here doesn't compile:
+ * The permissions that each access needs. All APIs and all replicas decide with {@linkcode refusalOf}:
  *
  * ```text
- *   request ──▶ service/key_value_service.ts ── is it worth a log entry? ──▶ log ──▶ store.ts, on every replica
- *   read    ──▶ service/key_value_service.ts ── after the state is up to date
+ *   write ──▶ service/key_value_service.ts ── is it worth a log entry? ──▶ log ──▶ store.ts, on every replica
+ *   read  ──▶ service/key_value_service.ts ── after the state is up to date
  * ```
  *
- * What a request returns counts as much as what it changes: a transaction needs the permissions for
- * both of its branches, and returning a previous value is a read.
+ * A transaction needs the permissions for both of its branches, and returning a previous value is a read.
  *
  * @module
  */
 
-import { unreachable } from "../base/errors.ts";
-import type {
-  AtomicOperation,
-  LeaseRequest,
-  Operation,
-  Request,
-} from "./command.ts";
 import { entryRange } from "../proto/formats/denokv_keys.ts";
+import {
+  type Access,
+  findIn,
+  type Footprint,
+  someOf,
+  type StoreAccess,
+} from "./footprint.ts";
 import { covers, type Grant } from "./grant.ts";
-import type { Key, KeyRange } from "./range.ts";
+import { type Key, rangeOf } from "./range.ts";
 import { type ErrorResult, errorResult } from "./result.ts";
-import type { PutOperation, TransactRequest } from "./transaction.ts";
-
-/** What a caller wants to do: change something with a command, or one of these. */
-export type Access =
-  | Request
-  /** Read, count or watch the keys of a range. */
-  | { readonly type: "read"; readonly range: KeyRange }
-  /** Learn which keys are attached to a lease. */
-  | { readonly type: "readLease"; readonly lease: bigint }
-  /** Renew or revoke a lease, or grant one with 0n. See {@linkcode accessOf}. */
-  | { readonly type: "useLease"; readonly lease: bigint }
-  | { readonly type: "listLeases" }
-  /** Learn something about a database but its keys, such as its revision. */
-  | { readonly type: "inspect" }
-  /** Read the roles of a user or the permissions of a role. */
-  | { readonly type: "readUser"; readonly user: string }
-  | { readonly type: "readRole"; readonly role: string }
-  /** Learn something that any user may know, such as the members of the cluster. */
-  | { readonly type: "look" }
-  /** Learn when a lease expires. */
-  | { readonly type: "inspectLease" }
-  /** Everything else. `action` completes "has no permission to". */
-  | { readonly type: "administer"; readonly action: string };
-
-/** True if the access reads or changes the keys, leases or history of a database. */
-export function usesData({ type }: Access): boolean {
-  return !WITHOUT_DATA.has(type);
-}
 
 const WITHOUT_DATA: ReadonlySet<Access["type"]> = new Set([
   "administer",
-  "changeCatalogue",
-  "changeUsers",
-  "endSessions",
-  "identify",
   "inspect",
   "look",
   "readRole",
   "readUser",
-  "restore",
 ]);
+
+/** True if a request reads or changes the keys, leases or history of a database. */
+export function usesData(footprint: Footprint): boolean {
+  return someOf(footprint, ({ type }) => !WITHOUT_DATA.has(type));
+}
 
 /** What the rules need to know about leases. */
 export interface LeaseRules {
@@ -74,53 +44,55 @@ export interface LeaseRules {
   isWritable(lease: bigint, grant: Grant): boolean;
 }
 
-/**
- * The access that a node checks before it proposes a request. As in etcd 3.5.30, replicas check less for
- * leases: only that a revocation deletes no forbidden key.
- */
-export function accessOf(request: Request): Access {
-  switch (request.type) {
-    case "grant":
-      return { type: "useLease", lease: 0n };
-    case "keepAlive":
-    case "revoke":
-      return { type: "useLease", lease: request.lease };
-    default:
-      return request;
-  }
+export interface Rules {
+  readonly grant: Grant;
+  readonly leases: LeaseRules;
+  /**
+   * True if a replica applies the request. As in etcd 3.5.30, it then checks less for leases than the node
+   * that proposed the request: only that a revocation deletes no forbidden key.
+   */
+  readonly isApplying: boolean;
 }
 
 /** The error if the user may not do this, otherwise null. */
 export function refusalOf(
-  access: Access,
-  grant: Grant,
-  leases: LeaseRules,
+  footprint: Footprint,
+  rules: Rules,
 ): ErrorResult | null {
-  if (access.type === "revoke" && !isWithinWritable(access, leases)) {
+  if (footprint.type === "revokeLease" && !mayRevoke(footprint, rules)) {
     const text =
-      `The user has no permission to write all keys of lease ${access.lease}`;
+      `The user has no permission to write all keys of lease ${footprint.lease}`;
     return errorResult("PERMISSION_DENIED", text);
   }
-  if (grant.isRoot) return null;
+  if (rules.grant.isRoot) return null;
+  return findIn(footprint, (access) => refusalOfAccess(access, rules));
+}
+
+function refusalOfAccess(access: Access, rules: Rules): ErrorResult | null {
+  const { grant, leases, isApplying } = rules;
   switch (access.type) {
-    case "put":
+    case "store":
+      return refusalOfStore(access, rules);
     case "delete":
-      return refusalOfOperation(access, grant, leases);
-    case "transact":
-      return refusalOfOperation(access, grant, leases) ??
-        refusalOfDatabase(grant);
+      return grant.refusal("write", access.range);
     case "read":
+    case "compare":
       return grant.refusal("read", access.range);
+    case "return":
+      return grant.refusal("read", access.selection.range);
+    case "useDenoKv":
+      return refusalOfDenoKv(access.database, grant);
+    case "grantLease":
+      return refusalOfLeases(rules);
+    case "renewLease":
+      return refusalOfLeases(rules) ??
+        (isApplying ? null : refusalOfLease(access.lease, rules));
+    case "revokeLease":
+      return refusalOfLeases(rules) ?? refusalOfLease(access.lease, rules);
     case "readLease":
-      return refusalOfKeysOf([access.lease], grant, leases);
+      return refusalOfKeysOf([access.lease], rules);
     case "listLeases":
-      return refusalOfDatabase(grant) ??
-        refusalOfKeysOf(leases.ids(), grant, leases);
-    case "revoke":
-      return refusalOfLease(access.lease, grant, leases);
-    case "useLease":
-      return refusalOfLeases(grant) ??
-        refusalOfLease(access.lease, grant, leases);
+      return refusalOfDatabase(grant) ?? refusalOfKeysOf(leases.ids(), rules);
     case "readUser":
       return access.user === grant.user
         ? null
@@ -130,31 +102,24 @@ export function refusalOf(
         ? null
         : grant.denied("read roles of others");
     case "inspect":
-    case "inspectLease":
+    case "inspectData":
       return refusalOfDatabase(grant);
     case "look":
-    case "grant":
-    case "keepAlive":
       return null;
     case "administer":
       return grant.denied(access.action);
-    case "changeUsers":
-      return grant.denied("change users and roles");
-    case "changeCatalogue":
-      return grant.denied("change databases");
-    case "restore":
-      return grant.denied("restore a backup");
-    case "compact":
-      return grant.denied("compact the history");
-    case "atomicWrite":
-      return refusalOfDenoKv(access.database, grant);
-    case "identify":
-    case "endSessions":
-      // Only nodes send them, for themselves.
-      return grant.denied(`send ${access.type}`);
-    default:
-      return unreachable(access);
   }
+}
+
+function refusalOfStore(
+  { key, lease, from }: StoreAccess,
+  rules: Rules,
+): ErrorResult | null {
+  const { grant } = rules;
+  return grant.refusal("write", rangeOf(key)) ??
+    (from === undefined ? null : grant.refusal("read", rangeOf(from)) ??
+      grant.refusal("write", rangeOf(from))) ??
+    (lease === 0n ? null : refusalOfLease(lease, rules));
 }
 
 /** The checks and sums of an atomic write also read. */
@@ -167,10 +132,9 @@ function refusalOfDenoKv(database: string, grant: Grant): ErrorResult | null {
 /** The error names neither the forbidden key nor its lease. */
 function refusalOfKeysOf(
   ids: readonly bigint[],
-  grant: Grant,
-  leases: LeaseRules,
+  { grant, leases }: Rules,
 ): ErrorResult | null {
-  const isReadable = (key: Key) => grant.refusal("read", oneKey(key)) === null;
+  const isReadable = (key: Key) => grant.refusal("read", rangeOf(key)) === null;
   return ids.every((lease) => leases.keys(lease).every(isReadable))
     ? null
     : grant.denied("read all keys of a lease");
@@ -180,81 +144,27 @@ function refusalOfDatabase(grant: Grant): ErrorResult | null {
   return grant.mayUse() ? null : grant.denied("do anything");
 }
 
-function refusalOfLeases(grant: Grant): ErrorResult | null {
-  return grant.mayUseLeases ? null : grant.denied("use leases");
-}
-
-function isWithinWritable(
-  { lease, writable }: LeaseRequest,
-  leases: LeaseRules,
-): boolean {
-  return writable === undefined ||
-    leases.keys(lease).every((key) => covers(writable, oneKey(key)));
-}
-
-function refusalOfOperation(
-  operation: Operation | TransactRequest,
-  grant: Grant,
-  leases: LeaseRules,
-): ErrorResult | null {
-  switch (operation.type) {
-    case "put":
-    case "atomic":
-      return refusalOfPut(operation, grant, leases);
-    case "delete": {
-      const { range, returnPrevious } = operation;
-      return grant.refusal("write", range) ??
-        (returnPrevious ? grant.refusal("read", range) : null);
-    }
-    case "get":
-      return grant.refusal("read", oneKey(operation.key));
-    case "list":
-    case "range":
-      return grant.refusal("read", operation.range);
-    case "transact": {
-      for (const { key, end = key + "\0" } of operation.compares) {
-        const refusal = grant.refusal("read", { start: key, end });
-        if (refusal !== null) return refusal;
-      }
-      for (const one of [...operation.then, ...operation.else]) {
-        const refusal = refusalOfOperation(one, grant, leases);
-        if (refusal !== null) return refusal;
-      }
-      return null;
-    }
-    default:
-      return unreachable(operation);
-  }
-}
-
-function refusalOfPut(
-  put: PutOperation | AtomicOperation,
-  grant: Grant,
-  leases: LeaseRules,
-): ErrorResult | null {
-  const key = oneKey(put.key);
-  // The result of an atomic operation has the new value, which depends on the current one.
-  const reads = put.returnPrevious ||
-    put.type === "atomic" && put.function !== "set" && put.function !== "touch";
-  return grant.refusal("write", key) ??
-    (reads ? grant.refusal("read", key) : null) ??
-    (put.lease ? refusalOfLease(put.lease, grant, leases) : null);
+function refusalOfLeases({ grant, isApplying }: Rules): ErrorResult | null {
+  return isApplying || grant.mayUseLeases ? null : grant.denied("use leases");
 }
 
 /**
- * Who attaches a key to a lease, or revokes the lease, can delete all of its keys. The error doesn't
- * name them.
+ * A user who attaches a key to a lease, or revokes the lease, can delete all keys of the lease. The error
+ * doesn't name these keys.
  */
 function refusalOfLease(
   lease: bigint,
-  grant: Grant,
-  leases: LeaseRules,
+  { grant, leases }: Rules,
 ): ErrorResult | null {
   return leases.isWritable(lease, grant)
     ? null
     : grant.denied(`write all keys of lease ${lease}`);
 }
 
-function oneKey(key: Key): KeyRange {
-  return { start: key, end: key + "\0" };
+function mayRevoke(
+  { lease, writable }: Access & { type: "revokeLease" },
+  { leases }: Rules,
+): boolean {
+  return writable === undefined ||
+    leases.keys(lease).every((key) => covers(writable, rangeOf(key)));
 }

@@ -5,24 +5,9 @@
  * @module
  */
 
-export type Caller =
-  /** Someone who hasn't logged in. */
-  | { readonly type: "anonymous" }
-  | {
-    readonly type: "user";
-    /** In UTF-8, as a latin1 string with one code unit per byte. */
-    readonly name: string;
-    /**
-     * Which password the user logged in with: {@linkcode Users.credentialOf} at that time. 0 for a
-     * client certificate.
-     */
-    readonly credential: number;
-  }
-  /**
-   * A node itself, or a client whose permissions don't depend on the users: the node that it called
-   * has checked them.
-   */
-  | { readonly type: "trusted" };
+import type { Caller } from "../proto/generated/entry.ts";
+
+export type { Caller };
 
 export const ANONYMOUS: Caller = { type: "anonymous" };
 export const TRUSTED: Caller = { type: "trusted" };

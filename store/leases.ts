@@ -9,7 +9,8 @@
 import sortedBtree from "sorted-btree";
 import { isLease } from "../proto/formats/deadline.ts";
 import { assert } from "../base/errors.ts";
-import type { Key, PutOperation } from "./command.ts";
+import type { KeyWrite } from "./keys.ts";
+import type { Key } from "./range.ts";
 import type { Digest } from "./digest.ts";
 import type { Grant } from "./grant.ts";
 import { type ErrorResult, errorResult, type Result } from "./result.ts";
@@ -221,7 +222,7 @@ export class Leases {
   }
 
   /** Returns the error with which a put would fail because of its lease or its TTL. */
-  checkPut(put: PutOperation, timeMs: number): ErrorResult | null {
+  checkPut(put: KeyWrite, timeMs: number): ErrorResult | null {
     const { lease, ttlMs } = put;
     if (ttlMs !== undefined) return checkTtl(ttlMs, timeMs);
     const isKnown = lease === 0n || this.#index.byId.has(lease);

@@ -1,97 +1,39 @@
 /**
- * The results of commands (`proto/entry.proto`, message Result). Client
- * sessions store encoded results, so that a retried write gets the result of the first attempt.
+ * The results of commands and operations. Most of them are the responses of `proto/kvstore.proto`. Client
+ * sessions store results, so that a retried write gets the result of the first attempt.
  *
  * @module
  */
-import { DkvError, type ErrorCode, unreachable } from "../base/errors.ts";
-import type { RangeQuery, RangeResult, StoredEntry } from "./range.ts";
+import { DkvError, type ErrorCode } from "../base/errors.ts";
+import type * as entry from "../proto/generated/entry.ts";
+import type * as api from "../proto/generated/kvstore.ts";
+import type { RangeQuery, StoredEntry } from "./range.ts";
 
-interface Deferred {
-  /** With `deferReads`: the read that replaces `previous`, or `entries`, `count` and `more`. */
-  readonly deferred?: RangeQuery;
+/** The result of an operation on keys. */
+export type OperationResult =
+  & (Exclude<api.OperationResult, { type: "transact" }> | TransactResult)
+  & {
+    /** With `deferReads`: the read that replaces `previous`, or `entries`, `count` and `more`. */
+    readonly deferred?: RangeQuery | undefined;
+  };
+
+interface TransactResult extends api.TransactResponse {
+  readonly type: "transact";
+  readonly results: readonly OperationResult[];
 }
 
-/** The result of one operation inside a transaction. */
-export type OperationResult = Deferred & ImmediateResult;
+/** The result of a command that has changed nothing. */
+export interface ErrorResult {
+  readonly type: "error";
+  readonly code: ErrorCode;
+  readonly message: string;
+}
 
-type ImmediateResult =
-  | {
-    readonly type: "put";
-    readonly version: number;
-    /** The entry that was replaced. Null if there was none or `returnPrevious` was not set. */
-    readonly previous: StoredEntry | null;
-  }
-  | {
-    readonly type: "delete";
-    readonly deleted: number;
-    /** The deleted entries in key order. Empty if `returnPrevious` was not set. */
-    readonly previous: readonly StoredEntry[];
-  }
-  | { readonly type: "get"; readonly entry: StoredEntry | null }
-  | {
-    readonly type: "list";
-    readonly entries: readonly StoredEntry[];
-    /** True if keys were left out because of `limit` or the maximum size of a result. */
-    readonly more: boolean;
-  }
-  | {
-    readonly type: "atomic";
-    /** The new entry. */
-    readonly entry: StoredEntry;
-    /** The entry that was replaced. Null if there was none or `returnPrevious` was not set. */
-    readonly previous: StoredEntry | null;
-  }
-  | RangeResult & { readonly type: "range" }
-  | {
-    /** The result of a nested transaction. */
-    readonly type: "transact";
-    readonly succeeded: boolean;
-    readonly results: readonly OperationResult[];
-  };
-
-/**
- * The result of one command. `revision` is the revision of its changes, or the store's current one
- * if it changed nothing.
- */
+/** The result of one command. */
 export type Result =
-  | {
-    readonly type: "put";
-    readonly revision: number;
-    readonly version: number;
-    readonly previous: StoredEntry | null;
-  }
-  | Deferred & {
-    readonly type: "delete";
-    readonly revision: number;
-    readonly deleted: number;
-    readonly previous: readonly StoredEntry[];
-  }
-  | {
-    readonly type: "transact";
-    readonly revision: number;
-    readonly succeeded: boolean;
-    readonly results: readonly OperationResult[];
-  }
-  | { readonly type: "lease"; readonly lease: bigint; readonly ttlMs: number }
-  | {
-    readonly type: "revoked";
-    readonly revision: number;
-    readonly deleted: number;
-  }
-  | { readonly type: "done" }
-  | {
-    readonly type: "atomicWrite";
-    readonly revision: number;
-    /** The indexes of the checks that failed. If there are any, nothing was changed. */
-    readonly failedChecks: readonly number[];
-  }
-  | {
-    /** Nothing was changed. */
-    readonly type: "error";
-    readonly code: ErrorCode;
-    readonly message: string;
-  };
+  | Extract<OperationResult, { type: entry.Result["type"] }>
+  | Exclude<entry.Result, { type: OperationResult["type"] | "error" }>
+  | ErrorResult;
 
 export type ResultOf<Type extends Result["type"]> = Extract<
   Result,
@@ -117,63 +59,50 @@ export function expectResult<Type extends Result["type"]>(
   );
 }
 
+/** Adds the read that completes a result later, if there is such a read. */
+export function withDeferred(
+  result: OperationResult,
+  deferred: RangeQuery | undefined,
+): OperationResult {
+  return deferred === undefined ? result : { ...result, deferred };
+}
+
 /** True if a part of the result has still to be read. */
 export function hasDeferred(result: OperationResult): boolean {
   return result.deferred !== undefined ||
     result.type === "transact" && result.results.some(hasDeferred);
 }
 
-export type ErrorResult = Extract<Result, { type: "error" }>;
-
 export function errorResult(code: ErrorCode, message: string): ErrorResult {
   return { type: "error", code, message };
 }
 
-/** The size of a result for size limits, in bytes. Only entries count. */
-export function resultBytes(result: Result): number {
-  switch (result.type) {
-    case "put":
-      return result.previous === null ? 0 : entryBytes(result.previous);
-    case "delete":
-      return sumBytes(result.previous);
-    case "transact":
-      return sumResults(result.results);
-    case "lease":
-    case "revoked":
-    case "done":
-    case "atomicWrite":
-    case "error":
-      return 0;
-    default:
-      return unreachable(result);
-  }
+/** For the numbers in the result of an operation of a transaction. */
+const OPERATION_OVERHEAD_BYTES = 16;
+
+/**
+ * The size of a result for size limits, in bytes. Only entries and values count. It looks at all properties,
+ * so that it knows the result of a new operation, too.
+ */
+export function resultBytes(result: Result | OperationResult): number {
+  // Nearly all results are such puts.
+  if (result.type === "put" && result.previous === null) return 0;
+  return Object.values(result).reduce<number>(
+    (sum, one) => sum + bytesOf(one),
+    0,
+  );
 }
 
-function sumResults(results: readonly OperationResult[]): number {
-  return results.reduce((sum, one) => sum + operationResultBytes(one), 0);
-}
-
-function operationResultBytes(result: OperationResult): number {
-  const overhead = 16;
-  switch (result.type) {
-    case "put":
-      return overhead +
-        (result.previous === null ? 0 : entryBytes(result.previous));
-    case "delete":
-      return overhead + sumBytes(result.previous);
-    case "get":
-      return overhead + (result.entry === null ? 0 : entryBytes(result.entry));
-    case "list":
-    case "range":
-      return overhead + sumBytes(result.entries);
-    case "transact":
-      return overhead + sumResults(result.results);
-    case "atomic":
-      return overhead + entryBytes(result.entry) +
-        (result.previous === null ? 0 : entryBytes(result.previous));
-    default:
-      return unreachable(result);
+function bytesOf(part: unknown): number {
+  if (typeof part !== "object" || part === null) return 0;
+  if (part instanceof Uint8Array) return part.length;
+  if (Array.isArray(part)) {
+    return part.reduce((sum, one) => sum + bytesOf(one), 0);
   }
+  if ("modRevision" in part) return entryBytes(part as StoredEntry);
+  return "type" in part
+    ? OPERATION_OVERHEAD_BYTES + resultBytes(part as OperationResult)
+    : 0;
 }
 
 /** The size of entries for size limits, in bytes. */
@@ -198,48 +127,22 @@ export function stripResult(result: Result): Result {
       return { ...result, previous: [] };
     case "transact":
       return { ...result, results: [] };
-    case "lease":
-    case "revoked":
-    case "done":
-    case "atomicWrite":
-    case "error":
-      return result;
-    default:
-      return unreachable(result);
-  }
-}
-
-/** A result whose values are not views of a log entry, which they would keep in memory. */
-export function copyResult<Some extends Result | OperationResult>(
-  result: Some,
-): Some;
-export function copyResult(
-  result: Result | OperationResult,
-): Result | OperationResult {
-  switch (result.type) {
-    case "put":
-      return {
-        ...result,
-        previous: result.previous && copyEntry(result.previous),
-      };
-    case "delete":
-      return { ...result, previous: result.previous.map(copyEntry) };
-    case "get":
-      return { ...result, entry: result.entry && copyEntry(result.entry) };
-    case "list":
-    case "range":
-      return { ...result, entries: result.entries.map(copyEntry) };
-    case "atomic": {
-      const previous = result.previous && copyEntry(result.previous);
-      return { ...result, entry: copyEntry(result.entry), previous };
-    }
-    case "transact":
-      return { ...result, results: result.results.map(copyResult) };
     default:
       return result;
   }
 }
 
-function copyEntry(entry: StoredEntry): StoredEntry {
-  return { ...entry, value: new Uint8Array(entry.value) };
+/**
+ * Copies a result, so that its values are not views of a log entry or a row, which they would keep in
+ * memory. The copy lacks the undefined properties that decoding adds, such as `header`.
+ */
+export function copyResult<Part>(part: Part): Part {
+  if (typeof part !== "object" || part === null) return part;
+  if (part instanceof Uint8Array) return new Uint8Array(part) as Part;
+  if (Array.isArray(part)) return part.map(copyResult) as Part;
+  const copy: Partial<Part> = {};
+  for (const name in part) {
+    if (part[name] !== undefined) copy[name] = copyResult(part[name]);
+  }
+  return copy as Part;
 }

@@ -14,10 +14,14 @@
  *
  * @module
  */
-import { RECORDS } from "./records.ts";
+import {
+  readSession,
+  type StoredResult,
+  writeSession,
+} from "../proto/generated/entry.ts";
 import type { WriteId } from "./command.ts";
 import { Digest } from "./digest.ts";
-import { assert, isErrorCode } from "../base/errors.ts";
+import { isErrorCode } from "../base/errors.ts";
 import {
   copyResult,
   errorResult,
@@ -26,9 +30,7 @@ import {
   stripResult,
 } from "./result.ts";
 import { SlidingMap } from "../base/sliding_map.ts";
-import { Reader, Writer } from "../base/protobuf.ts";
-
-const writer = new Writer();
+import { encode, Reader } from "../base/protobuf.ts";
 
 /** About how much memory a result takes. It must be the same on all replicas. */
 function memoryBytes(result: Result): number {
@@ -72,7 +74,7 @@ export interface LogPosition {
   readonly timeMs: number;
 }
 
-/** The encoding of sessions has no room for larger numbers. */
+/** The highest sequence number of a write. */
 export const SEQUENCE_MAX = 2 ** 52 - 1;
 /** Results with larger entries are kept without them. */
 const REMEMBERED_BYTES_MAX = 1024;
@@ -298,97 +300,24 @@ function hashClient(client: string): number {
   return digest.seal();
 }
 
-/**
- * Encodes message Session of `proto/entry.proto`. Nearly all results are those of puts without a
- * previous entry. They are stored in one packed field, as differences to the previous result.
- */
 function encodeSession(session: Session): Uint8Array {
-  const { doneBelow, active, results } = session;
-  writer.reset();
-  writer.int64(1, doneBelow);
-  writer.int64(2, active.timeMs);
-  writer.int64(3, active.index);
-  writer.int64(4, active.offset);
-  const puts = writer.open(5);
-  let lastSequence = doneBelow;
-  let lastRevision = 0;
-  let others = 0;
-  results.forEach((result, sequence) => {
-    if (result.type !== "put" || result.previous !== null) {
-      others++;
-      return;
-    }
-    writer.packedSint64(sequence - lastSequence);
-    writer.packedSint64(result.revision - lastRevision);
-    writer.packedSint64(result.version);
-    lastSequence = sequence;
-    lastRevision = result.revision;
-  });
-  writer.close(puts);
-  if (others > 0) writeOthers(results);
-  return writer.finish();
+  const results: StoredResult[] = [];
+  session.results.forEach((result, sequence) =>
+    results.push({ sequence, result })
+  );
+  const { doneBelow, active } = session;
+  return encode(writeSession, { doneBelow, ...active, results });
 }
 
-function writeOthers(results: SlidingMap<Result>): void {
-  results.forEach((result, sequence) => {
-    if (result.type === "put" && result.previous === null) return;
-    RECORDS.write(writer, "Session", { results: [{ sequence, result }] });
-  });
-}
-
-function decodeSession(row: SessionRow): Session {
-  const reader = new Reader(row.data, "Session row", "DATA_CORRUPT");
-  const numbers = [0, 0, 0, 0];
+function decodeSession({ client, data }: SessionRow): Session {
+  const reader = new Reader(data, "Session row", "DATA_CORRUPT").strict();
+  const { doneBelow, results: stored, ...active } = readSession(reader);
   const results = new SlidingMap<Result>();
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (5 << 3 | 2)) {
-      readPuts(reader, { doneBelow: numbers[0]!, results });
-    } else if (tag === (6 << 3 | 2)) readOther(reader, results);
-    else {
-      assert(
-        (tag & 7) === 0 && tag <= 4 << 3,
-        `Session has a field ${tag >> 3}`,
-      );
-      numbers[(tag >> 3) - 1] = reader.int64();
-    }
+  for (const { sequence, result } of stored) {
+    if (result.type !== "error") results.set(sequence, copyResult(result));
+    else if (isErrorCode(result.code)) {
+      results.set(sequence, errorResult(result.code, result.message));
+    } else throw reader.malformed(`error code ${JSON.stringify(result.code)}`);
   }
-  const [doneBelow = 0, timeMs = 0, index = 0, offset = 0] = numbers;
-  return {
-    client: row.client,
-    clientHash: hashClient(row.client),
-    doneBelow,
-    active: { index, offset, timeMs },
-    results,
-  };
-}
-
-function readPuts(
-  reader: Reader,
-  options: { doneBelow: number; results: SlidingMap<Result> },
-): void {
-  const outer = reader.enter();
-  let sequence = options.doneBelow;
-  let revision = 0;
-  while (reader.more) {
-    sequence += reader.packedSint64();
-    revision += reader.packedSint64();
-    const version = reader.packedSint64();
-    options.results.set(sequence, {
-      type: "put",
-      revision,
-      version,
-      previous: null,
-    });
-  }
-  reader.leave(outer);
-}
-
-function readOther(reader: Reader, results: SlidingMap<Result>): void {
-  const { sequence, result } = reader.message<
-    { sequence: number; result: Result }
-  >(() => RECORDS.read(reader, "StoredResult"));
-  if (result.type === "error" && !isErrorCode(result.code)) {
-    throw reader.malformed(`error code ${JSON.stringify(result.code)}`);
-  }
-  results.set(sequence, result);
+  return { client, clientHash: hashClient(client), doneBelow, active, results };
 }

@@ -145,6 +145,7 @@ const ANY_ALLOWED: readonly string[] = [
 
 /** Limits that the store and the watchers get with the whole table, not by name. */
 const LIMITS_HANDED_ON: readonly string[] = [
+  "leasesMax",
   "responseBytesMax",
   "sessionsMax",
   "sessionResultsMax",

@@ -11,12 +11,16 @@
  */
 
 import type { RefusalCode } from "../../proto/generated/peer.ts";
-import { type Command, decodeCommand } from "../../store/command.ts";
+import {
+  checkCommand,
+  type Command,
+  decodeCommand,
+} from "../../store/command.ts";
 import type { Budget } from "../../base/budget.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { MemberId, Message } from "../../replicate/message.ts";
-import { growsStore, type Proposal, type Proposals } from "./proposals.ts";
-import { checkCommand } from "../../store/operations/validate.ts";
+import { type Proposal, type Proposals } from "./proposals.ts";
+import { type Footprint, growsStore } from "../../store/footprint.ts";
 import { LIMITS } from "../../base/limits.ts";
 
 /** A forwarded proposal. */
@@ -82,15 +86,16 @@ export class ForwardedProposals {
     isFull: boolean,
   ): RefusalCode | null {
     let command: Command;
+    let footprint: Footprint;
     try {
       command = decodeCommand(data);
-      checkCommand(command, data.length);
+      footprint = checkCommand(command, data.length);
     } catch (error) {
       if (error instanceof DkvError) return "malformed";
       throw error;
     }
     if (command.origin !== origin || command.id !== id) return "malformed";
-    if (isFull && growsStore(command.request)) return "diskFull";
+    if (isFull && growsStore(footprint)) return "diskFull";
     return this.#bytes.lacking(data.length) === null ? null : "overloaded";
   }
 

@@ -1120,7 +1120,8 @@ export class Group {
     const { revision, compactRevision } = this.#store.state;
     const { timeMs } = this.#clock;
     const next = this.#compaction.next({ timeMs, revision, compactRevision });
-    if (next !== null) this.#proposeOwn({ type: "compact", revision: next });
+    if (next === null) return;
+    this.#proposeOwn({ type: "compact", revision: next, raise: false });
   }
 
   /** Drops applied entries from the log, but keeps some for followers that are behind. */

@@ -23,6 +23,8 @@ import {
   type Request,
   type WriteId,
 } from "../../store/command.ts";
+import { growsStore } from "../../store/footprint.ts";
+import { commandOf } from "../../store/operations/table.ts";
 import { assert, DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Term } from "../../replicate/message.ts";
@@ -38,6 +40,8 @@ export interface WriteWaiter {
   readonly timeoutMs: number | null;
   /** Identifies the write, so that a retry is not applied again. Null: there are no retries. */
   readonly writeId: WriteId | null;
+  /** See `defer_reads` in `proto/entry.proto`. */
+  readonly deferReads?: boolean | undefined;
   /** The call of the client, if the write returns entries. */
   readonly reader?: CallHandle | undefined;
   /** Called once, usually during a Ready cycle. Must not throw. */
@@ -117,8 +121,15 @@ export class Proposals {
       : this.#options.commandBytesMax;
     budgets.proposals.check(1, "writes are pending on this node");
     const id = this.#lastId + 1;
-    const { writeId, caller } = waiter;
-    const data = encodeCommand({ origin, id, writeId, caller, request });
+    const { writeId, caller, deferReads } = waiter;
+    const data = encodeCommand({
+      origin,
+      id,
+      writeId,
+      caller,
+      request,
+      deferReads,
+    });
     if (data.length > commandBytesMax) {
       throw new DkvError(
         "REQUEST_TOO_LARGE",
@@ -133,7 +144,7 @@ export class Proposals {
     this.#bytes += data.length;
     budgets.proposals.charge(1);
     budgets.proposalBytes.charge(data.length);
-    const grows = growsStore(request);
+    const grows = growsStore(commandOf(request).footprint(request));
     const proposal = {
       id,
       grows,
@@ -312,32 +323,5 @@ export class Proposals {
     this.#queue = this.#queue.filter(({ id }) =>
       this.#all.get(id) !== undefined
     );
-  }
-}
-
-/**
- * True if a leader with a full disk refuses the request. Other requests free space or need little.
- */
-export function growsStore(request: Request): boolean {
-  switch (request.type) {
-    case "put":
-    case "transact":
-    case "atomicWrite":
-    case "grant":
-      return true;
-    case "delete":
-    case "revoke":
-    case "keepAlive":
-    case "compact":
-    case "identify":
-    case "endSessions":
-      return false;
-    case "restore":
-      return request.step.type !== "cancel";
-    case "changeUsers":
-      return !/^(delete|revoke)/.test(request.change.type);
-    case "changeCatalogue":
-      // Other changes must stay possible: some of them move groups away from full disks.
-      return request.change.type === "createDatabase";
   }
 }

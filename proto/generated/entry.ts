@@ -14,16 +14,16 @@ export interface CommandBatch {
   /** Applied in this order. */
   readonly commands: readonly (Command)[];
   /** The cluster version under which this entry and all later ones are applied. */
-  readonly clusterVersion: number;
+  readonly clusterVersion?: number | undefined;
   /** The leader's clock as Unix time in milliseconds. Keys with a TTL expire by it. */
-  readonly wallTimeMs: number;
+  readonly wallTimeMs?: number | undefined;
 }
 
 export function readCommandBatch(reader: pb.Reader): CommandBatch {
   let $timeMs: CommandBatch["timeMs"] = 0;
   const $commands: CommandBatch["commands"][number][] = [];
-  let $clusterVersion: CommandBatch["clusterVersion"] = 0;
-  let $wallTimeMs: CommandBatch["wallTimeMs"] = 0;
+  let $clusterVersion: CommandBatch["clusterVersion"];
+  let $wallTimeMs: CommandBatch["wallTimeMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -56,14 +56,14 @@ export function writeCommandBatch(writer: pb.Writer, message: CommandBatch): voi
     writer.int64(1, message.timeMs);
   }
   for (const one of message.commands) {
-    const opened = writer.open(2, one.client.length + 2 + one.user.length + 2);
+    const opened = writer.open(2);
     writeCommand(writer, one);
     writer.close(opened);
   }
-  if (message.clusterVersion !== 0) {
+  if (message.clusterVersion !== undefined) {
     writer.int64(3, message.clusterVersion);
   }
-  if (message.wallTimeMs !== 0) {
+  if (message.wallTimeMs !== undefined) {
     writer.int64(4, message.wallTimeMs);
   }
 }
@@ -74,35 +74,23 @@ export interface Command {
   readonly origin: number;
   /** Unique per origin. The origin uses it to find the client that waits for the result. */
   readonly id: number;
-  /** The client's id, 1 to 32 bytes; absent if retries don't have to be recognized. */
-  readonly client: string;
-  /** Counts the client's writes, from 1. Always written if `client` is. */
-  readonly sequence: number;
-  /** The client has received the results of all writes with lower sequence numbers. */
-  readonly doneBelow: number;
-  /** The change to make. Exactly one is set. */
-  readonly request: { readonly type: "put" } & Put | { readonly type: "delete" } & Delete | { readonly type: "transact" } & Transact | { readonly type: "grant" } & Grant | { readonly type: "revoke" } & Lease | { readonly type: "keepAlive" } & Lease | { readonly type: "compact" } & Compact | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions | null;
-  /** The name of the user who sent the request, in UTF-8; absent if it didn't log in. */
-  readonly user: string;
-  /** Which password the user logged in with; absent for a client certificate. */
-  readonly credential: number;
-  /** The request comes from a node itself, which has checked it. */
-  readonly trusted: boolean;
-  /** The write must not take effect before the one with this sequence number. */
-  readonly after: number;
+  /** Absent if retries don't have to be recognized. */
+  readonly writeId: imported.WriteId | null;
+  /** Who sent the request, so that every replica decides alike whether it is allowed. */
+  readonly caller: Caller;
+  /** The result only says where to read its entries. So they can have any size, and only the client's node reads them. Not for commands with a write id, whose results are stored. */
+  readonly deferReads?: boolean | undefined;
+  /** The change to make. store/operations/ has a module for each. */
+  readonly request: { readonly type: "put" } & imported.PutRequest | { readonly type: "delete" } & imported.DeleteRequest | { readonly type: "transact" } & imported.TransactRequest | { readonly type: "grant" } & imported.GrantRequest | { readonly type: "revoke" } & Revoke | { readonly type: "keepAlive" } & imported.KeepAliveRequest | { readonly type: "compact" } & imported.CompactRequest | { readonly type: "identify" } & Identify | { readonly type: "changeCatalogue" } & ChangeCatalogue | { readonly type: "restore" } & Restore | { readonly type: "atomicWrite" } & AtomicWrite | { readonly type: "changeUsers" } & ChangeUsers | { readonly type: "endSessions" } & EndSessions;
 }
 
 export function readCommand(reader: pb.Reader): Command {
   let $origin: Command["origin"] = 0;
   let $id: Command["id"] = 0;
-  let $client: Command["client"] = "";
-  let $sequence: Command["sequence"] = 0;
-  let $doneBelow: Command["doneBelow"] = 0;
+  let $writeId: Command["writeId"] | null = null;
+  let $caller: Command["caller"] | null = null;
+  let $deferReads: Command["deferReads"];
   let $request: Command["request"] | null = null;
-  let $user: Command["user"] = "";
-  let $credential: Command["credential"] = 0;
-  let $trusted: Command["trusted"] = false;
-  let $after: Command["after"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -114,15 +102,19 @@ export function readCommand(reader: pb.Reader): Command {
         break;
       }
       case 26: {
-        $client = reader.latin1();
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
         break;
       }
-      case 32: {
-        $sequence = reader.int64();
+      case 34: {
+        const outer = reader.enter();
+        $caller = readCaller(reader);
+        reader.leave(outer);
         break;
       }
       case 40: {
-        $doneBelow = reader.int64();
+        $deferReads = reader.bool();
         break;
       }
       case 50: {
@@ -203,26 +195,12 @@ export function readCommand(reader: pb.Reader): Command {
         reader.leave(outer);
         break;
       }
-      case 186: {
-        $user = reader.latin1();
-        break;
-      }
-      case 192: {
-        $credential = reader.int64();
-        break;
-      }
-      case 200: {
-        $trusted = reader.bool();
-        break;
-      }
-      case 208: {
-        $after = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 20, 21, 22, 23, 24, 25, 26]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 16, 17, 20, 21, 22]);
     }
   }
-  return { origin: $origin, id: $id, client: $client, sequence: $sequence, doneBelow: $doneBelow, request: $request, user: $user, credential: $credential, trusted: $trusted, after: $after };
+  $caller ??= reader.absent(readCaller);
+  if ($request === null) throw reader.malformed("Command has no known request");
+  return { origin: $origin, id: $id, writeId: $writeId, caller: $caller, deferReads: $deferReads, request: $request };
 }
 
 export function writeCommand(writer: pb.Writer, message: Command): void {
@@ -232,55 +210,59 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
   if (message.id !== 0) {
     writer.int64(2, message.id);
   }
-  if (message.client !== "") {
-    writer.latin1(3, message.client);
+  if (message.writeId !== null) {
+    const opened = writer.open(3, message.writeId.client.length + 2);
+    imported.writeWriteId(writer, message.writeId);
+    writer.close(opened);
   }
-  if (message.sequence !== 0) {
-    writer.int64(4, message.sequence);
+  if (message.caller !== null) {
+    const opened = writer.open(4);
+    writeCaller(writer, message.caller);
+    writer.close(opened);
   }
-  if (message.doneBelow !== 0) {
-    writer.int64(5, message.doneBelow);
+  if (message.deferReads !== undefined) {
+    writer.boolean(5, message.deferReads);
   }
   switch (message.request?.type) {
     case "put": {
       const opened = writer.open(6, message.request.key.length + 2 + message.request.value.length + 2);
-      writePut(writer, message.request);
+      imported.writePutRequest(writer, message.request);
       writer.close(opened);
       break;
     }
     case "delete": {
       const opened = writer.open(7);
-      writeDelete(writer, message.request);
+      imported.writeDeleteRequest(writer, message.request);
       writer.close(opened);
       break;
     }
     case "transact": {
       const opened = writer.open(8);
-      writeTransact(writer, message.request);
+      imported.writeTransactRequest(writer, message.request);
       writer.close(opened);
       break;
     }
     case "grant": {
       const opened = writer.open(9);
-      writeGrant(writer, message.request);
+      imported.writeGrantRequest(writer, message.request);
       writer.close(opened);
       break;
     }
     case "revoke": {
       const opened = writer.open(10);
-      writeLease(writer, message.request);
+      writeRevoke(writer, message.request);
       writer.close(opened);
       break;
     }
     case "keepAlive": {
       const opened = writer.open(11);
-      writeLease(writer, message.request);
+      imported.writeKeepAliveRequest(writer, message.request);
       writer.close(opened);
       break;
     }
     case "compact": {
       const opened = writer.open(12);
-      writeCompact(writer, message.request);
+      imported.writeCompactRequest(writer, message.request);
       writer.close(opened);
       break;
     }
@@ -321,26 +303,15 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
       break;
     }
   }
-  if (message.user !== "") {
-    writer.latin1(23, message.user);
-  }
-  if (message.credential !== 0) {
-    writer.int64(24, message.credential);
-  }
-  if (message.trusted !== false) {
-    writer.boolean(25, message.trusted);
-  }
-  if (message.after !== 0) {
-    writer.int64(26, message.after);
-  }
 }
 
 function readCommand_put(reader: pb.Reader) {
-  let $key: Put["key"] = "";
-  let $value: Put["value"] = pb.NO_BYTES;
-  let $lease: Put["lease"] = 0n;
-  let $returnPrevious: Put["returnPrevious"] = false;
-  let $ttlMs: Put["ttlMs"];
+  let $key: imported.PutRequest["key"] = "";
+  let $value: imported.PutRequest["value"] = pb.NO_BYTES;
+  let $lease: imported.PutRequest["lease"] = 0n;
+  let $returnPrevious: imported.PutRequest["returnPrevious"] = false;
+  let $writeId: imported.PutRequest["writeId"];
+  let $ttlMs: imported.PutRequest["ttlMs"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -351,110 +322,127 @@ function readCommand_put(reader: pb.Reader) {
         $value = reader.bytes();
         break;
       }
-      case 25: {
-        $lease = reader.sfixed64();
+      case 24: {
+        $lease = reader.bigint();
         break;
       }
       case 32: {
         $returnPrevious = reader.bool();
         break;
       }
-      case 40: {
-        $ttlMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { type: "put" as const, key: $key, value: $value, lease: $lease, returnPrevious: $returnPrevious, ttlMs: $ttlMs };
-}
-
-function readCommand_delete(reader: pb.Reader) {
-  let $range: Delete["range"] | null = null;
-  let $returnPrevious: Delete["returnPrevious"] = false;
-  let $deferReads: Delete["deferReads"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
+      case 42: {
         const outer = reader.enter();
-        $range = readRange(reader);
+        $writeId = imported.readWriteId(reader);
         reader.leave(outer);
         break;
       }
-      case 16: {
-        $returnPrevious = reader.bool();
+      case 48: {
+        $ttlMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  return { type: "put" as const, key: $key, value: $value, lease: $lease, returnPrevious: $returnPrevious, writeId: $writeId, ttlMs: $ttlMs };
+}
+
+function readCommand_delete(reader: pb.Reader) {
+  let $key: imported.DeleteRequest["key"];
+  let $range: imported.DeleteRequest["range"];
+  let $returnPrevious: imported.DeleteRequest["returnPrevious"] = false;
+  let $writeId: imported.DeleteRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        $range = undefined;
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $range = imported.readRange(reader);
+        $key = undefined;
+        reader.leave(outer);
         break;
       }
       case 24: {
-        $deferReads = reader.bool();
+        $returnPrevious = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 34: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "delete" as const, range: $range, returnPrevious: $returnPrevious, deferReads: $deferReads };
+  return { type: "delete" as const, key: $key, range: $range, returnPrevious: $returnPrevious, writeId: $writeId };
 }
 
 function readCommand_transact(reader: pb.Reader) {
-  const $compares: Transact["compares"][number][] = [];
-  const $then: Transact["then"][number][] = [];
-  const $else: Transact["else"][number][] = [];
-  let $deferReads: Transact["deferReads"] = false;
+  const $compares: imported.TransactRequest["compares"][number][] = [];
+  const $then: imported.TransactRequest["then"][number][] = [];
+  const $else: imported.TransactRequest["else"][number][] = [];
+  let $writeId: imported.TransactRequest["writeId"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
         reader.countElement($compares);
-        $compares.push(readCompare(reader));
+        $compares.push(imported.readCompare(reader));
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
         reader.countElement($then);
-        $then.push(readOperation(reader));
+        $then.push(imported.readOperation(reader));
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
         reader.countElement($else);
-        $else.push(readOperation(reader));
+        $else.push(imported.readOperation(reader));
         reader.leave(outer);
         break;
       }
-      case 32: {
-        $deferReads = reader.bool();
+      case 34: {
+        const outer = reader.enter();
+        $writeId = imported.readWriteId(reader);
+        reader.leave(outer);
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, deferReads: $deferReads };
+  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId };
 }
 
 function readCommand_grant(reader: pb.Reader) {
-  let $lease: Grant["lease"] = 0n;
-  let $ttlMs: Grant["ttlMs"] = 0;
+  let $ttlMs: imported.GrantRequest["ttlMs"] = 0;
+  let $lease: imported.GrantRequest["lease"] = 0n;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 9: {
-        $lease = reader.sfixed64();
+      case 8: {
+        $ttlMs = reader.int64();
         break;
       }
       case 16: {
-        $ttlMs = reader.int64();
+        $lease = reader.bigint();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { type: "grant" as const, lease: $lease, ttlMs: $ttlMs };
+  return { type: "grant" as const, ttlMs: $ttlMs, lease: $lease };
 }
 
 function readCommand_revoke(reader: pb.Reader) {
-  let $lease: Lease["lease"] = 0n;
-  const $writable: Lease["writable"][number][] = [];
+  let $lease: Revoke["lease"] = 0n;
+  let $writable: Revoke["writable"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 9: {
@@ -463,8 +451,7 @@ function readCommand_revoke(reader: pb.Reader) {
       }
       case 18: {
         const outer = reader.enter();
-        reader.countElement($writable);
-        $writable.push(readRange(reader));
+        $writable = readRanges(reader);
         reader.leave(outer);
         break;
       }
@@ -475,34 +462,26 @@ function readCommand_revoke(reader: pb.Reader) {
 }
 
 function readCommand_keepAlive(reader: pb.Reader) {
-  let $lease: Lease["lease"] = 0n;
-  const $writable: Lease["writable"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 9: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($writable);
-        $writable.push(readRange(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "keepAlive" as const, lease: $lease, writable: $writable };
-}
-
-function readCommand_compact(reader: pb.Reader) {
-  let $revision: Compact["revision"] = 0;
-  let $raise: Compact["raise"] = false;
+  let $lease: imported.KeepAliveRequest["lease"] = 0n;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $lease = reader.bigint();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "keepAlive" as const, lease: $lease };
+}
+
+function readCommand_compact(reader: pb.Reader) {
+  let $revision: imported.CompactRequest["revision"] = 0;
+  let $raise: imported.CompactRequest["raise"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.revision();
         break;
       }
       case 16: {
@@ -576,7 +555,7 @@ function readCommand_atomicWrite(reader: pb.Reader) {
       case 26: {
         const outer = reader.enter();
         reader.countElement($checks);
-        $checks.push(readAtomicCheck(reader));
+        $checks.push(imported.readAtomicCheck(reader));
         reader.leave(outer);
         break;
       }
@@ -625,1162 +604,161 @@ function readCommand_endSessions(reader: pb.Reader) {
   return { type: "endSessions" as const, clients: $clients };
 }
 
-/** Stores a value under a key. */
-export interface Put {
-  /** Not empty. */
-  readonly key: string;
-  /** May be empty. */
-  readonly value: Uint8Array;
-  /** The lease to attach the key to, or its deadline (proto/formats/deadline.ts); 0 detaches the key. */
-  readonly lease: bigint;
-  /** Return the entry that was replaced. */
-  readonly returnPrevious: boolean;
-  /** The key expires after this time; absent for never. Only without a lease. */
-  readonly ttlMs?: number | undefined;
-}
+/** Who sent a request. */
+export type Caller = { readonly type: "anonymous" } & Nothing | { readonly type: "user" } & Login | { readonly type: "trusted" } & Nothing;
 
-export function readPut(reader: pb.Reader): Put {
-  let $key: Put["key"] = "";
-  let $value: Put["value"] = pb.NO_BYTES;
-  let $lease: Put["lease"] = 0n;
-  let $returnPrevious: Put["returnPrevious"] = false;
-  let $ttlMs: Put["ttlMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 25: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 32: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 40: {
-        $ttlMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
-    }
-  }
-  return { key: $key, value: $value, lease: $lease, returnPrevious: $returnPrevious, ttlMs: $ttlMs };
-}
-
-export function writePut(writer: pb.Writer, message: Put): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.value.length !== 0) {
-    writer.bytes(2, message.value);
-  }
-  if (message.lease !== 0n) {
-    writer.sfixed64(3, message.lease);
-  }
-  if (message.returnPrevious !== false) {
-    writer.boolean(4, message.returnPrevious);
-  }
-  if (message.ttlMs !== undefined) {
-    writer.int64(5, message.ttlMs);
-  }
-}
-
-/** A range of keys in byte order. */
-export interface Range {
-  /** The first key. */
-  readonly start: string;
-  /** Exclusive; absent for no upper bound. Written even if empty. */
-  readonly end?: string | undefined;
-}
-
-export function readRange(reader: pb.Reader): Range {
-  let $start: Range["start"] = "";
-  let $end: Range["end"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $start = reader.latin1();
-        break;
-      }
-      case 18: {
-        $end = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { start: $start, end: $end };
-}
-
-export function writeRange(writer: pb.Writer, message: Range): void {
-  if (message.start !== "") {
-    writer.latin1(1, message.start);
-  }
-  if (message.end !== undefined) {
-    writer.latin1(2, message.end);
-  }
-}
-
-/** Deletes all keys of a range. */
-export interface Delete {
-  /** The keys to delete. */
-  readonly range: Range | null;
-  /** Return the deleted entries. */
-  readonly returnPrevious: boolean;
-  /** Outside a transaction: as in Transact. */
-  readonly deferReads: boolean;
-}
-
-export function readDelete(reader: pb.Reader): Delete {
-  let $range: Delete["range"] | null = null;
-  let $returnPrevious: Delete["returnPrevious"] = false;
-  let $deferReads: Delete["deferReads"] = false;
+export function readCaller(reader: pb.Reader): Caller {
+  let $caller: pb.Mutable<Caller> | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
         const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 24: {
-        $deferReads = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { range: $range, returnPrevious: $returnPrevious, deferReads: $deferReads };
-}
-
-export function writeDelete(writer: pb.Writer, message: Delete): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.returnPrevious !== false) {
-    writer.boolean(2, message.returnPrevious);
-  }
-  if (message.deferReads !== false) {
-    writer.boolean(3, message.deferReads);
-  }
-}
-
-/** Reads one key in a transaction. */
-export interface Get {
-  /** The key to read. */
-  readonly key: string;
-}
-
-export function readGet(reader: pb.Reader): Get {
-  let $key: Get["key"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { key: $key };
-}
-
-export function writeGet(writer: pb.Writer, message: Get): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-}
-
-/** Reads a range in a transaction. */
-export interface List {
-  /** The keys to read. */
-  readonly range: Range | null;
-  /** The maximum number of entries; 0 for no limit. */
-  readonly limit: number;
-  /** Return entries without values. */
-  readonly keysOnly: boolean;
-  /** Return entries in descending key order. */
-  readonly reverse: boolean;
-}
-
-export function readList(reader: pb.Reader): List {
-  let $range: List["range"] | null = null;
-  let $limit: List["limit"] = 0;
-  let $keysOnly: List["keysOnly"] = false;
-  let $reverse: List["reverse"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $limit = reader.int64();
-        break;
-      }
-      case 24: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 32: {
-        $reverse = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { range: $range, limit: $limit, keysOnly: $keysOnly, reverse: $reverse };
-}
-
-export function writeList(writer: pb.Writer, message: List): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.limit !== 0) {
-    writer.int64(2, message.limit);
-  }
-  if (message.keysOnly !== false) {
-    writer.boolean(3, message.keysOnly);
-  }
-  if (message.reverse !== false) {
-    writer.boolean(4, message.reverse);
-  }
-}
-
-/** Computes the new value of a key from its current one, in a transaction. */
-export interface AtomicOperation {
-  /** Not empty. */
-  readonly key: string;
-  /** How to compute the new value. */
-  readonly function: AtomicOperationFunction;
-  /** Only used by ADD, MIN and MAX. */
-  readonly encoding: AtomicOperationEncoding;
-  /** A number in that encoding; any bytes for APPEND and SET. */
-  readonly operand: Uint8Array;
-  /** The lease to attach the key to; 0 detaches the key, absent keeps its lease. Written even if 0. */
-  readonly lease?: bigint | undefined;
-  /** Return the entry that was replaced. */
-  readonly returnPrevious: boolean;
-  /** If the key is then attached to no lease, it expires after this time; absent for never. */
-  readonly ttlMs?: number | undefined;
-}
-
-export function readAtomicOperation(reader: pb.Reader): AtomicOperation {
-  let $key: AtomicOperation["key"] = "";
-  let $function: AtomicOperation["function"] = "add";
-  let $encoding: AtomicOperation["encoding"] = "decimal";
-  let $operand: AtomicOperation["operand"] = pb.NO_BYTES;
-  let $lease: AtomicOperation["lease"];
-  let $returnPrevious: AtomicOperation["returnPrevious"] = false;
-  let $ttlMs: AtomicOperation["ttlMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $function = readAtomicOperationFunction(reader);
-        break;
-      }
-      case 24: {
-        $encoding = readAtomicOperationEncoding(reader);
-        break;
-      }
-      case 34: {
-        $operand = reader.bytes();
-        break;
-      }
-      case 41: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 48: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 56: {
-        $ttlMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { key: $key, function: $function, encoding: $encoding, operand: $operand, lease: $lease, returnPrevious: $returnPrevious, ttlMs: $ttlMs };
-}
-
-export function writeAtomicOperation(writer: pb.Writer, message: AtomicOperation): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.function !== "add") {
-    writer.int64(2, numberOfAtomicOperationFunction(message.function));
-  }
-  if (message.encoding !== "decimal") {
-    writer.int64(3, numberOfAtomicOperationEncoding(message.encoding));
-  }
-  if (message.operand.length !== 0) {
-    writer.bytes(4, message.operand);
-  }
-  if (message.lease !== undefined) {
-    writer.sfixed64(5, message.lease);
-  }
-  if (message.returnPrevious !== false) {
-    writer.boolean(6, message.returnPrevious);
-  }
-  if (message.ttlMs !== undefined) {
-    writer.int64(7, message.ttlMs);
-  }
-}
-
-/** How to compute the new value. */
-export type AtomicOperationFunction = "add" | "min" | "max" | "append" | "keep" | "set" | "touch";
-
-export function readAtomicOperationFunction(reader: pb.Reader): AtomicOperationFunction {
-  const number = reader.int64();
-  if (number === 0) return "add";
-  if (number === 1) return "min";
-  if (number === 2) return "max";
-  if (number === 3) return "append";
-  if (number === 4) return "keep";
-  if (number === 5) return "set";
-  if (number === 6) return "touch";
-  throw reader.malformed(`unknown function ${number}`);
-}
-
-export function numberOfAtomicOperationFunction(name: AtomicOperationFunction): number {
-  if (name === "add") return 0;
-  if (name === "min") return 1;
-  if (name === "max") return 2;
-  if (name === "append") return 3;
-  if (name === "keep") return 4;
-  if (name === "set") return 5;
-  if (name === "touch") return 6;
-  throw new RangeError(`Unknown function: ${name}`);
-}
-
-/** How value and operand encode a number. */
-export type AtomicOperationEncoding = "decimal" | "uint64le";
-
-export function readAtomicOperationEncoding(reader: pb.Reader): AtomicOperationEncoding {
-  const number = reader.int64();
-  if (number === 0) return "decimal";
-  if (number === 1) return "uint64le";
-  throw reader.malformed(`unknown encoding ${number}`);
-}
-
-export function numberOfAtomicOperationEncoding(name: AtomicOperationEncoding): number {
-  if (name === "decimal") return 0;
-  if (name === "uint64le") return 1;
-  throw new RangeError(`Unknown encoding: ${name}`);
-}
-
-/** An operation of a transaction. */
-export type Operation = { readonly type: "put" } & Put | { readonly type: "delete" } & Delete | { readonly type: "get" } & Get | { readonly type: "list" } & List | { readonly type: "atomic" } & AtomicOperation | { readonly type: "range" } & RangeRead | { readonly type: "transact" } & Transact;
-
-export function readOperation(reader: pb.Reader): Operation {
-  let $operation: pb.Mutable<Operation> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $operation = readOperation_put(reader);
+        $caller = readCaller_anonymous(reader);
         reader.leave(outer);
         break;
       }
       case 18: {
         const outer = reader.enter();
-        $operation = readOperation_delete(reader);
+        $caller = readCaller_user(reader);
         reader.leave(outer);
         break;
       }
       case 26: {
         const outer = reader.enter();
-        $operation = readOperation_get(reader);
+        $caller = readCaller_trusted(reader);
         reader.leave(outer);
         break;
       }
-      case 34: {
-        const outer = reader.enter();
-        $operation = readOperation_list(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $operation = readOperation_atomic(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $operation = readOperation_range(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $operation = readOperation_transact(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  if ($operation === null) throw reader.malformed("Operation has no known operation");
-  return $operation;
+  if ($caller === null) throw reader.malformed("Caller has no known caller");
+  return $caller;
 }
 
-export function writeOperation(writer: pb.Writer, message: Operation): void {
+export function writeCaller(writer: pb.Writer, message: Caller): void {
   switch (message?.type) {
-    case "put": {
-      const opened = writer.open(1, message.key.length + 2 + message.value.length + 2);
-      writePut(writer, message);
+    case "anonymous": {
+      const opened = writer.open(1);
+      writeNothing(writer, message);
       writer.close(opened);
       break;
     }
-    case "delete": {
-      const opened = writer.open(2);
-      writeDelete(writer, message);
+    case "user": {
+      const opened = writer.open(2, message.name.length + 2);
+      writeLogin(writer, message);
       writer.close(opened);
       break;
     }
-    case "get": {
-      const opened = writer.open(3, message.key.length + 2);
-      writeGet(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "list": {
-      const opened = writer.open(4);
-      writeList(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "atomic": {
-      const opened = writer.open(5, message.key.length + 2 + message.operand.length + 2);
-      writeAtomicOperation(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "range": {
-      const opened = writer.open(6);
-      writeRangeRead(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "transact": {
-      const opened = writer.open(7);
-      writeTransact(writer, message);
+    case "trusted": {
+      const opened = writer.open(3);
+      writeNothing(writer, message);
       writer.close(opened);
       break;
     }
   }
 }
 
-function readOperation_put(reader: pb.Reader) {
-  let $key: Put["key"] = "";
-  let $value: Put["value"] = pb.NO_BYTES;
-  let $lease: Put["lease"] = 0n;
-  let $returnPrevious: Put["returnPrevious"] = false;
-  let $ttlMs: Put["ttlMs"];
+function readCaller_anonymous(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 25: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 32: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 40: {
-        $ttlMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      default: reader.skipUnknown(tag, []);
     }
   }
-  return { type: "put" as const, key: $key, value: $value, lease: $lease, returnPrevious: $returnPrevious, ttlMs: $ttlMs };
+  return { type: "anonymous" as const,  };
 }
 
-function readOperation_delete(reader: pb.Reader) {
-  let $range: Delete["range"] | null = null;
-  let $returnPrevious: Delete["returnPrevious"] = false;
-  let $deferReads: Delete["deferReads"] = false;
+function readCaller_user(reader: pb.Reader) {
+  let $name: Login["name"] = "";
+  let $credential: Login["credential"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
+        $name = reader.latin1();
         break;
       }
       case 16: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 24: {
-        $deferReads = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { type: "delete" as const, range: $range, returnPrevious: $returnPrevious, deferReads: $deferReads };
-}
-
-function readOperation_get(reader: pb.Reader) {
-  let $key: Get["key"] = "";
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "get" as const, key: $key };
-}
-
-function readOperation_list(reader: pb.Reader) {
-  let $range: List["range"] | null = null;
-  let $limit: List["limit"] = 0;
-  let $keysOnly: List["keysOnly"] = false;
-  let $reverse: List["reverse"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $limit = reader.int64();
-        break;
-      }
-      case 24: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 32: {
-        $reverse = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "list" as const, range: $range, limit: $limit, keysOnly: $keysOnly, reverse: $reverse };
-}
-
-function readOperation_atomic(reader: pb.Reader) {
-  let $key: AtomicOperation["key"] = "";
-  let $function: AtomicOperation["function"] = "add";
-  let $encoding: AtomicOperation["encoding"] = "decimal";
-  let $operand: AtomicOperation["operand"] = pb.NO_BYTES;
-  let $lease: AtomicOperation["lease"];
-  let $returnPrevious: AtomicOperation["returnPrevious"] = false;
-  let $ttlMs: AtomicOperation["ttlMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $function = readAtomicOperationFunction(reader);
-        break;
-      }
-      case 24: {
-        $encoding = readAtomicOperationEncoding(reader);
-        break;
-      }
-      case 34: {
-        $operand = reader.bytes();
-        break;
-      }
-      case 41: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 48: {
-        $returnPrevious = reader.bool();
-        break;
-      }
-      case 56: {
-        $ttlMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  return { type: "atomic" as const, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: $lease, returnPrevious: $returnPrevious, ttlMs: $ttlMs };
-}
-
-function readOperation_range(reader: pb.Reader) {
-  let $range: RangeRead["range"] | null = null;
-  let $revision: RangeRead["revision"] = 0;
-  let $limit: RangeRead["limit"] = 0;
-  let $order: RangeRead["order"] = "none";
-  let $target: RangeRead["target"] = "key";
-  let $keysOnly: RangeRead["keysOnly"] = false;
-  let $countOnly: RangeRead["countOnly"] = false;
-  let $modRevisionMin: RangeRead["modRevisionMin"] = 0;
-  let $modRevisionMax: RangeRead["modRevisionMax"] = 0;
-  let $createRevisionMin: RangeRead["createRevisionMin"] = 0;
-  let $createRevisionMax: RangeRead["createRevisionMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64();
-        break;
-      }
-      case 24: {
-        $limit = reader.int64();
-        break;
-      }
-      case 32: {
-        $order = readRangeReadOrder(reader);
-        break;
-      }
-      case 40: {
-        $target = readRangeReadTarget(reader);
-        break;
-      }
-      case 48: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $modRevisionMin = reader.int64();
-        break;
-      }
-      case 72: {
-        $modRevisionMax = reader.int64();
-        break;
-      }
-      case 80: {
-        $createRevisionMin = reader.int64();
-        break;
-      }
-      case 88: {
-        $createRevisionMax = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
-    }
-  }
-  return { type: "range" as const, range: $range, revision: $revision, limit: $limit, order: $order, target: $target, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
-}
-
-function readOperation_transact(reader: pb.Reader) {
-  const $compares: Transact["compares"][number][] = [];
-  const $then: Transact["then"][number][] = [];
-  const $else: Transact["else"][number][] = [];
-  let $deferReads: Transact["deferReads"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $deferReads = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "transact" as const, compares: $compares, then: $then, else: $else, deferReads: $deferReads };
-}
-
-/** Reads a range with the options of etcd's Range. */
-export interface RangeRead {
-  /** The keys to read. Empty if `end` is at or before `start`. */
-  readonly range: Range | null;
-  /** The revision to read; 0 for the current state, including earlier operations of the transaction. */
-  readonly revision: number;
-  /** The maximum number of entries; 0 for no limit. */
-  readonly limit: number;
-  /** The sort order. */
-  readonly order: RangeReadOrder;
-  /** Any target except KEY sorts in ascending order if `order` is NONE. */
-  readonly target: RangeReadTarget;
-  /** Return entries without values. */
-  readonly keysOnly: boolean;
-  /** Return no entries. */
-  readonly countOnly: boolean;
-  /** Only return entries changed at or after this revision; 0 for no bound. */
-  readonly modRevisionMin: number;
-  /** Only return entries changed at or before this revision; 0 for no bound. */
-  readonly modRevisionMax: number;
-  /** Only return entries created at or after this revision; 0 for no bound. */
-  readonly createRevisionMin: number;
-  /** Only return entries created at or before this revision; 0 for no bound. */
-  readonly createRevisionMax: number;
-}
-
-export function readRangeRead(reader: pb.Reader): RangeRead {
-  let $range: RangeRead["range"] | null = null;
-  let $revision: RangeRead["revision"] = 0;
-  let $limit: RangeRead["limit"] = 0;
-  let $order: RangeRead["order"] = "none";
-  let $target: RangeRead["target"] = "key";
-  let $keysOnly: RangeRead["keysOnly"] = false;
-  let $countOnly: RangeRead["countOnly"] = false;
-  let $modRevisionMin: RangeRead["modRevisionMin"] = 0;
-  let $modRevisionMax: RangeRead["modRevisionMax"] = 0;
-  let $createRevisionMin: RangeRead["createRevisionMin"] = 0;
-  let $createRevisionMax: RangeRead["createRevisionMax"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $range = readRange(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $revision = reader.int64();
-        break;
-      }
-      case 24: {
-        $limit = reader.int64();
-        break;
-      }
-      case 32: {
-        $order = readRangeReadOrder(reader);
-        break;
-      }
-      case 40: {
-        $target = readRangeReadTarget(reader);
-        break;
-      }
-      case 48: {
-        $keysOnly = reader.bool();
-        break;
-      }
-      case 56: {
-        $countOnly = reader.bool();
-        break;
-      }
-      case 64: {
-        $modRevisionMin = reader.int64();
-        break;
-      }
-      case 72: {
-        $modRevisionMax = reader.int64();
-        break;
-      }
-      case 80: {
-        $createRevisionMin = reader.int64();
-        break;
-      }
-      case 88: {
-        $createRevisionMax = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
-    }
-  }
-  return { range: $range, revision: $revision, limit: $limit, order: $order, target: $target, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
-}
-
-export function writeRangeRead(writer: pb.Writer, message: RangeRead): void {
-  if (message.range !== null) {
-    const opened = writer.open(1, message.range.start.length + 2);
-    writeRange(writer, message.range);
-    writer.close(opened);
-  }
-  if (message.revision !== 0) {
-    writer.int64(2, message.revision);
-  }
-  if (message.limit !== 0) {
-    writer.int64(3, message.limit);
-  }
-  if (message.order !== "none") {
-    writer.int64(4, numberOfRangeReadOrder(message.order));
-  }
-  if (message.target !== "key") {
-    writer.int64(5, numberOfRangeReadTarget(message.target));
-  }
-  if (message.keysOnly !== false) {
-    writer.boolean(6, message.keysOnly);
-  }
-  if (message.countOnly !== false) {
-    writer.boolean(7, message.countOnly);
-  }
-  if (message.modRevisionMin !== 0) {
-    writer.int64(8, message.modRevisionMin);
-  }
-  if (message.modRevisionMax !== 0) {
-    writer.int64(9, message.modRevisionMax);
-  }
-  if (message.createRevisionMin !== 0) {
-    writer.int64(10, message.createRevisionMin);
-  }
-  if (message.createRevisionMax !== 0) {
-    writer.int64(11, message.createRevisionMax);
-  }
-}
-
-/** The sort order. */
-export type RangeReadOrder = "none" | "ascend" | "descend";
-
-export function readRangeReadOrder(reader: pb.Reader): RangeReadOrder {
-  const number = reader.int64();
-  if (number === 0) return "none";
-  if (number === 1) return "ascend";
-  if (number === 2) return "descend";
-  throw reader.malformed(`unknown order ${number}`);
-}
-
-export function numberOfRangeReadOrder(name: RangeReadOrder): number {
-  if (name === "none") return 0;
-  if (name === "ascend") return 1;
-  if (name === "descend") return 2;
-  throw new RangeError(`Unknown order: ${name}`);
-}
-
-/** What to sort by. */
-export type RangeReadTarget = "key" | "version" | "createRevision" | "modRevision" | "value";
-
-export function readRangeReadTarget(reader: pb.Reader): RangeReadTarget {
-  const number = reader.int64();
-  if (number === 0) return "key";
-  if (number === 1) return "version";
-  if (number === 2) return "createRevision";
-  if (number === 3) return "modRevision";
-  if (number === 4) return "value";
-  throw reader.malformed(`unknown target ${number}`);
-}
-
-export function numberOfRangeReadTarget(name: RangeReadTarget): number {
-  if (name === "key") return 0;
-  if (name === "version") return 1;
-  if (name === "createRevision") return 2;
-  if (name === "modRevision") return 3;
-  if (name === "value") return 4;
-  throw new RangeError(`Unknown target: ${name}`);
-}
-
-/** Compares a key, or all keys of a range, with a target. */
-export interface Compare {
-  /** The key, or the first key of a range. */
-  readonly key: string;
-  /** The required relation of the key to the target. */
-  readonly relation: CompareRelation;
-  /** The number of puts since the key was created; 0 if it doesn't exist. */
-  readonly version?: number | undefined;
-  /** The revision that created the key; 0 if it doesn't exist. */
-  readonly createRevision?: number | undefined;
-  /** The revision of the last put; 0 if the key doesn't exist. */
-  readonly modRevision?: number | undefined;
-  /** The value. */
-  readonly value?: Uint8Array | undefined;
-  /** The lease that the key is attached to. */
-  readonly lease?: bigint | undefined;
-  /** The end of a range that starts with `key`; absent for a single key. Written even if empty. */
-  readonly end?: string | undefined;
-  /** The range that starts with `key` has no upper bound. */
-  readonly endless: boolean;
-}
-
-export function readCompare(reader: pb.Reader): Compare {
-  let $key: Compare["key"] = "";
-  let $relation: Compare["relation"] = "equal";
-  let $version: Compare["version"];
-  let $createRevision: Compare["createRevision"];
-  let $modRevision: Compare["modRevision"];
-  let $value: Compare["value"];
-  let $lease: Compare["lease"];
-  let $end: Compare["end"];
-  let $endless: Compare["endless"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 16: {
-        $relation = readCompareRelation(reader);
-        break;
-      }
-      case 24: {
-        $version = reader.int64();
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        break;
-      }
-      case 32: {
-        $createRevision = reader.int64();
-        $version = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        break;
-      }
-      case 40: {
-        $modRevision = reader.int64();
-        $version = undefined;
-        $createRevision = undefined;
-        $value = undefined;
-        $lease = undefined;
-        break;
-      }
-      case 50: {
-        $value = reader.bytes();
-        $version = undefined;
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $lease = undefined;
-        break;
-      }
-      case 57: {
-        $lease = reader.sfixed64();
-        $version = undefined;
-        $createRevision = undefined;
-        $modRevision = undefined;
-        $value = undefined;
-        break;
-      }
-      case 66: {
-        $end = reader.latin1();
-        break;
-      }
-      case 72: {
-        $endless = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9]);
-    }
-  }
-  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end, endless: $endless };
-}
-
-export function writeCompare(writer: pb.Writer, message: Compare): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.relation !== "equal") {
-    writer.int64(2, numberOfCompareRelation(message.relation));
-  }
-  if (message.version !== undefined) {
-    writer.int64(3, message.version);
-  }
-  if (message.createRevision !== undefined) {
-    writer.int64(4, message.createRevision);
-  }
-  if (message.modRevision !== undefined) {
-    writer.int64(5, message.modRevision);
-  }
-  if (message.value !== undefined) {
-    writer.bytes(6, message.value);
-  }
-  if (message.lease !== undefined) {
-    writer.sfixed64(7, message.lease);
-  }
-  if (message.end !== undefined) {
-    writer.latin1(8, message.end);
-  }
-  if (message.endless !== false) {
-    writer.boolean(9, message.endless);
-  }
-}
-
-/** The required relation of the key to the target. */
-export type CompareRelation = "equal" | "notEqual" | "less" | "greater";
-
-export function readCompareRelation(reader: pb.Reader): CompareRelation {
-  const number = reader.int64();
-  if (number === 0) return "equal";
-  if (number === 1) return "notEqual";
-  if (number === 2) return "less";
-  if (number === 3) return "greater";
-  throw reader.malformed(`unknown relation ${number}`);
-}
-
-export function numberOfCompareRelation(name: CompareRelation): number {
-  if (name === "equal") return 0;
-  if (name === "notEqual") return 1;
-  if (name === "less") return 2;
-  if (name === "greater") return 3;
-  throw new RangeError(`Unknown relation: ${name}`);
-}
-
-/** Runs `then` if all comparisons are true, otherwise `else`, in one revision. */
-export interface Transact {
-  /** The comparisons. */
-  readonly compares: readonly (Compare)[];
-  /** The operations to run if all comparisons are true. */
-  readonly then: readonly (Operation)[];
-  /** The operations to run otherwise. */
-  readonly else: readonly (Operation)[];
-  /** Only the client's node reads the entries of the result, afterwards. */
-  readonly deferReads: boolean;
-}
-
-export function readTransact(reader: pb.Reader): Transact {
-  const $compares: Transact["compares"][number][] = [];
-  const $then: Transact["then"][number][] = [];
-  const $else: Transact["else"][number][] = [];
-  let $deferReads: Transact["deferReads"] = false;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($compares);
-        $compares.push(readCompare(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($then);
-        $then.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($else);
-        $else.push(readOperation(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 32: {
-        $deferReads = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { compares: $compares, then: $then, else: $else, deferReads: $deferReads };
-}
-
-export function writeTransact(writer: pb.Writer, message: Transact): void {
-  for (const one of message.compares) {
-    const opened = writer.open(1, one.key.length + 2);
-    writeCompare(writer, one);
-    writer.close(opened);
-  }
-  for (const one of message.then) {
-    const opened = writer.open(2);
-    writeOperation(writer, one);
-    writer.close(opened);
-  }
-  for (const one of message.else) {
-    const opened = writer.open(3);
-    writeOperation(writer, one);
-    writer.close(opened);
-  }
-  if (message.deferReads !== false) {
-    writer.boolean(4, message.deferReads);
-  }
-}
-
-/** Creates a lease. */
-export interface Grant {
-  /** The id of the lease; 0 lets the store choose one. */
-  readonly lease: bigint;
-  /** The lease expires this long after it was last renewed. */
-  readonly ttlMs: number;
-}
-
-export function readGrant(reader: pb.Reader): Grant {
-  let $lease: Grant["lease"] = 0n;
-  let $ttlMs: Grant["ttlMs"] = 0;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 9: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 16: {
-        $ttlMs = reader.int64();
+        $credential = reader.int64();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { lease: $lease, ttlMs: $ttlMs };
+  return { type: "user" as const, name: $name, credential: $credential };
 }
 
-export function writeGrant(writer: pb.Writer, message: Grant): void {
-  if (message.lease !== 0n) {
-    writer.sfixed64(1, message.lease);
+function readCaller_trusted(reader: pb.Reader) {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
   }
-  if (message.ttlMs !== 0) {
-    writer.int64(2, message.ttlMs);
+  return { type: "trusted" as const,  };
+}
+
+/** A member of a oneof that needs no fields. */
+export interface Nothing {
+}
+
+export function readNothing(reader: pb.Reader): Nothing {
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      default: reader.skipUnknown(tag, []);
+    }
+  }
+  return {  };
+}
+
+export function writeNothing(_writer: pb.Writer, _message: Nothing): void {
+}
+
+/** A user, and how the user has logged in. */
+export interface Login {
+  /** In UTF-8. */
+  readonly name: string;
+  /** Which password the user logged in with, as in User; 0 for a client certificate. */
+  readonly credential: number;
+}
+
+export function readLogin(reader: pb.Reader): Login {
+  let $name: Login["name"] = "";
+  let $credential: Login["credential"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $name = reader.latin1();
+        break;
+      }
+      case 16: {
+        $credential = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { name: $name, credential: $credential };
+}
+
+export function writeLogin(writer: pb.Writer, message: Login): void {
+  if (message.name !== "") {
+    writer.latin1(1, message.name);
+  }
+  if (message.credential !== 0) {
+    writer.int64(2, message.credential);
   }
 }
 
-/** Names a lease to revoke or to renew. */
-export interface Lease {
+/** Ends a lease. */
+export interface Revoke {
   /** The id of the lease. */
   readonly lease: bigint;
-  /** If there are any, the lease is only revoked if all of its keys are in these sorted ranges. */
-  readonly writable: readonly (Range)[];
+  /** If present, the lease is only revoked if all of its keys are in these ranges, which the user may write. Groups other than `default` need them, since these groups don't have the users. */
+  readonly writable?: Ranges | undefined;
 }
 
-export function readLease(reader: pb.Reader): Lease {
-  let $lease: Lease["lease"] = 0n;
-  const $writable: Lease["writable"][number][] = [];
+export function readRevoke(reader: pb.Reader): Revoke {
+  let $lease: Revoke["lease"] = 0n;
+  let $writable: Revoke["writable"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 9: {
@@ -1789,8 +767,7 @@ export function readLease(reader: pb.Reader): Lease {
       }
       case 18: {
         const outer = reader.enter();
-        reader.countElement($writable);
-        $writable.push(readRange(reader));
+        $writable = readRanges(reader);
         reader.leave(outer);
         break;
       }
@@ -1800,50 +777,45 @@ export function readLease(reader: pb.Reader): Lease {
   return { lease: $lease, writable: $writable };
 }
 
-export function writeLease(writer: pb.Writer, message: Lease): void {
+export function writeRevoke(writer: pb.Writer, message: Revoke): void {
   if (message.lease !== 0n) {
     writer.sfixed64(1, message.lease);
   }
-  for (const one of message.writable) {
-    const opened = writer.open(2, one.start.length + 2);
-    writeRange(writer, one);
+  if (message.writable !== undefined) {
+    const opened = writer.open(2);
+    writeRanges(writer, message.writable);
     writer.close(opened);
   }
 }
 
-/** Discards old versions. */
-export interface Compact {
-  /** Older revisions can't be read anymore. */
-  readonly revision: number;
-  /** The store continues from this revision if it hasn't reached it. */
-  readonly raise: boolean;
+/** Ranges of keys. */
+export interface Ranges {
+  /** Sorted, and without overlaps. */
+  readonly ranges: readonly (imported.Range)[];
 }
 
-export function readCompact(reader: pb.Reader): Compact {
-  let $revision: Compact["revision"] = 0;
-  let $raise: Compact["raise"] = false;
+export function readRanges(reader: pb.Reader): Ranges {
+  const $ranges: Ranges["ranges"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 8: {
-        $revision = reader.int64();
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($ranges);
+        $ranges.push(imported.readRange(reader));
+        reader.leave(outer);
         break;
       }
-      case 16: {
-        $raise = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
+      default: reader.skipUnknown(tag, [1]);
     }
   }
-  return { revision: $revision, raise: $raise };
+  return { ranges: $ranges };
 }
 
-export function writeCompact(writer: pb.Writer, message: Compact): void {
-  if (message.revision !== 0) {
-    writer.int64(1, message.revision);
-  }
-  if (message.raise !== false) {
-    writer.boolean(2, message.raise);
+export function writeRanges(writer: pb.Writer, message: Ranges): void {
+  for (const one of message.ranges) {
+    const opened = writer.open(1, one.start.length + 2);
+    imported.writeRange(writer, one);
+    writer.close(opened);
   }
 }
 
@@ -1878,7 +850,7 @@ export interface AtomicWrite {
   /** The name of the database, in Latin-1. */
   readonly database: string;
   /** The checks. */
-  readonly checks: readonly (AtomicCheck)[];
+  readonly checks: readonly (imported.AtomicCheck)[];
   /** Made in this order. Each mutation sees the changes of earlier ones. */
   readonly mutations: readonly (Mutation)[];
 }
@@ -1896,7 +868,7 @@ export function readAtomicWrite(reader: pb.Reader): AtomicWrite {
       case 26: {
         const outer = reader.enter();
         reader.countElement($checks);
-        $checks.push(readAtomicCheck(reader));
+        $checks.push(imported.readAtomicCheck(reader));
         reader.leave(outer);
         break;
       }
@@ -1919,27 +891,111 @@ export function writeAtomicWrite(writer: pb.Writer, message: AtomicWrite): void 
   }
   for (const one of message.checks) {
     const opened = writer.open(3, one.key.length + 2 + one.versionstamp.length + 2);
-    writeAtomicCheck(writer, one);
+    imported.writeAtomicCheck(writer, one);
     writer.close(opened);
   }
   for (const one of message.mutations) {
-    const opened = writer.open(4, one.key.length + 2 + one.data.length + 2 + one.min.length + 2 + one.max.length + 2);
+    const opened = writer.open(4);
     writeMutation(writer, one);
     writer.close(opened);
   }
 }
 
-/** The key must have a certain versionstamp. */
-export interface AtomicCheck {
-  /** The key, as encoded by Deno. */
-  readonly key: string;
-  /** 10 bytes; absent if the key must not exist. */
-  readonly versionstamp: string;
+/** A change in an atomic write. Its key is as Deno encodes it. */
+export type Mutation = { readonly type: "set" } & SetMutation | { readonly type: "setSuffixed" } & SetMutation | { readonly type: "delete" } & DeleteMutation | { readonly type: "sum" } & SumMutation | { readonly type: "min" } & BoundMutation | { readonly type: "max" } & BoundMutation;
+
+export function readMutation(reader: pb.Reader): Mutation {
+  let $mutation: pb.Mutable<Mutation> | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $mutation = readMutation_set(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $mutation = readMutation_setSuffixed(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        $mutation = readMutation_delete(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $mutation = readMutation_sum(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 42: {
+        const outer = reader.enter();
+        $mutation = readMutation_min(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 50: {
+        const outer = reader.enter();
+        $mutation = readMutation_max(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+    }
+  }
+  if ($mutation === null) throw reader.malformed("Mutation has no known mutation");
+  return $mutation;
 }
 
-export function readAtomicCheck(reader: pb.Reader): AtomicCheck {
-  let $key: AtomicCheck["key"] = "";
-  let $versionstamp: AtomicCheck["versionstamp"] = "";
+export function writeMutation(writer: pb.Writer, message: Mutation): void {
+  switch (message?.type) {
+    case "set": {
+      const opened = writer.open(1, message.key.length + 2);
+      writeSetMutation(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "setSuffixed": {
+      const opened = writer.open(2, message.key.length + 2);
+      writeSetMutation(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "delete": {
+      const opened = writer.open(3, message.key.length + 2);
+      writeDeleteMutation(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "sum": {
+      const opened = writer.open(4, message.key.length + 2 + message.min.length + 2 + message.max.length + 2);
+      writeSumMutation(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "min": {
+      const opened = writer.open(5, message.key.length + 2);
+      writeBoundMutation(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "max": {
+      const opened = writer.open(6, message.key.length + 2);
+      writeBoundMutation(writer, message);
+      writer.close(opened);
+      break;
+    }
+  }
+}
+
+function readMutation_set(reader: pb.Reader) {
+  let $key: SetMutation["key"] = "";
+  let $value: SetMutation["value"] | null = null;
+  let $expireAtMs: SetMutation["expireAtMs"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1947,142 +1003,385 @@ export function readAtomicCheck(reader: pb.Reader): AtomicCheck {
         break;
       }
       case 18: {
-        $versionstamp = reader.latin1();
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $expireAtMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { type: "set" as const, key: $key, value: $value, expireAtMs: $expireAtMs };
+}
+
+function readMutation_setSuffixed(reader: pb.Reader) {
+  let $key: SetMutation["key"] = "";
+  let $value: SetMutation["value"] | null = null;
+  let $expireAtMs: SetMutation["expireAtMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
+        $expireAtMs = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { type: "setSuffixed" as const, key: $key, value: $value, expireAtMs: $expireAtMs };
+}
+
+function readMutation_delete(reader: pb.Reader) {
+  let $key: DeleteMutation["key"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { type: "delete" as const, key: $key };
+}
+
+function readMutation_sum(reader: pb.Reader) {
+  let $key: SumMutation["key"] = "";
+  let $value: SumMutation["value"] | null = null;
+  let $min: SumMutation["min"] = pb.NO_BYTES;
+  let $max: SumMutation["max"] = pb.NO_BYTES;
+  let $clamp: SumMutation["clamp"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        $min = reader.bytes();
+        break;
+      }
+      case 34: {
+        $max = reader.bytes();
+        break;
+      }
+      case 40: {
+        $clamp = reader.bool();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { type: "sum" as const, key: $key, value: $value, min: $min, max: $max, clamp: $clamp };
+}
+
+function readMutation_min(reader: pb.Reader) {
+  let $key: BoundMutation["key"] = "";
+  let $value: BoundMutation["value"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  return { key: $key, versionstamp: $versionstamp };
+  $value ??= reader.absent(readDenoKvValue);
+  return { type: "min" as const, key: $key, value: $value };
 }
 
-export function writeAtomicCheck(writer: pb.Writer, message: AtomicCheck): void {
-  if (message.key !== "") {
-    writer.latin1(1, message.key);
-  }
-  if (message.versionstamp !== "") {
-    writer.latin1(2, message.versionstamp);
-  }
-}
-
-/** A change in an atomic write. */
-export interface Mutation {
-  /** The kind of change. */
-  readonly type: MutationType;
-  /** The key, as encoded by Deno. */
-  readonly key: string;
-  /** The encoding of `data`: 1 for V8, 2 for unsigned 64-bit little-endian, 3 for bytes. */
-  readonly encoding: number;
-  /** The new value, or the operand. */
-  readonly data: Uint8Array;
-  /** Unix time at which the entry expires; 0 for never. */
-  readonly expireAtMs: number;
-  /** The smallest allowed result of SUM, serialized by V8; absent for no limit. */
-  readonly min: Uint8Array;
-  /** The largest allowed result of SUM, serialized by V8; absent for no limit. */
-  readonly max: Uint8Array;
-  /** Replace a result of SUM beyond a limit by the limit instead of failing. */
-  readonly clamp: boolean;
-}
-
-export function readMutation(reader: pb.Reader): Mutation {
-  let $type: Mutation["type"] = "set";
-  let $key: Mutation["key"] = "";
-  let $encoding: Mutation["encoding"] = 0;
-  let $data: Mutation["data"] = pb.NO_BYTES;
-  let $expireAtMs: Mutation["expireAtMs"] = 0;
-  let $min: Mutation["min"] = pb.NO_BYTES;
-  let $max: Mutation["max"] = pb.NO_BYTES;
-  let $clamp: Mutation["clamp"] = false;
+function readMutation_max(reader: pb.Reader) {
+  let $key: BoundMutation["key"] = "";
+  let $value: BoundMutation["value"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 8: {
-        $type = readMutationType(reader);
-        break;
-      }
-      case 18: {
+      case 10: {
         $key = reader.latin1();
         break;
       }
-      case 24: {
-        $encoding = reader.int64();
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
         break;
       }
-      case 34: {
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { type: "max" as const, key: $key, value: $value };
+}
+
+/** A value of Deno KV. */
+export interface DenoKvValue {
+  /** What `data` holds. */
+  readonly encoding: DenoKvValueEncoding;
+  /** The encoded value. */
+  readonly data: Uint8Array;
+}
+
+export function readDenoKvValue(reader: pb.Reader): DenoKvValue {
+  let $encoding: DenoKvValue["encoding"] = "v8";
+  let $data: DenoKvValue["data"] = pb.NO_BYTES;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $encoding = readDenoKvValueEncoding(reader);
+        break;
+      }
+      case 18: {
         $data = reader.bytes();
         break;
       }
-      case 40: {
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { encoding: $encoding, data: $data };
+}
+
+export function writeDenoKvValue(writer: pb.Writer, message: DenoKvValue): void {
+  if (message.encoding !== "v8") {
+    writer.int64(1, numberOfDenoKvValueEncoding(message.encoding));
+  }
+  if (message.data.length !== 0) {
+    writer.bytes(2, message.data);
+  }
+}
+
+/** What `data` holds. */
+export type DenoKvValueEncoding = "v8" | "u64" | "bytes";
+
+export function readDenoKvValueEncoding(reader: pb.Reader): DenoKvValueEncoding {
+  const number = reader.int64();
+  if (number === 0) return "v8";
+  if (number === 1) return "u64";
+  if (number === 2) return "bytes";
+  throw reader.malformed(`unknown encoding ${number}`);
+}
+
+export function numberOfDenoKvValueEncoding(name: DenoKvValueEncoding): number {
+  if (name === "v8") return 0;
+  if (name === "u64") return 1;
+  if (name === "bytes") return 2;
+  throw new RangeError(`Unknown encoding: ${name}`);
+}
+
+/** Stores a value. */
+export interface SetMutation {
+  /** The key. */
+  readonly key: string;
+  /** The new value. */
+  readonly value: DenoKvValue;
+  /** Unix time at which the entry expires; 0 for never. */
+  readonly expireAtMs: number;
+}
+
+export function readSetMutation(reader: pb.Reader): SetMutation {
+  let $key: SetMutation["key"] = "";
+  let $value: SetMutation["value"] | null = null;
+  let $expireAtMs: SetMutation["expireAtMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 24: {
         $expireAtMs = reader.int64();
         break;
       }
-      case 50: {
+      default: reader.skipUnknown(tag, [1, 2, 3]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { key: $key, value: $value, expireAtMs: $expireAtMs };
+}
+
+export function writeSetMutation(writer: pb.Writer, message: SetMutation): void {
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
+  }
+  if (message.value !== null) {
+    const opened = writer.open(2, message.value.data.length + 2);
+    writeDenoKvValue(writer, message.value);
+    writer.close(opened);
+  }
+  if (message.expireAtMs !== 0) {
+    writer.int64(3, message.expireAtMs);
+  }
+}
+
+/** Deletes an entry. */
+export interface DeleteMutation {
+  /** The key. */
+  readonly key: string;
+}
+
+export function readDeleteMutation(reader: pb.Reader): DeleteMutation {
+  let $key: DeleteMutation["key"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1]);
+    }
+  }
+  return { key: $key };
+}
+
+export function writeDeleteMutation(writer: pb.Writer, message: DeleteMutation): void {
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
+  }
+}
+
+/** Adds a number to a value. */
+export interface SumMutation {
+  /** The key. */
+  readonly key: string;
+  /** The number to add. */
+  readonly value: DenoKvValue;
+  /** The smallest allowed sum, serialized by V8; absent for no limit. */
+  readonly min: Uint8Array;
+  /** The largest allowed sum, serialized by V8; absent for no limit. */
+  readonly max: Uint8Array;
+  /** Replace a sum beyond a limit by the limit instead of failing. */
+  readonly clamp: boolean;
+}
+
+export function readSumMutation(reader: pb.Reader): SumMutation {
+  let $key: SumMutation["key"] = "";
+  let $value: SumMutation["value"] | null = null;
+  let $min: SumMutation["min"] = pb.NO_BYTES;
+  let $max: SumMutation["max"] = pb.NO_BYTES;
+  let $clamp: SumMutation["clamp"] = false;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
         $min = reader.bytes();
         break;
       }
-      case 58: {
+      case 34: {
         $max = reader.bytes();
         break;
       }
-      case 64: {
+      case 40: {
         $clamp = reader.bool();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { type: $type, key: $key, encoding: $encoding, data: $data, expireAtMs: $expireAtMs, min: $min, max: $max, clamp: $clamp };
+  $value ??= reader.absent(readDenoKvValue);
+  return { key: $key, value: $value, min: $min, max: $max, clamp: $clamp };
 }
 
-export function writeMutation(writer: pb.Writer, message: Mutation): void {
-  if (message.type !== "set") {
-    writer.int64(1, numberOfMutationType(message.type));
-  }
+export function writeSumMutation(writer: pb.Writer, message: SumMutation): void {
   if (message.key !== "") {
-    writer.latin1(2, message.key);
+    writer.latin1(1, message.key);
   }
-  if (message.encoding !== 0) {
-    writer.int64(3, message.encoding);
-  }
-  if (message.data.length !== 0) {
-    writer.bytes(4, message.data);
-  }
-  if (message.expireAtMs !== 0) {
-    writer.int64(5, message.expireAtMs);
+  if (message.value !== null) {
+    const opened = writer.open(2, message.value.data.length + 2);
+    writeDenoKvValue(writer, message.value);
+    writer.close(opened);
   }
   if (message.min.length !== 0) {
-    writer.bytes(6, message.min);
+    writer.bytes(3, message.min);
   }
   if (message.max.length !== 0) {
-    writer.bytes(7, message.max);
+    writer.bytes(4, message.max);
   }
   if (message.clamp !== false) {
-    writer.boolean(8, message.clamp);
+    writer.boolean(5, message.clamp);
   }
 }
 
-/** The kind of change. */
-export type MutationType = "set" | "setSuffixed" | "delete" | "sum" | "min" | "max";
-
-export function readMutationType(reader: pb.Reader): MutationType {
-  const number = reader.int64();
-  if (number === 0) return "set";
-  if (number === 1) return "setSuffixed";
-  if (number === 2) return "delete";
-  if (number === 3) return "sum";
-  if (number === 4) return "min";
-  if (number === 5) return "max";
-  throw reader.malformed(`unknown type ${number}`);
+/** Keeps the smaller or the larger of two numbers. */
+export interface BoundMutation {
+  /** The key. */
+  readonly key: string;
+  /** The number to compare the value with. */
+  readonly value: DenoKvValue;
 }
 
-export function numberOfMutationType(name: MutationType): number {
-  if (name === "set") return 0;
-  if (name === "setSuffixed") return 1;
-  if (name === "delete") return 2;
-  if (name === "sum") return 3;
-  if (name === "min") return 4;
-  if (name === "max") return 5;
-  throw new RangeError(`Unknown type: ${name}`);
+export function readBoundMutation(reader: pb.Reader): BoundMutation {
+  let $key: BoundMutation["key"] = "";
+  let $value: BoundMutation["value"] | null = null;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $key = reader.latin1();
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        $value = readDenoKvValue(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  $value ??= reader.absent(readDenoKvValue);
+  return { key: $key, value: $value };
+}
+
+export function writeBoundMutation(writer: pb.Writer, message: BoundMutation): void {
+  if (message.key !== "") {
+    writer.latin1(1, message.key);
+  }
+  if (message.value !== null) {
+    const opened = writer.open(2, message.value.data.length + 2);
+    writeDenoKvValue(writer, message.value);
+    writer.close(opened);
+  }
 }
 
 /** Changes users and roles. */
@@ -4414,28 +3713,25 @@ export function writeReplica(writer: pb.Writer, message: Replica): void {
   }
 }
 
-/** The session of a client, stored in its own row. Numbers are written even if 0. */
+/** The session of a client, stored in its own row. */
 export interface Session {
   /** The client has received the results of all writes with lower sequence numbers. */
   readonly doneBelow: number;
   /** The log time of the client's last write. */
-  readonly activeMs: number;
+  readonly timeMs: number;
   /** The log index of the client's last write. */
-  readonly activeIndex: number;
+  readonly index: number;
   /** The index of the client's last write in its log entry. */
-  readonly activeOffset: number;
-  /** The results of puts without a previous entry, as three numbers each: sequence number, revision and version. The first two are differences to the previous result; the first sequence number is the difference to `done_below`. */
-  readonly puts: readonly (number)[];
-  /** All other results. */
+  readonly offset: number;
+  /** The results that the client has not confirmed. */
   readonly results: readonly (StoredResult)[];
 }
 
 export function readSession(reader: pb.Reader): Session {
   let $doneBelow: Session["doneBelow"] = 0;
-  let $activeMs: Session["activeMs"] = 0;
-  let $activeIndex: Session["activeIndex"] = 0;
-  let $activeOffset: Session["activeOffset"] = 0;
-  const $puts: Session["puts"][number][] = [];
+  let $timeMs: Session["timeMs"] = 0;
+  let $index: Session["index"] = 0;
+  let $offset: Session["offset"] = 0;
   const $results: Session["results"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -4444,66 +3740,45 @@ export function readSession(reader: pb.Reader): Session {
         break;
       }
       case 16: {
-        $activeMs = reader.int64();
+        $timeMs = reader.int64();
         break;
       }
       case 24: {
-        $activeIndex = reader.int64();
+        $index = reader.int64();
         break;
       }
       case 32: {
-        $activeOffset = reader.int64();
-        break;
-      }
-      case 40: {
-        reader.countElement($puts);
-        $puts.push(reader.int64());
+        $offset = reader.int64();
         break;
       }
       case 42: {
-        const outer = reader.enter();
-        while (reader.more) {
-          reader.countElement($puts);
-          $puts.push(reader.int64());
-        }
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
         const outer = reader.enter();
         reader.countElement($results);
         $results.push(readStoredResult(reader));
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  return { doneBelow: $doneBelow, activeMs: $activeMs, activeIndex: $activeIndex, activeOffset: $activeOffset, puts: $puts, results: $results };
+  return { doneBelow: $doneBelow, timeMs: $timeMs, index: $index, offset: $offset, results: $results };
 }
 
 export function writeSession(writer: pb.Writer, message: Session): void {
   if (message.doneBelow !== 0) {
     writer.int64(1, message.doneBelow);
   }
-  if (message.activeMs !== 0) {
-    writer.int64(2, message.activeMs);
+  if (message.timeMs !== 0) {
+    writer.int64(2, message.timeMs);
   }
-  if (message.activeIndex !== 0) {
-    writer.int64(3, message.activeIndex);
+  if (message.index !== 0) {
+    writer.int64(3, message.index);
   }
-  if (message.activeOffset !== 0) {
-    writer.int64(4, message.activeOffset);
-  }
-  if (message.puts.length !== 0) {
-    const opened = writer.open(5);
-    for (const one of message.puts) {
-      writer.packedInt64(one);
-    }
-    writer.close(opened);
+  if (message.offset !== 0) {
+    writer.int64(4, message.offset);
   }
   for (const one of message.results) {
-    const opened = writer.open(6);
+    const opened = writer.open(5);
     writeStoredResult(writer, one);
     writer.close(opened);
   }
@@ -4512,13 +3787,13 @@ export function writeSession(writer: pb.Writer, message: Session): void {
 /** The result of a write, for retries. */
 export interface StoredResult {
   /** The sequence number of the write. */
-  readonly sequence?: number | undefined;
+  readonly sequence: number;
   /** The result of its first attempt. */
-  readonly result: Result | null;
+  readonly result: Result;
 }
 
 export function readStoredResult(reader: pb.Reader): StoredResult {
-  let $sequence: StoredResult["sequence"];
+  let $sequence: StoredResult["sequence"] = 0;
   let $result: StoredResult["result"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -4535,11 +3810,12 @@ export function readStoredResult(reader: pb.Reader): StoredResult {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
+  $result ??= reader.absent(readResult);
   return { sequence: $sequence, result: $result };
 }
 
 export function writeStoredResult(writer: pb.Writer, message: StoredResult): void {
-  if (message.sequence !== undefined) {
+  if (message.sequence !== 0) {
     writer.int64(1, message.sequence);
   }
   if (message.result !== null) {
@@ -4549,8 +3825,8 @@ export function writeStoredResult(writer: pb.Writer, message: StoredResult): voi
   }
 }
 
-/** The result of a command. Numbers are written even if 0. */
-export type Result = { readonly type: "put" } & PutResult | { readonly type: "delete" } & DeleteResult | { readonly type: "transact" } & TransactResult | { readonly type: "lease" } & LeaseResult | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & DoneResult | { readonly type: "error" } & ErrorResult | { readonly type: "atomicWrite" } & AtomicWriteResult;
+/** The result of a command. */
+export type Result = { readonly type: "put" } & imported.PutResponse | { readonly type: "delete" } & imported.DeleteResponse | { readonly type: "transact" } & imported.TransactResponse | { readonly type: "lease" } & imported.GrantResponse | { readonly type: "revoked" } & RevokedResult | { readonly type: "done" } & Nothing | { readonly type: "error" } & imported.Error | { readonly type: "atomicWrite" } & AtomicWriteResult;
 
 export function readResult(reader: pb.Reader): Result {
   let $result: pb.Mutable<Result> | null = null;
@@ -4598,13 +3874,13 @@ export function readResult(reader: pb.Reader): Result {
         reader.leave(outer);
         break;
       }
-      case 162: {
+      case 66: {
         const outer = reader.enter();
         $result = readResult_atomicWrite(reader);
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 20]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
   if ($result === null) throw reader.malformed("Result has no known result");
@@ -4615,25 +3891,25 @@ export function writeResult(writer: pb.Writer, message: Result): void {
   switch (message?.type) {
     case "put": {
       const opened = writer.open(1);
-      writePutResult(writer, message);
+      imported.writePutResponse(writer, message);
       writer.close(opened);
       break;
     }
     case "delete": {
       const opened = writer.open(2);
-      writeDeleteResult(writer, message);
+      imported.writeDeleteResponse(writer, message);
       writer.close(opened);
       break;
     }
     case "transact": {
       const opened = writer.open(3);
-      writeTransactResult(writer, message);
+      imported.writeTransactResponse(writer, message);
       writer.close(opened);
       break;
     }
     case "lease": {
       const opened = writer.open(4);
-      writeLeaseResult(writer, message);
+      imported.writeGrantResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -4645,18 +3921,18 @@ export function writeResult(writer: pb.Writer, message: Result): void {
     }
     case "done": {
       const opened = writer.open(6);
-      writeDoneResult(writer, message);
+      writeNothing(writer, message);
       writer.close(opened);
       break;
     }
     case "error": {
       const opened = writer.open(7);
-      writeErrorResult(writer, message);
+      imported.writeError(writer, message);
       writer.close(opened);
       break;
     }
     case "atomicWrite": {
-      const opened = writer.open(20);
+      const opened = writer.open(8);
       writeAtomicWriteResult(writer, message);
       writer.close(opened);
       break;
@@ -4665,107 +3941,135 @@ export function writeResult(writer: pb.Writer, message: Result): void {
 }
 
 function readResult_put(reader: pb.Reader) {
-  let $revision: PutResult["revision"];
-  let $version: PutResult["version"];
-  let $previous: PutResult["previous"] | null = null;
+  let $header: imported.PutResponse["header"];
+  let $revision: imported.PutResponse["revision"] = 0;
+  let $version: imported.PutResponse["version"] = 0;
+  let $previous: imported.PutResponse["previous"] | null = null;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 8: {
-        $revision = reader.int64();
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
         break;
       }
       case 16: {
+        $revision = reader.revision();
+        break;
+      }
+      case 24: {
         $version = reader.int64();
         break;
       }
-      case 26: {
+      case 34: {
         const outer = reader.enter();
-        $previous = readStoredEntry(reader);
+        $previous = imported.readEntry(reader);
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "put" as const, revision: $revision, version: $version, previous: $previous };
+  return { type: "put" as const, header: $header, revision: $revision, version: $version, previous: $previous };
 }
 
 function readResult_delete(reader: pb.Reader) {
-  let $revision: DeleteResult["revision"];
-  let $deleted: DeleteResult["deleted"];
-  const $previous: DeleteResult["previous"][number][] = [];
+  let $header: imported.DeleteResponse["header"];
+  let $revision: imported.DeleteResponse["revision"] = 0;
+  let $deleted: imported.DeleteResponse["deleted"] = 0;
+  const $previous: imported.DeleteResponse["previous"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 8: {
-        $revision = reader.int64();
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
         break;
       }
       case 16: {
+        $revision = reader.revision();
+        break;
+      }
+      case 24: {
         $deleted = reader.int64();
         break;
       }
-      case 26: {
+      case 34: {
         const outer = reader.enter();
         reader.countElement($previous);
-        $previous.push(readStoredEntry(reader));
+        $previous.push(imported.readEntry(reader));
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { type: "delete" as const, revision: $revision, deleted: $deleted, previous: $previous };
+  return { type: "delete" as const, header: $header, revision: $revision, deleted: $deleted, previous: $previous };
 }
 
 function readResult_transact(reader: pb.Reader) {
-  let $revision: TransactResult["revision"];
-  let $succeeded: TransactResult["succeeded"];
-  const $results: TransactResult["results"][number][] = [];
+  let $header: imported.TransactResponse["header"];
+  let $revision: imported.TransactResponse["revision"] = 0;
+  let $succeeded: imported.TransactResponse["succeeded"] = false;
+  const $results: imported.TransactResponse["results"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
-      case 8: {
-        $revision = reader.int64();
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
         break;
       }
       case 16: {
+        $revision = reader.revision();
+        break;
+      }
+      case 24: {
         $succeeded = reader.bool();
         break;
       }
-      case 26: {
+      case 34: {
         const outer = reader.enter();
         reader.countElement($results);
-        $results.push(readOperationResult(reader));
+        $results.push(imported.readOperationResult(reader));
         reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type: "transact" as const, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+}
+
+function readResult_lease(reader: pb.Reader) {
+  let $header: imported.GrantResponse["header"];
+  let $lease: imported.GrantResponse["lease"] = 0n;
+  let $ttlMs: imported.GrantResponse["ttlMs"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = imported.readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $lease = reader.bigint();
+        break;
+      }
+      case 24: {
+        $ttlMs = reader.int64();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  return { type: "transact" as const, revision: $revision, succeeded: $succeeded, results: $results };
-}
-
-function readResult_lease(reader: pb.Reader) {
-  let $lease: LeaseResult["lease"];
-  let $ttlMs: LeaseResult["ttlMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 9: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 16: {
-        $ttlMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "lease" as const, lease: $lease, ttlMs: $ttlMs };
+  return { type: "lease" as const, header: $header, lease: $lease, ttlMs: $ttlMs };
 }
 
 function readResult_revoked(reader: pb.Reader) {
-  let $revision: RevokedResult["revision"];
-  let $deleted: RevokedResult["deleted"];
+  let $revision: RevokedResult["revision"] = 0;
+  let $deleted: RevokedResult["deleted"] = 0;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
@@ -4792,16 +4096,16 @@ function readResult_done(reader: pb.Reader) {
 }
 
 function readResult_error(reader: pb.Reader) {
-  let $code: ErrorResult["code"];
-  let $message: ErrorResult["message"];
+  let $code: imported.Error["code"] = "";
+  let $message: imported.Error["message"] = "";
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $code = reader.latin1();
+        $code = reader.string();
         break;
       }
       case 18: {
-        $message = reader.latin1();
+        $message = reader.string();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4811,7 +4115,7 @@ function readResult_error(reader: pb.Reader) {
 }
 
 function readResult_atomicWrite(reader: pb.Reader) {
-  let $revision: AtomicWriteResult["revision"];
+  let $revision: AtomicWriteResult["revision"] = 0;
   const $failedChecks: AtomicWriteResult["failedChecks"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -4839,16 +4143,52 @@ function readResult_atomicWrite(reader: pb.Reader) {
   return { type: "atomicWrite" as const, revision: $revision, failedChecks: $failedChecks };
 }
 
+/** The result of revoking a lease. */
+export interface RevokedResult {
+  /** The revision in which the keys were deleted, or the current revision if there were none. */
+  readonly revision: number;
+  /** The number of deleted keys. */
+  readonly deleted: number;
+}
+
+export function readRevokedResult(reader: pb.Reader): RevokedResult {
+  let $revision: RevokedResult["revision"] = 0;
+  let $deleted: RevokedResult["deleted"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 8: {
+        $revision = reader.int64();
+        break;
+      }
+      case 16: {
+        $deleted = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { revision: $revision, deleted: $deleted };
+}
+
+export function writeRevokedResult(writer: pb.Writer, message: RevokedResult): void {
+  if (message.revision !== 0) {
+    writer.int64(1, message.revision);
+  }
+  if (message.deleted !== 0) {
+    writer.int64(2, message.deleted);
+  }
+}
+
 /** The result of an atomic write of Deno KV. */
 export interface AtomicWriteResult {
   /** The revision of the write, or the current revision if a check failed. */
-  readonly revision?: number | undefined;
+  readonly revision: number;
   /** The indexes of the failed checks. If there are any, nothing was changed. */
   readonly failedChecks: readonly (number)[];
 }
 
 export function readAtomicWriteResult(reader: pb.Reader): AtomicWriteResult {
-  let $revision: AtomicWriteResult["revision"];
+  let $revision: AtomicWriteResult["revision"] = 0;
   const $failedChecks: AtomicWriteResult["failedChecks"][number][] = [];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
@@ -4877,7 +4217,7 @@ export function readAtomicWriteResult(reader: pb.Reader): AtomicWriteResult {
 }
 
 export function writeAtomicWriteResult(writer: pb.Writer, message: AtomicWriteResult): void {
-  if (message.revision !== undefined) {
+  if (message.revision !== 0) {
     writer.int64(1, message.revision);
   }
   if (message.failedChecks.length !== 0) {
@@ -4886,916 +4226,5 @@ export function writeAtomicWriteResult(writer: pb.Writer, message: AtomicWriteRe
       writer.packedInt64(one);
     }
     writer.close(opened);
-  }
-}
-
-/** The result of a failed command. */
-export interface ErrorResult {
-  /** One of the codes in base/errors.ts, in Latin-1. */
-  readonly code?: string | undefined;
-  /** The error message, in Latin-1. */
-  readonly message?: string | undefined;
-}
-
-export function readErrorResult(reader: pb.Reader): ErrorResult {
-  let $code: ErrorResult["code"];
-  let $message: ErrorResult["message"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $code = reader.latin1();
-        break;
-      }
-      case 18: {
-        $message = reader.latin1();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { code: $code, message: $message };
-}
-
-export function writeErrorResult(writer: pb.Writer, message: ErrorResult): void {
-  if (message.code !== undefined) {
-    writer.latin1(1, message.code);
-  }
-  if (message.message !== undefined) {
-    writer.latin1(2, message.message);
-  }
-}
-
-/** The result of a put. */
-export interface PutResult {
-  /** The revision of the put. */
-  readonly revision?: number | undefined;
-  /** The version of the key after the put. */
-  readonly version?: number | undefined;
-  /** The replaced entry, if requested. */
-  readonly previous: StoredEntry | null;
-}
-
-export function readPutResult(reader: pb.Reader): PutResult {
-  let $revision: PutResult["revision"];
-  let $version: PutResult["version"];
-  let $previous: PutResult["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64();
-        break;
-      }
-      case 16: {
-        $version = reader.int64();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $previous = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { revision: $revision, version: $version, previous: $previous };
-}
-
-export function writePutResult(writer: pb.Writer, message: PutResult): void {
-  if (message.revision !== undefined) {
-    writer.int64(1, message.revision);
-  }
-  if (message.version !== undefined) {
-    writer.int64(2, message.version);
-  }
-  if (message.previous !== null) {
-    const opened = writer.open(3);
-    writeStoredEntry(writer, message.previous);
-    writer.close(opened);
-  }
-}
-
-/** The result of a delete. */
-export interface DeleteResult {
-  /** The revision of the delete, or the current revision if there was nothing to delete. */
-  readonly revision?: number | undefined;
-  /** The number of deleted keys. */
-  readonly deleted?: number | undefined;
-  /** The deleted entries, if requested. */
-  readonly previous: readonly (StoredEntry)[];
-}
-
-export function readDeleteResult(reader: pb.Reader): DeleteResult {
-  let $revision: DeleteResult["revision"];
-  let $deleted: DeleteResult["deleted"];
-  const $previous: DeleteResult["previous"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64();
-        break;
-      }
-      case 16: {
-        $deleted = reader.int64();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($previous);
-        $previous.push(readStoredEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { revision: $revision, deleted: $deleted, previous: $previous };
-}
-
-export function writeDeleteResult(writer: pb.Writer, message: DeleteResult): void {
-  if (message.revision !== undefined) {
-    writer.int64(1, message.revision);
-  }
-  if (message.deleted !== undefined) {
-    writer.int64(2, message.deleted);
-  }
-  for (const one of message.previous) {
-    const opened = writer.open(3);
-    writeStoredEntry(writer, one);
-    writer.close(opened);
-  }
-}
-
-/** The result of a transaction. */
-export interface TransactResult {
-  /** The revision of the transaction, or the current revision if it changed nothing. */
-  readonly revision?: number | undefined;
-  /** True if all comparisons were true. */
-  readonly succeeded?: boolean | undefined;
-  /** One per operation; omitted if they are too large to store. */
-  readonly results: readonly (OperationResult)[];
-}
-
-export function readTransactResult(reader: pb.Reader): TransactResult {
-  let $revision: TransactResult["revision"];
-  let $succeeded: TransactResult["succeeded"];
-  const $results: TransactResult["results"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64();
-        break;
-      }
-      case 16: {
-        $succeeded = reader.bool();
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
-    }
-  }
-  return { revision: $revision, succeeded: $succeeded, results: $results };
-}
-
-export function writeTransactResult(writer: pb.Writer, message: TransactResult): void {
-  if (message.revision !== undefined) {
-    writer.int64(1, message.revision);
-  }
-  if (message.succeeded !== undefined) {
-    writer.boolean(2, message.succeeded);
-  }
-  for (const one of message.results) {
-    const opened = writer.open(3);
-    writeOperationResult(writer, one);
-    writer.close(opened);
-  }
-}
-
-/** The result of creating or renewing a lease. */
-export interface LeaseResult {
-  /** The id of the lease. */
-  readonly lease?: bigint | undefined;
-  /** The time to live of the lease. */
-  readonly ttlMs?: number | undefined;
-}
-
-export function readLeaseResult(reader: pb.Reader): LeaseResult {
-  let $lease: LeaseResult["lease"];
-  let $ttlMs: LeaseResult["ttlMs"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 9: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      case 16: {
-        $ttlMs = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { lease: $lease, ttlMs: $ttlMs };
-}
-
-export function writeLeaseResult(writer: pb.Writer, message: LeaseResult): void {
-  if (message.lease !== undefined) {
-    writer.sfixed64(1, message.lease);
-  }
-  if (message.ttlMs !== undefined) {
-    writer.int64(2, message.ttlMs);
-  }
-}
-
-/** The result of revoking a lease. */
-export interface RevokedResult {
-  /** The revision in which the keys were deleted, or the current revision if there were none. */
-  readonly revision?: number | undefined;
-  /** The number of deleted keys. */
-  readonly deleted?: number | undefined;
-}
-
-export function readRevokedResult(reader: pb.Reader): RevokedResult {
-  let $revision: RevokedResult["revision"];
-  let $deleted: RevokedResult["deleted"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $revision = reader.int64();
-        break;
-      }
-      case 16: {
-        $deleted = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { revision: $revision, deleted: $deleted };
-}
-
-export function writeRevokedResult(writer: pb.Writer, message: RevokedResult): void {
-  if (message.revision !== undefined) {
-    writer.int64(1, message.revision);
-  }
-  if (message.deleted !== undefined) {
-    writer.int64(2, message.deleted);
-  }
-}
-
-/** The result of a successful command that returns nothing. */
-export interface DoneResult {
-}
-
-export function readDoneResult(reader: pb.Reader): DoneResult {
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      default: reader.skipUnknown(tag, []);
-    }
-  }
-  return {  };
-}
-
-export function writeDoneResult(_writer: pb.Writer, _message: DoneResult): void {
-}
-
-/** The result of an operation in a transaction. */
-export type OperationResult = { readonly type: "put" } & PutOperationResult | { readonly type: "delete" } & DeleteOperationResult | { readonly type: "get" } & GetOperationResult | { readonly type: "list" } & ListOperationResult | { readonly type: "atomic" } & AtomicOperationResult | { readonly type: "range" } & RangeOperationResult | { readonly type: "transact" } & TransactOperationResult;
-
-export function readOperationResult(reader: pb.Reader): OperationResult {
-  let $result: pb.Mutable<OperationResult> | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $result = readOperationResult_put(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $result = readOperationResult_delete(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 26: {
-        const outer = reader.enter();
-        $result = readOperationResult_get(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 34: {
-        const outer = reader.enter();
-        $result = readOperationResult_list(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 42: {
-        const outer = reader.enter();
-        $result = readOperationResult_atomic(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 50: {
-        const outer = reader.enter();
-        $result = readOperationResult_range(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 58: {
-        const outer = reader.enter();
-        $result = readOperationResult_transact(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
-    }
-  }
-  if ($result === null) throw reader.malformed("OperationResult has no known result");
-  return $result;
-}
-
-export function writeOperationResult(writer: pb.Writer, message: OperationResult): void {
-  switch (message?.type) {
-    case "put": {
-      const opened = writer.open(1);
-      writePutOperationResult(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "delete": {
-      const opened = writer.open(2);
-      writeDeleteOperationResult(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "get": {
-      const opened = writer.open(3);
-      writeGetOperationResult(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "list": {
-      const opened = writer.open(4);
-      writeListOperationResult(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "atomic": {
-      const opened = writer.open(5);
-      writeAtomicOperationResult(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "range": {
-      const opened = writer.open(6);
-      writeRangeOperationResult(writer, message);
-      writer.close(opened);
-      break;
-    }
-    case "transact": {
-      const opened = writer.open(7);
-      writeTransactOperationResult(writer, message);
-      writer.close(opened);
-      break;
-    }
-  }
-}
-
-function readOperationResult_put(reader: pb.Reader) {
-  let $version: PutOperationResult["version"];
-  let $previous: PutOperationResult["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $version = reader.int64();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $previous = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "put" as const, version: $version, previous: $previous };
-}
-
-function readOperationResult_delete(reader: pb.Reader) {
-  let $deleted: DeleteOperationResult["deleted"];
-  const $previous: DeleteOperationResult["previous"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $deleted = reader.int64();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($previous);
-        $previous.push(readStoredEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "delete" as const, deleted: $deleted, previous: $previous };
-}
-
-function readOperationResult_get(reader: pb.Reader) {
-  let $entry: GetOperationResult["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $entry = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { type: "get" as const, entry: $entry };
-}
-
-function readOperationResult_list(reader: pb.Reader) {
-  const $entries: ListOperationResult["entries"][number][] = [];
-  let $more: ListOperationResult["more"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readStoredEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "list" as const, entries: $entries, more: $more };
-}
-
-function readOperationResult_atomic(reader: pb.Reader) {
-  let $entry: AtomicOperationResult["entry"] | null = null;
-  let $previous: AtomicOperationResult["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $entry = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $previous = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "atomic" as const, entry: $entry, previous: $previous };
-}
-
-function readOperationResult_range(reader: pb.Reader) {
-  const $entries: RangeOperationResult["entries"][number][] = [];
-  let $more: RangeOperationResult["more"];
-  let $count: RangeOperationResult["count"];
-  let $revision: RangeOperationResult["revision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readStoredEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $more = reader.bool();
-        break;
-      }
-      case 24: {
-        $count = reader.int64();
-        break;
-      }
-      case 32: {
-        $revision = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { type: "range" as const, entries: $entries, more: $more, count: $count, revision: $revision };
-}
-
-function readOperationResult_transact(reader: pb.Reader) {
-  const $results: TransactOperationResult["results"][number][] = [];
-  let $succeeded: TransactOperationResult["succeeded"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $succeeded = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { type: "transact" as const, results: $results, succeeded: $succeeded };
-}
-
-/** The result of a put in a transaction. */
-export interface PutOperationResult {
-  /** The version of the key after the put. */
-  readonly version?: number | undefined;
-  /** The replaced entry, if requested. */
-  readonly previous: StoredEntry | null;
-}
-
-export function readPutOperationResult(reader: pb.Reader): PutOperationResult {
-  let $version: PutOperationResult["version"];
-  let $previous: PutOperationResult["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $version = reader.int64();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $previous = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { version: $version, previous: $previous };
-}
-
-export function writePutOperationResult(writer: pb.Writer, message: PutOperationResult): void {
-  if (message.version !== undefined) {
-    writer.int64(1, message.version);
-  }
-  if (message.previous !== null) {
-    const opened = writer.open(2);
-    writeStoredEntry(writer, message.previous);
-    writer.close(opened);
-  }
-}
-
-/** The result of a delete in a transaction. */
-export interface DeleteOperationResult {
-  /** The number of deleted keys. */
-  readonly deleted?: number | undefined;
-  /** The deleted entries, if requested. */
-  readonly previous: readonly (StoredEntry)[];
-}
-
-export function readDeleteOperationResult(reader: pb.Reader): DeleteOperationResult {
-  let $deleted: DeleteOperationResult["deleted"];
-  const $previous: DeleteOperationResult["previous"][number][] = [];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 8: {
-        $deleted = reader.int64();
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        reader.countElement($previous);
-        $previous.push(readStoredEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { deleted: $deleted, previous: $previous };
-}
-
-export function writeDeleteOperationResult(writer: pb.Writer, message: DeleteOperationResult): void {
-  if (message.deleted !== undefined) {
-    writer.int64(1, message.deleted);
-  }
-  for (const one of message.previous) {
-    const opened = writer.open(2);
-    writeStoredEntry(writer, one);
-    writer.close(opened);
-  }
-}
-
-/** The result of a get in a transaction. */
-export interface GetOperationResult {
-  /** Absent if the key doesn't exist. */
-  readonly entry: StoredEntry | null;
-}
-
-export function readGetOperationResult(reader: pb.Reader): GetOperationResult {
-  let $entry: GetOperationResult["entry"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $entry = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1]);
-    }
-  }
-  return { entry: $entry };
-}
-
-export function writeGetOperationResult(writer: pb.Writer, message: GetOperationResult): void {
-  if (message.entry !== null) {
-    const opened = writer.open(1);
-    writeStoredEntry(writer, message.entry);
-    writer.close(opened);
-  }
-}
-
-/** The result of a list in a transaction. */
-export interface ListOperationResult {
-  /** In the requested order. */
-  readonly entries: readonly (StoredEntry)[];
-  /** True if entries were left out. */
-  readonly more?: boolean | undefined;
-}
-
-export function readListOperationResult(reader: pb.Reader): ListOperationResult {
-  const $entries: ListOperationResult["entries"][number][] = [];
-  let $more: ListOperationResult["more"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readStoredEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $more = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { entries: $entries, more: $more };
-}
-
-export function writeListOperationResult(writer: pb.Writer, message: ListOperationResult): void {
-  for (const one of message.entries) {
-    const opened = writer.open(1);
-    writeStoredEntry(writer, one);
-    writer.close(opened);
-  }
-  if (message.more !== undefined) {
-    writer.boolean(2, message.more);
-  }
-}
-
-/** The result of an atomic operation in a transaction. */
-export interface AtomicOperationResult {
-  /** The new entry. */
-  readonly entry: StoredEntry | null;
-  /** The replaced entry, if requested. */
-  readonly previous: StoredEntry | null;
-}
-
-export function readAtomicOperationResult(reader: pb.Reader): AtomicOperationResult {
-  let $entry: AtomicOperationResult["entry"] | null = null;
-  let $previous: AtomicOperationResult["previous"] | null = null;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        $entry = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      case 18: {
-        const outer = reader.enter();
-        $previous = readStoredEntry(reader);
-        reader.leave(outer);
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { entry: $entry, previous: $previous };
-}
-
-export function writeAtomicOperationResult(writer: pb.Writer, message: AtomicOperationResult): void {
-  if (message.entry !== null) {
-    const opened = writer.open(1);
-    writeStoredEntry(writer, message.entry);
-    writer.close(opened);
-  }
-  if (message.previous !== null) {
-    const opened = writer.open(2);
-    writeStoredEntry(writer, message.previous);
-    writer.close(opened);
-  }
-}
-
-/** The result of a range read in a transaction. */
-export interface RangeOperationResult {
-  /** In the requested order. */
-  readonly entries: readonly (StoredEntry)[];
-  /** True if `limit` left entries out. */
-  readonly more?: boolean | undefined;
-  /** The number of keys in the range. */
-  readonly count?: number | undefined;
-  /** The revision of the store at the time of the read. */
-  readonly revision?: number | undefined;
-}
-
-export function readRangeOperationResult(reader: pb.Reader): RangeOperationResult {
-  const $entries: RangeOperationResult["entries"][number][] = [];
-  let $more: RangeOperationResult["more"];
-  let $count: RangeOperationResult["count"];
-  let $revision: RangeOperationResult["revision"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($entries);
-        $entries.push(readStoredEntry(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $more = reader.bool();
-        break;
-      }
-      case 24: {
-        $count = reader.int64();
-        break;
-      }
-      case 32: {
-        $revision = reader.int64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
-    }
-  }
-  return { entries: $entries, more: $more, count: $count, revision: $revision };
-}
-
-export function writeRangeOperationResult(writer: pb.Writer, message: RangeOperationResult): void {
-  for (const one of message.entries) {
-    const opened = writer.open(1);
-    writeStoredEntry(writer, one);
-    writer.close(opened);
-  }
-  if (message.more !== undefined) {
-    writer.boolean(2, message.more);
-  }
-  if (message.count !== undefined) {
-    writer.int64(3, message.count);
-  }
-  if (message.revision !== undefined) {
-    writer.int64(4, message.revision);
-  }
-}
-
-/** The result of a nested transaction. */
-export interface TransactOperationResult {
-  /** One per operation. */
-  readonly results: readonly (OperationResult)[];
-  /** True if all comparisons were true. */
-  readonly succeeded?: boolean | undefined;
-}
-
-export function readTransactOperationResult(reader: pb.Reader): TransactOperationResult {
-  const $results: TransactOperationResult["results"][number][] = [];
-  let $succeeded: TransactOperationResult["succeeded"];
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        const outer = reader.enter();
-        reader.countElement($results);
-        $results.push(readOperationResult(reader));
-        reader.leave(outer);
-        break;
-      }
-      case 16: {
-        $succeeded = reader.bool();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2]);
-    }
-  }
-  return { results: $results, succeeded: $succeeded };
-}
-
-export function writeTransactOperationResult(writer: pb.Writer, message: TransactOperationResult): void {
-  for (const one of message.results) {
-    const opened = writer.open(1);
-    writeOperationResult(writer, one);
-    writer.close(opened);
-  }
-  if (message.succeeded !== undefined) {
-    writer.boolean(2, message.succeeded);
-  }
-}
-
-/** A key and its value, as written by a put. */
-export interface StoredEntry {
-  /** The key. */
-  readonly key?: string | undefined;
-  /** The value. Written even if empty. */
-  readonly value?: Uint8Array | undefined;
-  /** The revision of the put that created the key. */
-  readonly createRevision?: number | undefined;
-  /** The revision of the put that wrote the value. */
-  readonly modRevision?: number | undefined;
-  /** The number of puts since the key was created. */
-  readonly version?: number | undefined;
-  /** The lease that the key was attached to; 0 for none. */
-  readonly lease: bigint;
-}
-
-export function readStoredEntry(reader: pb.Reader): StoredEntry {
-  let $key: StoredEntry["key"];
-  let $value: StoredEntry["value"];
-  let $createRevision: StoredEntry["createRevision"];
-  let $modRevision: StoredEntry["modRevision"];
-  let $version: StoredEntry["version"];
-  let $lease: StoredEntry["lease"] = 0n;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    switch (tag) {
-      case 10: {
-        $key = reader.latin1();
-        break;
-      }
-      case 18: {
-        $value = reader.bytes();
-        break;
-      }
-      case 24: {
-        $createRevision = reader.int64();
-        break;
-      }
-      case 32: {
-        $modRevision = reader.int64();
-        break;
-      }
-      case 40: {
-        $version = reader.int64();
-        break;
-      }
-      case 49: {
-        $lease = reader.sfixed64();
-        break;
-      }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
-    }
-  }
-  return { key: $key, value: $value, createRevision: $createRevision, modRevision: $modRevision, version: $version, lease: $lease };
-}
-
-export function writeStoredEntry(writer: pb.Writer, message: StoredEntry): void {
-  if (message.key !== undefined) {
-    writer.latin1(1, message.key);
-  }
-  if (message.value !== undefined) {
-    writer.bytes(2, message.value);
-  }
-  if (message.createRevision !== undefined) {
-    writer.int64(3, message.createRevision);
-  }
-  if (message.modRevision !== undefined) {
-    writer.int64(4, message.modRevision);
-  }
-  if (message.version !== undefined) {
-    writer.int64(5, message.version);
-  }
-  if (message.lease !== 0n) {
-    writer.sfixed64(6, message.lease);
   }
 }

@@ -309,12 +309,15 @@ export interface WriteId {
   readonly sequence: number;
   /** The client has received the results of all writes with lower sequence numbers, so the store can discard them. */
   readonly doneBelow: number;
+  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, the write fails with OUT_OF_ORDER. */
+  readonly after?: number | undefined;
 }
 
 export function readWriteId(reader: pb.Reader): WriteId {
   let $client: WriteId["client"] = pb.NO_BYTES;
   let $sequence: WriteId["sequence"] = 0;
   let $doneBelow: WriteId["doneBelow"] = 0;
+  let $after: WriteId["after"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -329,10 +332,14 @@ export function readWriteId(reader: pb.Reader): WriteId {
         $doneBelow = reader.int64();
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3]);
+      case 32: {
+        $after = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  return { client: $client, sequence: $sequence, doneBelow: $doneBelow };
+  return { client: $client, sequence: $sequence, doneBelow: $doneBelow, after: $after };
 }
 
 export function writeWriteId(writer: pb.Writer, message: WriteId): void {
@@ -344,6 +351,9 @@ export function writeWriteId(writer: pb.Writer, message: WriteId): void {
   }
   if (message.doneBelow !== 0) {
     writer.int64(3, message.doneBelow);
+  }
+  if (message.after !== undefined) {
+    writer.int64(4, message.after);
   }
 }
 
@@ -1189,6 +1199,8 @@ export interface Compare {
   readonly modRevision?: number | undefined;
   readonly value?: Uint8Array | undefined;
   readonly lease?: bigint | undefined;
+  /** Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are none, the comparison is made with a key that doesn't exist. */
+  readonly end?: Uint8Array | undefined;
 }
 
 export function readCompare(reader: pb.Reader): Compare {
@@ -1199,6 +1211,7 @@ export function readCompare(reader: pb.Reader): Compare {
   let $modRevision: Compare["modRevision"];
   let $value: Compare["value"];
   let $lease: Compare["lease"];
+  let $end: Compare["end"];
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
@@ -1249,10 +1262,14 @@ export function readCompare(reader: pb.Reader): Compare {
         $value = undefined;
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 66: {
+        $end = reader.copy();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease };
+  return { key: $key, relation: $relation, version: $version, createRevision: $createRevision, modRevision: $modRevision, value: $value, lease: $lease, end: $end };
 }
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
@@ -1276,6 +1293,9 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
   }
   if (message.lease !== undefined) {
     writer.bigint(7, message.lease);
+  }
+  if (message.end !== undefined) {
+    writer.bytes(8, message.end);
   }
 }
 
@@ -1383,7 +1403,7 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
 }
 
 /** How to compute the new value. A key that doesn't exist gets the operand. */
-export type ModifyRequestFunction = "add" | "min" | "max" | "append" | "keep" | "set";
+export type ModifyRequestFunction = "add" | "min" | "max" | "append" | "keep" | "set" | "touch";
 
 export function readModifyRequestFunction(reader: pb.Reader): ModifyRequestFunction {
   const number = reader.int64();
@@ -1393,6 +1413,7 @@ export function readModifyRequestFunction(reader: pb.Reader): ModifyRequestFunct
   if (number === 3) return "append";
   if (number === 4) return "keep";
   if (number === 5) return "set";
+  if (number === 6) return "touch";
   throw reader.malformed(`unknown function ${number}`);
 }
 
@@ -1403,6 +1424,7 @@ export function numberOfModifyRequestFunction(name: ModifyRequestFunction): numb
   if (name === "append") return 3;
   if (name === "keep") return 4;
   if (name === "set") return 5;
+  if (name === "touch") return 6;
   throw new RangeError(`Unknown function: ${name}`);
 }
 
@@ -1495,8 +1517,238 @@ export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse):
   }
 }
 
-/** An operation of a transaction. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest;
+/** Reads a range in a transaction, like Range of etcd 3.5. */
+export interface RangeRequest {
+  /** The keys to read. */
+  readonly range: Range | null;
+  /** The revision to read; 0 for the current state, including earlier operations of the transaction. */
+  readonly revision: number;
+  /** The maximum number of entries; 0 for no limit. */
+  readonly limit: number;
+  /** The order of the entries. */
+  readonly sortOrder: RangeRequestOrder;
+  /** Any target except KEY sorts in ascending order if `sort_order` is NONE. */
+  readonly sortTarget: RangeRequestTarget;
+  /** Return entries without values. */
+  readonly keysOnly: boolean;
+  /** Return no entries. */
+  readonly countOnly: boolean;
+  /** Only return entries changed at or after this revision; 0 for no bound. */
+  readonly modRevisionMin: number;
+  /** Only return entries changed at or before this revision; 0 for no bound. */
+  readonly modRevisionMax: number;
+  /** Only return entries created at or after this revision; 0 for no bound. */
+  readonly createRevisionMin: number;
+  /** Only return entries created at or before this revision; 0 for no bound. */
+  readonly createRevisionMax: number;
+}
+
+export function readRangeRequest(reader: pb.Reader): RangeRequest {
+  let $range: RangeRequest["range"] | null = null;
+  let $revision: RangeRequest["revision"] = 0;
+  let $limit: RangeRequest["limit"] = 0;
+  let $sortOrder: RangeRequest["sortOrder"] = "none";
+  let $sortTarget: RangeRequest["sortTarget"] = "key";
+  let $keysOnly: RangeRequest["keysOnly"] = false;
+  let $countOnly: RangeRequest["countOnly"] = false;
+  let $modRevisionMin: RangeRequest["modRevisionMin"] = 0;
+  let $modRevisionMax: RangeRequest["modRevisionMax"] = 0;
+  let $createRevisionMin: RangeRequest["createRevisionMin"] = 0;
+  let $createRevisionMax: RangeRequest["createRevisionMax"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64();
+        break;
+      }
+      case 24: {
+        $limit = reader.int64();
+        break;
+      }
+      case 32: {
+        $sortOrder = readRangeRequestOrder(reader);
+        break;
+      }
+      case 40: {
+        $sortTarget = readRangeRequestTarget(reader);
+        break;
+      }
+      case 48: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      case 56: {
+        $countOnly = reader.bool();
+        break;
+      }
+      case 64: {
+        $modRevisionMin = reader.int64();
+        break;
+      }
+      case 72: {
+        $modRevisionMax = reader.int64();
+        break;
+      }
+      case 80: {
+        $createRevisionMin = reader.int64();
+        break;
+      }
+      case 88: {
+        $createRevisionMax = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+    }
+  }
+  return { range: $range, revision: $revision, limit: $limit, sortOrder: $sortOrder, sortTarget: $sortTarget, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
+}
+
+export function writeRangeRequest(writer: pb.Writer, message: RangeRequest): void {
+  if (message.range !== null) {
+    const opened = writer.open(1, message.range.start.length + 2 + message.range.end.length + 2);
+    writeRange(writer, message.range);
+    writer.close(opened);
+  }
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.limit !== 0) {
+    writer.int64(3, message.limit);
+  }
+  if (message.sortOrder !== "none") {
+    writer.int64(4, numberOfRangeRequestOrder(message.sortOrder));
+  }
+  if (message.sortTarget !== "key") {
+    writer.int64(5, numberOfRangeRequestTarget(message.sortTarget));
+  }
+  if (message.keysOnly !== false) {
+    writer.boolean(6, message.keysOnly);
+  }
+  if (message.countOnly !== false) {
+    writer.boolean(7, message.countOnly);
+  }
+  if (message.modRevisionMin !== 0) {
+    writer.int64(8, message.modRevisionMin);
+  }
+  if (message.modRevisionMax !== 0) {
+    writer.int64(9, message.modRevisionMax);
+  }
+  if (message.createRevisionMin !== 0) {
+    writer.int64(10, message.createRevisionMin);
+  }
+  if (message.createRevisionMax !== 0) {
+    writer.int64(11, message.createRevisionMax);
+  }
+}
+
+/** The order of the entries. */
+export type RangeRequestOrder = "none" | "ascend" | "descend";
+
+export function readRangeRequestOrder(reader: pb.Reader): RangeRequestOrder {
+  const number = reader.int64();
+  if (number === 0) return "none";
+  if (number === 1) return "ascend";
+  if (number === 2) return "descend";
+  throw reader.malformed(`unknown order ${number}`);
+}
+
+export function numberOfRangeRequestOrder(name: RangeRequestOrder): number {
+  if (name === "none") return 0;
+  if (name === "ascend") return 1;
+  if (name === "descend") return 2;
+  throw new RangeError(`Unknown order: ${name}`);
+}
+
+/** What to sort by. */
+export type RangeRequestTarget = "key" | "version" | "createRevision" | "modRevision" | "value";
+
+export function readRangeRequestTarget(reader: pb.Reader): RangeRequestTarget {
+  const number = reader.int64();
+  if (number === 0) return "key";
+  if (number === 1) return "version";
+  if (number === 2) return "createRevision";
+  if (number === 3) return "modRevision";
+  if (number === 4) return "value";
+  throw reader.malformed(`unknown target ${number}`);
+}
+
+export function numberOfRangeRequestTarget(name: RangeRequestTarget): number {
+  if (name === "key") return 0;
+  if (name === "version") return 1;
+  if (name === "createRevision") return 2;
+  if (name === "modRevision") return 3;
+  if (name === "value") return 4;
+  throw new RangeError(`Unknown target: ${name}`);
+}
+
+export interface RangeResponse {
+  /** The revision of the store at the time of the read. */
+  readonly revision: number;
+  /** In the requested order. */
+  readonly entries: readonly (Entry)[];
+  /** True if `limit` left entries out. */
+  readonly more: boolean;
+  /** The number of keys in the range, before filters and limit. */
+  readonly count: number;
+}
+
+export function readRangeResponse(reader: pb.Reader): RangeResponse {
+  let $revision: RangeResponse["revision"] = 0;
+  const $entries: RangeResponse["entries"][number][] = [];
+  let $more: RangeResponse["more"] = false;
+  let $count: RangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.int64();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      case 40: {
+        $count = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3, 4, 5]);
+    }
+  }
+  return { revision: $revision, entries: $entries, more: $more, count: $count };
+}
+
+export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): void {
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  for (const one of message.entries) {
+    const opened = writer.open(3, one.key.length + 2 + one.value.length + 2);
+    writeEntry(writer, one);
+    writer.close(opened);
+  }
+  if (message.more !== false) {
+    writer.boolean(4, message.more);
+  }
+  if (message.count !== 0) {
+    writer.int64(5, message.count);
+  }
+}
+
+/** An operation of a transaction. store/operations/ has a module for each. */
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest;
 
 export function readOperation(reader: pb.Reader): Operation {
   let $operation: pb.Mutable<Operation> | null = null;
@@ -1532,7 +1784,19 @@ export function readOperation(reader: pb.Reader): Operation {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 50: {
+        const outer = reader.enter();
+        $operation = readOperation_range(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $operation = readOperation_transact(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   if ($operation === null) throw reader.malformed("Operation has no known operation");
@@ -1568,6 +1832,18 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
     case "modify": {
       const opened = writer.open(5, message.key.length + 2 + message.operand.length + 2);
       writeModifyRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "range": {
+      const opened = writer.open(6);
+      writeRangeRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "transact": {
+      const opened = writer.open(7);
+      writeTransactRequest(writer, message);
       writer.close(opened);
       break;
     }
@@ -1760,7 +2036,113 @@ function readOperation_modify(reader: pb.Reader) {
   return { type: "modify" as const, key: $key, function: $function, encoding: $encoding, operand: $operand, lease: $lease, returnPrevious: $returnPrevious, ttlMs: $ttlMs };
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse;
+function readOperation_range(reader: pb.Reader) {
+  let $range: RangeRequest["range"] | null = null;
+  let $revision: RangeRequest["revision"] = 0;
+  let $limit: RangeRequest["limit"] = 0;
+  let $sortOrder: RangeRequest["sortOrder"] = "none";
+  let $sortTarget: RangeRequest["sortTarget"] = "key";
+  let $keysOnly: RangeRequest["keysOnly"] = false;
+  let $countOnly: RangeRequest["countOnly"] = false;
+  let $modRevisionMin: RangeRequest["modRevisionMin"] = 0;
+  let $modRevisionMax: RangeRequest["modRevisionMax"] = 0;
+  let $createRevisionMin: RangeRequest["createRevisionMin"] = 0;
+  let $createRevisionMax: RangeRequest["createRevisionMax"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $range = readRange(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64();
+        break;
+      }
+      case 24: {
+        $limit = reader.int64();
+        break;
+      }
+      case 32: {
+        $sortOrder = readRangeRequestOrder(reader);
+        break;
+      }
+      case 40: {
+        $sortTarget = readRangeRequestTarget(reader);
+        break;
+      }
+      case 48: {
+        $keysOnly = reader.bool();
+        break;
+      }
+      case 56: {
+        $countOnly = reader.bool();
+        break;
+      }
+      case 64: {
+        $modRevisionMin = reader.int64();
+        break;
+      }
+      case 72: {
+        $modRevisionMax = reader.int64();
+        break;
+      }
+      case 80: {
+        $createRevisionMin = reader.int64();
+        break;
+      }
+      case 88: {
+        $createRevisionMax = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
+    }
+  }
+  return { type: "range" as const, range: $range, revision: $revision, limit: $limit, sortOrder: $sortOrder, sortTarget: $sortTarget, keysOnly: $keysOnly, countOnly: $countOnly, modRevisionMin: $modRevisionMin, modRevisionMax: $modRevisionMax, createRevisionMin: $createRevisionMin, createRevisionMax: $createRevisionMax };
+}
+
+function readOperation_transact(reader: pb.Reader) {
+  const $compares: TransactRequest["compares"][number][] = [];
+  const $then: TransactRequest["then"][number][] = [];
+  const $else: TransactRequest["else"][number][] = [];
+  let $writeId: TransactRequest["writeId"];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        reader.countElement($compares);
+        $compares.push(readCompare(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 18: {
+        const outer = reader.enter();
+        reader.countElement($then);
+        $then.push(readOperation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($else);
+        $else.push(readOperation(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        $writeId = readWriteId(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId };
+}
+
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -1796,7 +2178,19 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
+      case 50: {
+        const outer = reader.enter();
+        $result = readOperationResult_range(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 58: {
+        const outer = reader.enter();
+        $result = readOperationResult_transact(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult has no known result");
@@ -1832,6 +2226,18 @@ export function writeOperationResult(writer: pb.Writer, message: OperationResult
     case "modify": {
       const opened = writer.open(5, message.value.length + 2);
       writeModifyResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "range": {
+      const opened = writer.open(6);
+      writeRangeResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "transact": {
+      const opened = writer.open(7);
+      writeTransactResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -1998,6 +2404,72 @@ function readOperationResult_modify(reader: pb.Reader) {
     }
   }
   return { type: "modify" as const, header: $header, revision: $revision, version: $version, value: $value, previous: $previous };
+}
+
+function readOperationResult_range(reader: pb.Reader) {
+  let $revision: RangeResponse["revision"] = 0;
+  const $entries: RangeResponse["entries"][number][] = [];
+  let $more: RangeResponse["more"] = false;
+  let $count: RangeResponse["count"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.int64();
+        break;
+      }
+      case 26: {
+        const outer = reader.enter();
+        reader.countElement($entries);
+        $entries.push(readEntry(reader));
+        reader.leave(outer);
+        break;
+      }
+      case 32: {
+        $more = reader.bool();
+        break;
+      }
+      case 40: {
+        $count = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3, 4, 5]);
+    }
+  }
+  return { type: "range" as const, revision: $revision, entries: $entries, more: $more, count: $count };
+}
+
+function readOperationResult_transact(reader: pb.Reader) {
+  let $header: TransactResponse["header"] | null = null;
+  let $revision: TransactResponse["revision"] = 0;
+  let $succeeded: TransactResponse["succeeded"] = false;
+  const $results: TransactResponse["results"][number][] = [];
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        const outer = reader.enter();
+        $header = readHeader(reader);
+        reader.leave(outer);
+        break;
+      }
+      case 16: {
+        $revision = reader.int64();
+        break;
+      }
+      case 24: {
+        $succeeded = reader.bool();
+        break;
+      }
+      case 34: {
+        const outer = reader.enter();
+        reader.countElement($results);
+        $results.push(readOperationResult(reader));
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4]);
+    }
+  }
+  return { type: "transact" as const, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
 }
 
 export interface TransactRequest {

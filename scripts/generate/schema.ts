@@ -30,7 +30,7 @@ export const SCALARS = {
   sfixed64: ["bigint", "0n", FIXED64, "sfixed64"],
   string: ["string", '""', BYTES, "string"],
   uint64: ["number", "0", VARINT, "uint64"],
-  upperBound: ["string | null", "null", BYTES, "latin1"],
+  upperBound: ["string | null", "null", BYTES, "upperBound"],
   utf8: ["string", '""', BYTES, "latin1"],
   wide: ["number | bigint", "0", VARINT, "wide"],
 } as const;

@@ -37,7 +37,7 @@ const KVSTORE: Target = {
   files: ["kvstore.proto"],
   side: "server",
   scalars: [
-    ["bytes", /^Range\.end$/, "upperBound"],
+    ["bytes", /^(Range|Compare)\.end$/, "upperBound"],
     ["bytes", /\.(?!(value|operand|data|step)$)/, "latin1"],
     [
       "string",
@@ -83,10 +83,9 @@ export const TARGETS: readonly Target[] = [
     side: "server",
     scalars: [
       ["bytes", /\.(?!(value|operand|data|min|max)$)/, "latin1"],
-      ["sint64", /./, "int64"],
     ],
     required:
-      /^(Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access)$/,
+      /^(Command\.(caller|request)|\w+Mutation\.value|StoredResult\.result|Change\w+\.change|Restore\.step|\w*Database\.quota|RolePermission\.permission|TokenUser\.access)$/,
   },
   PEER,
   {

@@ -17,11 +17,13 @@ import {
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
 import * as kv from "../../proto/generated/kvconnect.ts";
-import type { Key, RangeOperation, StoredEntry } from "../../store/command.ts";
 import type {
   AtomicWriteRequest,
-  Mutation,
-} from "../../store/denokv_atomic_write.ts";
+  Key,
+  RangeOperation,
+  StoredEntry,
+} from "../../store/command.ts";
+import type { Mutation } from "../../proto/generated/entry.ts";
 import { readOf } from "../../store/range.ts";
 import { requestReader } from "../server/call.ts";
 

@@ -233,7 +233,7 @@ async function read(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
 }
 
 async function write(body: Uint8Array, call: DataCall): Promise<HttpResponse> {
-  const { revision, failedChecks } = await call.service.atomicWrite(
+  const { revision, failedChecks } = await call.service.write(
     toAtomicWrite(body, call),
     { caller: call.caller, timeoutMs: WRITE_WAIT_MS },
   );

@@ -86,12 +86,12 @@ export function toPutOperation(request: etcd.PutRequest) {
   if (ignoreValue && value.length > 0) throw new EtcdError("valueProvided");
   if (ignoreLease && lease !== 0n) throw new EtcdError("leaseProvided");
   return {
-    type: "atomic",
+    type: "modify",
     key,
     function: ignoreValue ? "touch" : "set",
     encoding: "decimal",
     operand: value,
-    lease: ignoreLease ? null : lease,
+    lease: ignoreLease ? undefined : lease,
     returnPrevious,
   } as const;
 }
@@ -139,24 +139,24 @@ function toOperation(
 function toCompare(request: etcd.Compare): Compare {
   const { key, rangeEnd, result: relation } = request;
   if (typeof relation === "number") throw unknown("result", relation);
-  const compare = { key, relation, target: toTarget(request) };
+  const compare = { key, relation, ...toTarget(request) };
   if (rangeEnd === "") return compare;
   return { ...compare, end: toRange(key, rangeEnd).end };
 }
 
 /** Without the field that belongs to the target, etcd compares with 0 or an empty value. */
-function toTarget(compare: etcd.Compare): Compare["target"] {
+function toTarget(compare: etcd.Compare): Omit<Compare, "key" | "relation"> {
   switch (compare.target) {
     case "create":
-      return { type: "createRevision", number: compare.createRevision ?? 0 };
+      return { createRevision: compare.createRevision ?? 0 };
     case "mod":
-      return { type: "modRevision", number: compare.modRevision ?? 0 };
+      return { modRevision: compare.modRevision ?? 0 };
     case "value":
-      return { type: "value", value: compare.value ?? EMPTY_VALUE };
+      return { value: compare.value ?? EMPTY_VALUE };
     case "lease":
-      return { type: "lease", lease: compare.lease ?? 0n };
+      return { lease: compare.lease ?? 0n };
     case "version":
-      return { type: "version", number: compare.version ?? 0 };
+      return { version: compare.version ?? 0 };
     default:
       throw unknown("target", compare.target);
   }

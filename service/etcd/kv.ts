@@ -57,11 +57,11 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
     const { caller, timeoutMs, reader } = options;
     const write = { caller, timeoutMs, reader, writeId: null };
     if (operation.type === "put") {
-      const { revision, previous } = await service.put(operation, write);
+      const { revision, previous } = await service.write(operation, write);
       return { header: header(revision), prevKv: previous };
     }
     // Only transactions have an operation for puts that keep the current value or lease.
-    const { revision, results: [result] } = await service.transact({
+    const { revision, results: [result] } = await service.write({
       type: "transact",
       compares: [],
       then: [operation],
@@ -73,7 +73,7 @@ export const KV: EtcdHandlers<typeof KV_METHODS> = {
       }
       throw error;
     });
-    const prevKv = result?.type === "atomic" ? result.previous : null;
+    const prevKv = result?.type === "modify" ? result.previous : null;
     return { header: header(revision), prevKv };
   },
 

@@ -29,7 +29,7 @@ import {
 /** The numbers of the fields that hold nested responses, in `proto/etcd/rpc.proto`. */
 const RANGE_STREAM_RESPONSE = 1;
 const TXN_RESPONSES = 3;
-const RESPONSE_OP = { range: 1, put: 2, atomic: 2, delete: 3, transact: 4 };
+const RESPONSE_OP = { range: 1, put: 2, modify: 2, delete: 3, transact: 4 };
 
 /** Approximate size of an event on the wire, besides its keys and values. */
 const EVENT_OVERHEAD_BYTES = 40;
@@ -117,7 +117,7 @@ function* responseOf(
       : encodePage(known);
   switch (result.type) {
     case "put":
-    case "atomic": {
+    case "modify": {
       const { previous: prevKv } = result;
       const first = encode(etcd.writePutResponse, { header, prevKv });
       return selection ? [first, entries([], replacedPage)] : [first];
@@ -168,7 +168,7 @@ function headerOf(
 function hasChanged(result: OperationResult): boolean {
   if (result.type === "transact") return result.results.some(hasChanged);
   if (result.type === "delete") return result.deleted > 0;
-  return result.type === "put" || result.type === "atomic";
+  return result.type === "put" || result.type === "modify";
 }
 
 function headerPiece(header: etcd.ResponseHeader): Uint8Array {

@@ -43,13 +43,20 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
       TTL_ELECTIONS_MIN * electionTicksMin * tickMs / SECOND_MS,
     );
     const ttlMs = Math.max(TTL, secondsMin) * SECOND_MS;
-    const granted = await service.grant({ lease: ID, ttlMs }, options);
+    const granted = await service.write(
+      { type: "grant", lease: ID, ttlMs },
+      options,
+    );
     return { ID: granted.lease, TTL: toSeconds(granted.ttlMs), error: "" };
   },
 
   async LeaseRevoke({ ID }, { service, header }, options) {
     if (ID === 0n) await refuseZero(service, options);
-    return { header: header((await service.revoke(ID, options)).revision) };
+    const { revision } = await service.write(
+      { type: "revoke", lease: ID },
+      options,
+    );
+    return { header: header(revision) };
   },
 
   /** As in etcd, the response for a lease that does not exist has a TTL of 0. */
@@ -65,7 +72,9 @@ export const LEASE: EtcdHandlers<typeof etcd.LEASE_METHODS> = {
         const { ID } = request;
         const lease = await (ID === 0n
           ? refuseZero(service, options)
-          : service.keepAlive(ID, options)).catch(nullIfNotFound);
+          : service.write({ type: "keepAlive", lease: ID }, options)).catch(
+            nullIfNotFound,
+          );
         return { header: header(), ID, TTL: toSeconds(lease?.ttlMs ?? 0) };
       },
     });

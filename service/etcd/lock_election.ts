@@ -95,7 +95,7 @@ export const LOCK: EtcdHandlers<typeof etcd.LOCK_METHODS> = {
   },
 
   async Unlock({ key }, { service }, options) {
-    await service.delete(deletionOf(key), { ...options, writeId: null });
+    await service.write(deletionOf(key), options);
     return {};
   },
 };
@@ -237,10 +237,14 @@ async function acquire(
   await service.authorize({ type: "read", range: queueRange(name) }, write);
   const isOwnLease = request.lease === 0n;
   const lease = isOwnLease
-    ? (await service.grant({ lease: 0n, ttlMs: SESSION_TTL_MS }, write)).lease
+    ? (await service.write(
+      { type: "grant", lease: 0n, ttlMs: SESSION_TTL_MS },
+      write,
+    )).lease
     : request.lease;
   // If a renewal fails, the lease lasts for two more attempts.
-  const renew = () => service.keepAlive(lease, write).catch(() => {});
+  const renew = () =>
+    service.write({ type: "keepAlive", lease }, write).catch(() => {});
   const renewal = isOwnLease ? setInterval(renew, RENEW_MS) : undefined;
   const ticket = { name, lease, key: `${name}/${lease.toString(16)}` };
   let mayBeQueued = false;
@@ -286,7 +290,7 @@ async function leave(
   await persist(async () => {
     const isPrompt = !isLate && service.leader !== "";
     isLate = true;
-    if (isPrompt) return void await service.delete(remove, write);
+    if (isPrompt) return void await service.write(remove, write);
     while (true) {
       const own = await service.get(ticket.key, {
         ...write,
@@ -331,11 +335,11 @@ async function enqueue(
 ): Promise<EnteredPlace> {
   const { service, write } = client;
   const { key, lease } = ticket;
-  const { revision, results: [found] } = await service.transact({
+  const { revision, results: [found] } = await service.write({
     type: "transact",
     compares: [createdAt(key, 0)],
     then: [putOf({ key, lease }, value ?? new Uint8Array())],
-    else: [{ type: "get", key }],
+    else: [{ type: "get", key, revision: 0, serializable: false }],
   }, write);
   if (found?.type !== "get" || found.entry === null) {
     return { ...ticket, createRevision: revision, revision };
@@ -516,15 +520,14 @@ function queueRange(name: Key): KeyRange {
 
 function writeIf(client: Client, compare: Compare, then: Operation) {
   const branches = { compares: [compare], then: [then], else: [] };
-  return client.service.transact(
+  return client.service.write(
     { type: "transact", ...branches },
     client.write,
   );
 }
 
 function createdAt(key: Key, revision: number) {
-  const target = { type: "createRevision", number: revision } as const;
-  return { key, relation: "equal", target } as const;
+  return { key, relation: "equal", createRevision: revision } as const;
 }
 
 /** With the lease 0, the key keeps its lease: otherwise it would leave the queue, and a second leader would be elected. */

@@ -16,53 +16,35 @@
 
 import type { NodeResources } from "../../base/resources.ts";
 import { type DuplexStream, InvalidRequest, toStatus } from "../server/call.ts";
-import type {
-  AtomicWriteRequest,
-  DeleteOperation,
-  Key,
-  PutOperation,
-  TransactRequest,
-  WriteId,
-} from "../../store/command.ts";
+import type { Request, WriteId } from "../../store/command.ts";
 import { LIMITS } from "../../base/limits.ts";
 import type { Caller } from "../../store/caller.ts";
+import type {
+  GetRequest,
+  PipelineOperation,
+  PipelineResponse,
+  PipelineResult,
+} from "../../proto/generated/kvstore.ts";
 import {
   checkClient,
+  checkRanges,
   checkWriteId,
-  refuseWriteId,
   sessionOf,
   toAtomicWrite,
-  toDelete,
-  toInteger,
-  toKey,
-  toPut,
-  toTransact,
-  type WireGet,
-  type WireInteger,
-} from "./convert.ts";
-import { DkvError, unreachable } from "../../base/errors.ts";
-import {
-  expectResult,
-  type Result,
-  resultBytes,
-  type ResultOf,
-} from "../../store/result.ts";
-import {
-  type Context,
-  fromError,
-  ResponseWriter,
-  toReadOptions,
-} from "../server/handler.ts";
+} from "./requests.ts";
+import { DkvError } from "../../base/errors.ts";
+import { expectResult, type Result, resultBytes } from "../../store/result.ts";
+import { type Context, fromError, ResponseWriter } from "../server/handler.ts";
 import type { WriteWaiter } from "../../cluster/group/proposals.ts";
-import { readOrNull } from "./codec.ts";
 import {
+  type OperationId,
   readOperationIds,
-  type WirePipelineOperation,
-  type WirePipelineRequest,
-  type WirePipelineResult,
+  type ReceivedRequest,
 } from "./pipeline_codec.ts";
 import { rangeOf } from "../../store/range.ts";
 import type { OperationType } from "../server/call_statistics.ts";
+
+type Call = DuplexStream<ReceivedRequest, PipelineResponse>;
 
 /** The common fields of all operations of a request. */
 interface Sender {
@@ -86,11 +68,11 @@ const MESSAGE_BYTES_MAX = 1024 * 1024;
 const IN_FLIGHT_HARD_MAX = 4 * LIMITS.pipelineInFlightMax;
 /** Serves one stream. */
 export function servePipeline(
-  call: DuplexStream,
+  call: Call,
   options: { context: Context; caller: Caller },
 ): void {
   const stream = new PipelineStream(call, options);
-  call.on("data", (request: WirePipelineRequest | InvalidRequest) => {
+  call.on("data", (request) => {
     if (request instanceof InvalidRequest) stream.refuse(request);
     else stream.receive(request);
   });
@@ -100,13 +82,13 @@ export function servePipeline(
 }
 
 /** A result that hasn't been sent, and its approximate memory. */
-interface PendingResult extends WirePipelineResult {
+interface PendingResult extends PipelineResult {
   readonly bytes: number;
 }
 
 /** An operation without a result yet, and its approximate memory. */
 interface PendingOperation {
-  readonly id: WireInteger;
+  readonly id: OperationId;
   readonly bytes: number;
 }
 
@@ -116,39 +98,37 @@ interface RunningOperation extends PendingOperation {
   readonly startedMs: number;
 }
 
-interface PendingGet extends RunningOperation {
+interface PendingGet extends RunningOperation, GetRequest {
   readonly type: "get";
-  readonly key: Key;
-  readonly revision: number;
-  readonly serializable: boolean;
+  /** Null means the node's default. */
+  readonly timeoutMs: number | null;
 }
 
-type WriteRequest =
-  | PutOperation
-  | DeleteOperation
-  | TransactRequest
-  | AtomicWriteRequest;
+type WriteType = Exclude<RunningOperation["type"], "get">;
 
 /** There may be thousands of these, so each is a single object without a promise. */
 class PendingWrite implements RunningOperation, WriteWaiter {
-  readonly id: WireInteger;
+  readonly id: OperationId;
   readonly bytes: number;
   readonly startedMs: number;
-  readonly type: WriteRequest["type"];
+  readonly type: WriteType;
   readonly timeoutMs: number | null;
   readonly writeId: WriteId | null;
   readonly caller: Caller;
   readonly #stream: PipelineStream;
 
   /** @throws {DkvError} MALFORMED */
-  constructor(operation: WirePipelineOperation, sender: Sender) {
+  constructor(
+    operation: PipelineOperation,
+    { type, bytes, sender }: { type: WriteType; bytes: number; sender: Sender },
+  ) {
     this.#stream = sender.stream;
     this.caller = sender.stream.caller;
     this.startedMs = sender.startedMs;
     this.id = operation.id;
-    this.bytes = requestBytes(operation);
-    this.type = typeOf(operation);
-    this.timeoutMs = toTimeoutMs(operation);
+    this.bytes = bytes;
+    this.type = type;
+    this.timeoutMs = operation.timeoutMs || null;
     this.writeId = toPipelineWriteId(operation, sender);
   }
 
@@ -160,10 +140,10 @@ class PendingWrite implements RunningOperation, WriteWaiter {
 /** The operations in flight on one stream. */
 class PipelineStream {
   readonly caller: Caller;
-  readonly #call: DuplexStream;
+  readonly #call: Call;
   readonly #context: Context;
   readonly #resources: NodeResources;
-  readonly #writer: ResponseWriter;
+  readonly #writer: ResponseWriter<PipelineResponse>;
   /** Operations without a result, or whose result has not been sent. */
   #inFlight = 0;
   /** Bytes of their requests, then of their results. */
@@ -178,7 +158,7 @@ class PipelineStream {
   #isClosed = false;
 
   constructor(
-    call: DuplexStream,
+    call: Call,
     { context, caller }: { context: Context; caller: Caller },
   ) {
     this.caller = caller;
@@ -188,7 +168,7 @@ class PipelineStream {
     this.#writer = new ResponseWriter(call, () => this.#flush());
   }
 
-  receive(request: WirePipelineRequest): void {
+  receive(request: ReceivedRequest): void {
     if (this.#hasFailed) return;
     const { clock } = this.#context.operations;
     const { client, endsSession } = request;
@@ -198,26 +178,33 @@ class PipelineStream {
         stream: this,
         client: endsSession ? checkClient(client) : client,
         session: sessionOf(client, this.caller),
-        doneBelow: toInteger(request.doneBelow, "done_below"),
+        doneBelow: request.doneBelow,
         startedMs: clock.nowMs,
       };
     } catch (error) {
       return this.fail(this.#context.toError(error));
     }
-    const gets: WirePipelineGet[] = [];
+    const gets: PendingGet[] = [];
     // One error for all operations: an unauthenticated client sends them faster than the node could serve them.
     const refusal = this.#context.service.refusalOfUnauthenticated(this.caller);
-    for (const operation of request.operations) {
+    for (const [at, operation] of request.operations.entries()) {
       if (this.#inFlight >= IN_FLIGHT_HARD_MAX) {
         const text = `Far too many operations in flight on this stream: ` +
           `${this.#inFlight}, at most ${LIMITS.pipelineInFlightMax}`;
         return this.fail(new DkvError("OVERLOADED", text));
       }
-      if (!this.#admit(operation, refusal)) continue;
-      if (isGet(operation)) gets.push(operation);
-      else this.#write(operation, sender);
+      const { id } = operation;
+      const bytes = OPERATION_OVERHEAD_BYTES + request.sizes[at]!;
+      if (!this.#admit(id, { bytes, refusal })) continue;
+      try {
+        if ("error" in operation) throw operation.error;
+        const get = this.#start(operation, { bytes, sender });
+        if (get !== null) gets.push(get);
+      } catch (error) {
+        this.#fail({ id, bytes }, error);
+      }
     }
-    if (gets.length > 0) this.#read(gets, sender);
+    if (gets.length > 0) this.#read(gets);
     if (endsSession && refusal === null) {
       this.#context.service.endSession(sender.session);
     }
@@ -225,7 +212,7 @@ class PipelineStream {
 
   /** Sends an error per operation if possible, because a failed stream leaves their outcomes unknown. */
   refuse({ error, undecoded }: InvalidRequest): void {
-    const ids = undecoded && readOrNull(readOperationIds, undecoded);
+    const ids = undecoded && readOperationIds(undecoded, error);
     if (ids === null || this.#inFlight + ids.length > IN_FLIGHT_HARD_MAX) {
       return this.fail(error);
     }
@@ -260,11 +247,12 @@ class PipelineStream {
   settle(write: PendingWrite, outcome: Result | Error): void {
     const result = expectResult(outcome, write.type);
     if (result instanceof Error) return this.#fail(write, result);
-    try {
-      this.#succeed(write, toResult(write.id, result));
-    } catch (error) {
-      this.#fail(write, error);
-    }
+    const { id } = write;
+    const bytes = OPERATION_OVERHEAD_BYTES + resultBytes(result);
+    const response = result.type === "atomicWrite"
+      ? { ...result, succeeded: result.failedChecks.length === 0 }
+      : result;
+    this.#succeed(write, { id, result: response, bytes });
   }
 
   /**
@@ -272,10 +260,9 @@ class PipelineStream {
    * are too many.
    */
   #admit(
-    operation: WirePipelineOperation,
-    refusal: DkvError | null,
+    id: OperationId,
+    { bytes, refusal }: { bytes: number; refusal: DkvError | null },
   ): boolean {
-    const { id } = operation;
     const { pipelineInFlightMax: max } = LIMITS;
     refusal ??= this.#bytesRefusal();
     if (refusal === null && this.#inFlight >= max) {
@@ -288,60 +275,69 @@ class PipelineStream {
       this.#addError(id, refusal);
       return false;
     }
-    this.#inFlightBytes += requestBytes(operation);
+    this.#inFlightBytes += bytes;
     return true;
   }
 
-  #write(operation: WirePipelineOperation, sender: Sender): void {
-    try {
-      const request = toWrite(operation, this.#context.service);
-      this.#context.service.startWrite(
-        request,
-        new PendingWrite(operation, sender),
-      );
-    } catch (error) {
-      const { id } = operation;
-      this.#fail({ id, bytes: requestBytes(operation) }, error);
+  /**
+   * Starts a write. Returns a get instead of starting it, because the gets of a request run together.
+   *
+   * @throws {DkvError} if the operation is invalid or cannot be accepted
+   */
+  #start(
+    received: PipelineOperation,
+    { bytes, sender }: { bytes: number; sender: Sender },
+  ): PendingGet | null {
+    const { id, operation } = received;
+    const { service } = this.#context;
+    if (operation === null) {
+      throw new DkvError("MALFORMED", `The operation ${id} is empty`);
     }
+    if (operation.type === "get") {
+      const { type, key, revision, serializable } = operation;
+      service.checkGet(key, revision);
+      const timeoutMs = received.timeoutMs || null;
+      const { startedMs } = sender;
+      return {
+        type,
+        id,
+        bytes,
+        startedMs,
+        timeoutMs,
+        key,
+        revision,
+        serializable,
+      };
+    }
+    const request: Request = operation.type === "atomicWrite"
+      ? toAtomicWrite(operation, service.wallMs || Date.now())
+      : checkRanges(operation);
+    const { type } = operation;
+    service.startWrite(
+      request,
+      new PendingWrite(received, { type, bytes, sender }),
+    );
+    return null;
   }
 
   /** Reads of one message with the same timeout share one read index request. */
-  #read(gets: readonly WirePipelineGet[], { startedMs }: Sender): void {
+  #read(gets: readonly PendingGet[]): void {
+    const { service } = this.#context;
+    const { caller } = this;
     const byTimeout = new Map<number | null, PendingGet[]>();
-    for (const operation of gets) {
-      const { id, get } = operation;
-      const bytes = requestBytes(operation);
-      try {
-        const { revision, serializable } = toReadOptions(get);
-        const key = toKey(get.key);
-        const type = "get" as const;
-        const read = {
-          type,
-          id,
-          bytes,
-          startedMs,
-          key,
-          revision,
-          serializable,
-        };
-        this.#context.service.checkGet(read.key, revision);
-        const timeoutMs = toTimeoutMs(operation);
-        const others = byTimeout.get(timeoutMs);
-        const { service } = this.#context;
-        const range = rangeOf(key);
-        const access = { type: "read", range } as const;
-        if (
-          !service.isAllowed(access, this.caller) ||
-          serializable && !service.isFilled
-        ) {
-          const options = { caller: this.caller, timeoutMs, serializable };
-          this.#runWhen(service.readyFor(access, options), [read]);
-        } else if (serializable) this.#gets.push(read);
-        else if (others === undefined) byTimeout.set(timeoutMs, [read]);
-        else others.push(read);
-      } catch (error) {
-        this.#fail({ id, bytes }, error);
-      }
+    for (const read of gets) {
+      const { key, timeoutMs, serializable } = read;
+      const others = byTimeout.get(timeoutMs);
+      const access = { type: "read", range: rangeOf(key) } as const;
+      if (
+        !service.isAllowed(access, caller) || serializable && !service.isFilled
+      ) {
+        const ready = async () =>
+          await service.readyFor(access, { caller, timeoutMs, serializable });
+        this.#runWhen(ready(), [read]);
+      } else if (serializable) this.#gets.push(read);
+      else if (others === undefined) byTimeout.set(timeoutMs, [read]);
+      else others.push(read);
     }
     this.#runGets();
     for (const [timeoutMs, reads] of byTimeout) {
@@ -351,10 +347,10 @@ class PipelineStream {
 
   /** Runs gets when the state of the node is current enough for them. */
   #runWhen(
-    ready: Promise<void> | void,
+    ready: Promise<void>,
     reads: readonly PendingGet[],
   ): void {
-    Promise.resolve(ready).then(
+    ready.then(
       () => {
         for (const read of reads) this.#gets.push(read);
         this.#runGets();
@@ -394,7 +390,7 @@ class PipelineStream {
       });
       let bytes = OPERATION_OVERHEAD_BYTES;
       if (entry !== null) bytes += entry.key.length + entry.value.length;
-      this.#succeed(read, { id, get: { entry }, bytes });
+      this.#succeed(read, { id, result: { type: "get", entry }, bytes });
     } catch (error) {
       this.#fail(read, error);
     }
@@ -430,9 +426,10 @@ class PipelineStream {
     return new DkvError("OVERLOADED", text);
   }
 
-  #addError(id: WireInteger, error: DkvError): void {
+  #addError(id: OperationId, error: DkvError): void {
     const bytes = OPERATION_OVERHEAD_BYTES;
-    this.#addResult({ id, error: fromError(error), bytes });
+    const result = { type: "error", ...fromError(error) } as const;
+    this.#addResult({ id, result, bytes });
   }
 
   #addResult(result: PendingResult): void {
@@ -492,93 +489,10 @@ class PipelineStream {
   }
 }
 
-type WirePipelineGet = WirePipelineOperation & { get: WireGet };
-
-function isGet(operation: WirePipelineOperation): operation is WirePipelineGet {
-  return Boolean(operation.get);
-}
-
-/** Null means the node's default. */
-function toTimeoutMs({ timeoutMs }: WirePipelineOperation): number | null {
-  return toInteger(timeoutMs, "timeout_ms") || null;
-}
-
-function typeOf(
-  { put, delete: remove, transact }: WirePipelineOperation,
-): WriteRequest["type"] {
-  if (put) return "put";
-  return remove ? "delete" : transact ? "transact" : "atomicWrite";
-}
-
-/** @throws {DkvError} if the operation is invalid. */
-function toWrite(
-  operation: WirePipelineOperation,
-  clock: { readonly wallMs: number },
-): WriteRequest {
-  const { put, delete: remove, transact, atomicWrite } = operation;
-  if (put && "type" in put) return put;
-  const request = put ?? remove ?? transact;
-  if (request) refuseWriteId(request, "pipeline");
-  if (put) return toPut(put);
-  if (remove) return toDelete(remove);
-  if (transact) return toTransact(transact);
-  if (atomicWrite) {
-    return toAtomicWrite(atomicWrite, clock.wallMs || Date.now());
-  }
-  throw new DkvError("MALFORMED", `The operation ${operation.id} is empty`);
-}
-
-function toResult(
-  id: WireInteger,
-  result: ResultOf<WriteRequest["type"]>,
-): PendingResult {
-  const bytes = OPERATION_OVERHEAD_BYTES + resultBytes(result);
-  switch (result.type) {
-    case "put":
-      return { id, put: result, bytes };
-    case "delete":
-      return { id, delete: result, bytes };
-    case "transact":
-      return { id, transact: result, bytes };
-    case "atomicWrite":
-      return { id, atomicWrite: result, bytes };
-    default:
-      return unreachable(result);
-  }
-}
-
-/** Approximate memory of an operation until it has a result. */
-function requestBytes(operation: WirePipelineOperation): number {
-  let bytes = OPERATION_OVERHEAD_BYTES;
-  const { put, transact, atomicWrite } = operation;
-  if (put) bytes += put.key.length + put.value.length;
-  if (atomicWrite) {
-    for (const { key } of atomicWrite.checks) bytes += key.length;
-    for (const { key, value } of atomicWrite.mutations) {
-      bytes += OPERATION_OVERHEAD_BYTES + key.length + value.length;
-    }
-  }
-  if (!transact) return bytes;
-  for (const { value } of transact.compares) bytes += value?.length ?? 0;
-  for (const step of [...transact.then, ...transact.else]) {
-    bytes += OPERATION_OVERHEAD_BYTES;
-    const { put, modify } = step;
-    if (put) bytes += put.key.length + put.value.length;
-    if (modify) bytes += modify.key.length + modify.operand.length;
-  }
-  return bytes;
-}
-
 function toPipelineWriteId(
-  operation: WirePipelineOperation,
-  sender: Sender,
+  { sequence, after }: PipelineOperation,
+  { client, session, doneBelow }: Sender,
 ): WriteId | null {
-  const sequence = toInteger(operation.sequence, "sequence");
   if (sequence === 0) return null;
-  const { client, session, doneBelow } = sender;
-  checkWriteId({ client, sequence, doneBelow });
-  const after = toInteger(operation.after ?? 0, "after");
-  return after > 0 && after < sequence
-    ? { client: session, sequence, doneBelow, after }
-    : { client: session, sequence, doneBelow };
+  return checkWriteId({ client, sequence, doneBelow, after }, session);
 }

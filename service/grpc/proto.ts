@@ -15,7 +15,7 @@ import type * as grpc from "@grpc/grpc-js";
 import type { Buffer } from "node:buffer";
 import protobuf from "protobufjs";
 import { LIMITS } from "../../base/limits.ts";
-import { DkvError, hasCode } from "../../base/errors.ts";
+import { DkvError } from "../../base/errors.ts";
 import { encode } from "../../base/protobuf.ts";
 import {
   type EncodedResponse,
@@ -92,7 +92,7 @@ export function checkedDefinition(
       try {
         return method.requestDeserialize(bytes);
       } catch (cause) {
-        if (hasCode(cause, "TOO_MANY_OPERATIONS")) {
+        if (cause instanceof DkvError && cause.code !== "MALFORMED") {
           return new InvalidRequest(cause);
         }
         const text = `The request is not a ${name} message: ${

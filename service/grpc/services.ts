@@ -5,84 +5,38 @@
  * @module
  */
 
-import type { Buffer } from "node:buffer";
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
-import {
-  type DuplexStream,
-  InvalidRequest,
-  toStatus,
-  type Wire,
-} from "../server/call.ts";
+import { InvalidRequest, toStatus, type Wire } from "../server/call.ts";
 import { LIMITS } from "../../base/limits.ts";
-import {
-  fromKey,
-  fromLease,
-  fromOptionalEntry,
-  fromPut,
-  toDelete,
-  toInteger,
-  toKey,
-  toLease,
-  toPut,
-  toRange,
-  toTransact,
-  toWriteId,
-  type WireDelete,
-  type WireGet,
-  type WireInteger,
-  type WireList,
-  type WirePut,
-  type WireTransact,
-} from "./convert.ts";
+import { toInteger, type WireInteger } from "./convert.ts";
 import {
   clusterContext,
   type Context,
   contextsByService,
-  duplexHandler,
-  fromError,
   type GrpcOptions,
-  type Handlers,
   type Served,
-  serveRenewals,
   streamHandler,
   toError,
-  toReadOptions,
   unaryHandler,
   unaryHandlers,
 } from "../server/handler.ts";
 import { encodeBackupResponse } from "../../cluster/backup/request.ts";
 import { serveBackup } from "./backup.ts";
 import { Health } from "./health.ts";
-import { servePipeline } from "./pipeline.ts";
+import { keyValueHandlers } from "./key_value.ts";
 import type protobuf from "protobufjs";
 import type { Histogram, MetricsText } from "../../base/metrics.ts";
-import { PipelineCodec } from "./pipeline_codec.ts";
 import type { KeyValueService } from "../key_value_service.ts";
 import type { CallOptions } from "../admission.ts";
-import type { Caller } from "../../store/caller.ts";
-import {
-  type Codec,
-  encodeListResponse,
-  encodeResult,
-  encodeWatchEvents,
-  getCodec,
-  putCodec,
-  type WireListResponse,
-} from "./codec.ts";
 import { bind, checkedDefinition, loadProtos } from "./proto.ts";
 import { DATABASES } from "./databases.ts";
 import { changeMembers } from "./members.ts";
 import { BROWSING, HISTORY } from "./inspection.ts";
 import { USERS } from "./users.ts";
-import { serveWatch } from "./watch.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
-import { Reader } from "../../base/protobuf.ts";
-
-import { readRestoreStep } from "../../proto/generated/entry.ts";
 import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import { ReflectionService } from "@grpc/reflection";
-import { DkvError } from "../../base/errors.ts";
 import { OperationStatistics } from "../server/call_statistics.ts";
 
 /** The gRPC services of one node, with health checks and reflection. */
@@ -166,11 +120,8 @@ export class GrpcServices {
     const whole = clusterContext(context);
     return {
       KeyValue: {
-        ...unaryHandlers(context, { ...KEY_VALUE, ...BROWSING }),
-        List: streamHandler(context, list),
-        KeepAlive: duplexHandler(context, serveKeepAlive),
-        Watch: duplexHandler(context, serveWatch),
-        Pipeline: duplexHandler(context, servePipeline),
+        ...keyValueHandlers(context),
+        ...unaryHandlers(context, BROWSING),
       },
       History: unaryHandlers(context, HISTORY),
       Cluster: {
@@ -188,112 +139,6 @@ export class GrpcServices {
 }
 
 // ------------------------------------------------------------------ unary handlers
-
-const KEY_VALUE: Handlers<Context> = {
-  async Put(wire: WirePut, { service }, options) {
-    const writeId = toWriteId(wire.writeId, options.caller);
-    return fromPut(await service.put(toPut(wire), { ...options, writeId }));
-  },
-
-  async Get(wire: WireGet, { service }, options) {
-    const entry = await service.get(toKey(wire.key), {
-      ...options,
-      ...toReadOptions(wire),
-    });
-    return { entry: fromOptionalEntry(entry) };
-  },
-
-  async Delete(wire: WireDelete, { service }, options) {
-    const writeId = toWriteId(wire.writeId, options.caller);
-    return {
-      result: await service.delete(toDelete(wire), { ...options, writeId }),
-    };
-  },
-
-  async Transact(wire: WireTransact, { service }, options) {
-    const writeId = toWriteId(wire.writeId, options.caller);
-    return {
-      result: await service.transact(toTransact(wire), { ...options, writeId }),
-    };
-  },
-
-  async Count(
-    wire: Pick<WireList, "range" | "revision" | "serializable">,
-    { service },
-    options,
-  ) {
-    const read = { ...options, ...toReadOptions(wire) };
-    return { count: await service.count(toRange(wire.range), read) };
-  },
-
-  async Grant(
-    wire: { lease: WireInteger; ttlMs: WireInteger },
-    { service },
-    options,
-  ) {
-    const ttlMs = toInteger(wire.ttlMs, "ttl_ms");
-    const granted = await service.grant(
-      { lease: toLease(wire.lease), ttlMs },
-      options,
-    );
-    return { lease: granted.lease.toString(), ttlMs: granted.ttlMs };
-  },
-
-  async Revoke(wire: { lease: WireInteger }, { service }, options) {
-    const { deleted } = await service.revoke(toLease(wire.lease), options);
-    return { deleted };
-  },
-
-  async TimeToLive(
-    wire: { lease: WireInteger; key: Buffer; withKeys: boolean },
-    { service },
-    options,
-  ) {
-    if (wire.key.length > 0) {
-      if (wire.withKeys || toLease(wire.lease) !== 0n) {
-        throw new DkvError(
-          "MALFORMED",
-          "A request for the TTL of a key must not have lease or with_keys",
-        );
-      }
-      const { lease, ttlMs, remainingMs } = await service.keyTimeToLive(
-        toKey(wire.key),
-        options,
-      );
-      return { lease: fromLease(lease), grantedTtlMs: ttlMs, remainingMs };
-    }
-    const info = await service.timeToLive(toLease(wire.lease), options);
-    return {
-      lease: info.lease.toString(),
-      grantedTtlMs: info.ttlMs,
-      remainingMs: info.remainingMs,
-      keys: wire.withKeys ? info.keys().map(fromKey) : [],
-    };
-  },
-
-  async Restore(wire: { step: Buffer }, { admin, service }, options) {
-    // Decoding takes time, so the permission comes first.
-    await admin.authorize("restore a backup", options);
-    const reader = new Reader(wire.step, "The step of the restore");
-    const step = readRestoreStep(reader.strict());
-    await (service.database === DEFAULT ? admin : service).restore(
-      step,
-      options,
-    );
-    return {};
-  },
-
-  async Compact(
-    wire: { revision: WireInteger; raise: boolean },
-    { service },
-    options,
-  ) {
-    const { raise } = wire;
-    const revision = toInteger(wire.revision, "revision");
-    await service.compact({ revision, raise }, options);
-    return {};
-  },
-};
 
 /**
  * Serves the status of the node, with its replica of the database that the client uses. Clients look for
@@ -349,50 +194,6 @@ async function transferLeadership(
   };
 }
 
-// ------------------------------------------------------------------ streams
-
-/** Sends pages at the pace of the client, so that only one page is in memory. */
-async function* list(
-  wire: WireList,
-  { service, header }: Context,
-  options: CallOptions,
-): AsyncGenerator<WireListResponse> {
-  const pages = service.list({
-    ...toReadOptions(wire),
-    ...options,
-    range: toRange(wire.range),
-    limit: toInteger(wire.limit, "limit"),
-    keysOnly: wire.keysOnly,
-    reverse: wire.reverse,
-  });
-  for await (const page of pages) yield { header: header(), ...page };
-}
-
-/** If a lease doesn't exist, the response contains an error, and the stream continues. */
-function serveKeepAlive(
-  call: DuplexStream,
-  { context, caller }: { context: Context; caller: Caller },
-): void {
-  const renew = async (wire: { lease: WireInteger } | InvalidRequest) => {
-    const lease = wire instanceof InvalidRequest ? "0" : String(wire.lease);
-    try {
-      if (wire instanceof InvalidRequest) throw wire.error;
-      const { ttlMs } = await context.service.keepAlive(toLease(lease), {
-        caller,
-        timeoutMs: null,
-      });
-      return { header: context.header(), lease, ttlMs };
-    } catch (error) {
-      return {
-        header: context.header(),
-        lease,
-        error: fromError(context.toError(error)),
-      };
-    }
-  };
-  serveRenewals(call, { renew, toStatus: context.toStatus });
-}
-
 // ------------------------------------------------------------------ fast codecs
 
 /** The same service, with hand-written codecs for the most frequent messages. */
@@ -407,47 +208,7 @@ function withFastCodecs(
     >;
     return { ...definition, Backup: { ...Backup, responseSerialize } };
   }
-  const { Pipeline, Put, Get, List, Watch, ...others } = definition;
-  if (!Pipeline || !Put || !Get || !List || !Watch) return definition;
-  const pipeline = new PipelineCodec(codecOf(Pipeline));
-  return {
-    ...others,
-    Pipeline: {
-      ...Pipeline,
-      requestDeserialize: (bytes) => pipeline.decode(bytes),
-      responseSerialize: (response) => pipeline.encode(response),
-    },
-    Put: withCodec(Put, putCodec(codecOf(Put))),
-    Get: withCodec(Get, getCodec(codecOf(Get))),
-    Delete: { ...others["Delete"]!, responseSerialize: encodeResult },
-    Transact: { ...others["Transact"]!, responseSerialize: encodeResult },
-    List: { ...List, responseSerialize: encodeListResponse },
-    Watch: {
-      ...Watch,
-      responseSerialize: (response) =>
-        "events" in response
-          ? encodeWatchEvents(response)
-          : Watch.responseSerialize(response),
-    },
-  };
-}
-
-function codecOf(method: grpc.MethodDefinition<Wire, Wire>) {
-  return {
-    decode: method.requestDeserialize,
-    encode: method.responseSerialize,
-  };
-}
-
-function withCodec(
-  method: grpc.MethodDefinition<Wire, Wire>,
-  { decode, encode }: Codec<Wire, Wire>,
-): grpc.MethodDefinition<Wire, Wire> {
-  return {
-    ...method,
-    requestDeserialize: decode,
-    responseSerialize: (response) => encode(response) as Buffer,
-  };
+  return definition;
 }
 
 // ------------------------------------------------------------------ reflection

@@ -11,45 +11,33 @@ import {
   limitInFlight,
   ResponseWriter,
 } from "../server/handler.ts";
-import {
-  toInteger,
-  toTarget,
-  type WireInteger,
-  type WireTarget,
-} from "./convert.ts";
+import type {
+  CreateWatch,
+  WatchRequest,
+  WatchResponse,
+} from "../../proto/generated/kvstore.ts";
+import { checkTarget } from "../../store/operations/validate.ts";
+import { targetOf } from "../../store/range.ts";
+import { checkRange } from "./requests.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { WatchEvent } from "../../store.ts";
 import type { Caller } from "../../store/caller.ts";
 import type { Watch } from "../../store/watch.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 
-interface WireCreateWatch extends WireTarget {
-  watchId: WireInteger;
-  fromRevision: WireInteger;
-  withPrevious: boolean;
-  noPuts: boolean;
-  noDeletes: boolean;
-}
-
-interface WireWatchRequest {
-  create?: WireCreateWatch | null;
-  cancel?: { watchId: WireInteger } | null;
-}
+type Call = DuplexStream<WatchRequest, WatchResponse>;
+type WatchId = CreateWatch["watchId"];
 
 /** Serves one stream. */
 export function serveWatch(
-  call: DuplexStream,
+  call: Call,
   options: { context: Context; caller: Caller },
 ): void {
   const stream = new WatchStream(call, options);
-  call.on("data", (request: WireWatchRequest | InvalidRequest) => {
-    if (request instanceof InvalidRequest) return stream.fail(request.error);
-    if (request.create) stream.create(request.create);
-    else if (request.cancel) stream.cancel(String(request.cancel.watchId));
-    else {
-      const text = "The watch request is empty: expected create or cancel";
-      stream.fail(new DkvError("MALFORMED", text));
-    }
+  call.on("data", (request) => {
+    if (request instanceof InvalidRequest) stream.fail(request.error);
+    else if (request.type === "create") stream.create(request);
+    else stream.cancel(request.watchId);
   });
   call.on("end", () => {
     stream.stop();
@@ -61,15 +49,15 @@ export function serveWatch(
 
 /** The watches of one stream, by the ids that the client has chosen. */
 class WatchStream {
-  readonly #call: DuplexStream;
+  readonly #call: Call;
   readonly #context: Context;
-  readonly #writer: ResponseWriter;
-  readonly #watches = new Map<string, Watch>();
+  readonly #writer: ResponseWriter<WatchResponse>;
+  readonly #watches = new Map<WatchId, Watch>();
   readonly #caller: Caller;
   readonly #begin: () => () => void;
 
   constructor(
-    call: DuplexStream,
+    call: Call,
     { context, caller }: { context: Context; caller: Caller },
   ) {
     this.#call = call;
@@ -83,67 +71,63 @@ class WatchStream {
     );
   }
 
-  create(wire: WireCreateWatch): void {
-    const watchId = String(wire.watchId);
-    const error = this.#createError(watchId);
-    if (error !== null) {
-      return this.#sendCancelled(watchId, { error: fromError(error) });
+  create(request: CreateWatch): void {
+    const { watchId } = request;
+    if (this.#watches.has(watchId)) {
+      const text = `The watch id ${watchId} is in use on this stream`;
+      return this.#sendCancelled(watchId, new DkvError("MALFORMED", text));
     }
     // Reserves the id, because the client may cancel the watch before it is open.
     const opening = { fromRevision: 0, stop: () => {}, progress: () => null };
     this.#watches.set(watchId, opening);
     const isOpening = () => this.#watches.get(watchId) === opening;
-    this.#open(wire, isOpening).catch((error) => {
+    this.#open(request, isOpening).catch((error) => {
       if (!isOpening()) return;
       this.#watches.delete(watchId);
-      const { toError } = this.#context;
-      this.#sendCancelled(watchId, { error: fromError(toError(error)) });
+      this.#sendCancelled(watchId, this.#context.toError(error));
     }).finally(this.#begin());
   }
 
   /** Opens a watch once this node has applied all writes acknowledged before the request. */
-  async #open(wire: WireCreateWatch, isOpening: () => boolean): Promise<void> {
+  async #open(request: CreateWatch, isOpening: () => boolean): Promise<void> {
     const { service } = this.#context;
-    const watchId = String(wire.watchId);
-    const range = toTarget(wire);
-    const fromRevision = toInteger(wire.fromRevision, "from_revision");
+    const { watchId, fromRevision, withPrevious, noPuts, noDeletes } = request;
+    checkTarget(request);
+    const range = checkRange(targetOf(request));
     const caller = this.#caller;
     const options = { caller, range, fromRevision, timeoutMs: null };
     await service.watchable(options);
     if (!isOpening()) return;
     const progressed = (throughRevision: number) =>
-      this.#write(watchId, { events: [], throughRevision });
+      this.#write(watchId, { type: "events", events: [], throughRevision });
     const watch = service.watch({
       caller,
       range,
       fromRevision,
-      withPrevious: wire.withPrevious,
-      noPuts: wire.noPuts,
-      noDeletes: wire.noDeletes,
+      withPrevious,
+      noPuts,
+      noDeletes,
       hasRoom: () => this.#writer.hasRoom,
       deliver: (events, through) => this.#deliver(watchId, { events, through }),
       progressed,
       checkpoint: progressed,
       cancel: (error, compactRevision) => {
         this.#watches.delete(watchId);
-        this.#sendCancelled(watchId, {
-          error: fromError(error),
-          compactRevision,
-        });
+        this.#sendCancelled(watchId, error, compactRevision);
       },
     });
     this.#watches.set(watchId, watch);
     const clusterId = historyIdOf(this.#context);
     const created = { fromRevision: watch.fromRevision, clusterId };
-    this.#write(watchId, { created });
+    this.#write(watchId, { type: "created", ...created });
   }
 
-  cancel(watchId: string): void {
+  cancel(watchId: WatchId): void {
     const watch = this.#watches.get(watchId);
     if (watch === undefined) return; // Already ended; a response with the reason has been sent.
     watch.stop();
     this.#watches.delete(watchId);
-    this.#sendCancelled(watchId, {});
+    this.#sendCancelled(watchId, null);
   }
 
   /** Ends all watches, because the stream has ended. */
@@ -158,35 +142,34 @@ class WatchStream {
     this.#call.emit("error", toStatus(error));
   }
 
-  #createError(watchId: string): DkvError | null {
-    if (this.#watches.has(watchId)) {
-      return new DkvError(
-        "MALFORMED",
-        `The watch id ${watchId} is in use on this stream`,
-      );
-    }
-    return null;
-  }
-
   #deliver(
-    watchId: string,
+    watchId: WatchId,
     { events, through }: { events: readonly WatchEvent[]; through: number },
   ): boolean {
     if (!this.#writer.hasRoom) return false;
-    this.#write(watchId, { events, throughRevision: through });
+    this.#write(watchId, {
+      type: "events",
+      events: events.map((entry) => ({
+        kind: entry.type,
+        entry,
+        previous: entry.previous,
+      })),
+      throughRevision: through,
+    });
     return true;
   }
 
-  #sendCancelled(watchId: string, cancelled: Record<string, unknown>): void {
-    this.#write(watchId, { cancelled });
+  #sendCancelled(
+    watchId: WatchId,
+    cause: DkvError | null,
+    compactRevision = 0,
+  ): void {
+    const error = cause && fromError(cause);
+    this.#write(watchId, { type: "cancelled", error, compactRevision });
   }
 
-  #write(watchId: string, response: Record<string, unknown>): void {
-    this.#writer.write({
-      header: this.#context.header(),
-      watchId,
-      ...response,
-    });
+  #write(watchId: WatchId, response: WatchResponse["response"]): void {
+    this.#writer.write({ header: this.#context.header(), watchId, response });
   }
 }
 

@@ -259,7 +259,7 @@ Deno.test("backup/section: a pin pauses a removal in progress, except on a full 
   using replica = new Replica();
   const { store } = replica;
   replica.apply(Array.from({ length: 2000 }, () => put("a")));
-  replica.apply([{ type: "compact", revision: store.revision }]);
+  replica.apply([{ type: "compact", revision: store.revision, raise: false }]);
   const removal = new RowRemoval();
   removal.step(store);
   removal.pin(ALL_ROWS, store.state.timeMs);

@@ -34,8 +34,8 @@ async function start(revision: number, proxyTo: () => string | null) {
   const onFatalError = (error: unknown) => {
     throw error;
   };
-  const service: Partial<KeyValueService> = {
-    atomicWrite: () =>
+  const service: Partial<Record<keyof KeyValueService, unknown>> = {
+    write: () =>
       Promise.resolve({ type: "atomicWrite", revision, failedChecks: [] }),
     ready: () => Promise.resolve(),
     revision,

@@ -21,7 +21,7 @@ needs(
     const services = startSingle();
     const value = new Uint8Array(LIMITS.listPageBytes);
     for (let at = 0; at < PAGES; at++) {
-      await services.service.put({
+      await services.service.write({
         type: "put",
         key: `k${at}`,
         value,

@@ -9,10 +9,12 @@ import {
 } from "../../store/command.ts";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import {
-  growsStore,
   Proposals,
   type ProposalsOptions,
 } from "../../cluster/group/proposals.ts";
+import { del } from "../store/requests.ts";
+import { growsStore } from "../../store/footprint.ts";
+import { commandOf } from "../../store/operations/table.ts";
 import { put } from "../harness/put_entry.ts";
 import type { Result } from "../../store/result.ts";
 
@@ -217,12 +219,13 @@ Deno.test("proposals: a full disk refuses only writes that need space", () => {
   const range = { start: "a", end: null };
   const grows: [Request, boolean][] = [
     [put("a"), true],
-    [{ type: "transact", compares: [], then: [], else: [] }, true],
+    [{ type: "transact", compares: [], then: [], else: [put("a")] }, true],
+    [{ type: "transact", compares: [], then: [del("a")], else: [] }, false],
     [{ type: "grant", lease: 0n, ttlMs: 1000 }, true],
     [{ type: "delete", range, returnPrevious: false }, false],
     [{ type: "revoke", lease: 1n }, false],
     [{ type: "keepAlive", lease: 1n }, false],
-    [{ type: "compact", revision: 1 }, false],
+    [{ type: "compact", revision: 1, raise: false }, false],
     [{ type: "identify", clusterId: "x" }, false],
     [users({ type: "addRole", role: "r" }), true],
     [users({ type: "grantRole", user: "u", role: "r" }), true],
@@ -246,7 +249,11 @@ Deno.test("proposals: a full disk refuses only writes that need space", () => {
     ],
   ];
   for (const [request, expected] of grows) {
-    assertEquals(growsStore(request), expected, request.type);
+    assertEquals(
+      growsStore(commandOf(request).footprint(request)),
+      expected,
+      request.type,
+    );
   }
 });
 

@@ -1,83 +1,127 @@
-/** Requests with too many fields are refused before they are decoded. */
+/** Requests with too many fields are refused while they are decoded. */
 
-import { assertEquals, assertThrows } from "@std/assert";
-import { Buffer } from "node:buffer";
-import type * as grpc from "@grpc/grpc-js";
-import { LIMITS } from "../../base/limits.ts";
+import { assert, assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { Writer } from "../../base/protobuf.ts";
-import { PipelineCodec } from "../../service/grpc/pipeline_codec.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { encode, Reader } from "../../base/protobuf.ts";
+import {
+  readTransactRequest,
+  writeTransactRequest,
+} from "../../proto/generated/kvstore.ts";
+import {
+  readOperationIds,
+  readReceivedRequest,
+} from "../../service/grpc/pipeline_codec.ts";
 import { imported, needs } from "../harness/needs.ts";
-import KVSTORE_PROTO from "../../proto/kvstore.proto" with { type: "text" };
+import { bytes, put } from "../store/requests.ts";
 
-const { loadProtos } = await imported(() =>
-  import("../../service/grpc/proto.ts")
+const { requestReader } = await imported(() =>
+  import("../../service/server/call.ts")
 );
 
-const TREE_PROTO = `syntax = "proto3"; package kvstore.v1;
-  message Tree { repeated Tree trees = 1; repeated int32 numbers = 2; int64 id = 3; }
-  service KeyValue { rpc Plant(Tree) returns (Tree); }`;
+// Numbers of fields: in TransactRequest, PipelineRequest, PipelineOperation and Operation.
+const [COMPARES, THEN, OPERATIONS, TRANSACT] = [1, 2, 3, 7];
+const EMPTY = new Uint8Array();
 
-function methodOf(name: string, proto = KVSTORE_PROTO) {
-  const service = loadProtos([proto]).definitions["kvstore.v1.KeyValue"];
-  return (service as grpc.ServiceDefinition)[name]!;
+function limited(request: Uint8Array): Reader {
+  return requestReader(request, "The request");
 }
 
-function repeat(bytes: ArrayLike<number>, count: number): Buffer {
-  return Buffer.alloc(bytes.length * count, Uint8Array.from(bytes));
+function repeat(part: ArrayLike<number>, count: number): Uint8Array {
+  return Uint8Array.from(
+    { length: part.length * count },
+    (_, at) => part[at % part.length]!,
+  );
 }
 
-function nested(field: number, bytes: Uint8Array): Buffer {
-  const writer = new Writer();
-  writer.bytes(field, bytes);
-  return Buffer.from(writer.finish());
+function nested(field: number, body: Uint8Array): Uint8Array {
+  return encode((writer) => writer.bytes(field, body), null);
 }
 
-needs(["env"], "field limit: counts what protobufjs would decode", () => {
-  const decode = methodOf("Plant", TREE_PROTO).requestDeserialize;
-  const requests = {
-    flat: repeat([10, 0], 70_000),
-    nested: repeat(nested(1, repeat([10, 0], 1000)), 400),
-    overwritten: repeat(nested(1, repeat([24, 0], 1000)), 400),
-    packed: nested(2, repeat([1], 70_000)),
-    disguisedAsNumbers: repeat(Buffer.of(8, 100, ...repeat([8, 0], 50)), 7000),
-    disguisedAsBytes: nested(3, repeat([10, 0], 70_000)),
-  };
-  for (const [name, bytes] of Object.entries(requests)) {
-    assertThrows(() => decode(bytes), DkvError, "Too many fields", name);
-  }
-});
+needs(
+  ["env"],
+  "field limit: counts lists, nested lists, repeated and unknown fields, and levels",
+  () => {
+    const compares = (count: number) => repeat(nested(COMPARES, EMPTY), count);
+    const inner = (body: Uint8Array) => nested(THEN, nested(TRANSACT, body));
+    const requests = {
+      flat: compares(70_000),
+      nested: repeat(inner(compares(1000)), 400),
+      overwritten: repeat(nested(COMPARES, repeat([24, 0], 1000)), 400),
+      unknown: repeat([120, 0], 400_000),
+    };
+    for (const [name, request] of Object.entries(requests)) {
+      const read = () => readTransactRequest(limited(request));
+      assertThrows(read, DkvError, "Too many fields", name);
+    }
+    const deep = Array.from({ length: 51 }).reduce(inner, EMPTY);
+    assertThrows(
+      () => readTransactRequest(limited(deep)),
+      DkvError,
+      "100 levels",
+    );
+  },
+);
 
 needs(
   ["env"],
   "field limit: allows three times the largest transaction",
   () => {
-    const { requestSerialize, requestDeserialize } = methodOf("Transact");
     const max = LIMITS.nestedOperationsMax;
-    const key = Buffer.from("k");
-    const put = { key, value: key, lease: 1, returnPrevious: true };
-    const then = Array(max).fill({ put });
-    const compares = Array(max).fill({ key, value: key });
-    const bytes = requestSerialize({ compares, then, else: then });
-    assertEquals(requestDeserialize(bytes).else.length, max);
+    const then = Array(max).fill({
+      ...put("k", "v", 1n),
+      returnPrevious: true,
+    });
+    const compares = Array(max).fill({
+      key: "k",
+      relation: "equal",
+      value: bytes("v"),
+    });
+    const request = encode(writeTransactRequest, {
+      compares,
+      then,
+      else: then,
+    });
+    assertEquals(readTransactRequest(limited(request)).else.length, max);
   },
 );
 
 needs(["env"], "field limit: applies to a pipeline message as a whole", () => {
-  const method = methodOf("Pipeline");
-  const codec = new PipelineCodec({
-    decode: method.requestDeserialize,
-  });
-  const encode = (transact: object) =>
-    method.requestSerialize({ operations: [{ transact }] });
-  const empty = encode({ compares: Array(1000).fill({}) });
-  for (const bytes of [repeat([26, 0], 70_000), repeat(empty, 800)]) {
-    assertThrows(() => codec.decode(bytes), DkvError, "Too many fields");
+  const operation = (body: Uint8Array) =>
+    nested(OPERATIONS, nested(TRANSACT, body));
+  const empty = operation(repeat(nested(COMPARES, EMPTY), 1000));
+  for (const request of [repeat([26, 0], 70_000), repeat(empty, 800)]) {
+    const read = () => readReceivedRequest(limited(request));
+    assertThrows(read, DkvError, "Too many fields");
   }
   // The client fills a message up to 128 KiB.
-  const dense = encode({
-    then: Array(128).fill({ put: { key: Buffer.of(1) } }),
-  });
+  const then = Array(128).fill(put("k", ""));
+  const dense = operation(
+    encode(writeTransactRequest, { compares: [], then, else: [] }),
+  );
   const count = Math.ceil(2 ** 17 / dense.length);
-  assertEquals(codec.decode(repeat(dense, count)).operations.length, count);
+  const { operations } = readReceivedRequest(limited(repeat(dense, count)));
+  assertEquals(operations.length, count);
+});
+
+Deno.test("pipeline codec: an invalid operation keeps its id, and spares its neighbors", () => {
+  const valid = nested(
+    OPERATIONS,
+    Uint8Array.of(8, 1, ...nested(TRANSACT, EMPTY)),
+  );
+  const withEmptyStep = nested(TRANSACT, nested(THEN, EMPTY));
+  const invalid = nested(OPERATIONS, Uint8Array.of(...withEmptyStep, 8, 2));
+  const request = Uint8Array.of(...valid, ...invalid, ...valid);
+  const { operations } = readReceivedRequest(new Reader(request));
+  assertEquals(operations.map((one) => [one.id, "error" in one]), [[1, false], [
+    2,
+    true,
+  ], [1, false]]);
+  const error = new DkvError("AUTH_REQUIRED", "");
+  assertEquals(readOperationIds(request, error), [1, 2, 1]);
+  assert(readOperationIds(repeat(valid, LIMITS.pipelineInFlightMax), error));
+  assertEquals(
+    readOperationIds(repeat(valid, LIMITS.pipelineInFlightMax + 1), error),
+    null,
+  );
 });

@@ -1,20 +1,17 @@
 /** The `Pipeline` stream, on a single replica in memory. */
 
-import type { DuplexStream } from "../../service/server/call.ts";
 import { ANONYMOUS, TRUSTED } from "../../store/caller.ts";
 import { assert, assertEquals } from "@std/assert";
-import { Buffer } from "node:buffer";
 import { EventEmitter } from "node:events";
 import { setImmediate } from "node:timers";
 import type { Context } from "../../service/server/handler.ts";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-
 import type {
-  WirePipelineOperation,
-  WirePipelineResponse,
-  WirePipelineResult,
-} from "../../service/grpc/pipeline_codec.ts";
+  PipelineOperation,
+  PipelineResponse,
+  PipelineResult,
+} from "../../proto/generated/kvstore.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { imported, needs } from "../harness/needs.ts";
 import { servicesOf, singleGroup } from "../service/single.ts";
@@ -29,7 +26,7 @@ const { servePipeline } = await imported(() =>
 
 /** The client's end of a stream, and the replica, whose Ready cycles run only in {@linkcode results}. */
 class Fixture {
-  readonly responses: WirePipelineResponse[] = [];
+  readonly responses: PipelineResponse[] = [];
   readonly group = singleGroup();
   readonly service: KeyValueService;
   readonly #call: EventEmitter;
@@ -39,7 +36,7 @@ class Fixture {
   constructor() {
     this.#call = Object.assign(new EventEmitter(), {
       cancelled: false,
-      write: (response: WirePipelineResponse) => this.responses.push(response),
+      write: (response: PipelineResponse) => this.responses.push(response),
       end: () => {},
     });
     const onFatalError = (error: unknown) => {
@@ -54,13 +51,13 @@ class Fixture {
         toError(error, { onFatalError, log: () => {} }),
     };
     servePipeline(
-      this.#call as unknown as DuplexStream,
+      this.#call as unknown as Parameters<typeof servePipeline>[0],
       { context: context as unknown as Context, caller: ANONYMOUS },
     );
   }
 
   /** Sends operations. By default they get the next id and the next sequence number. */
-  send(operations: readonly Partial<WirePipelineOperation>[]): void {
+  send(operations: readonly Partial<PipelineOperation>[]): void {
     this.#call.emit("data", {
       client: "c",
       doneBelow: Math.max(0, this.#sequence - 2000),
@@ -68,8 +65,12 @@ class Fixture {
         id: ++this.#lastId,
         sequence: ++this.#sequence,
         timeoutMs: 0,
+        after: 0,
         ...operation,
       })),
+      sizes: operations.map(({ operation }) =>
+        operation?.type === "put" ? operation.value.length : 0
+      ),
     });
   }
 
@@ -78,12 +79,13 @@ class Fixture {
       client: "c",
       doneBelow: 0,
       operations: [],
+      sizes: [],
       endsSession: true,
     });
   }
 
   /** Runs Ready cycles until there are this many more results. */
-  async results(count: number): Promise<WirePipelineResult[]> {
+  async results(count: number): Promise<PipelineResult[]> {
     const before = this.responses.length;
     const results = () =>
       this.responses.slice(before).flatMap(({ results }) => results);
@@ -96,49 +98,54 @@ class Fixture {
   }
 }
 
-function put(key: string, bytes = 1): Partial<WirePipelineOperation> {
+const PUT = {
+  type: "put",
+  key: "a",
+  value: new Uint8Array(1),
+  lease: 0n,
+  returnPrevious: true,
+} as const;
+const GET = {
+  type: "get",
+  key: "a",
+  revision: 0,
+  serializable: false,
+} as const;
+const DELETE = { type: "delete", key: "a", returnPrevious: false } as const;
+
+function put(key: string, bytes = 1): Partial<PipelineOperation> {
   const value = new Uint8Array(bytes);
-  return {
-    put: { type: "put", key, value, lease: 0n, returnPrevious: false },
-  };
+  return { operation: { ...PUT, key, value, returnPrevious: false } };
 }
 
 /** The id of an operation, with its kind or the code of its error. */
-function outcome(result: WirePipelineResult): string {
-  const [kind] = (["put", "get", "delete", "transact"] as const)
-    .filter((kind) => result[kind] !== undefined);
-  return `${result.id} ${result.error?.code ?? kind}`;
+function outcome({ id, result }: PipelineResult): string {
+  return `${id} ${result?.type === "error" ? result.code : result?.type}`;
 }
-
-const key = Buffer.from("a");
-const wirePut = {
-  key,
-  value: new Uint8Array(1),
-  lease: "0",
-  returnPrevious: true,
-  writeId: null,
-};
 
 needs(
   ["env"],
   "grpc/pipeline: every operation of a message gets its own result",
   async () => {
     const fixture = new Fixture();
-    const get = { key: "a", revision: 0, serializable: false };
-    const reading = { compares: [], then: [{ get }], else: [], writeId: null };
-    const writing = { ...reading, then: [{ put: wirePut }] };
-    const writeId = { client: key, sequence: 1, doneBelow: 0 };
+    const empty = {
+      type: "transact",
+      compares: [],
+      then: [],
+      else: [],
+    } as const;
+    const writeId = { client: "c", sequence: 1, doneBelow: 0 };
     fixture.send([
       put("a"),
-      { put: wirePut },
-      { put: { ...wirePut, writeId } },
-      { put: null },
+      { operation: PUT },
+      { operation: { ...PUT, writeId } },
+      { operation: null },
       put("a", LIMITS.valueBytesMax + 1),
-      { ...put("a"), sequence: "9007199254740993" },
-      { delete: { key, returnPrevious: false, writeId: null } },
-      { transact: writing },
-      { transact: reading, sequence: 0 },
-      { get },
+      { ...put("a"), sequence: 2 ** 52 },
+      { operation: DELETE },
+      { operation: { ...empty, then: [PUT] } },
+      { operation: { ...empty, then: [GET] }, sequence: 0 },
+      { operation: GET },
     ]);
     const results = await fixture.results(10);
     assertEquals(results.map(outcome).sort(), [
@@ -153,9 +160,11 @@ needs(
       "8 transact",
       "9 transact",
     ]);
-    const [first, second] = results.filter(({ put }) => put !== undefined);
-    assertEquals([first?.put?.version, first?.put?.previous], [1, null]);
-    assertEquals(second?.put?.previous?.modRevision, first?.put?.revision);
+    const [first, second] = results.flatMap(({ result }) =>
+      result?.type === "put" ? [result] : []
+    );
+    assertEquals([first?.version, first?.previous], [1, null]);
+    assertEquals(second?.previous?.modRevision, first?.revision);
   },
 );
 
@@ -166,11 +175,10 @@ needs(
     const fixture = new Fixture();
     fixture.send([{ ...put("a"), sequence: 1 }]);
     fixture.send([{ ...put("a"), sequence: 1 }]);
-    const remove = { key, returnPrevious: false, writeId: null };
-    fixture.send([{ delete: remove, sequence: 1 }]);
+    fixture.send([{ operation: DELETE, sequence: 1 }]);
     const results = await fixture.results(3);
     assertEquals(results.map(outcome), ["1 put", "2 put", "3 SEQUENCE_STALE"]);
-    assertEquals(results[1]?.put, results[0]?.put);
+    assertEquals(results[1]?.result, results[0]?.result);
   },
 );
 
@@ -190,8 +198,8 @@ needs(
         ...Array.from({ length: many - 2000 }, () => small),
       ]);
       const results = await fixture.results(large + many - 2000);
-      const overloaded = results.filter(({ error }) =>
-        error?.code === "OVERLOADED"
+      const overloaded = results.map(outcome).filter((one) =>
+        one.endsWith("OVERLOADED")
       );
       assertEquals(overloaded, [], `round ${round}`);
     }
@@ -230,8 +238,7 @@ needs(
       await new Promise<void>((resolve) => setImmediate(resolve));
     }
     await changed;
-    const get = { key: "a", revision: 0, serializable: false };
-    fixture.send([put("a"), { get }]);
+    fixture.send([put("a"), { operation: GET }]);
     await new Promise<void>((resolve) => setImmediate(resolve));
     const results = fixture.responses.flatMap(({ results }) => results);
     assertEquals(results.map(outcome), ["1 AUTH_REQUIRED", "2 AUTH_REQUIRED"]);

@@ -2,7 +2,7 @@
 
 import { ANONYMOUS } from "../../store/caller.ts";
 import { assert, assertEquals, assertRejects } from "@std/assert";
-import type { AtomicOperation, RangeOperation } from "../../store/command.ts";
+import type { ModifyOperation, RangeOperation } from "../../store/command.ts";
 import { GroupBudgets } from "../../base/resources.ts";
 import { defaultSettings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -12,6 +12,7 @@ import { keyAfter } from "../../store/range.ts";
 import type { KeyValueService } from "../../service/key_value_service.ts";
 import { READ_ALL } from "../store/arbitrary.ts";
 import { newReplica, servicesOf, startSingle } from "./single.ts";
+import { CURRENT } from "../store/requests.ts";
 
 const NOW = {
   caller: ANONYMOUS,
@@ -23,7 +24,7 @@ const WRITE = { caller: ANONYMOUS, timeoutMs: null, writeId: null };
 const ALL = { start: "", end: null };
 
 function put(service: KeyValueService, key: string, bytes = 1) {
-  return service.put({
+  return service.write({
     type: "put",
     key,
     value: new Uint8Array(bytes),
@@ -55,11 +56,12 @@ Deno.test("service: a transaction that only reads appends nothing to the log", a
     compares: [{
       key,
       relation: "equal",
-      target: { type: "version", number: 1 },
+      version: 1,
     }],
-    then: [{ type: "get", key }],
+    then: [{ type: "get", key, ...CURRENT }],
     else: [{
       type: "list",
+      ...CURRENT,
       range: ALL,
       limit: 1,
       keysOnly: true,
@@ -68,17 +70,17 @@ Deno.test("service: a transaction that only reads appends nothing to the log", a
   } as const);
   const writeId = { client: "c", sequence: 1, doneBelow: 1 };
   const options = { caller: ANONYMOUS, timeoutMs: null, writeId };
-  const found = await service.transact(read("a"), options);
+  const found = await service.write(read("a"), options);
   assertEquals([found.revision, found.succeeded], [2, true]);
   assert(found.results[0]?.type === "get");
   assertEquals(found.results[0].entry?.key, "a");
-  const missing = await service.transact(read("b"), options);
+  const missing = await service.write(read("b"), options);
   assertEquals(missing.succeeded, false);
   assert(missing.results[0]?.type === "list");
   assertEquals(missing.results[0].entries.map(({ key }) => key), ["a"]);
   assertEquals(group.core.lastIndex, before);
   // One that could write does, even if the branch that runs only reads.
-  await service.transact({
+  await service.write({
     ...read("a"),
     else: [{
       type: "delete",
@@ -240,7 +242,7 @@ Deno.test("service: all pages of a list are from one revision", async () => {
   for await (const page of service.list(options)) {
     found += page.entries.length;
     await put(service, `z${found}`);
-    await service.delete({
+    await service.write({
       type: "delete",
       range: { start: "k", end: "l" },
       returnPrevious: false,
@@ -261,17 +263,16 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
     "VALUE_TOO_LARGE",
   );
   const modify = {
-    type: "atomic",
+    type: "modify",
     key: "a",
     function: "add",
     encoding: "decimal",
     operand: new TextEncoder().encode("1"),
-    lease: null,
     returnPrevious: false,
   } as const;
   const operand = new Uint8Array(LIMITS.valueBytesMax + 1);
   const twice = { key: "b" };
-  const modifications: [Partial<AtomicOperation>, ErrorCode][] = [
+  const modifications: [Partial<ModifyOperation>, ErrorCode][] = [
     [{ key: "" }, "KEY_EMPTY"],
     [{ key: long }, "KEY_TOO_LARGE"],
     [{ operand: new Uint8Array(0) }, "MALFORMED"],
@@ -285,7 +286,7 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
     const then = [{ ...modify, ...twice }, { ...modify, ...part }];
     const request = { type: "transact", compares: [], else: [] } as const;
     await assertRefuses(
-      async () => await service.transact({ ...request, then }, WRITE),
+      async () => await service.write({ ...request, then }, WRITE),
       code,
     );
   }
@@ -303,7 +304,10 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
   );
   await assertRefuses(
     async () =>
-      await service.revoke(0n, { caller: ANONYMOUS, timeoutMs: null }),
+      await service.write({ type: "revoke", lease: 0n }, {
+        caller: ANONYMOUS,
+        timeoutMs: null,
+      }),
     "LEASE_INVALID",
   );
   await assertRefuses(
@@ -340,11 +344,11 @@ Deno.test("service: a sequence number cannot be reused for another type of write
     lease: 0n,
     returnPrevious: false,
   } as const;
-  const first = await service.put(request, options);
-  assertEquals(await service.put(request, options), first);
+  const first = await service.write(request, options);
+  assertEquals(await service.write(request, options), first);
   await assertRefuses(
     async () =>
-      await service.transact(
+      await service.write(
         { type: "transact", compares: [], then: [request], else: [] },
         options,
       ),
@@ -355,18 +359,25 @@ Deno.test("service: a sequence number cannot be reused for another type of write
 Deno.test("service: a lease without an id gets one, and its keys are sorted", async () => {
   const { service } = startSingle();
   const options = { caller: ANONYMOUS, timeoutMs: null };
-  const { lease } = await service.grant({ lease: 0n, ttlMs: 5000 }, options);
+  const { lease } = await service.write({
+    type: "grant",
+    lease: 0n,
+    ttlMs: 5000,
+  }, options);
   assert(lease > 0n);
   for (const key of ["b", "a"]) {
     const value = new Uint8Array(1);
-    await service.put(
+    await service.write(
       { type: "put", key, value, lease, returnPrevious: false },
       WRITE,
     );
   }
   const info = await service.timeToLive(lease, options);
   assertEquals([info.ttlMs, info.keys()], [5000, ["a", "b"]]);
-  assertEquals((await service.revoke(lease, options)).deleted, 2);
+  assertEquals(
+    (await service.write({ type: "revoke", lease }, options)).deleted,
+    2,
+  );
 });
 
 Deno.test("service: unauthenticated clients don't use up the reads that may wait", async () => {

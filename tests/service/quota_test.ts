@@ -3,7 +3,8 @@ import { DkvError } from "../../base/errors.ts";
 import { QuotaCheck } from "../../service/quota.ts";
 import type { CatalogueReader } from "../../store/catalogue.ts";
 import type { Request } from "../../store/command.ts";
-import type { Mutation } from "../../store/denokv_atomic_write.ts";
+import type { Mutation } from "../../proto/generated/entry.ts";
+import { commandOf } from "../../store/operations/table.ts";
 import { put } from "../harness/put_entry.ts";
 
 const PUT = put("new");
@@ -38,6 +39,7 @@ class Fixture {
     store: () => ({
       metrics: { keys: this.keys, sessions: 0, leases: 0 },
       has: (key) => key === "old",
+      get: () => null,
     }),
     bytes: () => {
       this.measured++;
@@ -52,7 +54,9 @@ class Fixture {
   }
 
   write(request: Request): string {
-    return outcomeOf(() => this.check.checkWrite(request)?.());
+    return outcomeOf(() =>
+      this.check.checkWrite(commandOf(request).footprint(request))?.()
+    );
   }
 
   read(): string {
@@ -78,7 +82,7 @@ Deno.test("quota: at the limit of keys, only updates and deletes are possible", 
   assertEquals(fixture.write(PUT), "ok");
   fixture.keys = 10;
   assertThrows(
-    () => fixture.check.checkWrite(PUT),
+    () => fixture.check.checkWrite(commandOf(PUT).footprint(PUT)),
     DkvError,
     "Database orders has reached its quota: 10 keys and 1 more, at most 10",
   );
@@ -100,7 +104,10 @@ Deno.test("quota: the size on disk is limited, and measured only now and then", 
   fixture.nowMs += 100;
   assertEquals(fixture.write({ ...PUT, key: "old" }), "QUOTA_EXCEEDED");
   assertEquals(fixture.write(DELETE), "ok");
-  assertEquals(fixture.write({ type: "compact", revision: 5 }), "ok");
+  assertEquals(
+    fixture.write({ type: "compact", revision: 5, raise: false }),
+    "ok",
+  );
 });
 
 Deno.test("quota: requests per second are limited, except for administrators and leases", () => {
@@ -128,7 +135,7 @@ Deno.test("quota: each shard gets its part", () => {
   assertEquals(fixture.write(PUT), "ok");
   fixture.keys = 4;
   assertThrows(
-    () => fixture.check.checkWrite(PUT),
+    () => fixture.check.checkWrite(commandOf(PUT).footprint(PUT)),
     DkvError,
     "4 keys and 1 more, at most 4 in each shard",
   );

@@ -9,8 +9,8 @@
 import { trueWallMs } from "./clock.ts";
 import { type Caller, TRUSTED } from "../../store/caller.ts";
 import type {
-  AtomicOperation,
   KeyRange,
+  ModifyOperation,
   PutOperation,
   Request,
   StoredEntry,
@@ -33,6 +33,7 @@ import { anyWrite, COUNT_KEY, countUp } from "./denokv_writes.ts";
 import { Random } from "./random.ts";
 import type { SimReplica } from "./replica.ts";
 import { must } from "./violation.ts";
+import { CURRENT } from "../store/requests.ts";
 
 /** The behavior of the clients. */
 export interface ClientPlan {
@@ -183,7 +184,7 @@ export class Client {
         return this.#transact([
           this.#put(key),
           this.#put(`k${random.below(this.#plan.keys)}.both`),
-          { type: "get", key },
+          { type: "get", key, ...CURRENT },
         ]);
       case 12:
         return random.chance(300) ? this.#count() : this.#modify();
@@ -211,10 +212,10 @@ export class Client {
       return this.#read(only(key), { isLinearizable: true });
     }
     this.#seen.delete(key);
-    const target = { type: "value", value: bytesOf(seen) } as const;
+    const target = { value: bytesOf(seen) };
     this.#transact([this.#put(key)], {
-      compares: [{ key, relation: "equal", target }],
-      else: [{ type: "get", key }],
+      compares: [{ key, relation: "equal", ...target }],
+      else: [{ type: "get", key, ...CURRENT }],
     });
   }
 
@@ -223,12 +224,9 @@ export class Client {
     this.#readNewest("c", (entry) => {
       const count = Number(entry === undefined ? 0 : textOf(entry.value));
       const put = { ...this.#put("c"), value: bytesOf(String(count + 1)) };
-      const target = {
-        type: "modRevision",
-        number: entry?.modRevision ?? 0,
-      } as const;
+      const target = { modRevision: entry?.modRevision ?? 0 };
       this.#transact([put], {
-        compares: [{ key: "c", relation: "equal", target }],
+        compares: [{ key: "c", relation: "equal", ...target }],
       });
     });
   }
@@ -237,18 +235,17 @@ export class Client {
   #modify(): void {
     const random = this.#random;
     const common = {
-      type: "atomic",
+      type: "modify",
       encoding: "decimal",
-      lease: null,
       returnPrevious: random.chance(300),
     } as const;
-    const add: AtomicOperation = {
+    const add: ModifyOperation = {
       ...common,
       key: COUNTER,
       function: "add",
       operand: bytesOf("1"),
     };
-    const append: AtomicOperation = {
+    const append: ModifyOperation = {
       ...common,
       // Change the keys over time: sessions store a whole result only if it is small.
       key: `w${Math.floor(this.#host.clock.nowMs / 1000)}`,
@@ -295,7 +292,7 @@ export class Client {
     const { revision } = this.#host.oracle.model;
     const behind = this.#random.below(40);
     if (revision <= behind) return this.#think();
-    this.#write({ type: "compact", revision: revision - behind });
+    this.#write({ type: "compact", revision: revision - behind, raise: false });
   }
 
   #read(

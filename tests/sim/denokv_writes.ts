@@ -13,7 +13,7 @@ import {
   fromDenoKvNumber,
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
-import type { Mutation } from "../../store/denokv_atomic_write.ts";
+import type { Mutation } from "../../proto/generated/entry.ts";
 import { textOf } from "./checks/states.ts";
 import type { Operation } from "./history.ts";
 import type { Oracle } from "./oracle.ts";

@@ -215,8 +215,8 @@ export class History {
       const [first] = operation.result?.type === "transact"
         ? operation.result.results
         : [];
-      return first?.type === "atomic"
-        ? [{ ...operation, count: Number(textOf(first.entry.value)) }]
+      return first?.type === "modify"
+        ? [{ ...operation, count: Number(textOf(first.value)) }]
         : [];
     });
     counted.sort((a, b) => a.count - b.count);
@@ -283,7 +283,7 @@ export const COUNTER = "n";
 /** True for an increment of the counter that may have taken effect. */
 function isAddition({ request, result, outcome }: Operation): boolean {
   const [step] = request?.type === "transact" ? request.then : [];
-  return step?.type === "atomic" && step.key === COUNTER &&
+  return step?.type === "modify" && step.key === COUNTER &&
     outcome !== "failed" && result?.type !== "error";
 }
 
@@ -320,8 +320,8 @@ function writesOf({ result, outcome }: Operation, request: Request): Access[] {
   if (request.type !== "transact") return writeOf(request, output);
   const { compares: [compare], then } = request;
   if (compare === undefined) return then.flatMap((one) => writeOf(one, output));
-  if (compare.target.type !== "value") return [];
-  const expected = textOf(compare.target.value);
+  if (compare.value === undefined) return [];
+  const expected = textOf(compare.value);
   const value = then[0]?.type === "put" ? textOf(then[0].value) : "";
   return [{
     key: compare.key,
@@ -339,7 +339,7 @@ function writeOf(
   if (write.type !== "put" && write.type !== "delete") return [];
   const [key, value] = write.type === "put"
     ? [write.key, textOf(write.value)]
-    : [write.range.start, ""];
+    : [write.key ?? write.range!.start, ""];
   return [{ key, input: { type: "write", value }, output }];
 }
 

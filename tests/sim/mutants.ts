@@ -210,9 +210,9 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 2,
     what: "a write that changed nothing can take effect when retried",
     file: "store.ts",
-    find: "this.#sessions.remember(writeId, { result, at });",
+    find: "this.#parts.sessions.remember(writeId, { result, at });",
     replace:
-      'if (result.type !== "error" && !("deleted" in result && result.deleted === 0)) this.#sessions.remember(writeId, { result, at });',
+      'if (result.type !== "error" && !("deleted" in result && result.deleted === 0)) this.#parts.sessions.remember(writeId, { result, at });',
   },
   {
     name: "active-session-replaced",
@@ -351,8 +351,8 @@ export const MUTANTS: readonly Mutant[] = [
     seed: 2,
     what: "replicas apply requests that their callers have no permission for",
     file: "store.ts",
-    find: "const refusal = this.refusalOf(request, caller);",
-    replace: "const refusal = null as ErrorResult | null; void caller;",
+    find: "return this.#refusalOf(footprint, access) ??",
+    replace: "return (access && null) ??",
   },
   {
     name: "replica-returns",

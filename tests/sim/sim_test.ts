@@ -180,12 +180,11 @@ function finishCounts(
   const history = new History(new Oracle());
   const operand = new TextEncoder().encode("1");
   const step = {
-    type: "atomic",
+    type: "modify",
     key: COUNTER,
     function: "add",
     encoding: "decimal",
     operand,
-    lease: null,
     returnPrevious: false,
   } as const;
   const request = {
@@ -207,19 +206,17 @@ function finishCounts(
         run: () => {
           if (count === null) return history.gaveUp(operation, "unknown");
           const value = new TextEncoder().encode(String(count));
-          const entry = {
-            key: COUNTER,
-            value,
-            createRevision: 1,
-            modRevision: count,
-            version: count,
-            lease: 0n,
-          };
           const result = {
             type: "transact",
             revision: count,
             succeeded: true,
-            results: [{ type: "atomic", entry, previous: null }],
+            results: [{
+              type: "modify",
+              revision: count,
+              version: count,
+              value,
+              previous: null,
+            }],
           } as const;
           history.succeeded(operation, { result });
         },

@@ -3,18 +3,15 @@
  *
  * @module
  */
-import { ANONYMOUS, TRUSTED } from "../../store/caller.ts";
+import { CURRENT } from "./requests.ts";
 import fc from "fast-check";
 import { SEED } from "../harness/seed.ts";
 import type {
-  AtomicWriteRequest,
   CatalogueChange,
-  Command,
   Compare,
   KeyRange,
   Operation,
   RangeOperation,
-  Request,
   TransactRequest,
   UserChange,
 } from "../../store/command.ts";
@@ -61,26 +58,6 @@ export function latin1(maxLength: number): fc.Arbitrary<string> {
   );
 }
 
-const revision = fc.oneof(
-  fc.nat(300),
-  fc.nat({ max: Number.MAX_SAFE_INTEGER }),
-);
-const lease = fc.oneof(
-  fc.constant(0n),
-  fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n }),
-);
-const value = fc.uint8Array({ maxLength: 300, size: "max" });
-
-const range: fc.Arbitrary<KeyRange> = fc.record({
-  start: latin1(12),
-  end: fc.option(latin1(12)),
-});
-
-const ttl = fc.oneof(
-  fc.constant({}),
-  fc.record({ ttlMs: fc.oneof(revision, fc.maxSafeInteger()) }),
-);
-
 /** Puts without a TTL. */
 export function puts(fields: {
   key: fc.Arbitrary<string>;
@@ -101,31 +78,6 @@ export function deletions(range: fc.Arbitrary<KeyRange>) {
     returnPrevious: fc.boolean(),
   });
 }
-
-const put = fc.tuple(puts({ key: latin1(200), value, lease }), ttl)
-  .map(([put, ttl]) => ({ ...put, ...ttl }));
-const deletion = deletions(range);
-
-const atomicOperation = fc.tuple(
-  fc.record({
-    type: fc.constant("atomic" as const),
-    key: latin1(200),
-    function: fc.constantFrom(
-      "add",
-      "min",
-      "max",
-      "append",
-      "keep",
-      "set",
-      "touch",
-    ),
-    encoding: fc.constantFrom("decimal", "uint64le"),
-    operand: value,
-    lease: fc.option(lease),
-    returnPrevious: fc.boolean(),
-  }),
-  ttl,
-).map(([operation, ttl]) => ({ ...operation, ...ttl }));
 
 /** Reads of ranges with all options. */
 export function rangeReads(
@@ -177,81 +129,19 @@ export function transactions(
   ).transaction;
 }
 
-const operation: fc.Arbitrary<Operation> = fc.oneof(
-  put,
-  rangeReads(range, revision),
-  atomicOperation,
-  deletion,
-  fc.record({ type: fc.constant("get" as const), key: latin1(100) }),
-  fc.record({
-    type: fc.constant("list" as const),
-    range,
-    limit: revision,
-    keysOnly: fc.boolean(),
-    reverse: fc.boolean(),
-  }),
-);
-
-const condition = {
-  key: latin1(20),
-  relation: fc.constantFrom<Compare["relation"][]>(
-    "equal",
-    "notEqual",
-    "less",
-    "greater",
-  ),
-  target: fc.oneof(
-    fc.record({
-      type: fc.constantFrom("version", "createRevision", "modRevision"),
-      number: fc.oneof(revision, fc.maxSafeInteger()),
-    }),
-    fc.record({ type: fc.constant("value" as const), value }),
-    fc.record({ type: fc.constant("lease" as const), lease }),
-  ),
-};
-const compare: fc.Arbitrary<Compare> = fc.oneof(
-  fc.record(condition),
-  fc.record({ ...condition, end: fc.option(latin1(12)) }),
-);
-
-const denoKvValue = fc.record({
-  encoding: fc.constantFrom("v8" as const, "u64" as const, "bytes" as const),
-  data: value,
-});
-const expireAtMs = fc.oneof(fc.constant(0), fc.maxSafeInteger().map(Math.abs));
-const mutation: fc.Arbitrary<AtomicWriteRequest["mutations"][number]> = fc
-  .oneof(
-    fc.record({
-      type: fc.constantFrom("set" as const, "setSuffixed" as const),
-      key: latin1(30),
-      value: denoKvValue,
-      expireAtMs,
-    }),
-    fc.record({ type: fc.constant("delete" as const), key: latin1(30) }),
-    fc.record({
-      type: fc.constant("sum" as const),
-      key: latin1(30),
-      value: denoKvValue,
-      min: value,
-      max: value,
-      clamp: fc.boolean(),
-    }),
-    fc.record({
-      type: fc.constantFrom("min" as const, "max" as const),
-      key: latin1(30),
-      value: denoKvValue,
-    }),
+/** Gets and lists inside a transaction. */
+export function reads(
+  key: fc.Arbitrary<string>,
+  range: fc.Arbitrary<KeyRange>,
+): fc.Arbitrary<Operation> {
+  const flag = fc.boolean();
+  return fc.oneof(
+    key.map((key) => ({ type: "get" as const, key, ...CURRENT })),
+    fc.record({ range, limit: fc.nat(3), keysOnly: flag, reverse: flag })
+      .map((list) => ({ type: "list" as const, ...list, ...CURRENT })),
   );
-const atomicWrite: fc.Arbitrary<AtomicWriteRequest> = fc.record({
-  type: fc.constant("atomicWrite" as const),
-  database: latin1(10),
-  checks: fc.array(fc.record({ key: latin1(30), versionstamp: latin1(10) }), {
-    maxLength: 3,
-  }),
-  mutations: fc.array(mutation, { maxLength: 5 }),
-});
+}
 
-const name = latin1(30);
 const rangeOfKeys = { key: latin1(12), rangeEnd: latin1(12) };
 const database = fc.constantFrom("orders", "events");
 /** All changes of users and roles, with names from `some`. */
@@ -365,52 +255,3 @@ export function catalogueChanges(some: {
     }),
   );
 }
-
-const request: fc.Arbitrary<Request> = fc.oneof(
-  catalogueChanges({
-    database: name,
-    host: name,
-    group: name,
-    member: name,
-    number: fc.maxSafeInteger(),
-  }).map((change) => ({ type: "changeCatalogue" as const, change })),
-  atomicWrite,
-  userChanges(name).map((change) => ({ type: "changeUsers" as const, change })),
-  put,
-  deletion,
-  transactions(compare, { operation, comparesMax: 4, operationsMax: 6 }),
-  fc.record({ type: fc.constant("grant" as const), lease, ttlMs: revision }),
-  fc.record({
-    type: fc.constantFrom("revoke" as const, "keepAlive" as const),
-    lease,
-  }),
-  fc.record({
-    type: fc.constant("compact" as const),
-    revision: fc.oneof(revision, fc.maxSafeInteger()),
-    raise: fc.constant(true as const),
-  }, { requiredKeys: ["type", "revision"] }),
-  fc.constant({ type: "restore", step: { type: "cancel" } } as const),
-  fc.record({ type: fc.constant("identify" as const), clusterId: latin1(20) }),
-  fc.record({
-    type: fc.constant("endSessions" as const),
-    clients: fc.array(latin1(32), { maxLength: 3 }),
-  }),
-);
-
-/** All commands that the types allow, including invalid ones. */
-export const anyCommand: fc.Arbitrary<Command> = fc.record({
-  origin: fc.nat({ max: 2 ** 48 - 1 }),
-  id: revision,
-  writeId: fc.option(
-    fc.record({ client: latin1(32), sequence: revision, doneBelow: revision }),
-  ),
-  caller: fc.oneof(
-    fc.constantFrom(ANONYMOUS, TRUSTED),
-    fc.record({
-      type: fc.constant("user" as const),
-      name: latin1(20),
-      credential: revision,
-    }),
-  ),
-  request,
-});

@@ -14,6 +14,7 @@ import {
   deletions,
   puts,
   rangeReads,
+  reads,
   runs,
   transactions,
 } from "./arbitrary.ts";
@@ -99,37 +100,26 @@ const deletion = deletions(range);
 const operation: fc.Arbitrary<Operation> = fc.oneof(
   put,
   deletion,
-  fc.record({ type: fc.constant("get" as const), key }),
-  fc.record({
-    type: fc.constant("list" as const),
-    range,
-    limit: fc.nat(2),
-    keysOnly: fc.boolean(),
-    reverse: fc.boolean(),
-  }),
+  { weight: 2, arbitrary: reads(key, range) },
   rangeReads(range, fc.nat(3)),
   fc.record({
-    type: fc.constant("atomic" as const),
+    type: fc.constant("modify" as const),
     key,
-    function: fc.constantFrom("add", "append", "keep", "set"),
+    function: fc.constantFrom("add", "append", "keep", "set", "touch"),
     encoding: fc.constant("decimal" as const),
     operand: value,
-    lease: fc.option(lease),
+    lease: fc.option(lease, { nil: undefined }),
     returnPrevious,
   }),
 );
-const compare: fc.Arbitrary<Compare> = fc.record({
-  key,
-  end,
-  relation: fc.constantFrom("equal", "notEqual", "less", "greater"),
-  target: fc.oneof(
-    fc.record({
-      type: fc.constantFrom("version", "modRevision"),
-      number: fc.nat(5),
-    }),
-    fc.record({ type: fc.constant("value" as const), value }),
-  ),
-});
+const compare: fc.Arbitrary<Compare> = fc.tuple(
+  fc.record({
+    key,
+    end,
+    relation: fc.constantFrom("equal", "notEqual", "less", "greater"),
+  }),
+  fc.oneof(fc.record({ modRevision: fc.nat(5) }), fc.record({ value })),
+).map(([condition, target]) => ({ ...condition, ...target }));
 const request: fc.Arbitrary<Request> = fc.oneof(
   put,
   deletion,

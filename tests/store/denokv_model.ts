@@ -10,9 +10,9 @@ import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
 import type { StoredEntry } from "../../store/command.ts";
 import type { DenoKvEncoding } from "../../proto/formats/denokv_value.ts";
 import type {
-  AtomicWriteRequest,
+  AtomicWrite as AtomicWriteRequest,
   Mutation,
-} from "../../store/denokv_atomic_write.ts";
+} from "../../proto/generated/entry.ts";
 
 /** The changes in order, where null deletes the key, or the reason why nothing changes. */
 export type ModelOutcome =

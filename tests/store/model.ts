@@ -5,10 +5,11 @@
  * @module
  */
 import type {
-  AtomicOperation,
   AtomicWriteRequest,
   Compare,
+  DeleteOperation,
   KeyRange,
+  ModifyOperation,
   Operation,
   PutOperation,
   RangeOperation,
@@ -28,7 +29,7 @@ import {
 } from "../../proto/formats/deadline.ts";
 import { LIMITS } from "../../base/limits.ts";
 import { unreachable } from "../../base/errors.ts";
-import type { RangeResult } from "../../store/range.ts";
+import { isWithin, targetOf } from "../../store/range.ts";
 import type { ListOptions, OperationResult, Result } from "../../store.ts";
 import { modelAtomicWrite } from "./denokv_model.ts";
 
@@ -48,6 +49,13 @@ interface ModelLease {
 }
 
 type Keys = ReadonlyMap<string, StoredEntry>;
+
+/** The next revision, while its operations run. */
+interface Draft {
+  readonly revision: number;
+  readonly keys: Map<string, StoredEntry>;
+  readonly events: ModelEvent[];
+}
 
 /** Thrown inside the model when a request fails. */
 class Failure {
@@ -155,15 +163,13 @@ export class Model {
     switch (request.type) {
       case "put":
       case "delete": {
-        const { results } = this.#run([request]);
-        return { ...results[0]!, revision: this.revision } as Result;
+        return this.#run([request])[0] as Result;
       }
       case "transact": {
         if (pathsOf(request).some(writesTwice)) {
           throw new Failure("DUPLICATE_KEY");
         }
-        const { results: [result] } = this.#run([request]);
-        return { ...result!, revision: this.revision } as Result;
+        return this.#run([request])[0] as Result;
       }
       case "grant": {
         const { lease, ttlMs } = request;
@@ -250,7 +256,7 @@ export class Model {
   }
 
   /** Runs operations on a copy, which becomes the next revision if anything changed. */
-  #run(operations: readonly Operation[]): { results: OperationResult[] } {
+  #run(operations: readonly Operation[]): OperationResult[] {
     const revision = this.revision + 1;
     const keys = new Map(this.now);
     const events: ModelEvent[] = [];
@@ -258,33 +264,21 @@ export class Model {
     const run = (operation: Operation): OperationResult => {
       switch (operation.type) {
         case "put":
-        case "atomic":
+        case "modify":
           return this.#write(operation, { revision, keys, events });
-        case "delete": {
-          const gone = inRange(keys, operation.range);
-          for (const previous of gone) {
-            keys.delete(previous.key);
-            events.push({
-              type: "delete",
-              revision,
-              key: previous.key,
-              entry: null,
-              previous,
-            });
-          }
-          return {
-            type: "delete",
-            deleted: gone.length,
-            previous: operation.returnPrevious ? gone : [],
-          };
-        }
+        case "delete":
+          return deleteRange(operation, { revision, keys, events });
         case "get":
           return { type: "get", entry: keys.get(operation.key) ?? null };
         case "list": {
           const inside = new Model();
           inside.revisions.push(keys);
           const options = { ...operation, revision: 0, bytesMax: Infinity };
-          return { type: "list", ...inside.list(operation.range, options) };
+          return {
+            type: "list",
+            revision,
+            ...inside.list(operation.range, options),
+          };
         }
         case "range": {
           let past: Keys = keys;
@@ -306,7 +300,12 @@ export class Model {
             this.#isTrue(one)
           );
           const branch = succeeded ? operation.then : operation.else;
-          return { type: "transact", succeeded, results: branch.map(run) };
+          return {
+            type: "transact",
+            revision,
+            succeeded,
+            results: branch.map(run),
+          };
         }
         default:
           return unreachable(operation);
@@ -318,16 +317,12 @@ export class Model {
       this.revisions.push(keys);
       this.events.push(...events);
     }
-    return { results };
+    return results.map((one) => stamped(one, this.revision));
   }
 
   #write(
-    operation: PutOperation | AtomicOperation,
-    { revision, keys, events }: {
-      revision: number;
-      keys: Map<string, StoredEntry>;
-      events: ModelEvent[];
-    },
+    operation: PutOperation | ModifyOperation,
+    { revision, keys, events }: Draft,
   ): OperationResult {
     const { key } = operation;
     const previous = keys.get(key) ?? null;
@@ -355,9 +350,14 @@ export class Model {
     keys.set(key, entry);
     events.push({ type: "put", revision, key, entry, previous });
     const shown = operation.returnPrevious ? previous : null;
-    return operation.type === "put"
-      ? { type: "put", version: entry.version, previous: shown }
-      : { type: "atomic", entry, previous: shown };
+    const result = { revision, version: entry.version, previous: shown };
+    if (operation.type === "put") return { type: "put", ...result };
+    const isHidden = operation.function === "touch";
+    return {
+      type: "modify",
+      ...result,
+      value: isHidden ? new Uint8Array(0) : value,
+    };
   }
 
   #readable(revision: number): Keys {
@@ -368,7 +368,7 @@ export class Model {
     return this.at(revision);
   }
 
-  #atomicValue(operation: AtomicOperation, current?: Uint8Array): Uint8Array {
+  #atomicValue(operation: ModifyOperation, current?: Uint8Array): Uint8Array {
     const { operand, encoding } = operation;
     if (operation.function === "append") {
       const joined = [...current ?? [], ...operand];
@@ -427,19 +427,45 @@ export class Model {
   }
 }
 
+function deleteRange(
+  operation: DeleteOperation,
+  draft: Draft,
+): OperationResult {
+  const { revision, keys, events } = draft;
+  const gone = inRange(keys, targetOf(operation));
+  for (const previous of gone) {
+    const { key } = previous;
+    keys.delete(key);
+    events.push({ type: "delete", revision, key, entry: null, previous });
+  }
+  const previous = operation.returnPrevious ? gone : [];
+  return { type: "delete", revision, deleted: gone.length, previous };
+}
+
+/** Except for a range, a result has the revision of the store after its transaction. */
+function stamped(result: OperationResult, revision: number): OperationResult {
+  if (result.type === "get" || result.type === "range") return result;
+  if (result.type !== "transact") return { ...result, revision };
+  const results = result.results.map((one) => stamped(one, revision));
+  return { ...result, revision, results };
+}
+
 function isTrueFor(compare: Compare, entry: StoredEntry | undefined): boolean {
-  const { target } = compare;
-  let order: number;
-  if (target.type === "value") {
+  let order = 0;
+  if (compare.value !== undefined) {
     if (entry === undefined) return false;
-    const [a, b] = [entry.value, target.value].map((bytes) =>
+    const [a, b] = [entry.value, compare.value].map((bytes) =>
       String.fromCharCode(...bytes)
     );
     order = a! < b! ? -1 : a! > b! ? 1 : 0;
-  } else if (target.type === "lease") {
-    order = Number((entry?.lease ?? 0n) - target.lease);
-  } else {
-    order = (entry?.[target.type] ?? 0) - target.number;
+  }
+  for (
+    const name of ["version", "createRevision", "modRevision", "lease"] as const
+  ) {
+    const target = compare[name];
+    if (target !== undefined) {
+      order = Number(BigInt(entry?.[name] ?? 0) - BigInt(target));
+    }
   }
   return {
     equal: order === 0,
@@ -452,7 +478,7 @@ function isTrueFor(compare: Compare, entry: StoredEntry | undefined): boolean {
 /** Decodes a number. A decimal one is valid if it is equal to its own text. */
 function numberOf(
   bytes: Uint8Array,
-  encoding: AtomicOperation["encoding"],
+  encoding: ModifyOperation["encoding"],
 ): bigint | null {
   if (encoding === "uint64le") {
     if (bytes.length !== 8) return null;
@@ -472,7 +498,7 @@ function numberOf(
 /** Encodes a number; null for a decimal one with more than 64 bits. */
 function bytesOf(
   number: bigint,
-  encoding: AtomicOperation["encoding"],
+  encoding: ModifyOperation["encoding"],
 ): Uint8Array | null {
   const bytes = encoding === "decimal"
     ? Array.from(number.toString(), (digit) => digit.charCodeAt(0))
@@ -508,7 +534,7 @@ function pathsOf(request: TransactRequest): Operation[][] {
 function readRange(
   keys: Keys,
   operation: RangeOperation,
-): Omit<RangeResult, "revision"> & { type: "range" } {
+): Omit<Extract<OperationResult, { type: "range" }>, "revision"> {
   const { range, limit, sortOrder, sortTarget, keysOnly } = operation;
   let entries = inRange(keys, range);
   const count = entries.length;
@@ -546,10 +572,9 @@ function readRange(
 function writesTwice(operations: readonly Operation[]): boolean {
   return operations.some((a, i) =>
     operations.some((b, j) =>
-      i !== j && (a.type === "put" || a.type === "atomic") &&
-      ((b.type === "put" || b.type === "atomic") && a.key === b.key ||
-        b.type === "delete" && a.key >= b.range.start &&
-          (b.range.end === null || a.key < b.range.end))
+      i !== j && (a.type === "put" || a.type === "modify") &&
+      ((b.type === "put" || b.type === "modify") && a.key === b.key ||
+        b.type === "delete" && isWithin(targetOf(b), a.key))
     )
   );
 }

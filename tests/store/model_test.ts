@@ -18,6 +18,7 @@ import {
   deletions,
   puts,
   rangeReads,
+  reads,
   runs,
   transactions,
 } from "./arbitrary.ts";
@@ -57,7 +58,7 @@ const ttl = fc.oneof(
   fc.record({ ttlMs: fc.nat(9) }),
 );
 /** Adds a TTL to some operations without a lease. */
-function withTtl<One extends { readonly lease: bigint | null }>(
+function withTtl<One extends { readonly lease: bigint | undefined }>(
   operation: fc.Arbitrary<One>,
 ): fc.Arbitrary<One & { readonly ttlMs?: number }> {
   return fc.tuple(operation, ttl).map(([one, ttl]) =>
@@ -67,7 +68,7 @@ function withTtl<One extends { readonly lease: bigint | null }>(
 const put = withTtl(puts({ key, value, lease }));
 const deletion = deletions(range);
 const atomicOperation = withTtl(fc.record({
-  type: fc.constant("atomic" as const),
+  type: fc.constant("modify" as const),
   key,
   function: fc.constantFrom(
     "add",
@@ -77,10 +78,11 @@ const atomicOperation = withTtl(fc.record({
     "append",
     "keep",
     "set",
+    "touch",
   ),
   encoding: fc.constantFrom("decimal", "decimal", "uint64le"),
   operand: value,
-  lease: fc.option(lease),
+  lease: fc.option(lease, { nil: undefined }),
   returnPrevious,
 }));
 const operation: fc.Arbitrary<Operation> = fc.oneof(
@@ -88,36 +90,22 @@ const operation: fc.Arbitrary<Operation> = fc.oneof(
   { weight: 2, arbitrary: atomicOperation },
   deletion,
   rangeReads(range, fc.nat(8)),
-  fc.record({ type: fc.constant("get" as const), key }),
+  { weight: 2, arbitrary: reads(key, range) },
+);
+const compare: fc.Arbitrary<Compare> = fc.tuple(
   fc.record({
-    type: fc.constant("list" as const),
-    range,
-    limit: fc.nat(3),
-    keysOnly: fc.boolean(),
-    reverse: fc.boolean(),
+    key,
+    relation: fc.constantFrom("equal", "notEqual", "less", "greater"),
+    end: fc.oneof(fc.constant(undefined), fc.option(bound)),
   }),
-);
-const condition = {
-  key,
-  relation: fc.constantFrom<Compare["relation"][]>(
-    "equal",
-    "notEqual",
-    "less",
-    "greater",
+  fc.oneof(
+    fc.record({ version: fc.nat(8) }),
+    fc.record({ createRevision: fc.nat(8) }),
+    fc.record({ modRevision: fc.nat(8) }),
+    fc.record({ value }),
+    fc.record({ lease }),
   ),
-  target: fc.oneof(
-    fc.record({
-      type: fc.constantFrom("version", "createRevision", "modRevision"),
-      number: fc.nat(8),
-    }),
-    fc.record({ type: fc.constant("value" as const), value }),
-    fc.record({ type: fc.constant("lease" as const), lease }),
-  ),
-};
-const compare: fc.Arbitrary<Compare> = fc.oneof(
-  fc.record(condition),
-  fc.record({ ...condition, end: fc.option(bound) }),
-);
+).map(([condition, target]) => ({ ...condition, ...target }));
 const someLease = fc.constantFrom(1n, 2n, 2n ** 62n + 3n);
 
 /** Replaced by the versionstamp that the key has before the batch. */
@@ -255,8 +243,8 @@ const request: fc.Arbitrary<Request> = fc.oneof(
   fc.record({
     type: fc.constant("compact" as const),
     revision: fc.nat(40),
-    raise: fc.constant(true as const),
-  }, { requiredKeys: ["type", "revision"] }),
+    raise: fc.boolean(),
+  }),
 );
 
 type Action =
@@ -289,7 +277,9 @@ function plain(value: unknown): unknown {
   if (value instanceof Uint8Array) return [...value];
   if (Array.isArray(value)) return value.map(plain);
   if (typeof value !== "object" || value === null) return value;
-  const members = Object.entries(value).filter(([name]) => name !== "message");
+  const members = Object.entries(value).filter(([name, one]) =>
+    name !== "message" && one !== undefined
+  );
   return Object.fromEntries(members.map(([name, one]) => [name, plain(one)]));
 }
 
@@ -567,7 +557,7 @@ Deno.test("store: removes all rows that can't be read anymore", () => {
         pair.perform({
           type: "batch",
           afterMs: 0,
-          requests: [{ type: "compact", revision }],
+          requests: [{ type: "compact", revision, raise: false }],
         });
         while (pair.store.removeCompacted(2));
       }

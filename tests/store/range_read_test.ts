@@ -1,5 +1,6 @@
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
+import { ANONYMOUS } from "../../store/caller.ts";
 import type {
   Operation,
   RangeOperation,
@@ -95,7 +96,7 @@ Deno.test("store/range_read: a pin keeps a compacted revision until it ends or e
     const removal = new RowRemoval();
     const unpin = removal.pin(store.compactRevision, store.state.timeMs);
     apply(store, remove());
-    apply(store, { type: "compact", revision: store.revision });
+    apply(store, { type: "compact", revision: store.revision, raise: false });
     while (removal.step(store));
     assertEquals(read(store, query).entries.length, KEYS.length);
     const timeMs = store.state.timeMs + LIMITS.pinnedHistoryMsMax;
@@ -146,13 +147,19 @@ Deno.test("store/range_read: deferred reads see the state in the middle of their
   const property = fc.property(fc.shuffledSubarray(operations), (some) => {
     const { store } = filled();
     const now = apply(filled().store, transact(...some));
-    const later = apply(store, {
-      type: "transact",
-      compares: [],
-      then: some,
-      else: [],
-      deferReads: true,
-    });
+    const request = transact(...some);
+    const command = {
+      origin: 1,
+      id: 1,
+      writeId: null,
+      caller: ANONYMOUS,
+      request,
+    };
+    const later = store.apply({
+      index: store.appliedIndex + 1,
+      term: 1,
+      batch: { timeMs: 0, commands: [{ ...command, deferReads: true }] },
+    }).results[0]!.result;
     apply(store, remove());
     const complete = ({ deferred, ...result }: OperationResult) => {
       const found = read(store, deferred!);

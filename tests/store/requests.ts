@@ -7,11 +7,14 @@
 import type { Applied, Store } from "../../store.ts";
 import { ANONYMOUS } from "../../store/caller.ts";
 import type {
-  AtomicOperation,
+  ModifyOperation,
   Operation,
   Request,
   WriteId,
 } from "../../store/command.ts";
+
+/** The options of a read inside a transaction. */
+export const CURRENT = { revision: 0, serializable: false } as const;
 
 export function bytes(text: string): Uint8Array {
   return Uint8Array.from(text, (character) => character.charCodeAt(0));
@@ -38,15 +41,14 @@ export function del(key: string): Request & Operation {
 export function atomic(
   key: string,
   operand: string,
-  options: Partial<AtomicOperation> = {},
-): AtomicOperation {
+  options: Partial<ModifyOperation> = {},
+): ModifyOperation {
   return {
-    type: "atomic",
+    type: "modify",
     key,
     function: "add",
     encoding: "decimal",
     operand: bytes(operand),
-    lease: null,
     returnPrevious: false,
     ...options,
   };

@@ -204,6 +204,7 @@ Deno.test("restore: replaced versions leave the disk during the load, and after 
     applyEntry(store, [transact(...keys.map((key) => put(key))), {
       type: "compact",
       revision: store.revision + 1,
+      raise: false,
     }]);
   }
 });

@@ -5,8 +5,8 @@ import {
   assertThrows,
 } from "@std/assert";
 import type {
-  AtomicOperation,
   KeyRange,
+  ModifyOperation,
   Operation,
   Request,
   WriteId,
@@ -20,7 +20,15 @@ import {
   type StoreLimits,
 } from "../../store.ts";
 import { emptyStore, FakeRows, TEST_LIMITS } from "./fake_rows.ts";
-import { applyEntry, atomic, bytes, del, put, transact } from "./requests.ts";
+import {
+  applyEntry,
+  atomic,
+  bytes,
+  CURRENT,
+  del,
+  put,
+  transact,
+} from "./requests.ts";
 
 const ALL: KeyRange = { start: "", end: null };
 const LIST = {
@@ -148,7 +156,11 @@ Deno.test("store: an empty store is at revision 1, as in etcd", () => {
 
 Deno.test("store: reads at invalid, future and compacted revisions fail with different codes", () => {
   const test = new TestStore();
-  test.apply(put("a"), put("a"), put("a"), { type: "compact", revision: 2 });
+  test.apply(put("a"), put("a"), put("a"), {
+    type: "compact",
+    revision: 2,
+    raise: false,
+  });
   const expected: [number, string][] = [
     [-1, "REVISION_INVALID"],
     [0.5, "REVISION_INVALID"],
@@ -191,7 +203,7 @@ Deno.test("store: compaction to an invalid, future or compacted revision fails",
   ];
   for (const [revision, code] of expected) {
     assertEquals(
-      outcome(test.do({ type: "compact", revision })),
+      outcome(test.do({ type: "compact", revision, raise: false })),
       code,
       `compact ${revision}`,
     );
@@ -327,7 +339,13 @@ Deno.test("store: an atomic operation creates a version and returns it", () => {
   assertEquals(results[0]!.result, {
     ...answer,
     revision: 1,
-    results: [{ type: "atomic", entry, previous: null }],
+    results: [{
+      type: "modify",
+      revision: 1,
+      version: 1,
+      value: bytes("1"),
+      previous: null,
+    }],
   });
   assertEquals(events, [
     { ...entry, type: "put", previousPosition: 0, previous: null },
@@ -336,7 +354,13 @@ Deno.test("store: an atomic operation creates a version and returns it", () => {
   assertEquals(test.do(request), {
     ...answer,
     revision: 2,
-    results: [{ type: "atomic", entry: second, previous: entry }],
+    results: [{
+      type: "modify",
+      revision: 2,
+      version: 2,
+      value: bytes("2"),
+      previous: entry,
+    }],
   });
   // It creates a version even if the value stays the same.
   const third = test.do(transact(atomic("n", "2", { function: "max" })));
@@ -355,21 +379,23 @@ Deno.test("store: atomic operations can be combined with others in a transaction
     compares: [{
       key: "seats",
       relation: "notEqual",
-      target: { type: "value", value: bytes("0") },
+      value: bytes("0"),
     }],
     then: [
       atomic("seats", "-1"),
       atomic("buyers", `${buyer} `, { function: "append" }),
-      { type: "get", key: "seats" },
+      { type: "get", key: "seats", ...CURRENT },
     ],
-    else: [{ type: "get", key: "buyers" }],
+    else: [{ type: "get", key: "buyers", ...CURRENT }],
   });
   const values = ["ann", "ben", "cat"].map((buyer) => {
     const result = test.do(sell(buyer));
     assert(result.type === "transact", outcome(result));
     return result.results.map((one) => {
-      const entry = one.type === "atomic" || one.type === "get"
+      const entry = one.type === "get"
         ? one.entry
+        : "value" in one
+        ? one
         : null;
       return String.fromCharCode(...entry?.value ?? []);
     });
@@ -386,7 +412,7 @@ Deno.test("store: a transaction changes nothing if an atomic operation fails", (
   const test = new TestStore();
   test.apply(put("text", "abc"), put("max", `${2n ** 63n - 1n}`));
   const { hash: _, ...before } = test.store.state;
-  const bad: [AtomicOperation, string][] = [
+  const bad: [ModifyOperation, string][] = [
     [atomic("text", "1"), "VALUE_INVALID"],
     [atomic("max", "1"), "VALUE_INVALID"],
     [
@@ -406,7 +432,7 @@ Deno.test("store: a transaction changes nothing if an atomic operation fails", (
     compares: [{
       key: "text",
       relation: "equal",
-      target: { type: "version", number: 0 },
+      version: 0,
     }],
     then: [atomic("text", "1")],
     else: [],
@@ -471,7 +497,7 @@ Deno.test("store: a write whose result would be too large changes nothing", () =
   for (const key of ["a", "b", "c"]) test.do(put(key, "x".repeat(300)));
   const all = { type: "delete", range: ALL, returnPrevious: true } as const;
   assertEquals(outcome(test.do(all)), "REQUEST_TOO_LARGE");
-  const get = { type: "get", key: "a" } as const;
+  const get = { type: "get", key: "a", ...CURRENT } as const;
   const transact = { type: "transact", compares: [], else: [] } as const;
   assertEquals(
     outcome(test.do({ ...transact, then: [put("d"), get, get, get] })),
@@ -499,7 +525,7 @@ Deno.test("store: invalid input leads to an error result, not to an exception", 
       { type: "grant", lease: 1n, ttlMs: Number.MAX_SAFE_INTEGER + 1 },
       "LEASE_INVALID",
     ],
-    [{ type: "compact", revision: NaN }, "REVISION_INVALID"],
+    [{ type: "compact", revision: NaN, raise: false }, "REVISION_INVALID"],
     [{ type: "identify", clusterId: "" }, "IDENTITY_MISMATCH"],
     [
       { type: "delete", range: { start: "b", end: "a" }, returnPrevious: true },
@@ -511,6 +537,7 @@ Deno.test("store: invalid input leads to an error result, not to an exception", 
         compares: [],
         then: [{
           type: "list",
+          ...CURRENT,
           range: ALL,
           limit: -1,
           keysOnly: false,
@@ -521,7 +548,7 @@ Deno.test("store: invalid input leads to an error result, not to an exception", 
       "ok",
     ],
   ];
-  const modifications: [Partial<AtomicOperation>, string][] = [
+  const modifications: [Partial<ModifyOperation>, string][] = [
     [{ key: "" }, "KEY_EMPTY"],
     [{ operand: bytes("one") }, "MALFORMED"],
     [{ operand: new Uint8Array(1 << 21) }, "MALFORMED"],
@@ -599,8 +626,8 @@ Deno.test("store: the digest depends on the type and the content of every change
     { type: "grant", lease: 2n ** 40n, ttlMs: 100 },
     { type: "keepAlive", lease: 1n },
     { type: "revoke", lease: 1n },
-    { type: "compact", revision: 1 },
-    { type: "compact", revision: 2 },
+    { type: "compact", revision: 1, raise: false },
+    { type: "compact", revision: 2, raise: false },
     { type: "identify", clusterId: "x" },
     { type: "changeUsers", change: { type: "addRole", role: "x" } },
     addUser("x", ""),
@@ -758,8 +785,15 @@ Deno.test("store: a retried write is applied once and returns the first result",
       compares: [],
       then: [
         put("t"),
-        { type: "get", key: "t" },
-        { type: "list", range: ALL, limit: 1, keysOnly: true, reverse: false },
+        { type: "get", key: "t", ...CURRENT },
+        {
+          type: "list",
+          ...CURRENT,
+          range: ALL,
+          limit: 1,
+          keysOnly: true,
+          reverse: false,
+        },
         del("q"),
       ],
       else: [],
@@ -771,7 +805,7 @@ Deno.test("store: a retried write is applied once and returns the first result",
     transact(atomic("n", "1", { returnPrevious: true })),
     { type: "grant", lease: 0n, ttlMs: 1000 },
     { type: "revoke", lease: 77n },
-    { type: "compact", revision: 2 },
+    { type: "compact", revision: 2, raise: false },
   ];
   test.do({ type: "grant", lease: 77n, ttlMs: 1000 });
   const first = requests.map((request, i) =>
@@ -967,7 +1001,7 @@ Deno.test("store: clients can end their sessions", () => {
 Deno.test("store: removes deletes before the compact revision, but not one at it", () => {
   const test = new TestStore();
   test.apply(put("a"), put("b"), del("a"), del("b"), put("c"));
-  test.do({ type: "compact", revision: 4 });
+  test.do({ type: "compact", revision: 4, raise: false });
   while (test.store.removeCompacted(1)) test.reload();
   const history = (fromRevision: number) =>
     test.store.history({
@@ -983,7 +1017,7 @@ Deno.test("store: removes deletes before the compact revision, but not one at it
     }).events.map((event) => [event.type, event.key, event.modRevision]);
   assertEquals(history(4), [["delete", "b", 4], ["put", "c", 5]]);
   assertEquals(test.rows.size, 2);
-  test.do({ type: "compact", revision: 5 });
+  test.do({ type: "compact", revision: 5, raise: false });
   while (test.store.removeCompacted(1)) test.reload();
   assertEquals(history(5), [["put", "c", 5]]);
   assertEquals(test.rows.size, 1);
@@ -996,7 +1030,7 @@ Deno.test("store: removing the history of a single key takes linear time", () =>
   for (let at = 0; at < versions; at += 1000) {
     test.apply(...Array.from({ length: 1000 }, () => put("counter")));
   }
-  test.do({ type: "compact", revision: test.store.revision });
+  test.do({ type: "compact", revision: test.store.revision, raise: false });
   const startMs = performance.now();
   while (test.store.removeCompacted(500));
   const elapsedMs = performance.now() - startMs;
@@ -1009,7 +1043,7 @@ Deno.test("store: results don't depend on whether compacted rows were already re
   const [removed, kept] = [new TestStore(), new TestStore()];
   for (const test of [removed, kept]) {
     test.apply(put("a"), del("a"), put("b"), put("b"), put("c"));
-    test.do({ type: "compact", revision: 5 });
+    test.do({ type: "compact", revision: 5, raise: false });
   }
   while (removed.store.removeCompacted(10));
   assertNotEquals(removed.rows.size, kept.rows.size);
@@ -1018,7 +1052,7 @@ Deno.test("store: results don't depend on whether compacted rows were already re
     compares: [{
       key: "a",
       relation: "equal",
-      target: { type: "version", number: 0 },
+      version: 0,
     }],
     then: [
       {
@@ -1028,7 +1062,14 @@ Deno.test("store: results don't depend on whether compacted rows were already re
         lease: 0n,
         returnPrevious: true,
       },
-      { type: "list", range: ALL, limit: 0, keysOnly: false, reverse: false },
+      {
+        type: "list",
+        ...CURRENT,
+        range: ALL,
+        limit: 0,
+        keysOnly: false,
+        reverse: false,
+      },
     ],
     else: [],
   };
@@ -1080,7 +1121,7 @@ Deno.test("store: a transaction can't compare the values of very many keys", () 
         key,
         end: "l",
         relation: "equal",
-        target: { type: "value", value: bytes("v") },
+        value: bytes("v"),
       }],
       then: [],
       else: [],

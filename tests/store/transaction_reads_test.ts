@@ -1,7 +1,7 @@
 /** How much the ranges of one transaction may read, since every node reads them in one step. */
 
 import { DkvError } from "../../base/errors.ts";
-import { query } from "../../store/operations/query.ts";
+import { query } from "../../store/query.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import type {
   Compare,
@@ -15,6 +15,7 @@ import { READ_ALL } from "./arbitrary.ts";
 import { emptyStore, TEST_LIMITS } from "./fake_rows.ts";
 import { applyEntry, transact } from "./requests.ts";
 import { put } from "../harness/put_entry.ts";
+import { CURRENT } from "./requests.ts";
 
 function apply(store: Store, request: Request): Result {
   return applyEntry(store, [request]).results[0]!.result;
@@ -101,7 +102,7 @@ Deno.test("transaction reads: the limit of a transaction doesn't depend on the r
     } as const;
     for (const request of [all, put("a"), put("b")]) apply(store, request);
     const revision = store.revision - 1;
-    apply(store, { type: "compact", revision });
+    apply(store, { type: "compact", revision, raise: false });
     while (removes && store.removeCompacted(10_000));
     const count = { ...READ_ALL, countOnly: true, revision };
     const then = Array.from({ length: 100 }, () => count);
@@ -116,13 +117,14 @@ Deno.test("transaction reads: a query sees one revision, whatever is written bet
   const { range } = READ_ALL;
   const list = {
     type: "list",
+    ...CURRENT,
     range,
     limit: 0,
     keysOnly: false,
     reverse: false,
   } as const;
   const all = { key: "k", end: "l", relation: "equal" } as const;
-  const get = { type: "get", key: keys.at(-1)! } as const;
+  const get = { type: "get", key: keys.at(-1)!, ...CURRENT } as const;
   const when = (compare: Compare): Operation => ({
     type: "transact",
     compares: [compare],
@@ -136,17 +138,17 @@ Deno.test("transaction reads: a query sees one revision, whatever is written bet
     { ...READ_ALL, countOnly: true },
     { ...READ_ALL, sortTarget: "modRevision", sortOrder: "descend", limit: 3 },
     { ...READ_ALL, revision: 2502 },
-    when({ ...all, target: { type: "version", number: 1 } }),
-    when({ ...all, target: { type: "value", value: new Uint8Array(1) } }),
+    when({ ...all, version: 1 }),
+    when({ ...all, value: new Uint8Array(1) }),
     when({
       ...all,
       relation: "less",
-      target: { type: "modRevision", number: 2400 },
+      modRevision: 2400,
     }),
     when({
       key: "new",
       relation: "equal",
-      target: { type: "version", number: 0 },
+      version: 0,
     }),
   ];
   for (const operation of operations) {
@@ -173,7 +175,7 @@ Deno.test("transaction reads: a query begins again if its revision is compacted"
   }, { ...TEST_LIMITS, store: () => store });
   let step = steps.next();
   apply(store, put("new"));
-  apply(store, { type: "compact", revision: store.revision });
+  apply(store, { type: "compact", revision: store.revision, raise: false });
   while (!step.done) step = steps.next();
   assertEquals(step.value.revision, store.revision);
 });

@@ -1,41 +1,85 @@
 import { assertStringIncludes, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { checkTransaction } from "../../store/operations/validate.ts";
-import type { Operation, TransactRequest } from "../../store/command.ts";
+import { checkRequest } from "../../store/operations/table.ts";
+import {
+  decodeCommandBatch,
+  encodeCommand,
+  encodeCommandBatch,
+  type Operation,
+  type TransactRequest,
+} from "../../store/command.ts";
+import { ANONYMOUS } from "../../store/caller.ts";
+import { atomic, bytes, CURRENT } from "./requests.ts";
 
-const OPTIONS = { operationsMax: 128 };
+const OPTIONS = { transactionOperationsMax: 128 };
 
 /** A transaction with `count` nested ones, each with `count` nested ones and so on. */
 function nested(count: number, depth: number): TransactRequest {
   const then = Array.from(
     { length: count },
     (_, i): Operation =>
-      depth === 0 ? { type: "get", key: `${i}` } : nested(count, depth - 1),
+      depth === 0
+        ? { type: "get", key: `${i}`, ...CURRENT }
+        : nested(count, depth - 1),
   );
   return { type: "transact", compares: [], then, else: [] };
 }
 
 function refusal(request: TransactRequest): string {
   const error = assertThrows(
-    () => checkTransaction(request, OPTIONS),
+    () => checkRequest(request, OPTIONS),
     DkvError,
   );
   return `${error.code}: ${error.message}`;
 }
 
 Deno.test("validate: nested transactions have a limit in total", () => {
-  checkTransaction(nested(15, 2), OPTIONS);
+  checkRequest(nested(15, 2), OPTIONS);
   const text = refusal(nested(30, 2));
   assertStringIncludes(text, "TOO_MANY_OPERATIONS");
   assertStringIncludes(text, `27930, at most ${LIMITS.nestedOperationsMax}`);
 });
 
-Deno.test("validate: compared numbers must be exact", () => {
-  const target = { type: "createRevision", number: 2 ** 63 } as const;
-  const compares = [{ key: "a", relation: "equal", target } as const];
-  const text = refusal({ ...nested(1, 0), compares });
-  assertStringIncludes(text, "MALFORMED");
+Deno.test("validate: the deepest valid transaction fits into a log entry", () => {
+  const request = nested(1, 63);
+  checkRequest(request, OPTIONS);
+  const command = {
+    origin: 1,
+    id: 1,
+    writeId: null,
+    caller: ANONYMOUS,
+    request,
+  };
+  decodeCommandBatch(encodeCommandBatch(0, [encodeCommand(command)]));
+  assertStringIncludes(refusal(nested(1, 64)), "65, at most 64");
+});
+
+Deno.test("validate: options that a transaction would ignore are refused", () => {
+  const get = { type: "get", key: "a", ...CURRENT } as const;
+  const writeId = { client: "c", sequence: 1, doneBelow: 0 };
+  const invalid: Operation[] = [
+    { ...get, revision: 1 },
+    { ...get, serializable: true },
+    {
+      type: "put",
+      key: "a",
+      value: bytes(""),
+      lease: 0n,
+      returnPrevious: false,
+      writeId,
+    },
+    { type: "delete", returnPrevious: false },
+    { ...nested(1, 0), writeId },
+    { ...nested(1, 0), compares: [{ key: "a", relation: "equal" }] },
+    atomic("a", "operand", { function: "keep" }),
+  ];
+  for (const one of invalid) {
+    assertStringIncludes(
+      refusal({ ...nested(1, 0), else: [one] }),
+      "MALFORMED",
+    );
+  }
 });
 
 Deno.test("validate: empty nested transactions count, too", () => {

@@ -346,7 +346,7 @@ Deno.test("watch: a slow consumer misses nothing, or is canceled if history was 
   slow.room = Infinity;
   test.deliverAllHistory();
   assertEquals(slow.seen, ["1 put a", "2 put a", "3 put b", "4 put a"]);
-  test.apply({ type: "compact", revision: 3 });
+  test.apply({ type: "compact", revision: 3, raise: false });
   test.deliverAllHistory();
   assertEquals(lost.canceled, {
     code: "REVISION_COMPACTED",
@@ -363,7 +363,11 @@ Deno.test("watch: watches continue at the right revision after a snapshot was in
   const late = new Consumer(test.watchers, { fromRevision: 1 });
   late.room = 0;
   test.apply(put("a"), put("b"));
-  test.applyOnly(put("a"), put("b"), { type: "compact", revision: 2 });
+  test.applyOnly(put("a"), put("b"), {
+    type: "compact",
+    revision: 2,
+    raise: false,
+  });
   test.store = Store.load(test.rows, test.store.state, TEST_LIMITS);
   test.watchers.replaceStore(test.store);
   test.apply(put("b"));
@@ -413,6 +417,7 @@ Deno.test("watch: can start from a future revision, but not from a compacted or 
     test.apply(put("a"), put("a"), put("a"), put("a"), {
       type: "compact",
       revision: 3,
+      raise: false,
     });
     let consumer: Consumer;
     try {
@@ -480,6 +485,7 @@ Deno.test("watch: a delete at the compact revision is still delivered after rows
   test.apply(put("a"), put("b"), del("a"), del("b"), {
     type: "compact",
     revision: 3,
+    raise: false,
   });
   while (test.store.removeCompacted(1));
   const consumer = new Consumer(test.watchers, {
@@ -511,6 +517,7 @@ const request: fc.Arbitrary<Request> = fc.oneof(
     arbitrary: fc.nat(30).map((revision): Request => ({
       type: "compact",
       revision,
+      raise: false,
     })),
   },
 );

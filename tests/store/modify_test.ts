@@ -1,10 +1,7 @@
 import { assert, assertEquals } from "@std/assert";
 import fc from "fast-check";
-import {
-  applyAtomicOperation,
-  type AtomicOperation,
-  checkOperand,
-} from "../../store/operations/atomic_op.ts";
+import { checkOperand, modifiedValue } from "../../store/operations/modify.ts";
+import type { ModifyOperation } from "../../store/command.ts";
 import { runs } from "./arbitrary.ts";
 
 const INT64_MAX = "9223372036854775807";
@@ -22,17 +19,16 @@ function uint64(number: bigint): Uint8Array {
 }
 
 function operation(
-  name: AtomicOperation["function"],
+  name: ModifyOperation["function"],
   operand: Uint8Array,
-  encoding: AtomicOperation["encoding"] = "decimal",
-): AtomicOperation {
+  encoding: ModifyOperation["encoding"] = "decimal",
+): ModifyOperation {
   return {
-    type: "atomic",
+    type: "modify",
     key: "k",
     function: name,
     encoding,
     operand,
-    lease: null,
     returnPrevious: false,
   };
 }
@@ -40,10 +36,10 @@ function operation(
 /** The new value as text, or the error code. */
 function decimal(
   current: string | null,
-  name: AtomicOperation["function"],
+  name: ModifyOperation["function"],
   operand: string,
 ): string {
-  const outcome = applyAtomicOperation(operation(name, bytes(operand)), {
+  const outcome = modifiedValue(operation(name, bytes(operand)), {
     current: current === null ? null : bytes(current),
     valueBytesMax: VALUE_BYTES_MAX,
   });
@@ -53,10 +49,10 @@ function decimal(
 /** The new value as a number, or the error code. */
 function binary(
   current: Uint8Array | null,
-  name: AtomicOperation["function"],
+  name: ModifyOperation["function"],
   operand: Uint8Array,
 ): bigint | string {
-  const outcome = applyAtomicOperation(operation(name, operand, "uint64le"), {
+  const outcome = modifiedValue(operation(name, operand, "uint64le"), {
     current,
     valueBytesMax: VALUE_BYTES_MAX,
   });
@@ -184,7 +180,7 @@ Deno.test("atomic op: append joins any bytes up to the maximum value size", () =
   assertEquals(checkOperand(operation("append", bytes("no number"))), null);
   const current = bytes("ab");
   const before = { current, valueBytesMax: VALUE_BYTES_MAX };
-  applyAtomicOperation(operation("append", bytes("cd")), before);
+  modifiedValue(operation("append", bytes("cd")), before);
   assertEquals(
     current,
     bytes("ab"),
@@ -194,7 +190,7 @@ Deno.test("atomic op: append joins any bytes up to the maximum value size", () =
 
 Deno.test("atomic op: error messages are short, Latin-1, and name key, value and limit", () => {
   const key = "\xff".repeat(4096);
-  const cases: [Partial<AtomicOperation>, Uint8Array, string[]][] = [
+  const cases: [Partial<ModifyOperation>, Uint8Array, string[]][] = [
     [{ key: "sold" }, bytes("abc"), ['"sold"', '"abc"']],
     [{ key }, new Uint8Array(5000).fill(255), ["..."]],
     [{ operand: bytes("2") }, bytes(INT64_MAX), [INT64_MAX, " + 2"]],
@@ -203,7 +199,7 @@ Deno.test("atomic op: error messages are short, Latin-1, and name key, value and
     [{ operand: bytes("x\x01") }, bytes("1"), ['"x\\u0001"']],
   ];
   for (const [part, current, says] of cases) {
-    const outcome = applyAtomicOperation({
+    const outcome = modifiedValue({
       ...operation("add", bytes("1")),
       ...part,
     }, {

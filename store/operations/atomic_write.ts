@@ -1,5 +1,5 @@
 /**
- * Executes atomic writes of Deno KV.
+ * `atomicWrite` runs an atomic write of Deno KV.
  *
  * ```text
  *   checks ──▶ mutations, in order, on an overlay ──▶ one change per key of the store
@@ -13,7 +13,6 @@
  */
 
 import { leaseOfDeadline } from "../../proto/formats/deadline.ts";
-import type { Key, StoredEntry } from "../command.ts";
 import { commitKey, entryKey } from "../../proto/formats/denokv_keys.ts";
 import {
   decodeStoredValue,
@@ -25,10 +24,14 @@ import {
   toDenoKvNumber,
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
-import type { AtomicWriteRequest, Mutation } from "../denokv_atomic_write.ts";
-import { type ErrorResult, errorResult, type Result } from "../result.ts";
-import type { TransactionStore } from "./transaction_apply.ts";
-import { rangeOf } from "../range.ts";
+import { DkvError } from "../../base/errors.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import type { AtomicWrite, Mutation } from "../../proto/generated/entry.ts";
+import type { Access } from "../footprint.ts";
+import { type Key, rangeOf, type StoredEntry } from "../range.ts";
+import { type ErrorResult, errorResult } from "../result.ts";
+import type { CommandDefinition } from "./definition.ts";
+import { checkCount, checkKey, printable } from "./validate.ts";
 
 /** The part of the store that an atomic write reads. */
 export interface AtomicWriteState {
@@ -74,41 +77,75 @@ interface Slot {
 
 /** A longer bigint takes every node too long to decode, add and encode. */
 const SUM_BYTES_MAX = 1024;
-const EMPTY_VALUE: Uint8Array = new Uint8Array(0);
+/** Stands for the versionstamp in a key, which is only known when the write is applied. */
+const NEW_SUFFIX = "\xff".repeat(22);
 
-/** Runs an atomic write. If it returns an error or failed checks, nothing was changed. */
-export function applyAtomicWrite(
-  request: AtomicWriteRequest,
-  state: TransactionStore,
-): Result {
-  const { mvcc, limits: { valueBytesMax } } = state;
-  const revision = mvcc.revision + 1;
-  const read = (key: Key) => mvcc.get(key, 0);
-  const outcome = evaluateAtomicWrite(request, {
-    revision,
-    read,
-    valueBytesMax,
-  });
-  if (outcome.type === "error") return outcome;
-  if (outcome.type === "failed") {
-    const failedChecks = outcome.checks;
-    return { type: "atomicWrite", revision: mvcc.revision, failedChecks };
-  }
-  for (const { key, value, lease = 0n } of outcome.changes) {
-    if (value === null) {
-      const range = rangeOf(key);
-      state.delete({ type: "delete", range, returnPrevious: false }, revision);
-    } else {
-      const put = { type: "put", key, value, lease } as const;
-      state.put({ ...put, returnPrevious: false }, revision);
+export const ATOMIC_WRITE: CommandDefinition<AtomicWrite, "atomicWrite"> = {
+  result: "atomicWrite",
+
+  check({ database, checks, mutations }) {
+    const refuse = (text: string) => new DkvError("MALFORMED", text);
+    if (!/^[^/]{1,255}$/.test(database)) {
+      throw refuse(
+        `No database of Deno KV has the name ${printable(database)}`,
+      );
     }
-  }
-  return { type: "atomicWrite", revision: mvcc.revision, failedChecks: [] };
+    for (const { versionstamp: { length } } of checks) {
+      if (length === 0 || length === 10) continue;
+      throw refuse(`A versionstamp has ${length} bytes, not 10`);
+    }
+    for (const mutation of mutations) {
+      if (mutation.type !== "setSuffixed") checkKey(mutation.key);
+      if (mutation.type === "delete") continue;
+      const { encoding, data } = mutation.value;
+      if (encoding === "u64" && data.length !== 8) {
+        throw refuse(`A KvU64 has ${data.length} bytes, not 8`);
+      }
+      if ("expireAtMs" in mutation) {
+        checkCount("expiry time", mutation.expireAtMs);
+      }
+    }
+  },
+
+  footprint: ({ database, mutations }) => ({
+    type: "all",
+    parts: [
+      { type: "useDenoKv", database },
+      ...mutations.map((one) => accessOf(one, database)),
+    ],
+  }),
+
+  apply(request, { store: { mvcc, keys, limits } }) {
+    const revision = mvcc.revision + 1;
+    const outcome = evaluateAtomicWrite(request, {
+      revision,
+      read: (key) => mvcc.get(key, 0),
+      valueBytesMax: limits.valueBytesMax,
+    });
+    if (outcome.type === "error") return outcome;
+    if (outcome.type === "failed") {
+      const failedChecks = outcome.checks;
+      return { type: "atomicWrite", revision: mvcc.revision, failedChecks };
+    }
+    for (const { key, value, lease = 0n } of outcome.changes) {
+      if (value === null) keys.delete(rangeOf(key), revision);
+      else keys.put({ key, value, lease }, revision);
+    }
+    return { type: "atomicWrite", revision, failedChecks: [] };
+  },
+};
+
+function accessOf(mutation: Mutation, database: string): Access {
+  const suffix = mutation.type === "setSuffixed" ? NEW_SUFFIX : "";
+  const key = entryKey(database, mutation.key + suffix);
+  return mutation.type === "delete"
+    ? { type: "delete", range: rangeOf(key) }
+    : { type: "store", key, valueBytes: mutation.value.data.length, lease: 0n };
 }
 
 /** Computes the changes of an atomic write without making them. */
 export function evaluateAtomicWrite(
-  request: AtomicWriteRequest,
+  request: AtomicWrite,
   state: AtomicWriteState,
 ): AtomicWriteOutcome {
   const overlay = new Overlay(request, state);
@@ -125,11 +162,11 @@ export function evaluateAtomicWrite(
 }
 
 class Overlay {
-  readonly #request: AtomicWriteRequest;
+  readonly #request: AtomicWrite;
   readonly #state: AtomicWriteState;
   readonly #slots = new Map<Key, Slot>();
 
-  constructor(request: AtomicWriteRequest, state: AtomicWriteState) {
+  constructor(request: AtomicWrite, state: AtomicWriteState) {
     this.#request = request;
     this.#state = state;
   }
@@ -207,7 +244,7 @@ class Overlay {
       });
     }
     if (changes.length === 0) {
-      changes.push({ key: commitKey(database), value: EMPTY_VALUE });
+      changes.push({ key: commitKey(database), value: NO_BYTES });
     }
     return changes;
   }

@@ -1,6 +1,6 @@
 /**
- * Atomic operations compute a key's new value from its current one while the log entry is applied,
- * so that clients don't have to read and compare first. In the public API they are called `modify`.
+ * `modify` computes the new value of a key from its current value while the log entry is applied, so that
+ * clients don't have to read and compare first.
  *
  * ```text
  *   current      function  encoding  operand    new
@@ -23,53 +23,20 @@
  *
  * @module
  */
+import { DkvError } from "../../base/errors.ts";
 import { fromLatin1 } from "../../base/latin1.ts";
-import { unreachable } from "../../base/errors.ts";
-import type { Reader, Writer } from "../../base/protobuf.ts";
-import { type ErrorResult, errorResult } from "../result.ts";
-
-/** The index is the enum's number in `proto/entry.proto`. */
-const FUNCTIONS = [
-  "add",
-  "min",
-  "max",
-  "append",
-  "keep",
-  "set",
-  "touch",
-] as const;
-/** The index is the enum's number in `proto/entry.proto`. */
-const ENCODINGS = ["decimal", "uint64le"] as const;
-
-/**
- * How the new value is computed from the current one and the operand. `keep` leaves the value as it
- * is and `set` replaces it, but both fail if the key does not exist: they implement etcd's puts
- * with `ignore_value` and `ignore_lease`. `touch` is `keep` for a caller who doesn't get the value, and so
- * needs no permission to read it.
- */
-export type AtomicFunction = typeof FUNCTIONS[number];
-
-/**
- * How value and operand encode a number: as the decimal text of a signed 64-bit integer, whose sum
- * must not overflow, or as an unsigned 64-bit little-endian integer, whose sum wraps around like
- * that of a `Deno.KvU64`.
- */
-export type NumberEncoding = typeof ENCODINGS[number];
-
-export interface AtomicOperation {
-  readonly type: "atomic";
-  readonly key: string;
-  readonly function: AtomicFunction;
-  /** Ignored by `append`, `keep` and `set`. */
-  readonly encoding: NumberEncoding;
-  /** A number in that encoding; any bytes for `append` and `set`; empty for `keep`. */
-  readonly operand: Uint8Array;
-  /** The lease to attach the key to; null keeps the current one, 0n detaches the key. */
-  readonly lease: bigint | null;
-  /** If the key is then attached to no lease, it expires after this time. */
-  readonly ttlMs?: number;
-  readonly returnPrevious: boolean;
-}
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { isDeadline } from "../../proto/formats/deadline.ts";
+import type {
+  ModifyRequest,
+  ModifyRequestEncoding as NumberEncoding,
+} from "../../proto/generated/kvstore.ts";
+import { all, withPrevious } from "../footprint.ts";
+import type { KeyWrite } from "../keys.ts";
+import { rangeOf } from "../range.ts";
+import { type ErrorResult, errorResult, withDeferred } from "../result.ts";
+import type { OperationDefinition } from "./definition.ts";
+import { checkKey, checkTtl } from "./validate.ts";
 
 const INT64_MIN = -(2n ** 63n);
 const INT64_MAX = 2n ** 63n - 1n;
@@ -80,22 +47,89 @@ const UINT64_BYTES = 8;
 /** How much of a key or value is quoted in an error message. */
 const SHOWN_BYTES = 40;
 
+export const MODIFY: OperationDefinition<ModifyRequest> = {
+  check(request) {
+    checkKey(request.key);
+    checkTtl(request);
+    if (keepsValue(request) && request.operand.length > 0) {
+      const text =
+        "A modify operation that keeps the value must not have an operand";
+      throw new DkvError("MALFORMED", text);
+    }
+    const error = checkOperand(request);
+    if (error !== null) throw new DkvError(error.code, error.message);
+  },
+
+  footprint({ key, function: name, operand, lease = 0n, returnPrevious }) {
+    const range = rangeOf(key);
+    const store = {
+      type: "store",
+      key,
+      valueBytes: operand.length,
+      lease,
+    } as const;
+    // The result has the new value, which reveals the current value.
+    const write = name === "set" || name === "touch"
+      ? store
+      : name === "append"
+      ? { ...store, from: key }
+      : all(store, { type: "read", range });
+    return withPrevious(write, returnPrevious && range);
+  },
+
+  apply(request, execution) {
+    const { key, returnPrevious } = request;
+    const { mvcc, keys, limits: { valueBytesMax } } = execution;
+    // No other operation of the transaction may write the key, so its value can't change meanwhile.
+    const record = mvcc.find(key);
+    const current = record ? mvcc.read(record.position).value : null;
+    const value = modifiedValue(request, { current, valueBytesMax });
+    if ("code" in value) return value;
+    const lease = request.lease ?? record?.lease ?? 0n;
+    const write = {
+      key,
+      value,
+      lease,
+      ttlMs: lease ? undefined : request.ttlMs,
+    };
+    const error = keys.checkPut(write) ?? execution.spend(value.length);
+    if (error !== null) return error;
+    const isRenewal = isDeadline(record?.lease ?? 0n) &&
+      onlyRenews(request, write);
+    const readPrevious = execution.selectPrevious(
+      returnPrevious && rangeOf(key),
+    );
+    return () => {
+      const { entries, deferred } = readPrevious();
+      const version = isRenewal
+        ? keys.renew(write)
+        : keys.put(write, execution.revision);
+      return withDeferred({
+        type: "modify",
+        revision: mvcc.revision,
+        version,
+        value: request.function === "touch" ? NO_BYTES : value,
+        previous: entries[0] ?? null,
+      }, deferred);
+    };
+  },
+};
+
+function keepsValue({ function: name }: ModifyRequest): boolean {
+  return name === "keep" || name === "touch";
+}
+
+/** True if a request changes nothing but the deadline of its key, which needs no new version. */
+function onlyRenews(request: ModifyRequest, write: KeyWrite): boolean {
+  return keepsValue(request) && request.lease !== undefined &&
+    !request.returnPrevious &&
+    (write.ttlMs !== undefined || isDeadline(write.lease));
+}
+
 /** Returns an error if the operand is invalid regardless of the current value. */
-export function checkOperand(operation: AtomicOperation): ErrorResult | null {
-  const { encoding, operand } = operation;
-  switch (operation.function) {
-    case "append":
-    case "keep":
-    case "touch":
-    case "set":
-      return null;
-    case "add":
-    case "min":
-    case "max":
-      break;
-    default:
-      unreachable(operation.function);
-  }
+export function checkOperand(operation: ModifyRequest): ErrorResult | null {
+  const { function: name, encoding, operand } = operation;
+  if (name !== "add" && name !== "min" && name !== "max") return null;
   if (decode(operand, encoding) !== null) return null;
   return errorResult(
     "MALFORMED",
@@ -109,8 +143,8 @@ export function checkOperand(operation: AtomicOperation): ErrorResult | null {
  * Computes the new value. `current` is null if the key does not exist; then the new value is the
  * operand, except for `keep` and `set`. All replicas must get the same bytes or the same error.
  */
-export function applyAtomicOperation(
-  operation: AtomicOperation,
+export function modifiedValue(
+  operation: ModifyRequest,
   { current, valueBytesMax }: {
     current: Uint8Array | null;
     valueBytesMax: number;
@@ -156,7 +190,7 @@ export function applyAtomicOperation(
 }
 
 function sum(
-  { key, encoding }: AtomicOperation,
+  { key, encoding }: ModifyRequest,
   [number, by]: readonly [bigint, bigint],
 ): Uint8Array | ErrorResult {
   const total = number + by;
@@ -177,7 +211,7 @@ function sum(
 }
 
 function appended(
-  { key, operand }: AtomicOperation,
+  { key, operand }: ModifyRequest,
   { current, valueBytesMax }: {
     current: Uint8Array | null;
     valueBytesMax: number;
@@ -229,72 +263,9 @@ function shown(bytes: Uint8Array, encoding: NumberEncoding): string {
     : quoted(String.fromCharCode(...bytes.subarray(0, SHOWN_BYTES + 1)));
 }
 
-/**
- * Quotes a text, shortened if it is long. Messages must stay Latin-1 because sessions store them,
- * and `JSON.stringify` doesn't add other characters.
- */
+/** Quotes a text, shortened if it is long. */
 function quoted(text: string): string {
   return JSON.stringify(
     text.length > SHOWN_BYTES ? `${text.slice(0, SHOWN_BYTES)}...` : text,
   );
-}
-
-// ------------------------------------------------------------------ encoding
-
-/** Writes message AtomicOperation of `proto/entry.proto`. */
-export function writeAtomicOperation(
-  writer: Writer,
-  field: number,
-  operation: AtomicOperation,
-): void {
-  const { key, operand, lease, ttlMs } = operation;
-  const start = writer.open(field);
-  if (key !== "") writer.latin1(1, key);
-  const which = FUNCTIONS.indexOf(operation.function);
-  if (which !== 0) writer.int64(2, which);
-  const encoding = ENCODINGS.indexOf(operation.encoding);
-  if (encoding !== 0) writer.int64(3, encoding);
-  if (operand.length !== 0) writer.bytes(4, operand);
-  if (lease !== null) writer.sfixed64(5, lease);
-  if (operation.returnPrevious) writer.int64(6, 1);
-  if (ttlMs !== undefined) writer.int64(7, ttlMs);
-  writer.close(start);
-}
-
-/**
- * Reads message AtomicOperation of `proto/entry.proto`. Throws `DkvError` MALFORMED if the bytes
- * are invalid or hold a function, an encoding or a field that this version does not know.
- */
-export function readAtomicOperation(reader: Reader): AtomicOperation {
-  let key = "";
-  let which = 0;
-  let how = 0;
-  let operand: Uint8Array = new Uint8Array(0);
-  let lease: bigint | null = null;
-  let returnPrevious = false;
-  let ttlMs: number | undefined;
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) key = reader.latin1();
-    else if (tag === 2 << 3) which = reader.int64();
-    else if (tag === 3 << 3) how = reader.int64();
-    else if (tag === (4 << 3 | 2)) operand = reader.bytes();
-    else if (tag === (5 << 3 | 1)) lease = reader.sfixed64();
-    else if (tag === 6 << 3) returnPrevious = reader.bool();
-    else if (tag === 7 << 3) ttlMs = reader.int64();
-    else throw reader.unexpected(tag);
-  }
-  const name = FUNCTIONS[which];
-  if (name === undefined) throw reader.malformed(`function ${which}`);
-  const encoding = ENCODINGS[how];
-  if (encoding === undefined) throw reader.malformed(`encoding ${how}`);
-  return {
-    type: "atomic",
-    key,
-    function: name,
-    encoding,
-    operand,
-    lease,
-    ...(ttlMs === undefined ? {} : { ttlMs }),
-    returnPrevious,
-  };
 }

@@ -9,8 +9,9 @@ import {
   toDenoKvNumber,
   toVersionstamp,
 } from "../../proto/formats/denokv_value.ts";
-import { evaluateAtomicWrite } from "../../store/operations/denokv_atomic_write_apply.ts";
-import type { AtomicCheck, Mutation } from "../../store/denokv_atomic_write.ts";
+import { evaluateAtomicWrite } from "../../store/operations/atomic_write.ts";
+import type { AtomicCheck } from "../../proto/generated/kvstore.ts";
+import type { Mutation } from "../../proto/generated/entry.ts";
 
 const EMPTY = new Uint8Array(0);
 const TEXT: DenoKvValue = { encoding: "bytes", data: new Uint8Array([1]) };
@@ -25,7 +26,7 @@ class Store {
     { checks = [] }: { checks?: readonly AtomicCheck[] } = {},
   ): string {
     const outcome = evaluateAtomicWrite(
-      { type: "atomicWrite", database: "db", checks, mutations },
+      { database: "db", checks, mutations },
       {
         revision: this.revision + 1,
         read: (key) => this.entries.get(key) ?? null,

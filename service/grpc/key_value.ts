@@ -1,0 +1,169 @@
+/**
+ * The handlers of the service `KeyValue` of `proto/kvstore.proto`, apart from browsing.
+ *
+ * @module
+ */
+
+import { sendOnlyOnce } from "../../base/buffer_pool.ts";
+import { DkvError } from "../../base/errors.ts";
+import { Reader, Writer } from "../../base/protobuf.ts";
+import { readRestoreStep } from "../../proto/generated/entry.ts";
+import {
+  KEY_VALUE_METHODS,
+  type WriteId,
+  writeListResponse,
+} from "../../proto/generated/kvstore.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import type { Request } from "../../store/command.ts";
+import { sumBytes } from "../../store/result.ts";
+import type { CallOptions } from "../admission.ts";
+import type { KeyValueService } from "../key_value_service.ts";
+import { InvalidRequest } from "../server/call.ts";
+import {
+  type Context,
+  fromError,
+  type HandlersOf,
+  serve,
+  type ServedService,
+  serveRenewals,
+} from "../server/handler.ts";
+import { servePipeline } from "./pipeline.ts";
+import { readReceivedRequest } from "./pipeline_codec.ts";
+import {
+  checkRange,
+  checkRanges,
+  checkWriteId,
+  sessionOf,
+} from "./requests.ts";
+import { serveWatch } from "./watch.ts";
+
+type Methods = Omit<typeof METHODS, "Browse" | "ListLocks">;
+
+const METHODS = {
+  ...KEY_VALUE_METHODS,
+  Pipeline: { ...KEY_VALUE_METHODS.Pipeline, readRequest: readReceivedRequest },
+};
+
+/** Pages have their own writer, so that small responses don't keep the large buffers of pages in memory. */
+const pageWriter = new Writer();
+
+export function keyValueHandlers(context: Context): ServedService<Methods> {
+  return serve(METHODS, context, HANDLERS);
+}
+
+const HANDLERS: HandlersOf<Methods, Context> = {
+  Put: (request, { service }, options) =>
+    write({ type: "put", ...request }, service, options),
+
+  Delete: (request, { service }, options) =>
+    write({ type: "delete", ...request }, service, options),
+
+  Transact: (request, { service }, options) =>
+    write({ type: "transact", ...request }, service, options),
+
+  async Get({ key, ...read }, { service }, options) {
+    return { entry: await service.get(key, { ...options, ...read }) };
+  },
+
+  /** Sends pages at the pace of the client, so that only one page is in memory. */
+  async *List(request, { service, header }, options) {
+    checkRange(request.range);
+    for await (const page of service.list({ ...options, ...request })) {
+      pageWriter.reset(sumBytes(page.entries));
+      writeListResponse(pageWriter, { header: header(), ...page });
+      yield { encoded: sendOnlyOnce(pageWriter.finish()) };
+    }
+  },
+
+  async Count({ range, ...read }, { service }, options) {
+    return {
+      count: await service.count(checkRange(range), { ...options, ...read }),
+    };
+  },
+
+  Watch: serveWatch,
+  Pipeline: servePipeline,
+
+  Grant: (request, { service }, options) =>
+    service.write({ type: "grant", ...request }, options),
+
+  Revoke: (request, { service }, options) =>
+    service.write({ type: "revoke", ...request }, options),
+
+  /** If a lease doesn't exist, the response contains an error, and the stream continues. */
+  KeepAlive(call, { context, caller }) {
+    const { service, header, toError, toStatus } = context;
+    serveRenewals(call, {
+      toStatus,
+      async renew(request) {
+        const lease = request instanceof InvalidRequest ? 0n : request.lease;
+        try {
+          if (request instanceof InvalidRequest) throw request.error;
+          const options = { caller, timeoutMs: null };
+          const { ttlMs } = await service.write(
+            { type: "keepAlive", lease },
+            options,
+          );
+          return { header: header(), lease, ttlMs, error: null };
+        } catch (cause) {
+          const error = fromError(toError(cause));
+          return { header: header(), lease, ttlMs: 0, error };
+        }
+      },
+    });
+  },
+
+  async TimeToLive({ lease, key, withKeys }, { service }, options) {
+    if (key === "") {
+      const { ttlMs, remainingMs, keys } = await service.timeToLive(
+        lease,
+        options,
+      );
+      return {
+        lease,
+        grantedTtlMs: ttlMs,
+        remainingMs,
+        keys: withKeys ? keys() : [],
+      };
+    }
+    if (withKeys || lease !== 0n) {
+      throw new DkvError(
+        "MALFORMED",
+        "A request for the TTL of a key must not have lease or with_keys",
+      );
+    }
+    const info = await service.keyTimeToLive(key, options);
+    return { ...info, grantedTtlMs: info.ttlMs, keys: [] };
+  },
+
+  async Compact(request, { service }, options) {
+    await service.compact(request, options);
+    return {};
+  },
+
+  async Restore(request, { admin, service }, options) {
+    // Decoding takes time, so the permission comes first.
+    await admin.authorize("restore a backup", options);
+    const reader = new Reader(request.step, "The step of the restore");
+    const step = readRestoreStep(reader.strict());
+    await (service.database === DEFAULT ? admin : service).restore(
+      step,
+      options,
+    );
+    return {};
+  },
+};
+
+/** Moves the write id from a request to its command. */
+function write<Some extends Request & { writeId?: WriteId | undefined }>(
+  request: Some,
+  service: KeyValueService,
+  options: CallOptions,
+) {
+  const { writeId: sent } = request;
+  const writeId = sent === undefined
+    ? null
+    : checkWriteId(sent, sessionOf(sent.client, options.caller));
+  const plain = checkRanges({ ...request, writeId: undefined });
+  return service.write<Some>(plain, { ...options, writeId });
+}

@@ -1,0 +1,145 @@
+/**
+ * What dkv's own API does to a request before the service gets it. Most requests go into the log as they
+ * are; this module has the exceptions, and the checks that etcd's API must not make.
+ *
+ * @module
+ */
+
+import { Buffer } from "node:buffer";
+import { createHmac } from "node:crypto";
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { NO_BYTES } from "../../base/protobuf.ts";
+import type { Mutation } from "../../proto/generated/entry.ts";
+import type * as api from "../../proto/generated/kvstore.ts";
+import type { Caller } from "../../store/caller.ts";
+import type {
+  AtomicWriteRequest,
+  KeyRange,
+  Request,
+  WriteId,
+} from "../../store/command.ts";
+import { accessesOf, rangeOfAccess } from "../../store/footprint.ts";
+import { commandOf } from "../../store/operations/table.ts";
+import { printable } from "../../store/operations/validate.ts";
+import { SEQUENCE_MAX } from "../../store/sessions.ts";
+
+// ------------------------------------------------------------------ ranges
+
+/**
+ * etcd takes an inverted range for an empty range. In dkv's own API, it is a mistake.
+ *
+ * @throws {DkvError} RANGE_INVERTED
+ */
+export function checkRange(range: KeyRange): KeyRange {
+  const { start, end } = range;
+  if (end === null || end > start) return range;
+  throw new DkvError(
+    "RANGE_INVERTED",
+    `The range is empty: its end ${printable(end)} is not after its start ${
+      printable(start)
+    }`,
+  );
+}
+
+/** Applies {@linkcode checkRange} to all ranges of a write. */
+export function checkRanges<Some extends Request>(request: Some): Some {
+  if (request.type === "put") return request;
+  for (const access of accessesOf(commandOf(request).footprint(request))) {
+    const range = rangeOfAccess(access);
+    if (range !== null) checkRange(range);
+  }
+  return request;
+}
+
+// ------------------------------------------------------------------ write ids
+
+/**
+ * The session in which the results of a client's writes are kept. Users have different sessions even if
+ * their clients have equal ids: a repeated write gets the first result, which may contain a value.
+ */
+export function sessionOf(client: string, caller: Caller): string {
+  if (caller.type !== "user") return client;
+  return createHmac("sha256", Buffer.from(caller.name, "latin1"))
+    .update(client, "latin1").digest("latin1");
+}
+
+/** @throws {DkvError} MALFORMED */
+export function checkClient(client: string): string {
+  if (client.length > 0 && client.length <= LIMITS.clientIdBytesMax) {
+    return client;
+  }
+  throw new DkvError(
+    "MALFORMED",
+    `The client id has ${client.length} bytes, expected 1 to ${LIMITS.clientIdBytesMax}`,
+  );
+}
+
+/**
+ * Checks the write id of a client, and returns the write id for the log, with {@linkcode sessionOf} the client.
+ *
+ * @throws {DkvError} MALFORMED
+ */
+export function checkWriteId(writeId: WriteId, session: string): WriteId {
+  const { client, sequence, doneBelow, after = 0 } = writeId;
+  checkClient(client);
+  const isValid = sequence >= 1 && sequence <= SEQUENCE_MAX &&
+    doneBelow >= 0 && doneBelow <= sequence;
+  if (!isValid) {
+    throw new DkvError(
+      "MALFORMED",
+      `Invalid write_id: sequence ${sequence} must be from 1 to 2^52 - 1, and done_below ${doneBelow} ` +
+        "from 0 to the sequence",
+    );
+  }
+  const isEarlier = after > 0 && after < sequence;
+  return {
+    client: session,
+    sequence,
+    doneBelow,
+    after: isEarlier ? after : undefined,
+  };
+}
+
+// ------------------------------------------------------------------ Deno KV
+
+/** The log has deadlines in place of TTLs, which count from the Unix time `nowMs`. */
+export function toAtomicWrite(
+  { database, checks, mutations }: api.AtomicWriteRequest,
+  nowMs: number,
+): AtomicWriteRequest {
+  return {
+    type: "atomicWrite",
+    database,
+    checks,
+    mutations: mutations.map((one) => toMutation(one, nowMs)),
+  };
+}
+
+function toMutation(mutation: api.AtomicMutation, nowMs: number): Mutation {
+  const { kind: type, key, encoding, ttlMs } = mutation;
+  if (type === "delete") return { type, key };
+  if (encoding !== "v8" && encoding !== "u64" && encoding !== "bytes") {
+    const text = `A mutation has an unknown encoding: ${printable(encoding)}`;
+    throw new DkvError("MALFORMED", text);
+  }
+  const value = { encoding, data: mutation.value } as const;
+  switch (type) {
+    case "set":
+    case "setSuffixed": {
+      const expireAtMs = ttlMs === undefined
+        ? 0
+        : Math.max(1, Math.min(nowMs + ttlMs, Number.MAX_SAFE_INTEGER));
+      return { type, key, value, expireAtMs };
+    }
+    case "sum":
+      return { type, key, value, min: NO_BYTES, max: NO_BYTES, clamp: false };
+    case "min":
+    case "max":
+      return { type, key, value };
+    default: {
+      const text = `A mutation has an unknown kind: ${printable(type)}`;
+      throw new DkvError("MALFORMED", text);
+    }
+  }
+}

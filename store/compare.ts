@@ -1,0 +1,86 @@
+/**
+ * The comparisons of transactions. A key that does not exist has version 0, revisions 0 and lease 0n, and
+ * every comparison with its value is false. An empty range compares like such a key, as in etcd.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import type { Compare } from "../proto/generated/kvstore.ts";
+import type { Access } from "./footprint.ts";
+import type { KeyRecord } from "./index/key_index.ts";
+import type { Mvcc } from "./mvcc.ts";
+import { checkKey } from "./operations/validate.ts";
+import { compareBytes, keyAfter, type KeyRange } from "./range.ts";
+
+/** An existing key. Its value is read only if it is compared. */
+export interface Compared {
+  readonly record: Pick<
+    KeyRecord,
+    "version" | "createRevision" | "revision" | "lease"
+  >;
+  value(): Uint8Array;
+}
+
+/** @throws {DkvError} KEY_EMPTY, MALFORMED */
+export function checkCompare(compare: Compare): void {
+  const { key, version, createRevision, modRevision, value, lease } = compare;
+  checkKey(key);
+  if (
+    (version ?? createRevision ?? modRevision ?? value ?? lease) !== undefined
+  ) return;
+  throw new DkvError(
+    "MALFORMED",
+    "A comparison has no target: expected version, create_revision, mod_revision, value or lease",
+  );
+}
+
+export function comparedRange({ key, end }: Compare): KeyRange {
+  return { start: key, end: end === undefined ? keyAfter(key) : end };
+}
+
+export function compareAccess(compare: Compare): Access {
+  const { value } = compare;
+  return { type: "compare", range: comparedRange(compare), value };
+}
+
+/** Evaluates a comparison on the current state. */
+export function isTrue(compare: Compare, mvcc: Mvcc): boolean {
+  const holds = (record?: KeyRecord) =>
+    isTrueFor(
+      compare,
+      record && { record, value: () => mvcc.read(record.position).value },
+    );
+  if (compare.end === undefined) return holds(mvcc.find(compare.key));
+  let result = holds();
+  mvcc.visit(comparedRange(compare), (record) => result = holds(record));
+  return result;
+}
+
+/** Compares one key; `found` is undefined if the key does not exist. */
+export function isTrueFor(compare: Compare, found?: Compared): boolean {
+  if (compare.value !== undefined && found === undefined) return false;
+  const order = orderOf(compare, found);
+  switch (compare.relation) {
+    case "equal":
+      return order === 0;
+    case "notEqual":
+      return order !== 0;
+    case "less":
+      return order < 0;
+    case "greater":
+      return order > 0;
+  }
+}
+
+/** Negative if the key is less than the target of the comparison, and positive if it is greater. */
+function orderOf(compare: Compare, found?: Compared): number {
+  const { version, createRevision, modRevision = 0, value, lease } = compare;
+  const record = found?.record;
+  if (value !== undefined) return compareBytes(found!.value(), value);
+  if (lease !== undefined) return Number((record?.lease ?? 0n) - lease);
+  if (version !== undefined) return (record?.version ?? 0) - version;
+  return createRevision !== undefined
+    ? (record?.createRevision ?? 0) - createRevision
+    : (record?.revision ?? 0) - modRevision;
+}

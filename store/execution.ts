@@ -1,0 +1,237 @@
+/**
+ * Runs one operation, or a transaction with all its operations, in one revision. Everything that can fail
+ * comes before the first change:
+ *
+ * ```text
+ *   footprint ──▶ `apply` of each operation ──▶ size of the result ──▶ changes and reads, in order
+ *   duplicate keys,    comparisons, unknown         invalid revisions
+ *   compared ranges    leases, invalid values
+ * ```
+ *
+ * So writes are checked before reads, as in etcd, and a transaction with several errors gets the same error.
+ *
+ * @module
+ */
+
+import { DkvError } from "../base/errors.ts";
+import { allSteps } from "../base/scheduler.ts";
+import {
+  accessesOf,
+  findDuplicateWrite,
+  type Footprint,
+  type Scan,
+  scanOf,
+  type Selection,
+} from "./footprint.ts";
+import type { Keys } from "./keys.ts";
+import type { Mvcc } from "./mvcc.ts";
+import {
+  isOneKey,
+  type KeyRange,
+  needsAll,
+  needsValues,
+  type RangeOperation,
+  type RangeQuery,
+  readOf,
+  type StoredEntry,
+} from "./range.ts";
+import { RangeReader } from "./range_read.ts";
+import { type ErrorResult, errorResult, sumBytes } from "./result.ts";
+
+export interface ExecutionLimits {
+  /** For values that operations compute; the service checks the values that clients send. */
+  readonly valueBytesMax: number;
+  /** Maximum size of the entries in the result of one command. */
+  readonly responseBytesMax: number;
+  /** Keys and values in the ranges that one transaction compares. */
+  readonly comparedKeysMax: number;
+  readonly comparedValuesMax: number;
+}
+
+/** The entries of a {@linkcode Selection}. */
+export interface Selected {
+  readonly entries: readonly StoredEntry[];
+  /** The number of keys in the range, before filters and limit. Scans leave it 0. */
+  readonly count: number;
+  /** True if entries were left out. */
+  readonly more: boolean;
+  /** The revision of the store at the time of the read. */
+  readonly revision: number;
+  /** With `deferReads`: the read that replaces `entries`, `count` and `more`. */
+  readonly deferred?: RangeQuery | undefined;
+}
+
+/** Counting a key of a past revision takes as long as reading an entry of this size. */
+const COUNTED_KEY_BYTES = 16;
+
+const NOTHING: Selected = { entries: [], count: 0, more: false, revision: 0 };
+const selectNothing = () => NOTHING;
+
+export class Execution {
+  readonly mvcc: Mvcc;
+  readonly keys: Keys;
+  readonly limits: ExecutionLimits;
+  /** The revision of the changes. */
+  readonly revision: number;
+  readonly #deferReads: boolean;
+  readonly #selections: Selection[] = [];
+  #bytesLeft: number;
+
+  constructor(
+    store: { mvcc: Mvcc; keys: Keys; limits: ExecutionLimits },
+    deferReads: boolean,
+  ) {
+    this.mvcc = store.mvcc;
+    this.keys = store.keys;
+    this.limits = store.limits;
+    this.revision = store.mvcc.revision + 1;
+    this.#deferReads = deferReads;
+    this.#bytesLeft = store.limits.responseBytesMax;
+  }
+
+  /** The error if a transaction with this footprint must not begin, otherwise null. */
+  checkTransaction(footprint: Footprint): ErrorResult | null {
+    const duplicate = findDuplicateWrite(footprint);
+    if (duplicate !== null) {
+      const text = `Transaction writes a key twice: ${
+        JSON.stringify(duplicate)
+      }`;
+      return errorResult("DUPLICATE_KEY", text);
+    }
+    let keys = 0;
+    let values = 0;
+    for (const access of accessesOf(footprint)) {
+      if (access.type !== "compare" || isOneKey(access.range)) continue;
+      const count = this.mvcc.count(access.range, 0);
+      keys += count;
+      if (access.value !== undefined) values += count;
+    }
+    const refusal = (count: number, what: string, max: number) =>
+      count <= max ? null : errorResult(
+        "REQUEST_TOO_LARGE",
+        `The transaction compares ${count} ${what}, at most ${max}`,
+      );
+    return refusal(values, "values", this.limits.comparedValuesMax) ??
+      refusal(keys, "keys", this.limits.comparedKeysMax);
+  }
+
+  /**
+   * Announces entries that an operation returns. Call the result to read them while the changes are made:
+   * it sees the changes of earlier operations.
+   */
+  select(selection: Selection): () => Selected {
+    this.#selections.push(selection);
+    return () => this.#read(selection);
+  }
+
+  /** Like {@linkcode Execution.select}, for the entries that a write replaces, if the request asks for them. */
+  selectPrevious(range: KeyRange | false): () => Selected {
+    return range ? this.select(scanOf(range)) : selectNothing;
+  }
+
+  /** Counts bytes of the result that an operation has computed. They can be many more than the command has. */
+  spend(bytes: number): ErrorResult | null {
+    this.#bytesLeft -= bytes;
+    return this.#bytesLeft < 0 ? responseTooLarge(this.limits) : null;
+  }
+
+  /** The error if the announced entries are too large or cannot be read, otherwise null. */
+  checkSelections(): ErrorResult | null {
+    for (const selection of this.#selections) {
+      const isRange = "countOnly" in selection;
+      const error = isRange ? this.#checkRevision(selection.revision) : null;
+      if (error !== null) return error;
+      if (this.#deferReads) continue;
+      const tooLarge = this.spend(
+        isRange ? this.#rangeCost(selection) : this.#scanBytes(selection, 0),
+      );
+      if (tooLarge !== null) return tooLarge;
+    }
+    return null;
+  }
+
+  #checkRevision(revision: number): ErrorResult | null {
+    try {
+      this.mvcc.pointOf(revision);
+      return null;
+    } catch (error) {
+      if (!(error instanceof DkvError) || error.code === "DATA_CORRUPT") {
+        throw error;
+      }
+      return errorResult(error.code, error.message);
+    }
+  }
+
+  /**
+   * A range can read much more than it returns: to sort, filter or count past entries. All replicas and
+   * releases must agree on this number.
+   */
+  #rangeCost(operation: RangeOperation): number {
+    const { range, revision, limit, keysOnly, countOnly } = operation;
+    const isPast = revision !== 0 && revision !== this.mvcc.revision;
+    const counted = isPast ? this.mvcc.count(range, revision) : 0;
+    const bytes = countOnly ? 0 : this.#scanBytes({
+      range,
+      limit: limit === 0 || needsAll(operation) ? 0 : limit + 1,
+      keysOnly: keysOnly && !needsValues(operation),
+      reverse: false,
+    }, revision);
+    return Math.max(bytes, counted * COUNTED_KEY_BYTES);
+  }
+
+  /** The size of the entries at a revision; Infinity if they don't fit into the result. */
+  #scanBytes(scan: Scan, revision: number): number {
+    const { range, limit, keysOnly, reverse } = scan;
+    const bytesMax = this.#bytesLeft;
+    const options = { revision, limit, keysOnly, reverse, bytesMax };
+    const { entries, more } = this.mvcc.list(range, options);
+    const isAll = !more || limit > 0 && entries.length === limit;
+    return isAll ? sumBytes(entries) : Infinity;
+  }
+
+  #read(selection: Selection): Selected {
+    const { mvcc, mvcc: { revision } } = this;
+    if (this.#deferReads) {
+      return { ...NOTHING, revision, deferred: this.#queryOf(selection) };
+    }
+    if ("countOnly" in selection) {
+      // No limit is needed: `checkSelections` has counted all entries except the entries that the
+      // transaction itself writes, and the size of a command limits these.
+      const steps = new RangeReader(() => mvcc).select(
+        this.#queryOf(selection),
+      );
+      const { count, more, pages } = allSteps(steps);
+      return { entries: [...pages()].flat(), count, more, revision };
+    }
+    const { range, limit, keysOnly, reverse } = selection;
+    const bytesMax = this.limits.responseBytesMax;
+    const options = { revision: 0, limit, keysOnly, reverse, bytesMax };
+    const { entries, more } = mvcc.list(range, options);
+    return { entries, count: 0, more, revision };
+  }
+
+  /** Fixes the state that a read sees, which includes the earlier changes of its transaction. */
+  #queryOf(selection: Selection): RangeQuery {
+    const operation = "countOnly" in selection
+      ? selection
+      : readOf(selection.range, {
+        limit: selection.limit,
+        keysOnly: selection.keysOnly,
+        sortOrder: selection.reverse ? "descend" : "none",
+      });
+    const at = operation.revision === 0
+      ? { revision: this.revision - 1, position: this.mvcc.nextPosition - 1 }
+      : { revision: operation.revision };
+    return { operation, at };
+  }
+}
+
+export function responseTooLarge(
+  { responseBytesMax }: Pick<ExecutionLimits, "responseBytesMax">,
+): ErrorResult {
+  return errorResult(
+    "REQUEST_TOO_LARGE",
+    `Response would be too large, or would require to read too much: more than ${responseBytesMax} ` +
+      "bytes of entries; request fewer at a time",
+  );
+}

@@ -1,0 +1,167 @@
+/**
+ * Changes keys, together with all that depends on a change: the leases and deadlines of the keys, the
+ * digest, and the events for watchers. Operations and expiry change keys only through this module.
+ *
+ * @module
+ */
+
+import { NO_BYTES } from "../base/protobuf.ts";
+import {
+  isDeadline,
+  isLease,
+  leaseOfDeadline,
+} from "../proto/formats/deadline.ts";
+import type { Digest } from "./digest.ts";
+import type { KeyRecord } from "./index/key_index.ts";
+import type { Leases } from "./leases.ts";
+import type { Mvcc, WatchEvent } from "./mvcc.ts";
+import type { Key, KeyRange } from "./range.ts";
+import type { Renewals } from "./renewals.ts";
+import { type ErrorResult, errorResult } from "./result.ts";
+
+/** A new version of a key. */
+export interface KeyWrite {
+  readonly key: Key;
+  readonly value: Uint8Array;
+  /** The lease or the deadline of the key; 0n for none. */
+  readonly lease: bigint;
+  /** The key expires after this time. It replaces `lease`. */
+  readonly ttlMs?: number | undefined;
+}
+
+/** The clocks of the log entry that is being applied. */
+export interface EntryClocks {
+  /** Log time, by which leases expire. */
+  readonly timeMs: number;
+  /** Unix time, by which keys expire. */
+  readonly wallTimeMs: number;
+}
+
+export class Keys {
+  /** The changes made by the log entry that is being applied. The store replaces the list for each entry. */
+  events: WatchEvent[] = [];
+  readonly #mvcc: Mvcc;
+  readonly #leases: Leases;
+  readonly #renewals: Renewals;
+  readonly #digest: Digest;
+  readonly #clocks: EntryClocks;
+
+  constructor(
+    parts: { mvcc: Mvcc; leases: Leases; renewals: Renewals; digest: Digest },
+    clocks: EntryClocks,
+  ) {
+    this.#mvcc = parts.mvcc;
+    this.#leases = parts.leases;
+    this.#renewals = parts.renewals;
+    this.#digest = parts.digest;
+    this.#clocks = clocks;
+  }
+
+  /** The error if {@linkcode Keys.put} must not be called with this write, otherwise null. */
+  checkPut(write: KeyWrite): ErrorResult | null {
+    if (write.key === "") return errorResult("KEY_EMPTY", "Key is empty");
+    if (isDeadline(write.lease)) return null;
+    return this.#leases.checkPut(write, this.#clocks.timeMs);
+  }
+
+  /** Returns the new version number of the key. */
+  put(write: KeyWrite, revision: number): number {
+    const { key, value } = write;
+    const record = this.#mvcc.record(key);
+    const lease = this.#leaseAfter(write);
+    const event = this.#mvcc.change({
+      type: "put",
+      key,
+      record,
+      value,
+      lease,
+      revision,
+    });
+    const isAttached = isLease(lease);
+    if (!isAttached || lease !== record?.lease) {
+      if (record !== undefined) this.#detach(record);
+      if (isAttached) this.#leases.attach(key, lease);
+    }
+    this.#recordEvent(event);
+    return event.version;
+  }
+
+  /** Gives a key that has a deadline the deadline of `write`, without a new version. Returns its version number. */
+  renew(write: KeyWrite): number {
+    const record = this.#mvcc.record(write.key)!;
+    const lease = this.#leaseAfter(write);
+    this.#mvcc.renew(record, lease);
+    this.#renewals.add(record, lease);
+    return record.version;
+  }
+
+  /** Returns the number of deleted keys. */
+  delete(range: KeyRange, revision: number): number {
+    let deleted = 0;
+    this.#mvcc.visit(range, (record) => {
+      this.#detach(record);
+      this.#deleteDetached(record, revision);
+      deleted++;
+      return true;
+    });
+    return deleted;
+  }
+
+  /** Deletes a lease and, in one revision, its keys. Returns the number of keys. */
+  endLease(lease: bigint): number {
+    const keys = this.#leases.end(lease);
+    const revision = this.#mvcc.revision + 1;
+    for (const key of keys) {
+      this.#deleteDetached(this.#mvcc.record(key)!, revision);
+    }
+    return keys.length;
+  }
+
+  /** Deletes expired keys in the order of their deadlines, in one revision. */
+  expire(countMax: number): void {
+    const mvcc = this.#mvcc;
+    const revision = mvcc.revision + 1;
+    for (let count = 0; count < countMax; count++) {
+      if (mvcc.deadlines.firstDeadlineMs > this.#clocks.wallTimeMs) return;
+      const record = mvcc.nextToExpire;
+      this.#detach(record);
+      this.#deleteDetached(record, revision);
+    }
+  }
+
+  /** The lease or the deadline that a key has after a write. */
+  #leaseAfter({ lease, ttlMs }: KeyWrite): bigint {
+    return ttlMs === undefined
+      ? lease
+      : leaseOfDeadline(this.#clocks.wallTimeMs + ttlMs);
+  }
+
+  /** Separates the newest version of a key from its lease or its renewal. */
+  #detach(record: KeyRecord): void {
+    const { key, lease } = record;
+    if (isLease(lease)) this.#leases.detach(key, lease);
+    else if (lease !== 0n) this.#renewals.end(record);
+  }
+
+  #deleteDetached(record: KeyRecord, revision: number): void {
+    this.#recordEvent(this.#mvcc.change({
+      type: "delete",
+      key: record.key,
+      record,
+      value: NO_BYTES,
+      lease: 0n,
+      revision,
+    }));
+  }
+
+  /** Adds a change to the digest and to the entry's events. Every change must go through it. */
+  #recordEvent(event: WatchEvent): void {
+    const digest = this.#digest;
+    digest.number(event.modRevision);
+    digest.text(event.key);
+    digest.number(event.version);
+    if (event.lease !== 0n) digest.bigint(event.lease);
+    digest.bytes(event.value);
+    this.events.push(event);
+  }
+}

@@ -1,0 +1,36 @@
+/**
+ * `changeUsers` changes users and roles, which `store/users.ts` keeps.
+ *
+ * @module
+ */
+
+import type { ChangeUsers, UserChange } from "../../proto/generated/entry.ts";
+import { unknownDatabase } from "../catalogue.ts";
+import type { CommandDefinition } from "./definition.ts";
+
+export const CHANGE_USERS: CommandDefinition<ChangeUsers, "done"> = {
+  result: "done",
+  check() {},
+
+  footprint: ({ change }) => ({
+    type: "administer",
+    action: "change users and roles",
+    grows: !/^(delete|revoke)/.test(change.type),
+  }),
+
+  apply({ change }, { store: { users, catalogue } }) {
+    const database = databaseOf(change);
+    const isKnown = database === undefined ||
+      catalogue.database(database) !== null;
+    return isKnown ? users.apply(change) : unknownDatabase(database);
+  },
+};
+
+/** The database that a change gives access to, which must exist. */
+function databaseOf(change: UserChange): string | undefined {
+  if (change.type === "grantPermission") return change.permission.database;
+  if (change.type === "addUser") return change.database;
+  return change.type === "addTokenUser" && change.access.isInCatalogue
+    ? change.access.database
+    : undefined;
+}

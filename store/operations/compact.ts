@@ -1,0 +1,68 @@
+/**
+ * `compact` discards the history before a revision: reads at older revisions fail from then on. With
+ * `raise`, the store continues from that revision, so that the revisions of imported data don't recur.
+ *
+ * @module
+ */
+
+import type { CompactRequest } from "../../proto/generated/kvstore.ts";
+import { all } from "../footprint.ts";
+import type { Mvcc } from "../mvcc.ts";
+import { type ErrorResult, errorResult } from "../result.ts";
+import type { CommandDefinition } from "./definition.ts";
+import { checkRevision } from "./validate.ts";
+
+/** Marks a compaction in the digest. Leases, users and the catalogue use other numbers. */
+const DIGEST_KIND = 4;
+
+/**
+ * Leaves enough revisions for later changes. Some encodings double revisions, so the store can't go
+ * beyond 2^52.
+ */
+const RAISED_REVISION_MAX = 2 ** 50;
+
+export const COMPACT: CommandDefinition<CompactRequest, "done"> = {
+  result: "done",
+  check: ({ revision }) => checkRevision(revision),
+
+  footprint: () =>
+    all(
+      { type: "administer", action: "compact the history" },
+      { type: "inspectData" },
+    ),
+
+  apply(request, { store: { mvcc, digest } }) {
+    const error = compactionError(request, mvcc);
+    if (error !== null) return error;
+    mvcc.compact(request.revision);
+    digest.number(DIGEST_KIND);
+    digest.number(request.revision);
+    return { type: "done" };
+  },
+};
+
+function compactionError(
+  { revision, raise }: CompactRequest,
+  { revision: current, compactRevision }: Mvcc,
+): ErrorResult | null {
+  if (!Number.isSafeInteger(revision) || revision <= 0) {
+    const text = `Revision is not a positive integer: ${revision}`;
+    return errorResult("REVISION_INVALID", text);
+  }
+  if (raise && revision > RAISED_REVISION_MAX) {
+    return errorResult("REVISION_INVALID", `Revision is too high: ${revision}`);
+  }
+  if (revision > current && !raise) {
+    return errorResult(
+      "REVISION_FUTURE",
+      `Cannot compact to revision ${revision}: the store is at revision ${current}`,
+    );
+  }
+  if (revision <= compactRevision) {
+    return errorResult(
+      "REVISION_COMPACTED",
+      `Cannot compact to revision ${revision}: already compacted to revision ${compactRevision}`,
+    );
+  }
+  return null;
+}

@@ -1,0 +1,82 @@
+/**
+ * What a module in this folder defines. `table.ts` lists all of them.
+ *
+ * @module
+ */
+
+import type { Steps } from "../../base/scheduler.ts";
+import type { Execution, Selected } from "../execution.ts";
+import type { Footprint, Selection } from "../footprint.ts";
+import type { StoreParts } from "../parts.ts";
+import type { Query } from "../query.ts";
+import type { ErrorResult, OperationResult, Result } from "../result.ts";
+import type { LogPosition } from "../sessions.ts";
+
+/** The settings that checks depend on. */
+export interface RequestLimits {
+  /** The comparisons of a transaction, and the operations of each of its branches. */
+  readonly transactionOperationsMax: number;
+}
+
+interface Definition<Request> {
+  /**
+   * Checks a request without a look at the state, before it gets into the log.
+   *
+   * @throws {DkvError} if the request is invalid
+   */
+  check(request: Request, limits: RequestLimits): void;
+  /** Everything that the request may read, write and return. */
+  footprint(request: Request): Footprint;
+}
+
+/** An operation on keys, which can be part of a transaction. */
+export interface OperationDefinition<Request> extends Definition<Request> {
+  /**
+   * Looks at the state before the transaction and changes nothing. Returns an error, or a function that
+   * makes the change and cannot fail. So a transaction takes effect completely or not at all.
+   */
+  apply(
+    request: Request,
+    execution: Execution,
+  ): ErrorResult | (() => OperationResult);
+  /** Runs the operation in steps and without a log entry. Only operations that never write have it. */
+  query?(request: Request, query: Query): Steps<OperationResult>;
+}
+
+/** A change that is a command of its own in the log. */
+export interface CommandDefinition<Request, Type extends Result["type"]>
+  extends Definition<Request> {
+  /** The type of the result, unless the command fails. */
+  readonly result: Type;
+  /** Makes the change. If it returns an error, nothing was changed. All replicas must get the same result. */
+  apply(request: Request, context: CommandContext): Result;
+}
+
+/** A command that is being applied, and the store that it changes. */
+export interface CommandContext {
+  readonly store: StoreParts;
+  readonly at: LogPosition;
+  readonly footprint: Footprint;
+  /** See `defer_reads` in `proto/entry.proto`. */
+  readonly deferReads: boolean;
+}
+
+/** Defines an operation that only returns entries. */
+export function defineRead<Request>(read: {
+  check(request: Request): void;
+  select(request: Request): Selection;
+  respond(selected: Selected): OperationResult;
+}): OperationDefinition<Request> {
+  const { check, select, respond } = read;
+  return {
+    check,
+    footprint: (request) => ({ type: "return", selection: select(request) }),
+    apply(request, execution) {
+      const selected = execution.select(select(request));
+      return () => respond(selected());
+    },
+    *query(request, query) {
+      return respond(yield* query.select(select(request)));
+    },
+  };
+}

@@ -1,0 +1,37 @@
+/**
+ * `grant` creates a lease.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import { isLease } from "../../proto/formats/deadline.ts";
+import type { GrantRequest } from "../../proto/generated/kvstore.ts";
+import type { CommandDefinition } from "./definition.ts";
+
+export const GRANT: CommandDefinition<GrantRequest, "lease"> = {
+  result: "lease",
+
+  check({ lease, ttlMs }) {
+    const [min, max] = [LIMITS.leaseTtlMsMin, LIMITS.leaseTtlMsMax];
+    if (ttlMs < min || ttlMs > max) {
+      const text =
+        `The TTL of a lease must be ${min} to ${max} ms, not ${ttlMs}`;
+      throw new DkvError("LEASE_INVALID", text);
+    }
+    if (lease !== 0n && !isLease(lease)) {
+      const text =
+        `The lease id ${lease} is reserved for the deadlines of keys`;
+      throw new DkvError("LEASE_INVALID", text);
+    }
+  },
+
+  footprint: () => ({ type: "grantLease" }),
+
+  apply(request, { store: { leases, restore }, at }) {
+    // A restored group has a new log. The ids of the old group's leases must not recur.
+    const index = at.index + (restore.state?.revision ?? 0);
+    return leases.grant(request, { ...at, index });
+  },
+};

@@ -1,0 +1,44 @@
+/**
+ * `put` stores a value under a key.
+ *
+ * @module
+ */
+
+import type { PutRequest } from "../../proto/generated/kvstore.ts";
+import { withPrevious } from "../footprint.ts";
+import { rangeOf } from "../range.ts";
+import { withDeferred } from "../result.ts";
+import type { OperationDefinition } from "./definition.ts";
+import { checkKey, checkTtl, refuseWriteId } from "./validate.ts";
+
+export const PUT: OperationDefinition<PutRequest> = {
+  check(request) {
+    refuseWriteId(request);
+    checkKey(request.key);
+    checkTtl(request);
+  },
+
+  footprint: ({ key, value, lease, returnPrevious }) =>
+    withPrevious(
+      { type: "store", key, valueBytes: value.length, lease },
+      returnPrevious && rangeOf(key),
+    ),
+
+  apply(request, execution) {
+    const { keys, revision } = execution;
+    const error = keys.checkPut(request);
+    if (error !== null) return error;
+    const readPrevious = execution.selectPrevious(
+      request.returnPrevious && rangeOf(request.key),
+    );
+    return () => {
+      const { entries, deferred } = readPrevious();
+      const version = keys.put(request, revision);
+      const previous = entries[0] ?? null;
+      return withDeferred(
+        { type: "put", revision, version, previous },
+        deferred,
+      );
+    };
+  },
+};

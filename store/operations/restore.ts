@@ -1,0 +1,21 @@
+/**
+ * `restore` loads a part of a backup. `store/restore.ts` describes its steps.
+ *
+ * @module
+ */
+
+import type { Restore } from "../../proto/generated/entry.ts";
+import type { CommandDefinition } from "./definition.ts";
+
+export const RESTORE: CommandDefinition<Restore, "done"> = {
+  result: "done",
+  check() {},
+
+  footprint: ({ step }) => ({
+    type: "administer",
+    action: "restore a backup",
+    grows: step.type !== "cancel",
+  }),
+
+  apply: ({ step }, { store, at }) => store.restore.apply(step, at.timeMs),
+};

@@ -1,0 +1,133 @@
+/**
+ * All operations and commands. The compiler rejects a message of `Operation` in `proto/kvstore.proto`, or of
+ * `Command` in `proto/entry.proto`, that has no line here.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import type { Operation, Request } from "../command.ts";
+import { Execution } from "../execution.ts";
+import { findDuplicateWrite, type Footprint } from "../footprint.ts";
+import type { Result, ResultOf } from "../result.ts";
+import { ATOMIC_WRITE } from "./atomic_write.ts";
+import { CHANGE_CATALOGUE } from "./change_catalogue.ts";
+import { CHANGE_USERS } from "./change_users.ts";
+import { COMPACT } from "./compact.ts";
+import type {
+  CommandDefinition,
+  OperationDefinition,
+  RequestLimits,
+} from "./definition.ts";
+import { DELETE } from "./delete.ts";
+import { END_SESSIONS } from "./end_sessions.ts";
+import { GET } from "./get.ts";
+import { GRANT } from "./grant.ts";
+import { IDENTIFY } from "./identify.ts";
+import { KEEP_ALIVE } from "./keep_alive.ts";
+import { LIST } from "./list.ts";
+import { MODIFY } from "./modify.ts";
+import { PUT } from "./put.ts";
+import { RANGE } from "./range.ts";
+import { RESTORE } from "./restore.ts";
+import { REVOKE } from "./revoke.ts";
+import { defineTransact } from "./transact.ts";
+import { printable } from "./validate.ts";
+
+/** What a transaction can do. */
+const OPERATIONS: {
+  readonly [One in Operation as One["type"]]: OperationDefinition<One>;
+} = {
+  delete: DELETE,
+  get: GET,
+  list: LIST,
+  modify: MODIFY,
+  put: PUT,
+  range: RANGE,
+  transact: defineTransact(operationOf),
+};
+
+/** What a log entry can do. */
+const COMMANDS = {
+  atomicWrite: ATOMIC_WRITE,
+  changeCatalogue: CHANGE_CATALOGUE,
+  changeUsers: CHANGE_USERS,
+  compact: COMPACT,
+  delete: asCommand("delete"),
+  endSessions: END_SESSIONS,
+  grant: GRANT,
+  identify: IDENTIFY,
+  keepAlive: KEEP_ALIVE,
+  put: asCommand("put"),
+  restore: RESTORE,
+  revoke: REVOKE,
+  transact: asCommand("transact"),
+} satisfies {
+  [One in Request as One["type"]]: CommandDefinition<One, Result["type"]>;
+};
+
+/** The result of a request that succeeds. */
+export type ResultFor<Some extends Request> = ResultOf<
+  typeof COMMANDS[Some["type"]]["result"]
+>;
+
+export function operationOf(
+  { type }: Operation,
+): OperationDefinition<Operation> {
+  return OPERATIONS[type];
+}
+
+export function commandOf(
+  { type }: Request,
+): CommandDefinition<Request, Result["type"]> {
+  // The compiler doesn't see that `type` selects the definition for this very request.
+  return COMMANDS[type] as CommandDefinition<Request, Result["type"]>;
+}
+
+/**
+ * Checks a request without a look at the state, and returns its footprint.
+ *
+ * @throws {DkvError} if the request is invalid
+ */
+export function checkRequest(
+  request: Request,
+  limits: RequestLimits,
+): Footprint {
+  const definition = commandOf(request);
+  definition.check(request, limits);
+  const footprint = definition.footprint(request);
+  if (request.type !== "transact") return footprint;
+  const twice = findDuplicateWrite(footprint);
+  if (twice === null) return footprint;
+  const text = `The key ${
+    printable(twice)
+  } is changed twice in one transaction`;
+  throw new DkvError("DUPLICATE_KEY", text);
+}
+
+/** True if an operation can run without a log entry, since no branch of it changes anything. */
+export function onlyReads(operation: Operation): boolean {
+  return operation.type === "transact"
+    ? operation.then.every(onlyReads) && operation.else.every(onlyReads)
+    : operationOf(operation).query !== undefined;
+}
+
+/** Lets an operation be a command of its own. */
+function asCommand<Type extends Operation["type"] & Result["type"]>(
+  type: Type,
+): CommandDefinition<Operation, Type> {
+  const definition: OperationDefinition<Operation> = OPERATIONS[type];
+  return {
+    result: type,
+    check: definition.check,
+    footprint: definition.footprint,
+    apply(request, { store, footprint, deferReads }) {
+      const execution = new Execution(store, deferReads);
+      const change =
+        (type === "transact" ? execution.checkTransaction(footprint) : null) ??
+          definition.apply(request, execution);
+      if (typeof change !== "function") return change;
+      return execution.checkSelections() ?? change() as Result;
+    },
+  };
+}

@@ -1,0 +1,135 @@
+/**
+ * `transact` runs the operations of `then` if all comparisons are true, otherwise the operations of `else`.
+ * A transaction can be an operation of another transaction. As in etcd, its comparisons then see the state
+ * before the outermost transaction.
+ *
+ * @module
+ */
+
+import { DkvError } from "../../base/errors.ts";
+import { LIMITS } from "../../base/limits.ts";
+import type {
+  Operation,
+  TransactRequest,
+} from "../../proto/generated/kvstore.ts";
+import { checkCompare, compareAccess, isTrue } from "../compare.ts";
+import type { Footprint } from "../footprint.ts";
+import type { OperationResult } from "../result.ts";
+import type { OperationDefinition } from "./definition.ts";
+import { refuseWriteId } from "./validate.ts";
+
+/** Finds the definition of an operation. It is a parameter, because the table of operations imports this module. */
+type DefinitionOf = (operation: Operation) => OperationDefinition<Operation>;
+
+/** Deeper transactions would exceed the levels of a log entry. A request of a client has fewer levels. */
+const DEPTH_MAX = 64;
+
+export function defineTransact(
+  definitionOf: DefinitionOf,
+): OperationDefinition<TransactRequest> {
+  const footprintOf = (operations: readonly Operation[]): Footprint => ({
+    type: "all",
+    parts: operations.map((one) => definitionOf(one).footprint(one)),
+  });
+  return {
+    check(request, { transactionOperationsMax: max }) {
+      const total = checkBranches(request, { definitionOf, max, depth: 1 });
+      // Comparisons and both branches of a transaction without nested transactions always fit.
+      const totalMax = Math.max(LIMITS.nestedOperationsMax, 3 * max);
+      if (total > totalMax) {
+        throw tooMany("operations in nested transactions", total, totalMax);
+      }
+    },
+
+    footprint: ({ compares, then, else: otherwise }) => ({
+      type: "all",
+      parts: [
+        ...compares.map(compareAccess),
+        { type: "either", parts: [footprintOf(then), footprintOf(otherwise)] },
+        // Even an empty transaction returns the revision.
+        { type: "inspectData" },
+      ],
+    }),
+
+    apply(request, execution) {
+      const { mvcc } = execution;
+      const succeeded = request.compares.every((one) => isTrue(one, mvcc));
+      const changes: (() => OperationResult)[] = [];
+      for (const one of succeeded ? request.then : request.else) {
+        const change = definitionOf(one).apply(one, execution);
+        if (typeof change !== "function") return change;
+        changes.push(change);
+      }
+      return () => {
+        const made = changes.map((change) => change());
+        const { revision } = mvcc;
+        const results = made.map((one) => atRevision(one, revision));
+        return { type: "transact", revision, succeeded, results };
+      };
+    },
+
+    *query(request, query) {
+      let succeeded = true;
+      for (const one of request.compares) {
+        succeeded &&= yield* query.isTrue(one);
+      }
+      const results: OperationResult[] = [];
+      for (const one of succeeded ? request.then : request.else) {
+        results.push(yield* definitionOf(one).query!(one, query));
+      }
+      return { type: "transact", revision: query.revision, succeeded, results };
+    },
+  };
+}
+
+/**
+ * Gives a result the revision of its transaction, which a later operation may have begun. As in etcd, a
+ * range keeps the revision that it has read.
+ */
+function atRevision(
+  result: OperationResult,
+  revision: number,
+): OperationResult {
+  if (result.type === "transact") {
+    const results = result.results.map((one) => atRevision(one, revision));
+    return { ...result, revision, results };
+  }
+  const isOlder = "revision" in result && result.revision !== revision;
+  return isOlder && result.type !== "range" ? { ...result, revision } : result;
+}
+
+/**
+ * Returns the number of comparisons and operations, nested ones included. As in etcd, a nested transaction
+ * can use the part of `max` that the outer transaction doesn't use.
+ */
+function checkBranches(
+  request: TransactRequest,
+  options: { definitionOf: DefinitionOf; max: number; depth: number },
+): number {
+  const { definitionOf, max, depth } = options;
+  const { compares, then, else: otherwise } = request;
+  refuseWriteId(request);
+  if (depth > DEPTH_MAX) throw tooMany("nested transactions", depth, DEPTH_MAX);
+  const lists = { compares, then, else: otherwise };
+  for (const [name, { length }] of Object.entries(lists)) {
+    if (length > max) throw tooMany(`operations in \`${name}\``, length, max);
+  }
+  compares.forEach(checkCompare);
+  const left = max - Math.max(compares.length, then.length, otherwise.length);
+  let total = compares.length + then.length + otherwise.length;
+  for (const one of [...then, ...otherwise]) {
+    if (one.type === "transact") {
+      total += checkBranches(one, {
+        definitionOf,
+        max: left,
+        depth: depth + 1,
+      });
+    } else definitionOf(one).check(one, { transactionOperationsMax: left });
+  }
+  return total;
+}
+
+function tooMany(what: string, count: number, max: number): DkvError {
+  const text = `Too many ${what}: ${count}, at most ${max}`;
+  return new DkvError("TOO_MANY_OPERATIONS", text);
+}

@@ -1,0 +1,90 @@
+/** Properties of all messages in `proto/generated/`. protobufjs is the reference for their bytes. */
+
+import { assert, assertEquals, assertThrows } from "@std/assert";
+import fc from "fast-check";
+import protobuf from "protobufjs";
+import { DkvError } from "../../base/errors.ts";
+import { encode, Reader, type Writer } from "../../base/protobuf.ts";
+import { generate } from "../../scripts/generate/module.ts";
+import { Schema } from "../../scripts/generate/schema.ts";
+import { TARGETS } from "../../scripts/generate/targets.ts";
+import { needs, ROOT } from "../harness/needs.ts";
+import { runs } from "../store/arbitrary.ts";
+import { anyOf } from "./arbitrary.ts";
+
+interface Message {
+  readonly type: protobuf.Type;
+  readonly messages: fc.Arbitrary<unknown>;
+  read(reader: Reader): unknown;
+  write(writer: Writer, message: unknown): void;
+}
+
+async function* allMessages(): AsyncGenerator<Message> {
+  for (const target of TARGETS) {
+    const schema = new Schema(target);
+    const module = await import(`../../proto/generated/${target.name}.ts`);
+    for (const type of schema.definitions) {
+      if (!(type instanceof protobuf.Type)) continue;
+      const read = module[schema.nameOf(type, "read")];
+      const write = module[schema.nameOf(type, "write")];
+      yield { type, messages: anyOf(type, schema), read, write };
+    }
+  }
+}
+
+needs(["read"], "generated: the modules are current", () => {
+  const stale = TARGETS.filter((target) =>
+    generate(target) !==
+      Deno.readTextFileSync(`${ROOT}proto/generated/${target.name}.ts`)
+  );
+  assertEquals(stale.map(({ name }) => name), [], "Run: deno task generate");
+});
+
+needs(
+  ["read"],
+  "generated: every message survives a trip through protobufjs",
+  async () => {
+    for await (const { type, messages, read, write } of allMessages()) {
+      const property = fc.property(messages, (message) => {
+        const theirs = type.encode(type.decode(encode(write, message)))
+          .finish();
+        assertEquals(read(new Reader(theirs).strict()), message, type.fullName);
+      });
+      fc.assert(property, runs(10));
+    }
+  },
+);
+
+needs(
+  ["read"],
+  "generated: damaged messages cause only DkvErrors, and strict readers refuse new fields",
+  async () => {
+    for await (const { messages, read, write } of allMessages()) {
+      const property = fc.property(
+        messages,
+        fc.nat(),
+        fc.nat(255),
+        (message, at, byte) => {
+          const data = encode(write, message);
+          const withNewField = Uint8Array.of(...data, 0xf8, 0x7f, 1);
+          assertEquals(read(new Reader(withNewField)), message);
+          assertThrows(
+            () => read(new Reader(withNewField).strict()),
+            DkvError,
+            "field 2047",
+          );
+          at %= data.length + 1;
+          const changed = withNewField.with(at, byte);
+          for (const damaged of [changed, data.subarray(0, at)]) {
+            try {
+              read(new Reader(damaged));
+            } catch (error) {
+              assert(error instanceof DkvError, `${error}`);
+            }
+          }
+        },
+      );
+      fc.assert(property, runs(5));
+    }
+  },
+);
