@@ -19,7 +19,6 @@ import {
 import { AssertionError, DkvError, hasCode } from "./base/errors.ts";
 import type { LogFields, Logger } from "./base/log.ts";
 import type { MetricsText } from "./base/metrics.ts";
-import { RELEASE } from "./base/version.ts";
 import { KvConnect } from "./service/denokv/kv_connect.ts";
 import { EtcdServices } from "./service/etcd/services.ts";
 import { NodeRoutes } from "./service/server/node_routes.ts";
@@ -193,7 +192,6 @@ export class Node {
       identity: () => this.#identity,
       absent,
       known: this.#known,
-      version: RELEASE,
       clock: SYSTEM_CLOCK,
       ask: askWith(this.#credentials),
       host: () => this.#host,
@@ -260,7 +258,6 @@ export class Node {
       group: host.group,
       diskBytes: host.storage.bytes,
       isConnected: (nodeId) => host.peers.connected(nodeId),
-      version: RELEASE,
       uptimeMs: Math.round(performance.now() - this.#startedMs),
       writeRefusal: host.writeRefusal ?? host.indexMemory.refusal,
       readiness: host.health.readiness,
@@ -275,20 +272,9 @@ export class Node {
     const host = this.#host;
     if (host === null) this.#metrics.writeWaiting(text);
     else {
-      this.#metrics.write(text, {
-        group: host.group,
-        groups: host.replicas,
-        disk: host.storage,
-        peers: host.peers,
-        health: host.health,
-        redundancy: host.redundancy,
-        indexMemory: host.indexMemory,
-        isDiskFull: host.writeRefusal !== null,
-        isDiskSlow: host.slowDisk.isSlow,
-        directory: this.#options.directory,
-        version: RELEASE,
-        connections: this.#server.connections,
-      });
+      const { directory } = this.#options;
+      const { connections } = this.#server;
+      this.#metrics.write(text, { host, directory, connections });
     }
     this.#metrics.writeCertificate(text, this.#certificate);
     this.#server.writeMetrics(text);
@@ -317,7 +303,7 @@ export class Node {
       : path === LIST_DATABASES
       ? hop === null ? router.proxyToLeader(DEFAULT) : null
       : router.proxyTo(database, hop);
-    // This node refuses unauthenticated clients itself, so that they can't take the place of others.
+    // This node refuses unauthenticated clients itself, so that they can't take the place of other clients.
     if (target === null || admin.isUnauthenticated(credentials)) return null;
     const isUnverified = !admin.authentication.mayUse(credentials, database);
     const renewToken = () => admin.authentication.renew(credentials);
@@ -368,7 +354,7 @@ export class Node {
         this.#server.renewCertificate();
         logger.info("using a new certificate");
       }
-      // The first one changes every day, since it names the remaining days.
+      // The first warning changes every day, since it names the remaining days.
       const warnings = [certificate.warning, certificate.trustWarning];
       for (const text of warnings) {
         if (text !== "" && !logged.includes(text)) logger.warn(text);
@@ -465,7 +451,6 @@ export class Node {
       known: this.#known,
       logger,
       metrics: this.#metrics,
-      version: RELEASE,
       credentials: this.#credentials,
       problem: () => this.#bootstrap.problem(),
       onReady: (isReady) => this.#services?.grpc.setServing(isReady),

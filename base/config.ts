@@ -20,6 +20,7 @@ import { assert, DkvError } from "./errors.ts";
 import { type HostPort, splitHostPort } from "./host_port.ts";
 import { checkedString, checkJson, integer, show } from "./json_schema.ts";
 import { KIB, LIMITS, MIB, NAME_REGEXP } from "./limits.ts";
+import { counted } from "./text.ts";
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
@@ -432,15 +433,13 @@ function noticesOf(nodes: readonly NodeConfig[]): string[] {
   }
   if (count % 2 === 1 || count > LIMITS.votersMax) return [];
   const failures = count / 2 - 1;
-  const tolerated = failures === 0 ? "no failure" : plural(failures, "failure");
+  const tolerated = failures === 0
+    ? "no failure"
+    : counted(failures, "failure");
   return [
     `${count} nodes tolerate ${tolerated}, the same as ${count - 1}; ` +
-    `${count + 1} would tolerate ${plural(failures + 1, "failure")}`,
+    `${count + 1} would tolerate ${counted(failures + 1, "failure")}`,
   ];
-}
-
-function plural(count: number, noun: string): string {
-  return `${count} ${noun}${count === 1 ? "" : "s"}`;
 }
 
 function readFailure(error: unknown): string {

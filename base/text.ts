@@ -62,6 +62,13 @@ export function counted(count: number, noun: string): string {
   return `${formatCount(count)} ${noun}${count === 1 ? "" : "s"}`;
 }
 
+/** `node1`, `node1 and node2`, `node1, node2 and node3`. */
+export function listed(names: readonly string[]): string {
+  return names.length < 2
+    ? names.join()
+    : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
+}
+
 /** `0:07`, `12:40`, `2:05:00`. */
 export function formatDuration(seconds: number): string {
   const whole = Math.ceil(seconds);

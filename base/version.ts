@@ -12,6 +12,8 @@
  * @module
  */
 
+import { DkvError } from "./errors.ts";
+
 /** The version of dkv. A test checks that the manifests and the changelog agree. */
 export const RELEASE = "0.3.0";
 
@@ -24,3 +26,22 @@ export const CLUSTER_VERSION_MAX = 3;
 export const RESTORE_ADVICE =
   "Run dkv backup with dkv 0.2.0, and then dkv restore " +
   `on a new cluster of dkv ${RELEASE}`;
+
+/**
+ * Refuses a data directory of an unsupported release. `format` is that field of its `identity.json`; a
+ * format that isn't a number is damage, which the caller must find.
+ *
+ * @throws {DkvError} FORMAT_UNSUPPORTED
+ */
+export function checkDirectoryFormat(directory: string, format: unknown): void {
+  if (typeof format !== "number") return;
+  if (format >= CLUSTER_VERSION_MIN && format <= CLUSTER_VERSION_MAX) return;
+  const advice = format < CLUSTER_VERSION_MIN
+    ? RESTORE_ADVICE
+    : "Use the release that the node ran last";
+  throw new DkvError(
+    "FORMAT_UNSUPPORTED",
+    `Cannot use data directory ${directory}: it has format ${format}, dkv ${RELEASE} reads formats ` +
+      `${CLUSTER_VERSION_MIN} to ${CLUSTER_VERSION_MAX}. Nothing was changed. ${advice}`,
+  );
+}

@@ -72,7 +72,6 @@ export class Balancing {
   readonly redundancy: Redundancy;
   readonly #options: BalancingOptions;
   #ticks = 0;
-  /** The other nodes must also learn that the disk has space again. */
   /** Null while this node doesn't lead `default`. */
   #balancer: Balancer | null = null;
   /** The last report about each group. */
@@ -137,9 +136,7 @@ export class Balancing {
   ): void {
     const { main } = this.#options;
     // Until the catalogue first changes, no group depends on the reports.
-    if (epoch > 0) {
-      this.redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
-    }
+    this.redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
     for (const load of groups) {

@@ -8,6 +8,7 @@
 import type { Clock } from "../base/clock.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
+import { RELEASE } from "../base/version.ts";
 import { clusterVersionsOf, protocolVersionsAt } from "./peer/frame.ts";
 import type { Hello, Report } from "../proto/generated/peer.ts";
 import { withDigest } from "./peer/handshake.ts";
@@ -48,8 +49,6 @@ export interface BootstrapOptions {
   /** Nodes that the operator has declared to be without data. */
   readonly absent: readonly string[];
   readonly known: KnownMembers;
-  /** The version of dkv. */
-  readonly version: string;
   /** Null while the data directory is empty. */
   readonly host: () => NodeHost | null;
   readonly clock: Clock;
@@ -274,7 +273,7 @@ export class Bootstrap {
   }
 
   #hello(): Hello {
-    const { config, host, version } = this.#options;
+    const { config, host } = this.#options;
     const identity = this.#options.identity();
     const { address } = nodeOf(config, identity.nodeId);
     return {
@@ -285,7 +284,7 @@ export class Bootstrap {
       nodeId: identity.nodeId,
       memberId: identity.memberId ?? "",
       incarnation: identity.incarnation,
-      softwareVersion: version,
+      softwareVersion: RELEASE,
       address,
       position: host()?.position ?? 0,
     };

@@ -19,7 +19,7 @@ import type { Readiness } from "../base/readiness.ts";
 import type { StateVerdict } from "./group/state_check.ts";
 import type { Redundancy } from "./placement/redundancy.ts";
 import type { Replicas } from "./replicas.ts";
-import { listed } from "./start_decision.ts";
+import { listed } from "../base/text.ts";
 import { isJoint } from "../replicate/members.ts";
 
 export interface NodeHealthOptions {

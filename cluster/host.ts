@@ -9,6 +9,7 @@ import { parseHostPort } from "../base/host_port.ts";
 import type { PeerCredentials } from "../base/tls/peer_credentials.ts";
 import { type Config, type NodeConfig, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
+import { RELEASE } from "../base/version.ts";
 import { TokenBucket } from "../base/token_bucket.ts";
 import type { Logger } from "../base/log.ts";
 import type { ReplicaStorage } from "./disk/replica_storage.ts";
@@ -66,8 +67,6 @@ export interface NodeHostOptions {
   readonly known: KnownMembers;
   readonly logger: Logger;
   readonly metrics: NodeMetrics;
-  /** The version of dkv. */
-  readonly version: string;
   /** Describes a problem that only an operator can solve; null if there is none. */
   readonly problem: () => string | null;
   /** Default: connections without TLS. */
@@ -464,7 +463,7 @@ export class NodeHost<N extends Network = Network> {
   }
 
   #makePeers({ id: nodeId, address, zone }: NodeConfig): N {
-    const { config, identity, known, logger, version } = this.#options;
+    const { config, identity, known, logger } = this.#options;
     return this.#environment.connect({
       identity: {
         clusterName: config.cluster,
@@ -473,7 +472,7 @@ export class NodeHost<N extends Network = Network> {
         nodeId,
         memberId: identity.memberId,
         incarnation: identity.incarnation,
-        softwareVersion: version,
+        softwareVersion: RELEASE,
         clusterVersion: () => this.version.current,
         address,
         ...zone !== null && { zone },

@@ -14,38 +14,13 @@ import {
   REQUEST_BOUNDS_S,
 } from "../base/metrics.ts";
 import type { DiskTimes } from "./disk/data_directory.ts";
-import type { ReplicaStorage } from "./disk/replica_storage.ts";
 import type { Peers } from "./peer/peers.ts";
 import { nodeOfMember } from "./peer/identity.ts";
-import { CLUSTER_VERSION_MAX } from "../base/version.ts";
+import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { Group } from "./group/group.ts";
-import type { Redundancy } from "./placement/redundancy.ts";
 import { DEFAULT } from "../store/catalogue.ts";
-import type { NodeHealth } from "./health.ts";
+import type { NodeHost } from "./host.ts";
 import { writeQueueMetrics } from "./queue_metrics.ts";
-
-/** The parts of a node that are measured. */
-export interface MeasuredNode {
-  readonly group: Group;
-  /** The replicas of all groups. */
-  readonly groups: {
-    readonly all: Iterable<
-      { readonly group: Group; readonly database: string }
-    >;
-  };
-  readonly disk: ReplicaStorage;
-  readonly peers: Peers;
-  readonly health: NodeHealth;
-  readonly redundancy: Redundancy;
-  readonly indexMemory: { readonly bytes: number; readonly bytesMax: number };
-  readonly isDiskSlow: boolean;
-  readonly isDiskFull: boolean;
-  /** The data directory. */
-  readonly directory: string;
-  readonly version: string;
-  /** The number of open connections. */
-  readonly connections: number;
-}
 
 const READY_HELP = "Whether the node is ready.";
 const LEADER_HELP = "Whether the node knows a leader.";
@@ -97,34 +72,35 @@ export class NodeMetrics {
     ]);
   }
 
-  write(text: MetricsText, node: MeasuredNode): void {
-    this.#writeRaft(text, node);
-    this.#writeDisk(text, node);
-    writePeers(text, node);
-    writeStore(text, node);
-    writeGroups(text, node);
-    writeQueueMetrics(text, node.groups.all);
-    this.#writeProcess(text, node);
+  /** `connections` counts the open connections of clients and other nodes. */
+  write(
+    text: MetricsText,
+    { host, directory, connections }: {
+      host: NodeHost<Peers>;
+      directory: string;
+      connections: number;
+    },
+  ): void {
+    this.#writeRaft(text, host);
+    this.#writeDisk(text, { host, directory });
+    writePeers(text, host);
+    writeStore(text, host);
+    writeGroups(text, host);
+    writeQueueMetrics(text, host.replicas.all);
+    this.#writeProcess(text, connections);
+    writeVersions(text, host);
   }
 
-  #writeRaft(text: MetricsText, { group, health }: MeasuredNode): void {
+  #writeRaft(text: MetricsText, { group, health }: NodeHost): void {
     const { core, member, configuration } = group;
     text.gauges([
-      [
-        "dkv_ready",
-        READY_HELP,
-        Number(health.readiness.isReady),
-      ],
+      ["dkv_ready", READY_HELP, Number(health.readiness.isReady)],
       [
         "dkv_clock_offset_seconds",
         "How far the clock of this node is ahead of the clocks of a majority; 0 within two seconds.",
         Math.round((Date.now() - group.wallMs) / 1000) || 0,
       ],
-      [
-        "etcd_server_has_leader",
-        LEADER_HELP,
-        Number(core.leader !== null),
-      ],
+      ["etcd_server_has_leader", LEADER_HELP, Number(core.leader !== null)],
       [
         "etcd_server_is_leader",
         "Whether the node is the leader.",
@@ -167,8 +143,10 @@ export class NodeMetrics {
 
   #writeDisk(
     text: MetricsText,
-    { disk, directory, group, isDiskSlow, isDiskFull }: MeasuredNode,
+    { host, directory }: { host: NodeHost; directory: string },
   ): void {
+    const { group, storage: disk, slowDisk } = host;
+    const isDiskFull = host.writeRefusal !== null;
     const { sync, commit } = this.diskTimes;
     text.histogram("etcd_disk_wal_fsync_duration_seconds", {
       help: "The time to write log entries and sync them.",
@@ -200,7 +178,7 @@ export class NodeMetrics {
       [
         "dkv_disk_slow",
         "Whether syncs are too slow for a leader.",
-        Number(isDiskSlow),
+        Number(slowDisk.isSlow),
       ],
       ["dkv_log_size_bytes", "The size of the log entries.", disk.logBytes],
       [
@@ -216,7 +194,7 @@ export class NodeMetrics {
     });
   }
 
-  #writeProcess(text: MetricsText, node: MeasuredNode): void {
+  #writeProcess(text: MetricsText, connections: number): void {
     const { user, system } = process.cpuUsage();
     text.counter("process_cpu_seconds_total", {
       help: "CPU time.",
@@ -234,29 +212,35 @@ export class NodeMetrics {
       [
         "dkv_connections",
         "Open connections of clients and other nodes.",
-        node.connections,
+        connections,
       ],
     ]);
     text.histogram("dkv_event_loop_delay_seconds", {
-      help: "How late timers run: for so long, requests have to wait.",
+      help: "How late timers run. Requests have to wait just as long.",
       samples: [{ labels: {}, histogram: this.#loopDelays }],
-    });
-    text.gauge("dkv_cluster_version", {
-      help: "The version of the formats and features that the cluster uses.",
-      samples: [{ labels: {}, value: node.group.clusterVersion }],
-    });
-    text.gauge("dkv_cluster_version_max", {
-      help: "The newest cluster version that the node supports.",
-      samples: [{ labels: {}, value: CLUSTER_VERSION_MAX }],
-    });
-    text.gauge("dkv_info", {
-      help: "The version of dkv. The value is always 1.",
-      samples: [{ labels: { version: node.version }, value: 1 }],
     });
   }
 }
 
-function writePeers(text: MetricsText, { peers, group }: MeasuredNode): void {
+function writeVersions(text: MetricsText, { group }: NodeHost): void {
+  text.gauge("dkv_cluster_version", {
+    help: "The version of the formats and features that the cluster uses.",
+    value: group.clusterVersion,
+  });
+  text.gauge("dkv_cluster_version_max", {
+    help: "The newest cluster version that the node supports.",
+    value: CLUSTER_VERSION_MAX,
+  });
+  text.gauge("dkv_info", {
+    help: "The version of dkv. The value is always 1.",
+    samples: [{ labels: { version: RELEASE }, value: 1 }],
+  });
+}
+
+function writePeers(
+  text: MetricsText,
+  { peers, group }: NodeHost<Peers>,
+): void {
   const others = [...peers.outbound];
   text.histogram("etcd_network_peer_round_trip_time_seconds", {
     help: "The time until another node has confirmed a message.",
@@ -284,11 +268,10 @@ function writePeers(text: MetricsText, { peers, group }: MeasuredNode): void {
 
 function writeGroups(
   text: MetricsText,
-  { groups, redundancy }: MeasuredNode,
+  { replicas, redundancy }: NodeHost,
 ): void {
-  const all = [...groups.all].map(({ group }) => group).filter(({ id }) =>
-    id !== DEFAULT
-  );
+  const groups = replicas.all.map(({ group }) => group);
+  const all = groups.filter(({ id }) => id !== DEFAULT);
   const count = (isCounted: (core: Group["core"]) => boolean) =>
     all.filter(({ core }) => isCounted(core)).length;
   text.gauges([
@@ -305,11 +288,7 @@ function writeGroups(
     [
       "dkv_data_differs",
       "Whether a replica on this node has other data than others, and no majority has the same.",
-      Number(
-        [...groups.all].some(({ group }) =>
-          group.stateCheck.verdict !== "same"
-        ),
-      ),
+      Number(groups.some(({ stateCheck }) => stateCheck.verdict !== "same")),
     ],
     ["dkv_groups", "Databases and shards on this node.", all.length],
     [
@@ -327,7 +306,7 @@ function writeGroups(
 
 function writeStore(
   text: MetricsText,
-  { group, indexMemory }: MeasuredNode,
+  { group, indexMemory }: NodeHost,
 ): void {
   const { store, watchers } = group;
   const { keys, sessions, leases } = store.metrics;

@@ -26,6 +26,7 @@
  */
 
 import { DkvError } from "../base/errors.ts";
+import { listed } from "../base/text.ts";
 import { CLUSTER_VERSION_MAX, CLUSTER_VERSION_MIN } from "../base/version.ts";
 import { isInvited, nodeOfMember } from "./peer/identity.ts";
 import type { Index, MemberId } from "../replicate/message.ts";
@@ -322,11 +323,4 @@ export function removed(memberId: MemberId): DkvError {
     } back, add it again with dkv member add, move its data ` +
       "directory aside, and start it",
   );
-}
-
-/** `node1`, `node1 and node2`, `node1, node2 and node3`. */
-export function listed(names: readonly string[]): string {
-  return names.length < 2
-    ? names.join()
-    : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
 }

@@ -5,7 +5,7 @@
  */
 
 import type { Config } from "../base/config.ts";
-import { CLUSTER_VERSION_MAX } from "../base/version.ts";
+import { CLUSTER_VERSION_MAX, RELEASE } from "../base/version.ts";
 import type { Group } from "./group/group.ts";
 import { type MemberIdentity, nodeOfMember } from "./peer/identity.ts";
 import type { Readiness } from "../base/readiness.ts";
@@ -18,7 +18,6 @@ export interface StatusParts {
   readonly group: Group;
   readonly diskBytes: number;
   isConnected(nodeId: string): boolean;
-  readonly version: string;
   readonly uptimeMs: number;
   /** Why this node refuses writes; null if it accepts them. */
   readonly writeRefusal: string | null;
@@ -41,7 +40,7 @@ export function statusOf(parts: StatusParts) {
     leader: leader === null ? "" : nodeOfMember(leader),
     ...replicaStatus(parts.group),
     diskBytes: parts.diskBytes,
-    version: parts.version,
+    version: RELEASE,
     clusterVersion: parts.group.clusterVersion,
     clusterVersionMax: CLUSTER_VERSION_MAX,
     members: memberStatus(parts),

@@ -20,7 +20,7 @@ export interface HeaderList {
 export class HpackError extends Error {}
 
 /** The size of each dynamic table in the default settings of HTTP/2. */
-export const TABLE_BYTES = 4096;
+const TABLE_BYTES = 4096;
 /** RFC 7541, 4.1: what an entry costs in addition to its name and value. */
 const ENTRY_OVERHEAD_BYTES = 32;
 

@@ -8,6 +8,7 @@
 import type { X509Certificate } from "node:crypto";
 import { checkServerIdentity, type PeerCertificate } from "node:tls";
 import { DkvError } from "../errors.ts";
+import { counted } from "../text.ts";
 import {
   type CertificatePaths,
   certificatesIn,
@@ -111,7 +112,7 @@ export class NodeCertificate {
       ? "has expired"
       : days === 0
       ? "expires within a day"
-      : `expires in ${days} day${days === 1 ? "" : "s"}`;
+      : `expires in ${counted(days, "day")}`;
     const { certificate, chain: { firstToExpire } } = this.#current;
     return firstToExpire.raw.equals(certificate.raw)
       ? `The certificate of ${this.#nodeId} ${when}. ${RENEW}`

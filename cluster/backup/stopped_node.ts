@@ -9,13 +9,13 @@ import { existsSync } from "node:fs";
 import { DkvError, hasCode } from "../../base/errors.ts";
 import { readJson } from "../../base/files.ts";
 import { LIMITS } from "../../base/limits.ts";
+import { checkDirectoryFormat } from "../../base/version.ts";
 import { NodeDamageError } from "../disk/errors.ts";
 import { Journal } from "../disk/journal.ts";
 import { SegmentFiles } from "../disk/journal_segments.ts";
 import { ReplicaStorage } from "../disk/replica_storage.ts";
 import { SqliteRows } from "../disk/sqlite.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
-import { checkDirectoryFormat } from "../peer/identity.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
 import type { Configuration } from "../../replicate/message.ts";
 import { EMPTY_STATE, Store, type StoreState } from "../../store.ts";
@@ -56,12 +56,15 @@ export class StoppedNode implements Disposable {
       .flatMap(({ name }) => name.match(/^(default|g\d+)\.db$/)?.[1] ?? []);
     const identity = this.#unlessDamaged(() =>
       readJson(`${path}/identity.json`)
-    ) as { memberId?: string; founders?: string[] } | null | undefined;
+    ) as
+      | { format?: number; memberId?: string; founders?: string[] }
+      | null
+      | undefined;
     if (!identity && this.groups.length === 0) {
       const text = `${path} is not the data directory of a node`;
       throw new DkvError("CONFIG_INVALID", text);
     }
-    checkDirectoryFormat(path, identity);
+    checkDirectoryFormat(path, identity?.format);
     this.host = identity?.memberId ?? "";
     // No directory belongs to the member "?", so unknown founders never make up a majority.
     this.#bootstrap = simpleConfiguration(identity?.founders ?? ["?"], []);

@@ -31,10 +31,9 @@ import { DkvError, isErrorCode } from "../../base/errors.ts";
 import { damaged, isNoSpace, readJson, writeJson } from "../../base/files.ts";
 import type { MemberId } from "../../replicate/message.ts";
 import {
+  checkDirectoryFormat,
   CLUSTER_VERSION_MAX,
   CLUSTER_VERSION_MIN,
-  RELEASE,
-  RESTORE_ADVICE,
 } from "../../base/version.ts";
 
 /** Only this user may read the data. */
@@ -133,9 +132,12 @@ export function openIdentity(options: IdentityOptions): Identity {
   refuseRetired(directory);
   const path = pathIn(directory);
   const known = readJson(path);
-  checkDirectoryFormat(directory, known);
-  keepOthersOut(directory);
   const isEmpty = isRecord(known) && known["memberId"] === null;
+  // Checked first, because another format may have other fields.
+  if (isRecord(known) && !isEmpty) {
+    checkDirectoryFormat(directory, known["format"]);
+  }
+  keepOthersOut(directory);
   if (known !== undefined && !isEmpty) {
     return checkIdentity(known, { ...options, path });
   }
@@ -228,27 +230,6 @@ const IDENTITY_TEXTS = [
   "memberId",
   "incarnation",
 ] as const;
-
-/**
- * Refuses a directory with data of an unsupported release. `json` is the content of its `identity.json`.
- * Check this first, because another format may have other fields.
- *
- * @throws {DkvError} FORMAT_UNSUPPORTED
- */
-export function checkDirectoryFormat(directory: string, json: unknown): void {
-  if (!isRecord(json) || json["memberId"] === null) return;
-  const { format } = json;
-  if (typeof format !== "number") return;
-  if (format >= CLUSTER_VERSION_MIN && format <= CLUSTER_VERSION_MAX) return;
-  const advice = format < CLUSTER_VERSION_MIN
-    ? RESTORE_ADVICE
-    : "Use the release that the node ran last";
-  throw new DkvError(
-    "FORMAT_UNSUPPORTED",
-    `Cannot use data directory ${directory}: it has format ${format}, dkv ${RELEASE} reads formats ` +
-      `${CLUSTER_VERSION_MIN} to ${CLUSTER_VERSION_MAX}. Nothing was changed. ${advice}`,
-  );
-}
 
 function checkIdentity(
   json: unknown,

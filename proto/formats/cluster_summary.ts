@@ -6,7 +6,7 @@
  */
 
 import type { MemberStatus, NodeStatus } from "./node_status.ts";
-import { counted } from "../../base/text.ts";
+import { counted, listed } from "../../base/text.ts";
 
 /** The status of one node, or the reason why it is unknown. */
 export interface Row {
@@ -227,12 +227,9 @@ function problemText(members: readonly MemberCondition[]): string {
     if (problem === "") continue;
     nodesOf.set(problem, [...nodesOf.get(problem) ?? [], nodeId]);
   }
-  return [...nodesOf].map(([problem, nodes]) => {
-    const last = nodes.at(-1);
-    return nodes.length === 1
-      ? `${last} is ${problem}`
-      : `${nodes.slice(0, -1).join(", ")} and ${last} are ${problem}`;
-  }).join(", ");
+  return [...nodesOf].map(([problem, nodes]) =>
+    `${listed(nodes)} ${nodes.length === 1 ? "is" : "are"} ${problem}`
+  ).join(", ");
 }
 
 /** How far an upgrade has come. */

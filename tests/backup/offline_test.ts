@@ -34,6 +34,12 @@ clusterTest(
         assertEquals(parseInt(keys[name]![key]!), crc32(key), name);
       }
     }
+    Deno.removeSync(`${data}/identity.json`);
+    const second = cluster.path("without-identity");
+    await saveBackup(offlineBackup([data], cluster.path(".")), {
+      path: second,
+    });
+    assertEquals(await savedKeys(second), keys);
   },
 );
 

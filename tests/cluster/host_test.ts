@@ -48,7 +48,6 @@ async function openHost(directory: string) {
       known: new KnownMembers(directory),
       logger,
       metrics,
-      version: "0",
       credentials: new PeerCredentials(null),
       problem: () => null,
       onReady: () => {},

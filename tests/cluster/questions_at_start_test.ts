@@ -44,7 +44,6 @@ async function startNode(
     identity: () => identity,
     absent: [],
     known: new KnownMembers(directory),
-    version: "0",
     clock: SYSTEM_CLOCK,
     ask: askWith(new PeerCredentials(null)),
     host: () => null,

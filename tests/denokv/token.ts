@@ -1,3 +1,9 @@
+/**
+ * Access tokens for tests of clusters with authentication.
+ *
+ * @module
+ */
+
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import type { TestCluster } from "../harness/cluster.ts";

@@ -866,7 +866,6 @@ Deno.test("group: the status names a member that no longer responds, although it
       isConnected: () => true,
       diskBytes: 0,
       uptimeMs: 0,
-      version: "",
       writeRefusal: null,
       certificateWarning: "",
       weakest: null,
