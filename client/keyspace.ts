@@ -473,6 +473,34 @@ export class Keyspace {
   }
 
   /**
+   * Moves a value to another key in one revision, like RENAME of Redis. The value keeps its TTL or lease,
+   * and replaces any entry of `to`. Watchers see a delete and a put. Returns the new version of `to`.
+   *
+   * ```ts
+   * import { connect } from "@dkv/dkv";
+   *
+   * await using kv = await connect("127.0.0.1:50051");
+   * await kv.put("cart/guest", "3 pears", { ttlMs: 60_000 });
+   * await kv.rename("cart/guest", "cart/ann");
+   * ```
+   *
+   * @throws {DkvError} KEY_NOT_FOUND if `from` doesn't exist; CROSS_SHARD if the keys have different shard keys.
+   * @throws {OutcomeUnknownError} if the key may or may not have been renamed.
+   */
+  async rename(
+    from: Key,
+    to: Key,
+    options: CallOptions = {},
+  ): Promise<Omit<PutResult, "previous">> {
+    const { results } = await this.atomic().rename(from, to).commit(options);
+    // The store keeps a result of this size, so a retry has it, too.
+    const { revision, version } = results[0] as OperationResult & {
+      type: "rename";
+    };
+    return { revision, version };
+  }
+
+  /**
    * Sets the time after which a key is deleted, instead of its previous TTL or lease. `null` removes
    * them, so that the key stays. Returns whether the key exists.
    *

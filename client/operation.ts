@@ -230,7 +230,9 @@ export type Operation =
   | GetOperation
   | DeleteOperation
   | ListOperation
-  | ModifyOperation;
+  | ModifyOperation
+  /** Moves a value to another key, as `Client.rename` does. */
+  | { readonly type: "rename"; readonly from: Key; readonly to: Key };
 
 /** The result of a put. */
 export interface PutResult {
@@ -275,7 +277,8 @@ export type OperationResult =
     /** True if there are more keys than `limit`. */
     readonly more: boolean;
   }
-  | { readonly type: "modify" } & ModifyResult;
+  | { readonly type: "modify" } & ModifyResult
+  | { readonly type: "rename" } & Omit<PutResult, "previous">;
 
 // ------------------------------------------------------------------ definitions
 
@@ -442,6 +445,22 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       value,
       previous: previous && prefix.entry(previous),
     }),
+  },
+
+  rename: {
+    fields: { from: "bytes", to: "bytes" },
+    check({ from, to }) {
+      checkBytes("from", from);
+      checkBytes("to", to);
+    },
+    writes: true,
+    request: ({ from, to }, prefix) => ({
+      type: "rename",
+      from: prefix.key(from),
+      to: prefix.key(to),
+    }),
+    targets: ({ from, to }) => [from, to],
+    result: ({ revision, version }) => ({ revision, version }),
   },
 };
 
@@ -757,6 +776,11 @@ export class Atomic<CommitOptions> {
       function: "append",
       operand: value,
     });
+  }
+
+  /** Moves a value to another key, with its TTL or lease. If `from` doesn't exist, the commit fails. */
+  rename(from: Key, to: Key): this {
+    return this.add({ type: "rename", from, to });
   }
 
   /**

@@ -6,7 +6,7 @@
 
 import { format } from "@std/fmt/bytes";
 import { bold, dim, green, red } from "@std/fmt/colors";
-import { assert, DkvError } from "../../base/errors.ts";
+import { assert, DkvError, hasCode } from "../../base/errors.ts";
 import { formatCount, printable, shortened } from "../../base/text.ts";
 import type { Change, Client, Entry, Key } from "../../client/client.ts";
 import type { Target } from "../../client/keys.ts";
@@ -202,6 +202,44 @@ function printTtl(cli: Invocation, remainingMs: number | null): Promise<void> {
     : `${remainingMs} ms left`;
   return cli.print({ remainingMs }, text);
 }
+
+const rename = command({
+  usage: ["FROM TO"],
+  about: "move a value to another key",
+  details: [
+    "The value keeps its TTL or lease, and replaces any value of TO.",
+  ],
+  examples: ["dkv rename code pin"],
+  synonyms: ["mv", "move"],
+  flags: DATABASE_FLAGS,
+  async run(cli) {
+    const [from, to] = cli.expect("FROM", "TO");
+    await using client = await connect(cli);
+    try {
+      const { revision, version } = await client.rename(from, to);
+      await cli.print(
+        { revision, version },
+        `revision ${revision}, version ${version}`,
+      );
+    } catch (error) {
+      if (!hasCode(error, "KEY_NOT_FOUND")) throw error;
+      return notFound(`Key not found: ${from}`);
+    }
+  },
+  operations: {
+    rename: operation({
+      usage: ["FROM TO"],
+      parse({ expect }) {
+        const [from, to] = expect("FROM", "TO");
+        return { type: "rename", from, to };
+      },
+      report: ({ version }) => ({
+        json: { type: "rename", version },
+        lines: [`rename: version ${version}`],
+      }),
+    }),
+  },
+});
 
 const del = command({
   usage: ["KEY", "--prefix P", "--from KEY --to KEY"],
@@ -527,6 +565,7 @@ export const KEY_COMMANDS: Commands = {
   get,
   ttl,
   expire,
+  rename,
   del,
   list,
   browse,

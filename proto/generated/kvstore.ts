@@ -1518,6 +1518,77 @@ export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse):
   }
 }
 
+/** Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write both keys. */
+export interface RenameRequest {
+  /** The key to delete. */
+  readonly from: string;
+  /** The key to put. An existing entry is replaced. */
+  readonly to: string;
+}
+
+export function readRenameRequest(reader: pb.Reader): RenameRequest {
+  let $from: RenameRequest["from"] = "";
+  let $to: RenameRequest["to"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $from = reader.latin1();
+        break;
+      }
+      case 18: {
+        $to = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { from: $from, to: $to };
+}
+
+export function writeRenameRequest(writer: pb.Writer, message: RenameRequest): void {
+  if (message.from !== "") {
+    writer.latin1(1, message.from);
+  }
+  if (message.to !== "") {
+    writer.latin1(2, message.to);
+  }
+}
+
+export interface RenameResponse {
+  /** The revision of the transaction. */
+  readonly revision: number;
+  /** The new version of `to`: 1 if it didn't exist. */
+  readonly version: number;
+}
+
+export function readRenameResponse(reader: pb.Reader): RenameResponse {
+  let $revision: RenameResponse["revision"] = 0;
+  let $version: RenameResponse["version"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.revision();
+        break;
+      }
+      case 24: {
+        $version = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3]);
+    }
+  }
+  return { revision: $revision, version: $version };
+}
+
+export function writeRenameResponse(writer: pb.Writer, message: RenameResponse): void {
+  if (message.revision !== 0) {
+    writer.int64(2, message.revision);
+  }
+  if (message.version !== 0) {
+    writer.int64(3, message.version);
+  }
+}
+
 /** Reads a range in a transaction, like Range of etcd 3.5. */
 export interface RangeRequest {
   /** The keys to read. */
@@ -1750,7 +1821,7 @@ export function writeRangeResponse(writer: pb.Writer, message: RangeResponse): v
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest;
 
 export function readOperation(reader: pb.Reader): Operation {
   let $operation: pb.Mutable<Operation> | null = null;
@@ -1798,7 +1869,13 @@ export function readOperation(reader: pb.Reader): Operation {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 66: {
+        const outer = reader.enter();
+        $operation = readOperation_rename(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
   if ($operation === null) throw reader.malformed("Operation has no known operation");
@@ -1846,6 +1923,12 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
     case "transact": {
       const opened = writer.open(7);
       writeTransactRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "rename": {
+      const opened = writer.open(8, message.from.length + 2 + message.to.length + 2);
+      writeRenameRequest(writer, message);
       writer.close(opened);
       break;
     }
@@ -2145,7 +2228,26 @@ function readOperation_transact(reader: pb.Reader) {
   return { type: "transact" as const, compares: $compares, then: $then, else: $else, writeId: $writeId };
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse;
+function readOperation_rename(reader: pb.Reader) {
+  let $from: RenameRequest["from"] = "";
+  let $to: RenameRequest["to"] = "";
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 10: {
+        $from = reader.latin1();
+        break;
+      }
+      case 18: {
+        $to = reader.latin1();
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2]);
+    }
+  }
+  return { type: "rename" as const, from: $from, to: $to };
+}
+
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -2193,7 +2295,13 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 66: {
+        const outer = reader.enter();
+        $result = readOperationResult_rename(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult has no known result");
@@ -2241,6 +2349,12 @@ export function writeOperationResult(writer: pb.Writer, message: OperationResult
     case "transact": {
       const opened = writer.open(7);
       writeTransactResponse(writer, message);
+      writer.close(opened);
+      break;
+    }
+    case "rename": {
+      const opened = writer.open(8);
+      writeRenameResponse(writer, message);
       writer.close(opened);
       break;
     }
@@ -2473,6 +2587,25 @@ function readOperationResult_transact(reader: pb.Reader) {
     }
   }
   return { type: "transact" as const, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+}
+
+function readOperationResult_rename(reader: pb.Reader) {
+  let $revision: RenameResponse["revision"] = 0;
+  let $version: RenameResponse["version"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.revision();
+        break;
+      }
+      case 24: {
+        $version = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3]);
+    }
+  }
+  return { type: "rename" as const, revision: $revision, version: $version };
 }
 
 export interface TransactRequest {

@@ -29,6 +29,7 @@ import { LIST } from "./list.ts";
 import { MODIFY } from "./modify.ts";
 import { PUT } from "./put.ts";
 import { RANGE } from "./range.ts";
+import { RENAME } from "./rename.ts";
 import { RESTORE } from "./restore.ts";
 import { REVOKE } from "./revoke.ts";
 import { defineTransact } from "./transact.ts";
@@ -44,6 +45,7 @@ const OPERATIONS: {
   modify: MODIFY,
   put: PUT,
   range: RANGE,
+  rename: RENAME,
   transact: defineTransact(operationOf),
 };
 

@@ -41,6 +41,7 @@ const OUTPUT: Readonly<Record<string, RegExp>> = {
   "dkv get greeting": /^hello\n$/,
   "dkv ttl code": /^\d{5} ms left\n$/,
   "dkv ttl greeting": /^does not expire\n$/,
+  "dkv rename code pin": /^revision \d+, version 1\n$/,
   "dkv list --keys-only":
     /^(.*\n)*greeting\n(.*\n)*logo\n(.*\n)*temperature\n(.*\n)*today\n/,
   "dkv watch --prefix gre --revision 1 --limit 1":

@@ -40,6 +40,7 @@ Deno.test("txn: operations", () => {
     ["put a -5", { type: "put", key: "a", value: "-5" }],
     ["get a", { type: "get", key: "a" }],
     ["del a", { type: "delete", key: "a" }],
+    ["rename a b", { type: "rename", from: "a", to: "b" }],
     ["del --prefix a/", { type: "delete", prefix: "a/" }],
     ["list a/", { type: "list", prefix: "a/", keysOnly: false }],
     [

@@ -100,6 +100,7 @@ const deletion = deletions(range);
 const operation: fc.Arbitrary<Operation> = fc.oneof(
   put,
   deletion,
+  fc.record({ type: fc.constant("rename" as const), from: key, to: key }),
   { weight: 2, arbitrary: reads(key, range) },
   rangeReads(range, fc.nat(3)),
   fc.record({

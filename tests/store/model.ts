@@ -65,6 +65,10 @@ class Failure {
   }
 }
 
+function fail(code: string): never {
+  throw new Failure(code);
+}
+
 export class Model {
   /** The index is the revision. An empty store is at revision 1. */
   readonly revisions: Keys[];
@@ -268,6 +272,8 @@ export class Model {
           return this.#write(operation, { revision, keys, events });
         case "delete":
           return deleteRange(operation, { revision, keys, events });
+        case "rename":
+          return this.#rename(operation, { revision, keys, events });
         case "get":
           return { type: "get", entry: keys.get(operation.key) ?? null };
         case "list": {
@@ -357,6 +363,25 @@ export class Model {
       type: "modify",
       ...result,
       value: isHidden ? new Uint8Array(0) : value,
+    };
+  }
+
+  #rename(
+    { from, to }: { from: string; to: string },
+    draft: Draft,
+  ): OperationResult {
+    const { value, lease } = draft.keys.get(from) ?? fail("KEY_NOT_FOUND");
+    if (from !== to) {
+      deleteRange({ type: "delete", key: from, returnPrevious: false }, draft);
+    }
+    this.#write(
+      { type: "put", key: to, value, lease, returnPrevious: false },
+      draft,
+    );
+    return {
+      type: "rename",
+      revision: draft.revision,
+      version: draft.keys.get(to)!.version,
     };
   }
 
@@ -570,11 +595,15 @@ function readRange(
 }
 
 function writesTwice(operations: readonly Operation[]): boolean {
-  return operations.some((a, i) =>
-    operations.some((b, j) =>
-      i !== j && (a.type === "put" || a.type === "modify") &&
-      ((b.type === "put" || b.type === "modify") && a.key === b.key ||
-        b.type === "delete" && isWithin(targetOf(b), a.key))
-    )
+  const keys = operations.flatMap((one) =>
+    one.type === "rename"
+      ? [...new Set([one.from, one.to])]
+      : one.type === "put" || one.type === "modify"
+      ? [one.key]
+      : []
   );
+  return new Set(keys).size < keys.length ||
+    operations.some((one) =>
+      one.type === "delete" && keys.some((key) => isWithin(targetOf(one), key))
+    );
 }

@@ -85,10 +85,16 @@ const atomicOperation = withTtl(fc.record({
   lease: fc.option(lease, { nil: undefined }),
   returnPrevious,
 }));
+const rename = fc.record({
+  type: fc.constant("rename" as const),
+  from: key,
+  to: key,
+});
 const operation: fc.Arbitrary<Operation> = fc.oneof(
   put,
   { weight: 2, arbitrary: atomicOperation },
   deletion,
+  rename,
   rangeReads(range, fc.nat(8)),
   { weight: 2, arbitrary: reads(key, range) },
 );
@@ -216,7 +222,7 @@ const request: fc.Arbitrary<Request> = fc.oneof(
   { weight: 2, arbitrary: deletion },
   {
     weight: 2,
-    arbitrary: atomicOperation.map((one) => ({
+    arbitrary: fc.oneof(atomicOperation, rename).map((one) => ({
       type: "transact" as const,
       compares: [],
       then: [one],

@@ -1,0 +1,44 @@
+/**
+ * `rename` moves a value to another key, with its lease or TTL, and replaces any entry of that key. It
+ * follows RENAME of Redis: a missing key is an error, and a key can be renamed to itself.
+ *
+ * @module
+ */
+
+import type { RenameRequest } from "../../proto/generated/kvstore.ts";
+import { rangeOf } from "../range.ts";
+import { errorResult } from "../result.ts";
+import type { OperationDefinition } from "./definition.ts";
+import { checkKey, printable } from "./validate.ts";
+
+export const RENAME: OperationDefinition<RenameRequest> = {
+  check({ from, to }) {
+    checkKey(from);
+    checkKey(to);
+  },
+
+  footprint: ({ from, to }) => ({
+    type: "store",
+    key: to,
+    valueBytes: 0,
+    lease: 0n,
+    from,
+  }),
+
+  apply({ from, to }, execution) {
+    const { mvcc, keys, revision } = execution;
+    const record = mvcc.find(from);
+    if (record === undefined) {
+      return errorResult("KEY_NOT_FOUND", `Key not found: ${printable(from)}`);
+    }
+    const { value } = mvcc.read(record.position);
+    const write = { key: to, value, lease: record.lease };
+    // Without `spend`, one small transaction could make every replica copy hundreds of large values.
+    const error = keys.checkPut(write) ?? execution.spend(value.length);
+    if (error !== null) return error;
+    return () => {
+      if (from !== to) keys.delete(rangeOf(from), revision);
+      return { type: "rename", revision, version: keys.put(write, revision) };
+    };
+  },
+};
