@@ -2,8 +2,8 @@
  * The load generator of `dkv bench`, the demo, the benchmarks and the tests. In a closed loop, each
  * response triggers the next operation. In an open loop, operations start at a fixed rate.
  *
- * After a failure, both start no more operations, wait for those in flight, so that these can't disturb
- * the next measurement, and throw the first error.
+ * After a failure, both start no more operations, wait for the operations in flight, so that they can't
+ * disturb the next measurement, and throw the first error.
  *
  * @module
  */

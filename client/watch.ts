@@ -374,7 +374,7 @@ export class StoreWatch implements Watch {
       const before = this.#next;
       const lastedAtMs = performance.now() + this.#openMs + PAUSE_MS_MAX;
       const end = await this.#stream(endpoint);
-      // A proxy ends a quiet stream at every idle timeout, which is no reason to back off.
+      // A proxy ends a quiet stream at every idle timeout, which isn't a reason to back off.
       const hasLasted = performance.now() > lastedAtMs;
       if (this.#next > before || hasLasted) pauseMs = PAUSE_MS_MIN;
       switch (end.type) {

@@ -62,7 +62,7 @@ export interface AuthenticationOptions {
   readonly passwords: PasswordHasher;
   /** Resolves when `users` has all acknowledged changes. */
   readonly catchUp: () => Promise<void>;
-  /** Unix time. Default: that of the system. */
+  /** Unix time. Default: the system's clock. */
   readonly wallMs?: () => number;
 }
 
@@ -250,7 +250,7 @@ export class Authentication {
 
   /**
    * Like {@linkcode userOfToken}, but waits for `ready`: until this node knows all users. Unlike wrong
-   * passwords, wrong tokens don't count for their address, which may be that of a load balancer: nobody
+   * passwords, wrong tokens don't count for their address, which may belong to a load balancer: nobody
    * can guess 256 random bits.
    *
    * @throws {DkvError} AUTH_DISABLED, OVERLOADED, and the errors of `ready`

@@ -205,7 +205,7 @@ export class BackupService {
     });
   }
 
-  /** All groups except `default` and those of unfinished restores. */
+  /** All groups except `default` and the groups of unfinished restores. */
   #groups(): GroupName[] {
     return this.#options.main.store.catalogue.databases()
       .filter(({ name, isRestoring }) => name !== DEFAULT && !isRestoring)

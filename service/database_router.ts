@@ -155,7 +155,7 @@ export class DatabaseRouter {
   }
 
   /**
-   * The node that serves a request for a database; null for this one, or if {@linkcode serviceOf} throws.
+   * The node that serves a request for a database; null for this node, or if {@linkcode serviceOf} throws.
    * `hop` is null for a request that comes from its client.
    *
    * @throws {DkvError} NO_LEADER if the request needs a newer catalogue
@@ -184,7 +184,7 @@ export class DatabaseRouter {
   }
 
   /**
-   * A node that the client has named; null if it is this one.
+   * A node that the client has named; null if it is this node.
    *
    * @throws {DkvError} UNREACHABLE if the cluster has no such node
    */
@@ -285,7 +285,7 @@ export class DatabaseRouter {
 }
 
 /**
- * The group of a database. That of a shard has a number after its name: `events#12`. With `events#12/64`,
+ * The group of a database. For a shard, a number follows the name: `events#12`. With `events#12/64`,
  * the client also says how many shards it expects.
  */
 function groupOf(

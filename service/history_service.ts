@@ -5,7 +5,7 @@
  *   time ──locate──▶ revision ──diff──▶ preview ──revert──▶ one transaction per page
  * ```
  *
- * Times are those that the leader wrote into the log, by the clocks of a majority.
+ * The leader wrote the times into the log, by the clocks of a majority.
  *
  * @module
  */

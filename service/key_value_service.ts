@@ -762,7 +762,7 @@ export class KeyValueService {
 
   // ---------------------------------------------------------------- history
 
-  /** Drops all versions that are older than those at `revision`. */
+  /** Drops all versions that are older than the versions at `revision`. */
   async compact(
     { revision, raise = false }: { revision: number; raise?: boolean },
     options: CallOptions,
@@ -816,7 +816,7 @@ export class KeyValueService {
   async #transfer(nodeId: string, options: CallOptions): Promise<string> {
     const action = "transfer the leadership";
     const access = { type: "administer", action } as const;
-    // Not with a read: without a majority, the error should be that of the transfer.
+    // Not with a read: without a majority, the error should come from the transfer.
     await this.#admission.authorize(access, options);
     const { configuration, term: before } = this.#group.core;
     const target = nodeId === ""

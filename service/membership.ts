@@ -51,7 +51,7 @@ export interface MemberInfo {
 const PROPOSE_TICKS = 10;
 
 export interface MembershipOptions {
-  /** The nodes in the configuration of this one. */
+  /** The nodes in this node's configuration. */
   readonly nodes: readonly Pick<NodeConfig, "id" | "address">[];
   /** Whether this process may connect to `host:port`. */
   readonly mayReach: (address: string) => boolean;

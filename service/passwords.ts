@@ -48,8 +48,8 @@ export class PasswordHasher {
   }
 
   /**
-   * True if the hash is that of the password. Without a hash, it takes as long and returns false. So it
-   * does with one in an unknown format: a backup may have any text in its place.
+   * True if the password matches the hash. Without a hash, it takes as long and returns false. The
+   * same holds for a hash in an unknown format: a backup may have any text in its place.
    *
    * @throws {DkvError} OVERLOADED
    */

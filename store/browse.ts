@@ -50,10 +50,10 @@ const PAGE_NODES = 200;
 const SAMPLE_KEYS = 64;
 /** In the worst case, a search compares each byte of a key with each byte of its text. */
 const SEARCHED_BYTES_MAX = 2048;
-/** Comparing so many bytes takes as long as visiting a key. Decoding a byte costs many comparisons. */
+/** Comparing this many bytes takes as long as visiting a key. Decoding a byte costs many comparisons. */
 const BYTES_PER_VISIT = 1024;
 const DECODING_COST = 64;
-/** One call visits about so many keys at most, because other long reads wait for it. */
+/** One call visits about this many keys at most, because other long reads wait for it. */
 export const VISITED_KEYS_MAX = 100_000;
 
 /** {@linkcode folderRange} as the store takes it. */
@@ -133,7 +133,7 @@ function folderNode(source: RangeSource, key: Key): TreeNode {
 /** A lock or an election, by the convention of etcd: each candidate has the key `NAME/LEASE`. */
 export interface LockQueue {
   readonly name: Key;
-  /** The holder, then those who wait, in order. */
+  /** The holder, then the candidates that wait, in order. */
   readonly candidates: { lease: bigint; revision: number }[];
 }
 

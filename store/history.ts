@@ -101,7 +101,7 @@ export interface DiffPage {
 
 /** Counting reads the values of this many steps at most. */
 const STEPS_MAX = VISITED_KEYS_MAX / KEYS_PER_STEP;
-/** Reading a key from disk takes about as long as copying so many bytes. */
+/** Reading a key from disk takes about as long as copying this many bytes. */
 const READ_COST_BYTES = 512;
 
 /**

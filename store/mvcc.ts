@@ -28,9 +28,9 @@ import type {
 
 /** How many rows of history to read at a time. Most pages are short. */
 const HISTORY_SCAN_ROWS = 256;
-/** Scanning a row takes about as long as visiting so many keys of the index. */
+/** Scanning a row takes about as long as visiting this many keys of the index. */
 const KEYS_PER_ROW = 64;
-/** Removing a row takes about as long as dropping so many versions from the index. */
+/** Removing a row takes about as long as dropping this many versions from the index. */
 const DROPS_PER_ROW = 8;
 /** The memory of a position that waits for the removal of its row. */
 const DROPPED_BYTES = 8;
@@ -72,7 +72,7 @@ export interface ListPage {
 
 export interface ScanOptions {
   readonly at: ReadPoint;
-  /** The scan ends after so many keys, existing or not. */
+  /** The scan ends after this many keys, existing or not. */
   readonly keysMax: number;
   readonly reverse?: boolean;
   readonly countOnly?: boolean;
@@ -100,7 +100,7 @@ export interface HistoryOptions {
   /** The page ends when it reaches one of these limits. */
   readonly eventsMax: number;
   readonly bytesMax: number;
-  /** The maximum number of rows of the range to read, including those that are filtered out. */
+  /** The maximum number of rows of the range to read, including rows that are filtered out. */
   readonly rowsMax: number;
 }
 

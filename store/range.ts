@@ -104,7 +104,7 @@ export function entryWith(
 /** A state of the store. It means the same on all replicas. */
 export interface ReadPoint {
   readonly revision: number;
-  /** Inside a transaction: the rows of the next revision up to this one are visible, too. */
+  /** Inside a transaction: the rows of the next revision up to this position are visible, too. */
   readonly position?: number;
 }
 

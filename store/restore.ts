@@ -154,7 +154,7 @@ export class Restore {
     }
   }
 
-  /** Starts over without versions and leases: those of the backup must be the first ones. */
+  /** Starts over without versions and leases: the backup's versions and leases must come first. */
   #clear(id: string, revisionMin: number): RestoreState {
     const { rows, mvcc, leases, renewals, digest } = this.#target;
     const revision = Math.max(revisionMin, mvcc.revision + 1);

@@ -109,7 +109,7 @@ export interface RestoreState {
   /** Empty after it was discarded. */
   readonly id: string;
   readonly isLoading: boolean;
-  /** The revision from which the group continues. Those of the loaded versions are lower. */
+  /** The revision from which the group continues. The revisions of the loaded versions are lower. */
   readonly revision: number;
   /** The number of loaded blocks. */
   readonly blocks: number;

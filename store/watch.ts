@@ -106,20 +106,18 @@ export interface WatchStore {
 }
 
 /**
- * `publish` delivers at most so many events to all watchers together. Beyond it, they read the entry from
- * history, which costs a little more per event, but runs in time slices.
+ * `publish` delivers at most this many events to all watchers together. Beyond it, they read the entry
+ * from history, which costs a little more per event, but runs in time slices.
  */
 const DELIVERIES_PER_ENTRY_MAX = 1_000_000;
 
 /** Beyond this, watchers get the previous entries of a log entry from history, in steps. */
 const PREVIOUS_BYTES_PER_ENTRY_MAX = 4 * 1024 * 1024;
 
-/** A page of history has at most this many events, from so many rows. */
+/** A page of history has at most this many events, and reads at most this many rows. */
 const PAGE_EVENTS_MAX = 1000;
 const PAGE_ROWS_MAX = 4096;
-/**
- * `deliverHistory` returns after so many pages or rows, so that it takes only some milliseconds.
- */
+/** `deliverHistory` returns after this many pages or rows, so that it takes only some milliseconds. */
 const PAGES_PER_CALL_MAX = 8;
 const ROWS_PER_CALL_MAX = 1000;
 

@@ -15,7 +15,7 @@ import { type HostPort, joinHostPort, PORT_MAX } from "../../base/host_port.ts";
 /** For more nodes on a machine that has several. */
 const NEXT_PORTS = 8;
 
-/** The addresses on which the node listens, those of the other nodes, and those of future ones. */
+/** The addresses of this node, of the other nodes, and of nodes that may be added later. */
 export function permittedAddresses(config: Config, id: string): string[] {
   const { nodes, allowedPeers } = config;
   const { listen, listenHttp } = nodeOf(config, id);
@@ -42,7 +42,7 @@ function listenAddresses(address: HostPort): string[] {
   return [host, ...resolved].map((host) => joinHostPort({ host, port }));
 }
 
-/** Where nodes like this one are usually added: at its port on other machines, or at the next ports. */
+/** Where nodes like `node` are usually added: at its port on other machines, or at the next ports. */
 function neighborsOf(node: HostPort, nodes: readonly HostPort[]): string[] {
   const { host, port } = node;
   const hosts = [isLoopback(host) ? "127.0.0.0/8" : "0.0.0.0/0"];

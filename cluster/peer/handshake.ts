@@ -40,9 +40,7 @@ export interface PeerIdentity {
 /** The requirements that {@linkcode refusalOf} checks in a hello. */
 export interface Expectation {
   readonly identity: PeerIdentity;
-  /**
-   * The acceptable ids: that of the dialed node, or for incoming calls, those of all other nodes.
-   */
+  /** The acceptable ids: the id of the dialed node, or for incoming calls, the ids of all other nodes. */
   readonly nodes: ReadonlySet<NodeId>;
   /** The last check: returns a reason to refuse, or null. The hello has only the digest. */
   readonly admit: (hello: Hello) => string | null;

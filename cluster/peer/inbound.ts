@@ -1,6 +1,6 @@
 /**
- * One stream that another node has opened to this one: checks the handshake, delivers the messages
- * and acknowledges them. {@linkcode Outbound} is the other end.
+ * One stream that another node has opened to this node: checks the handshake, delivers the messages and
+ * acknowledges them. {@linkcode Outbound} is the other end.
  *
  * @module
  */

@@ -10,7 +10,7 @@
  * ```
  *
  * On Deno 2.9.3, a write of grpc-js completes even if the other side doesn't read. So the receiver
- * acknowledges bytes, and this class limits those in flight.
+ * acknowledges bytes, and this class limits the bytes in flight.
  *
  * @module
  */
@@ -155,7 +155,7 @@ export class Outbound {
     return this.open && silentMs < 1.5 * this.#options.limits.peerPingMs;
   }
 
-  /** Why one of the nodes refuses the other; null if none does, as far as this one knows. */
+  /** Why one of the nodes refuses the other; null if none does, as far as this node knows. */
   get refusal(): string | null {
     return this.#refusal;
   }
@@ -218,7 +218,7 @@ export class Outbound {
   }
 
   /**
-   * Connects immediately, because the other node has just connected to this one.
+   * Connects immediately, because the other node has just connected to this node.
    *
    * @param reported The address that it has reported.
    */
@@ -375,7 +375,7 @@ export class Outbound {
     this.#reason = "";
     this.#refusal = null;
     this.#receivedMs = performance.now();
-    // Tells the other node that this one has accepted it.
+    // Tells the other node that this node has accepted it.
     this.#write(attempt, { type: "ping" });
     log("info", `connected to ${nodeId}`, {
       address: this.#dialed,

@@ -77,7 +77,7 @@ export interface PeersOptions {
   readonly onMessages: (from: Hello, messages: Messages) => void;
   /** Called when this node can send to the other one. */
   readonly onConnected?: (nodeId: NodeId) => void;
-  /** Called when the other node no longer has a stream to this one. */
+  /** Called when the other node no longer has a stream to this node. */
   readonly onInboundClosed?: (nodeId: NodeId) => void;
   /** Called when messages to the node were dropped, or may have been lost in flight. */
   readonly onUnreachable: (nodeId: NodeId) => void;
@@ -275,7 +275,7 @@ export class Peers {
     return this.#outbound.get(nodeId)?.refusal ?? null;
   }
 
-  /** True if the other node can send to this one. */
+  /** True if the other node can send to this node. */
   isReachedBy(nodeId: NodeId): boolean {
     return [...this.#inbound].some((inbound) =>
       inbound.isOpen && inbound.nodeId === nodeId
@@ -338,13 +338,13 @@ export class Peers {
     return outbound;
   }
 
-  /** A reason to refuse a node that this one has connected to, or null. */
+  /** A reason to refuse a node that this node has connected to, or null. */
   #refusalOf(welcome: Hello, nodes: ReadonlySet<NodeId>): string | null {
     const { identity, admit } = this.#options;
     return refusalOf(welcome, { identity, nodes, admit });
   }
 
-  /** A reason to refuse a node that connects to this one, or null. */
+  /** A reason to refuse a node that connects to this node, or null. */
   #refusalOfDialer(hello: Hello): string | null {
     const nodes = new Set(this.#outbound.keys());
     if (this.#options.invites?.(hello)) nodes.add(hello.nodeId);
@@ -365,7 +365,7 @@ export class Peers {
           this.#refusalOfDialer(hello),
       onOpen: (opened, hello) => this.#replaceInbound(opened, hello),
       onMessages: (from, messages) => {
-        // Not before this point: after the welcome, the other node may still refuse this one.
+        // Not before this point: after the welcome, the other node may still refuse this node.
         this.#closed.delete(from.nodeId);
         if (!this.#stopped) this.#options.onMessages(from, messages);
       },
@@ -476,7 +476,10 @@ export class Peers {
     this.#options.log("warn", text, { code, reason: message });
   }
 
-  /** True if this must be logged. Whoever can connect could fill the log otherwise. */
+  /**
+   * True if the refusal must be logged. Logging every refusal would let anyone who can connect fill the
+   * log.
+   */
   #isNews(claimedId: string, reason: string): boolean {
     const nowMs = performance.now();
     if (nowMs - this.#loggingMs > MINUTE_MS) {

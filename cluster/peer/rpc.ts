@@ -249,7 +249,7 @@ function closeLater(client: grpc.Client): void {
   setImmediate(() => client.close());
 }
 
-/** Options for a server with {@linkcode PEER_SERVICE}, in addition to those for its clients. */
+/** Options for a server with {@linkcode PEER_SERVICE}, in addition to the options for its clients. */
 export function messageOptions(limits: PeerLimits = PEER_LIMITS) {
   return {
     "grpc.max_receive_message_length": limits.peerFrameBytesMax +

@@ -577,7 +577,7 @@ export interface RangeResponse {
   readonly kvs: readonly (KeyValue)[];
   /** Whether `limit` left keys out. */
   readonly more: boolean;
-  /** The number of keys in the range, including those that the limit and the filters left out. */
+  /** The number of keys in the range, including keys that the limit and the filters left out. */
   readonly count: number;
 }
 
@@ -2167,7 +2167,7 @@ export interface WatchResponse {
   readonly compactRevision: number;
   /** Why the watch ended. */
   readonly cancelReason: string;
-  /** The next message continues this one. */
+  /** The next message continues this message. */
   readonly fragment: boolean;
   /** The changes, in order of their revisions. */
   readonly events: readonly (Event)[];

@@ -3386,7 +3386,7 @@ export interface PipelineOperation {
   /** 0 for the default timeout of the cluster. */
   readonly timeoutMs: number;
   readonly operation: { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "atomicWrite" } & AtomicWriteRequest | null;
-  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, this one fails with OUT_OF_ORDER. */
+  /** The sequence number of an earlier write that must take effect first, if it is not below `done_below`. Otherwise, this write fails with OUT_OF_ORDER. */
   readonly after: number;
 }
 
@@ -3667,7 +3667,7 @@ function readPipelineOperation_atomicWrite(reader: pb.Reader) {
   return { type: "atomicWrite" as const, database: $database, checks: $checks, mutations: $mutations };
 }
 
-/** An atomic write of Deno KV, like that of kvconnect.proto. Unlike that one, it is applied only once. */
+/** An atomic write of Deno KV, as in kvconnect.proto, except that it is applied only once. */
 export interface AtomicWriteRequest {
   /** The name of the Deno KV database. Its entries have keys that begin with "denokv/NAME/". */
   readonly database: string;
@@ -4888,7 +4888,7 @@ export function writeListLocksResponse(writer: pb.Writer, message: ListLocksResp
 export interface LockQueue {
   /** Its keys are this name, a `/`, and a lease in hexadecimal. */
   readonly name: string;
-  /** The holder, then those who wait, in order. */
+  /** The holder, then the candidates that wait, in order. */
   readonly candidates: readonly (LockCandidate)[];
 }
 
@@ -5340,9 +5340,9 @@ export interface DiffResponse {
   readonly toRevision: number;
   /** The number of keys of this page that exist only at `to_revision`. */
   readonly created: number;
-  /** The number of those that exist at both revisions. */
+  /** The number of keys of this page that exist at both revisions. */
   readonly changed: number;
-  /** The number of those that exist only at `from_revision`. */
+  /** The number of keys of this page that exist only at `from_revision`. */
   readonly deleted: number;
 }
 
@@ -5624,7 +5624,7 @@ export interface ActivityResponse {
   readonly header?: Header | undefined;
   /** About one per second, for five minutes, the oldest first. */
   readonly samples: readonly (ActivitySample)[];
-  /** The last 200 lines of the node's log, without those of the audit, the oldest first. */
+  /** The last 200 lines of the node's log, without audit lines, the oldest first. */
   readonly events: readonly (ActivityEvent)[];
 }
 
@@ -5843,7 +5843,7 @@ export interface StatusResponse {
   readonly weakestShard: string;
   /** How many nodes it can lose before it refuses writes; negative if it already does. */
   readonly spareReplicas: number;
-  /** The node passes calls for the client's database on to another one, so that one responds faster. */
+  /** The node passes calls for the client's database on to another node, which therefore responds faster. */
   readonly proxies: boolean;
   /** The name of the client's database; empty for `default`. The client may not have named it. */
   readonly database: string;
@@ -7290,7 +7290,7 @@ export interface Quota {
   readonly bytes: number;
   /** The number of keys. */
   readonly keys: number;
-  /** On each node: those of all its clients together. */
+  /** On each node: the requests of all its clients together. */
   readonly requestsPerSecond: number;
 }
 

@@ -46,7 +46,7 @@ export interface Hello {
   readonly nodeId: string;
   /** The id of the node's replica in the replicated configuration; empty if the node has no data. */
   readonly memberId: string;
-  /** Random id of the data directory. It changes if the node loses its disk. Responses have only its SHA-256 digest in hexadecimal digits, because whoever knows the id can pose as the member. */
+  /** Random id of the data directory. It changes if the node loses its disk. Responses have only its SHA-256 digest in hexadecimal digits, because anyone who knows the id can pose as the member. */
   readonly incarnation: string;
   /** The version of dkv, for messages. */
   readonly softwareVersion: string;

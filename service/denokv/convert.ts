@@ -48,7 +48,7 @@ export interface Scope {
   readonly limits: DenoKvLimits;
 }
 
-/** @throws {RequestError | DkvError} if the body is no valid `SnapshotRead`. */
+/** @throws {RequestError | DkvError} if the body isn't a valid `SnapshotRead`. */
 export function toReads(
   body: Uint8Array,
   { database, limits }: Scope,
@@ -73,7 +73,10 @@ export function toReads(
   return reads;
 }
 
-/** The watched keys, as keys of the store. @throws {RequestError | DkvError} if the body is no valid `Watch`. */
+/**
+ * The watched keys, as keys of the store. @throws {RequestError | DkvError} if the body isn't a valid
+ * `Watch`.
+ */
 export function toWatchedKeys(
   body: Uint8Array,
   { database, limits }: Scope,
@@ -84,7 +87,7 @@ export function toWatchedKeys(
   return keys.map(({ key }) => entryKey(database, key));
 }
 
-/** @throws {RequestError | DkvError} if the body is no valid `AtomicWrite`. */
+/** @throws {RequestError | DkvError} if the body isn't a valid `AtomicWrite`. */
 export function toAtomicWrite(
   body: Uint8Array,
   { database, limits }: Scope,

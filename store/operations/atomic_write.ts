@@ -261,7 +261,7 @@ function versionSuffix(revision: number): string {
 
 // ------------------------------------------------------------------ arithmetic
 
-/** The messages are those of Deno's own store: programs and tests compare them. */
+/** The messages are the same as in Deno's own store: programs and tests compare them. */
 function invalid(message: string): ErrorResult {
   return errorResult("VALUE_INVALID", message);
 }

@@ -111,7 +111,7 @@ clusterTest(
       action: "ACTIVATE",
       alarm: "NOSPACE",
     });
-    // A new cluster has this one until its leader's first tick has chosen the random part.
+    // A new cluster has this id until its leader's first tick has chosen the random part.
     const provisional = createHash("sha256").update('["test","","default"]')
       .digest().readBigUInt64BE(0).toString();
     const id = await eventually("the final id", async () => {
