@@ -1,17 +1,17 @@
 /** `dkv certs` with lost and damaged files: the message names the file and the command that helps. */
 
 import { assertEquals, assertStringIncludes } from "@std/assert";
-import { run } from "../harness/dkv.ts";
+import { run, runHere } from "../harness/dkv.ts";
 import { needs, tempDir } from "../harness/needs.ts";
 
 needs(
-  ["read", "write", "env"],
+  ["read", "write", "env", "run"],
   "certs: messages name lost and damaged files, and how to replace them",
   async () => {
     await using dir = await tempDir();
     const folder = `${dir.path}/certs`;
     const certs = (...args: string[]) =>
-      run(["certs", ...args, "--certs", folder]);
+      runHere(["certs", ...args, "--certs", folder]);
     const refused = async (args: readonly string[], ...texts: string[]) => {
       const { code, err } = await certs(...args);
       assertEquals(code, 4, err);
@@ -24,7 +24,8 @@ needs(
     const read = (name: string) => Deno.readTextFile(`${folder}/${name}`);
 
     await refused(["show"], folder, "dkv certs init");
-    await succeeds("init");
+    // As a process, which must keep its permission to write.
+    assertEquals((await run(["certs", "init", "--certs", folder])).code, 0);
     for (const key of ["ca/ca.key", "node1/node.key", "admin/client.key"]) {
       const { mode } = await Deno.stat(`${folder}/${key}`);
       assertEquals((mode ?? 0) & 0o777, 0o600, key);
@@ -59,7 +60,7 @@ needs(
     const key = `${folder}/admin/client.key`;
     await Deno.copyFile(`${folder}/node1/node.key`, key);
     const admin = ["--certs", `${folder}/admin`];
-    const { err } = await run(["status", ...admin]);
+    const { err } = await runHere(["status", ...admin]);
     assertStringIncludes(err, `${key}: it doesn't belong to`);
   },
 );

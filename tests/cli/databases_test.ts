@@ -2,12 +2,12 @@
 
 import { assertEquals, assertMatch } from "@std/assert";
 import { leaderlessOf, overviewOf } from "../../cli/commands/databases.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
-import { endpoints, run, runOn } from "../harness/dkv.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
+import { endpoints, runHere, runOn } from "../harness/dkv.ts";
 
 clusterTest(
   "cli: databases are created, used, limited, listed and deleted",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     const on = (...args: string[]) => runOn(cluster, ...args);
     const done = { code: 0, out: "", err: "" };
@@ -35,8 +35,8 @@ clusterTest(
     const env = { ...endpoints(cluster), DKV_DATABASE: "orders" };
     const [fromVariable, fromDefault, drain, unsure, quota] = await Promise.all(
       [
-        run(["get", "a"], { env }),
-        run(["get", "a", "--database", "default"], { env }),
+        runHere(["get", "a"], { env }),
+        runHere(["get", "a", "--database", "default"], { env }),
         on("member", "drain", "node1"),
         on("database", "del", "orders"),
         on("database", "quota", "orders", "--max-bytes", "2048"),
@@ -82,7 +82,7 @@ clusterTest(
     assertEquals((await on("member", "drain", "node1", "--undo")).code, 0);
 
     assertEquals(await on("database", "del", "orders", "--yes"), done);
-    assertEquals((await run(["get", "a"], { env })).code, 4);
+    assertEquals((await runHere(["get", "a"], { env })).code, 4);
   },
 );
 

@@ -21,7 +21,7 @@ function masked(output: string): string {
 terminalTest(
   "cli: the commands in docs/cli.md print what it shows",
   async () => {
-    await using cluster = await TestCluster.start();
+    await using cluster = await TestCluster.start({ inProcess: true });
     const shown = commandsOf(Deno.readTextFileSync(`${ROOT}docs/cli.md`));
     assertGreater(shown.length, 20);
     const results = await runInShell(cluster, shown.map(({ line }) => line));

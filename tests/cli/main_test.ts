@@ -6,12 +6,13 @@ import {
   assertMatch,
   assertStringIncludes,
 } from "@std/assert";
-import { clusterTest, type TestCluster } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE, type TestCluster } from "../harness/cluster.ts";
 import {
   endpoints,
   OutputReader,
   ROOT,
   run,
+  runHere,
   runOn,
   runRaw,
   start,
@@ -189,11 +190,11 @@ clusterTest(
     const [target = "", dead = ""] = await cluster.followers();
     // One address is enough: the node knows the others.
     const one = { DKV_ENDPOINTS: cluster.address(leader) };
-    const moved = await run(["transfer-leader", target], { env: one });
+    const moved = await runHere(["transfer-leader", target], { env: one });
     assertEquals(moved, { code: 0, out: `${target} is the leader\n`, err: "" });
     assertEquals(await cluster.leader(), target);
-    const unknownNode = await run(["transfer-leader", "node9"], { env });
-    const anyNode = await run(["transfer-leader", "--json"], { env });
+    const unknownNode = await runHere(["transfer-leader", "node9"], { env });
+    const anyNode = await runHere(["transfer-leader", "--json"], { env });
     assertEquals([unknownNode.code, unknownNode.out], [4, ""]);
     assertMatch(
       unknownNode.err,
@@ -205,7 +206,7 @@ clusterTest(
 
     await cluster.kill(dead);
     await cluster.leader(dead);
-    const stopped = await run(["transfer-leader", dead], { env });
+    const stopped = await runHere(["transfer-leader", dead], { env });
     assertEquals(stopped.code, 4);
     assertStringIncludes(
       stopped.err,
@@ -215,7 +216,7 @@ clusterTest(
     );
     const live = ["status", "--watch", "--interval", "100ms", "--json"];
     const watching = start(live, { env });
-    const table = await run(["status"], { env: one });
+    const table = await runHere(["status"], { env: one });
     assertEquals([table.code, table.err], [0, ""]);
     const [summary, heading = "", ...rows] = table.out.trimEnd().split("\n");
     assertEquals(summary, `cannot lose another node: ${dead} is unreachable`);
@@ -247,10 +248,10 @@ clusterTest(
     await cluster.kill(await cluster.leader());
     const explained =
       /^(dkv: )?Only 1 of 3 nodes is running, and 2 are needed/m;
-    const get = await run(["get", "key", "--timeout", "3s"], { env });
+    const get = await runHere(["get", "key", "--timeout", "3s"], { env });
     assertEquals([get.code, get.out], [4, ""]);
     assertMatch(get.err, explained);
-    assertMatch((await run(["status"], { env })).out, explained);
+    assertMatch((await runHere(["status"], { env })).out, explained);
   },
 );
 
@@ -302,17 +303,17 @@ needs(
     ];
     const check = async ([line, wanted]: [string, RegExp]) => {
       const args = line.split(" ").filter((word) => word !== "");
-      const { code, out, err } = await run(args);
+      const { code, out, err } = await runHere(args);
       assertEquals([code, out], [2, ""], `dkv ${line}: ${err}`);
       assertMatch(line === "" ? err : err.trimEnd(), wanted);
     };
     while (usage.length > 0) await Promise.all(usage.splice(0, 4).map(check));
-    const empty = await run(["put", "", "x"]);
+    const empty = await runHere(["put", "", "x"]);
     assertEquals([empty.code, empty.err], [
       2,
       "dkv: KEY is empty. See: dkv put --help\n",
     ]);
-    const variable = await run(["get", "key"], {
+    const variable = await runHere(["get", "key"], {
       env: { DKV_ENDPOINTS: "127.0.0.1:70000" },
     });
     assertEquals(variable.code, 2);
@@ -323,7 +324,7 @@ needs(
     const unreachable = ["--endpoints", "127.0.0.1:1", "--timeout", "300ms"];
     const commands = [["get", "key"], ["put", "key", "value"], ["list"]];
     const failed = await Promise.all(
-      commands.map((args) => run([...args, ...unreachable])),
+      commands.map((args) => runHere([...args, ...unreachable])),
     );
     for (const { code, err } of failed) {
       assertEquals(code, 3, err);
@@ -332,7 +333,7 @@ needs(
         "dkv: No node responds at 127.0.0.1:1. Check the addresses, and that the nodes are running (UNREACHABLE)\n",
       );
     }
-    assertEquals((await run(["status", ...unreachable])).code, 3);
+    assertEquals((await runHere(["status", ...unreachable])).code, 3);
   },
 );
 
@@ -348,7 +349,7 @@ needs(
       ["txn", "--file", dir.path],
     ];
     for (const line of lines) {
-      const { code, out, err } = await run([...line, ...unreachable]);
+      const { code, out, err } = await runHere([...line, ...unreachable]);
       assertEquals([code, out], [4, ""]);
       assertEquals(err, `dkv: ${dir.path} is a directory\n`);
     }
@@ -447,13 +448,13 @@ class SilentServer {
 }
 
 needs(CLUSTER_NEEDS, "cli: help and version", async () => {
-  const help = await run(["help"]);
+  const help = await runHere(["help"]);
   assertEquals([help.code, help.err], [0, ""]);
   for (const word of ["transfer-leader", "--endpoints", "Exit codes"]) {
     assertStringIncludes(help.out, word);
   }
-  const get = await run(["get", "--help"]);
-  assertEquals(await run(["help", "get"]), get);
+  const get = await runHere(["get", "--help"]);
+  assertEquals(await runHere(["help", "get"]), get);
   assertStringIncludes(get.out, "Examples:\n  dkv get greeting\n");
   const version = await run(["version"]);
   assertMatch(version.out, /^dkv \d+\.\d+\.\d+, Deno \S+\n$/);
@@ -468,7 +469,7 @@ needs(CLUSTER_NEEDS, "cli: help and version", async () => {
 
 clusterTest(
   "cli: bench prints a table, or JSON",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     const short = ["bench", "--clients", "4", "--seconds", "0.2"];
     const text = await runOn(cluster, ...short);

@@ -7,7 +7,11 @@
 import { assertEquals, assertRejects } from "@std/assert";
 import { DkvError, type ErrorCode } from "../../base/errors.ts";
 import { type Client, connect, type Keyspace } from "../../client/client.ts";
-import type { TestCluster, TestClusterOptions } from "../harness/cluster.ts";
+import {
+  ONE_NODE,
+  type TestCluster,
+  type TestClusterOptions,
+} from "../harness/cluster.ts";
 import { createKinds, type TestDatabase } from "../harness/kinds.ts";
 import { clusterSteps } from "../harness/steps.ts";
 
@@ -17,7 +21,7 @@ type Step = (kv: Client, cluster: TestCluster) => Promise<void>;
 export function clientSteps(
   name: string,
   steps: Readonly<Record<string, Step>>,
-  options: TestClusterOptions = { nodes: 1 },
+  options: TestClusterOptions = ONE_NODE,
 ): void {
   clusterSteps(
     name,

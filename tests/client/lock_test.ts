@@ -324,4 +324,4 @@ clientSteps("lock", {
     await assertRejects(() => watch.started({ signal }), Error, "stopped");
     assert(performance.now() - startMs < 4500, "a call ignored its timeout");
   },
-});
+}, { nodes: 1 });

@@ -2,7 +2,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import type { Client, Keyspace } from "../../client/client.ts";
-import { clusterTest } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { keysOf, open, rejectsWith } from "./helpers.ts";
 
 /** Keys directly before and after the keys with the prefix `a/`. */
@@ -13,7 +13,7 @@ async function checkKeys(kv: Client, keys: readonly string[]): Promise<void> {
   assertEquals(await keysOf(kv.prefix("a/"), ""), keys);
 }
 
-clusterTest("prefix: all operations on keys", { nodes: 1 }, async (cluster) => {
+clusterTest("prefix: all operations on keys", ONE_NODE, async (cluster) => {
   await using kv = await open(cluster);
   await Promise.all(OTHERS.map((key) => kv.put(key, key)));
   const a = kv.prefix("a/");

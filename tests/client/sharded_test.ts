@@ -3,7 +3,7 @@
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import { shardOf } from "../../proto/formats/shard_key.ts";
 import { type Change, type Client, connect } from "../../client/client.ts";
-import { clusterTest } from "../harness/cluster.ts";
+import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { keysOf, open, rejectsWith } from "./helpers.ts";
 
 const SHARDS = 4;
@@ -24,7 +24,7 @@ async function withSharded(
 
 clusterTest(
   "sharded: one client reads and writes all shards",
-  { nodes: 1 },
+  ONE_NODE,
   async (cluster) => {
     await using kv = await open(cluster);
     await kv.databases.create("events", { shards: SHARDS });

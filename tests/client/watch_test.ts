@@ -2,7 +2,7 @@
 
 import { assertEquals, assertGreater, assertRejects } from "@std/assert";
 import { type Change, connect } from "../../client/client.ts";
-import { clusterTest, eventually } from "../harness/cluster.ts";
+import { clusterTest, eventually, ONE_NODE } from "../harness/cluster.ts";
 import { clientSteps, inEachKind, rejectsWith } from "./helpers.ts";
 
 /** Collects changes up to the first one of `key`. */
@@ -97,7 +97,7 @@ clientSteps("watch", {
 
 clusterTest(
   "watch: a quiet watch survives a restart after its first revision was compacted",
-  { nodes: 1, settings: { historyMs: 1000, historyRevisionsMax: 100 } },
+  { ...ONE_NODE, settings: { historyMs: 1000, historyRevisionsMax: 100 } },
   async (cluster) => {
     await using kv = await connect(cluster.addresses);
     const watch = kv.watch({ key: "quiet" });

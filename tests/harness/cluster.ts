@@ -498,6 +498,14 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
     return states;
   }
 
+  /** Waits until a node has logged a line with this text since its last start, and returns the line. */
+  logLine(id: string, text: string): Promise<string> {
+    return eventually(
+      `${id} logs "${text}"`,
+      () => this.#nodes.get(id)?.lines.find((line) => line.includes(text)),
+    );
+  }
+
   /** The latest output of all nodes, for error messages. */
   output(): string {
     return [...this.#nodes.values()].map((node) => {

@@ -80,6 +80,14 @@ export async function run(
   return { code, out: new TextDecoder().decode(out), err };
 }
 
+/** Like {@linkcode run}, in the process of the test. */
+export function runHere(
+  args: readonly string[],
+  options: RunOptions = {},
+): Promise<Result> {
+  return run(args, { ...options, inProcess: true });
+}
+
 /** Like {@linkcode run}, with the output as bytes. */
 export async function runRaw(
   args: readonly string[],

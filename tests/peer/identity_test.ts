@@ -299,7 +299,7 @@ function specOf(
 
 clusterTest(
   "identity: a node that cannot start prints one line with the reason, and exits with 1",
-  {},
+  { inProcess: true },
   async (cluster) => {
     // Another process uses both the data directory and the address.
     const arriving = `${cluster.dataDir("node1")}/incoming-0a.db`;
@@ -361,8 +361,8 @@ needs(
   CLUSTER_NEEDS,
   "identity: nodes of two clusters refuse each other, and both log the reason",
   async () => {
-    await using cluster = await TestCluster.start();
-    await using foreign = await TestCluster.start();
+    await using cluster = await TestCluster.start({ inProcess: true });
+    await using foreign = await TestCluster.start({ inProcess: true });
     // The leader's second entry sets the cluster id.
     await eventually(
       "node1 knows its cluster id",
@@ -377,8 +377,7 @@ needs(
     try {
       const line = await stray.waitForLine("cluster id", 20_000);
       assertStringIncludes(line, "another cluster");
-      const theirs = await cluster.node("node2")
-        .waitForLine("cluster id", 20_000);
+      const theirs = await cluster.logLine("node2", "cluster id");
       assertStringIncludes(theirs, "node1");
       assertEquals((await cluster.agreed()).length, 3);
     } finally {

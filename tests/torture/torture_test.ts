@@ -1,8 +1,7 @@
-/** Tests of the torture test: its checks on small histories, and a short round. */
+/** Tests of the torture test: its checks on small histories. */
 
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { AssertionError } from "../../base/errors.ts";
-import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
 import { Random } from "../sim/random.ts";
 import { Availability } from "./availability.ts";
 import { ClockDifference } from "./clock.ts";
@@ -16,7 +15,6 @@ import {
   type Response,
   type TortureRecord,
 } from "./record.ts";
-import { runRound } from "./round.ts";
 
 const NONE: Account = ["", 0];
 
@@ -526,41 +524,3 @@ Deno.test("torture: the deck has each kind of fault once", () => {
     assertEquals(odd.deal((kind) => kind === "wipe"), "wipe");
   }
 });
-
-/** Faults that take too long for a short round. */
-const SLOW: readonly FaultKind[] = [...FAULTS.data, "kill client"];
-
-needs(
-  [...CLUSTER_NEEDS],
-  "torture: a short round with real processes",
-  async () => {
-    const seed = Number(
-      new Date().toISOString().slice(0, 10).replaceAll("-", ""),
-    );
-    await using stack = new AsyncDisposableStack();
-    const result = await runRound({
-      round: 0,
-      nodes: 3,
-      databases: ["default"],
-      settings: { catchUpEntries: 50 },
-      smallDisks: false,
-      loadMs: 6000,
-      seed,
-      random: new Random(seed),
-      deck: new Deck(new Random(seed, "deck")),
-      isSelected: (kind) => !SLOW.includes(kind),
-      onRecord: () => {},
-      stack,
-      signal: new AbortController().signal,
-    });
-    const { violations, counts } = result.checkResult;
-    const text = violations.map(({ check, text, details }) =>
-      [`${check}: ${text}`, ...details].join("\n  ")
-    );
-    if (violations.length > 0) {
-      throw new Error([`seed ${seed}`, ...text, result.output].join("\n"));
-    }
-    assert(counts.ok > 0 && result.faults.size > 0, `seed ${seed}`);
-  },
-  { sanitizeOps: false, sanitizeResources: false },
-);

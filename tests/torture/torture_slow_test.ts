@@ -1,0 +1,68 @@
+/** Short runs of the subcommands of `deno task torture`. */
+
+import { assert } from "@std/assert";
+import { clusterTest } from "../harness/cluster.ts";
+import { CLUSTER_NEEDS, needs } from "../harness/needs.ts";
+import { outcomeOf } from "../harness/outcome.ts";
+import { SEED } from "../harness/seed.ts";
+import { Random } from "../sim/random.ts";
+import { Deck, type FaultKind, FAULTS } from "./nemesis.ts";
+import { tortureQueue } from "./queue.ts";
+import { runRound } from "./round.ts";
+
+/** Faults that take too long for a short round. */
+const SLOW: readonly FaultKind[] = [...FAULTS.data, "kill client"];
+
+needs(
+  CLUSTER_NEEDS,
+  "torture: a short round with real processes",
+  async () => {
+    const seed = SEED;
+    await using stack = new AsyncDisposableStack();
+    const result = await runRound({
+      round: 0,
+      nodes: 3,
+      databases: ["default"],
+      settings: { catchUpEntries: 50 },
+      smallDisks: false,
+      loadMs: 6000,
+      seed,
+      random: new Random(seed),
+      deck: new Deck(new Random(seed, "deck")),
+      isSelected: (kind) => !SLOW.includes(kind),
+      onRecord: () => {},
+      stack,
+      signal: new AbortController().signal,
+    });
+    const { violations, counts } = result.checkResult;
+    const text = violations.map(({ check, text, details }) =>
+      [`${check}: ${text}`, ...details].join("\n  ")
+    );
+    if (violations.length > 0) {
+      throw new Error([`seed ${seed}`, ...text, result.output].join("\n"));
+    }
+    assert(counts.ok > 0 && result.faults.size > 0, `seed ${seed}`);
+  },
+  { sanitizeOps: false, sanitizeResources: false },
+);
+
+clusterTest(
+  "torture: a queue loses nothing when its leader and listeners are killed",
+  {},
+  async (cluster) => {
+    await tortureQueue(cluster, { messages: 2000, listeners: 2, kills: 2 });
+  },
+);
+
+// In a process of its own, because the bugs that this test looks for end processes.
+needs(
+  CLUSTER_NEEDS,
+  "soak: no node fails when clients break TLS connections",
+  async () => {
+    const { code, stdout, stderr } = await outcomeOf([
+      ...["run", "-q", "--lock", "--frozen", "--no-prompt", "-P=test"],
+      ...["tests/torture/tls.ts", "--seconds", "10"],
+    ]);
+    assert(code === 0, `exit code ${code}\n${stdout}${stderr}`);
+  },
+);
