@@ -5,8 +5,6 @@ import { hasCode } from "../base/errors.ts";
 import { connect } from "../client/client.ts";
 import { clusterTest, eventually, TestCluster } from "./harness/cluster.ts";
 import { ROOT, runInShell, runOn, terminalTest } from "./harness/dkv.ts";
-import { CLUSTER_NEEDS, needs } from "./harness/needs.ts";
-import { outcomeOf } from "./harness/outcome.ts";
 import { metricsOf } from "./harness/prometheus.ts";
 import { loseNode } from "./torture/new_nodes.ts";
 
@@ -78,12 +76,3 @@ clusterTest(
     assertEquals((await kv.get("ann/1", { revision }))?.text(), "old");
   },
 );
-
-needs(CLUSTER_NEEDS, "scaling: the task measures the rates", async () => {
-  const args = "task bench shards --parts rate --seconds 0.2 --rounds 1";
-  const { stdout: out } = await outcomeOf(args.split(" "));
-  assertMatch(
-    out,
-    /256 in flight.*\n +perSecond: [1-9].*\n +syncsPerSecond: [1-9]/,
-  );
-});

@@ -59,7 +59,7 @@ interface ApiWorkload extends Load {
 
 const UNDER_WRITES = { isDiskSlow: true, writers: 8, inFlight: 1 };
 
-export const API_WORKLOADS: readonly ApiWorkload[] = [
+const API_WORKLOADS: readonly ApiWorkload[] = [
   { name: "put 1", ...PUT, inFlight: 1, atLeast: 1 },
   { name: "put 256", ...PUT, inFlight: 256, atLeast: 3 },
   { name: "put 10 KB 32", ...LARGE_PUT, inFlight: 32, atLeast: 1.5 },
@@ -198,7 +198,7 @@ function ratesOf(samples: readonly ApiSample[]): number[] {
   return samples.map(({ perSecond }) => perSecond);
 }
 
-export function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
+function apiCells({ name, atLeast, dkv, etcd }: ApiRow): report.Cells {
   // The mean over all rounds, because the CPU time of a single one is only known to 10 ms.
   const cpuUs = (all: ApiSample[]) =>
     1000 * report.sum(all.map(({ cpuMs }) => cpuMs)) /
@@ -257,14 +257,14 @@ async function measure(
 }
 
 /** Returns a gRPC message with its prefix: a flag for compression, and the length. */
-export function framed(message: Uint8Array): Uint8Array {
+function framed(message: Uint8Array): Uint8Array {
   const bytes = Buffer.concat([Buffer.alloc(5), message]);
   bytes.writeUint32BE(message.length, 1);
   return bytes;
 }
 
 /** Parses the output of h2load. `bytes` is the size of all responses. Throws if requests failed. */
-export function resultOf(output: string) {
+function resultOf(output: string) {
   const [, perSecond = 0, calls = 0, bytes] = output.match(
     /, ([\d.]+) req\/s.* (\d+) succeeded, 0 failed, 0 errored.*\((\d+)\) data/s,
   )?.map(Number) ?? [];

@@ -1,159 +1,126 @@
 /** Databases on real nodes: their data is separate, on disk, and reachable through every node. */
 
 import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { Buffer } from "node:buffer";
+import { existsSync } from "node:fs";
 import { shardOf } from "../../proto/formats/shard_key.ts";
 import { connect } from "../../client/client.ts";
 import {
   clusterTest,
   eventually,
+  ONE_NODE,
+  PATIENT,
   type TestCluster,
 } from "../harness/cluster.ts";
 import { runOn } from "../harness/dkv.ts";
-import { assertRefused, Rpc } from "../harness/rpc.ts";
+import { createDatabase } from "../harness/kinds.ts";
+import { bytes } from "../harness/load.ts";
 
-const bytes = (text: string) => Buffer.from(text);
 /** Long enough for an election on a busy machine. */
-const PATIENT = { timeoutMs: 20_000 };
+const timeoutMs = 20_000;
+const database = "orders";
 
-/** Calls a method until it succeeds: a new group needs a moment to elect its leader. */
-async function succeeds<T>(run: () => Promise<T>): Promise<T> {
-  const [result] = await eventually(
-    "a call succeeds",
-    async () => [await run()],
+/** Puts the key `a` through one node, without the retries of the client library. Returns the revision. */
+async function put(
+  cluster: TestCluster,
+  { id = "node1", value = "1", into = database } = {},
+): Promise<number> {
+  const request = { key: bytes("a"), value: bytes(value) };
+  const options = { database: into, timeoutMs };
+  return (await cluster.call<{ revision: number }>(
+    id,
+    "KeyValue.Put",
+    request,
+    options,
+  )).revision;
+}
+
+async function valueAt(cluster: TestCluster, id: string, database: string) {
+  type Response = { entry: { value: Uint8Array } | null };
+  const { entry } = await eventually(
+    `${id} serves ${database}`,
+    () =>
+      cluster.call<Response>(id, "KeyValue.Get", { key: bytes("a") }, {
+        database,
+      }),
   );
-  return result!;
+  return entry && new TextDecoder().decode(entry.value);
 }
 
-async function valueAt(cluster: TestCluster, node: string, database: string) {
-  using rpc = await Rpc.open(cluster.address(node));
-  const { entry } = await rpc.call("KeyValue.Get", { key: bytes("a") }, {
-    metadata: { "dkv-database": database },
-  }) as { entry: { value: Buffer } | null };
-  return entry?.value.toString() ?? null;
+/** Creates the database `orders` with the key `a`. */
+async function createOrders(cluster: TestCluster): Promise<void> {
+  await using kv = await (await createDatabase(cluster, { name: database }))
+    .connect();
+  await kv.put("a", "1");
+}
+
+function isDeletedOn(cluster: TestCluster, id: string): Promise<boolean> {
+  return eventually(
+    `${id} deletes its replica`,
+    () => !existsSync(`${cluster.dataDir(id)}/g1.db`),
+  );
 }
 
 clusterTest(
-  "databases: each has its own keys and revisions, until it is deleted",
-  {},
+  "databases: each has its own keys and revisions, also when its leader changes, until it is deleted",
+  { inProcess: true, settings: PATIENT },
   async (cluster) => {
-    await cluster.leader();
-    {
-      using rpc = await Rpc.open(cluster.address("node1"));
-      const put = (database: string, value: string) =>
-        rpc.call("KeyValue.Put", { key: bytes("a"), value: bytes(value) }, {
-          metadata: { "dkv-database": database },
-        }) as Promise<{ revision: string }>;
-      await assertRefused(put("orders", "1"), { code: "DATABASE_NOT_FOUND" });
-      await rpc.call("Databases.ChangeDatabases", {
-        create: { name: "orders" },
-      });
-      await put("default", "first");
-      await put("default", "second");
-      const { revision } = await succeeds(() => put("orders", "third"));
-      assertEquals(Number(revision), 2, "a revision of its own");
-    }
-    for (const node of cluster.ids) {
-      assertEquals(await valueAt(cluster, node, "default"), "second", node);
-      assertEquals(
-        await succeeds(() => valueAt(cluster, node, "orders")),
-        "third",
-        node,
-      );
-    }
-    using rpc = await Rpc.open(cluster.address("node2"));
-    await rpc.call("Databases.ChangeDatabases", { delete: "orders" });
-    await succeeds(async () => {
-      const names = [...Deno.readDirSync(cluster.dataDir("node1"))]
-        .map(({ name }) => name);
-      assert(!names.includes("g1.db"), names.join(" "));
-      await Promise.resolve();
-    });
-  },
-);
-
-clusterTest(
-  "databases: the status and the transfer of leadership are about the client's database",
-  { settings: { electionTicksMin: 50, requestTimeoutMs: 10_000 } },
-  async (cluster) => {
-    const main = await cluster.leader();
-    const database = "orders";
-    const create = { create: { name: database } };
-    await cluster.call(main, "Databases.ChangeDatabases", create, PATIENT);
-    const put = { key: bytes("a"), value: bytes("1") };
-    await succeeds(() => cluster.call(main, "KeyValue.Put", put, { database }));
+    await assertRejects(() => put(cluster), Error, "Database not found");
+    await createOrders(cluster);
     const states = await cluster.agreed(database);
     assertEquals(states.map(({ keys }) => keys), [1, 1, 1]);
     assertEquals((await cluster.agreed()).map(({ keys }) => keys), [0, 0, 0]);
-    const [from, to] = await succeeds(async () => {
-      const now = await cluster.agreed(database);
-      return ["leader", "follower"].map((role) =>
-        now.find((state) => state.role === role)!.header.nodeId
-      );
-    });
-    const { term } = await cluster.status(main);
-    const { leader } = await cluster.call<{ leader: string }>(
-      from!,
-      "Cluster.TransferLeadership",
-      { nodeId: to },
-      { ...PATIENT, database },
+    for (const value of "xyz") await put(cluster, { value, into: "default" });
+    assertEquals(
+      await put(cluster, { value: "2" }),
+      3,
+      "a revision of its own",
     );
-    assertEquals(leader, to);
-    assertEquals((await cluster.status(main)).term, term);
+    for (const id of cluster.ids) {
+      assertEquals(await valueAt(cluster, id, "default"), "z", id);
+      assertEquals(await valueAt(cluster, id, database), "2", id);
+    }
+
+    const [from = "", nodeId] = ["leader", "follower"].map((role) =>
+      states.find((state) => state.role === role)!.header.nodeId
+    );
+    const { term } = await cluster.status("node1");
+    const { leader } = await cluster.call<{ leader: string }>(
+      from,
+      "Cluster.TransferLeadership",
+      { nodeId },
+      { timeoutMs, database },
+    );
+    assertEquals(leader, nodeId);
+    assertEquals((await cluster.status("node1")).term, term);
+
+    await using admin = await connect(cluster.address("node2"), { timeoutMs });
+    await admin.databases.delete(database);
+    await isDeletedOn(cluster, "node1");
   },
 );
 
-interface Listed {
-  readonly databases: readonly {
-    readonly name: string;
-    readonly shards: readonly {
-      readonly replicas: readonly string[];
-      readonly isMoving: boolean;
-    }[];
-  }[];
-}
-
 clusterTest(
   "databases: a draining node gives its data to another one, and every node serves clients",
-  { nodes: 4 },
+  { nodes: 4, inProcess: true },
   async (cluster) => {
-    await cluster.leader();
-    using rpc = await Rpc.open(cluster.address("node1"));
-    await rpc.call("Databases.ChangeDatabases", { create: { name: "orders" } });
-    const metadata = { "dkv-database": "orders" };
-    const shard = async () => {
-      const { databases } = await rpc.call<Listed>(
-        "Databases.ListDatabases",
-        {},
-      );
-      return databases.find(({ name }) => name === "orders")!.shards[0]!;
-    };
-    const { replicas: before } = await shard();
+    await createOrders(cluster);
+    await using admin = await connect(cluster.addresses, { timeoutMs });
+    const shard = async () =>
+      (await admin.databases.list()).databases[1]!.shards[0]!;
+    const { nodes: before } = await shard();
     assertEquals(before.length, 3);
-    const put = (value: string) =>
-      rpc.call("KeyValue.Put", { key: bytes("a"), value: bytes(value) }, {
-        metadata,
-      });
-    await succeeds(() => put("0"));
-    const node = before[0]!;
-    await rpc.call("Databases.ChangeDatabases", {
-      drain: { node, isDraining: true },
-    });
+    const drained = before[0]!;
+    await admin.databases.drain(drained);
     let writes = 0;
-    await succeeds(async () => {
-      await put(String(++writes));
-      const { replicas, isMoving } = await shard();
-      assert(!replicas.includes(node) && !isMoving, `still on ${replicas}`);
+    await eventually(`${drained} has no replica`, async () => {
+      await put(cluster, { value: String(++writes) });
+      const { nodes, isMoving } = await shard();
+      return !nodes.includes(drained) && !isMoving;
     });
-    for (const each of ["node1", "node2", "node3", "node4"]) {
-      const value = await succeeds(() => valueAt(cluster, each, "orders"));
-      assertEquals(value, String(writes), each);
+    for (const id of cluster.ids) {
+      assertEquals(await valueAt(cluster, id, database), String(writes), id);
     }
-    await succeeds(() => {
-      const files = [...Deno.readDirSync(cluster.dataDir(node))];
-      const isDeleted = files.every(({ name }) => name !== "g1.db");
-      return isDeleted ? Promise.resolve() : Promise.reject(new Error("g1.db"));
-    });
+    await isDeletedOn(cluster, drained);
   },
 );
 
@@ -161,49 +128,36 @@ clusterTest(
   "databases: a node that has lost groups.json stops, and returns with an empty directory",
   {},
   async (cluster) => {
-    const leader = await cluster.leader();
-    const database = "orders";
-    const create = { create: { name: database } };
-    await cluster.call(leader, "Databases.ChangeDatabases", create, PATIENT);
-    const put = { key: bytes("a"), value: bytes("1") };
-    await succeeds(() =>
-      cluster.call(leader, "KeyValue.Put", put, { database })
-    );
+    await createOrders(cluster);
     await cluster.agreed(database);
     await cluster.kill("node1");
     const directory = cluster.dataDir("node1");
     await Deno.remove(`${directory}/groups.json`);
-    cluster.launch("node1");
-    const node = cluster.node("node1");
-    await node.waitForLine("groups.json is damaged", 20_000);
+    const node = cluster.launch("node1");
+    await node.waitForLine("groups.json is damaged");
     await node.exited;
     await Deno.remove(directory, { recursive: true });
-    cluster.launch("node1");
-    await succeeds(() => cluster.agreed(database));
+    await cluster.restart("node1");
+    await cluster.agreed(database);
   },
 );
 
 clusterTest(
   "databases: a node that is behind doesn't tell a client that a new one doesn't exist",
-  { proxied: true },
+  { proxied: true, inProcess: true },
   async (cluster) => {
     const leader = await cluster.leader();
     const behind = cluster.ids.find((id) => id !== leader)!;
-    await succeeds(async () =>
-      assertEquals((await cluster.status(behind)).notReady, "")
-    );
+    await cluster.ready(behind);
     cluster.isolate(behind);
-    const database = "orders";
-    await cluster.call(leader, "Databases.ChangeDatabases", {
-      create: { name: database },
-    }, PATIENT);
-    await assertRejects(
-      () => cluster.status(behind, { ...PATIENT, database }),
-      Error,
-      "UNAVAILABLE",
-    );
+    const create = { create: { name: database } };
+    await cluster.call(leader, "Databases.ChangeDatabases", create, {
+      timeoutMs,
+    });
+    const status = () => cluster.status(behind, { timeoutMs, database });
+    await assertRejects(status, Error, "UNAVAILABLE");
     cluster.reconnect(behind);
-    await succeeds(() => cluster.status(behind, { database }));
+    await eventually(`${behind} knows the database`, status);
   },
 );
 
@@ -211,26 +165,29 @@ clusterTest(
   "databases: a node that returns gets the snapshots of its shards one after the other",
   { settings: { catchUpEntries: 10 } },
   async (cluster) => {
-    const shards = Array.from({ length: 8 }, (_, at) => `events#${at}`);
-    await using admin = await connect(cluster.addresses, { timeoutMs: 30_000 });
-    await admin.databases.create("events", { shards: shards.length });
+    const { parts } = await createDatabase(cluster, {
+      name: "events",
+      shards: 8,
+    });
     await cluster.stop("node3");
     const keys = Array.from({ length: 100 }, (_, at) => bytes(String(at)));
-    await Promise.all(shards.map((database, at) =>
-      succeeds(async () => {
-        const key = keys.find((key) => shardOf(key, shards.length) === at);
-        const put = { key, value: Buffer.alloc(100_000) };
-        await cluster.call("node1", "KeyValue.Put", put, { database });
-        const states = await cluster.agreed(database);
-        assert(states.every(({ firstIndex }) => firstIndex > 10));
-      })
-    ));
+    await Promise.all(
+      parts.map((database, at) =>
+        eventually(`${database} drops its first entries`, async () => {
+          const key = keys.find((key) => shardOf(key, parts.length) === at);
+          const put = { key, value: new Uint8Array(100_000) };
+          await cluster.call("node1", "KeyValue.Put", put, { database });
+          const states = await cluster.agreed(database);
+          return states.every(({ firstIndex }) => firstIndex > 10);
+        })
+      ),
+    );
     await cluster.restart("node3");
-    for (const database of shards) await cluster.agreed(database);
+    for (const database of parts) await cluster.agreed(database);
     const lines = cluster.ids.flatMap((id) => cluster.node(id).lines);
     const linesWith = (text: string) =>
       lines.filter((one) => one.includes(text));
-    assert(linesWith("installing a snapshot").length >= shards.length);
+    assert(linesWith("installing a snapshot").length >= parts.length);
     assertEquals(linesWith("already being sent"), []);
   },
 );
@@ -239,30 +196,21 @@ clusterTest(
   "databases: a node with an older groups.json keeps its data",
   { nodes: 1 },
   async (cluster) => {
-    await using admin = await connect(cluster.addresses, PATIENT);
-    await admin.databases.create("orders");
-    const put = { key: bytes("a"), value: bytes("1") };
-    await cluster.call("node1", "KeyValue.Put", put, {
-      ...PATIENT,
-      database: "orders",
-    });
+    await createOrders(cluster);
     await cluster.kill("node1");
     await Deno.writeTextFile(`${cluster.dataDir("node1")}/groups.json`, "{}");
     await cluster.restart("node1");
-    assertEquals(
-      await succeeds(() => valueAt(cluster, "node1", "orders")),
-      "1",
-    );
+    assertEquals(await valueAt(cluster, "node1", database), "1");
   },
 );
 
 clusterTest(
   "databases: their keys share the memory of a node, and deleting some makes room",
-  { nodes: 1, settings: { indexBytesMax: 2 ** 20 } },
+  { ...ONE_NODE, settings: { indexBytesMax: 2 ** 20 } },
   async (cluster) => {
-    await using kv = await connect(cluster.addresses, PATIENT);
+    await using kv = await connect(cluster.addresses, { timeoutMs });
     await kv.databases.create("other");
-    const options = { ...PATIENT, database: "other" };
+    const options = { timeoutMs, database: "other" };
     await using other = await connect(cluster.addresses, options);
     const putOf = (client: typeof kv, key: string) =>
       client.put(key.padEnd(60_000, "."), "");
@@ -284,6 +232,6 @@ clusterTest(
 
     // Too few for the node to remove their rows without need.
     await kv.compact((await kv.delete({ prefix: "2/" })).revision);
-    await succeeds(() => other.put("a", ""));
+    await eventually("puts succeed", () => other.put("a", ""));
   },
 );
