@@ -103,5 +103,4 @@ needs(
       },
     });
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );

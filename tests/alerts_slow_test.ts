@@ -5,7 +5,12 @@
 
 import { assertEquals } from "@std/assert";
 import { setTimeout as delay } from "node:timers/promises";
-import { eventually, PATIENT, TestCluster } from "./harness/cluster.ts";
+import {
+  eventually,
+  ONE_NODE,
+  PATIENT,
+  TestCluster,
+} from "./harness/cluster.ts";
 import { createDatabase } from "./harness/kinds.ts";
 import { diverge } from "./harness/diverge.ts";
 import { bytes } from "./harness/load.ts";
@@ -249,7 +254,7 @@ programTest(
   "alerts: fire if the keys fill their memory",
   async () => {
     const settings = { indexBytesMax: MIB };
-    await using cluster = await TestCluster.start({ nodes: 1, settings });
+    await using cluster = await TestCluster.start({ ...ONE_NODE, settings });
     const key = new Uint8Array(MIB - 1000);
     await cluster.call("node1", "KeyValue.Put", { key }, { timeoutMs: 30_000 });
     const fired = await alertsWhen(

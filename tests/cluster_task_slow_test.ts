@@ -43,7 +43,6 @@ needs(
     assertMatch(task.output, /cluster │ stopped\n$/);
     assert(!/no connection|ECONN|\bE /.test(task.output), task.output);
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 needs(
@@ -85,7 +84,6 @@ needs(
     const { stdout } = await dkv(addresses()[2]!, "get", "a");
     assertEquals(stdout, "1", task.output);
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 needs(
@@ -108,7 +106,6 @@ needs(
     task.terminate();
     assertEquals(await task.code(), 0, task.output);
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 needs(

@@ -55,7 +55,6 @@ needs(
     assertMatch(stdout, /✓ 6 steps, all results verified/);
     assertEquals(stdout.match(/✗|\bat .*:\d+:\d+|\binfo\b|\bwarn\b/g), null);
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 clusterTest(

@@ -188,7 +188,6 @@ needs(
       });
     }
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 needs(["read"], "examples: each one is tested, short and typed", () => {

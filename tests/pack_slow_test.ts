@@ -302,7 +302,6 @@ needs(
       },
     });
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 needs(

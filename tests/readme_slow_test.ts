@@ -56,5 +56,4 @@ needs(
       }
     }
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );

@@ -1,24 +1,19 @@
 /** Nodes with certificates: encrypted connections, logins and permissions. */
 
-import {
-  assert,
-  assertEquals,
-  assertRejects,
-  assertStringIncludes,
-} from "@std/assert";
+import { assertEquals, assertRejects, assertStringIncludes } from "@std/assert";
 import {
   clusterTest,
   eventually,
   eventuallyMatches,
   type TestCluster,
 } from "./harness/cluster.ts";
-import { run, type RunOptions } from "./harness/dkv.ts";
+import { run, runHere, type RunOptions } from "./harness/dkv.ts";
 import { operationsTest } from "./harness/operations.ts";
 import { connect, Users } from "../mod.ts";
 
 clusterTest(
   "tls: users log in, and may do what their roles allow",
-  { secure: true },
+  { secure: true, inProcess: true },
   async (cluster) => {
     const { tls } = cluster;
     const { ca } = tls;
@@ -72,13 +67,12 @@ clusterTest(
     assertEquals((await rootWithPassword.get("secret"))?.text(), "b");
     await using anonymous = await connect(cluster.addresses, { tls: { ca } });
     await assertRejects(() => anonymous.get("orders/1"), Error, "log in");
-    assert(true);
   },
 );
 
 clusterTest(
   "tls: the command line says why a login fails, or has no effect",
-  { secure: true },
+  { secure: true, inProcess: true },
   async (cluster) => {
     const endpoints = ["--endpoints", cluster.addresses.join()];
     const ca = ["--certs", cluster.path("data/certs/ca")];
@@ -179,7 +173,7 @@ clusterTest(
     /** Waits until `dkv status` ends with a line. */
     const reported = (text: string) =>
       eventually(`the status reports ${text}`, async () => {
-        const { code, out } = await run(["status", ...admin]);
+        const { code, out } = await runHere(["status", ...admin]);
         return code === 0 && out.trimEnd().split("\n").at(-1)?.includes(text);
       });
     const use = async (id: string, days: number) => {
@@ -232,22 +226,20 @@ clusterTest(
 
 clusterTest(
   "tls: a node with no certificate, or one from another CA, is named as the cause",
-  { secure: true },
+  { secure: true, inProcess: true },
   async (cluster) => {
     const { createAuthority, createCertificate } = await import(
       "../base/tls/issuer.ts"
     );
-    const logged = (id: string, text: string) =>
-      eventually(
-        `${id} logs ${text}`,
-        () => cluster.node(id).lines.some((line) => line.includes(text)),
-      );
     const folder = cluster.path("data/certs/node3");
     await cluster.stop("node3");
     await Deno.rename(folder, `${folder}.old`);
-    cluster.launch("node3");
-    await logged("node1", "connect to node3: it has no certificate");
-    await logged("node3", "Perhaps this node needs a certificate, too");
+    await cluster.restart("node3");
+    await cluster.logLine("node1", "connect to node3: it has no certificate");
+    await cluster.logLine(
+      "node3",
+      "Perhaps this node needs a certificate, too",
+    );
 
     await cluster.stop("node3");
     const other = await createAuthority("other");
@@ -257,12 +249,12 @@ clusterTest(
     await Deno.writeTextFile(`${folder}/ca.crt`, other.certificate);
     await Deno.writeTextFile(`${folder}/node.crt`, certificate);
     await Deno.writeTextFile(`${folder}/node.key`, key, { mode: 0o600 });
-    cluster.launch("node3");
-    await logged(
+    await cluster.restart("node3");
+    await cluster.logLine(
       "node1",
       "connect to node3: its certificate is from another",
     );
-    await logged(
+    await cluster.logLine(
       "node3",
       "connect to node1: its certificate is from another",
     );

@@ -1,7 +1,7 @@
 /** Checks with real nodes how they start: the simulator tries many more orders. */
 
 import { assertEquals, assertStringIncludes, fail } from "@std/assert";
-import { EtcdClient } from "../etcd/client.ts";
+import { EtcdClient, type WireMember } from "../etcd/client.ts";
 import { run, runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
 import {
@@ -22,16 +22,10 @@ async function refusal(cluster: TestCluster, id: string): Promise<string> {
 }
 
 async function remove(cluster: TestCluster, id: string): Promise<void> {
-  const client = await EtcdClient.open(cluster.address("node1"));
-  try {
-    const { members } = await client.call("Cluster.MemberList", {}) as {
-      members: readonly { ID: string; name: string }[];
-    };
-    const { ID } = members.find(({ name }) => name === id)!;
-    await client.call("Cluster.MemberRemove", { ID });
-  } finally {
-    client.close();
-  }
+  using client = await EtcdClient.open(cluster.address("node1"));
+  const { members } = await client.call("Cluster.MemberList");
+  const { ID } = (members as WireMember[]).find(({ name }) => name === id)!;
+  await client.call("Cluster.MemberRemove", { ID });
 }
 
 async function hasValue(cluster: TestCluster, id: string): Promise<void> {
@@ -59,10 +53,7 @@ clusterTest(
     for (const id of ["node2", "node3"]) cluster.launch(id);
     const said = "waiting for an operator: node2 and node3 lost the data";
     for (const id of ["node2", "node3"]) {
-      await eventually(
-        `${id} waits`,
-        () => cluster.node(id).lines.some((line) => line.includes(said)),
-      );
+      await cluster.logLine(id, said);
       // It gives another reason while one of the others is slow to answer.
       const refusal = await eventuallyMatches(
         () =>
@@ -73,6 +64,18 @@ clusterTest(
         new RegExp(said),
       );
       assertStringIncludes(refusal, "--data DIR…");
+    }
+    const health = (id: string) => async () => {
+      const { status, text } = await cluster.page(id, "/health");
+      return `${status} ${text}`;
+    };
+    await eventuallyMatches(health("node2"), /^503 .*lost the data/);
+    await eventuallyMatches(
+      health("node1"),
+      /^503 .*(lost the data|no majority)/,
+    );
+    for (const name of ["dkv_ready", "etcd_server_has_leader"]) {
+      assertEquals(await cluster.metric("node2", name), 0, name);
     }
     // The remaining node still serves serializable reads.
     const addresses = [cluster.address("node1")];

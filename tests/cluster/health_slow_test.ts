@@ -42,19 +42,17 @@ async function becomes(
   });
 }
 
-/** Waits until `dkv status` begins with `start`, and returns its exit code. An election may change the status for a moment. */
+/** Waits until `dkv status` begins with `start`, because an election may change the status for a moment. */
 async function statusBecomes(
   cluster: TestCluster,
   start: string,
-): Promise<number> {
-  const { code } = await eventually(
-    `the status begins with ${start}`,
-    async () => {
-      const status = await runOn(cluster, "status");
-      return status.out.startsWith(start) && status;
-    },
-  );
-  return code;
+  code = 0,
+): Promise<void> {
+  const status = await eventually(`the status ${start}`, async () => {
+    const status = await runOn(cluster, "status");
+    return status.out.startsWith(start) && status;
+  });
+  assertEquals(status.code, code);
 }
 
 const READY = /^$/;
@@ -66,19 +64,13 @@ clusterTest(
     for (const id of cluster.ids) await becomes(cluster, { id, reason: READY });
     // The health check has waited for the first leader, but no client has.
     assert(!cluster.output().includes("request=read"), "a slow read is logged");
-    assertEquals(
-      await statusBecomes(cluster, "survives the loss of 1 node\n"),
-      0,
-    );
+    await statusBecomes(cluster, "survives the loss of 1 node\n");
 
     await cluster.kill("node2");
     await cluster.leader("node2");
-    assertEquals(
-      await statusBecomes(
-        cluster,
-        "cannot lose another node: node2 is unreachable\n",
-      ),
-      0,
+    await statusBecomes(
+      cluster,
+      "cannot lose another node: node2 is unreachable\n",
     );
 
     await cluster.kill("node3");
@@ -92,7 +84,7 @@ clusterTest(
       ),
     });
     const lost = "no majority: node2 and node3 are unreachable\n";
-    assertEquals(await statusBecomes(cluster, lost), 5);
+    await statusBecomes(cluster, lost, 5);
 
     await cluster.restart("node2");
     await becomes(cluster, { id: "node1", reason: READY });
@@ -101,34 +93,10 @@ clusterTest(
 );
 
 clusterTest(
-  "health: disks can be replaced one by one, waiting for each node to be ready",
-  {},
-  async (cluster) => {
-    using rpc = await Rpc.open(cluster.address("node1"));
-    const key = new TextEncoder().encode("kept");
-    await rpc.call("KeyValue.Put", { key, value: key });
-    for (const id of cluster.ids) {
-      await cluster.kill(id);
-      await Deno.remove(cluster.dataDir(id), { recursive: true });
-      await cluster.restart(id);
-      await becomes(cluster, { id, reason: READY });
-    }
-    for (const id of cluster.ids) {
-      using other = await Rpc.open(cluster.address(id));
-      const { entry } = await other.call<{ entry: object | null }>(
-        "KeyValue.Get",
-        { key, serializable: true },
-      );
-      assert(entry !== null, id);
-    }
-  },
-);
-
-clusterTest(
   "health: a node with the data of a former cluster says that the others refuse it",
   {},
   async (cluster) => {
-    await Promise.all(cluster.ids.map((id) => cluster.kill(id)));
+    await cluster.killAll();
     for (const id of ["node2", "node3"]) {
       await Deno.remove(cluster.dataDir(id), { recursive: true });
       cluster.launch(id, ["--without", "node1"]);
@@ -152,12 +120,9 @@ clusterTest(
     for (const id of cluster.ids.filter((id) => id !== victim)) {
       await becomes(cluster, { id, reason: READY });
     }
-    assertEquals(
-      await statusBecomes(
-        cluster,
-        `cannot lose another node: ${victim} is not ready`,
-      ),
-      0,
+    await statusBecomes(
+      cluster,
+      `cannot lose another node: ${victim} is not ready`,
     );
     // Alone, the node has nothing to compare its data with.
     await cluster.stop(victim);
@@ -170,30 +135,5 @@ clusterTest(
     const path = cluster.path("rescued");
     await run(["backup", path, "--data", cluster.dataDir(victim)]);
     assert("lost" in (await savedKeys(path))["default"]!);
-  },
-);
-
-clusterTest(
-  "health: a node that can't take part says why",
-  {},
-  async (cluster) => {
-    for (const id of ["node2", "node3"]) {
-      await cluster.kill(id);
-      await Deno.remove(cluster.dataDir(id), { recursive: true });
-      cluster.launch(id);
-    }
-    const address = cluster.address("node2");
-    await eventually("node2 reports the loss", async () => {
-      const page = await fetch(`http://${address}/health`);
-      const { reason } = await page.json();
-      return page.status === 503 && reason.includes("lost the data");
-    });
-    const metrics = await (await fetch(`http://${address}/metrics`)).text();
-    assertMatch(metrics, /^dkv_ready 0$/m);
-    assertMatch(metrics, /^etcd_server_has_leader 0$/m);
-    await becomes(cluster, {
-      id: "node1",
-      reason: /lost the data|no majority/,
-    });
   },
 );

@@ -109,7 +109,6 @@ needs(
       server.destroy();
     }
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 needs(
@@ -137,7 +136,6 @@ needs(
       server.destroy();
     }
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 clusterTest(

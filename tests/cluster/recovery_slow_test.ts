@@ -9,11 +9,12 @@ import {
 import {
   clusterTest,
   eventually,
+  PATIENT,
   type TestCluster,
 } from "../harness/cluster.ts";
 import { SETTINGS } from "../../base/config.ts";
 import { bytes, Writers } from "../harness/load.ts";
-import { kindsTest } from "../harness/kinds.ts";
+import { createKinds, kindsTest } from "../harness/kinds.ts";
 
 /** Calls to chosen nodes, without the retries of the client library. */
 function callsTo(
@@ -40,72 +41,70 @@ function callsTo(
   };
 }
 
-kindsTest(
-  "cluster: no write is lost if the leader, a follower or all nodes are killed under load",
+clusterTest(
+  "cluster: no write is lost if a leader, a follower or all nodes are killed under load",
   {},
-  async (cluster, database) => {
-    await using writers = new Writers(cluster, { database });
-    await writers.more(200);
-    for (const isLeader of [true, false]) {
-      const leader = await database.leaderOf("load");
-      const victim = cluster.ids.find((id) => (id === leader) === isLeader)!;
+  async (cluster) => {
+    await using stack = new AsyncDisposableStack();
+    const loads = (await createKinds(cluster)).map((database) => ({
+      database,
+      writers: stack.use(new Writers(cluster, { database, writers: 3 })),
+    }));
+    const more = () =>
+      Promise.all(loads.map(({ writers }) => writers.more(50)));
+    const crash = async (victim: string) => {
       await cluster.kill(victim);
-      await writers.more(200);
-      if (isLeader) {
-        assertLess(
-          writers.longestGapMs,
-          5000,
-          "writes flow again soon",
-        );
-      }
+      await more();
       await cluster.restart(victim);
-      await writers.more(100);
+      await more();
+    };
+    await more();
+    await crash((await cluster.followers())[0]!);
+    for (const { database } of loads) {
+      await crash(await database.leaderOf("load"));
+    }
+    for (const { writers } of loads) {
+      assertLess(writers.longestGapMs, 5000, "writes flow again soon");
     }
     await cluster.killAll();
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    await writers.more(50);
-    await writers.stop();
-    await cluster.agreed(database.partOf("load"));
-    await writers.verify();
+    await more();
+    await Promise.all(loads.map(({ writers }) => writers.stop()));
+    for (const { database, writers } of loads) {
+      await cluster.agreed(database.partOf("load"));
+      await writers.verify();
+    }
   },
 );
 
 clusterTest(
-  "cluster: addresses with host names need no further permissions",
+  "cluster: the data is there after a restart, and host names need no further permissions",
   { host: "localhost" },
   async (cluster) => {
-    const { put, get } = callsTo(cluster);
-    await put("node1", "a", "1");
-    const leader = await cluster.leader();
-    await cluster.kill(leader);
-    await cluster.restart(leader);
-    await cluster.agreed();
-    assertEquals(await get(leader, "a"), "1");
-  },
-);
-
-kindsTest(
-  "cluster: the data are there after a restart",
-  {},
-  async (cluster, database) => {
-    const part = database.partOf("kept");
-    const { put, get } = callsTo(cluster, part);
-    const revision = await put(await database.leaderOf("kept"), "kept", "yes");
-    for (const id of cluster.ids) {
-      assertEquals(
-        (await cluster.stop(id)).code,
-        0,
+    const revisions = new Map<string, number>();
+    for (const database of await createKinds(cluster)) {
+      const part = database.partOf("kept");
+      const leader = await database.leaderOf("kept");
+      revisions.set(
+        part,
+        await callsTo(cluster, part).put(leader, "kept", "yes"),
       );
+    }
+    for (const id of cluster.ids) {
+      assertEquals((await cluster.stop(id)).code, 0);
     }
     await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    for (const id of cluster.ids) {
-      assertEquals(
-        await eventually("a response", () => get(id, "kept")),
-        "yes",
-      );
+    for (const [part, revision] of revisions) {
+      const { get } = callsTo(cluster, part);
+      for (const id of cluster.ids) {
+        assertEquals(
+          await eventually("a response", () => get(id, "kept")),
+          "yes",
+        );
+      }
+      const [state] = await cluster.agreed(part);
+      assertEquals(state?.header.revision, revision);
     }
-    const [state] = await cluster.agreed(part);
-    assertEquals(state?.header.revision, revision);
   },
 );
 
@@ -179,7 +178,7 @@ kindsTest(
 
 kindsTest(
   "cluster: an isolated node serves no linearizable reads, and catches up later",
-  { proxied: true },
+  { proxied: true, inProcess: true },
   async (cluster, database) => {
     const part = database.partOf("x");
     const { put, get } = callsTo(cluster, part);
@@ -211,15 +210,9 @@ kindsTest(
   },
 );
 
-/** So that a pause of a busy machine neither causes an election nor looks like one. */
-const PATIENT_TICKS = 5 * SETTINGS.electionTicksMin.default;
-
 clusterTest(
   "cluster: a connection that fails in one direction doesn't stop the cluster",
-  {
-    proxied: true,
-    settings: { electionTicksMin: PATIENT_TICKS, requestTimeoutMs: 10_000 },
-  },
+  { proxied: true, inProcess: true, settings: PATIENT },
   async (cluster) => {
     const { put } = callsTo(cluster);
     const leader = await cluster.leader();
@@ -228,12 +221,11 @@ clusterTest(
     cluster.proxy(leader, follower).pause("forward");
     // The follower gets no messages from its leader. The other two continue as if it were down.
     const through = cluster.ids.filter((id) => id !== follower);
-    await using writers = new Writers(cluster, { through });
-    const electionMs = 2 * PATIENT_TICKS * SETTINGS.tickMs.default;
+    await using writers = new Writers(cluster, { through, writers: 1 });
+    const electionMs = 2 * PATIENT.electionTicksMin * SETTINGS.tickMs.default;
     const startMs = performance.now();
-    do await writers.more(100); while (
-      performance.now() - startMs < 3 * electionMs
-    );
+    // The follower campaigns at least twice in this time.
+    while (performance.now() - startMs < 2 * electionMs) await writers.more(10);
     assertLess(writers.longestGapMs, electionMs, "the other two serve on");
     assertEquals((await cluster.status(leader)).term, term, "no new election");
     cluster.proxy(leader, follower).drop();

@@ -122,5 +122,4 @@ needs(
     target = "127.0.0.1:1";
     assertEquals((await wire.call("atomic_write", WRITE)).status, 503);
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );

@@ -300,12 +300,10 @@ if (has([...CLUSTER_NEEDS, "mount"]) && !mayMount()) {
       const passed = await test.step({
         name: step,
         fn: () => run(small),
-        sanitizeOps: false,
-        sanitizeResources: false,
       });
       if (!passed) throw new Error(small.cluster.output());
     }
-  }, { sanitizeOps: false, sanitizeResources: false });
+  });
   needs(
     [...CLUSTER_NEEDS, "mount"],
     "full disk: with TLS, users can log in and delete keys, and roles can be revoked",
@@ -313,7 +311,6 @@ if (has([...CLUSTER_NEEDS, "mount"]) && !mayMount()) {
       await using dir = await tempDir();
       await fullWithUsers(dir.path);
     },
-    { sanitizeOps: false, sanitizeResources: false },
   );
 }
 
@@ -356,7 +353,7 @@ needs(
       );
     }
   },
-  { sanitizeOps: false, sanitizeResources: false, ignore: !mayMount() },
+  { ignore: !mayMount() },
 );
 
 needs(
@@ -400,5 +397,5 @@ needs(
     assertStringIncludes(compacted.out, "in 64 shards");
     await eventually("default accepts writes", () => admin.put("a", value));
   },
-  { sanitizeOps: false, sanitizeResources: false, ignore: !mayMount() },
+  { ignore: !mayMount() },
 );

@@ -71,5 +71,4 @@ needs(
     ]);
     assertEquals([code, stdout], [0, "hello\n"], stderr);
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );

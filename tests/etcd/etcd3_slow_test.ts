@@ -42,11 +42,6 @@ needs(
     // Parts of the program run concurrently, so the order of lines varies.
     assertEquals(lines.slice(0, at).sort(), expected.sort());
   },
-  {
-    // grpc-js closes its channels asynchronously.
-    sanitizeOps: false,
-    sanitizeResources: false,
-  },
 );
 
 needs(

@@ -127,5 +127,4 @@ needs(
       "1\n2",
     );
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );

@@ -65,5 +65,4 @@ needs(
     if (await cannotFetch(t, await outcomeOf(cache))) return;
     await testClient("node", program);
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );

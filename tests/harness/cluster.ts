@@ -90,7 +90,7 @@ export interface Status extends Omit<NodeStatus, "nodeId" | "revision"> {
 export const ONE_NODE = { nodes: 1, inProcess: true } as const;
 
 /** Settings with which a busy machine causes no election. A real election then takes seconds. */
-export const PATIENT: Partial<Settings> = {
+export const PATIENT = {
   electionTicksMin: 50,
   requestTimeoutMs: 10_000,
 };
@@ -115,10 +115,6 @@ export function clusterTest(
     } catch (error) {
       throw withOutput(error, cluster);
     }
-  }, {
-    // grpc-js closes channels asynchronously.
-    sanitizeOps: false,
-    sanitizeResources: false,
   });
 }
 

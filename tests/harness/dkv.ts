@@ -178,10 +178,7 @@ export function terminalTest(
   const wanted = [...CLUSTER_NEEDS, "script"] as const;
   const absent = has(wanted) ? absentOf(program) : null;
   if (absent === null) {
-    return needs(wanted, name, fn, {
-      sanitizeOps: false,
-      sanitizeResources: false,
-    });
+    return needs(wanted, name, fn);
   }
   Deno.test({
     name: `${name} (ignored: ${absent} is not installed)`,

@@ -76,10 +76,8 @@ export function programTest(
   name: string,
   fn: (t: Deno.TestContext) => Promise<void>,
 ): void {
-  // grpc-js closes its channels asynchronously.
-  const options = { sanitizeOps: false, sanitizeResources: false };
   const reasons = programs.flatMap((program) => missingProgram(program) ?? []);
-  if (reasons.length === 0) return needs(CLUSTER_NEEDS, name, fn, options);
+  if (reasons.length === 0) return needs(CLUSTER_NEEDS, name, fn);
   Deno.test({
     name: `${name} (ignored: ${reasons.join(", ")})`,
     ignore: true,

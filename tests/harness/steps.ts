@@ -44,12 +44,10 @@ export function clusterSteps(
       const passed = await test.step({
         name: step,
         fn: () => run({ cluster, rpcs: rpcs as [Rpc, ...Rpc[]] }),
-        sanitizeOps: false,
-        sanitizeResources: false,
       });
       if (!passed) failed++;
     }
     for (const rpc of rpcs) rpc[Symbol.dispose]();
     if (failed > 0) fail(`${failed} steps failed\n${cluster.output()}`);
-  }, { sanitizeOps: false, sanitizeResources: false });
+  });
 }

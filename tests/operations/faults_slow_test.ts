@@ -104,5 +104,5 @@ needs(
     await new OperationsPage(cluster).section("A disk is full").rest();
     await eventually("the node accepts writes", put);
   },
-  { ignore: !isMountable, sanitizeOps: false, sanitizeResources: false },
+  { ignore: !isMountable },
 );

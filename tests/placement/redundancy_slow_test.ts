@@ -123,20 +123,16 @@ clusterTest(
     await cluster.leader(only);
     // On the leader, and on a follower.
     for (const id of cluster.ids.filter((id) => id !== only)) {
-      const etcd = await EtcdClient.open(cluster.address(id));
-      try {
-        const { members } = await etcd.call(
-          "Cluster.MemberList",
-          {},
-        ) as unknown as { members: WireMember[] };
-        const { ID } = members.find(({ name }) => name === only)!;
-        const error = await assertRejects(() =>
-          etcd.call("Cluster.MemberRemove", { ID })
-        );
-        assertStringIncludes(String(error), "orders");
-      } finally {
-        etcd.close();
-      }
+      using etcd = await EtcdClient.open(cluster.address(id));
+      const { members } = await etcd.call(
+        "Cluster.MemberList",
+        {},
+      ) as unknown as { members: WireMember[] };
+      const { ID } = members.find(({ name }) => name === only)!;
+      const error = await assertRejects(() =>
+        etcd.call("Cluster.MemberRemove", { ID })
+      );
+      assertStringIncludes(String(error), "orders");
     }
     await correctDirectory(cluster, only);
     await assertKept(cluster);

@@ -99,7 +99,7 @@ function test(
   needs(["net", "env"], `http: ${name}`, async () => {
     await using running = await start(options);
     await run(running);
-  }, { sanitizeOps: false, sanitizeResources: false });
+  });
 }
 
 test("bodies in any form arrive, on one connection", async ({ address }) => {

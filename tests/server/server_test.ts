@@ -86,7 +86,7 @@ function check(
     await using server = await startTestServer();
     using client = new Client(server, grpc);
     await scenario(client);
-  }, { sanitizeOps: false, sanitizeResources: false });
+  });
 }
 
 /** Waits until the server's handlers have reported something. */

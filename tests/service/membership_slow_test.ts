@@ -20,23 +20,19 @@ clusterTest(
     const [follower = "", moved = ""] = cluster.ids.filter((id) =>
       id !== leader
     );
-    const client = await EtcdClient.open(cluster.address(follower));
-    try {
-      // The configuration file of node4 still has the old address of the moved node.
-      const address = await cluster.relocate("node4");
-      await move(cluster, { client, moved, leader });
-      await write(cluster, { node: leader, count: WRITES });
-      const added = await add(cluster, { client, address });
-      await eventually(
-        "the new node reaches the moved one",
-        async () => (await memberOn(cluster, "node4", moved)).connected,
-      );
-      await restartAll(cluster);
-      await testVote(cluster, added);
-      await remove(cluster, added);
-    } finally {
-      client.close();
-    }
+    using client = await EtcdClient.open(cluster.address(follower));
+    // The configuration file of node4 still has the old address of the moved node.
+    const address = await cluster.relocate("node4");
+    await move(cluster, { client, moved, leader });
+    await write(cluster, { node: leader, count: WRITES });
+    const added = await add(cluster, { client, address });
+    await eventually(
+      "the new node reaches the moved one",
+      async () => (await memberOn(cluster, "node4", moved)).connected,
+    );
+    await restartAll(cluster);
+    await testVote(cluster, added);
+    await remove(cluster, added);
   },
 );
 
@@ -44,38 +40,31 @@ clusterTest(
   "membership: a node that was down follows leaders that moved or joined meanwhile",
   { spares: 2 },
   async (cluster) => {
-    const [client, moved, away] = [
-      await EtcdClient.open(cluster.address("node1")),
-      "node2",
-      "node3",
-    ];
-    try {
-      await cluster.stop(away);
-      await cluster.leader();
-      const { ID } = named(await list(client), moved);
-      const place = await cluster.relocate(moved);
-      await client.call("Cluster.MemberUpdate", {
-        ID,
-        peerURLs: [`http://${place}`],
-      });
-      await cluster.stop(moved);
-      await cluster.restart(moved);
-      await leads(cluster, moved);
-      await cluster.restart(away);
-      await cluster.agreed();
-      await cluster.stop(away);
-      const address = await cluster.relocate("node4");
-      await cluster.restart("node4");
-      const { member } = await client.call("Cluster.MemberAdd", {
-        peerURLs: [`http://${address}`],
-      }) as unknown as { member: WireMember };
-      await isKnownEverywhere(cluster, { ID: member.ID, address });
-      await leads(cluster, "node4");
-      await cluster.restart(away);
-      await cluster.agreed();
-    } finally {
-      client.close();
-    }
+    using client = await EtcdClient.open(cluster.address("node1"));
+    const [moved, away] = ["node2", "node3"];
+    await cluster.stop(away);
+    await cluster.leader();
+    const { ID } = named(await list(client), moved);
+    const place = await cluster.relocate(moved);
+    await client.call("Cluster.MemberUpdate", {
+      ID,
+      peerURLs: [`http://${place}`],
+    });
+    await cluster.stop(moved);
+    await cluster.restart(moved);
+    await leads(cluster, moved);
+    await cluster.restart(away);
+    await cluster.agreed();
+    await cluster.stop(away);
+    const address = await cluster.relocate("node4");
+    await cluster.restart("node4");
+    const { member } = await client.call("Cluster.MemberAdd", {
+      peerURLs: [`http://${address}`],
+    }) as unknown as { member: WireMember };
+    await isKnownEverywhere(cluster, { ID: member.ID, address });
+    await leads(cluster, "node4");
+    await cluster.restart(away);
+    await cluster.agreed();
   },
 );
 
@@ -209,12 +198,8 @@ async function testVote(cluster: TestCluster, ID: string): Promise<void> {
 }
 
 async function remove(cluster: TestCluster, ID: string): Promise<void> {
-  const client = await EtcdClient.open(cluster.address("node1"));
-  try {
-    await client.call("Cluster.MemberRemove", { ID });
-  } finally {
-    client.close();
-  }
+  using client = await EtcdClient.open(cluster.address("node1"));
+  await client.call("Cluster.MemberRemove", { ID });
   await eventually("node4 exits", () => cluster.node("node4").exit !== null);
   for (const id of cluster.running()) {
     await eventually(
@@ -261,12 +246,8 @@ async function list(client: EtcdClient): Promise<WireMember[]> {
 }
 
 async function listOn(cluster: TestCluster, id: string): Promise<WireMember[]> {
-  const client = await EtcdClient.open(cluster.address(id));
-  try {
-    return await list(client);
-  } finally {
-    client.close();
-  }
+  using client = await EtcdClient.open(cluster.address(id));
+  return await list(client);
 }
 
 function named(members: readonly WireMember[], name: string): WireMember {

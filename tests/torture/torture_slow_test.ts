@@ -43,7 +43,6 @@ needs(
     }
     assert(counts.ok > 0 && result.faults.size > 0, `seed ${seed}`);
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 clusterTest(

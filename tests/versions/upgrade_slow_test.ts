@@ -39,7 +39,6 @@ needs(
         throw new Error(`${message}\n${cluster.output()}`, { cause });
       });
   },
-  { sanitizeOps: false, sanitizeResources: false },
 );
 
 /** Runs the page's commands, and each failure that it lists. */
