@@ -47,9 +47,16 @@ export const ETCD_API: GrpcOptions = {
 export class GrpcClient implements Disposable {
   readonly grpc: typeof Grpc;
   readonly client: Grpc.Client;
-  readonly #methods = new Map<string, Method>();
+  readonly #methods: ReadonlyMap<string, Method>;
 
-  private constructor(grpc: typeof Grpc, client: Grpc.Client) {
+  private constructor(
+    grpc: typeof Grpc,
+    { client, methods }: {
+      client: Grpc.Client;
+      methods: ReadonlyMap<string, Method>;
+    },
+  ) {
+    this.#methods = methods;
     this.grpc = grpc;
     this.client = client;
   }
@@ -59,7 +66,6 @@ export class GrpcClient implements Disposable {
     { protos = ["kvstore.proto"], tls, ...format }: GrpcOptions = {},
   ): Promise<GrpcClient> {
     const grpc = await import("@grpc/grpc-js");
-    const { loadSync } = await import("@grpc/proto-loader");
     const [ca, key, cert] = [tls?.ca, tls?.key, tls?.cert]
       .map((text) => Buffer.from(text ?? ""));
     const credentials = tls === undefined
@@ -74,18 +80,10 @@ export class GrpcClient implements Disposable {
       // Deno refuses an IP address as the name of a server.
       ...tls && { "grpc.ssl_target_name_override": "localhost" },
     });
-    const opened = new GrpcClient(grpc, client);
-    const definitions = loadSync(
-      protos.map((proto) => `${ROOT}proto/${proto}`),
-      { longs: String, enums: String, defaults: true, oneofs: true, ...format },
-    );
-    for (const [service, definition] of Object.entries(definitions)) {
-      if ("format" in definition) continue;
-      for (const [name, method] of Object.entries(definition)) {
-        opened.#methods.set(`${service.split(".").at(-1)}.${name}`, method);
-      }
-    }
-    return opened;
+    return new GrpcClient(grpc, {
+      client,
+      methods: await methodsOf(protos, format),
+    });
   }
 
   /** Makes a unary call. @throws {Grpc.ServiceError} */
@@ -145,4 +143,29 @@ export class GrpcClient implements Disposable {
     for (const name in values) metadata.set(name, values[name]!);
     return metadata;
   }
+}
+
+/** Parsing the files takes much longer than connecting, so clients share the result. */
+const loaded = new Map<string, ReadonlyMap<string, Method>>();
+
+/** The methods of these files, by names such as `KV.Put`. */
+async function methodsOf(
+  protos: readonly string[],
+  format: Options,
+): Promise<ReadonlyMap<string, Method>> {
+  const { loadSync } = await import("@grpc/proto-loader");
+  return loaded.getOrInsertComputed(JSON.stringify([protos, format]), () => {
+    const definitions = loadSync(
+      protos.map((proto) => `${ROOT}proto/${proto}`),
+      { longs: String, enums: String, defaults: true, oneofs: true, ...format },
+    );
+    const methods = new Map<string, Method>();
+    for (const [service, definition] of Object.entries(definitions)) {
+      if ("format" in definition) continue;
+      for (const [name, method] of Object.entries(definition)) {
+        methods.set(`${service.split(".").at(-1)}.${name}`, method);
+      }
+    }
+    return methods;
+  });
 }
