@@ -48,7 +48,7 @@ import { changeCatalogue, Moves } from "./moves.ts";
 /** How often a damaged replica asks to leave its group. */
 const LEAVE_TICKS = 10;
 
-export interface ReplicasOptions {
+interface ReplicasOptions {
   /** This node's member id in `default`. */
   readonly host: MemberId;
   /** The members with which `default` began. */

@@ -144,7 +144,7 @@ Deno.test("explore: a state with fewer messages is not a new one", () => {
   const row = (key: number, ...messages: number[]) =>
     Uint32Array.from([key, key >> 3, 7, 7, 7, ...messages]);
   // Enough rows for several chunks, and for a larger table of hashes.
-  const keys = 270_000;
+  const keys = 50_000;
   for (let key = 0; key < keys; key += 1) {
     assert(table.add(row(key, 1, 3, 4), key));
   }

@@ -30,6 +30,8 @@ const LEFT = 4;
 const MESSAGES = KEYS;
 /** Bits per kind in the number of events that are left. */
 const LEFT_BITS = 3;
+/** One crash in that number. */
+const CRASH = 1 << KINDS.indexOf("crash") * LEFT_BITS;
 
 /** More different logs than any search has. */
 const LOGS_MAX = 2 ** 20;
@@ -185,14 +187,12 @@ export class Search {
   /** Tries everything that can happen in the state `#row`. */
   #expand(): void {
     const left = this.#row[LEFT]!;
-    const crash = 1 << KINDS.indexOf("crash") * LEFT_BITS;
-    const canCrash = (left & crash * ALLOWED_MAX) !== 0;
     for (let member = 0; member < MEMBERS.length; member += 1) {
       const inbox = this.#steps.messages.events(this.#row[MESSAGES + member]!);
       for (const first of inbox) {
         for (const second of this.#scenario.pairs ? inbox : [first]) {
           const event = this.#steps.pair(first, second);
-          this.#tryAll({ member, event, left, crash: canCrash ? crash : 0 });
+          this.#tryAll(member, { event, left, mayCrash: true });
         }
       }
       const { role } = this.#steps.state(this.#row[member]!);
@@ -200,36 +200,32 @@ export class Search {
         const count = (left >> i * LEFT_BITS) & ALLOWED_MAX;
         if (count === 0 || !isPossible(kind, role === "leader")) continue;
         const rest = left - (1 << i * LEFT_BITS);
-        const canCrashToo = (rest & crash * ALLOWED_MAX) !== 0 &&
-          kind !== "crash";
         for (const event of this.#events[i]![member]![count]!) {
-          this.#tryAll({
-            member,
+          this.#tryAll(member, {
             event,
             left: rest,
-            crash: canCrashToo ? crash : 0,
+            mayCrash: kind !== "crash",
           });
         }
       }
     }
   }
 
-  /** Tries an event without a crash and, unless `crash` is 0, with a crash before each sync. */
+  /** Tries an event without a crash and, if a crash is left, with a crash before each sync. */
   #tryAll(
-    { member, event, left, crash }: {
-      member: number;
+    member: number,
+    { event, left, mayCrash }: {
       event: number;
       left: number;
-      crash: number;
+      mayCrash: boolean;
     },
   ): void {
-    const { isIdle, syncs } = this.#try(
-      { member, event, crashBeforeSync: 0 },
-      left,
-    );
-    if (crash === 0 || isIdle) return;
-    for (let sync = 1; sync <= syncs; sync += 1) {
-      this.#try({ member, event, crashBeforeSync: sync }, left - crash);
+    const outcome = this.#try({ member, event, crashBeforeSync: 0 }, left);
+    if (!mayCrash || (left & CRASH * ALLOWED_MAX) === 0 || outcome.isIdle) {
+      return;
+    }
+    for (let sync = 1; sync <= outcome.syncs; sync += 1) {
+      this.#try({ member, event, crashBeforeSync: sync }, left - CRASH);
     }
   }
 
@@ -336,7 +332,7 @@ function errorOf(run: () => void): Error | null {
     run();
     return null;
   } catch (error) {
-    assert(error instanceof Error, "Something else than an error was thrown");
+    assert(error instanceof Error, "Something other than an error was thrown");
     return error;
   }
 }

@@ -15,7 +15,7 @@ const OLDER = WIDTH + 1;
 const STRIDE = WIDTH + 2;
 /** In place of {@linkcode OLDER}: a newer row has all messages of this row. */
 const COVERED = 2 ** 32 - 1;
-const CHUNK_BITS = 18;
+const CHUNK_BITS = 14;
 const CHUNK_ROWS = 1 << CHUNK_BITS;
 
 /** A set of rows that remembers where each one came from. */

@@ -646,8 +646,7 @@ export class WatchClient {
           return;
         }
         this.#pending.push(() => {
-          this.#check!.compacted();
-          this.#check!.moveTo(compactRevision);
+          this.#check!.compacted(compactRevision);
           this.#watch = null;
         });
       },

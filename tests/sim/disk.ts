@@ -22,6 +22,7 @@ import type {
   SnapshotMeta,
   Term,
 } from "../../replicate/message.ts";
+import { EMPTY_STATE } from "../../store/rows.ts";
 import type { SimFiles } from "./directory.ts";
 import type { Random } from "./random.ts";
 import { must } from "./violation.ts";
@@ -118,14 +119,11 @@ export class SimDisk extends ReplicaStorage {
   }
 
   override dropEntries(index: Index): void {
-    const term = termOf(this.written, index);
+    const term = termOf(this.written, index)!;
     super.dropEntries(index);
     const { base, entries } = this.written;
-    this.written = {
-      ...this.written,
-      base: { index, term: term! },
-      entries: entries.slice(index - base.index),
-    };
+    const rest = entries.slice(index - base.index);
+    this.written = { ...this.written, base: { index, term }, entries: rest };
   }
 
   /** Call when the journal writes a frame, and call the result when that frame is durable. */
@@ -294,7 +292,7 @@ export function damageRows(rows: Uint8Array, random: Random): Uint8Array {
 export function withOtherHash(rows: Uint8Array): Uint8Array {
   return edited(rows, (db) => {
     const row = db.prepare("SELECT data FROM state WHERE name = 'store'").get();
-    const state = JSON.parse(String(row?.["data"] ?? "{}"));
+    const state = row ? JSON.parse(String(row["data"])) : EMPTY_STATE;
     const data = JSON.stringify({ ...state, hash: crc32(rows) });
     db.prepare("REPLACE INTO state VALUES ('store', ?, ?)").run(
       data,
@@ -342,12 +340,7 @@ function framesOf(segments: SegmentsInMemory) {
   return segments.list().flatMap((number) => {
     const segment = segments.open(number);
     const bytes = segment.read(0, segment.bytes);
-    const found: {
-      number: number;
-      frame: number;
-      at: number;
-      bytes: number;
-    }[] = [];
+    const found: Record<"number" | "frame" | "at" | "bytes", number>[] = [];
     let frame = decodeFrame(bytes, 0);
     for (let at = 0; frame !== null; frame = decodeFrame(bytes, at)) {
       found.push({ number, frame: frame.number, at, bytes: frame.bytes });

@@ -44,20 +44,12 @@ export function startFaults(cluster: Cluster): void {
       if (!machine?.process) return;
       const group = random.pick(cluster.liveGroups);
       const { process } = machine;
-      const detail = STRIKES[fault]({
-        cluster,
-        machine,
-        process,
-        group,
-        random,
-      });
+      const target = { cluster, machine, process, group, random };
+      const detail = STRIKES[fault](target);
       if (detail === null) return;
       cluster.count(fault);
-      cluster.note(
-        "fault",
-        fault,
-        `${machine.name} ${group.id} ${detail ?? ""}`,
-      );
+      const text = `${machine.name} ${group.id} ${detail ?? ""}`;
+      cluster.note("fault", fault, text);
     };
     wait();
   }
@@ -120,17 +112,13 @@ const STRIKES: Record<Fault, (target: Target) => unknown> = {
     group.on(machine).whenAvailable((own) => own.unreachable(member));
   },
   slowDisk({ cluster, machine, random }) {
-    cluster.clock.after(
-      random.between(1000, 6000),
-      () => machine.writeMsMax = 0,
-    );
+    const ms = random.between(1000, 6000);
+    cluster.clock.after(ms, () => machine.writeMsMax = 0);
     return machine.writeMsMax = random.pick([10, 50, 200, 1000]);
   },
   fullDisk({ cluster, machine, random }) {
-    cluster.clock.after(
-      random.between(1000, 6000),
-      () => machine.space = "enough",
-    );
+    const ms = random.between(1000, 6000);
+    cluster.clock.after(ms, () => machine.space = "enough");
     return machine.space = random.chance(400) ? "exhausted" : "full";
   },
   damage,
@@ -257,10 +245,8 @@ function restore({ cluster, machine, random }: Target): string | null {
   if (machine.member === null) return null;
   if (backup === null || random.chance(300)) {
     machine.crash("its directory is copied", 0);
-    const [segments, files] = [
-      directory.segments.copy(),
-      new Map(directory.files),
-    ];
+    const segments = directory.segments.copy();
+    const files = new Map(directory.files);
     machine.backup = { ...directory, segments, files };
     return `is copied at ${directory.position}`;
   }

@@ -85,13 +85,7 @@ export function checkParts<Input, Output>(
     stepsMax?: number;
   },
 ): { part: string; verdict: Verdict<Input, Output> } {
-  const parts = new Map<string, Operation<Input, Output>[]>();
-  for (const operation of operations) {
-    const part = options.partOf(operation);
-    const others = parts.get(part);
-    if (others === undefined) parts.set(part, [operation]);
-    else others.push(operation);
-  }
+  const parts = Map.groupBy(operations, options.partOf);
   let steps = 0;
   for (const [part, own] of parts) {
     const verdict = check(specification, own, options.stepsMax);

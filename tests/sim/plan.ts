@@ -7,6 +7,7 @@
  */
 
 import type { Settings } from "../../base/config.ts";
+import type { LIMITS } from "../../base/limits.ts";
 import type { BalancerOptions } from "../../cluster/placement/balancer.ts";
 import type { ClientPlan } from "./clients.ts";
 import type { NetworkPlan } from "./network.ts";
@@ -66,15 +67,8 @@ const RECKLESS: readonly Fault[] = ["disaster", "rollout", "wrongDirectory"];
 /** Most runs are small, because they find more in the same time. */
 const GROUPS = [2, 2, 2, 3, 3, 3, 4, 4, 4, 5, 6, 8, 8, 16, 32] as const;
 
-/** The limits of `base/config.ts` that a run may change. */
-export type Limits = {
-  readonly [
-    Name in
-      | (typeof LIMIT_NAMES)[number]
-      | "sessionsMax"
-      | "sessionIdleMsMin"
-  ]?: number;
-};
+/** The limits that a run may change. */
+type Limits = { -readonly [Name in keyof typeof LIMITS]?: number };
 
 const LIMIT_NAMES = [
   "appendBytesMax",
@@ -172,22 +166,12 @@ export function planOf(seed: number, changes: PlanChanges = {}): Plan {
   const nodes = initialMembers +
     random.pick(groups > 1 ? [0, 0, 1, 1, 2, 4] : [0, 0, 0, 1, 2]);
   const idle = groups > 1 && random.chance(400) ? drawIdle(random) : null;
-  const safetyMs = random.pick([
-    groups > 1 ? 15_000 : 4000,
-    8000,
-    8000,
-    15_000,
-    30_000,
-  ]);
+  const firstMs = groups > 1 ? 15_000 : 4000;
+  const safetyMs = random.pick([firstMs, 8000, 8000, 15_000, 30_000]);
   const rarity = random.pick([3, 10, 10, 20]) * (idle ? IDLE_FAULTS_RARER : 1);
-  const faults = new Map(
-    kinds.map((
-      fault,
-    ) => [
-      fault,
-      Math.floor(MEAN_MS[fault] * rarity * random.pick([3, 10, 30]) / 100),
-    ]),
-  );
+  const meanMsOf = (fault: Fault) =>
+    Math.floor(MEAN_MS[fault] * rarity * random.pick([3, 10, 30]) / 100);
+  const faults = new Map(kinds.map((fault) => [fault, meanMsOf(fault)]));
   for (const fault of changes.without ?? []) faults.delete(fault);
   const skew = random.pick([0, 0, 50]);
   const quiet = { losses: 0, duplicates: 0, isReordering: false };
@@ -274,13 +258,9 @@ function drawDatabases(random: Random, { groups, kinds }: Outline) {
   const databases: DatabasePlan[] = [];
   for (let left = groups - 1; left > 0;) {
     const shards = random.chance(500) ? random.between(1, left) : null;
-    const replicas = random.pick([
-      3,
-      3,
-      3,
-      5,
-      kinds.includes("rollout") ? 3 : 1,
-    ]);
+    // dkv would rightly refuse the new disk of a node with an only replica, and the rollout would end.
+    const fewest = kinds.includes("rollout") ? 3 : 1;
+    const replicas = random.pick([3, 3, 3, 5, fewest]);
     databases.push({ name: `d${databases.length + 1}`, shards, replicas });
     left -= shards ?? 1;
   }
@@ -288,7 +268,7 @@ function drawDatabases(random: Random, { groups, kinds }: Outline) {
 }
 
 function drawLimits(random: Random): Limits {
-  const limits: { [name: string]: number } = {};
+  const limits: Limits = {};
   for (const name of LIMIT_NAMES) {
     if (!random.chance(400)) continue;
     limits[name] = name === "inflightMessagesMax"

@@ -17,29 +17,19 @@ export function checkBounds(replica: SimReplica, clients: number): void {
   const { cluster: { clock, plan }, process } = replica.machine;
   const { pending, quiescence, store, watchers } = replica.group!;
   const { sessions, leases } = store.metrics;
+  const calls = pending.proposals + pending.reads;
+  const bytes = pending.proposalBytes;
+  // After a pause, a process gets all requests at once and needs some time to finish them.
+  const wasPaused =
+    clock.nowMs < process!.pausedUntilMs + 2 * plan.client.timeoutMs;
   const bounds: readonly [name: string, count: number, max: number][] = [
     ["proposals", pending.proposals, LIMITS.pendingProposalsMax],
-    [
-      "bytes of proposals",
-      pending.proposalBytes,
-      LIMITS.pendingProposalBytesMax,
-    ],
+    ["bytes of proposals", bytes, LIMITS.pendingProposalBytesMax],
     ["reads", pending.reads, LIMITS.pendingReadsMax],
-    // Far below the product's limits, to detect requests that are never removed. After a pause, a
-    // process gets all requests at once and needs some time to finish them.
-    [
-      "calls",
-      pending.proposals + pending.reads,
-      clock.nowMs < process!.pausedUntilMs + 2 * plan.client.timeoutMs
-        ? Infinity
-        : CALLS_PER_CLIENT * Math.max(1, clients),
-    ],
-    // Without ticks, they would never time out.
-    [
-      "calls while quiescent",
-      pending.proposals + pending.reads,
-      quiescence.isQuiescent ? 0 : Infinity,
-    ],
+    // Far below the product's limits, to detect requests that are never removed.
+    ["calls", wasPaused ? 0 : calls, CALLS_PER_CLIENT * Math.max(1, clients)],
+    // Without ticks, the calls would never time out.
+    ["calls while quiescent", quiescence.isQuiescent ? calls : 0, 0],
     ["sessions", sessions, LIMITS.sessionsMax],
     ["leases", leases, LIMITS.leasesMax],
     ["watches", watchers.metrics.watchers, LIMITS.watchersMax],

@@ -66,11 +66,8 @@ export class Logs {
     const start = compared?.generation === replica.generation
       ? compared.index
       : 0;
-    for (
-      let index = Math.max(start, held.base.index) + 1;
-      index <= commit;
-      index++
-    ) {
+    const first = Math.max(start, held.base.index) + 1;
+    for (let index = first; index <= commit; index++) {
       const term = termOf(held, index);
       const expected = this.#oracle.entry(index)?.term;
       must(

@@ -31,55 +31,37 @@ export class WatchCheck {
     this.nextRevision = options.fromRevision;
   }
 
-  /** Continues at a later revision, after a compaction. */
-  moveTo(revision: number): void {
-    this.nextRevision = revision;
-  }
-
   /**
    * Checks delivered events. Call it once the oracle contains everything the node has committed.
    */
   delivered(events: readonly WatchEvent[], throughRevision: number): void {
     const expected = this.#take(throughRevision);
+    const isExpected = (event: WatchEvent, at: number) => {
+      const { type, key, revision, entry, previous } = expected[at]!;
+      return event.type === type && event.key === key &&
+        event.modRevision === revision &&
+        (entry === null || isSameEntry(event, entry)) &&
+        (event.previous === null ||
+          previous !== null && isSameEntry(event.previous, previous));
+    };
     must(
-      events.length === expected.length,
+      events.length === expected.length && events.every(isExpected),
       "watch delivers history",
-      () =>
-        `${this.#name} gets ${
-          events.map((event) => `${event.type} ${show(event)}`).join(", ")
-        } through ${throughRevision} from ${this.nextRevision}, expected ${
-          expected.map(({ type, key, revision }) =>
-            `${type} ${key} at ${revision}`
-          ).join(", ")
-        }`,
+      () => {
+        const got = events.map((one) =>
+          `${one.type} ${show(one)} after ${show(one.previous)}`
+        );
+        return `${this.#name} gets [${
+          got.join(", ")
+        }] from ${this.nextRevision} ` +
+          `through ${throughRevision}, expected [${showEvents(expected)}]`;
+      },
     );
-    for (const [i, event] of events.entries()) {
-      const { type, key, revision, entry, previous } = expected[i]!;
-      must(
-        event.type === type && event.key === key &&
-          event.modRevision === revision &&
-          (entry === null || isSameEntry(event, entry)),
-        "watch delivers history",
-        () =>
-          `${this.#name} gets ${event.type} ${show(event)}, expected ${type} ${
-            show(entry)
-          } of ${key} at ${revision}`,
-      );
-      must(
-        event.previous === null ||
-          previous !== null && isSameEntry(event.previous, previous),
-        "watch delivers history",
-        () =>
-          `${this.#name} gets ${
-            show(event.previous)
-          } before ${key} at ${revision}, expected ${show(previous)}`,
-      );
-    }
     this.nextRevision = Math.max(this.nextRevision, throughRevision + 1);
   }
 
-  /** The watch ended because its next revision was compacted. */
-  compacted(): void {
+  /** The watch ended because its next revision was compacted, and continues at `revision`. */
+  compacted(revision: number): void {
     const { compactRevision } = this.#oracle.model;
     must(
       this.nextRevision < compactRevision,
@@ -87,6 +69,7 @@ export class WatchCheck {
       () =>
         `${this.#name} needs ${this.nextRevision}, which the history still has (from ${compactRevision})`,
     );
+    this.nextRevision = revision;
   }
 
   /** Checks at the end of a run that nothing up to this revision is missing. */
@@ -97,10 +80,7 @@ export class WatchCheck {
       "watches deliver everything",
       () =>
         `${this.#name} got everything below ${this.nextRevision} of ${revision}, but not ` +
-        missing.map(({ type, key, revision }) =>
-          `${type} ${key} at ${revision}`
-        )
-          .join(", "),
+        showEvents(missing),
     );
   }
 
@@ -117,4 +97,10 @@ export class WatchCheck {
     }
     return taken;
   }
+}
+
+function showEvents(events: Oracle["model"]["events"]): string {
+  return events.map(({ type, key, revision, entry, previous }) =>
+    `${type} of ${key} at ${revision}: ${show(entry)} after ${show(previous)}`
+  ).join(", ");
 }
