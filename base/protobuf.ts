@@ -405,6 +405,7 @@ export class Reader {
   /** Where the message or packed field being read ends. */
   #end: number;
   #isStrict = false;
+  #recurring = "";
   #limits: ReaderLimits | null = null;
   #fieldsLeft = UNLIMITED;
   #elements = 0;
@@ -659,6 +660,14 @@ export class Reader {
       if (i === length) return likely;
     }
     return latin1At(data, start, length);
+  }
+
+  /**
+   * Like {@linkcode Reader.latin1}, for a field that mostly has the same value as in the previous message, such
+   * as the client of the commands in a batch. A `Map` has to hash a new string, but not the same string again.
+   */
+  recurring(): string {
+    return this.#recurring = this.latin1(this.#recurring);
   }
 
   /** Reads the end of a range as latin1; null, for no bound, if it is empty. */

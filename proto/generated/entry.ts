@@ -211,7 +211,7 @@ export function writeCommand(writer: pb.Writer, message: Command): void {
     writer.int64(2, message.id);
   }
   if (message.writeId !== null) {
-    const opened = writer.open(3, message.writeId.client.length + 2);
+    const opened = writer.open(3);
     imported.writeWriteId(writer, message.writeId);
     writer.close(opened);
   }

@@ -321,7 +321,7 @@ export function readWriteId(reader: pb.Reader): WriteId {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $client = reader.latin1();
+        $client = reader.recurring();
         break;
       }
       case 16: {
@@ -678,7 +678,7 @@ export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
     writer.boolean(4, message.returnPrevious);
   }
   if (message.writeId !== undefined) {
-    const opened = writer.open(5, message.writeId.client.length + 2);
+    const opened = writer.open(5);
     writeWriteId(writer, message.writeId);
     writer.close(opened);
   }
@@ -892,7 +892,7 @@ export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): v
     writer.boolean(3, message.returnPrevious);
   }
   if (message.writeId !== undefined) {
-    const opened = writer.open(4, message.writeId.client.length + 2);
+    const opened = writer.open(4);
     writeWriteId(writer, message.writeId);
     writer.close(opened);
   }
@@ -2675,7 +2675,7 @@ export function writeTransactRequest(writer: pb.Writer, message: TransactRequest
     writer.close(opened);
   }
   if (message.writeId !== undefined) {
-    const opened = writer.open(4, message.writeId.client.length + 2);
+    const opened = writer.open(4);
     writeWriteId(writer, message.writeId);
     writer.close(opened);
   }

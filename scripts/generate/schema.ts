@@ -26,6 +26,7 @@ export const SCALARS = {
   int64: ["number", "0", VARINT, "int64"],
   latin1: ["string", '""', BYTES, "latin1"],
   lossyString: ["string", '""', BYTES, "string"],
+  recurring: ["string", '""', BYTES, "latin1"],
   revision: ["number", "0", VARINT, "int64"],
   sfixed64: ["bigint", "0n", FIXED64, "sfixed64"],
   string: ["string", '""', BYTES, "string"],

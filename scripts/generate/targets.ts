@@ -37,6 +37,7 @@ const KVSTORE: Target = {
   files: ["kvstore.proto"],
   side: "server",
   scalars: [
+    ["bytes", /^WriteId\.client$/, "recurring"],
     ["bytes", /^(Range|Compare)\.end$/, "upperBound"],
     ["bytes", /\.(?!(value|operand|data|step)$)/, "latin1"],
     [

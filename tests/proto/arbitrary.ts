@@ -30,6 +30,7 @@ const SCALARS: Record<Scalar, fc.Arbitrary<unknown>> = {
   int64: integer,
   latin1: latin1(20),
   lossyString: text,
+  recurring: latin1(2),
   revision: integer,
   sfixed64: int64,
   string: text,
