@@ -48,3 +48,6 @@ export function prefixEnd(prefix: string): string {
   return prefix.slice(0, last) +
     String.fromCharCode(prefix.charCodeAt(last) + 1);
 }
+
+/** A key as a latin1 string, one code unit per byte, so that string order is byte order. */
+export type Key = string;

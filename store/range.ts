@@ -11,11 +11,11 @@
  *
  * @module
  */
+import type { Key } from "../base/latin1.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import type { Entry, Range, RangeRequest } from "../proto/generated/kvstore.ts";
 
-/** A key as a latin1 string, one code unit per byte, so that string order is byte order. */
-export type Key = string;
+export type { Key };
 
 /** The keys from `start` to `end` (exclusive; null for no upper bound). */
 export type KeyRange = Range;

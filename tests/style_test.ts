@@ -20,7 +20,7 @@ const AREAS: Readonly<Record<string, readonly string[]>> = {
   "base": [],
   "base/http2": [],
   "base/tls": [],
-  "proto": ["store"],
+  "proto": [],
   "replicate": [],
   "store": [],
   "cluster/disk": ["replicate", "store"],

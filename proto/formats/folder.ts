@@ -6,9 +6,8 @@
  */
 
 import { decodeKey, encodeKey, type KeyPart } from "./denokv_key.ts";
-import { fromLatin1, prefixEnd } from "../../base/latin1.ts";
+import { fromLatin1, type Key, prefixEnd } from "../../base/latin1.ts";
 import { entryPrefixLength, parseEntryKey } from "./denokv_keys.ts";
-import type { Key } from "../../store/range.ts";
 
 /** Twice what Deno KV allows. Decoding a much longer key would take too long. */
 const DECODED_BYTES_MAX = 4096;
