@@ -106,11 +106,7 @@ const TIMEOUT_MS = 5000;
 
 clusterTest(
   "permissions: every method refuses unauthenticated clients, users without roles and false certificates",
-  {
-    secure: true,
-    nodes: 1,
-    kvConnect: {},
-  },
+  { ...ONE_NODE, secure: true, kvConnect: {} },
   async (cluster) => {
     const grpc = await import("@grpc/grpc-js");
     const { createAuthority, createCertificate } = await import(

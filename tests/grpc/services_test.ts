@@ -939,7 +939,7 @@ const LEASES: Steps = {
 
   "the keys of an expired lease are deleted together and not early; keep-alives prevent that":
     async ({ rpcs }) => {
-      const ttlMs = 1000;
+      const ttlMs = 2000;
       const grantedMs = performance.now();
       await rpcs[0].call("KeyValue.Grant", { lease: "100", ttlMs });
       await rpcs[0].call("KeyValue.Grant", { lease: "101", ttlMs });
