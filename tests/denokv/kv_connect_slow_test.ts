@@ -22,12 +22,13 @@ import { Balancer } from "./balancer.ts";
 import {
   type Client,
   clients,
+  type Increments,
   lastLine,
-  type Program,
   run,
   start,
   TOKEN as token,
 } from "./process.ts";
+import { clusterSteps, type Steps } from "../harness/steps.ts";
 import { Wire } from "./wire.ts";
 import { hex } from "../harness/bytes.ts";
 
@@ -242,23 +243,8 @@ async function performReadable(
   await perform(url, steps, { client: (await clients()).at(-1) ?? "npm" });
 }
 
-/** The keys in the store with a prefix, as latin1. */
-async function keysOf(cluster: TestCluster, prefix: string) {
-  const list = {
-    range: { start: Buffer.from(prefix), end: Buffer.from(`${prefix}\xff`) },
-    keysOnly: true,
-  };
-  const { results } = await cluster.call<
-    { results: { list: { entries: { key: Uint8Array }[] } }[] }
-  >("node1", "KeyValue.Transact", { then: [{ list }] });
-  return (results[0]?.list.entries ?? []).map(({ key }) =>
-    Buffer.from(key).toString("latin1")
-  );
-}
-
 async function testExpiry(cluster: TestCluster): Promise<void> {
   const names = await clients();
-  await perform(cluster.httpUrl("node1"), [["set", ["lasting"], 1]]);
   const waits = await Promise.all(cluster.ids.map((id, at) => {
     const client = names[at] ?? "builtin";
     return perform(cluster.httpUrl(id), [["gone", ["e", id], "x", 700]], {
@@ -274,11 +260,12 @@ async function testExpiry(cluster: TestCluster): Promise<void> {
     assertLess(atLeastMs, 2500);
   }
   // The leader deletes the entry.
-  await eventually("no expired key", async () => {
-    const keys = await keysOf(cluster, "denokv");
-    assert(keys.some((key) => key.startsWith("denokv/default/")));
-    return !keys.some((key) => key.includes("\x02e\0"));
-  });
+  await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+  const prefix = "denokv/default/\x02e\0";
+  await eventually(
+    "no expired key",
+    async () => await kv.count({ prefix }) === 0,
+  );
 }
 
 async function testWatches(cluster: TestCluster): Promise<void> {
@@ -308,35 +295,11 @@ async function testWatches(cluster: TestCluster): Promise<void> {
   }
 }
 
-/** Starts watching programs and waits until they are connected, which clients do not retry. */
-async function watchFrom(
-  url: string,
-  names: readonly Client[],
-): Promise<Program[]> {
-  // The package sends no first state if no key exists.
-  await performReadable(url, ["set", ["w", 1], "first"]);
-  const watchers = names.map((client) =>
-    start("watcher.js", { args: [url], token, client })
-  );
-  await Promise.all(
-    watchers.map((watcher) => watcher.printed('["first",null]')),
-  );
-  return watchers;
-}
-
-/** The results of incrementing a key. */
-interface Increments {
-  readonly acknowledged: number;
-  readonly attempted: number;
-  readonly errors: number;
-  readonly written: readonly number[];
-}
-
 /** Starts 16 clients that increment a key, in one program for each type of client. */
 async function incrementers(
   kind: "add" | "check",
   urls: readonly string[],
-): Promise<() => Promise<Increments>> {
+) {
   const names = await clients();
   const programs = names.map((client, at) => {
     const count = Math.floor((16 + at) / names.length);
@@ -362,25 +325,71 @@ async function incrementers(
   };
 }
 
-/** Checks that no number was written twice. */
-function assertOnce({ acknowledged, written }: Increments): void {
-  assertEquals(written.length, acknowledged);
-  assertEquals(new Set(written).size, written.length);
+interface Load {
+  /** Where sums go; by default, to the balancer. Clients that lose a connection may send a sum twice. */
+  readonly sumUrls?: readonly string[];
+  /** Where writes with a check go; by default, to the balancer. */
+  readonly checkUrls?: readonly string[];
+  /** By default, all clients watch through the balancer. */
+  readonly watch?: { url: string; clients?: readonly Client[] };
 }
 
-async function testIncrements(cluster: TestCluster): Promise<void> {
-  const urls = cluster.ids.map((id) => cluster.httpUrl(id));
+/** Lets clients watch keys and increment two counters during a fault. No increment is lost or invented. */
+async function underLoad(
+  cluster: TestCluster,
+  fault: () => Promise<unknown>,
+  { sumUrls, checkUrls, watch }: Load = {},
+): Promise<void> {
+  await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
+  await kv.delete({ prefix: "denokv/" });
+  await using balancer = new Balancer(urlsOf(cluster, cluster.ids));
+  const { url = balancer.url, clients: names = await clients() } = watch ?? {};
   const [add, check] = await Promise.all([
-    incrementers("add", urls),
-    incrementers("check", urls),
+    incrementers("add", sumUrls ?? [balancer.url]),
+    incrementers("check", checkUrls ?? [balancer.url]),
   ]);
-  await new Promise((resolve) => setTimeout(resolve, 3000));
+  // The package sends no first state if no key exists. Clients don't retry their first connection.
+  await performReadable(url, ["set", ["w", 1], "first"]);
+  const watchers = names.map((client) =>
+    start("watcher.js", { args: [url], token, client })
+  );
+  await Promise.all(watchers.map((one) => one.printed('["first",null]')));
+  await fault();
+  await performReadable(url, ["set", ["w", 1], "later"], [
+    "set",
+    ["w", 2],
+    "end",
+  ]);
+  for (const { output } of watchers) {
+    assertEquals(lastLine(await output), '["later","end"]');
+  }
   const [added, checked] = await Promise.all([add(), check()]);
   assertEquals([added.errors, checked.errors], [0, 0]);
-  assertOnce(checked);
-  const value = (kind: string) => perform(urls[0] ?? "", [["get", [kind]]]);
-  assertEquals(await value("add"), added.acknowledged);
-  assertEquals(await value("check"), checked.acknowledged);
+  assertEquals(new Set(checked.written).size, checked.acknowledged);
+  for (
+    const [kind, min, max] of [
+      [
+        "add",
+        added.acknowledged,
+        sumUrls ? added.acknowledged : balancer.writes,
+      ],
+      [
+        "check",
+        checked.acknowledged,
+        checkUrls ? checked.acknowledged : checked.attempted,
+      ],
+    ] as const
+  ) {
+    const count = Number(await perform(url, [["get", [kind]]]));
+    assert(
+      min <= count && count <= max,
+      `${kind}: ${min} <= ${count} <= ${max}`,
+    );
+  }
+}
+
+function urlsOf(cluster: TestCluster, ids: readonly string[]): string[] {
+  return ids.map((id) => cluster.httpUrl(id));
 }
 
 /** No client retries after a wrong token. */
@@ -486,105 +495,59 @@ async function testCommandLine(cluster: TestCluster): Promise<void> {
   assertGreaterOrEqual(revision, entry.modRevision + 2);
 }
 
-clusterTest("kv connect: all features work with all clients", {
-  kvConnect: {},
-}, async (cluster) => {
-  await testMetadata(cluster);
-  await testErrors(cluster);
-  // Not at the same time as other tests, because it measures time.
-  await testExpiry(cluster);
-  await Promise.all([
-    testWatches(cluster),
-    testWrongTokens(cluster),
-    testSums(cluster),
-  ]);
-  await testCommandLine(cluster);
-  await testIncrements(cluster);
-  const urls = cluster.ids.map((id) => cluster.httpUrl(id));
-  const equal = await run("differ.ts", {
-    args: [String(SEED), "24", ...urls],
-    token,
-  });
-  assertMatch(equal, /^equal: 24 sequences/);
-  await cluster.agreed();
-});
-
-clusterTest("kv connect: clients continue when the leader is killed", {
-  kvConnect: {},
-}, async (cluster) => {
-  const leader = await cluster.leader();
-  const [follower = "", ...rest] = cluster.ids.filter((id) => id !== leader);
-  const all = cluster.ids.map((id) => cluster.httpUrl(id));
-  const [url = "", ...others] = [follower, ...rest].map((id) =>
-    cluster.httpUrl(id)
-  );
-  await perform(cluster.httpUrl(leader), [["set", ["kept"], { a: 1 }]]);
-  // Clients behind the balancer lose connections and may send a sum twice, the others do not.
-  await using balancer = new Balancer(all);
-  const [add, check] = await Promise.all([
-    incrementers("add", [balancer.url]),
-    incrementers("check", [url, ...others]),
-  ]);
-  const names = await clients();
-  const watchers = await watchFrom(url, names);
-  await new Promise((resolve) => setTimeout(resolve, 1500));
-  await cluster.kill(leader);
-  // The remaining nodes respond once one of them leads.
-  await performReadable(url, ["set", ["w", 1], "later"]);
-  const [added, checked] = await Promise.all([add(), check()]);
-  assertEquals([added.errors, checked.errors], [0, 0]);
-  assertOnce(checked);
-  assertEquals(await perform(url, [["get", ["check"]]]), checked.acknowledged);
-  const count = Number(await perform(url, [["get", ["add"]]]));
-  assertGreaterOrEqual(count, added.acknowledged);
-  assertGreaterOrEqual(balancer.writes, count);
-  // A watch of the package ends with its node, so the watched node is still running.
-  await performReadable(url, ["set", ["w", 2], "end"]);
-  for (const { output } of watchers) {
-    const lines = (await output).trim().split("\n");
-    assertEquals(lines.at(-1), '["later","end"]');
-  }
-});
-
-clusterTest(
-  "kv connect: clients continue after a restart of all nodes",
-  {
-    kvConnect: {},
-  },
-  async (cluster) => {
-    const [url = ""] = cluster.ids.map((id) => cluster.httpUrl(id));
-    const names = await clients();
-    await Promise.all(
-      names.map((client) =>
-        perform(url, [["set", ["kept", client], { a: client }]], { client })
-      ),
+const FEATURES: Steps = {
+  "metadata": ({ cluster }) => testMetadata(cluster),
+  "invalid requests": ({ cluster }) => testErrors(cluster),
+  "expiry": ({ cluster }) => testExpiry(cluster),
+  "watches": ({ cluster }) => testWatches(cluster),
+  "wrong tokens": ({ cluster }) => testWrongTokens(cluster),
+  "sums": ({ cluster }) => testSums(cluster),
+  "the command line": ({ cluster }) => testCommandLine(cluster),
+  "random sequences": async ({ cluster }) => {
+    const args = [String(SEED), "24", ...urlsOf(cluster, cluster.ids)];
+    assertMatch(
+      await run("differ.ts", { args, token }),
+      /^equal: 24 sequences/,
     );
-    await using balancer = new Balancer(
-      cluster.ids.map((id) => cluster.httpUrl(id)),
-    );
-    const check = await incrementers("check", [balancer.url]);
-    const [watcher] = await watchFrom(url, ["builtin"]);
-    assert(watcher !== undefined);
-    await new Promise((resolve) => setTimeout(resolve, 1500));
-    await cluster.killAll();
-    await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
-    // The programs continue, and every acknowledged write is there.
-    await performReadable(url, ["set", ["w", 1], "later"]);
-    const checked = await check();
-    assertEquals(checked.errors, 0);
-    assertOnce({ ...checked, acknowledged: checked.written.length });
-    const count = Number(await perform(url, [["get", ["check"]]]));
-    assertGreaterOrEqual(count, checked.acknowledged);
-    assertGreaterOrEqual(checked.attempted, count);
-    for (const client of names) {
-      const steps: Step[] = [["get", ["kept", names.at(-1)]]];
-      assertEquals(await perform(url, steps, { client }), { a: names.at(-1) });
-    }
-    await performReadable(url, ["set", ["w", 2], "end"]);
-    const lines = (await watcher.output).trim().split("\n");
-    assertEquals(lines.at(-1), '["later","end"]');
+    await cluster.agreed();
   },
-);
+};
+
+const FAULTS: Steps = {
+  "without a fault, each increment counts once": async ({ cluster }) => {
+    const urls = urlsOf(cluster, cluster.ids);
+    await underLoad(cluster, () => cluster.leader(), {
+      sumUrls: urls,
+      checkUrls: urls,
+    });
+  },
+  "clients continue when the leader is killed": async ({ cluster }) => {
+    const leader = await cluster.leader();
+    const checkUrls = urlsOf(cluster, await cluster.followers());
+    // A watch of the package ends with its node, so it goes to a follower.
+    const watch = { url: checkUrls[0]! };
+    await underLoad(cluster, () => cluster.kill(leader), { checkUrls, watch });
+    await cluster.restart(leader);
+  },
+  "clients continue during a rolling restart": ({ cluster }) =>
+    underLoad(cluster, async () => {
+      for (const id of cluster.ids) {
+        assertEquals((await cluster.stop(id)).code, 0);
+        await cluster.restart(id);
+        await cluster.leader();
+      }
+    }),
+  "clients continue after a restart of all nodes": ({ cluster }) =>
+    underLoad(cluster, async () => {
+      await cluster.killAll();
+      await Promise.all(cluster.ids.map((id) => cluster.restart(id)));
+    }, { watch: { url: cluster.httpUrl("node1"), clients: ["builtin"] } }),
+};
+
+clusterSteps("kv connect: all clients", { kvConnect: {} }, {
+  ...FEATURES,
+  ...FAULTS,
+});
 
 /** Starts a write that the leader cannot commit, because the other nodes are frozen. */
 async function stuckWrite(
@@ -642,33 +605,6 @@ clusterTest(
     thaw(second);
   },
 );
-
-clusterTest("kv connect: clients continue during a rolling restart", {
-  kvConnect: {},
-}, async (cluster) => {
-  const urls = cluster.ids.map((id) => cluster.httpUrl(id));
-  await using balancer = new Balancer(urls);
-  const [add, check] = await Promise.all([
-    incrementers("add", [balancer.url]),
-    incrementers("check", [balancer.url]),
-  ]);
-  const watchers = await watchFrom(balancer.url, await clients());
-  for (const id of cluster.ids) {
-    assertEquals((await cluster.stop(id)).code, 0);
-    await cluster.restart(id);
-    await cluster.leader();
-  }
-  await performReadable(balancer.url, ["set", ["w", 2], "end"]);
-  for (const { output } of watchers) {
-    assertEquals(lastLine(await output), '["first","end"]');
-  }
-  const [added, checked] = await Promise.all([add(), check()]);
-  assertEquals([added.errors, checked.errors], [0, 0]);
-  assertOnce({ ...checked, acknowledged: checked.written.length });
-  const count = Number(await perform(balancer.url, [["get", ["add"]]]));
-  assertGreaterOrEqual(count, added.acknowledged);
-  assertGreaterOrEqual(balancer.writes, count);
-});
 
 /** All ranges of a read are from one revision, even if it takes several pages. */
 async function testSingleRevision(cluster: TestCluster): Promise<void> {

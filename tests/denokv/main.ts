@@ -18,22 +18,12 @@ import { taskArgs } from "../../cli/launch/launcher.ts";
 import { connect } from "../../client/client.ts";
 import { TestCluster } from "../harness/cluster.ts";
 import { Balancer } from "./balancer.ts";
-import { lastLine, run, start } from "./process.ts";
+import { type Increments, lastLine, run, start } from "./process.ts";
 
 const USAGE = `Usage: deno task diff denokv [--seed N --sequences 5000]
        deno task torture denokv [--seconds 30 --every 5 --only add|check|set]`;
 const CLIENTS = 16;
 const LOOPS = 64;
-
-/** The result of incrementing a key. */
-interface Increments {
-  readonly acknowledged: number;
-  readonly attempted: number;
-  readonly errors: number;
-  readonly longestMs: number;
-  /** Numbers written with a check. If one occurs twice, two writes have passed the same check. */
-  readonly written: readonly number[];
-}
 
 async function main(): Promise<number> {
   const [mode = "", ...rest] = Deno.args;

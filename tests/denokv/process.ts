@@ -40,6 +40,16 @@ export interface Program extends AsyncDisposable {
   printed(text: string): Promise<void>;
 }
 
+/** What `load.js` prints after it has incremented a key. */
+export interface Increments {
+  readonly acknowledged: number;
+  readonly attempted: number;
+  readonly errors: number;
+  readonly longestMs: number;
+  /** Numbers written with a check. If a number occurs twice, two writes have passed the same check. */
+  readonly written: readonly number[];
+}
+
 /** Starts a program. */
 export function start(name: string, options: ProgramOptions): Program {
   const { args, token = TOKEN, client = "builtin", ca, packed } = options;

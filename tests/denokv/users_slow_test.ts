@@ -1,70 +1,143 @@
-/** Users with an access token, who can use one database of Deno KV. */
+/** Users with an access token, who can use one database of Deno KV, on nodes with certificates. */
 
 import { assertEquals, assertMatch, assertRejects } from "@std/assert";
-import { clusterTest, type TestCluster } from "../harness/cluster.ts";
-import { type Result, run as runDkv, runOn } from "../harness/dkv.ts";
-import { run, start, TOKEN } from "./process.ts";
+import {
+  clusterTest,
+  eventually,
+  type TestCluster,
+} from "../harness/cluster.ts";
+import { run as runDkv, runOn } from "../harness/dkv.ts";
+import { type Client, clients, run, start, TOKEN } from "./process.ts";
 
-function dkv(
-  cluster: TestCluster,
-  ...args: readonly string[]
-): Promise<Result> {
-  const certs = cluster.path("data/certs/admin");
-  const options = ["--certs", certs, "--endpoints", cluster.addresses.join()];
-  return runDkv([...args, ...options, "--timeout", "30s"]);
+const SET = ["set", ["city"], "Oslo"];
+const GET = ["get", ["city"]];
+const ADVICE = "dkv user add NAME --deno-kv DATABASE";
+
+/** The administrator and the programs of a cluster. */
+class Shop {
+  readonly cluster: TestCluster;
+  readonly ca: string;
+
+  constructor(cluster: TestCluster) {
+    this.cluster = cluster;
+    this.ca = cluster.path("data/certs/ca/ca.crt");
+  }
+
+  /** Runs a command as the administrator, and returns its output. */
+  async admin(line: string): Promise<string> {
+    const { out, err } = await runDkv([
+      ...`${line} --timeout 30s`.split(" "),
+      ...["--certs", this.cluster.path("data/certs/admin")],
+      ...["--endpoints", this.cluster.addresses.join()],
+    ]);
+    if (err !== "") throw new Error(err);
+    return out.trimEnd();
+  }
+
+  /** Runs operations through a node, and returns the last result. */
+  async on(node: string, token: string, ...operations: unknown[][]) {
+    const args = [this.cluster.httpUrl(node), JSON.stringify(operations)];
+    return JSON.parse(await run("writer.js", { args, token, ca: this.ca }));
+  }
+}
+
+/** Programs need the `ca.crt` of the cluster. */
+async function checkTls({ cluster, ca }: Shop, token: string): Promise<void> {
+  const url = cluster.httpUrl("node1");
+  const check = async (client: Client) => {
+    const options = { args: [url, JSON.stringify([SET, GET])], client, token };
+    assertEquals(
+      await run("writer.js", { ...options, ca }),
+      '"Oslo"\n',
+      client,
+    );
+    const problem = client === "node"
+      ? "SELF_SIGNED_CERT_IN_CHAIN"
+      : "UnknownIssuer";
+    await assertRejects(() => run("writer.js", options), Error, problem);
+  };
+  for (const client of await clients()) await check(client);
+  // A client of version 1 sends no body, and needs a full URL.
+  using client = Deno.createHttpClient({ caCerts: [cluster.tls.ca] });
+  const headers = { authorization: `Bearer ${token}` };
+  const response = await fetch(url, { method: "POST", headers, client });
+  assertEquals((await response.json()).endpoints[0].url, `${url}/v2`);
+}
+
+/** Uses the database `shop`, and returns the node without a replica of it. */
+async function checkDatabase(shop: Shop, token: string): Promise<string> {
+  const { shards: [{ nodes }] } = JSON.parse(
+    await shop.admin("database list shop --json"),
+  );
+  const outsider = shop.cluster.ids.find((id) => !nodes.includes(id))!;
+  for (const node of [outsider, ...nodes]) {
+    assertEquals(
+      await shop.on(node, token, ["set", ["k"], node], ["get", ["k"]]),
+      node,
+    );
+  }
+  const entries = (database: string) =>
+    shop.admin(`list denokv/shop/ --json --database ${database}`);
+  assertEquals((await entries("default")).includes("denoKey"), false);
+  assertMatch(await entries("shop"), /^.*"denoKey":"denokv\/shop\/\[.*$/);
+  await shop.on(outsider, token, ["expire", ["brief"], 1, 50]);
+  await eventually(
+    "the entry expires",
+    async () => !(await entries("shop")).includes("brief"),
+  );
+  // The node passes this response on in several pieces.
+  assertEquals(
+    await shop.on(outsider, token, ["fill", ["big"], 20]),
+    1_200_000,
+  );
+  return outsider;
 }
 
 clusterTest(
-  "denokv: the access token of a user opens one database, until the user is deleted",
-  { secure: true, kvConnect: {} },
+  "denokv: a token opens one database on all nodes, until its user or its database is deleted",
+  { nodes: 4, secure: true, kvConnect: {} },
   async (cluster) => {
-    const ca = cluster.path("data/certs/ca/ca.crt");
-    const on = (node: string, token: string, ...operations: unknown[][]) => {
-      const args = [cluster.httpUrl(node), JSON.stringify(operations)];
-      return run("writer.js", { args, token, ca });
-    };
-    const add = async (...args: string[]) => {
-      const { code, out, err } = await dkv(cluster, "user", "add", ...args);
-      assertEquals([code, err], [0, ""]);
-      assertMatch(out, /^[\w-]+\.[\w-]{43}\n$/);
-      return out.trimEnd();
-    };
-    const set = ["set", ["city"], "Oslo"];
-    const get = ["get", ["city"]];
+    const shop = new Shop(cluster);
+    const add = (line: string) => shop.admin(`user add ${line}`);
+    const refused = (call: Promise<unknown>, text: string) =>
+      assertRejects(() => call, Error, text);
+    await refused(shop.on("node1", TOKEN, GET), ADVICE);
+    await refused(add("web --deno-kv shop"), "dkv database create");
+    await shop.admin("database create events --shards 2");
+    await refused(add("web --deno-kv events"), "has shards");
 
-    await assertRejects(
-      () => on("node1", TOKEN, get),
-      Error,
-      "dkv user add NAME --deno-kv DATABASE",
+    await shop.admin("database create shop");
+    const web = await add("web --deno-kv shop");
+    assertMatch(web, /^[\w-]+\.[\w-]{43}$/);
+    const outsider = await checkDatabase(shop, web);
+    await refused(shop.on(outsider, `${web}x`, GET), "not valid");
+    const other = await add("other --deno-kv default");
+    assertEquals(await shop.on(outsider, other, ["get", ["k"]]), null);
+    await checkTls(shop, other);
+    const reader = await add("reader --deno-kv shop --read-only");
+    await refused(shop.on(outsider, reader, SET), "no permission to write");
+    const users = await shop.admin("user");
+    assertMatch(users, /^web +access token +shop of Deno KV *$/m);
+    assertMatch(users, /^reader +access token +shop of Deno KV, read-only *$/m);
+
+    const args = [cluster.httpUrl(outsider)];
+    const watchers = [web, reader].map((token) =>
+      start("watcher.js", { args, token, ca: shop.ca })
     );
-    await dkv(cluster, "database", "create", "shop");
-    const web = await add("web", "--deno-kv", "shop");
-    for (const node of ["node1", "node2", "node3"]) {
-      assertEquals(await on(node, web, set, get), '"Oslo"\n', node);
+    for (const watcher of watchers) await watcher.printed("[null,null]\n");
+    await shop.on("node1", web, ["set", ["w", 1], 7]);
+    assertEquals(await shop.on("node1", reader, ["get", ["w", 1]]), 7);
+    for (const watcher of watchers) await watcher.printed("[7,null]\n");
+    await shop.admin("user del reader");
+    await refused(watchers[1]!.output, "been deleted");
+    await refused(shop.on(outsider, reader, GET), "been deleted");
+    await shop.admin("database del shop --yes");
+    await refused(watchers[0]!.output, "been deleted");
+    // A new database with the same name is another database.
+    await shop.admin("database create shop");
+    for (const node of cluster.ids) {
+      await refused(shop.on(node, web, GET), "been deleted");
     }
-    const reader = await add("reader", "--deno-kv", "shop", "--read-only");
-    assertEquals(await on("node1", reader, get), '"Oslo"\n');
-    await assertRejects(
-      () => on("node1", reader, set),
-      Error,
-      "no permission to write",
-    );
-    const other = await add("other", "--deno-kv", "default");
-    assertEquals(await on("node1", other, get), "null\n");
-    await assertRejects(() => on("node1", `${web}x`, get), Error, "not valid");
-
-    const { out } = await dkv(cluster, "user");
-    assertMatch(out, /^web +access token +shop of Deno KV *$/m);
-    assertMatch(out, /^reader +access token +shop of Deno KV, read-only *$/m);
-    const unknown = await dkv(cluster, "user", "add", "x", "--deno-kv", "nope");
-    assertMatch(unknown.err, /Database not found: "nope"/);
-
-    const args = [cluster.httpUrl("node2")];
-    const watcher = start("watcher.js", { args, token: web, ca });
-    await watcher.printed("[null,null]\n");
-    assertEquals((await dkv(cluster, "user", "del", "web")).code, 0);
-    await assertRejects(() => watcher.output, Error, "not valid");
-    await assertRejects(() => on("node3", web, get), Error, "not valid");
   },
 );
 
@@ -85,10 +158,6 @@ clusterTest(
     const input = "secret";
     await runDkv(["user", "password", "root"], { env, input });
     assertEquals((await runOn(cluster, "auth", "enable")).code, 0);
-    await assertRejects(
-      () => watcher.output,
-      Error,
-      "dkv user add NAME --deno-kv DATABASE",
-    );
+    await assertRejects(() => watcher.output, Error, ADVICE);
   },
 );

@@ -1,14 +1,14 @@
 /** etcd's `Auth` service on real nodes: users and roles, restarts, snapshots, and errors. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { LIMITS } from "../../base/limits.ts";
 import {
   clusterTest,
   eventually,
-  type TestCluster,
+  ONE_NODE,
+  TestCluster,
 } from "../harness/cluster.ts";
 import { EtcdClient } from "./client.ts";
-import { programTest, run } from "../harness/programs.ts";
+import { programTest } from "../harness/programs.ts";
 import { startEtcd } from "./real_etcd.ts";
 import { bytes } from "../harness/load.ts";
 
@@ -150,9 +150,8 @@ programTest(
   ["etcd"],
   "etcd/auth: AuthEnable needs the user root with the role root, as in etcd",
   async () => {
-    const cluster = await import("../harness/cluster.ts");
     await using etcd = await startEtcd();
-    await using dkv = await cluster.TestCluster.start({ nodes: 1 });
+    await using dkv = await TestCluster.start(ONE_NODE);
     using left = await EtcdClient.open(etcd.address);
     using right = await EtcdClient.open(dkv.address("node1"));
     const both = async (name: string, request: object) => {
@@ -197,27 +196,5 @@ programTest(
     for (const client of [left, right]) client.token = "";
     await both("Authenticate", root);
     await both("RoleAdd", { name: "y" });
-  },
-);
-
-programTest(
-  ["etcdctl"],
-  "etcd/auth: an error about a limit states the limit",
-  async () => {
-    const { TestCluster } = await import("../harness/cluster.ts");
-    await using dkv = await TestCluster.start({ nodes: 1 });
-    const { code, stderr } = await run("etcdctl", [
-      `--endpoints=${dkv.address("node1")}`,
-      "role",
-      "add",
-      "r".repeat(LIMITS.userNameBytesMax + 1),
-    ]);
-    assertEquals(code, 1);
-    assertStringIncludes(
-      new TextDecoder().decode(stderr),
-      `too long: ${
-        LIMITS.userNameBytesMax + 1
-      } bytes, at most ${LIMITS.userNameBytesMax}`,
-    );
   },
 );

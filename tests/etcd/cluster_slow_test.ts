@@ -9,32 +9,30 @@ import {
   eventually,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { EtcdClient, type WireMember } from "./client.ts";
+import { EtcdClient, type Message, type WireMember } from "./client.ts";
 import { bytes } from "../harness/load.ts";
 import { tempDir } from "../harness/needs.ts";
 
-const PATIENT = { timeoutMs: 20_000 };
+const name = bytes("n");
+
+function refused(call: Promise<unknown>, text: string): Promise<unknown> {
+  return assertRejects(() => call, Error, text);
+}
 
 clusterTest(
   "etcd: maintenance, locks, elections and changes of members",
   // The leader must stay the same, also if a node stalls on a busy machine.
   { settings: { electionTicksMin: 50, requestTimeoutMs: 10_000 } },
   async (cluster) => {
-    const [leader, other] = [await cluster.leader(), ""];
-    const follower = cluster.ids.find((id) => id !== leader) ?? other;
-    const clients = [
-      await EtcdClient.open(cluster.address(follower)),
-      await EtcdClient.open(cluster.address(leader)),
-    ] as const;
-    try {
-      await maintenance(clients, leader);
-      await snapshot(cluster, { node: follower, client: clients[0] });
-      await locks(cluster, clients[0]);
-      await elections(cluster, clients[0]);
-      await members(cluster, { client: clients[0], leader, follower });
-    } finally {
-      for (const client of clients) client.close();
-    }
+    const leader = await cluster.leader();
+    const [follower = ""] = await cluster.followers();
+    using client = await EtcdClient.open(cluster.address(follower));
+    using atLeader = await EtcdClient.open(cluster.address(leader));
+    await maintenance([client, atLeader], leader);
+    await snapshot(client);
+    await locks(cluster, client);
+    await elections(client);
+    await members(cluster, { client, leader, follower });
   },
 );
 
@@ -54,26 +52,18 @@ async function maintenance(
     ),
   );
   assertEquals(hashes[0], hashes[1]);
-  const refusal = await assertRejects(() =>
-    client.call("Maintenance.MoveLeader", { targetID: idOf.get(leader) })
+  await refused(
+    client.call("Maintenance.MoveLeader", { targetID: idOf.get(leader) }),
+    "etcdserver: not leader",
   );
-  assert(/etcdserver: not leader/.test(String(refusal)), String(refusal));
   const auth = await client.call("Auth.AuthStatus");
   assertEquals(auth["enabled"], false);
 }
 
 /** A snapshot ends with its digest and contains every write acknowledged before. */
-async function snapshot(
-  cluster: TestCluster,
-  { node, client }: { node: string; client: EtcdClient },
-): Promise<void> {
-  await cluster.call(node, "KeyValue.Put", { key: name, value: name }, PATIENT);
-  const { header } = await cluster.call<{ header: { revision: number } }>(
-    node,
-    "KeyValue.Delete",
-    { key: name },
-    PATIENT,
-  );
+async function snapshot(client: EtcdClient): Promise<void> {
+  await client.call("KV.Put", { key: name, value: name });
+  const { header } = await client.call("KV.DeleteRange", { key: name });
   const blobs: Uint8Array[] = [];
   for await (const { blob } of client.stream("Maintenance.Snapshot")) {
     blobs.push(Buffer.from(blob as string, "latin1"));
@@ -86,31 +76,20 @@ async function snapshot(
   await using dir = await tempDir();
   await Deno.writeFile(`${dir.path}/snapshot.db`, bytes);
   const { databases: [main] } = await openBackup(`${dir.path}/snapshot.db`);
-  assertEquals(main?.groups[0]?.revision, header.revision);
-}
-
-async function grant(cluster: TestCluster, node: string): Promise<string> {
-  const { lease } = await cluster.call<{ lease: number | string }>(
-    node,
-    "KeyValue.Grant",
-    { lease: ++leases, ttlMs: 60_000 },
-    PATIENT,
+  assertEquals(
+    main?.groups[0]?.revision,
+    Number((header as Message)["revision"]),
   );
-  return String(lease);
 }
 
-let leases = 1000;
-
-const name = bytes("n");
+async function grant(client: EtcdClient): Promise<unknown> {
+  return (await client.call("Lease.LeaseGrant", { TTL: 60 }))["ID"];
+}
 
 /** The second client waits for the first; a third one that cancels leaves no key behind. */
 async function locks(cluster: TestCluster, client: EtcdClient): Promise<void> {
   const [node = ""] = cluster.ids;
-  const [a, b, c] = [
-    await grant(cluster, node),
-    await grant(cluster, node),
-    await grant(cluster, node),
-  ];
+  const [a, b, c] = await Promise.all([client, client, client].map(grant));
   const first = await client.call("Lock.Lock", { name, lease: a });
   const third = client.begin("Lock.Lock", { name, lease: c });
   const waiting = client.call("Lock.Lock", { name, lease: b });
@@ -130,27 +109,23 @@ async function locks(cluster: TestCluster, client: EtcdClient): Promise<void> {
   await client.call("Lock.Unlock", {
     key: bytes(second["key"] as string),
   });
-  const unknown = await assertRejects(() =>
-    client.call("Lock.Lock", { name, lease: "999" })
+  await refused(
+    client.call("Lock.Lock", { name, lease: "999" }),
+    "requested lease not found",
   );
-  assert(/requested lease not found/.test(String(unknown)), String(unknown));
 }
 
-async function elections(
-  cluster: TestCluster,
-  client: EtcdClient,
-): Promise<void> {
-  const [node = ""] = cluster.ids;
-  const none = await assertRejects(() =>
-    client.call("Election.Leader", { name })
+async function elections(client: EtcdClient): Promise<void> {
+  await refused(
+    client.call("Election.Leader", { name }),
+    "election: no leader",
   );
-  assert(/election: no leader/.test(String(none)), String(none));
   const observed: string[] = [];
   const observer = client.stream("Election.Observe", { name });
   observer.on("error", () => {});
   observer.on("data", ({ kv }) => observed.push(kv.value));
   const campaign = async (value: string) => {
-    const lease = await grant(cluster, node);
+    const lease = await grant(client);
     const { leader } = await client.call("Election.Campaign", {
       name,
       lease,
@@ -173,10 +148,10 @@ async function elections(
   );
   observer.cancel();
   assertEquals(observed.filter((value) => value !== "one"), ["two", "three"]);
-  const late = await assertRejects(() =>
-    client.call("Election.Proclaim", { leader: first, value: name })
+  await refused(
+    client.call("Election.Proclaim", { leader: first, value: name }),
+    "election: not leader",
   );
-  assert(/election: not leader/.test(String(late)), String(late));
 }
 
 /** A removed node stops. Added again as a learner, it rejoins without its data and is promoted. */
@@ -202,10 +177,10 @@ async function members(
     "the removed node stops",
     () => cluster.node(target).exit !== null,
   );
-  const unknown = await assertRejects(() =>
-    client.call("Cluster.MemberRemove", { ID })
+  await refused(
+    client.call("Cluster.MemberRemove", { ID }),
+    "etcdserver: member not found",
   );
-  assert(/etcdserver: member not found/.test(String(unknown)));
   await client.call("Cluster.MemberAdd", { peerURLs, isLearner: true });
   await Deno.remove(cluster.dataDir(target), { recursive: true });
   await cluster.restart(target);

@@ -11,8 +11,8 @@ import {
   assertLessOrEqual,
   assertStringIncludes,
 } from "@std/assert";
-import { TestCluster } from "../harness/cluster.ts";
-import { EtcdClient, type Message } from "./client.ts";
+import { ONE_NODE, TestCluster } from "../harness/cluster.ts";
+import { EtcdClient } from "./client.ts";
 import { differences, HeaderIds } from "./compare.ts";
 import { compareServers, describe } from "./diff.ts";
 import { generate } from "./generate.ts";
@@ -32,7 +32,7 @@ programTest(
   "etcd/diff: dkv responds like etcd",
   async () => {
     await using etcd = await startEtcd();
-    await using cluster = await TestCluster.start({ nodes: 1 });
+    await using cluster = await TestCluster.start(ONE_NODE);
     using pair = await Pair.open(etcd.address, cluster.address("node1"));
     const { found, sequences } = await compareServers(pair, {
       ...SLICE,
@@ -126,62 +126,4 @@ function* changed(value: unknown, path: string): Generator<unknown> {
   } else if (!IGNORED_REGEXP.test(path)) {
     yield typeof value === "boolean" ? !value : `${value}0`;
   }
-}
-
-programTest(
-  ["etcd"],
-  "etcd/diff: events that are too large for one watch response arrive in fragments",
-  async () => {
-    await using etcd = await startEtcd();
-    await using cluster = await TestCluster.start({ nodes: 1 });
-    using left = await EtcdClient.open(etcd.address);
-    using right = await EtcdClient.open(cluster.address("node1"));
-    const value = new Uint8Array(BIG_VALUE_BYTES);
-    for (const client of [left, right]) {
-      for (let at = 0; at < BIG_VALUES; at++) {
-        await client.call("KV.Put", { key: new Uint8Array([at]), value });
-      }
-    }
-    for (const client of [left, right]) {
-      const responses = await watchBigValues(client);
-      const events = responses.flatMap(({ events }) => events as unknown[]);
-      assertEquals(events.length, BIG_VALUES, client.address);
-      for (const { events } of responses) {
-        assertLessOrEqual((events as unknown[]).length, 1, client.address);
-      }
-    }
-  },
-);
-
-/** Two of these values are larger than a response may be. */
-const BIG_VALUE_BYTES = 1_200_000;
-const BIG_VALUES = 3;
-
-/** Watches from the beginning until all values have arrived. */
-async function watchBigValues(
-  client: EtcdClient,
-): Promise<readonly Message[]> {
-  const responses: Message[] = [];
-  const done = Promise.withResolvers<void>();
-  const stream = client.duplex("Watch.Watch", {
-    onMessage: (response) => {
-      if (response["created"] === true) return;
-      responses.push(response);
-      const count = responses.flatMap(({ events }) => events as unknown[]);
-      if (count.length >= BIG_VALUES) done.resolve();
-    },
-    onEnd: (outcome) => done.reject(new Error(JSON.stringify(outcome))),
-  });
-  const zero = new Uint8Array(1);
-  stream.send({
-    create_request: {
-      key: zero,
-      range_end: zero,
-      start_revision: 1,
-      fragment: true,
-    },
-  });
-  await done.promise;
-  stream.cancel();
-  return responses;
 }

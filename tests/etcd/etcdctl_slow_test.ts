@@ -1,7 +1,7 @@
 /** etcdctl 3.5 prints the same on dkv as on etcd. */
 
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import { eventually, ONE_NODE, TestCluster } from "../harness/cluster.ts";
 import {
   commandText,
   compareCommands,
@@ -88,7 +88,7 @@ programTest(
   "etcd: etcdctl make-mirror copies from etcd to dkv and back",
   async () => {
     await using etcd = await startEtcd();
-    await using cluster = await TestCluster.start({ nodes: 1 });
+    await using cluster = await TestCluster.start(ONE_NODE);
     const dkv = cluster.address("node1");
     await Promise.all([mirror(etcd.address, dkv), mirror(dkv, etcd.address)]);
   },
@@ -98,7 +98,7 @@ programTest(
   ["etcdctl"],
   "etcd: etcdctl lock doesn't wait for the holder of an imported lock",
   async () => {
-    await using cluster = await TestCluster.start({ nodes: 1 });
+    await using cluster = await TestCluster.start(ONE_NODE);
     const lock = (...command: string[]) =>
       new Deno.Command("etcdctl", {
         args: [`--endpoints=${cluster.address("node1")}`, "lock", ...command],

@@ -2,6 +2,7 @@
 
 import { assert, assertEquals } from "@std/assert";
 import { Buffer } from "node:buffer";
+import { connect } from "../../client/client.ts";
 import { clusterTest, eventually } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { createDatabase } from "../harness/kinds.ts";
@@ -112,7 +113,30 @@ clusterTest("etcd limits: sizes and counts", { nodes: 1 }, async (cluster) => {
   await checkRangeStream(client);
   await checkStreams(client);
   await checkGatewayBurst(cluster.addresses[0]!);
+  await checkObserver(client, cluster.addresses);
 });
+
+/** An observer continues after 150,000 keys of its election are deleted at once. */
+async function checkObserver(client: GrpcClient, addresses: string[]) {
+  await using kv = await connect(addresses, { timeoutMs: 60_000 });
+  await Promise.all(times(150_000, (at) => kv.put(`e/${at}`, "")));
+  const observed: string[] = [];
+  const observer = client.stream("Election.Observe", {
+    name: Buffer.from("e"),
+  });
+  observer.on("error", () => {}).on(
+    "data",
+    ({ kv }) => observed.push(kv.value),
+  );
+  const { lease } = await kv.grant({ ttlMs: 600_000 });
+  await kv.put("e/a", "first", { lease });
+  await eventually("a leader", () => observed.length === 1);
+  await kv.delete({ prefix: "e/" });
+  await kv.put("e/b", "second", { lease });
+  await eventually("the next leader", () => observed.length === 2);
+  assertEquals(observed.join(), "first,second");
+  observer.cancel();
+}
 
 /** Together, the bodies exceed the memory that a node has for requests. */
 async function checkGatewayBurst(address: string): Promise<void> {
@@ -168,13 +192,7 @@ async function checkSizes(client: GrpcClient): Promise<void> {
 async function checkRangeStream(client: GrpcClient): Promise<void> {
   const call = callerOf(client);
   await Promise.all(times(VALUES, (at) => call("KV.Put", entryOf(at))));
-  const [path, encode, decode] = client.method("KV.RangeStream");
-  const stream = client.client.makeServerStreamRequest(
-    path,
-    encode,
-    decode,
-    under("big"),
-  );
+  const stream = client.stream("KV.RangeStream", under("big"));
   const watch = client.duplex("Watch.Watch", {});
   const watched: { events: { prev_kv: KeyValue }[] }[] = [];
   watch.on("data", (response) => watched.push(response));

@@ -3,11 +3,12 @@
 import { assert, assertEquals } from "@std/assert";
 import { connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
-import type { Wire } from "../../service/server/call.ts";
 import { clusterTest, ONE_NODE, TestCluster } from "../harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
 import { programTest } from "../harness/programs.ts";
+import { SEED } from "../harness/seed.ts";
+import { comparePermissions } from "./permissions.ts";
 import { startEtcd } from "./real_etcd.ts";
 
 const password = "secret";
@@ -15,6 +16,14 @@ const password = "secret";
 const ACCESS = { own: "READWRITE", read: "READ", write: "WRITE", other: null };
 /** Each has a key with its own lease, whose ids count from 1. */
 const PREFIXES = Object.keys(ACCESS);
+
+/** The fields of all responses and errors. */
+interface Response {
+  header?: { revision: string } | null;
+  token: string;
+  details?: string;
+  cancel_reason?: string;
+}
 
 type Case = readonly [method: string, request: object];
 
@@ -89,16 +98,21 @@ function first(
   client: GrpcClient,
   [method, request]: Case,
   metadata: Record<string, string>,
-): Promise<Wire> {
-  const call = client.duplex(method, metadata);
+): Promise<Response> {
+  const call = client.duplex<Response>(method, metadata);
   call.write(request);
   if (!/Watch|KeepAlive/.test(method)) call.end();
-  return new Promise((resolve) => call.on("data", resolve).on("error", resolve))
+  return new Promise<Response>((resolve) =>
+    call.on("data", resolve).on(
+      "error",
+      (error) => resolve(error as Error & Response),
+    )
+  )
     .finally(() => call.cancel());
 }
 
 async function logIn(client: GrpcClient, name: string): Promise<string> {
-  return (await client.unary<Wire>("Auth.Authenticate", { name, password }))
+  return (await client.unary<Response>("Auth.Authenticate", { name, password }))
     .token;
 }
 
@@ -158,6 +172,21 @@ programTest(
   },
 );
 
+programTest(
+  ["etcd"],
+  "etcd/permissions: users may do the same as in etcd, while their roles change",
+  async () => {
+    await using etcd = await startEtcd({ args: ["--bcrypt-cost=4"] });
+    await using dkv = await TestCluster.start(ONE_NODE);
+    const requests = 800;
+    const { allowed, refused } = await comparePermissions([
+      etcd.address,
+      dkv.address("node1"),
+    ], { seed: SEED, requests });
+    assert(Math.min(allowed, refused) > requests / 10);
+  },
+);
+
 clusterTest(
   "etcd/permissions: a user gets neither leases nor the revision of a foreign database",
   ONE_NODE,
@@ -201,7 +230,7 @@ clusterTest(
         });
         assertEquals(header?.revision ?? "0", "0", `${one[0]} in ${database}`);
         assert(
-          !grants.includes(one) || /permission/.test(details),
+          !grants.includes(one) || /permission/.test(details ?? ""),
           `${one[0]} in ${database}`,
         );
       }
@@ -211,7 +240,7 @@ clusterTest(
         token,
         "dkv-database": "shop",
       });
-      assertEquals(header.revision, "1");
+      assertEquals(header?.revision, "1");
     }
   },
 );

@@ -6,6 +6,7 @@ import { Buffer } from "node:buffer";
 import { LIMITS } from "../../base/limits.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { ProxyTarget } from "../../service/database_router.ts";
+import type { ProxyRoute } from "../../service/server/proxy.ts";
 import type { ServerCall } from "../../service/server/server_call.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
 import { RawClient, rawMethod } from "../harness/raw_http2.ts";
@@ -15,49 +16,48 @@ const itself = (bytes: Buffer) => bytes;
 const SERVICE = {
   Get: rawMethod("/kvstore.v1.KeyValue/Get"),
   Status: rawMethod("/kvstore.v1.Cluster/Status"),
+  List: { ...rawMethod("/kvstore.v1.KeyValue/List"), responseStream: true },
 };
+const HOP = { epoch: 0, via: ["a", "b"], nodeId: "c" };
+
+async function start(handlers: object, proxyTo: ProxyRoute) {
+  const { GrpcServer } = await import("../../service/server/server.ts");
+  const server = new GrpcServer({ proxyTo });
+  server.addService(SERVICE, { ...handlers });
+  const host = "127.0.0.1";
+  const port = await server.listen({ address: host, host, port: 0 });
+  return {
+    address: `${host}:${port}`,
+    [Symbol.dispose]: () => server.destroy(),
+  };
+}
 
 needs(
   NODE_NEEDS,
   "proxy: calls that need the current state go to the leader",
   async () => {
     const grpc = await import("@grpc/grpc-js");
-    const { GrpcServer } = await import("../../service/server/server.ts");
+    const { toStatus } = await import("../../service/server/call.ts");
     let target: ProxyTarget | null = null;
     const sawHeader: string[] = [];
-    const start = async (name: string) => {
-      const server = new GrpcServer({
-        proxyTo: ({ hop }) => {
-          if (hop === null) return target;
-          assertEquals(hop.via, ["a", "b"]);
-          if (hop.epoch > 5) {
-            throw new DkvError("NO_LEADER", `${name} ${hop.epoch}`);
-          }
-          return null;
-        },
-      });
+    const startNode = (name: string) => {
       const respond = (
-        call:
-          & Grpc.ServerUnaryCall<Buffer, Buffer>
-          & Partial<Pick<ServerCall, "header">>,
+        call: ServerCall,
         callback: Grpc.sendUnaryData<Buffer>,
       ) => {
-        if (call.header!("x-example")) sawHeader.push(name);
-        if (call.request.length > 0) return callback(null, Buffer.from(name));
-        const metadata = new grpc.Metadata();
-        metadata.set("dkv-code", "KEY_EMPTY");
-        callback({
-          code: grpc.status.INVALID_ARGUMENT,
-          details: name,
-          metadata,
-        });
+        if (call.header("x-example")) sawHeader.push(name);
+        if (call.message!.length > 0) callback(null, Buffer.from(name));
+        else callback(toStatus(new DkvError("KEY_EMPTY", name)));
       };
-      server.addService(SERVICE, { Get: respond, Status: respond });
-      const host = "127.0.0.1";
-      const port = await server.listen({ address: host, host, port: 0 });
-      return { server, address: `${host}:${port}` };
+      return start({ Get: respond, Status: respond }, ({ hop }) => {
+        if (hop === null) return target;
+        assertEquals(hop.via, HOP.via);
+        if (hop.epoch <= 5) return null;
+        throw new DkvError("NO_LEADER", `${name} ${hop.epoch}`);
+      });
     };
-    const [follower, leader] = [await start("follower"), await start("leader")];
+    using follower = await startNode("follower");
+    using leader = await startNode("leader");
     const credentials = grpc.credentials.createInsecure();
     const client = new grpc.Client(follower.address, credentials);
     const call = (name: keyof typeof SERVICE, request = "key") => {
@@ -81,14 +81,9 @@ needs(
     try {
       assertEquals(await call("Get"), "follower");
       // Both nodes point to the leader, which must serve the call and not pass it on.
-      target = {
-        address: leader.address,
-        epoch: 6,
-        via: ["a", "b"],
-        nodeId: "c",
-      };
+      target = { ...HOP, address: leader.address, epoch: 6 };
       assertEquals(await call("Get"), "leader 6 NO_LEADER");
-      target = { ...target, epoch: 5, via: ["a", "b"], nodeId: "c" };
+      target = { ...target, epoch: 5 };
       assertEquals(await call("Get"), "leader");
       assertEquals(await call("Get", ""), "leader KEY_EMPTY");
       assertEquals(await call("Status"), "follower");
@@ -126,8 +121,6 @@ needs(
       assertEquals(await call("Get"), "follower");
     } finally {
       client.close();
-      follower.server.destroy();
-      leader.server.destroy();
     }
   },
   { sanitizeOps: false, sanitizeResources: false },
@@ -138,45 +131,32 @@ needs(
   "proxy: a slow client gets all responses of a stream that has ended",
   async () => {
     const grpc = await import("@grpc/grpc-js");
-    const { GrpcServer } = await import("../../service/server/server.ts");
-    const path = "/kvstore.v1.KeyValue/List";
-    const service = { List: { ...rawMethod(path), responseStream: true } };
-    const [host, pages] = ["127.0.0.1", 12];
+    const pages = 12;
     const List = (call: Grpc.ServerWritableStream<Buffer, Buffer>) => {
       for (let at = 0; at < pages; at++) call.write(Buffer.alloc(500_000));
       call.end();
     };
-    const start = async (proxyTo: () => ProxyTarget | null) => {
-      const server = new GrpcServer({ proxyTo });
-      server.addService(service, { List });
-      const port = await server.listen({ address: host, host, port: 0 });
-      return { server, address: `${host}:${port}` };
-    };
-    const replica = await start(() => null);
-    const other = await start(() => ({
-      address: replica.address,
-      epoch: 0,
-      via: ["a", "b"],
-      nodeId: "c",
-    }));
+    using replica = await start({ List }, () => null);
+    using other = await start(
+      { List },
+      () => ({ ...HOP, address: replica.address }),
+    );
     // The small window makes this client slower than the node that passes its call on.
     const credentials = grpc.credentials.createInsecure();
     const client = new grpc.Client(other.address, credentials, {
       "grpc-node.flow_control_window": 4096,
     });
     try {
-      const request = Buffer.alloc(1);
+      const { path } = SERVICE.List;
       const call = client.makeServerStreamRequest(
         path,
         itself,
         itself,
-        request,
+        Buffer.of(0),
       );
       assertEquals((await Array.fromAsync(call)).length, pages);
     } finally {
       client.close();
-      other.server.destroy();
-      replica.server.destroy();
     }
   },
   { sanitizeOps: false, sanitizeResources: false },
