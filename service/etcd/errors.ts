@@ -23,24 +23,21 @@ const {
   UNKNOWN,
 } = grpc.status;
 
-/** Each error with its gRPC status and its message, without the prefix `etcdserver: ` of most. */
+/** A gRPC status and a message, without the prefix `etcdserver: ` of most messages. */
+type Row = readonly [code: grpc.status, message: string];
+
+/** The errors that the handlers throw themselves. */
 const TABLE = {
   emptyKey: [INVALID_ARGUMENT, "key is not provided"],
   keyNotFound: [INVALID_ARGUMENT, "key not found"],
   valueProvided: [INVALID_ARGUMENT, "value is provided"],
   leaseProvided: [INVALID_ARGUMENT, "lease is provided"],
   tooManyOps: [INVALID_ARGUMENT, "too many operations in txn request"],
-  duplicateKey: [INVALID_ARGUMENT, "duplicate key given in txn request"],
   invalidSortOption: [INVALID_ARGUMENT, "invalid sort option"],
   compacted: [OUT_OF_RANGE, "mvcc: required revision has been compacted"],
-  futureRevision: [
-    OUT_OF_RANGE,
-    "mvcc: required revision is a future revision",
-  ],
   noSpace: [RESOURCE_EXHAUSTED, "mvcc: database space exceeded"],
 
   leaseNotFound: [NOT_FOUND, "requested lease not found"],
-  leaseExists: [FAILED_PRECONDITION, "lease already exists"],
   leaseTtlTooLarge: [OUT_OF_RANGE, "too large lease TTL"],
   watchCanceled: [CANCELLED, "watch canceled"],
 
@@ -61,35 +58,10 @@ const TABLE = {
     RESOURCE_EXHAUSTED,
     "grpc: received message larger than max",
   ],
-  tooManyRequests: [RESOURCE_EXHAUSTED, "too many requests"],
 
-  rootUserNotExist: [FAILED_PRECONDITION, "root user does not exist"],
-  rootRoleNotExist: [
-    FAILED_PRECONDITION,
-    "root user does not have root role",
-  ],
-  userExists: [FAILED_PRECONDITION, "user name already exists"],
-  userEmpty: [INVALID_ARGUMENT, "user name is empty"],
   userNotFound: [FAILED_PRECONDITION, "user name not found"],
-  roleExists: [FAILED_PRECONDITION, "role name already exists"],
   roleNotFound: [FAILED_PRECONDITION, "role name not found"],
-  roleEmpty: [INVALID_ARGUMENT, "role name is empty"],
-  authFailed: [
-    INVALID_ARGUMENT,
-    "authentication failed, invalid user ID or password",
-  ],
   permissionNotGiven: [INVALID_ARGUMENT, "permission not given"],
-  permissionDenied: [PERMISSION_DENIED, "permission denied"],
-  roleNotGranted: [
-    FAILED_PRECONDITION,
-    "role is not granted to the user",
-  ],
-  permissionNotGranted: [
-    FAILED_PRECONDITION,
-    "permission is not granted to the role",
-  ],
-  authNotEnabled: [FAILED_PRECONDITION, "authentication is not enabled"],
-  invalidAuthToken: [UNAUTHENTICATED, "invalid auth token"],
   // Only in dkv. After this status, etcd's client for Go logs in again and resumes its watches.
   loginEnded: [UNAVAILABLE, "invalid auth token"],
   invalidAuthManagement: [INVALID_ARGUMENT, "invalid auth management"],
@@ -97,17 +69,6 @@ const TABLE = {
   noLeader: [UNAVAILABLE, "no leader"],
   notLeader: [FAILED_PRECONDITION, "not leader"],
   leaderChanged: [UNAVAILABLE, "leader changed"],
-  stopped: [UNAVAILABLE, "server stopped"],
-  timeout: [UNAVAILABLE, "request timed out"],
-  timeoutDueToLeaderFail: [
-    UNAVAILABLE,
-    "request timed out, possibly due to previous leader failure",
-  ],
-  timeoutDueToConnectionLost: [
-    UNAVAILABLE,
-    "request timed out, possibly due to connection lost",
-  ],
-  corrupt: [DATA_LOSS, "corrupt cluster"],
   badLeaderTransferee: [FAILED_PRECONDITION, "bad leader transferee"],
 
   wrongDowngradeVersionFormat: [
@@ -125,10 +86,7 @@ const TABLE = {
   electionNoLeader: [UNKNOWN, "election: no leader"],
   missingLeaderKey: [UNKNOWN, '"leader" field must be provided'],
   sessionExpired: [UNKNOWN, "mutex: session is expired"],
-} as const satisfies Record<string, readonly [code: number, message: string]>;
-
-/** The names of etcd's errors. */
-export type EtcdErrorName = keyof typeof TABLE;
+} as const satisfies Record<string, Row>;
 
 /** Messages without the prefix `etcdserver: `. */
 const BARE_REGEXP = /^(election:|mutex:|grpc:|"leader") /;
@@ -138,53 +96,68 @@ export class EtcdError extends Error {
   override name = "EtcdError";
   readonly code: grpc.status;
 
-  constructor(name: EtcdErrorName, suffix = "") {
-    const [code, text] = TABLE[name];
+  constructor(error: keyof typeof TABLE | Row, suffix = "") {
+    const [code, text] = typeof error === "string" ? TABLE[error] : error;
     super(`${BARE_REGEXP.test(text) ? "" : "etcdserver: "}${text}${suffix}`);
     this.code = code;
   }
 }
 
-/** dkv's errors that have an equivalent in etcd. The others keep their own status and message. */
-const NAMES: Readonly<Partial<Record<ErrorCode, EtcdErrorName>>> = {
-  KEY_EMPTY: "emptyKey",
-  KEY_NOT_FOUND: "keyNotFound",
-  KEY_TOO_LARGE: "requestTooLarge",
-  VALUE_TOO_LARGE: "requestTooLarge",
-  REQUEST_TOO_LARGE: "requestTooLarge",
-  REVISION_FUTURE: "futureRevision",
-  REVISION_COMPACTED: "compacted",
-  LEASE_NOT_FOUND: "leaseNotFound",
-  LEASE_EXISTS: "leaseExists",
-  TOO_MANY_OPERATIONS: "tooManyOps",
-  DUPLICATE_KEY: "duplicateKey",
-  DEADLINE_EXCEEDED: "timeout",
-  OUTCOME_UNKNOWN: "timeoutDueToLeaderFail",
-  NO_LEADER: "noLeader",
+/** dkv's errors that have an equivalent in etcd. The other errors keep their own status and message. */
+const EQUIVALENTS: Readonly<Partial<Record<ErrorCode, Row>>> = {
+  KEY_EMPTY: TABLE.emptyKey,
+  KEY_NOT_FOUND: TABLE.keyNotFound,
+  KEY_TOO_LARGE: TABLE.requestTooLarge,
+  VALUE_TOO_LARGE: TABLE.requestTooLarge,
+  REQUEST_TOO_LARGE: TABLE.requestTooLarge,
+  REVISION_FUTURE: [
+    OUT_OF_RANGE,
+    "mvcc: required revision is a future revision",
+  ],
+  REVISION_COMPACTED: TABLE.compacted,
+  LEASE_NOT_FOUND: TABLE.leaseNotFound,
+  LEASE_EXISTS: [FAILED_PRECONDITION, "lease already exists"],
+  TOO_MANY_OPERATIONS: TABLE.tooManyOps,
+  DUPLICATE_KEY: [INVALID_ARGUMENT, "duplicate key given in txn request"],
+  DEADLINE_EXCEEDED: [UNAVAILABLE, "request timed out"],
+  OUTCOME_UNKNOWN: [
+    UNAVAILABLE,
+    "request timed out, possibly due to previous leader failure",
+  ],
+  NO_LEADER: TABLE.noLeader,
   // Not etcd's `notLeader`: its status, FAILED_PRECONDITION, would keep clients from retrying.
-  NOT_LEADER: "leaderChanged",
-  SHUTTING_DOWN: "stopped",
-  UNREACHABLE: "timeoutDueToConnectionLost",
-  OVERLOADED: "tooManyRequests",
-  DISK_FULL: "noSpace",
-  QUOTA_EXCEEDED: "noSpace",
-  USER_NAME_EMPTY: "userEmpty",
-  USER_EXISTS: "userExists",
-  USER_NOT_FOUND: "userNotFound",
-  ROLE_NAME_EMPTY: "roleEmpty",
-  ROLE_EXISTS: "roleExists",
-  ROLE_NOT_FOUND: "roleNotFound",
-  ROLE_NOT_GRANTED: "roleNotGranted",
-  PERMISSION_NOT_GRANTED: "permissionNotGranted",
-  ROOT_USER_MISSING: "rootUserNotExist",
-  ROOT_ROLE_MISSING: "rootRoleNotExist",
-  ROOT_REQUIRED: "invalidAuthManagement",
-  AUTH_DISABLED: "authNotEnabled",
-  AUTH_REQUIRED: "userEmpty",
-  AUTH_FAILED: "authFailed",
-  AUTH_TOKEN_INVALID: "invalidAuthToken",
-  PERMISSION_DENIED: "permissionDenied",
-  DATA_CORRUPT: "corrupt",
+  NOT_LEADER: TABLE.leaderChanged,
+  SHUTTING_DOWN: [UNAVAILABLE, "server stopped"],
+  UNREACHABLE: [
+    UNAVAILABLE,
+    "request timed out, possibly due to connection lost",
+  ],
+  OVERLOADED: [RESOURCE_EXHAUSTED, "too many requests"],
+  DISK_FULL: TABLE.noSpace,
+  QUOTA_EXCEEDED: TABLE.noSpace,
+  USER_NAME_EMPTY: [INVALID_ARGUMENT, "user name is empty"],
+  USER_EXISTS: [FAILED_PRECONDITION, "user name already exists"],
+  USER_NOT_FOUND: TABLE.userNotFound,
+  ROLE_NAME_EMPTY: [INVALID_ARGUMENT, "role name is empty"],
+  ROLE_EXISTS: [FAILED_PRECONDITION, "role name already exists"],
+  ROLE_NOT_FOUND: TABLE.roleNotFound,
+  ROLE_NOT_GRANTED: [FAILED_PRECONDITION, "role is not granted to the user"],
+  PERMISSION_NOT_GRANTED: [
+    FAILED_PRECONDITION,
+    "permission is not granted to the role",
+  ],
+  ROOT_USER_MISSING: [FAILED_PRECONDITION, "root user does not exist"],
+  ROOT_ROLE_MISSING: [FAILED_PRECONDITION, "root user does not have root role"],
+  ROOT_REQUIRED: TABLE.invalidAuthManagement,
+  AUTH_DISABLED: [FAILED_PRECONDITION, "authentication is not enabled"],
+  AUTH_REQUIRED: [INVALID_ARGUMENT, "user name is empty"],
+  AUTH_FAILED: [
+    INVALID_ARGUMENT,
+    "authentication failed, invalid user ID or password",
+  ],
+  AUTH_TOKEN_INVALID: [UNAUTHENTICATED, "invalid auth token"],
+  PERMISSION_DENIED: [PERMISSION_DENIED, "permission denied"],
+  DATA_CORRUPT: [DATA_LOSS, "corrupt cluster"],
 };
 
 /** The status and message that etcd has for one of dkv's errors. */
@@ -192,8 +165,8 @@ function toEtcdError(
   error: DkvError,
 ): { code: grpc.status; message: string } {
   if (error.cause instanceof EtcdError) return error.cause;
-  const name = NAMES[error.code];
-  if (name !== undefined) return new EtcdError(name);
+  const row = EQUIVALENTS[error.code];
+  if (row !== undefined) return new EtcdError(row);
   const { message } = error;
   return { code: ERROR_TABLE[error.code].grpc as grpc.status, message };
 }

@@ -14,6 +14,13 @@ import { LIMITS } from "../../base/limits.ts";
 import { Reader, type ReaderLimits } from "../../base/protobuf.ts";
 import type { Http2Stream } from "../../base/http2/stream.ts";
 
+/** The memory of a call without its headers and its request, approximately. */
+export const CALL_BYTES = 2048;
+/** How long a request may be incomplete, in ticks of about a second. */
+export const REQUEST_TICKS_MAX = 60;
+/** A stream of responses waits while this much of it is unsent. */
+export const QUEUED_BYTES_MAX = 256 * 1024;
+
 export interface StreamOwner {
   /** The memory that the request takes. */
   readonly requestBytes: number;

@@ -7,6 +7,7 @@
  */
 
 import { joinBytes } from "../../base/bytes.ts";
+import { latin1At } from "../../base/latin1.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import { type Http2Event, Http2Stream } from "../../base/http2/stream.ts";
 import {
@@ -171,7 +172,7 @@ export class Http1Connection<Owner> {
       throw new Http1Error(431, text);
     }
     if (end < 0) return false;
-    const head = parseHead(latin1(this.#input.subarray(0, end - 4)));
+    const head = parseHead(latin1At(this.#input, 0, end - 4));
     this.#consume(end);
     this.#accept(head);
     return true;
@@ -362,12 +363,4 @@ function headText(first: Headers, more: Headers): string {
 
 function ascii(text: string): Uint8Array {
   return new TextEncoder().encode(text);
-}
-
-function latin1(bytes: Uint8Array): string {
-  let text = "";
-  for (let at = 0; at < bytes.length; at++) {
-    text += String.fromCharCode(bytes[at]!);
-  }
-  return text;
 }

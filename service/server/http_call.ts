@@ -14,7 +14,13 @@ import type { DkvError } from "../../base/errors.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { HeaderList, Headers } from "../../base/http2/hpack.ts";
 import type { CallHandle } from "../../base/call.ts";
-import type { CallStream, StreamOwner } from "./call.ts";
+import {
+  CALL_BYTES,
+  type CallStream,
+  QUEUED_BYTES_MAX,
+  REQUEST_TICKS_MAX,
+  type StreamOwner,
+} from "./call.ts";
 import {
   type AcceptedRequest,
   type BodySource,
@@ -51,14 +57,8 @@ export interface HttpCallOptions {
   readonly mustWait: boolean;
 }
 
-/** The approximate memory of a request without its headers and body. */
-const CALL_BYTES = 2048;
 /** The memory of a header's name or value besides its characters, approximately. */
 const TEXT_OVERHEAD_BYTES = 16;
-/** How long a request may stay incomplete, in ticks of about a second. */
-const REQUEST_TICKS_MAX = 60;
-/** A stream waits while this many of its bytes are unsent. */
-const QUEUED_BYTES_MAX = 256 * 1024;
 const EMPTY: Uint8Array = new Uint8Array(0);
 
 export class HttpCall implements StreamOwner, CallHandle {

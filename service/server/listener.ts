@@ -111,17 +111,13 @@ export class Listener {
     this.#handshakes.set(address, socket);
     socket.on("error", () => {});
     socket.on("close", () => this.#handshakes.delete(address));
-    while (this.#handshakes.size > max) this.#abortOldest();
-    this.#tlsServer?.emit("connection", socket);
-  }
-
-  #abortOldest(): void {
-    for (const [address, socket] of this.#handshakes) {
+    for (const [oldest, other] of this.#handshakes) {
+      if (this.#handshakes.size <= max) break;
       // Right away, because "close" follows only after other connections have been accepted.
-      this.#handshakes.delete(address);
-      socket.destroy();
-      return;
+      this.#handshakes.delete(oldest);
+      other.destroy();
     }
+    this.#tlsServer?.emit("connection", socket);
   }
 
   /** Replaces the server. Connections that it has accepted stay open. */

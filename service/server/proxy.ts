@@ -27,7 +27,7 @@ import type { PeerCredentials } from "../../base/tls/peer_credentials.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
 import { MessageReader, prefixOf } from "../../base/http2/message_reader.ts";
-import type { CallInfo, ServerCall, ServerMethod } from "./server_call.ts";
+import type { CallInfo, ServerCall } from "./server_call.ts";
 import {
   type ResponseHandler,
   Upstream,
@@ -447,14 +447,11 @@ function withHandler(
   info: CallInfo,
   handler: (call: ServerCall) => void,
 ): CallInfo {
-  const definition: ServerMethod["definition"] = {
-    path: info.method.definition.path,
+  // The handler writes only encoded data, so the codec of responses doesn't matter.
+  const definition = {
+    ...info.method.definition,
     requestStream: true,
-    responseStream: true,
-    requestSerialize: (bytes) => bytes as Buffer,
-    requestDeserialize: itself,
-    responseSerialize: (bytes) => bytes as Buffer,
-    responseDeserialize: itself,
+    requestDeserialize: (bytes: Buffer) => bytes,
   };
   return {
     ...info,
@@ -486,10 +483,6 @@ function grpcHeadersOf(
     // The other node trusts it, because it comes from a node.
     [PROXIED_USER, user && encodeURIComponent(user)],
   ]);
-}
-
-function itself(bytes: Buffer): Buffer {
-  return bytes;
 }
 
 /** True for a request that another node has passed on. Browsers always send an origin with POST. */

@@ -79,15 +79,10 @@ const NO_ROUTES = new HttpRoutes({
 });
 
 export class GrpcServer {
+  readonly #options: GrpcServerOptions;
   readonly #priorityPaths: readonly string[];
-  readonly #readable: string | undefined;
   readonly proxy: CallProxy;
-  readonly #isCutOff: () => boolean;
-  readonly #onTick: () => void;
-  readonly #databaseOf: NonNullable<GrpcServerOptions["databaseOf"]>;
-  readonly #refusalOfLogin: ServerConnectionOptions["refusalOfLogin"];
   readonly #tls: NodeCertificate | null;
-  readonly #connectionsPerAddressMax: number;
   readonly resources: NodeResources;
   readonly #clock = new BatchClock();
   readonly #behind = new Set<ServerConnection>();
@@ -105,35 +100,17 @@ export class GrpcServer {
   readonly #listeners: Listener[] = [];
   #ticker: ReturnType<typeof setInterval> | undefined;
 
-  constructor(
-    {
-      resources = new NodeResources(),
-      priority = {},
-      readable,
-      proxyTo = () => null,
-      isConnected = () => true,
-      isCutOff = () => false,
-      onTick = () => {},
-      databaseOf = () => undefined,
-      refusalOfLogin = () => null,
-      tls = null,
-      connectionsPerAddressMax = LIMITS.connectionsPerAddressMax,
-    }: GrpcServerOptions = {},
-  ) {
-    this.resources = resources;
+  constructor(options: GrpcServerOptions = {}) {
+    const { priority = {}, tls = null } = options;
+    this.#options = options;
+    this.resources = options.resources ?? new NodeResources();
     this.#tls = tls;
-    this.#connectionsPerAddressMax = connectionsPerAddressMax;
     this.proxy = new CallProxy({
-      route: proxyTo,
-      isConnected,
+      route: options.proxyTo ?? (() => null),
+      isConnected: options.isConnected ?? (() => true),
       credentials: new PeerCredentials(tls),
     });
-    this.#isCutOff = isCutOff;
-    this.#onTick = onTick;
-    this.#databaseOf = databaseOf;
-    this.#refusalOfLogin = refusalOfLogin;
     this.#priorityPaths = Object.values(priority).map(({ path }) => path);
-    this.#readable = readable;
   }
 
   /** The response to unknown methods while some services are still to be added; null afterwards. */
@@ -155,8 +132,7 @@ export class GrpcServer {
     implementation: grpc.UntypedServiceImplementation,
   ): void {
     for (const [name, method] of Object.entries(definition)) {
-      const handler = implementation[name] ??
-        implementation[method.originalName ?? ""];
+      const handler = implementation[name];
       if (handler === undefined) continue;
       const statistics = new CallStatistics(method);
       this.#methods.set(method.path, {
@@ -221,13 +197,13 @@ export class GrpcServer {
   }
 
   #tick(): void {
-    this.#onTick();
+    this.#options.onTick?.();
     this.proxy.tick();
     for (const connection of this.#connections) connection.tick();
     // After a stall, the node only seems cut off, and connections idle, until it has read its sockets.
-    if (this.#isCutOff()) {
+    if (this.#options.isCutOff?.()) {
       this.resources.scheduler.clock.afterPoll(() => {
-        if (!this.#isCutOff()) return;
+        if (!this.#options.isCutOff?.()) return;
         for (const connection of this.#connections) connection.askToReconnect();
       });
     }
@@ -281,9 +257,11 @@ export class GrpcServer {
   ): void {
     const address = socket.remoteAddress ?? "";
     const sameAddress = this.#connectionsByAddress.get(address) ?? 0;
+    const { connectionsPerAddressMax = LIMITS.connectionsPerAddressMax } =
+      this.#options;
     const isSpare = !this.#hasDescriptors ||
       this.#connections.size >= LIMITS.connectionsMax ||
-      sameAddress >= this.#connectionsPerAddressMax;
+      sameAddress >= connectionsPerAddressMax;
     if (isSpare && this.#spares.size >= SPARES_MAX) {
       const [oldest] = [...this.#spares].filter((one) => !one.hasPriority);
       if (oldest === undefined) return void socket.destroy();
@@ -297,7 +275,7 @@ export class GrpcServer {
       resources: this.resources,
       clock: this.#clock,
       behind: this.#behind,
-      refusalOfLogin: this.#refusalOfLogin,
+      refusalOfLogin: this.#options.refusalOfLogin ?? (() => null),
       isSpare,
       hasPriority: (path) => this.#priorityPaths.includes(path),
       tls: this.#tls,
@@ -323,7 +301,7 @@ export class GrpcServer {
   /** A client that can't name a database, such as a client of etcd, uses its user's database. */
   #withDatabase(info: CallInfo): CallInfo {
     if (info.database !== undefined) return info;
-    const database = this.#databaseOf(info.credentials);
+    const database = this.#options.databaseOf?.(info.credentials);
     return database === undefined ? info : { ...info, database };
   }
 
@@ -338,7 +316,7 @@ export class GrpcServer {
 
   /** True if enough descriptors are free. There is no permission to ask for their limit. */
   #countDescriptors(): boolean {
-    const readable = this.#readable;
+    const { readable } = this.#options;
     if (readable === undefined) return true;
     const files: Deno.FsFile[] = [];
     try {

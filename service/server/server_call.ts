@@ -25,8 +25,11 @@ import type { Credentials } from "../authentication.ts";
 import type { BatchClock, CallStatistics } from "./call_statistics.ts";
 import { RequestDecompressor, RequestQueue } from "./request_input.ts";
 import {
+  CALL_BYTES,
   type CallStream,
   InvalidRequest,
+  QUEUED_BYTES_MAX,
+  REQUEST_TICKS_MAX,
   type StreamOwner,
   toStatus,
 } from "./call.ts";
@@ -92,12 +95,6 @@ const RESPONSE_HEADERS: HeaderList = {
 /** Methods with one request whose responses never end. */
 const ENDLESS_REGEXP = /\/(Watch|Observe)$/;
 const OK_TRAILERS: HeaderList = { constant: ["grpc-status", "0"] };
-/** The approximate memory of a call without its request. */
-const CALL_BYTES = 2048;
-/** How long a request may stay incomplete, in ticks of about a second. */
-const REQUEST_TICKS_MAX = 60;
-/** `write` returns false when this many bytes of a call are unsent. */
-const QUEUED_BYTES_MAX = 256 * 1024;
 /** Above this, flow control stops a client whose requests arrive faster than the node handles them. */
 const BACKLOG_BYTES_MAX = 4 * 1024 * 1024;
 /** A unary request up to this size costs little more than its call, and never waits. */
