@@ -211,6 +211,13 @@ export class Writer {
     this.#at += length;
   }
 
+  /** Writes a bytes field, for which text counts as its UTF-8 bytes. */
+  textOrBytes(field: number, value: string | Uint8Array): void {
+    if (typeof value !== "string") this.bytes(field, value);
+    else if (value.length <= SHORT_COPY_BYTES) this.string(field, value);
+    else this.bytes(field, encoder.encode(value));
+  }
+
   /** Writes a latin1 string as a bytes field. */
   latin1(field: number, value: string): void {
     if (this.#units(field, value) > 255) {
@@ -647,6 +654,11 @@ export class Reader {
     const copy = new Uint8Array(length);
     for (let i = 0; i < length; i++) copy[i] = data[start + i]!;
     return copy;
+  }
+
+  /** Reads what {@linkcode Writer.textOrBytes} has written, as bytes. */
+  textOrBytes(): Uint8Array {
+    return this.bytes();
   }
 
   /** Reads a bytes field as latin1. Returns `likely` itself if equal, which saves a new string. */

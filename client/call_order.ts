@@ -14,8 +14,7 @@
  * @module
  */
 
-import { toLatin1 } from "../base/latin1.ts";
-import type { FullTarget } from "./keys.ts";
+import { type FullTarget, isKey } from "./keys.ts";
 
 /** What the order needs to know of a call. */
 export interface OrderedCall<Call> {
@@ -47,19 +46,27 @@ const BUCKETS_MIN = 64;
 /** A random seed keeps an attacker from choosing keys whose hashes collide. */
 const SEED = Math.random() * 2 ** 32 | 0;
 
-/** The names of the single keys. Ranges have no order with other calls. */
-export function namesOf(targets: readonly FullTarget[]): string[] {
-  const names: string[] = [];
-  for (const one of targets) {
-    if (one instanceof Uint8Array) names.push(toLatin1(one));
-  }
-  return names;
+const decoder = new TextDecoder("utf-8", { ignoreBOM: true });
+
+/**
+ * The names of the single keys: ranges have no order with other calls. Binary keys that differ may get the
+ * same name, which only orders more calls than necessary.
+ */
+export function namesOf(targets: readonly FullTarget[]): readonly string[] {
+  if (targets.every(isText)) return targets;
+  return targets.filter(isKey).map((key) =>
+    isText(key) ? key : decoder.decode(key)
+  );
+}
+
+function isText(target: FullTarget): target is string {
+  return typeof target === "string";
 }
 
 export class CallOrder<Call extends OrderedCall<Call>> {
   /**
-   * A hash table with chaining. With a `Map`, which is rebuilt again and again while keys come and go, this
-   * class took a sixth of the time of a call.
+   * A hash table with chaining. With a `Map`, which is rebuilt again and again while keys come and go, a
+   * call takes half as much CPU time again.
    */
   #buckets = emptyBuckets<Call>(BUCKETS_MIN);
   #size = 0;

@@ -429,10 +429,10 @@ export class ClientCall {
 
   /** Sends the message that `write` writes when {@linkcode Channel.flush} is called. */
   queue(write: (writer: Writer) => void, expectedBytes: number): void {
-    if (this.#isClosed) return;
     writer.reset(PREFIX_BYTES + expectedBytes);
     writer.raw(NO_PREFIX);
     write(writer);
+    if (this.#isClosed) return;
     const bytes = writer.finish();
     new DataView(bytes.buffer, bytes.byteOffset).setUint32(
       1,

@@ -58,11 +58,11 @@ export type Keys = { readonly prefix: Key } | { readonly range: KeyRange };
 export type Target = { readonly key: Key } | Keys;
 
 /**
- * A key or a range as a request has it: in bytes, and with the prefix of the client.
+ * A key or a range as a request has it: with the prefix of the client.
  *
  * @internal
  */
-export type FullTarget = Uint8Array | api.Range;
+export type FullTarget = Key | api.Range;
 
 /** @internal */
 export const TARGET = {
@@ -94,29 +94,15 @@ export function checkTarget(
   checkPresent(range, RANGE);
 }
 
-/** A key as a target; any other target as it is. */
-export function targetOf(target: Key | Target): Target {
-  return typeof target === "string" || target instanceof Uint8Array
-    ? { key: target }
-    : target;
+export function isKey(target: Key | object): target is Key {
+  return typeof target === "string" || target instanceof Uint8Array;
 }
-
-/** V8 allocates arrays up to this size in its heap, which is several times faster than `TextEncoder`. */
-const SHORT_BYTES_MAX = 64;
 
 const encoder = new TextEncoder();
 
 /** Encodes text as UTF-8; returns bytes unchanged. */
 export function toBytes(text: string | Uint8Array): Uint8Array {
-  if (typeof text !== "string") return text;
-  if (text.length > SHORT_BYTES_MAX) return encoder.encode(text);
-  const bytes = new Uint8Array(text.length);
-  for (let at = 0; at < text.length; at++) {
-    const code = text.charCodeAt(at);
-    if (code > 0x7f) return encoder.encode(text);
-    bytes[at] = code;
-  }
-  return bytes;
+  return typeof text === "string" ? encoder.encode(text) : text;
 }
 
 /** The bounds of `keys`. An empty `end` means no upper bound. */
@@ -131,9 +117,9 @@ export function toRange(keys: Keys): api.Range {
 
 /** The range with all keys of a target. */
 export function rangeOf(target: FullTarget): api.Range {
-  return target instanceof Uint8Array
-    ? { start: target, end: keyAfter(target) }
-    : target;
+  if (!isKey(target)) return target;
+  const start = toBytes(target);
+  return { start, end: keyAfter(start) };
 }
 
 /** The first key after all keys with this prefix; empty if there is none. */

@@ -17,6 +17,7 @@ import {
 import { batch, deleteMany, getMany } from "./batch.ts";
 import {
   checkTarget,
+  isKey,
   json,
   type Key,
   keyAfter,
@@ -24,7 +25,6 @@ import {
   prefixEnd,
   TARGET,
   type Target,
-  targetOf,
   type Value,
 } from "./keys.ts";
 import {
@@ -242,7 +242,7 @@ export class Keyspace {
     if (isArray(target)) {
       return await deleteMany(this.#requests, target, options);
     }
-    const keys = targetOf(target);
+    const keys = isKey(target) ? { key: target } : target;
     checkOptions(keys, TARGET);
     checkTarget(keys);
     return await this.#requests.run({ type: "delete", ...options, ...keys });

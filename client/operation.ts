@@ -20,12 +20,11 @@ import {
 import {
   checkTarget,
   type FullTarget,
+  isKey,
   type Key,
   type Keys,
   TARGET,
   type Target,
-  targetOf,
-  toBytes,
   type Value,
 } from "./keys.ts";
 import { toTtlMs } from "./messages.ts";
@@ -334,7 +333,7 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
     request: (put, prefix) => ({
       type: "put",
       key: prefix.key(put.key),
-      value: toBytes(put.value),
+      value: put.value,
       lease: toLease(put.lease) ?? 0n,
       returnPrevious: put.returnPrevious === true,
       ttlMs: toTtlMs(put.ttlMs),
@@ -430,10 +429,10 @@ const OPERATIONS: { readonly [Type in OfferedType]: Definition<Type> } = {
       function: modify.function,
       encoding: isArithmetic(modify) && modify.encoding || "decimal",
       operand: isArithmetic(modify)
-        ? numberBytes(modify)
+        ? encodeNumber(modify)
         : modify.function === "keep"
         ? NO_BYTES
-        : toBytes(modify.operand),
+        : modify.operand,
       lease: toLease(modify.lease),
       returnPrevious: modify.returnPrevious === true,
       ttlMs: toTtlMs(modify.ttlMs),
@@ -488,9 +487,9 @@ function isArithmetic(modify: ModifyOperation): modify is Arithmetic {
   return ["add", "min", "max"].includes(modify.function);
 }
 
-function numberBytes(
+function encodeNumber(
   { operand, encoding = "decimal" }: Arithmetic,
-): Uint8Array {
+): Value {
   const number = BigInt(operand);
   const cut = encoding === "decimal"
     ? BigInt.asIntN(64, number)
@@ -500,7 +499,7 @@ function numberBytes(
       `${operand} is out of range for a 64-bit number (${encoding})`,
     );
   }
-  if (encoding === "decimal") return toBytes(number.toString());
+  if (encoding === "decimal") return number.toString();
   const bytes = new Uint8Array(8);
   new DataView(bytes.buffer).setBigUint64(0, number, true);
   return bytes;
@@ -623,14 +622,14 @@ export function transactRequest(
   return {
     type: "transact",
     compares: (transaction.compares ?? []).map((compare) => ({
-      key: FULL_KEY in compare ? toBytes(compare.key) : prefix.key(compare.key),
+      key: FULL_KEY in compare ? compare.key : prefix.key(compare.key),
       relation: compare.relation ?? "equal",
       version: "version" in compare ? compare.version : undefined,
       createRevision: "createRevision" in compare
         ? compare.createRevision
         : undefined,
       modRevision: "modRevision" in compare ? compare.modRevision : undefined,
-      value: "value" in compare ? toBytes(compare.value) : undefined,
+      value: "value" in compare ? compare.value : undefined,
       lease: "lease" in compare ? toLease(compare.lease) : undefined,
     })),
     then: requests(transaction.then),
@@ -739,7 +738,10 @@ export class Atomic<CommitOptions> {
 
   /** Deletes a key, or all keys in a `{ prefix }` or `{ range }`. */
   delete(target: Key | Target): this {
-    return this.add({ type: "delete", ...targetOf(target) });
+    return this.add({
+      type: "delete",
+      ...isKey(target) ? { key: target } : target,
+    });
   }
 
   /** Adds to a decimal number. A missing key counts as 0. */

@@ -468,8 +468,6 @@ export class Pipeline {
     for (const { encoded } of batch) {
       bytes += OPERATION_HEAD_BYTES + encoded.length;
     }
-    const timeoutsMs = batch.map((pending) => this.#beginAttempt(pending, now));
-    for (const pending of batch) stream.inFlight.set(pending.id, pending);
     this.#inFlight += batch.length;
     stream.call.queue((writer) => {
       writePipelineRequest(writer, {
@@ -478,13 +476,15 @@ export class Pipeline {
         operations: [],
         endsSession: false,
       });
-      for (const [at, { encoded }] of batch.entries()) {
+      for (const pending of batch) {
+        const { encoded, id } = pending;
+        stream.inFlight.set(id, pending);
         // Protobuf merges the fields of messages that follow each other.
         const opened = writer.open(OPERATIONS_FIELD, encoded.length + 3);
         writePipelineOperation(writer, {
           id: 0,
           sequence: 0,
-          timeoutMs: timeoutsMs[at]!,
+          timeoutMs: this.#beginAttempt(pending, now),
           operation: null,
           after: 0,
         });

@@ -50,8 +50,8 @@ export class Prefix {
   }
 
   /** An empty key stays invalid. Otherwise, a forgotten key would write to the prefix itself. */
-  key(key: Key): Uint8Array {
-    return toBytes(key.length === 0 ? key : this.add(key));
+  key(key: Key): Key {
+    return key.length === 0 ? key : this.add(key);
   }
 
   range(keys: Keys): api.Range {
@@ -59,7 +59,7 @@ export class Prefix {
     const { start = "", end = "" } = keys.range;
     return {
       start: toBytes(this.add(start)),
-      end: end.length === 0 ? prefixEnd(this.#bytes) : this.key(end),
+      end: end.length === 0 ? prefixEnd(this.#bytes) : toBytes(this.add(end)),
     };
   }
 

@@ -24,7 +24,7 @@ import {
 import type { CallOptions } from "./arguments.ts";
 import { withCaller } from "./caller.ts";
 import { Endpoints } from "./endpoints.ts";
-import { type FullTarget, rangeOf } from "./keys.ts";
+import { type FullTarget, isKey, rangeOf, toBytes } from "./keys.ts";
 import type { ListOptions } from "./list.ts";
 import type { Change, Entry } from "./result.ts";
 import { Store } from "./store.ts";
@@ -43,10 +43,9 @@ export class Shards {
 
   /** The store with all keys of a target; null if they can be in different shards. */
   storeWith(target: FullTarget): Store | null {
-    const isKey = target instanceof Uint8Array;
-    if (!isKey && shardKeyIn(target) === null) return null;
+    if (!isKey(target) && shardKeyIn(target) === null) return null;
     return this.#store(
-      shardOf(isKey ? target : target.start, this.#stores.length),
+      shardOf(isKey(target) ? target : target.start, this.#stores.length),
     );
   }
 
@@ -101,8 +100,8 @@ export async function* merge(
 
 /** The shard key of all keys of a target; null if they can have different shard keys. */
 function shardKeyIn(target: FullTarget): Uint8Array | null {
-  return target instanceof Uint8Array
-    ? shardKeyOf(target)
+  return isKey(target)
+    ? shardKeyOf(toBytes(target))
     : shardKeyOfRange(target.start, target.end);
 }
 
@@ -126,7 +125,7 @@ export function checkShardKeys(targets: readonly FullTarget[]): void {
 /** Short enough for an error message. */
 function nameOf(target: FullTarget): string {
   const key = new TextDecoder().decode(rangeOf(target).start.subarray(0, 100));
-  if (target instanceof Uint8Array) return JSON.stringify(key);
+  if (isKey(target)) return JSON.stringify(key);
   return `the range from ${JSON.stringify(key)}`;
 }
 

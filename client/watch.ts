@@ -40,7 +40,14 @@ import {
   isTransient,
   shouldAvoidNode,
 } from "./endpoints.ts";
-import { type FullTarget, rangeOf, TARGET, type Target } from "./keys.ts";
+import {
+  type FullTarget,
+  isKey,
+  rangeOf,
+  TARGET,
+  type Target,
+  toBytes,
+} from "./keys.ts";
 import { list } from "./list.ts";
 import { errorOf, responseReader } from "./messages.ts";
 import type { Prefix } from "./prefix.ts";
@@ -431,7 +438,7 @@ export class StoreWatch implements Watch {
     call.send(encode(writeWatchRequest, {
       type: "create",
       watchId: 1, // The only watch on its stream.
-      ...target instanceof Uint8Array ? { key: target } : { range: target },
+      ...isKey(target) ? { key: toBytes(target) } : { range: target },
       fromRevision: this.#next,
       withPrevious: this.#options.withPrevious === true,
       noPuts: this.#options.noPuts === true,

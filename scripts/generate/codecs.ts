@@ -288,7 +288,7 @@ function writeValue(
 function sizeHint(message: protobuf.Type, { schema, value }: Source): string {
   const lengths = message.fieldsArray.filter((field) =>
     !field.repeated && !schema.isOptional(field) &&
-    /^(bytes|copy|latin1)$/.test(String(schema.kindOf(field)))
+    /^(bytes|copy|latin1|textOrBytes)$/.test(String(schema.kindOf(field)))
   ).map(({ name }) => `${value}.${name}.length + 2`);
   return lengths.length === 0 ? "" : `, ${lengths.join(" + ")}`;
 }

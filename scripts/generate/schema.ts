@@ -30,6 +30,7 @@ export const SCALARS = {
   revision: ["number", "0", VARINT, "int64"],
   sfixed64: ["bigint", "0n", FIXED64, "sfixed64"],
   string: ["string", '""', BYTES, "string"],
+  textOrBytes: ["string | Uint8Array", "pb.NO_BYTES", BYTES, "textOrBytes"],
   uint64: ["number", "0", VARINT, "uint64"],
   upperBound: ["string | null", "null", BYTES, "upperBound"],
   utf8: ["string", '""', BYTES, "latin1"],

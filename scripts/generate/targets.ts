@@ -71,8 +71,13 @@ export const TARGETS: readonly Target[] = [
     name: "kvstore_client",
     files: ["kvstore.proto"],
     side: "client",
-    // Copies, so that an entry that a program keeps doesn't keep the whole response in memory.
-    scalars: [["int64", /\.lease$/, "bigint"], ["bytes", /./, "copy"]],
+    scalars: [
+      ["int64", /\.lease$/, "bigint"],
+      // Writing text directly saves an array for each key and value.
+      ["bytes", /^(\w+Request|Compare)\./, "textOrBytes"],
+      // Copies, so that an entry that a program keeps doesn't keep the whole response in memory.
+      ["bytes", /./, "copy"],
+    ],
     required:
       /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range)$/,
     optional: /\.writeId$/,

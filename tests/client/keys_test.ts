@@ -1,7 +1,7 @@
 import { assertEquals, assertThrows } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
 import { Buffer } from "node:buffer";
-import { json, toBytes, toRange } from "../../client/keys.ts";
+import { json, toRange } from "../../client/keys.ts";
 
 Deno.test("keys: json refuses values that JSON can't represent", () => {
   assertEquals(json({ a: [1, null, "é"] }), '{"a":[1,null,"é"]}');
@@ -26,14 +26,5 @@ Deno.test("keys: the range of a prefix, which may be a Buffer", () => {
   ) {
     const { start, end } = toRange({ prefix: Buffer.from(prefix!) });
     assertEquals([[...start], [...end]], [prefix, expected]);
-  }
-});
-
-Deno.test("keys: text of any length becomes UTF-8", () => {
-  for (let length = 0; length < 70; length++) {
-    for (const last of ["", "\x7f", "\x80", "ä", "😀", "\ud800"]) {
-      const text = "k".repeat(length) + last;
-      assertEquals(toBytes(text), new TextEncoder().encode(text));
-    }
   }
 });
