@@ -16,6 +16,8 @@ export interface Target {
   readonly imports?: Target;
   /** Which end of its services the module is for. */
   readonly side: "server" | "client";
+  /** If set, the module has only these methods, by `.package.Service.Method`, and only the code that they need. */
+  readonly methods?: RegExp;
   /** Other types for fields of a type of protobuf. The first rule that matches counts. */
   readonly scalars?: readonly (readonly [type: string, RegExp, Scalar])[];
   /** Messages and oneofs that are never null. An absent message is read like an empty message. */
@@ -81,6 +83,27 @@ export const TARGETS: readonly Target[] = [
     required:
       /^((Status|Watch|Pipeline)Response\.header|PipelineResult\.result|Event\.entry|Database\.quota|(Permission|ListRequest)\.range)$/,
     optional: /\.writeId$/,
+  },
+  {
+    // Browsers download it.
+    name: "console",
+    files: [
+      "kvstore.proto",
+      "etcd/rpc.proto",
+      "etcd/kv.proto",
+      "etcd/auth.proto",
+    ],
+    side: "client",
+    methods:
+      /\.v1\.(History|Users|Databases|Cluster\.(?!Finalize)|KeyValue\.(Get|Delete|List|Transact|Count|Browse))|\.Watch\.Watch$/,
+    scalars: [["bytes", /./, "latin1"], ["int64", /\.lease$/, "bigint"], [
+      "uint64",
+      /Id$/,
+      "bigint",
+    ]],
+    required:
+      /^((Status|Watch)Response\.header|Event\.kv|Database\.quota|Permission\.range)$/,
+    optional: /^(\w+Request|Compare|CreateDatabase|AddUser)\./,
   },
   {
     name: "entry",

@@ -6,6 +6,7 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { fromLatin1, prefixEnd } from "../../base/latin1.ts";
+import type { ClientMethod } from "../../base/protobuf.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import {
   type MemberCondition,
@@ -13,18 +14,19 @@ import {
 } from "../../proto/formats/cluster_summary.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
 import {
+  CLUSTER_METHODS,
+  type Database,
+  DATABASES_METHODS,
+  type ListUsersResponse,
+  USERS_METHODS,
+} from "../../proto/generated/console.ts";
+import {
   type Action,
   actionButton,
   type Answers,
   commandLine,
 } from "./action.ts";
-import {
-  type Bytes,
-  call,
-  type Database,
-  stream,
-  type UserList,
-} from "./api.ts";
+import { call, stream } from "./api.ts";
 import { bytesOf, commandText, databaseOption, lineOf } from "./display.ts";
 import { sizeText } from "./units.ts";
 import { href } from "./location.ts";
@@ -47,7 +49,7 @@ export function Administration(
   { databases, drainingNodes }: PageProps,
 ): ComponentChildren {
   const users = useLoad(
-    (signal) => call<UserList>("Users/ListUsers", {}, { signal }),
+    (signal) => call(USERS_METHODS.ListUsers, {}, { signal }),
     [],
   );
   return [
@@ -78,11 +80,11 @@ export function Administration(
 }
 
 /** The parts of an action that makes one call. */
-function change(
-  method: string,
+function change<const Request>(
+  method: ClientMethod<Request, unknown>,
   describe: (
     answer: Answers,
-  ) => [command: Parameters<typeof commandText>, request: object],
+  ) => [command: Parameters<typeof commandText>, request: NoInfer<Request>],
 ): Pick<Action, "command" | "run"> {
   return {
     command: (answer) => commandText(...describe(answer)[0]),
@@ -96,7 +98,7 @@ function flag(name: string, value: string): string[] {
 
 // ------------------------------------------------------------------ databases
 
-const CHANGE_DATABASES = "Databases/ChangeDatabases";
+const CHANGE_DATABASES = DATABASES_METHODS.ChangeDatabases;
 
 const CREATE_DATABASE: Action = {
   title: "New database",
@@ -115,11 +117,10 @@ const CREATE_DATABASE: Action = {
       flag("replicas", answer("Replicas")),
     ],
     {
-      create: {
-        name: answer("Name"),
-        shards: Number(answer("Shards")),
-        replicas: Number(answer("Replicas")),
-      },
+      type: "create",
+      name: answer("Name"),
+      shards: Number(answer("Shards")),
+      replicas: Number(answer("Replicas")),
     },
   ]),
 };
@@ -139,7 +140,7 @@ function quotaAction({ name, quota }: Database): Action {
     questions: LIMITS.map(([name, field]) => ({
       name,
       kind: "number",
-      value: String(quota?.[field] || ""),
+      value: String(quota[field] || ""),
       isOptional: true,
     })),
     ...change(CHANGE_DATABASES, (answer) => [
@@ -150,12 +151,12 @@ function quotaAction({ name, quota }: Database): Action {
         LIMITS.flatMap(([name, , option]) => flag(option, answer(name) || "0")),
       ],
       {
-        setQuota: {
-          name,
-          quota: Object.fromEntries(
-            LIMITS.map(([name, field]) => [field, Number(answer(name))]),
-          ),
-        },
+        type: "setQuota",
+        name,
+        quota: LIMITS.reduce(
+          (all, [name, field]) => ({ ...all, [field]: Number(answer(name)) }),
+          quota,
+        ),
       },
     ]),
   };
@@ -166,9 +167,9 @@ function databaseCard(databases: readonly Database[]): VNode {
     const { name, shards, quota } = database;
     const size = sizeText(shards.reduce((sum, { bytes }) => sum + bytes, 0));
     const limits = [
-      quota?.bytes && sizeText(quota.bytes),
-      quota?.keys && counted(quota.keys, "key"),
-      quota?.requestsPerSecond &&
+      quota.bytes && sizeText(quota.bytes),
+      quota.keys && counted(quota.keys, "key"),
+      quota.requestsPerSecond &&
       `${formatCount(quota.requestsPerSecond)} requests/s`,
     ];
     const remove: Action = {
@@ -180,7 +181,10 @@ function databaseCard(databases: readonly Database[]): VNode {
       confirmation: name,
       ...change(
         CHANGE_DATABASES,
-        () => [["database", "del", name, "--yes"], { delete: name }],
+        () => [["database", "del", name, "--yes"], {
+          type: "delete",
+          value: name,
+        }],
       ),
     };
     return [
@@ -219,8 +223,8 @@ const ADD_MEMBER: Action = {
     ),
   async run(answer) {
     const request = { nodeId: answer("Id"), add: answer("Host and port") };
-    const { nodeOptions } = await call<{ nodeOptions: string[] }>(
-      "Cluster/ChangeMembers",
+    const { nodeOptions } = await call(
+      CLUSTER_METHODS.ChangeMembers,
       request,
     );
     return [
@@ -240,7 +244,7 @@ function memberActions(
     about: "Writes to the database default pause for a moment.",
     command: () => commandText("transfer-leader", nodeId),
     run: async () =>
-      void await call("Cluster/TransferLeadership", { nodeId }, {
+      void await call(CLUSTER_METHODS.TransferLeadership, { nodeId }, {
         database: "default",
       }),
   };
@@ -252,7 +256,7 @@ function memberActions(
       : "The replicas of all databases except default move to other nodes, if there are enough of them.",
     ...change(CHANGE_DATABASES, () => [
       ["member", "drain", nodeId, !!isDraining && "--undo"],
-      { drain: { node: nodeId, isDraining: !isDraining } },
+      { type: "drain", node: nodeId, isDraining: !isDraining },
     ]),
   };
   const remove: Action = {
@@ -263,7 +267,7 @@ function memberActions(
     isDestructive: true,
     confirmation: nodeId,
     ...change(
-      "Cluster/ChangeMembers",
+      CLUSTER_METHODS.ChangeMembers,
       () => [["member", "remove", nodeId], { nodeId, remove: true }],
     ),
   };
@@ -308,7 +312,7 @@ function Members({ drainingNodes }: Pick<PageProps, "drainingNodes">): VNode {
 
 // ------------------------------------------------------------------ users and roles
 
-const CHANGE_USERS = "Users/ChangeUsers";
+const CHANGE_USERS = USERS_METHODS.ChangeUsers;
 
 const ADD_USER: Action = {
   title: "New user",
@@ -316,7 +320,7 @@ const ADD_USER: Action = {
   questions: [{ name: "Name" }, { name: "Password", kind: "password" }],
   ...change(CHANGE_USERS, (answer) => [
     ["user", "add", answer("Name") || "NAME"],
-    { addUser: { user: answer("Name"), password: answer("Password") } },
+    { type: "addUser", user: answer("Name"), password: answer("Password") },
   ]),
 };
 
@@ -329,7 +333,8 @@ const ADD_ROLE: Action = {
     (
       answer,
     ) => [["role", "add", answer("Name") || "NAME"], {
-      addRole: answer("Name"),
+      type: "addRole",
+      value: answer("Name"),
     }],
   ),
 };
@@ -346,14 +351,16 @@ function removal(kind: "user" | "role", name: string): Action {
       CHANGE_USERS,
       () => [
         [kind, "del", name],
-        kind === "user" ? { deleteUser: name } : { deleteRole: name },
+        kind === "user"
+          ? { type: "deleteUser", value: name }
+          : { type: "deleteRole", value: name },
       ],
     ),
   };
 }
 
 function userTable(
-  { users, roles, isAuthEnabled }: UserList,
+  { users, roles, isAuthEnabled }: ListUsersResponse,
 ): ComponentChildren {
   const rows = users.map(({ name: user, roles: own, denoKvDatabase }) => {
     const others = [...new Set([...roles.map(({ name }) => name), "root"])]
@@ -373,7 +380,9 @@ function userTable(
         (
           answer,
         ) => [["user", verb, user, answer("Role")], {
-          [`${verb}Role`]: { user, role: answer("Role") },
+          type: `${verb}Role`,
+          user,
+          role: answer("Role"),
         }],
       ),
     });
@@ -387,7 +396,9 @@ function userTable(
         (
           answer,
         ) => [["user", "password", user], {
-          setPassword: { user, password: answer("New password") },
+          type: "setPassword",
+          user,
+          password: answer("New password"),
         }],
       ),
     };
@@ -419,14 +430,15 @@ function userTable(
   ];
 }
 
-const ACCESS_WORDS = ["read", "write", "read-write"];
+/** As the command line spells them. */
+const ACCESS_WORDS = { read: "read", write: "write", readWrite: "read-write" };
 
 function grantAction(role: string, databases: readonly Database[]): Action {
   return {
     title: `Grant a permission to ${role}`,
     verb: "Grant",
     questions: [
-      { name: "Access", kind: ACCESS_WORDS },
+      { name: "Access", kind: Object.values(ACCESS_WORDS) },
       { name: "Database", kind: databases.map(({ name }) => name) },
       { name: "Prefix of the keys", isOptional: true },
     ],
@@ -437,10 +449,10 @@ function grantAction(role: string, databases: readonly Database[]): Action {
         answer("Prefix of the keys"),
       ];
       const permission = {
-        access: ACCESS_WORDS.indexOf(access),
+        access: access === "read" || access === "write" ? access : "readWrite",
         database,
         range: folderRange(bytesOf(prefix)),
-      };
+      } as const;
       return [[
         "role",
         "grant",
@@ -448,15 +460,18 @@ function grantAction(role: string, databases: readonly Database[]): Action {
         access,
         `--prefix=${prefix}`,
         databaseOption(database),
-      ], { grantPermission: { role, permission } }];
+      ], { type: "grantPermission", role, permission }];
     }),
   };
 }
 
-function roleTable({ roles }: UserList, databases: readonly Database[]): VNode {
+function roleTable(
+  { roles }: ListUsersResponse,
+  databases: readonly Database[],
+): VNode {
   const rows = roles.map(({ name: role, permissions }) => {
     const lines = permissions.map((permission) => {
-      const { start = "", end = "" } = permission.range ?? {};
+      const { start, end } = permission.range;
       const database = permission.database || "default";
       const [text, ...words] = end === prefixEnd(start)
         ? [`${lineOf(start)}…`, `--prefix=${lineOf(start)}`]
@@ -476,17 +491,15 @@ function roleTable({ roles }: UserList, databases: readonly Database[]): VNode {
         ...change(CHANGE_USERS, () => [
           ["role", "revoke", role, words, databaseOption(database)],
           {
-            revokePermission: {
-              role,
-              permission: { database, range: { start, end } },
-            },
+            type: "revokePermission",
+            role,
+            permission: { ...permission, database },
           },
         ]),
       };
-      const access = permission.access.toLowerCase().replace("_", "-");
       return div(
         null,
-        `${access} `,
+        `${ACCESS_WORDS[permission.access]} `,
         code(null, text),
         database !== "default" && ` in ${database}`,
         " ",
@@ -517,7 +530,7 @@ const BACKUP: Action = {
     const parts: Blob[] = [];
     let bytes = 0;
     for await (
-      const { data } of stream<{ data: Bytes }>("Cluster/Backup", {}, {
+      const { data } of stream(CLUSTER_METHODS.Backup, { cursors: [] }, {
         signal,
       })
     ) {

@@ -1,59 +1,20 @@
 /**
- * Calls the methods of `proto/kvstore.proto` on the node that served the page. Messages have all their
- * fields, with 64-bit integers as numbers, leases as bigints, and bytes as {@linkcode Bytes}.
+ * Calls the methods of `proto/generated/console.ts` on the node that served the page, in gRPC-Web. Messages
+ * have their bytes as {@linkcode Bytes}.
  *
  * @module
  */
 
-import { fromLatin1 } from "../../base/latin1.ts";
-import type { Field, Schema } from "../../base/proto_codec.ts";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
+import { type ClientMethod, encode, Reader } from "../../base/protobuf.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
+import type { Database, Range } from "../../proto/generated/console.ts";
 
 /** One code unit per byte: see `base/latin1.ts`. */
 export type Bytes = string;
 
-/** `end` is exclusive; empty for no upper bound. */
-export interface Range {
-  readonly start: Bytes;
-  readonly end: Bytes;
-}
-
-export interface Entry {
-  readonly key: Bytes;
-  readonly value: Bytes;
-  readonly createRevision: number;
-  readonly modRevision: number;
-  readonly version: number;
-  readonly lease: bigint;
-}
-
-export interface Database {
-  readonly name: string;
-  readonly isSharded: boolean;
-  readonly quota:
-    | { bytes: number; keys: number; requestsPerSecond: number }
-    | null;
-  /** Empty for `default`. */
-  readonly shards: readonly {
-    readonly replicas: readonly string[];
-    readonly unavailable: readonly string[];
-    readonly leader: string;
-    readonly isMoving: boolean;
-    readonly bytes: number;
-  }[];
-}
-
-export interface UserList {
-  readonly isAuthEnabled: boolean;
-  readonly users: { name: string; roles: string[]; denoKvDatabase: string }[];
-  readonly roles: {
-    name: string;
-    permissions: { access: string; range: Range | null; database: string }[];
-  }[];
-}
-
 export interface CallOptions {
-  /** The name of a database, or of a shard such as `events#3`. Default: that of the user. */
+  /** The name of a database, or of a shard such as `events#3`. Default: the user's own database. */
   readonly database?: string;
   /** For `Status` and `Activity`. Default: the node that served the page. */
   readonly nodeId?: string;
@@ -88,75 +49,87 @@ export const session = {
   },
 };
 
-const SCHEMA: Schema = await (await fetch("static/schema.json")).json();
+/** A flag and a length precede each message. */
+const PREFIX_BYTES = 5;
 const WRITE_REGEXP = /\/(Change\w+|Delete|Transact|Revert|TransferLeadership)$/;
 
 /**
- * Calls a method such as `KeyValue/Get`.
+ * Calls a method with one response.
  *
  * @throws {ApiError} OUTCOME_UNKNOWN if a write may or may not have happened
  */
-export async function call<Response>(
-  method: string,
-  request: object = {},
+export async function call<Request, Response>(
+  method: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
   options: CallOptions = {},
 ): Promise<Response> {
-  for await (const response of stream<Response>(method, request, options)) {
-    return response;
-  }
-  throw lost(method);
+  const [response] = await Array.fromAsync(stream(method, request, options));
+  if (response === undefined) throw lost(method.path);
+  return response;
 }
 
 /** Calls a method with a stream of responses. */
-export async function* stream<Response>(
-  method: string,
-  request: object,
+export async function* stream<Request, Response>(
+  { path, writeRequest, readResponse }: ClientMethod<Request, Response>,
+  request: NoInfer<Request>,
   options: CallOptions,
 ): AsyncGenerator<Response> {
-  const [, name] = method.split("/");
-  const json = encode(request, `${name}Request`);
-  for await (const line of lines(method, json, options)) {
-    yield decode(line, `${name}Response`) as Response;
-  }
-}
-
-/** Like {@linkcode stream}, with JSON as it is. */
-export async function* lines(
-  method: string,
-  request: unknown,
-  options: CallOptions,
-): AsyncGenerator<unknown> {
   try {
-    const { body } = await post(method, request, options);
-    const reader = body!.pipeThrough(new TextDecoderStream()).getReader();
-    let rest = "";
-    for (let part; !(part = await reader.read()).done;) {
-      const texts = part.value.split("\n");
-      texts[0] = rest + texts[0];
-      rest = texts.pop()!;
-      for (const text of texts) {
-        const json = JSON.parse(text);
-        if (json.error) throw new ApiError(json.error.code, json.error.message);
-        yield json.result ?? json;
-      }
+    const { body } = await post(path, encode(writeRequest, request), options);
+    for await (const frame of framesOf(body!)) {
+      const message = frame.subarray(PREFIX_BYTES);
+      if (frame[0] !== 0) return checkTrailers(toLatin1(message));
+      yield readResponse(new Reader(message, "The node's response"));
     }
   } catch (error) {
     // This is how `fetch` reports a failed connection, and the end of a timeout.
     const isLost = error instanceof TypeError ||
       (error as Error).name === "TimeoutError";
-    throw isLost ? lost(method) : error;
+    if (!isLost) throw error;
+  }
+  throw lost(path);
+}
+
+/** The messages of a body, with their prefixes. */
+async function* framesOf(
+  body: ReadableStream<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
+  const reader = body.getReader();
+  let rest = new Uint8Array(0);
+  for (let part; !(part = await reader.read()).done;) {
+    const all = new Uint8Array(rest.length + part.value.length);
+    all.set(rest);
+    all.set(part.value, rest.length);
+    for (rest = all; rest.length >= PREFIX_BYTES;) {
+      const end = PREFIX_BYTES +
+        new DataView(rest.buffer, rest.byteOffset).getUint32(1);
+      if (end > rest.length) break;
+      yield rest.subarray(0, end);
+      rest = rest.subarray(end);
+    }
   }
 }
 
+function checkTrailers(lines: string): void {
+  const valueOf = (name: string) =>
+    lines.match(new RegExp(`^${name}: (.*)`, "m"))?.[1];
+  if (valueOf("grpc-status") === "0") return;
+  const message = decodeURIComponent(valueOf("grpc-message") ?? "");
+  throw new ApiError(valueOf("dkv-code") ?? "UNREACHABLE", message);
+}
+
 async function post(
-  method: string,
-  request: unknown,
+  path: string,
+  request: Uint8Array,
   { database, nodeId, signal }: CallOptions,
 ): Promise<Response> {
   const token = sessionStorage.getItem("token");
-  const response = await fetch(`api/${method}`, {
+  const body = new Uint8Array(PREFIX_BYTES + request.length);
+  new DataView(body.buffer).setUint32(1, request.length);
+  body.set(request, PREFIX_BYTES);
+  const response = await fetch(`api/${path.replace(/.*\./, "")}`, {
     method: "POST",
-    body: JSON.stringify(request),
+    body,
     headers: {
       ...token && { token },
       ...database && { "dkv-database": database },
@@ -167,53 +140,22 @@ async function post(
   if (response.ok) return response;
   const text = (await response.text()).trim();
   // Only a proxy in front of the node responds like this.
-  if ([502, 504].includes(response.status)) throw lost(method);
+  if ([502, 504].includes(response.status)) throw lost(path);
   throw new ApiError(
     response.status === 403 ? "PERMISSION_DENIED" : "NO_LEADER",
     text,
   );
 }
 
-function lost(method: string): ApiError {
+function lost(path: string): ApiError {
   const text =
     "This node doesn't respond. Every other node has the same console.";
-  return WRITE_REGEXP.test(method)
+  return WRITE_REGEXP.test(path)
     ? new ApiError(
       "OUTCOME_UNKNOWN",
       `The change may or may not have happened. ${text}`,
     )
     : new ApiError("UNREACHABLE", text);
-}
-
-type Values = Record<string, unknown>;
-
-function encode(value: unknown, type: Field[2]): unknown {
-  if (Array.isArray(value)) return value.map((one) => encode(one, type));
-  if (type === "bytes") return btoa(value as Bytes);
-  if (type === "bigint") return String(value);
-  const fields = SCHEMA[String(type)];
-  if (fields === undefined) return value;
-  const values = value as Values;
-  return Object.fromEntries(
-    fields.filter(([, name]) => values[name] !== undefined)
-      .map(([, name, type]) => [name, encode(values[name], type)]),
-  );
-}
-
-/** An enum keeps the name that it has in the `.proto` file. */
-function decode(json: unknown, type: Field[2]): unknown {
-  if (typeof type !== "string") return json ?? type[0]!.toUpperCase();
-  if (type === "bytes") return atob(String(json ?? ""));
-  if (type === "bigint") return BigInt(String(json ?? 0));
-  if (type === "int64") return Number(json ?? 0);
-  if (type === "bool") return json ?? false;
-  if (type === "string") return json ?? "";
-  if (json === undefined) return null;
-  return Object.fromEntries(SCHEMA[type]!.map(([, name, type, label]) => {
-    const value = (json as Values)[name];
-    if (label !== "repeated") return [name, decode(value, type)];
-    return [name, (value as unknown[] ?? []).map((one) => decode(one, type))];
-  }));
 }
 
 export function keyRange(key: Bytes): Range {

@@ -13,8 +13,13 @@ import {
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
 import type { NodeStatus } from "../../proto/formats/node_status.ts";
+import {
+  type Database,
+  DATABASES_METHODS,
+  USERS_METHODS,
+} from "../../proto/generated/console.ts";
 import { Dialog } from "./action.ts";
-import { call, type Database, hasCode, session } from "./api.ts";
+import { call, hasCode, session } from "./api.ts";
 import { currentPlace, href, type Place } from "./location.ts";
 import { Overview, soon, statusOf } from "./overview.ts";
 import {
@@ -77,7 +82,7 @@ const PAGES = new Map<string, Page>([
 const DEFAULT: Database = {
   name: "default",
   isSharded: false,
-  quota: null,
+  quota: { bytes: 0, keys: 0, requestsPerSecond: 0 },
   shards: [],
 };
 
@@ -91,7 +96,7 @@ function App(): VNode {
     everyMs: 3000,
   });
   const list = useLoad(
-    (signal) => call<DatabaseList>("Databases/ListDatabases", {}, { signal }),
+    (signal) => call(DATABASES_METHODS.ListDatabases, {}, { signal }),
     [],
     { everyMs: 5000 },
   );
@@ -119,7 +124,7 @@ type DatabaseList = Pick<PageProps, "databases" | "drainingNodes">;
 interface ContentProps {
   readonly page: Page;
   readonly place: Place;
-  /** That of the node that has served the console. */
+  /** The status of the node that has served the console. */
   readonly status: Loaded<NodeStatus>;
   readonly list: Loaded<DatabaseList>;
 }
@@ -229,7 +234,7 @@ function SignIn(
       String(fields.get("password")),
     ];
     try {
-      const { token } = await call<{ token: string }>("Users/LogIn", {
+      const { token } = await call(USERS_METHODS.LogIn, {
         user,
         password,
       });

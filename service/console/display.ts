@@ -15,7 +15,8 @@ import { printable, shortened } from "../../base/text.ts";
 import { parseDenoKvText } from "../../proto/formats/denokv_key_text.ts";
 import { parseEntryKey } from "../../proto/formats/denokv_keys.ts";
 import { denoKvParts } from "../../proto/formats/folder.ts";
-import type { Bytes, Entry } from "./api.ts";
+import type { Entry } from "../../proto/generated/console.ts";
+import type { Bytes } from "./api.ts";
 import { durationText } from "./units.ts";
 import { v8Text } from "./v8_text.ts";
 
@@ -58,7 +59,7 @@ export function keyText(key: Bytes, folder: Bytes = ""): string {
   return shortened(text, KEY_CHARACTERS_MAX);
 }
 
-/** Formats a key or prefix as a command-line argument. Returns the placeholder `KEY` for a binary or very long one. */
+/** Formats a key or prefix as a command-line argument. Returns the placeholder `KEY` for a binary or very long key. */
 export function keyWord(key: Bytes): string {
   const text = keyText(key);
   const isExact = denoKvParts(key).length > 0
@@ -113,7 +114,7 @@ export function commandText(
   return ["dkv", ...quoted].join(" ");
 }
 
-/** The option for a database, or for that of a shard. Even `default` needs it: a user may have another home. */
+/** The option for a database, or for a shard's database. Even `default` needs it: a user may have another home. */
 export function databaseOption(shard: string): string[] {
   return ["--database", shard.split("#")[0]!];
 }

@@ -12,8 +12,6 @@ import PREACT from "preact" with { type: "text" };
 import HOOKS from "preact/hooks" with { type: "text" };
 import UPLOT from "uplot/dist/uPlot.iife.min.js" with { type: "text" };
 import UPLOT_STYLE from "uplot/dist/uPlot.min.css" with { type: "text" };
-import { schemaOf, withBigintLeases } from "../../base/proto_schema.ts";
-import PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import INDEX from "./index.html" with { type: "text" };
 import ICON from "./icon.svg" with { type: "text" };
 import STYLE from "./style.css" with { type: "text" };
@@ -41,6 +39,12 @@ import DENOKV_KEY_TEXT from "../../proto/formats/denokv_key_text.ts" with {
   type: "text",
 };
 import FOLDER from "../../proto/formats/folder.ts" with { type: "text" };
+import BUFFER_POOL from "../../base/buffer_pool.ts" with { type: "text" };
+import PROTOBUF from "../../base/protobuf.ts" with { type: "text" };
+import MESSAGES from "../../proto/generated/console.ts" with { type: "text" };
+import NODE_STATUS from "../../proto/formats/node_status.ts" with {
+  type: "text",
+};
 import ACTION from "./action.ts" with { type: "text" };
 import ADMIN from "./admin.ts" with { type: "text" };
 import API from "./api.ts" with { type: "text" };
@@ -58,7 +62,7 @@ import V8_TEXT from "./v8_text.ts" with { type: "text" };
 import VALUE from "./value.ts" with { type: "text" };
 import VIEW from "./view.ts" with { type: "text" };
 
-/** All modules that the browser loads. Those of other folders must not import anything of Deno or Node. */
+/** All modules that the browser loads. Modules of other folders must not import anything of Deno or Node. */
 const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/deadline.ts": DEADLINE,
   "proto/formats/denokv_key.ts": DENOKV_KEY,
@@ -72,6 +76,10 @@ const MODULES: Readonly<Record<string, string>> = {
   "proto/formats/denokv_keys.ts": DENOKV_KEYS,
   "proto/formats/denokv_key_text.ts": DENOKV_KEY_TEXT,
   "proto/formats/folder.ts": FOLDER,
+  "base/buffer_pool.ts": BUFFER_POOL,
+  "base/protobuf.ts": PROTOBUF,
+  "proto/generated/console.ts": MESSAGES,
+  "proto/formats/node_status.ts": NODE_STATUS,
   "service/console/action.ts": ACTION,
   "service/console/admin.ts": ADMIN,
   "service/console/api.ts": API,
@@ -97,7 +105,6 @@ const SOURCES = new Map<string, readonly [string, () => string]>([
   ["/", ["text/html", () => INDEX]],
   ["/static/icon.svg", ["image/svg+xml", () => ICON]],
   ["/static/style.css", ["text/css", () => UPLOT_STYLE + STYLE]],
-  ["/static/schema.json", ["application/json", schemaText]],
   ["/static/service/lib/preact.js", [SCRIPT, () => linked(PREACT)]],
   ["/static/service/lib/hooks.js", [SCRIPT, () => linked(HOOKS)]],
   ["/static/service/lib/uplot.js", [
@@ -129,10 +136,6 @@ export function fileOf(path: string): ConsoleFile | null {
     });
   }
   return prepared.get(path) ?? null;
-}
-
-function schemaText(): string {
-  return JSON.stringify(schemaOf(PROTO, withBigintLeases));
 }
 
 /** Docstrings would be a third of the download. Their line breaks stay, for the positions in stack traces. */

@@ -7,18 +7,20 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useEffect, useState } from "preact/hooks";
+import type { ClientMethod } from "../../base/protobuf.ts";
 import { counted, formatCount } from "../../base/text.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
-import { type Action, actionButton } from "./action.ts";
 import {
-  type Bytes,
-  call,
+  type Difference,
+  type DiffRequest,
   type Entry,
-  keyRange,
+  HISTORY_METHODS,
+  KEY_VALUE_METHODS,
+  type LocateResponse,
   type Range,
-  shardsOf,
-  stream,
-} from "./api.ts";
+} from "../../proto/generated/console.ts";
+import { type Action, actionButton } from "./action.ts";
+import { type Bytes, call, keyRange, shardsOf, stream } from "./api.ts";
 import {
   commandText,
   databaseOption,
@@ -59,18 +61,6 @@ const {
   summary,
 } = tags;
 
-interface Moment {
-  readonly revision: number;
-  readonly oldestMs: number;
-  readonly nowMs: number;
-}
-
-interface Difference {
-  readonly from: Entry | null;
-  readonly to: Entry | null;
-  readonly mayRevert: boolean;
-}
-
 type Counts = Record<"created" | "changed" | "deleted", number>;
 
 /** Two states of some keys. */
@@ -105,16 +95,16 @@ interface Selection {
   readonly untilMs: number;
 }
 
-type Bounds = Omit<Moment, "revision">;
+type Bounds = Pick<LocateResponse, "oldestMs" | "nowMs">;
 
 function locate(
   shards: readonly string[],
   timeMs: number,
   signal: AbortSignal,
-): Promise<Moment[]> {
+): Promise<LocateResponse[]> {
   return Promise.all(
     shards.map((database) =>
-      call<Moment>("History/Locate", { timeMs }, { database, signal })
+      call(HISTORY_METHODS.Locate, { timeMs }, { database, signal })
     ),
   );
 }
@@ -207,7 +197,7 @@ async function stepBack(
 ): Promise<boolean> {
   const changes = await Promise.all(
     shards.map(({ database, fromRevision: revision }) =>
-      call<{ revision: number; timeMs: number }>("History/LastChange", {
+      call(HISTORY_METHODS.LastChange, {
         range,
         revision,
       }, { database, signal })
@@ -343,14 +333,14 @@ function viewSwitch(current: "state" | undefined): VNode {
 }
 
 /** Calls a method for all pages of all shards. */
-async function* pagesOf<Page>(
-  method: "History/Diff" | "History/Revert",
+async function* pagesOf<Page extends { next: Bytes }>(
+  method: ClientMethod<DiffRequest, Page>,
   { span, countOnly = false, signal }: {
     span: Span;
     countOnly?: boolean;
     signal: AbortSignal;
   },
-): AsyncGenerator<Page & { next: Bytes }> {
+): AsyncGenerator<Page> {
   for (const { database, ...revisions } of span.shards) {
     let { start } = span.range;
     do {
@@ -359,7 +349,7 @@ async function* pagesOf<Page>(
         range: { ...span.range, start },
         countOnly,
       };
-      const page = await call<Page & { next: Bytes }>(method, request, {
+      const page = await call(method, request, {
         database,
         signal,
       });
@@ -381,7 +371,7 @@ function Changes({ span, selected }: SpanProps): VNode {
   const list = useLoad(async (signal) => {
     const all: Difference[] = [];
     for await (
-      const page of pagesOf<{ differences: Difference[] }>("History/Diff", {
+      const page of pagesOf(HISTORY_METHODS.Diff, {
         span,
         signal,
       })
@@ -439,7 +429,7 @@ function Changes({ span, selected }: SpanProps): VNode {
 async function countChanges(span: Span, signal: AbortSignal): Promise<Counts> {
   const sums = { created: 0, changed: 0, deleted: 0 };
   for await (
-    const page of pagesOf<Counts>("History/Diff", {
+    const page of pagesOf(HISTORY_METHODS.Diff, {
       span,
       countOnly: true,
       signal,
@@ -495,14 +485,14 @@ function revertAction(
       `For ${span.keysText}, this ${
         effects.filter(Boolean).join(", ")
       }. Keys that have changed since this preview stay as they are, ` +
-      "as do those with a lease or an ended TTL.",
+      "as do keys with a lease or an ended TTL.",
     isDestructive: true,
     ...span.range.start === "" && { confirmation: "all" },
     command: () => commandText("revert", span.words),
     async run(_, { signal, report }) {
       const sums = { reverted: 0, conflicts: 0, skipped: 0 };
       for await (
-        const page of pagesOf<typeof sums>("History/Revert", { span, signal })
+        const page of pagesOf(HISTORY_METHODS.Revert, { span, signal })
       ) {
         for (const name of ["reverted", "conflicts", "skipped"] as const) {
           sums[name] += page[name];
@@ -534,7 +524,7 @@ function State({ span, selected }: SpanProps): VNode {
           keysOnly: selected === undefined,
         };
         for await (
-          const page of stream<{ entries: Entry[] }>("KeyValue/List", request, {
+          const page of stream(KEY_VALUE_METHODS.List, request, {
             database,
             signal,
           })
@@ -581,13 +571,9 @@ function Versions(
 ): VNode {
   const [first, setFirst] = useState({ key, revision: 0 });
   const revision = first.key === key ? first.revision : 0;
-  type Page = {
-    versions: { revision: number; timeMs: number; entry: Entry | null }[];
-    more: boolean;
-  };
   const loaded = useLoad(
     (signal) =>
-      call<Page>("History/Versions", { key, revision }, { database, signal }),
+      call(HISTORY_METHODS.Versions, { key, revision }, { database, signal }),
     [key, revision],
   );
   const tools = a(

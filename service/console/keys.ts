@@ -8,19 +8,22 @@ import { type ComponentChildren, h, type VNode } from "preact";
 import { useState } from "preact/hooks";
 import { prefixEnd } from "../../base/latin1.ts";
 import { counted, formatCount } from "../../base/text.ts";
-import type { TreeNode } from "../../store/browse.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
+import {
+  type Database,
+  type Entry,
+  KEY_VALUE_METHODS,
+  type TreeNode,
+  USERS_METHODS,
+} from "../../proto/generated/console.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
   type Bytes,
   call,
-  type Database,
-  type Entry,
   hasCode,
   keyRange,
   session,
   shardsOf,
-  type UserList,
 } from "./api.ts";
 import {
   bytesOf,
@@ -59,7 +62,7 @@ interface Query {
 
 const PAGE_NODES = 200;
 
-/** One page of a level of the tree, from all shards. `next` is empty after the last one. */
+/** One page of a level of the tree, from all shards. `next` is empty after the last page. */
 export async function browse(
   { database, isStale }: Pick<PageProps, "database" | "isStale">,
   query: Query,
@@ -67,10 +70,13 @@ export async function browse(
 ): Promise<{ nodes: TreeNode[]; next: Bytes }> {
   const pages = await Promise.all(
     shardsOf(database, folderRange(query.prefix)).map(async (database) => {
-      let page = { nodes: [] as TreeNode[], next: query.start ?? "" };
+      let page = { nodes: [] as readonly TreeNode[], next: query.start ?? "" };
       do {
         const request = { ...query, start: page.next, serializable: isStale };
-        page = await call("KeyValue/Browse", request, { database, signal });
+        page = await call(KEY_VALUE_METHODS.Browse, request, {
+          database,
+          signal,
+        });
       } while (page.nodes.length === 0 && page.next !== "");
       return page;
     }),
@@ -91,15 +97,14 @@ async function permitted(
   { name }: Database,
   signal: AbortSignal,
 ): Promise<TreeNode[]> {
-  const { roles } = await call<UserList>("Users/ListUsers", {
+  const { roles } = await call(USERS_METHODS.ListUsers, {
     user: session.user,
   }, { signal });
   const ranges = roles.flatMap(({ permissions }) => permissions)
     .filter(({ access, database }) =>
-      access !== "WRITE" && (database || "default") === name
+      access !== "write" && (database || "default") === name
     );
-  const nodes = ranges.flatMap(({ range }) => {
-    const { start: key = "", end = "" } = range ?? {};
+  const nodes = ranges.flatMap(({ range: { start: key, end } }) => {
     const isFolder = end === prefixEnd(key);
     return isFolder || end === `${key}\0`
       ? { key, isFolder, keys: 0, bytes: 0, isEstimate: false, lease: 0n }
@@ -248,7 +253,7 @@ function KeyPanel(
   const [shard = ""] = shardsOf(database, keyRange(key));
   const loaded = useLoad(
     (signal) =>
-      call<{ entry: Entry | null }>("KeyValue/Get", {
+      call(KEY_VALUE_METHODS.Get, {
         key,
         serializable: isStale,
       }, { database: shard, signal }),
@@ -316,7 +321,7 @@ async function countKeys(
   const range = folderRange(prefix);
   const counts = await Promise.all(
     shardsOf(database, range).map((database) =>
-      call<{ count: number }>("KeyValue/Count", {
+      call(KEY_VALUE_METHODS.Count, {
         range,
         serializable: isStale,
       }, { database, signal })
@@ -372,12 +377,14 @@ function createAction(database: Database, prefix: Bytes): Action {
     },
     async run(answer) {
       const key = bytesOf(answer("Key"));
-      const ttlMs = 1000 * Number(answer("TTL in seconds")) || undefined;
-      const { succeeded } = await call<{ succeeded: boolean }>(
-        "KeyValue/Transact",
+      const ttlMs = Math.ceil(1000 * Number(answer("TTL in seconds"))) ||
+        undefined;
+      const { succeeded } = await call(
+        KEY_VALUE_METHODS.Transact,
         {
           compares: [{ key, version: 0 }],
-          then: [{ put: { key, value: bytesOf(answer("Value")), ttlMs } }],
+          then: [{ type: "put", key, value: bytesOf(answer("Value")), ttlMs }],
+          else: [],
         },
         { database: shardsOf(database, keyRange(key))[0]! },
       );
@@ -408,10 +415,11 @@ function deleteKeyAction(
     async run() {
       const request = {
         compares: [{ key, modRevision }],
-        then: [{ delete: { key } }],
-      };
-      const { succeeded } = await call<{ succeeded: boolean }>(
-        "KeyValue/Transact",
+        then: [{ type: "delete", key }],
+        else: [],
+      } as const;
+      const { succeeded } = await call(
+        KEY_VALUE_METHODS.Transact,
         request,
         { database: shard },
       );
@@ -461,7 +469,7 @@ function deleteFolderAction(
       }
       const results = await Promise.all(
         shards.map((database) =>
-          call<{ revision: number; deleted: number }>("KeyValue/Delete", {
+          call(KEY_VALUE_METHODS.Delete, {
             range,
           }, { database })
         ),

@@ -19,17 +19,20 @@ import {
   waitingKey,
 } from "../../proto/formats/queue_format.ts";
 import { formatCount, shortened } from "../../base/text.ts";
-import type { LockQueue } from "../../store/browse.ts";
 import { folderRange } from "../../proto/formats/folder.ts";
+import {
+  type Entry,
+  KEY_VALUE_METHODS,
+  type MvccpbEvent,
+  type Range,
+  WATCH_METHODS,
+} from "../../proto/generated/console.ts";
 import { type Action, actionButton } from "./action.ts";
 import {
   ApiError,
   type Bytes,
   call,
-  type Entry,
   hasCode,
-  lines,
-  type Range,
   shardsOf,
   stream,
 } from "./api.ts";
@@ -66,17 +69,6 @@ interface Change {
   readonly timeMs: number;
   /** Null for a delete. */
   readonly preview: string | null;
-}
-
-/** The part of a `WatchResponse` of etcd that this page uses. */
-interface WatchResponse {
-  readonly header: { revision: string };
-  readonly cancel_reason?: string;
-  readonly canceled?: boolean;
-  readonly events?: {
-    type?: "DELETE";
-    kv: { key: string; value?: string; mod_revision: string };
-  }[];
 }
 
 const CHANGES_MAX = 100;
@@ -134,42 +126,42 @@ async function watch(
   },
 ): Promise<void> {
   // In etcd's API, this key is both the first one and the end of all keys.
-  const bounds = {
-    key: btoa(range.start || "\0"),
-    range_end: btoa(range.end || "\0"),
-  };
+  const bounds = { key: range.start || "\0", rangeEnd: range.end || "\0" };
   let next = 0;
   let sampledMs = -Infinity;
   while (!signal.aborted) {
     const stop = new AbortController();
     const request = {
-      create_request: { ...bounds, start_revision: next, fragment: true },
-    };
+      type: "createRequest",
+      ...bounds,
+      startRevision: next,
+      filters: [],
+      fragment: true,
+    } as const;
     let budget = { endMs: 0, bytes: 0 };
     try {
       for await (
-        const line of lines("Watch", request, {
-          database,
-          signal: AbortSignal.any([signal, stop.signal]),
-        })
+        const { header, events, canceled, cancelReason } of stream(
+          WATCH_METHODS.Watch,
+          request,
+          {
+            database,
+            signal: AbortSignal.any([signal, stop.signal]),
+          },
+        )
       ) {
-        const {
-          header,
-          events = [],
-          canceled,
-          cancel_reason: reason = "The history was compacted",
-        } = line as WatchResponse;
-        next = canceled ? 0 : Number(
-          events.at(-1)?.kv.mod_revision ??
-            (next ? next - 1 : header.revision),
-        ) + 1;
+        next = canceled ? 0 : (events.at(-1)?.kv.modRevision ??
+          (next ? next - 1 : header.revision)) + 1;
         if (canceled) {
-          throw /permission/i.test(reason)
+          throw /permission/i.test(cancelReason)
             ? new ApiError(
               "PERMISSION_DENIED",
               "You may not read all of these keys.",
             )
-            : new ApiError("CANCELLED", reason);
+            : new ApiError(
+              "CANCELLED",
+              cancelReason || "The history was compacted",
+            );
         }
         onState(
           performance.now() < sampledMs + 3 * PAUSE_MS ? "sampling" : null,
@@ -179,7 +171,7 @@ async function watch(
           budget = { endMs: performance.now() + 1000, bytes: 0 };
         }
         for (const { kv } of events) {
-          budget.bytes += CHANGE_BYTES + (kv.value?.length ?? 0);
+          budget.bytes += CHANGE_BYTES + kv.value.length;
         }
         if (budget.bytes <= BYTES_PER_SECOND_MAX) continue;
         [next, sampledMs] = [0, performance.now()];
@@ -194,16 +186,11 @@ async function watch(
   }
 }
 
-function toChange(
-  { type, kv }: NonNullable<WatchResponse["events"]>[number],
-): Change {
-  const key = atob(kv.key);
-  const text = type === "DELETE"
-    ? null
-    : preview({ key, value: atob(kv.value ?? "") });
+function toChange({ type, kv }: MvccpbEvent): Change {
+  const text = type === "delete" ? null : preview(kv);
   return {
-    key,
-    revision: Number(kv.mod_revision),
+    key: kv.key,
+    revision: kv.modRevision,
     timeMs: Date.now(),
     preview: text,
   };
@@ -280,12 +267,11 @@ function Changes({ database, prefix, parameters }: Props): VNode {
 // ------------------------------------------------------------------ locks
 
 function Locks({ database, prefix }: Props): VNode {
-  type LockList = { locks: LockQueue[]; more: boolean };
   const loaded = useLoad(
     (signal) =>
       Promise.all(
         shardsOf(database, folderRange(prefix)).map((database) =>
-          call<LockList>("KeyValue/ListLocks", { prefix }, { database, signal })
+          call(KEY_VALUE_METHODS.ListLocks, { prefix }, { database, signal })
         ),
       ),
     [prefix],
@@ -410,7 +396,7 @@ function DeadLetters({ database, queue }: PageProps & { queue: Bytes }): VNode {
   const loaded = useLoad(async (signal) => {
     const request = { range, limit: DEAD_LETTERS_MAX };
     const pages = await Array.fromAsync(
-      stream<{ entries: Entry[] }>("KeyValue/List", request, {
+      stream(KEY_VALUE_METHODS.List, request, {
         database: shard,
         signal,
       }),
@@ -479,14 +465,16 @@ function letterAction(
       ),
     async run() {
       const put = {
+        type: "put",
         key: queue + waitingKey(id, null),
         value: toLatin1(revivedMessage(fromLatin1(value))),
-      };
-      const { succeeded } = await call<{ succeeded: boolean }>(
-        "KeyValue/Transact",
+      } as const;
+      const { succeeded } = await call(
+        KEY_VALUE_METHODS.Transact,
         {
           compares: [{ key, modRevision }],
-          then: [{ delete: { key } }, ...isRetry ? [{ put }] : []],
+          then: [{ type: "delete", key }, ...isRetry ? [put] : []],
+          else: [],
         },
         { database: shard },
       );

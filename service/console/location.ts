@@ -7,7 +7,7 @@
 
 import type { Bytes } from "./api.ts";
 
-/** Values are bytes, so that every key has a URL. An undefined one is left out. */
+/** Values are bytes, so that every key has a URL. An undefined value is left out. */
 export type Parameters = Readonly<Record<string, Bytes | undefined>>;
 
 export interface Place {
@@ -31,7 +31,7 @@ export function currentPlace(): Place {
   return { page, parameters: Object.fromEntries(pairs) };
 }
 
-/** The URL of a page, in the current database unless the parameters name another one. */
+/** The URL of a page, in the current database unless the parameters name another database. */
 export function href(page: string, parameters: Parameters = {}): string {
   const { database } = currentPlace().parameters;
   const query = Object.entries({ database, ...parameters })

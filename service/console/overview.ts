@@ -7,7 +7,6 @@
 
 import { type ComponentChildren, h, type VNode } from "preact";
 import { useRef } from "preact/hooks";
-import type { LogEvent } from "../../base/log.ts";
 import { formatCount } from "../../base/text.ts";
 import {
   isLimited,
@@ -17,8 +16,17 @@ import {
   UNREACHABLE,
   upgradeOf,
 } from "../../proto/formats/cluster_summary.ts";
-import type { NodeStatus } from "../../proto/formats/node_status.ts";
-import { call, type CallOptions, type Database, hasCode } from "./api.ts";
+import {
+  type NodeStatus,
+  nodeStatusOf,
+} from "../../proto/formats/node_status.ts";
+import {
+  type ActivityResponse,
+  type ActivitySample,
+  CLUSTER_METHODS,
+  type Database,
+} from "../../proto/generated/console.ts";
+import { call, type CallOptions, hasCode } from "./api.ts";
 import { Chart } from "./chart.ts";
 import { durationText, sizeText, timeText } from "./units.ts";
 import {
@@ -34,18 +42,8 @@ import {
 
 const { div, h1, li, ol, p, span, strong, time } = tags;
 
-interface Sample {
-  readonly timeMs: number;
-  readonly requestsPerSecond: number;
-  readonly medianUs: number;
-  readonly slowUs: number;
-}
-
-/** That of one node. */
-interface Activity {
-  samples: Sample[];
-  events: LogEvent[];
-}
+/** The recent activity of one node. */
+type Activity = Omit<ActivityResponse, "header">;
 
 /** As in `dkv status`. */
 const TIMEOUT_MS = 2000;
@@ -56,12 +54,7 @@ const EVENTS_MAX = 200;
 const SAMPLE_AGE_MS_MAX = 2500;
 
 export async function statusOf(options: CallOptions): Promise<NodeStatus> {
-  const { header, ...status } = await call<NodeStatus & { header: NodeStatus }>(
-    "Cluster/Status",
-    {},
-    options,
-  );
-  return { ...status, nodeId: header.nodeId, revision: header.revision };
+  return nodeStatusOf(await call(CLUSTER_METHODS.Status, {}, options));
 }
 
 export function soon(signal: AbortSignal): AbortSignal {
@@ -149,10 +142,10 @@ async function addActivity(
 ): Promise<void> {
   const { samples = [], events = [] } = known.get(nodeId) ?? {};
   const sinceMs = samples.at(-1)?.timeMs ?? 0;
-  const older = <T extends { timeMs: number }>(all: T[]) =>
+  const older = <T extends { timeMs: number }>(all: readonly T[]) =>
     all.filter(({ timeMs }) => timeMs < sinceMs);
   try {
-    const added = await call<Activity>("Cluster/Activity", { sinceMs }, {
+    const added = await call(CLUSTER_METHODS.Activity, { sinceMs }, {
       nodeId,
       signal: soon(signal),
     });
@@ -388,7 +381,7 @@ function curvesOf(nodes: readonly Activity[]) {
       samples.findLast(({ timeMs }) => timeMs <= 1000 * timeS) ?? []
     )
       .filter(({ timeMs }) => 1000 * timeS - timeMs <= SAMPLE_AGE_MS_MAX);
-    const sum = (part: (one: Sample) => number) =>
+    const sum = (part: (one: ActivitySample) => number) =>
       all.reduce((sum, one) => sum + part(one), 0);
     const rate = sum((one) => one.requestsPerSecond);
     return {

@@ -1,5 +1,5 @@
 /**
- * What a node serves for the console: its files, and the methods of the gRPC APIs with JSON. All other
+ * What a node serves for the console: its files, and the methods of the gRPC APIs, in gRPC-Web. All other
  * modules of this folder run in the browser, except for `files.ts`.
  *
  * ```text
@@ -125,9 +125,9 @@ export function consoleApi(
       methods.set(`/api/${service}/${name}`, all[name]!);
     }
   }
-  // A browser can't keep a request open. Unlike dkv's own watch, that of etcd outlives its request.
+  // A browser can't keep a request open. Unlike dkv's own watch, etcd's watch outlives its request.
   methods.set(
-    "/api/Watch",
+    "/api/Watch/Watch",
     roots.etcd.lookupService("etcdserverpb.Watch").methods["Watch"]!,
   );
   return (request) => {

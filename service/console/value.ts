@@ -8,8 +8,12 @@ import { h, type VNode } from "preact";
 import { useState } from "preact/hooks";
 import { fromLatin1 } from "../../base/latin1.ts";
 import { decodeUtf8, printable } from "../../base/text.ts";
+import {
+  type Entry,
+  KEY_VALUE_METHODS,
+} from "../../proto/generated/console.ts";
 import { commandLine } from "./action.ts";
-import { type Bytes, call, type Entry } from "./api.ts";
+import { type Bytes, call } from "./api.ts";
 import {
   bytesOf,
   commandText,
@@ -148,20 +152,20 @@ async function save(
 ) {
   // Unlike a put, this keeps the lease or the TTL.
   const write = seen
-    ? { modify: { key, function: "SET", operand: value } }
-    : { put: { key, value } };
-  const { succeeded, results } = await call<
-    { succeeded: boolean; results: { get: { entry: Entry | null } }[] }
-  >(
-    "KeyValue/Transact",
+    ? { type: "modify", key, function: "set", operand: value } as const
+    : { type: "put", key, value } as const;
+  const { succeeded, results: [read] } = await call(
+    KEY_VALUE_METHODS.Transact,
     {
       compares: [{ key, modRevision: seen?.modRevision ?? 0 }],
       then: [write],
-      else: [{ get: { key } }],
+      else: [{ type: "get", key }],
     },
     { database: shard },
   );
-  return succeeded ? null : { current: results[0]!.get.entry };
+  return succeeded
+    ? null
+    : { current: read?.type === "get" ? read.entry : null };
 }
 
 export function ValueEditor({ entry, shard, onClose }: EditorProps): VNode {

@@ -15,7 +15,8 @@ import {
   type VNode,
 } from "preact";
 import { useEffect, useState } from "preact/hooks";
-import { type Database, hasCode } from "./api.ts";
+import type { Database } from "../../proto/generated/console.ts";
+import { hasCode } from "./api.ts";
 import { currentPlace, type Parameters } from "./location.ts";
 
 type Tag<Name extends keyof JSX.IntrinsicElements> = (
@@ -36,7 +37,7 @@ const { button, div, form, h2, input, label, p, section, span, strong } = tags;
 /** The properties of every page. */
 export interface PageProps {
   readonly parameters: Parameters;
-  /** The selected one. */
+  /** The selected database. */
   readonly database: Database;
   /** The last list that the node has sent. */
   readonly databases: readonly Database[];
@@ -45,7 +46,7 @@ export interface PageProps {
   readonly isStale: boolean;
 }
 
-/** Both are undefined while the first attempt runs. After an error, `data` is that of the last success. */
+/** Both are undefined while the first attempt runs. After an error, `data` is the result of the last success. */
 export interface Loaded<T> {
   readonly data?: T | undefined;
   readonly error?: Error | undefined;
@@ -53,7 +54,7 @@ export interface Loaded<T> {
 
 const RETRY_MS = 3000;
 
-/** True for the errors of an outage. A TypeError is that of a module that could not be fetched. */
+/** True for the errors of an outage. A TypeError means that a module could not be fetched. */
 function isPassing(error: unknown): boolean {
   return error instanceof TypeError ||
     hasCode(error, "NO_LEADER", "UNREACHABLE", "DEADLINE_EXCEEDED");
@@ -152,7 +153,7 @@ export function card(
   );
 }
 
-/** A heading that begins with `#` is for numbers, and one that begins with `_` only for screen readers. */
+/** A heading that begins with `#` is for numbers, and a heading that begins with `_` only for screen readers. */
 export function grid(
   headings: readonly string[],
   rows: readonly ComponentChildren[][],

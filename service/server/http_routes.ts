@@ -71,7 +71,7 @@ export interface AcceptedRequest {
 /** A request that calls a gRPC method of the server with JSON: see `json_call.ts`. */
 export interface JsonMethod {
   readonly method: protobuf.Method;
-  /** If set, errors have the status 200, as in gRPC-Web: browsers log all others as errors of the page. */
+  /** If set, the call uses gRPC-Web instead of JSON. Its errors have the status 200, which browsers don't log. */
   readonly browser?: Browser;
 }
 

@@ -6,7 +6,8 @@
  *   body ─▶ JsonSplitter ─▶ encodeJson ─▶ ServerCall ─▶ JsonResponse ─▶ connection
  * ```
  *
- * A route offers a method in this way by returning its definition: see `service/etcd/gateway.ts`.
+ * A route offers a method in this way by returning its definition: see `service/etcd/gateway.ts`. The
+ * console sends and gets the messages as they are, in gRPC-Web, so its calls skip the translation.
  *
  * @module
  */
@@ -159,6 +160,10 @@ export class JsonCall implements StreamOwner {
 
   /** As in etcd, a single request can be empty, and text after it is ignored. */
   #split(data: Uint8Array): void {
+    if (this.#options.browser) {
+      this.#wantsRequests = !this.#hasEnd || this.#body.length > 0;
+      return this.#call.receive(data, !this.#wantsRequests);
+    }
     const isSingle = !this.#options.method.requestStream;
     for (const text of this.#splitter.read(data)) {
       this.#pass(this.#encode(text), isSingle);

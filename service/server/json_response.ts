@@ -8,8 +8,9 @@
  * ```
  *
  * Errors have the fields of both versions of that library, because clients depend on either: Patroni
- * 4.0.7 reads only the fields of version 1. For a browser, every error is `{"error": {"code": CODE, "message":
- * TEXT}}`, with the code of `docs/errors.md`.
+ * 4.0.7 reads only the fields of version 1.
+ *
+ * The console gets gRPC-Web instead: the messages as they are, and then a frame with the trailers.
  *
  * @module
  */
@@ -22,7 +23,7 @@ import { joinBytes, lengthOf } from "../../base/bytes.ts";
 import type { Cancel } from "../../base/clock.ts";
 import { headerOf } from "../../base/http2/headers.ts";
 import type { Headers } from "../../base/http2/hpack.ts";
-import { PREFIX_BYTES } from "../../base/http2/message_reader.ts";
+import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
 import type { CallStream } from "./call.ts";
 import { REASONS } from "./http1_connection.ts";
 import type { HttpSender } from "./http_call.ts";
@@ -147,6 +148,16 @@ export class JsonResponse {
   }
 
   #print(data: Uint8Array): void {
+    const { browser } = this.#options;
+    if (browser) this.#printed.push(data);
+    else this.#printJson(data);
+    const isDue = this.#isStream
+      ? browser
+      : lengthOf(this.#printed) > BUFFERED_BYTES_MAX;
+    if (isDue) this.#flush();
+  }
+
+  #printJson(data: Uint8Array): void {
     for (let at = 0; at < data.length;) {
       if (this.#printer === null) {
         if (this.#prefix.push(data[at++]!) < PREFIX_BYTES) continue;
@@ -163,9 +174,6 @@ export class JsonResponse {
       // Clients such as Patroni parse each chunk of HTTP/1.1 as one message.
       if (this.#isStream) this.#flush();
     }
-    if (!this.#isStream && lengthOf(this.#printed) > BUFFERED_BYTES_MAX) {
-      this.#flush();
-    }
   }
 
   #append(text: string): void {
@@ -173,11 +181,12 @@ export class JsonResponse {
   }
 
   #flush(status = 200, headers: Headers = []): void {
-    const { sender, stream } = this.#options;
+    const { sender, stream, browser } = this.#options;
+    const type = browser ? "application/grpc-web" : "application/json";
     if (!this.#hasSentHeaders) {
       this.#hasSentHeaders = true;
       sender.sendHeaders(stream, {
-        constant: [":status", `${status}`, "content-type", "application/json"],
+        constant: [":status", `${status}`, "content-type", type],
         variable: ["date", new Date().toUTCString(), ...headers],
       });
     }
@@ -193,13 +202,14 @@ export class JsonResponse {
     if (code !== 0) {
       if (this.#hasSentHeaders && !this.#isStream) return this.#cutOff();
       const message = unescape(headerOf(trailers, "grpc-message") ?? "");
-      const error = browser
-        ? { error: { code: ownCode ?? "UNREACHABLE", message } }
-        : this.#isStream
+      const error = this.#isStream
         ? { error: streamError({ code, message }, status) }
         : { error: message, code, message };
-      this.#printed = [Buffer.from(`${JSON.stringify(error)}\n`)];
+      this.#printed = browser
+        ? []
+        : [Buffer.from(`${JSON.stringify(error)}\n`)];
     }
+    if (browser) this.#printed.push(trailersFrame(trailers));
     const isGzipped = browser?.acceptsGzip && !this.#hasSentHeaders &&
       lengthOf(this.#printed) >= GZIPPED_BYTES_MIN;
     if (isGzipped) this.#printed = [gzipSync(joinBytes(this.#printed))];
@@ -218,6 +228,14 @@ export class JsonResponse {
     sender.reset(stream);
     onEnd();
   }
+}
+
+/** As in gRPC-Web: the lines of HTTP/1.1 headers, in a message whose first flag is set. */
+function trailersFrame(trailers: Headers): Uint8Array {
+  const text = Buffer.from(
+    trailers.map((one, at) => one + (at % 2 === 0 ? ": " : "\r\n")).join(""),
+  );
+  return joinBytes([prefixOf(text.length).with(0, 0x80), text]);
 }
 
 function streamError(error: { code: number; message: string }, status: number) {

@@ -2,6 +2,10 @@
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
 import PROTO from "../../proto/kvstore.proto" with { type: "text" };
+import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
+import { toLatin1 } from "../../base/latin1.ts";
+import { type ClientMethod, encode, Reader } from "../../base/protobuf.ts";
+import * as api from "../../proto/generated/console.ts";
 import { clusterTest, ONE_NODE } from "../harness/cluster.ts";
 import { assertConsoleComplete } from "../harness/console.ts";
 import { endpoints, run } from "../harness/dkv.ts";
@@ -18,36 +22,54 @@ const PATHS = [
       ([, name]) => `/api/${service}/${name}`,
     )
   ),
-  "/api/Watch",
+  "/api/Watch/Watch",
 ];
 
-/** The status, and the first line of the body. */
+const METHODS: ClientMethod<never, unknown>[] = [
+  api.KEY_VALUE_METHODS,
+  api.HISTORY_METHODS,
+  api.CLUSTER_METHODS,
+  api.USERS_METHODS,
+  api.DATABASES_METHODS,
+  api.WATCH_METHODS,
+].flatMap(Object.values);
+
+/** The member of the oneof, for the requests that have one. */
+const TYPES: Record<string, string> = {
+  ChangeUsers: "addRole",
+  ChangeDatabases: "delete",
+  Watch: "createRequest",
+};
+
+/** Enough fields to make each request valid. */
+const REQUEST = {
+  key: "a",
+  nodeId: "node1",
+  remove: true,
+  value: "default",
+  then: [{ type: "get", key: "a" }],
+  ...{ compares: [], else: [], cursors: [], filters: [] },
+};
+
+/** The status, and the first part of the body. */
 async function post(
   url: string,
   headers: Record<string, string> = {},
-  request: object = {},
+  request: object = REQUEST,
 ) {
-  const response = await fetch(url, {
-    method: "POST",
-    headers,
-    body: JSON.stringify(request),
-  });
-  const reader = response.body!.pipeThrough(new TextDecoderStream())
-    .getReader();
-  const { value: text = "" } = await reader.read();
+  const name = url.split("/").at(-1)!;
+  const method = METHODS.find(({ path }) => path.endsWith(`/${name}`));
+  const message = encode(
+    method?.writeRequest ?? (() => {}),
+    { ...request, type: TYPES[name] } as never,
+  );
+  const body = new Uint8Array([...prefixOf(message.length), ...message]);
+  const response = await fetch(url, { method: "POST", headers, body });
+  const reader = response.body!.getReader();
+  const { value: data = new Uint8Array(0) } = await reader.read();
   await reader.cancel();
-  return { status: response.status, text: text.split("\n")[0]! };
+  return { status: response.status, data, text: toLatin1(data) };
 }
-
-const REQUEST = {
-  key: "YQ==",
-  nodeId: "node1",
-  remove: true,
-  delete: "default",
-  addRole: "a",
-  then: [{ get: { key: "YQ==" } }],
-  create_request: { key: "YQ==" },
-};
 
 clusterTest(
   "console: its routes give nothing to other sites, strangers and users without permissions",
@@ -109,8 +131,9 @@ clusterTest(
     }
     const logIn = async (user: string) => {
       const path = PATHS.find((one) => one.endsWith("LogIn"));
-      const { text } = await post(url + path, {}, { user, password: "secret" });
-      return { token: JSON.parse(text).token };
+      const { data } = await post(url + path, {}, { user, password: "secret" });
+      const message = data.subarray(PREFIX_BYTES, PREFIX_BYTES + data[4]!);
+      return { token: api.readLogInResponse(new Reader(message)).token };
     };
     const callers = {
       stranger: {},
@@ -122,13 +145,13 @@ clusterTest(
     for (const [caller, headers] of Object.entries(callers)) {
       const served: string[] = [];
       for (const path of PATHS) {
-        const { status, text } = await post(url + path, headers, REQUEST);
+        const { status, text } = await post(url + path, headers);
         if (
           status === 404 ||
-          /"AUTH_|PERMISSION_DENIED|etcdserver: (permission denied|user name is empty|invalid auth token)/
-            .test(text)
+          /code: AUTH_|PERMISSION_DENIED|etcdserver: (permission denied|user name is empty|invalid auth token)/
+            .test(text.replaceAll("%20", " "))
         ) continue;
-        assert(!/"members"/.test(text) || caller === "ann", text);
+        assert(!/voter/.test(text) || caller === "ann", text);
         served.push(path);
       }
       const open = {

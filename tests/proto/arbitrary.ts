@@ -34,6 +34,7 @@ const SCALARS: Record<Scalar, fc.Arbitrary<unknown>> = {
   revision: integer,
   sfixed64: int64,
   string: text,
+  textOrBytes: bytes,
   uint64: fc.maxSafeNat(),
   upperBound: latin1(8).map((end) => end || null),
   utf8: text.map((one) =>

@@ -20,7 +20,8 @@ interface Message {
 }
 
 async function* allMessages(): AsyncGenerator<Message> {
-  for (const target of TARGETS) {
+  // A module for only some methods lacks half of each codec.
+  for (const target of TARGETS.filter(({ methods }) => !methods)) {
     const schema = new Schema(target);
     const module = await import(`../../proto/generated/${target.name}.ts`);
     for (const type of schema.definitions) {
