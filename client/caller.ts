@@ -12,7 +12,7 @@ import { DkvError, OutcomeUnknownError } from "../base/errors.ts";
 
 /**
  * Copies an error. In the `catch` block behind an `await`, the stack of the copy contains the functions
- * that wait for the current one. Other errors than those of dkv are returned unchanged.
+ * that wait for the current function. Any error that is not a `DkvError` is returned unchanged.
  */
 export function withCaller(error: unknown): unknown {
   if (!(error instanceof DkvError)) return error;
@@ -23,9 +23,9 @@ export function withCaller(error: unknown): unknown {
   return new DkvError(code, message, cause === undefined ? {} : { cause });
 }
 
-/** Rejects with the error. Resolve a promise with this, to add those who wait for it to the stack. */
+/** Rejects with the error. Resolve a promise with this, to add its waiting callers to the stack. */
 export async function rejected(error: unknown): Promise<never> {
-  // The other promise subscribes to this one in the next microtask.
+  // The other promise subscribes to this promise in the next microtask.
   await null;
   await null;
   throw withCaller(error);

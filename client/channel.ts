@@ -80,12 +80,6 @@ export interface CallLimits {
   readonly signal?: AbortSignal | undefined;
 }
 
-/** Options of {@linkcode Channel.call}. */
-export interface CallTarget extends CallLimits {
-  /** Empty for `default`. */
-  readonly database?: string;
-}
-
 /** What all connections of a client have in common. */
 export interface Connecting {
   /** Null for connections without TLS. */
@@ -218,12 +212,14 @@ export class Channel {
 
   /**
    * Starts a call. Check {@linkcode isUsable} first. It fails with UNREACHABLE after `timeoutMs`, or when
-   * the signal is aborted.
+   * the signal is aborted. `database` is empty for `default`.
    */
   call(
     method: Method,
     handlers: CallHandlers,
-    { timeoutMs = Infinity, signal, database = "" }: CallTarget = {},
+    { timeoutMs = Infinity, signal, database }: CallLimits & {
+      database: string;
+    },
   ): ClientCall {
     const http2 = this.#http2;
     const stream = http2.open();
@@ -248,7 +244,7 @@ export class Channel {
     stream.owner = call;
     this.#calls.add(call);
     const ms = Math.max(1, Math.ceil(timeoutMs));
-    // Nodes refuse every call with an expired token, also those that lead to the next login.
+    // Nodes refuse every call with an expired token, also the calls that lead to the next login.
     const isLogin = this.#connecting.mustLogIn &&
       (method === CLUSTER_METHODS.Status || method === USERS_METHODS.LogIn);
     const token = isLogin ? "" : this.#connecting.token;

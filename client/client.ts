@@ -265,8 +265,9 @@ export class Client extends Keyspace implements AsyncDisposable {
     checkArgument("revision", { kind: "integer", value: revision });
     checkOptions(options, COMPACT_OPTIONS);
     const request = { revision, raise: options.raise === true };
-    await this.#endpoints.write(KEY_VALUE_METHODS.Compact, request, {
+    await this.#endpoints.call(KEY_VALUE_METHODS.Compact, request, {
       ...options,
+      write: true,
       alreadyDone: "REVISION_COMPACTED",
     });
   }

@@ -234,8 +234,9 @@ export class Databases {
     options: CallOptions,
   ): Promise<void> {
     checkOptions(options, CALL_OPTIONS);
-    await this.#endpoints.write(DATABASES_METHODS.ChangeDatabases, change, {
+    await this.#endpoints.call(DATABASES_METHODS.ChangeDatabases, change, {
       ...options,
+      write: true,
       alreadyDone: ALREADY_DONE[change.type],
     });
   }

@@ -23,7 +23,7 @@ import {
   hasCode,
   OutcomeUnknownError,
 } from "../base/errors.ts";
-import { type ClientMethod, encode } from "../base/protobuf.ts";
+import { type ClientMethod, encode, NO_BYTES } from "../base/protobuf.ts";
 import { withTimeout } from "../base/timer.ts";
 import { type NodeStatus, nodeStatusOf } from "../proto/formats/node_status.ts";
 import {
@@ -335,53 +335,34 @@ export class Endpoints {
     }
   }
 
-  /** Makes a call that is safe to repeat, with retries. */
+  /**
+   * Makes a call that is safe to repeat, with retries. The client waits for a call with `write` before it
+   * closes. After the error `alreadyDone`, the response is empty.
+   */
   async call<Request, Response>(
     method: ClientMethod<Request, Response>,
     request: NoInfer<Request>,
-    options: RetryOptions,
+    options: RetryOptions & {
+      /** The error that the node returns if an earlier attempt succeeded, but its response was lost. */
+      readonly alreadyDone?: ErrorCode | undefined;
+    },
   ): Promise<Response> {
     const call = callOf(method, request);
-    const { signal } = options;
-    const response = this.retry(
-      (endpoint, { attemptMs }) =>
-        endpoint.call(call, { timeoutMs: attemptMs, signal }),
-      options,
-    );
-    return await (options.write ? this.#counted(response) : response);
-  }
-
-  /**
-   * Makes a call that changes something, with retries. `alreadyDone` is the error
-   * that the node returns if an earlier attempt succeeded but its response was lost.
-   */
-  async write<Request>(
-    method: ClientMethod<Request, unknown>,
-    request: NoInfer<Request>,
-    options: RetryOptions & { readonly alreadyDone?: ErrorCode | undefined },
-  ): Promise<void> {
-    const call = callOf(method, request);
-    const { signal, alreadyDone } = options;
-    await this.#counted(
-      this.retry(async (endpoint, { attemptMs, maybeApplied }) => {
+    const { signal, write, alreadyDone } = options;
+    if (write) this.connections.beginWrite();
+    try {
+      return await this.retry(async (endpoint, { attemptMs, maybeApplied }) => {
         try {
-          await endpoint.call(call, { timeoutMs: attemptMs, signal });
+          return await endpoint.call(call, { timeoutMs: attemptMs, signal });
         } catch (error) {
           const isDone = maybeApplied && alreadyDone &&
             hasCode(error, alreadyDone);
           if (!isDone) throw error;
+          return method.readResponse(responseReader(NO_BYTES));
         }
-      }, { ...options, write: true }),
-    );
-  }
-
-  /** Makes the client wait for a write before it closes. */
-  async #counted<Result>(write: Promise<Result>): Promise<Result> {
-    this.connections.beginWrite();
-    try {
-      return await write;
+      }, options);
     } finally {
-      this.connections.endWrite();
+      if (write) this.connections.endWrite();
     }
   }
 

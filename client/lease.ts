@@ -251,8 +251,9 @@ export class Leases {
     const { ttlMs, lease: id = randomLeaseId() } = options;
     const request = { lease: id, ttlMs: toInteger(ttlMs) };
     try {
-      await this.#endpoints.write(KEY_VALUE_METHODS.Grant, request, {
+      await this.#endpoints.call(KEY_VALUE_METHODS.Grant, request, {
         ...options,
+        write: true,
         alreadyDone: "LEASE_EXISTS",
       });
     } catch (error) {
@@ -265,8 +266,9 @@ export class Leases {
   }
 
   async revoke(lease: bigint, options: CallOptions): Promise<void> {
-    await this.#endpoints.write(KEY_VALUE_METHODS.Revoke, { lease }, {
+    await this.#endpoints.call(KEY_VALUE_METHODS.Revoke, { lease }, {
       ...options,
+      write: true,
       alreadyDone: "LEASE_NOT_FOUND",
     });
   }

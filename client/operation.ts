@@ -177,7 +177,7 @@ export type ListOperation = Keys & {
  *   the larger. If the key doesn't exist, they store the operand.
  * - `append` adds the operand to the end of the current value.
  * - `keep` leaves the value as it is, to change only the lease or the TTL. `set` replaces the value, and
- *   by default keeps those. If the key doesn't exist, both fail the whole transaction with KEY_NOT_FOUND.
+ *   by default keeps the lease or TTL. If the key doesn't exist, both fail the whole transaction with KEY_NOT_FOUND.
  *
  * If the current value isn't a number, or the sum doesn't fit in 64 bits, the whole transaction
  * fails with VALUE_INVALID and changes nothing.

@@ -24,7 +24,7 @@ export type RateLimiterDkvOptions =
   & Pick<AdapterOptions, "prefix">
   & { readonly storeClient: AdapterOptions["client"] };
 
-/** Counts the points of each key. The methods that begin with `_` are those that the library calls. */
+/** Counts the points of each key. The library calls the methods that begin with `_`. */
 export class RateLimiterDkv extends Base {
   readonly #keys: Promise<Keyspace>;
 

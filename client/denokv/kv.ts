@@ -70,6 +70,11 @@ export interface OpenKvOptions extends ConnectOptions {
   readonly concurrency?: number;
 }
 
+/** @internal */
+type KvOptions = Required<
+  Pick<OpenKvOptions, "name" | "serializer" | "concurrency">
+>;
+
 const CONCURRENCY = 1000;
 /** A handler that calls `close` as its last step should still delete its message. */
 const CLOSE_GRACE_MS = 100;
@@ -123,9 +128,7 @@ export async function openKv(
  */
 export class Kv implements Disposable, AsyncDisposable {
   readonly #client: Client;
-  readonly #options: Required<
-    Pick<OpenKvOptions, "name" | "serializer" | "concurrency">
-  >;
+  readonly #options: KvOptions;
   readonly #keys: Keyspace;
   readonly #listeners: Promise<QueueListener>[] = [];
   readonly #closing = Promise.withResolvers<void>();
@@ -138,9 +141,7 @@ export class Kv implements Disposable, AsyncDisposable {
    */
   constructor(
     client: Client,
-    options: Required<
-      Pick<OpenKvOptions, "name" | "serializer" | "concurrency">
-    >,
+    options: KvOptions,
   ) {
     this.#client = client;
     this.#options = options;
@@ -379,7 +380,7 @@ export class Kv implements Disposable, AsyncDisposable {
 
   /**
    * Closes the database in the background, once pending writes have completed. It doesn't wait for
-   * handlers: the messages of those that run for another 100 ms are delivered again.
+   * handlers: the messages of handlers that run for another 100 ms are delivered again.
    */
   close(): void {
     this.#checkOpen();

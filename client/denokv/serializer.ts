@@ -62,7 +62,7 @@ export function deserializeWith(
   }
 }
 
-/** Not `v8.serialize`, which writes typed arrays as host objects of Node. Deno KV can't read those. */
+/** Not `v8.serialize`, which writes typed arrays as host objects of Node. Deno KV can't read host objects. */
 function serialize(value: unknown): Uint8Array {
   const serializer = new v8.Serializer();
   serializer.writeHeader();

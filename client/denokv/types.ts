@@ -1,5 +1,5 @@
 /**
- * The types of Deno KV's API, for runtimes that lack the namespace `Deno`. They have the shapes of those in
+ * The types of Deno KV's API, for runtimes that lack the namespace `Deno`. They have the shapes of the types in
  * Deno 2.9.3.
  *
  * @module
@@ -87,7 +87,7 @@ export type KvMutation =
 export interface KvCommitResult {
   /** True, because all checks held. */
   ok: true;
-  /** That of all keys that the write has changed. */
+  /** The versionstamp of all keys that the write has changed. */
   versionstamp: string;
 }
 

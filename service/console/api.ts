@@ -8,7 +8,13 @@
 import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import { type ClientMethod, encode, Reader } from "../../base/protobuf.ts";
 import { shardKeyOfRange, shardOf } from "../../proto/formats/shard_key.ts";
-import type { Database, Range } from "../../proto/generated/console.ts";
+import {
+  type Compare,
+  type Database,
+  KEY_VALUE_METHODS,
+  type Operation,
+  type Range,
+} from "../../proto/generated/console.ts";
 
 /** One code unit per byte: see `base/latin1.ts`. */
 export type Bytes = string;
@@ -156,6 +162,19 @@ function lost(path: string): ApiError {
       `The change may or may not have happened. ${text}`,
     )
     : new ApiError("UNREACHABLE", text);
+}
+
+/** Runs operations if a comparison holds. Otherwise, it throws an error with the text `refusal`. */
+export async function writeIf(
+  compare: Compare,
+  then: readonly Operation[],
+  { database, refusal }: { database: string; refusal: string },
+): Promise<void> {
+  const request = { compares: [compare], then, else: [] };
+  const { succeeded } = await call(KEY_VALUE_METHODS.Transact, request, {
+    database,
+  });
+  if (!succeeded) throw new Error(refusal);
 }
 
 export function keyRange(key: Bytes): Range {

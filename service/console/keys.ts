@@ -24,6 +24,7 @@ import {
   keyRange,
   session,
   shardsOf,
+  writeIf,
 } from "./api.ts";
 import {
   bytesOf,
@@ -379,20 +380,11 @@ function createAction(database: Database, prefix: Bytes): Action {
       const key = bytesOf(answer("Key"));
       const ttlMs = Math.ceil(1000 * Number(answer("TTL in seconds"))) ||
         undefined;
-      const { succeeded } = await call(
-        KEY_VALUE_METHODS.Transact,
-        {
-          compares: [{ key, version: 0 }],
-          then: [{ type: "put", key, value: bytesOf(answer("Value")), ttlMs }],
-          else: [],
-        },
-        { database: shardsOf(database, keyRange(key))[0]! },
-      );
-      if (!succeeded) {
-        throw new Error(
-          "This key already exists. Select it to edit its value.",
-        );
-      }
+      const value = bytesOf(answer("Value"));
+      await writeIf({ key, version: 0 }, [{ type: "put", key, value, ttlMs }], {
+        database: shardsOf(database, keyRange(key))[0]!,
+        refusal: "This key already exists. Select it to edit its value.",
+      });
       location.assign(hrefWith({ key, folder: undefined }));
     },
   };
@@ -412,23 +404,12 @@ function deleteKeyAction(
         "del",
         withOptions([keyWord(key)], databaseOption(database.name)),
       ),
-    async run() {
-      const request = {
-        compares: [{ key, modRevision }],
-        then: [{ type: "delete", key }],
-        else: [],
-      } as const;
-      const { succeeded } = await call(
-        KEY_VALUE_METHODS.Transact,
-        request,
-        { database: shard },
-      );
-      if (!succeeded) {
-        throw new Error(
+    run: () =>
+      writeIf({ key, modRevision }, [{ type: "delete", key }], {
+        database: shard,
+        refusal:
           "Not deleted: somebody has changed this key since you opened it.",
-        );
-      }
-    },
+      }),
   };
 }
 

@@ -35,6 +35,7 @@ import {
   hasCode,
   shardsOf,
   stream,
+  writeIf,
 } from "./api.ts";
 import {
   commandText,
@@ -469,20 +470,11 @@ function letterAction(
         key: queue + waitingKey(id, null),
         value: toLatin1(revivedMessage(fromLatin1(value))),
       } as const;
-      const { succeeded } = await call(
-        KEY_VALUE_METHODS.Transact,
-        {
-          compares: [{ key, modRevision }],
-          then: [{ type: "delete", key }, ...isRetry ? [put] : []],
-          else: [],
-        },
-        { database: shard },
-      );
-      if (!succeeded) {
-        throw new Error(
-          "Somebody else has already retried or dropped this message.",
-        );
-      }
+      const then = [{ type: "delete", key } as const, ...isRetry ? [put] : []];
+      await writeIf({ key, modRevision }, then, {
+        database: shard,
+        refusal: "Somebody else has already retried or dropped this message.",
+      });
     },
   };
 }

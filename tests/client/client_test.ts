@@ -89,7 +89,7 @@ clientSteps("client", {
     assertEquals(await kv.count({ prefix: "jobs" }), 0);
     await lock.release();
 
-    // The leader of the database gets the writes, not that of the cluster.
+    // The leader of the database gets the writes, not the leader of the cluster.
     const { role } = await orders.status();
     assertEquals(role, "leader");
 

@@ -2,9 +2,12 @@
 
 import { assertEquals } from "@std/assert";
 import { type Row, summaryOf } from "../../proto/formats/cluster_summary.ts";
-import type {
-  MemberStatus,
-  NodeStatus,
+import { NO_BYTES, Reader } from "../../base/protobuf.ts";
+import { readStatusResponse } from "../../proto/generated/kvstore_client.ts";
+import {
+  type MemberStatus,
+  type NodeStatus,
+  nodeStatusOf,
 } from "../../proto/formats/node_status.ts";
 
 interface Node {
@@ -24,6 +27,7 @@ interface Node {
   readonly spareReplicas?: number;
 }
 
+const EMPTY = nodeStatusOf(readStatusResponse(new Reader(NO_BYTES)));
 const UP: Node = { notReady: "" };
 const LEARNER: Node = { notReady: "", suffrage: "learner" };
 const NO_MAJORITY: Node = { notReady: "no majority" };
@@ -47,34 +51,17 @@ function rowsOf(nodes: readonly Node[]): Row[] {
       return { address, error };
     }
     const status: NodeStatus = {
+      ...EMPTY,
       nodeId: `node${at + 1}`,
-      revision: 1,
-      cluster: "x",
       role: at === 0 && node.notReady === "" ? "leader" : "follower",
       leader: "node1",
-      term: 1,
-      compactRevision: 0,
       commitIndex: LAST_INDEX,
       appliedIndex: node.appliedIndex ?? LAST_INDEX,
-      firstIndex: 1,
       lastIndex: LAST_INDEX,
-      stateHash: "",
-      keys: 0,
-      diskBytes: 0,
-      version: "",
-      uptimeMs: 0,
       writeRefusal: node.writeRefusal ?? "",
       notReady: node.notReady,
       warning: node.warning ?? "",
-      certificateWarning: "",
-      shards: 0,
-      proxies: false,
-      database: "",
       weakestShard: node.weakestShard ?? "",
-      isReplicated: false,
-      diskWarning: "",
-      clusterVersion: 2,
-      clusterVersionMax: 2,
       spareReplicas: node.spareReplicas ?? 0,
       members: members.map((member) => ({
         ...member,

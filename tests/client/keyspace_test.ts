@@ -520,7 +520,7 @@ clientSteps("keyspace", {
     for (const [name, call] of Object.entries(CALLS)) {
       const error = await call(kv).then(() => null, (error) => error);
       assert(error instanceof Error, name);
-      // The first line in this file is that of the call.
+      // The first line in this file is the line of the call.
       const line = error.stack?.split("\n").find((line) =>
         line.includes("keyspace_test.ts")
       );

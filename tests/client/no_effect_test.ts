@@ -1,6 +1,5 @@
 /** `noEffect` of methods that make several calls or attempts, with a fake node that fails a later one. */
 
-import type * as Grpc from "@grpc/grpc-js";
 import { assertEquals, assertRejects } from "@std/assert";
 import { KeyvDkv } from "../../client/adapters/keyv6.ts";
 import { addHits } from "../../client/adapters/window_counter.ts";
@@ -8,6 +7,7 @@ import { DkvError } from "../../base/errors.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
+import { serveFake } from "./fake_node.ts";
 
 /** A message, or the gRPC status of a call that breaks. Later calls are refused. */
 type Response = object | number;
@@ -67,54 +67,24 @@ const CASES: Record<string, Case> = {
 
 /** The error of a method whose calls get these responses, whichever services they are for. */
 async function errorOf(run: Case[0], responses: Response[]): Promise<DkvError> {
-  const grpc = await import("@grpc/grpc-js");
-  const { loadSync } = await import("@grpc/proto-loader");
-  const path = new URL("../../proto/kvstore.proto", import.meta.url).pathname;
-  const server = new grpc.Server();
-  const metadata = new grpc.Metadata();
+  const metadata = new (await import("@grpc/grpc-js")).Metadata();
   metadata.set("dkv-code", REFUSAL);
-  const serve = (call: Grpc.ServerDuplexStream<object, object>) => {
-    call.on("end", () => call.end()).on("data", (request) => {
-      if (call.getPath().endsWith("/Status")) {
-        return call.write({ role: "leader", leader: "x" });
-      }
-      const results = request.operations?.map(({ id }: { id: unknown }) => (
-        { id, error: { code: REFUSAL } }
-      ));
-      const next = responses.shift() ?? (results && { results });
-      if (typeof next === "object") return call.write(next);
-      return call.emit("error", next ? { code: next } : { code: 7, metadata });
-    });
-  };
-  for (const service of Object.values(loadSync(path))) {
-    if ("format" in service) continue;
-    for (
-      const { path, responseSerialize, requestDeserialize } of Object.values(
-        service,
-      )
-    ) {
-      server.register(
-        path,
-        serve,
-        responseSerialize,
-        requestDeserialize,
-        "bidi",
-      );
-    }
-  }
-  const port = await new Promise<number>((resolve, reject) =>
-    server.bindAsync(
-      "127.0.0.1:0",
-      grpc.ServerCredentials.createInsecure(),
-      (error, port) => error ? reject(error) : resolve(port),
-    )
+  using node = await serveFake<{ operations?: { id: number }[] }>(
+    (request, call) => {
+      const results = request.operations?.map(({ id }) => ({
+        id,
+        error: { code: REFUSAL },
+      }));
+      const next = call.getPath().endsWith("/Status")
+        ? { role: "leader", leader: "x" }
+        : responses.shift() ?? (results && { results });
+      if (typeof next !== "object") {
+        call.emit("error", next ? { code: next } : { code: 7, metadata });
+      } else call.write(next, () => results ?? call.end());
+    },
   );
-  try {
-    await using kv = await connect(`127.0.0.1:${port}`);
-    return await assertRejects(() => run(kv), DkvError);
-  } finally {
-    server.forceShutdown();
-  }
+  await using kv = await connect(node.address);
+  return await assertRejects(() => run(kv), DkvError);
 }
 
 for (const [name, [run, ...responses]] of Object.entries(CASES)) {

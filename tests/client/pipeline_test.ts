@@ -1,6 +1,5 @@
 /** Tests what the client sends, when and how often, with fake nodes whose responses the test chooses. */
 
-import type * as Grpc from "@grpc/grpc-js";
 import {
   assert,
   assertEquals,
@@ -16,6 +15,7 @@ import {
 import { DkvError } from "../../base/errors.ts";
 import { eventually } from "../harness/cluster.ts";
 import { needs, NODE_NEEDS } from "../harness/needs.ts";
+import { type FakeCall, serveFake } from "./fake_node.ts";
 
 /** An operation as the node receives it. */
 interface Operation {
@@ -48,10 +48,9 @@ function all(promises: Promise<unknown>[]): Promise<unknown> {
 }
 
 /** A node that speaks the protocol and stores nothing. */
-class FakeNode implements AsyncDisposable {
+class FakeNode implements Disposable {
   readonly messages: Message[] = [];
-  role: "leader" | "follower";
-  behave: Behavior;
+  behave: Behavior = done;
   address = "";
   /** The node's id and the leader's id, as in the header of its responses. */
   nodeId = "";
@@ -59,56 +58,25 @@ class FakeNode implements AsyncDisposable {
   /** If true, status queries get no response, and set `isQueried`. */
   holdStatus = false;
   isQueried = false;
-  readonly #server: Grpc.Server;
-  #call: { write(message: object): void } | null = null;
+  #server: Disposable | null = null;
+  #call: FakeCall<Message> | null = null;
 
-  private constructor(
-    server: Grpc.Server,
-    options: { role: "leader" | "follower"; behave: Behavior },
-  ) {
-    this.#server = server;
-    this.role = options.role;
-    this.behave = options.behave;
-  }
-
-  static async start(
-    options: { role: "leader" | "follower"; behave: Behavior },
-  ): Promise<FakeNode> {
-    const grpc = await import("@grpc/grpc-js");
-    const { loadSync } = await import("@grpc/proto-loader");
-    const path = new URL("../../proto/kvstore.proto", import.meta.url).pathname;
-    const definition = loadSync(path, { longs: Number, defaults: true });
-    const server = new grpc.Server();
-    const node = new FakeNode(server, options);
-    const service = (name: string) =>
-      definition[`kvstore.v1.${name}`] as Grpc.ServiceDefinition;
-    server.addService(service("Cluster"), {
-      Status: (_: unknown, respond: Grpc.sendUnaryData<object>) => {
-        if (node.holdStatus) return void (node.isQueried = true);
-        respond(null, { header: node.header, role: node.role, leader: "x" });
-      },
+  static async start(behave: Behavior, role = "leader"): Promise<FakeNode> {
+    const node = new FakeNode();
+    const server = await serveFake<Message>((message, call) => {
+      const { header } = node;
+      if (call.getPath().endsWith("/Status")) {
+        if (node.holdStatus) node.isQueried = true;
+        else call.write({ header, role, leader: "x" }, () => call.end());
+        return;
+      }
+      node.#call = call;
+      node.messages.push(message);
+      const results = node.behave(message);
+      if (results !== null) call.write({ header, results });
     });
-    server.addService(service("KeyValue"), {
-      Pipeline: (call: Grpc.ServerDuplexStream<Message, object>) => {
-        node.#call = call;
-        call.on("data", (message: Message) => {
-          node.messages.push(message);
-          const results = node.behave(message);
-          const { header } = node;
-          if (results !== null) call.write({ header, results });
-        });
-        call.on("end", () => call.end());
-        call.on("error", () => {});
-      },
-    });
-    const { promise, resolve, reject } = Promise.withResolvers<number>();
-    server.bindAsync(
-      "127.0.0.1:0",
-      grpc.ServerCredentials.createInsecure(),
-      (error, port) => error ? reject(error) : resolve(port),
-    );
-    node.address = `127.0.0.1:${await promise}`;
-    return node;
+    node.#server = server;
+    return Object.assign(node, { behave, address: server.address });
   }
 
   get header(): object {
@@ -124,9 +92,8 @@ class FakeNode implements AsyncDisposable {
     this.#call?.write({ results });
   }
 
-  [Symbol.asyncDispose](): Promise<void> {
-    this.#server.forceShutdown();
-    return Promise.resolve();
+  [Symbol.dispose](): void {
+    this.#server?.[Symbol.dispose]();
   }
 }
 
@@ -143,7 +110,7 @@ function test(name: string, fn: () => Promise<void>): void {
 }
 
 test("operations issued together form one message", async () => {
-  await using node = await FakeNode.start({ role: "leader", behave: done });
+  using node = await FakeNode.start(done);
   await using kv = await open(node);
   const puts = (count: number) =>
     Promise.all(Array.from({ length: count }, () => kv.put("a", "b")));
@@ -163,7 +130,7 @@ test("operations issued together form one message", async () => {
 });
 
 test("closing the client ends its session, unless a write got no response", async () => {
-  await using node = await FakeNode.start({ role: "leader", behave: done });
+  using node = await FakeNode.start(done);
   const ends = () =>
     node.messages.map(({ endsSession, operations }) =>
       endsSession ? "end" : operations.length
@@ -200,10 +167,7 @@ test("closing the client ends its session, unless a write got no response", asyn
 });
 
 test("messages are split at 128 KiB, and at most 2048 operations are in flight", async () => {
-  await using node = await FakeNode.start({
-    role: "leader",
-    behave: noResponse,
-  });
+  using node = await FakeNode.start(noResponse);
   await using kv = await open(node);
   const puts = all(Array.from(
     { length: 5000 },
@@ -225,10 +189,7 @@ test("messages are split at 128 KiB, and at most 2048 operations are in flight",
 });
 
 test("more than 256 MiB of waiting operations are refused with OVERLOADED", async () => {
-  await using node = await FakeNode.start({
-    role: "leader",
-    behave: noResponse,
-  });
+  using node = await FakeNode.start(noResponse);
   await using kv = await open(node);
   const value = new Uint8Array(1_400_000);
   const codes: string[] = [];
@@ -248,9 +209,9 @@ test("more than 256 MiB of waiting operations are refused with OVERLOADED", asyn
 });
 
 test("operations that timed out while no node was reachable free their memory", async () => {
-  const node = await FakeNode.start({ role: "leader", behave: noResponse });
+  const node = await FakeNode.start(noResponse);
   await using kv = await open(node);
-  await node[Symbol.asyncDispose]();
+  node[Symbol.dispose]();
   const value = new Uint8Array(1_400_000);
   const codes = new Set<string>();
   // The three rounds together exceed the limit.
@@ -269,8 +230,8 @@ test("operations that timed out while no node was reachable free their memory", 
 });
 
 test("timeouts longer than setTimeout supports don't expire at once", async () => {
-  const node = await FakeNode.start({ role: "leader", behave: done });
-  await node[Symbol.asyncDispose]();
+  const node = await FakeNode.start(done);
+  node[Symbol.dispose]();
   const stop = new AbortController();
   let ended = false;
   const away = connect(node.address, {
@@ -280,7 +241,7 @@ test("timeouts longer than setTimeout supports don't expire at once", async () =
     ended = true;
     throw error;
   });
-  await using other = await FakeNode.start({ role: "leader", behave: done });
+  using other = await FakeNode.start(done);
   await using kv = await open(other);
   await kv.put("a", "b");
   assertEquals(ended, false);
@@ -289,10 +250,7 @@ test("timeouts longer than setTimeout supports don't expire at once", async () =
 });
 
 test("a status query can be aborted", async () => {
-  await using node = await FakeNode.start({
-    role: "leader",
-    behave: noResponse,
-  });
+  using node = await FakeNode.start(noResponse);
   await using kv = await open(node);
   const stopped = AbortSignal.abort(new Error("stopped"));
   for (const address of [undefined, node.address]) {
@@ -311,11 +269,8 @@ test("a status query can be aborted", async () => {
 });
 
 test("a write without a response is sent again to another node", async () => {
-  await using silent = await FakeNode.start({
-    role: "leader",
-    behave: noResponse,
-  });
-  await using other = await FakeNode.start({ role: "follower", behave: done });
+  using silent = await FakeNode.start(noResponse);
+  using other = await FakeNode.start(done, "follower");
   await using kv = await open(silent, other);
   const start = performance.now();
   assertEquals((await kv.put("a", "b")).version, 1);
@@ -336,10 +291,7 @@ for (
   const code of ["NO_LEADER", "SHUTTING_DOWN", "OUTCOME_UNKNOWN", "OVERLOADED"]
 ) {
   test(`a write that failed with ${code} is sent again`, async () => {
-    await using node = await FakeNode.start({
-      role: "leader",
-      behave: failing(code),
-    });
+    using node = await FakeNode.start(failing(code));
     await using kv = await open(node);
     const put = kv.put("a", "b");
     await eventually("a second attempt", () => node.operations.length >= 2);
@@ -353,24 +305,15 @@ for (
 }
 
 test("a write that failed with DISK_FULL is not sent again", async () => {
-  await using node = await FakeNode.start({
-    role: "leader",
-    behave: failing("DISK_FULL"),
-  });
+  using node = await FakeNode.start(failing("DISK_FULL"));
   await using kv = await open(node);
   const error = await assertRejects(() => kv.put("a", "b"), DkvError);
   assertEquals([error.code, node.operations.length], ["DISK_FULL", 1]);
 });
 
 test("an error after an attempt without a response leaves the outcome unknown", async () => {
-  await using silent = await FakeNode.start({
-    role: "leader",
-    behave: noResponse,
-  });
-  await using other = await FakeNode.start({
-    role: "follower",
-    behave: failing("DISK_FULL"),
-  });
+  using silent = await FakeNode.start(noResponse);
+  using other = await FakeNode.start(failing("DISK_FULL"), "follower");
   await using kv = await open(silent, other);
   const error = await assertRejects(
     () => kv.put("a", "b"),
@@ -381,10 +324,9 @@ test("an error after an attempt without a response leaves the outcome unknown", 
 });
 
 test("writes stay within 4000 sequence numbers of the oldest pending one", async () => {
-  await using node = await FakeNode.start({
-    role: "leader",
-    behave: (message) => done(message).filter(({ id }) => id !== 1),
-  });
+  using node = await FakeNode.start((message) =>
+    done(message).filter(({ id }) => id !== 1)
+  );
   await using kv = await open(node);
   let completed = 0;
   const stuck = kv.put("stuck", "");
@@ -403,10 +345,7 @@ test("writes stay within 4000 sequence numbers of the oldest pending one", async
 });
 
 test("a large value doesn't block the operations after it", async () => {
-  await using node = await FakeNode.start({
-    role: "leader",
-    behave: noResponse,
-  });
+  using node = await FakeNode.start(noResponse);
   await using kv = await open(node);
   const small = (count: number) =>
     Array.from({ length: count }, () => kv.put("a", "small"));
@@ -452,7 +391,7 @@ async function startThree(
 ): Promise<[FakeNode, FakeNode, FakeNode]> {
   const start = async (nodeId: string) => {
     const role = nodeId === "n1" ? "leader" : "follower";
-    const node = stack.use(await FakeNode.start({ role, behave: mixed }));
+    const node = stack.use(await FakeNode.start(mixed, role));
     node.nodeId = nodeId;
     node.leader = "n1";
     return node;
