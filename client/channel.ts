@@ -27,8 +27,8 @@ import { MessageReader, PREFIX_BYTES } from "../base/http2/message_reader.ts";
 import type { Http2Event, Http2Stream } from "../base/http2/stream.ts";
 import { Writer } from "../base/protobuf.ts";
 import {
-  CLUSTER_METHODS,
-  USERS_METHODS,
+  CLUSTER_STATUS,
+  USERS_LOG_IN,
 } from "../proto/generated/kvstore_client.ts";
 import type { TlsOptions } from "./connect_target.ts";
 import { errorOf } from "./messages.ts";
@@ -246,7 +246,7 @@ export class Channel {
     const ms = Math.max(1, Math.ceil(timeoutMs));
     // Nodes refuse every call with an expired token, also the calls that lead to the next login.
     const isLogin = this.#connecting.mustLogIn &&
-      (method === CLUSTER_METHODS.Status || method === USERS_METHODS.LogIn);
+      (method === CLUSTER_STATUS || method === USERS_LOG_IN);
     const token = isLogin ? "" : this.#connecting.token;
     http2.sendHeaders(stream, {
       constant: [

@@ -24,8 +24,8 @@ import type { ClientMethod } from "../base/protobuf.ts";
 import type { NodeStatus } from "../proto/formats/node_status.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
-  CLUSTER_METHODS,
-  KEY_VALUE_METHODS,
+  CLUSTER_TRANSFER_LEADERSHIP,
+  KEY_VALUE_COMPACT,
 } from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
@@ -265,7 +265,7 @@ export class Client extends Keyspace implements AsyncDisposable {
     checkArgument("revision", { kind: "integer", value: revision });
     checkOptions(options, COMPACT_OPTIONS);
     const request = { revision, raise: options.raise === true };
-    await this.#endpoints.call(KEY_VALUE_METHODS.Compact, request, {
+    await this.#endpoints.call(KEY_VALUE_COMPACT, request, {
       ...options,
       write: true,
       alreadyDone: "REVISION_COMPACTED",
@@ -336,7 +336,7 @@ export class Client extends Keyspace implements AsyncDisposable {
   ): Promise<string> {
     checkArgument("nodeId", { kind: "text", value: nodeId });
     checkOptions(options, CALL_OPTIONS);
-    const { leader } = await this.request(CLUSTER_METHODS.TransferLeadership, {
+    const { leader } = await this.request(CLUSTER_TRANSFER_LEADERSHIP, {
       nodeId,
     }, { ...options, write: true });
     return leader;

@@ -7,8 +7,9 @@
 import { afterChange } from "../base/outcome.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
-  DATABASES_METHODS,
-  KEY_VALUE_METHODS,
+  DATABASES_CHANGE_DATABASES,
+  DATABASES_LIST_DATABASES,
+  KEY_VALUE_COUNT,
 } from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
@@ -128,7 +129,7 @@ export class Databases {
   async list(options: CallOptions = {}): Promise<DatabaseList> {
     checkOptions(options, CALL_OPTIONS);
     const { databases, drainingNodes, restoring } = await this.#endpoints.call(
-      DATABASES_METHODS.ListDatabases,
+      DATABASES_LIST_DATABASES,
       {},
       options,
     );
@@ -223,7 +224,7 @@ export class Databases {
       serializable: false,
     };
     try {
-      await endpoints.call(KEY_VALUE_METHODS.Count, all, options);
+      await endpoints.call(KEY_VALUE_COUNT, all, options);
     } finally {
       endpoints.close();
     }
@@ -234,7 +235,7 @@ export class Databases {
     options: CallOptions,
   ): Promise<void> {
     checkOptions(options, CALL_OPTIONS);
-    await this.#endpoints.call(DATABASES_METHODS.ChangeDatabases, change, {
+    await this.#endpoints.call(DATABASES_CHANGE_DATABASES, change, {
       ...options,
       write: true,
       alreadyDone: ALREADY_DONE[change.type],

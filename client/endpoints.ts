@@ -27,8 +27,8 @@ import { type ClientMethod, encode, NO_BYTES } from "../base/protobuf.ts";
 import { withTimeout } from "../base/timer.ts";
 import { type NodeStatus, nodeStatusOf } from "../proto/formats/node_status.ts";
 import {
-  CLUSTER_METHODS,
-  USERS_METHODS,
+  CLUSTER_STATUS,
+  USERS_LOG_IN,
 } from "../proto/generated/kvstore_client.ts";
 import { withCaller } from "./caller.ts";
 import {
@@ -179,7 +179,7 @@ export class Endpoint {
   /** Queries the status of the node, without retries. */
   async status(limits: CallLimits): Promise<NodeStatus> {
     return nodeStatusOf(
-      await this.call(callOf(CLUSTER_METHODS.Status, {}), limits),
+      await this.call(callOf(CLUSTER_STATUS, {}), limits),
     );
   }
 
@@ -411,7 +411,7 @@ export class Endpoints {
   async #logIn(endpoint: Endpoint): Promise<boolean> {
     try {
       await this.connections.logIn((login) =>
-        endpoint.call(callOf(USERS_METHODS.LogIn, login), {
+        endpoint.call(callOf(USERS_LOG_IN, login), {
           timeoutMs: LOGIN_MS,
         })
       );

@@ -16,7 +16,12 @@
 
 import { DkvError, hasCode } from "../base/errors.ts";
 import { after, TIMER_MS_MAX } from "../base/timer.ts";
-import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
+import {
+  KEY_VALUE_GRANT,
+  KEY_VALUE_KEEP_ALIVE,
+  KEY_VALUE_REVOKE,
+  KEY_VALUE_TIME_TO_LIVE,
+} from "../proto/generated/kvstore_client.ts";
 import { NO_BYTES } from "../base/protobuf.ts";
 import {
   CALL_OPTIONS,
@@ -251,7 +256,7 @@ export class Leases {
     const { ttlMs, lease: id = randomLeaseId() } = options;
     const request = { lease: id, ttlMs: toInteger(ttlMs) };
     try {
-      await this.#endpoints.call(KEY_VALUE_METHODS.Grant, request, {
+      await this.#endpoints.call(KEY_VALUE_GRANT, request, {
         ...options,
         write: true,
         alreadyDone: "LEASE_EXISTS",
@@ -266,7 +271,7 @@ export class Leases {
   }
 
   async revoke(lease: bigint, options: CallOptions): Promise<void> {
-    await this.#endpoints.call(KEY_VALUE_METHODS.Revoke, { lease }, {
+    await this.#endpoints.call(KEY_VALUE_REVOKE, { lease }, {
       ...options,
       write: true,
       alreadyDone: "LEASE_NOT_FOUND",
@@ -277,7 +282,7 @@ export class Leases {
     lease: bigint,
     options: CallOptions,
   ): Promise<{ ttlMs: number }> {
-    const call = callOf(KEY_VALUE_METHODS.KeepAlive, { lease });
+    const call = callOf(KEY_VALUE_KEEP_ALIVE, { lease });
     const { signal } = options;
     return await this.#endpoints.retry(
       async (endpoint, { attemptMs }) => {
@@ -305,7 +310,7 @@ export class Leases {
       key: NO_BYTES,
     };
     const { grantedTtlMs, remainingMs, keys } = await this.#endpoints.call(
-      KEY_VALUE_METHODS.TimeToLive,
+      KEY_VALUE_TIME_TO_LIVE,
       request,
       options,
     );

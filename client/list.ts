@@ -14,7 +14,7 @@ import { DkvError } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
-  KEY_VALUE_METHODS,
+  KEY_VALUE_LIST,
   readListResponse,
   writeListRequest,
 } from "../proto/generated/kvstore_client.ts";
@@ -144,7 +144,7 @@ function fetch(
   return new Promise((resolve, reject) => {
     const pages: Uint8Array[] = [];
     let bytes = 0;
-    const call = endpoint.open(KEY_VALUE_METHODS.List, {
+    const call = endpoint.open(KEY_VALUE_LIST, {
       onMessage(page) {
         pages.push(page);
         bytes += page.length;

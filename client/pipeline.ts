@@ -34,7 +34,7 @@ import {
 import { encode } from "../base/protobuf.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
 import {
-  KEY_VALUE_METHODS,
+  KEY_VALUE_PIPELINE,
   readPipelineResponse,
   writePipelineOperation,
   writePipelineRequest,
@@ -506,7 +506,7 @@ export class Pipeline {
   #streamTo(endpoint: Endpoint): Stream {
     const open = this.#open.get(endpoint);
     if (open !== undefined) return open;
-    const call = endpoint.open(KEY_VALUE_METHODS.Pipeline, {
+    const call = endpoint.open(KEY_VALUE_PIPELINE, {
       onMessage: (bytes) => this.#receive(stream, bytes),
       onEnd: (error) => {
         const ended = () => cannotReach(endpoint.address, "the stream ended");

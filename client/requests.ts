@@ -11,7 +11,7 @@ import { NO_BYTES } from "../base/protobuf.ts";
 import { allWrites } from "../base/outcome.ts";
 import { shardKeyOf } from "../proto/formats/shard_key.ts";
 import type * as api from "../proto/generated/kvstore_client.ts";
-import { KEY_VALUE_METHODS } from "../proto/generated/kvstore_client.ts";
+import { KEY_VALUE_COUNT } from "../proto/generated/kvstore_client.ts";
 import type { CallOptions } from "./arguments.ts";
 import type { Endpoints } from "./endpoints.ts";
 import {
@@ -190,7 +190,7 @@ export class Requests {
     const range = this.prefix.range(listedKeys(options));
     const responses = await Promise.all(
       this.#storesWith(range, revision).map(({ endpoints }) =>
-        endpoints.call(KEY_VALUE_METHODS.Count, {
+        endpoints.call(KEY_VALUE_COUNT, {
           range,
           revision,
           serializable,

@@ -6,7 +6,10 @@
  */
 
 import type * as api from "../proto/generated/kvstore_client.ts";
-import { USERS_METHODS } from "../proto/generated/kvstore_client.ts";
+import {
+  USERS_CHANGE_USERS,
+  USERS_LIST_USERS,
+} from "../proto/generated/kvstore_client.ts";
 import {
   CALL_OPTIONS,
   type CallOptions,
@@ -224,7 +227,7 @@ export class Users {
     checkTexts({ user });
     return toUserList(
       await this.#client.request(
-        USERS_METHODS.ListUsers,
+        USERS_LIST_USERS,
         { user },
         this.#options,
       ),
@@ -234,7 +237,7 @@ export class Users {
   async #change(
     change: api.ChangeUsersRequest,
   ): Promise<api.ChangeUsersResponse> {
-    return await this.#client.request(USERS_METHODS.ChangeUsers, change, {
+    return await this.#client.request(USERS_CHANGE_USERS, change, {
       ...this.#options,
       write: true,
       // A password may wait to be hashed, and a repeated change would fail.

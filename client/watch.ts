@@ -20,7 +20,7 @@ import { DkvError, unreachable } from "../base/errors.ts";
 import { encode } from "../base/protobuf.ts";
 import { withTimeout } from "../base/timer.ts";
 import {
-  KEY_VALUE_METHODS,
+  KEY_VALUE_WATCH,
   readWatchResponse,
   writeWatchRequest,
 } from "../proto/generated/kvstore_client.ts";
@@ -418,7 +418,7 @@ export class StoreWatch implements Watch {
       this.#openMs = Math.min(2 * this.#openMs, OPEN_MS_MAX);
       failed(new DkvError("UNREACHABLE", text));
     }, this.#openMs);
-    const call = endpoint.open(KEY_VALUE_METHODS.Watch, {
+    const call = endpoint.open(KEY_VALUE_WATCH, {
       onMessage: (bytes) => {
         try {
           const end = this.#receive(bytes, () => clearTimeout(timer));

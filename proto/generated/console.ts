@@ -6,183 +6,249 @@
 
 import * as pb from "../../base/protobuf.ts";
 
+/** Reads one key, at the current or an older revision. */
+export const KEY_VALUE_GET: pb.ClientMethod<GetRequest, GetResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Get",
+  kind: "unary",
+  writeRequest: writeGetRequest,
+  readResponse: readGetResponse,
+};
+
+/** Deletes a key, or all keys of a range in one revision. */
+export const KEY_VALUE_DELETE: pb.ClientMethod<DeleteRequest, DeleteResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Delete",
+  kind: "unary",
+  writeRequest: writeDeleteRequest,
+  readResponse: readDeleteResponse,
+};
+
+/** Reads a range in key order. Returns a stream of pages, all at the same revision. */
+export const KEY_VALUE_LIST: pb.ClientMethod<ListRequest, ListResponse, "stream"> = {
+  path: "/kvstore.v1.KeyValue/List",
+  kind: "stream",
+  writeRequest: writeListRequest,
+  readResponse: readListResponse,
+};
+
+/** Compares keys and then runs one of two lists of operations, atomically and in one revision. */
+export const KEY_VALUE_TRANSACT: pb.ClientMethod<TransactRequest, TransactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Transact",
+  kind: "unary",
+  writeRequest: writeTransactRequest,
+  readResponse: readTransactResponse,
+};
+
+/** Counts the keys in a range. */
+export const KEY_VALUE_COUNT: pb.ClientMethod<CountRequest, CountResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Count",
+  kind: "unary",
+  writeRequest: writeCountRequest,
+  readResponse: readCountResponse,
+};
+
+/** Returns the keys and folders directly below a prefix, or searches below it. */
+export const KEY_VALUE_BROWSE: pb.ClientMethod<BrowseRequest, BrowseResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Browse",
+  kind: "unary",
+  writeRequest: writeBrowseRequest,
+  readResponse: readBrowseResponse,
+};
+
+/** Returns the locks and elections below a prefix, with their holders and waiters. */
+export const KEY_VALUE_LIST_LOCKS: pb.ClientMethod<ListLocksRequest, ListLocksResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/ListLocks",
+  kind: "unary",
+  writeRequest: writeListLocksRequest,
+  readResponse: readListLocksResponse,
+};
+
 /** Keys, values and leases. Followers forward writes to the leader and confirm reads with it. */
 export const KEY_VALUE_METHODS: {
-  readonly Get: pb.ClientMethod<GetRequest, GetResponse, "unary">;
-  readonly Delete: pb.ClientMethod<DeleteRequest, DeleteResponse, "unary">;
-  readonly List: pb.ClientMethod<ListRequest, ListResponse, "stream">;
-  readonly Transact: pb.ClientMethod<TransactRequest, TransactResponse, "unary">;
-  readonly Count: pb.ClientMethod<CountRequest, CountResponse, "unary">;
-  readonly Browse: pb.ClientMethod<BrowseRequest, BrowseResponse, "unary">;
-  readonly ListLocks: pb.ClientMethod<ListLocksRequest, ListLocksResponse, "unary">;
+  readonly Get: typeof KEY_VALUE_GET;
+  readonly Delete: typeof KEY_VALUE_DELETE;
+  readonly List: typeof KEY_VALUE_LIST;
+  readonly Transact: typeof KEY_VALUE_TRANSACT;
+  readonly Count: typeof KEY_VALUE_COUNT;
+  readonly Browse: typeof KEY_VALUE_BROWSE;
+  readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
 } = {
-  Get: {
-    path: "/kvstore.v1.KeyValue/Get",
-    kind: "unary",
-    writeRequest: writeGetRequest,
-    readResponse: readGetResponse,
-  },
-  Delete: {
-    path: "/kvstore.v1.KeyValue/Delete",
-    kind: "unary",
-    writeRequest: writeDeleteRequest,
-    readResponse: readDeleteResponse,
-  },
-  List: {
-    path: "/kvstore.v1.KeyValue/List",
-    kind: "stream",
-    writeRequest: writeListRequest,
-    readResponse: readListResponse,
-  },
-  Transact: {
-    path: "/kvstore.v1.KeyValue/Transact",
-    kind: "unary",
-    writeRequest: writeTransactRequest,
-    readResponse: readTransactResponse,
-  },
-  Count: {
-    path: "/kvstore.v1.KeyValue/Count",
-    kind: "unary",
-    writeRequest: writeCountRequest,
-    readResponse: readCountResponse,
-  },
-  Browse: {
-    path: "/kvstore.v1.KeyValue/Browse",
-    kind: "unary",
-    writeRequest: writeBrowseRequest,
-    readResponse: readBrowseResponse,
-  },
-  ListLocks: {
-    path: "/kvstore.v1.KeyValue/ListLocks",
-    kind: "unary",
-    writeRequest: writeListLocksRequest,
-    readResponse: readListLocksResponse,
-  },
+  Get: KEY_VALUE_GET,
+  Delete: KEY_VALUE_DELETE,
+  List: KEY_VALUE_LIST,
+  Transact: KEY_VALUE_TRANSACT,
+  Count: KEY_VALUE_COUNT,
+  Browse: KEY_VALUE_BROWSE,
+  ListLocks: KEY_VALUE_LIST_LOCKS,
+};
+
+/** Returns the revision that was current at a time. Fails with REVISION_COMPACTED if it is unknown. */
+export const HISTORY_LOCATE: pb.ClientMethod<LocateRequest, LocateResponse, "unary"> = {
+  path: "/kvstore.v1.History/Locate",
+  kind: "unary",
+  writeRequest: writeLocateRequest,
+  readResponse: readLocateResponse,
+};
+
+/** Returns the last revision that has put or deleted any key of a range. */
+export const HISTORY_LAST_CHANGE: pb.ClientMethod<LastChangeRequest, LastChangeResponse, "unary"> = {
+  path: "/kvstore.v1.History/LastChange",
+  kind: "unary",
+  writeRequest: writeLastChangeRequest,
+  readResponse: readLastChangeResponse,
+};
+
+/** Returns the puts and deletes of a key, the newest first. */
+export const HISTORY_VERSIONS: pb.ClientMethod<VersionsRequest, VersionsResponse, "unary"> = {
+  path: "/kvstore.v1.History/Versions",
+  kind: "unary",
+  writeRequest: writeVersionsRequest,
+  readResponse: readVersionsResponse,
+};
+
+/** Returns one page of the keys that differ between two revisions. */
+export const HISTORY_DIFF: pb.ClientMethod<DiffRequest, DiffResponse, "unary"> = {
+  path: "/kvstore.v1.History/Diff",
+  kind: "unary",
+  writeRequest: writeDiffRequest,
+  readResponse: readDiffResponse,
+};
+
+/** Undoes one page of such differences in one transaction. Repeating it has no effect. */
+export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "unary"> = {
+  path: "/kvstore.v1.History/Revert",
+  kind: "unary",
+  writeRequest: writeRevertRequest,
+  readResponse: readRevertResponse,
 };
 
 /** The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the nodes. */
 export const HISTORY_METHODS: {
-  readonly Locate: pb.ClientMethod<LocateRequest, LocateResponse, "unary">;
-  readonly LastChange: pb.ClientMethod<LastChangeRequest, LastChangeResponse, "unary">;
-  readonly Versions: pb.ClientMethod<VersionsRequest, VersionsResponse, "unary">;
-  readonly Diff: pb.ClientMethod<DiffRequest, DiffResponse, "unary">;
-  readonly Revert: pb.ClientMethod<RevertRequest, RevertResponse, "unary">;
+  readonly Locate: typeof HISTORY_LOCATE;
+  readonly LastChange: typeof HISTORY_LAST_CHANGE;
+  readonly Versions: typeof HISTORY_VERSIONS;
+  readonly Diff: typeof HISTORY_DIFF;
+  readonly Revert: typeof HISTORY_REVERT;
 } = {
-  Locate: {
-    path: "/kvstore.v1.History/Locate",
-    kind: "unary",
-    writeRequest: writeLocateRequest,
-    readResponse: readLocateResponse,
-  },
-  LastChange: {
-    path: "/kvstore.v1.History/LastChange",
-    kind: "unary",
-    writeRequest: writeLastChangeRequest,
-    readResponse: readLastChangeResponse,
-  },
-  Versions: {
-    path: "/kvstore.v1.History/Versions",
-    kind: "unary",
-    writeRequest: writeVersionsRequest,
-    readResponse: readVersionsResponse,
-  },
-  Diff: {
-    path: "/kvstore.v1.History/Diff",
-    kind: "unary",
-    writeRequest: writeDiffRequest,
-    readResponse: readDiffResponse,
-  },
-  Revert: {
-    path: "/kvstore.v1.History/Revert",
-    kind: "unary",
-    writeRequest: writeRevertRequest,
-    readResponse: readRevertResponse,
-  },
+  Locate: HISTORY_LOCATE,
+  LastChange: HISTORY_LAST_CHANGE,
+  Versions: HISTORY_VERSIONS,
+  Diff: HISTORY_DIFF,
+  Revert: HISTORY_REVERT,
+};
+
+/** Returns a backup of all databases, users and roles, or their changes since an earlier backup. Only for the role root. */
+export const CLUSTER_BACKUP: pb.ClientMethod<BackupRequest, BackupResponse, "stream"> = {
+  path: "/kvstore.v1.Cluster/Backup",
+  kind: "stream",
+  writeRequest: writeBackupRequest,
+  readResponse: readBackupResponse,
+};
+
+/** Returns the state of the node that receives the request, or of the one in the metadata `dkv-node`. */
+export const CLUSTER_STATUS: pb.ClientMethod<StatusRequest, StatusResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Status",
+  kind: "unary",
+  writeRequest: writeStatusRequest,
+  readResponse: readStatusResponse,
+};
+
+/** Returns the recent requests and events of the same node. Only for the role root. */
+export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Activity",
+  kind: "unary",
+  writeRequest: writeActivityRequest,
+  readResponse: readActivityResponse,
+};
+
+/** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
+export const CLUSTER_CHANGE_MEMBERS: pb.ClientMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/ChangeMembers",
+  kind: "unary",
+  writeRequest: writeChangeMembersRequest,
+  readResponse: readChangeMembersResponse,
+};
+
+/** Makes another voter the leader of the database. The balancer may soon choose another one, except for `default`. */
+export const CLUSTER_TRANSFER_LEADERSHIP: pb.ClientMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/TransferLeadership",
+  kind: "unary",
+  writeRequest: writeTransferLeadershipRequest,
+  readResponse: readTransferLeadershipResponse,
 };
 
 /** The state of the cluster. */
 export const CLUSTER_METHODS: {
-  readonly Backup: pb.ClientMethod<BackupRequest, BackupResponse, "stream">;
-  readonly Status: pb.ClientMethod<StatusRequest, StatusResponse, "unary">;
-  readonly Activity: pb.ClientMethod<ActivityRequest, ActivityResponse, "unary">;
-  readonly ChangeMembers: pb.ClientMethod<ChangeMembersRequest, ChangeMembersResponse, "unary">;
-  readonly TransferLeadership: pb.ClientMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary">;
+  readonly Backup: typeof CLUSTER_BACKUP;
+  readonly Status: typeof CLUSTER_STATUS;
+  readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
+  readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
 } = {
-  Backup: {
-    path: "/kvstore.v1.Cluster/Backup",
-    kind: "stream",
-    writeRequest: writeBackupRequest,
-    readResponse: readBackupResponse,
-  },
-  Status: {
-    path: "/kvstore.v1.Cluster/Status",
-    kind: "unary",
-    writeRequest: writeStatusRequest,
-    readResponse: readStatusResponse,
-  },
-  Activity: {
-    path: "/kvstore.v1.Cluster/Activity",
-    kind: "unary",
-    writeRequest: writeActivityRequest,
-    readResponse: readActivityResponse,
-  },
-  ChangeMembers: {
-    path: "/kvstore.v1.Cluster/ChangeMembers",
-    kind: "unary",
-    writeRequest: writeChangeMembersRequest,
-    readResponse: readChangeMembersResponse,
-  },
-  TransferLeadership: {
-    path: "/kvstore.v1.Cluster/TransferLeadership",
-    kind: "unary",
-    writeRequest: writeTransferLeadershipRequest,
-    readResponse: readTransferLeadershipResponse,
-  },
+  Backup: CLUSTER_BACKUP,
+  Status: CLUSTER_STATUS,
+  Activity: CLUSTER_ACTIVITY,
+  ChangeMembers: CLUSTER_CHANGE_MEMBERS,
+  TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
+};
+
+/** Checks a password. Clients send the returned token as the metadata `token` of later calls. */
+export const USERS_LOG_IN: pb.ClientMethod<LogInRequest, LogInResponse, "unary"> = {
+  path: "/kvstore.v1.Users/LogIn",
+  kind: "unary",
+  writeRequest: writeLogInRequest,
+  readResponse: readLogInResponse,
+};
+
+/** Changes a user or a role, or enables or disables authentication. Only for the role root. */
+export const USERS_CHANGE_USERS: pb.ClientMethod<ChangeUsersRequest, ChangeUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ChangeUsers",
+  kind: "unary",
+  writeRequest: writeChangeUsersRequest,
+  readResponse: readChangeUsersResponse,
+};
+
+/** Returns users and roles. Only for the role root, except for one's own user. */
+export const USERS_LIST_USERS: pb.ClientMethod<ListUsersRequest, ListUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ListUsers",
+  kind: "unary",
+  writeRequest: writeListUsersRequest,
+  readResponse: readListUsersResponse,
 };
 
 /** Users, their roles and the permissions of the roles, as in etcd. */
 export const USERS_METHODS: {
-  readonly LogIn: pb.ClientMethod<LogInRequest, LogInResponse, "unary">;
-  readonly ChangeUsers: pb.ClientMethod<ChangeUsersRequest, ChangeUsersResponse, "unary">;
-  readonly ListUsers: pb.ClientMethod<ListUsersRequest, ListUsersResponse, "unary">;
+  readonly LogIn: typeof USERS_LOG_IN;
+  readonly ChangeUsers: typeof USERS_CHANGE_USERS;
+  readonly ListUsers: typeof USERS_LIST_USERS;
 } = {
-  LogIn: {
-    path: "/kvstore.v1.Users/LogIn",
-    kind: "unary",
-    writeRequest: writeLogInRequest,
-    readResponse: readLogInResponse,
-  },
-  ChangeUsers: {
-    path: "/kvstore.v1.Users/ChangeUsers",
-    kind: "unary",
-    writeRequest: writeChangeUsersRequest,
-    readResponse: readChangeUsersResponse,
-  },
-  ListUsers: {
-    path: "/kvstore.v1.Users/ListUsers",
-    kind: "unary",
-    writeRequest: writeListUsersRequest,
-    readResponse: readListUsersResponse,
-  },
+  LogIn: USERS_LOG_IN,
+  ChangeUsers: USERS_CHANGE_USERS,
+  ListUsers: USERS_LIST_USERS,
+};
+
+/** Returns all databases, and where they are. */
+export const DATABASES_LIST_DATABASES: pb.ClientMethod<ListDatabasesRequest, ListDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ListDatabases",
+  kind: "unary",
+  writeRequest: writeListDatabasesRequest,
+  readResponse: readListDatabasesResponse,
+};
+
+/** Creates, changes or deletes a database. Only for the role root. */
+export const DATABASES_CHANGE_DATABASES: pb.ClientMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ChangeDatabases",
+  kind: "unary",
+  writeRequest: writeChangeDatabasesRequest,
+  readResponse: readChangeDatabasesResponse,
 };
 
 /** Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue` choose one with the metadata `dkv-database`; without it, they use the database `default`. */
 export const DATABASES_METHODS: {
-  readonly ListDatabases: pb.ClientMethod<ListDatabasesRequest, ListDatabasesResponse, "unary">;
-  readonly ChangeDatabases: pb.ClientMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary">;
+  readonly ListDatabases: typeof DATABASES_LIST_DATABASES;
+  readonly ChangeDatabases: typeof DATABASES_CHANGE_DATABASES;
 } = {
-  ListDatabases: {
-    path: "/kvstore.v1.Databases/ListDatabases",
-    kind: "unary",
-    writeRequest: writeListDatabasesRequest,
-    readResponse: readListDatabasesResponse,
-  },
-  ChangeDatabases: {
-    path: "/kvstore.v1.Databases/ChangeDatabases",
-    kind: "unary",
-    writeRequest: writeChangeDatabasesRequest,
-    readResponse: readChangeDatabasesResponse,
-  },
+  ListDatabases: DATABASES_LIST_DATABASES,
+  ChangeDatabases: DATABASES_CHANGE_DATABASES,
 };
 
 /** Part of every response. */
@@ -3265,16 +3331,19 @@ export function writeDrainNode(writer: pb.Writer, message: DrainNode): void {
   }
 }
 
+/** Creates and cancels watches, and delivers their events. A stream can carry many watches. */
+export const WATCH_WATCH: pb.ClientMethod<EtcdserverpbWatchRequest, EtcdserverpbWatchResponse, "duplex"> = {
+  path: "/etcdserverpb.Watch/Watch",
+  kind: "duplex",
+  writeRequest: writeEtcdserverpbWatchRequest,
+  readResponse: readEtcdserverpbWatchResponse,
+};
+
 /** Notifications of changes. */
 export const WATCH_METHODS: {
-  readonly Watch: pb.ClientMethod<EtcdserverpbWatchRequest, EtcdserverpbWatchResponse, "duplex">;
+  readonly Watch: typeof WATCH_WATCH;
 } = {
-  Watch: {
-    path: "/etcdserverpb.Watch/Watch",
-    kind: "duplex",
-    writeRequest: writeEtcdserverpbWatchRequest,
-    readResponse: readEtcdserverpbWatchResponse,
-  },
+  Watch: WATCH_WATCH,
 };
 
 /** Part of every response. */

@@ -6,22 +6,28 @@
 
 import * as pb from "../../base/protobuf.ts";
 
+/** Returns the status of a service, or NOT_FOUND if this node doesn't have it. */
+export const HEALTH_CHECK: pb.ServerMethod<HealthCheckRequest, HealthCheckResponse, "unary"> = {
+  path: "/grpc.health.v1.Health/Check",
+  kind: "unary",
+  readRequest: readHealthCheckRequest,
+  writeResponse: writeHealthCheckResponse,
+};
+
+/** Returns the status of a service now and after every change. It is SERVICE_UNKNOWN if this node doesn't have the service. */
+export const HEALTH_WATCH: pb.ServerMethod<HealthCheckRequest, HealthCheckResponse, "stream"> = {
+  path: "/grpc.health.v1.Health/Watch",
+  kind: "stream",
+  readRequest: readHealthCheckRequest,
+  writeResponse: writeHealthCheckResponse,
+};
+
 export const HEALTH_METHODS: {
-  readonly Check: pb.ServerMethod<HealthCheckRequest, HealthCheckResponse, "unary">;
-  readonly Watch: pb.ServerMethod<HealthCheckRequest, HealthCheckResponse, "stream">;
+  readonly Check: typeof HEALTH_CHECK;
+  readonly Watch: typeof HEALTH_WATCH;
 } = {
-  Check: {
-    path: "/grpc.health.v1.Health/Check",
-    kind: "unary",
-    readRequest: readHealthCheckRequest,
-    writeResponse: writeHealthCheckResponse,
-  },
-  Watch: {
-    path: "/grpc.health.v1.Health/Watch",
-    kind: "stream",
-    readRequest: readHealthCheckRequest,
-    writeResponse: writeHealthCheckResponse,
-  },
+  Check: HEALTH_CHECK,
+  Watch: HEALTH_WATCH,
 };
 
 export interface HealthCheckRequest {

@@ -140,29 +140,39 @@ function methodTable(service: protobuf.Service, schema: Schema): string[] {
       ? '"stream"'
       : '"unary"';
     const generic = isServer ? "ServerMethod" : "ClientMethod";
+    const type = `pb.${generic}<${request()}, ${response()}, ${kind}>`;
+    const constant = constantOf(service.name + method.name);
     return {
-      type:
-        `readonly ${method.name}: pb.${generic}<${request()}, ${response()}, ${kind}>;`,
-      value: [
-        `${method.name}: {`,
+      name: method.name,
+      constant,
+      declaration: [
+        ...docstring(method),
+        `export const ${constant}: ${type} = {`,
         `path: "/${service.fullName.slice(1)}/${method.name}",`,
         `kind: ${kind},`,
         `${forRequest}Request: ${request(forRequest)},`,
         `${forResponse}Response: ${response(forResponse)},`,
-        "},",
+        "};",
+        "",
       ],
     };
   });
-  const name = service.name.replace(/([a-z])([A-Z])/g, "$1_$2").toUpperCase();
   return [
+    ...methods.flatMap(({ declaration }) => declaration),
     ...docstring(service),
-    `export const ${name}_METHODS: {`,
-    ...methods.map(({ type }) => type),
+    `export const ${constantOf(service.name)}_METHODS: {`,
+    ...methods.map(({ name, constant }) =>
+      `readonly ${name}: typeof ${constant};`
+    ),
     "} = {",
-    ...methods.flatMap(({ value }) => value),
+    ...methods.map(({ name, constant }) => `${name}: ${constant},`),
     "};",
     "",
   ];
+}
+
+function constantOf(name: string): string {
+  return name.replace(/([a-z])([A-Z])/g, "$1_$2").toUpperCase();
 }
 
 function docstring({ comment }: protobuf.ReflectionObject): string[] {
