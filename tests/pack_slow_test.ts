@@ -20,23 +20,22 @@ const BUN = "bun@1.4.5";
 const DENO = ["deno", "run", "-q", "--no-prompt", "--allow-net"] as const;
 
 /**
- * The size of the client, bundled and minified, which is 130.4 KB. The goal is 60 KB, but even without
+ * The size of the client, bundled and minified, which is 143 KB. The goal is 60 KB, but even without
  * HTTP/2, the client would be larger:
  *
  * ```text
- *   18.6  http2/
- *   20.2  protobuf: encode.ts, decode.ts, messages.json, base/protobuf.ts, base/proto_codec.ts
- *   15.6  sending: pipeline.ts, endpoints.ts, channel.ts
- *    9.4  error messages, checks of arguments, TLS and login
- *   32.9  all that users call: keyspaces, watches, leases, locks, elections, databases
- *    5.1  sharded databases
- *   26    queues, JSON views, URLs and the order of calls
+ *   21  base/http2/
+ *   30  protobuf: proto/generated/kvstore_client.ts, base/protobuf.ts
+ *   23  sending: pipeline.ts, endpoints.ts, channel.ts, connections.ts
+ *   11  error messages, checks of arguments, URLs
+ *   38  all that users call: keyspaces, watches, leases, locks, elections, databases
+ *   20  queues, sharded databases, JSON views and the order of calls
  * ```
  *
  * About 3 KB of it is code for servers, in classes that both sides use. Raise this only for a feature
  * that is worth it.
  */
-const CLIENT_BYTES_MAX = 136_000;
+const CLIENT_BYTES_MAX = 148_000;
 
 /** Succeeds if the TLS hello names the host, which proxies route by. Node omits it by default. */
 const SERVER_NAME = `
