@@ -1,6 +1,7 @@
 /** Who gets what from the console's routes. */
 
 import { assert, assertEquals, assertMatch } from "@std/assert";
+import { Buffer } from "node:buffer";
 import PROTO from "../../proto/kvstore.proto" with { type: "text" };
 import { PREFIX_BYTES, prefixOf } from "../../base/http2/message_reader.ts";
 import { toLatin1 } from "../../base/latin1.ts";
@@ -51,7 +52,7 @@ const REQUEST = {
   ...{ compares: [], else: [], cursors: [], filters: [] },
 };
 
-/** The status, and the first part of the body. */
+/** The status, and the body at least up to the end of its first message. */
 async function post(
   url: string,
   headers: Record<string, string> = {},
@@ -65,9 +66,14 @@ async function post(
   );
   const body = new Uint8Array([...prefixOf(message.length), ...message]);
   const response = await fetch(url, { method: "POST", headers, body });
-  const reader = response.body!.getReader();
-  const { value: data = new Uint8Array(0) } = await reader.read();
-  await reader.cancel();
+  let data = Buffer.alloc(0);
+  for await (const chunk of response.body!) {
+    data = Buffer.concat([data, chunk]);
+    if (
+      data.length >= PREFIX_BYTES &&
+      data.length >= PREFIX_BYTES + data.readUInt32BE(1)
+    ) break;
+  }
   return { status: response.status, data, text: toLatin1(data) };
 }
 
