@@ -903,6 +903,30 @@ export interface ModifyResponse {
   readonly previous: Entry | null;
 }
 
+/** Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write both keys. */
+export interface RenameRequest {
+  /** The key to delete. */
+  readonly from?: string | undefined;
+  /** The key to put. An existing entry is replaced. */
+  readonly to?: string | undefined;
+}
+
+export function writeRenameRequest(writer: pb.Writer, message: RenameRequest): void {
+  if (message.from !== undefined) {
+    writer.latin1(1, message.from);
+  }
+  if (message.to !== undefined) {
+    writer.latin1(2, message.to);
+  }
+}
+
+export interface RenameResponse {
+  /** The revision of the transaction. */
+  readonly revision: number;
+  /** The new version of `to`: 1 if it didn't exist. */
+  readonly version: number;
+}
+
 /** Reads a range in a transaction, like Range of etcd 3.5. */
 export interface RangeRequest {
   /** The keys to read. */
@@ -1001,7 +1025,7 @@ export interface RangeResponse {
 }
 
 /** An operation of a transaction. store/operations/ has a module for each. */
-export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest;
+export type Operation = { readonly type: "put" } & PutRequest | { readonly type: "get" } & GetRequest | { readonly type: "delete" } & DeleteRequest | { readonly type: "list" } & ListRequest | { readonly type: "modify" } & ModifyRequest | { readonly type: "range" } & RangeRequest | { readonly type: "transact" } & TransactRequest | { readonly type: "rename" } & RenameRequest;
 
 export function writeOperation(writer: pb.Writer, message: Operation): void {
   switch (message?.type) {
@@ -1047,10 +1071,16 @@ export function writeOperation(writer: pb.Writer, message: Operation): void {
       writer.close(opened);
       break;
     }
+    case "rename": {
+      const opened = writer.open(8);
+      writeRenameRequest(writer, message);
+      writer.close(opened);
+      break;
+    }
   }
 }
 
-export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse;
+export type OperationResult = { readonly type: "put" } & PutResponse | { readonly type: "get" } & GetResponse | { readonly type: "delete" } & DeleteResponse | { readonly type: "list" } & ListResponse | { readonly type: "modify" } & ModifyResponse | { readonly type: "range" } & RangeResponse | { readonly type: "transact" } & TransactResponse | { readonly type: "rename" } & RenameResponse;
 
 export function readOperationResult(reader: pb.Reader): OperationResult {
   let $result: pb.Mutable<OperationResult> | null = null;
@@ -1098,7 +1128,13 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
         reader.leave(outer);
         break;
       }
-      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
+      case 66: {
+        const outer = reader.enter();
+        $result = readOperationResult_rename(reader);
+        reader.leave(outer);
+        break;
+      }
+      default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
   if ($result === null) throw reader.malformed("OperationResult has no known result");
@@ -1331,6 +1367,25 @@ function readOperationResult_transact(reader: pb.Reader) {
     }
   }
   return { type: "transact" as const, header: $header, revision: $revision, succeeded: $succeeded, results: $results };
+}
+
+function readOperationResult_rename(reader: pb.Reader) {
+  let $revision: RenameResponse["revision"] = 0;
+  let $version: RenameResponse["version"] = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    switch (tag) {
+      case 16: {
+        $revision = reader.int64();
+        break;
+      }
+      case 24: {
+        $version = reader.int64();
+        break;
+      }
+      default: reader.skipUnknown(tag, [2, 3]);
+    }
+  }
+  return { type: "rename" as const, revision: $revision, version: $version };
 }
 
 export interface TransactRequest {
@@ -1586,7 +1641,7 @@ export function readListLocksResponse(reader: pb.Reader): ListLocksResponse {
 export interface LockQueue {
   /** Its keys are this name, a `/`, and a lease in hexadecimal. */
   readonly name: string;
-  /** The holder, then those who wait, in order. */
+  /** The holder, then the candidates that wait, in order. */
   readonly candidates: readonly (LockCandidate)[];
 }
 
@@ -1870,9 +1925,9 @@ export interface DiffResponse {
   readonly toRevision: number;
   /** The number of keys of this page that exist only at `to_revision`. */
   readonly created: number;
-  /** The number of those that exist at both revisions. */
+  /** The number of keys of this page that exist at both revisions. */
   readonly changed: number;
-  /** The number of those that exist only at `from_revision`. */
+  /** The number of keys of this page that exist only at `from_revision`. */
   readonly deleted: number;
 }
 
@@ -2049,7 +2104,7 @@ export interface ActivityResponse {
   readonly header: Header | null;
   /** About one per second, for five minutes, the oldest first. */
   readonly samples: readonly (ActivitySample)[];
-  /** The last 200 lines of the node's log, without those of the audit, the oldest first. */
+  /** The last 200 lines of the node's log, without audit lines, the oldest first. */
   readonly events: readonly (ActivityEvent)[];
 }
 
@@ -2214,7 +2269,7 @@ export interface StatusResponse {
   readonly weakestShard: string;
   /** How many nodes it can lose before it refuses writes; negative if it already does. */
   readonly spareReplicas: number;
-  /** The node passes calls for the client's database on to another one, so that one responds faster. */
+  /** The node passes calls for the client's database on to another node, which therefore responds faster. */
   readonly proxies: boolean;
   /** The name of the client's database; empty for `default`. The client may not have named it. */
   readonly database: string;
@@ -3000,7 +3055,7 @@ export interface Quota {
   readonly bytes: number;
   /** The number of keys. */
   readonly keys: number;
-  /** On each node: those of all its clients together. */
+  /** On each node: the requests of all its clients together. */
   readonly requestsPerSecond: number;
 }
 
@@ -3502,7 +3557,7 @@ export interface EtcdserverpbWatchResponse {
   readonly compactRevision: number;
   /** Why the watch ended. */
   readonly cancelReason: string;
-  /** The next message continues this one. */
+  /** The next message continues this message. */
   readonly fragment: boolean;
   /** The changes, in order of their revisions. */
   readonly events: readonly (MvccpbEvent)[];

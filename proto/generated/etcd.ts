@@ -6,328 +6,454 @@
 
 import * as pb from "../../base/protobuf.ts";
 
+/** Reads a range of keys at one revision. */
+export const KVRANGE: pb.ServerMethod<RangeRequest, RangeResponse, "unary"> = {
+  path: "/etcdserverpb.KV/Range",
+  kind: "unary",
+  readRequest: readRangeRequest,
+  writeResponse: writeRangeResponse,
+};
+
+/** Like Range, in several messages. From etcd 3.7. */
+export const KVRANGE_STREAM: pb.ServerMethod<RangeRequest, RangeStreamResponse, "stream"> = {
+  path: "/etcdserverpb.KV/RangeStream",
+  kind: "stream",
+  readRequest: readRangeRequest,
+  writeResponse: writeRangeStreamResponse,
+};
+
+/** Stores a value under a key. */
+export const KVPUT: pb.ServerMethod<PutRequest, PutResponse, "unary"> = {
+  path: "/etcdserverpb.KV/Put",
+  kind: "unary",
+  readRequest: readPutRequest,
+  writeResponse: writePutResponse,
+};
+
+/** Deletes a range of keys in one revision. */
+export const KVDELETE_RANGE: pb.ServerMethod<DeleteRangeRequest, DeleteRangeResponse, "unary"> = {
+  path: "/etcdserverpb.KV/DeleteRange",
+  kind: "unary",
+  readRequest: readDeleteRangeRequest,
+  writeResponse: writeDeleteRangeResponse,
+};
+
+/** Compares keys and then runs one of two lists of requests, atomically and in one revision. */
+export const KVTXN: pb.ServerMethod<TxnRequest, TxnResponse, "unary"> = {
+  path: "/etcdserverpb.KV/Txn",
+  kind: "unary",
+  readRequest: readTxnRequest,
+  writeResponse: writeTxnResponse,
+};
+
+/** Deletes the history before a revision. Current values stay. */
+export const KVCOMPACT: pb.ServerMethod<CompactionRequest, CompactionResponse, "unary"> = {
+  path: "/etcdserverpb.KV/Compact",
+  kind: "unary",
+  readRequest: readCompactionRequest,
+  writeResponse: writeCompactionResponse,
+};
+
 /** Keys and values. */
 export const KV_METHODS: {
-  readonly Range: pb.ServerMethod<RangeRequest, RangeResponse, "unary">;
-  readonly RangeStream: pb.ServerMethod<RangeRequest, RangeStreamResponse, "stream">;
-  readonly Put: pb.ServerMethod<PutRequest, PutResponse, "unary">;
-  readonly DeleteRange: pb.ServerMethod<DeleteRangeRequest, DeleteRangeResponse, "unary">;
-  readonly Txn: pb.ServerMethod<TxnRequest, TxnResponse, "unary">;
-  readonly Compact: pb.ServerMethod<CompactionRequest, CompactionResponse, "unary">;
+  readonly Range: typeof KVRANGE;
+  readonly RangeStream: typeof KVRANGE_STREAM;
+  readonly Put: typeof KVPUT;
+  readonly DeleteRange: typeof KVDELETE_RANGE;
+  readonly Txn: typeof KVTXN;
+  readonly Compact: typeof KVCOMPACT;
 } = {
-  Range: {
-    path: "/etcdserverpb.KV/Range",
-    kind: "unary",
-    readRequest: readRangeRequest,
-    writeResponse: writeRangeResponse,
-  },
-  RangeStream: {
-    path: "/etcdserverpb.KV/RangeStream",
-    kind: "stream",
-    readRequest: readRangeRequest,
-    writeResponse: writeRangeStreamResponse,
-  },
-  Put: {
-    path: "/etcdserverpb.KV/Put",
-    kind: "unary",
-    readRequest: readPutRequest,
-    writeResponse: writePutResponse,
-  },
-  DeleteRange: {
-    path: "/etcdserverpb.KV/DeleteRange",
-    kind: "unary",
-    readRequest: readDeleteRangeRequest,
-    writeResponse: writeDeleteRangeResponse,
-  },
-  Txn: {
-    path: "/etcdserverpb.KV/Txn",
-    kind: "unary",
-    readRequest: readTxnRequest,
-    writeResponse: writeTxnResponse,
-  },
-  Compact: {
-    path: "/etcdserverpb.KV/Compact",
-    kind: "unary",
-    readRequest: readCompactionRequest,
-    writeResponse: writeCompactionResponse,
-  },
+  Range: KVRANGE,
+  RangeStream: KVRANGE_STREAM,
+  Put: KVPUT,
+  DeleteRange: KVDELETE_RANGE,
+  Txn: KVTXN,
+  Compact: KVCOMPACT,
+};
+
+/** Creates and cancels watches, and delivers their events. A stream can carry many watches. */
+export const WATCH_WATCH: pb.ServerMethod<WatchRequest, WatchResponse, "duplex"> = {
+  path: "/etcdserverpb.Watch/Watch",
+  kind: "duplex",
+  readRequest: readWatchRequest,
+  writeResponse: writeWatchResponse,
 };
 
 /** Notifications of changes. */
 export const WATCH_METHODS: {
-  readonly Watch: pb.ServerMethod<WatchRequest, WatchResponse, "duplex">;
+  readonly Watch: typeof WATCH_WATCH;
 } = {
-  Watch: {
-    path: "/etcdserverpb.Watch/Watch",
-    kind: "duplex",
-    readRequest: readWatchRequest,
-    writeResponse: writeWatchResponse,
-  },
+  Watch: WATCH_WATCH,
+};
+
+/** Creates a lease. */
+export const LEASE_LEASE_GRANT: pb.ServerMethod<LeaseGrantRequest, LeaseGrantResponse, "unary"> = {
+  path: "/etcdserverpb.Lease/LeaseGrant",
+  kind: "unary",
+  readRequest: readLeaseGrantRequest,
+  writeResponse: writeLeaseGrantResponse,
+};
+
+/** Ends a lease and deletes its keys in one revision. */
+export const LEASE_LEASE_REVOKE: pb.ServerMethod<LeaseRevokeRequest, LeaseRevokeResponse, "unary"> = {
+  path: "/etcdserverpb.Lease/LeaseRevoke",
+  kind: "unary",
+  readRequest: readLeaseRevokeRequest,
+  writeResponse: writeLeaseRevokeResponse,
+};
+
+/** Renews leases. Returns one response for each request, in order. */
+export const LEASE_LEASE_KEEP_ALIVE: pb.ServerMethod<LeaseKeepAliveRequest, LeaseKeepAliveResponse, "duplex"> = {
+  path: "/etcdserverpb.Lease/LeaseKeepAlive",
+  kind: "duplex",
+  readRequest: readLeaseKeepAliveRequest,
+  writeResponse: writeLeaseKeepAliveResponse,
+};
+
+/** Returns the remaining time and the keys of a lease. */
+export const LEASE_LEASE_TIME_TO_LIVE: pb.ServerMethod<LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, "unary"> = {
+  path: "/etcdserverpb.Lease/LeaseTimeToLive",
+  kind: "unary",
+  readRequest: readLeaseTimeToLiveRequest,
+  writeResponse: writeLeaseTimeToLiveResponse,
+};
+
+/** Returns the ids of all leases. */
+export const LEASE_LEASE_LEASES: pb.ServerMethod<LeaseLeasesRequest, LeaseLeasesResponse, "unary"> = {
+  path: "/etcdserverpb.Lease/LeaseLeases",
+  kind: "unary",
+  readRequest: readLeaseLeasesRequest,
+  writeResponse: writeLeaseLeasesResponse,
 };
 
 /** Leases: keys that expire unless kept alive. */
 export const LEASE_METHODS: {
-  readonly LeaseGrant: pb.ServerMethod<LeaseGrantRequest, LeaseGrantResponse, "unary">;
-  readonly LeaseRevoke: pb.ServerMethod<LeaseRevokeRequest, LeaseRevokeResponse, "unary">;
-  readonly LeaseKeepAlive: pb.ServerMethod<LeaseKeepAliveRequest, LeaseKeepAliveResponse, "duplex">;
-  readonly LeaseTimeToLive: pb.ServerMethod<LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, "unary">;
-  readonly LeaseLeases: pb.ServerMethod<LeaseLeasesRequest, LeaseLeasesResponse, "unary">;
+  readonly LeaseGrant: typeof LEASE_LEASE_GRANT;
+  readonly LeaseRevoke: typeof LEASE_LEASE_REVOKE;
+  readonly LeaseKeepAlive: typeof LEASE_LEASE_KEEP_ALIVE;
+  readonly LeaseTimeToLive: typeof LEASE_LEASE_TIME_TO_LIVE;
+  readonly LeaseLeases: typeof LEASE_LEASE_LEASES;
 } = {
-  LeaseGrant: {
-    path: "/etcdserverpb.Lease/LeaseGrant",
-    kind: "unary",
-    readRequest: readLeaseGrantRequest,
-    writeResponse: writeLeaseGrantResponse,
-  },
-  LeaseRevoke: {
-    path: "/etcdserverpb.Lease/LeaseRevoke",
-    kind: "unary",
-    readRequest: readLeaseRevokeRequest,
-    writeResponse: writeLeaseRevokeResponse,
-  },
-  LeaseKeepAlive: {
-    path: "/etcdserverpb.Lease/LeaseKeepAlive",
-    kind: "duplex",
-    readRequest: readLeaseKeepAliveRequest,
-    writeResponse: writeLeaseKeepAliveResponse,
-  },
-  LeaseTimeToLive: {
-    path: "/etcdserverpb.Lease/LeaseTimeToLive",
-    kind: "unary",
-    readRequest: readLeaseTimeToLiveRequest,
-    writeResponse: writeLeaseTimeToLiveResponse,
-  },
-  LeaseLeases: {
-    path: "/etcdserverpb.Lease/LeaseLeases",
-    kind: "unary",
-    readRequest: readLeaseLeasesRequest,
-    writeResponse: writeLeaseLeasesResponse,
-  },
+  LeaseGrant: LEASE_LEASE_GRANT,
+  LeaseRevoke: LEASE_LEASE_REVOKE,
+  LeaseKeepAlive: LEASE_LEASE_KEEP_ALIVE,
+  LeaseTimeToLive: LEASE_LEASE_TIME_TO_LIVE,
+  LeaseLeases: LEASE_LEASE_LEASES,
+};
+
+/** Adds a member, as a voter or as a learner. */
+export const CLUSTER_MEMBER_ADD: pb.ServerMethod<MemberAddRequest, MemberAddResponse, "unary"> = {
+  path: "/etcdserverpb.Cluster/MemberAdd",
+  kind: "unary",
+  readRequest: readMemberAddRequest,
+  writeResponse: writeMemberAddResponse,
+};
+
+/** Removes a member. */
+export const CLUSTER_MEMBER_REMOVE: pb.ServerMethod<MemberRemoveRequest, MemberRemoveResponse, "unary"> = {
+  path: "/etcdserverpb.Cluster/MemberRemove",
+  kind: "unary",
+  readRequest: readMemberRemoveRequest,
+  writeResponse: writeMemberRemoveResponse,
+};
+
+/** Changes the address of a member. */
+export const CLUSTER_MEMBER_UPDATE: pb.ServerMethod<MemberUpdateRequest, MemberUpdateResponse, "unary"> = {
+  path: "/etcdserverpb.Cluster/MemberUpdate",
+  kind: "unary",
+  readRequest: readMemberUpdateRequest,
+  writeResponse: writeMemberUpdateResponse,
+};
+
+/** Returns all members. */
+export const CLUSTER_MEMBER_LIST: pb.ServerMethod<MemberListRequest, MemberListResponse, "unary"> = {
+  path: "/etcdserverpb.Cluster/MemberList",
+  kind: "unary",
+  readRequest: readMemberListRequest,
+  writeResponse: writeMemberListResponse,
+};
+
+/** Makes a learner a voter. */
+export const CLUSTER_MEMBER_PROMOTE: pb.ServerMethod<MemberPromoteRequest, MemberPromoteResponse, "unary"> = {
+  path: "/etcdserverpb.Cluster/MemberPromote",
+  kind: "unary",
+  readRequest: readMemberPromoteRequest,
+  writeResponse: writeMemberPromoteResponse,
 };
 
 /** The members of the cluster. */
 export const CLUSTER_METHODS: {
-  readonly MemberAdd: pb.ServerMethod<MemberAddRequest, MemberAddResponse, "unary">;
-  readonly MemberRemove: pb.ServerMethod<MemberRemoveRequest, MemberRemoveResponse, "unary">;
-  readonly MemberUpdate: pb.ServerMethod<MemberUpdateRequest, MemberUpdateResponse, "unary">;
-  readonly MemberList: pb.ServerMethod<MemberListRequest, MemberListResponse, "unary">;
-  readonly MemberPromote: pb.ServerMethod<MemberPromoteRequest, MemberPromoteResponse, "unary">;
+  readonly MemberAdd: typeof CLUSTER_MEMBER_ADD;
+  readonly MemberRemove: typeof CLUSTER_MEMBER_REMOVE;
+  readonly MemberUpdate: typeof CLUSTER_MEMBER_UPDATE;
+  readonly MemberList: typeof CLUSTER_MEMBER_LIST;
+  readonly MemberPromote: typeof CLUSTER_MEMBER_PROMOTE;
 } = {
-  MemberAdd: {
-    path: "/etcdserverpb.Cluster/MemberAdd",
-    kind: "unary",
-    readRequest: readMemberAddRequest,
-    writeResponse: writeMemberAddResponse,
-  },
-  MemberRemove: {
-    path: "/etcdserverpb.Cluster/MemberRemove",
-    kind: "unary",
-    readRequest: readMemberRemoveRequest,
-    writeResponse: writeMemberRemoveResponse,
-  },
-  MemberUpdate: {
-    path: "/etcdserverpb.Cluster/MemberUpdate",
-    kind: "unary",
-    readRequest: readMemberUpdateRequest,
-    writeResponse: writeMemberUpdateResponse,
-  },
-  MemberList: {
-    path: "/etcdserverpb.Cluster/MemberList",
-    kind: "unary",
-    readRequest: readMemberListRequest,
-    writeResponse: writeMemberListResponse,
-  },
-  MemberPromote: {
-    path: "/etcdserverpb.Cluster/MemberPromote",
-    kind: "unary",
-    readRequest: readMemberPromoteRequest,
-    writeResponse: writeMemberPromoteResponse,
-  },
+  MemberAdd: CLUSTER_MEMBER_ADD,
+  MemberRemove: CLUSTER_MEMBER_REMOVE,
+  MemberUpdate: CLUSTER_MEMBER_UPDATE,
+  MemberList: CLUSTER_MEMBER_LIST,
+  MemberPromote: CLUSTER_MEMBER_PROMOTE,
+};
+
+/** Returns, raises or clears alarms. */
+export const MAINTENANCE_ALARM: pb.ServerMethod<AlarmRequest, AlarmResponse, "unary"> = {
+  path: "/etcdserverpb.Maintenance/Alarm",
+  kind: "unary",
+  readRequest: readAlarmRequest,
+  writeResponse: writeAlarmResponse,
+};
+
+/** Returns the state of the member that receives the request. */
+export const MAINTENANCE_STATUS: pb.ServerMethod<StatusRequest, StatusResponse, "unary"> = {
+  path: "/etcdserverpb.Maintenance/Status",
+  kind: "unary",
+  readRequest: readStatusRequest,
+  writeResponse: writeStatusResponse,
+};
+
+/** Returns free space in the database file to the file system. */
+export const MAINTENANCE_DEFRAGMENT: pb.ServerMethod<DefragmentRequest, DefragmentResponse, "unary"> = {
+  path: "/etcdserverpb.Maintenance/Defragment",
+  kind: "unary",
+  readRequest: readDefragmentRequest,
+  writeResponse: writeDefragmentResponse,
+};
+
+/** Returns a checksum of the member's database. */
+export const MAINTENANCE_HASH: pb.ServerMethod<HashRequest, HashResponse, "unary"> = {
+  path: "/etcdserverpb.Maintenance/Hash",
+  kind: "unary",
+  readRequest: readHashRequest,
+  writeResponse: writeHashResponse,
+};
+
+/** Returns a checksum of all keys and their history up to a revision. It is equal on all members. */
+export const MAINTENANCE_HASH_KV: pb.ServerMethod<HashKVRequest, HashKVResponse, "unary"> = {
+  path: "/etcdserverpb.Maintenance/HashKV",
+  kind: "unary",
+  readRequest: readHashKVRequest,
+  writeResponse: writeHashKVResponse,
+};
+
+/** Returns a copy of the member's database in pieces, followed by its SHA-256. */
+export const MAINTENANCE_SNAPSHOT: pb.ServerMethod<SnapshotRequest, SnapshotResponse, "stream"> = {
+  path: "/etcdserverpb.Maintenance/Snapshot",
+  kind: "stream",
+  readRequest: readSnapshotRequest,
+  writeResponse: writeSnapshotResponse,
+};
+
+/** Makes another member the leader. Must be sent to the current leader. */
+export const MAINTENANCE_MOVE_LEADER: pb.ServerMethod<MoveLeaderRequest, MoveLeaderResponse, "unary"> = {
+  path: "/etcdserverpb.Maintenance/MoveLeader",
+  kind: "unary",
+  readRequest: readMoveLeaderRequest,
+  writeResponse: writeMoveLeaderResponse,
+};
+
+/** Prepares the cluster for a downgrade to an older version. */
+export const MAINTENANCE_DOWNGRADE: pb.ServerMethod<DowngradeRequest, DowngradeResponse, "unary"> = {
+  path: "/etcdserverpb.Maintenance/Downgrade",
+  kind: "unary",
+  readRequest: readDowngradeRequest,
+  writeResponse: writeDowngradeResponse,
 };
 
 /** The state and the maintenance of single members. */
 export const MAINTENANCE_METHODS: {
-  readonly Alarm: pb.ServerMethod<AlarmRequest, AlarmResponse, "unary">;
-  readonly Status: pb.ServerMethod<StatusRequest, StatusResponse, "unary">;
-  readonly Defragment: pb.ServerMethod<DefragmentRequest, DefragmentResponse, "unary">;
-  readonly Hash: pb.ServerMethod<HashRequest, HashResponse, "unary">;
-  readonly HashKV: pb.ServerMethod<HashKVRequest, HashKVResponse, "unary">;
-  readonly Snapshot: pb.ServerMethod<SnapshotRequest, SnapshotResponse, "stream">;
-  readonly MoveLeader: pb.ServerMethod<MoveLeaderRequest, MoveLeaderResponse, "unary">;
-  readonly Downgrade: pb.ServerMethod<DowngradeRequest, DowngradeResponse, "unary">;
+  readonly Alarm: typeof MAINTENANCE_ALARM;
+  readonly Status: typeof MAINTENANCE_STATUS;
+  readonly Defragment: typeof MAINTENANCE_DEFRAGMENT;
+  readonly Hash: typeof MAINTENANCE_HASH;
+  readonly HashKV: typeof MAINTENANCE_HASH_KV;
+  readonly Snapshot: typeof MAINTENANCE_SNAPSHOT;
+  readonly MoveLeader: typeof MAINTENANCE_MOVE_LEADER;
+  readonly Downgrade: typeof MAINTENANCE_DOWNGRADE;
 } = {
-  Alarm: {
-    path: "/etcdserverpb.Maintenance/Alarm",
-    kind: "unary",
-    readRequest: readAlarmRequest,
-    writeResponse: writeAlarmResponse,
-  },
-  Status: {
-    path: "/etcdserverpb.Maintenance/Status",
-    kind: "unary",
-    readRequest: readStatusRequest,
-    writeResponse: writeStatusResponse,
-  },
-  Defragment: {
-    path: "/etcdserverpb.Maintenance/Defragment",
-    kind: "unary",
-    readRequest: readDefragmentRequest,
-    writeResponse: writeDefragmentResponse,
-  },
-  Hash: {
-    path: "/etcdserverpb.Maintenance/Hash",
-    kind: "unary",
-    readRequest: readHashRequest,
-    writeResponse: writeHashResponse,
-  },
-  HashKV: {
-    path: "/etcdserverpb.Maintenance/HashKV",
-    kind: "unary",
-    readRequest: readHashKVRequest,
-    writeResponse: writeHashKVResponse,
-  },
-  Snapshot: {
-    path: "/etcdserverpb.Maintenance/Snapshot",
-    kind: "stream",
-    readRequest: readSnapshotRequest,
-    writeResponse: writeSnapshotResponse,
-  },
-  MoveLeader: {
-    path: "/etcdserverpb.Maintenance/MoveLeader",
-    kind: "unary",
-    readRequest: readMoveLeaderRequest,
-    writeResponse: writeMoveLeaderResponse,
-  },
-  Downgrade: {
-    path: "/etcdserverpb.Maintenance/Downgrade",
-    kind: "unary",
-    readRequest: readDowngradeRequest,
-    writeResponse: writeDowngradeResponse,
-  },
+  Alarm: MAINTENANCE_ALARM,
+  Status: MAINTENANCE_STATUS,
+  Defragment: MAINTENANCE_DEFRAGMENT,
+  Hash: MAINTENANCE_HASH,
+  HashKV: MAINTENANCE_HASH_KV,
+  Snapshot: MAINTENANCE_SNAPSHOT,
+  MoveLeader: MAINTENANCE_MOVE_LEADER,
+  Downgrade: MAINTENANCE_DOWNGRADE,
+};
+
+/** Enables authentication. */
+export const AUTH_AUTH_ENABLE: pb.ServerMethod<AuthEnableRequest, AuthEnableResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/AuthEnable",
+  kind: "unary",
+  readRequest: readAuthEnableRequest,
+  writeResponse: writeAuthEnableResponse,
+};
+
+/** Disables authentication. */
+export const AUTH_AUTH_DISABLE: pb.ServerMethod<AuthDisableRequest, AuthDisableResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/AuthDisable",
+  kind: "unary",
+  readRequest: readAuthDisableRequest,
+  writeResponse: writeAuthDisableResponse,
+};
+
+/** Returns whether authentication is enabled. */
+export const AUTH_AUTH_STATUS: pb.ServerMethod<AuthStatusRequest, AuthStatusResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/AuthStatus",
+  kind: "unary",
+  readRequest: readAuthStatusRequest,
+  writeResponse: writeAuthStatusResponse,
+};
+
+/** Returns a token for a name and a password. */
+export const AUTH_AUTHENTICATE: pb.ServerMethod<AuthenticateRequest, AuthenticateResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/Authenticate",
+  kind: "unary",
+  readRequest: readAuthenticateRequest,
+  writeResponse: writeAuthenticateResponse,
+};
+
+/** Creates a user. */
+export const AUTH_USER_ADD: pb.ServerMethod<AuthUserAddRequest, AuthUserAddResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/UserAdd",
+  kind: "unary",
+  readRequest: readAuthUserAddRequest,
+  writeResponse: writeAuthUserAddResponse,
+};
+
+/** Returns the roles of a user. */
+export const AUTH_USER_GET: pb.ServerMethod<AuthUserGetRequest, AuthUserGetResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/UserGet",
+  kind: "unary",
+  readRequest: readAuthUserGetRequest,
+  writeResponse: writeAuthUserGetResponse,
+};
+
+/** Returns the names of all users. */
+export const AUTH_USER_LIST: pb.ServerMethod<AuthUserListRequest, AuthUserListResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/UserList",
+  kind: "unary",
+  readRequest: readAuthUserListRequest,
+  writeResponse: writeAuthUserListResponse,
+};
+
+/** Deletes a user. */
+export const AUTH_USER_DELETE: pb.ServerMethod<AuthUserDeleteRequest, AuthUserDeleteResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/UserDelete",
+  kind: "unary",
+  readRequest: readAuthUserDeleteRequest,
+  writeResponse: writeAuthUserDeleteResponse,
+};
+
+/** Changes the password of a user. */
+export const AUTH_USER_CHANGE_PASSWORD: pb.ServerMethod<AuthUserChangePasswordRequest, AuthUserChangePasswordResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/UserChangePassword",
+  kind: "unary",
+  readRequest: readAuthUserChangePasswordRequest,
+  writeResponse: writeAuthUserChangePasswordResponse,
+};
+
+/** Grants a role to a user. */
+export const AUTH_USER_GRANT_ROLE: pb.ServerMethod<AuthUserGrantRoleRequest, AuthUserGrantRoleResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/UserGrantRole",
+  kind: "unary",
+  readRequest: readAuthUserGrantRoleRequest,
+  writeResponse: writeAuthUserGrantRoleResponse,
+};
+
+/** Revokes a role from a user. */
+export const AUTH_USER_REVOKE_ROLE: pb.ServerMethod<AuthUserRevokeRoleRequest, AuthUserRevokeRoleResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/UserRevokeRole",
+  kind: "unary",
+  readRequest: readAuthUserRevokeRoleRequest,
+  writeResponse: writeAuthUserRevokeRoleResponse,
+};
+
+/** Creates a role. */
+export const AUTH_ROLE_ADD: pb.ServerMethod<AuthRoleAddRequest, AuthRoleAddResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/RoleAdd",
+  kind: "unary",
+  readRequest: readAuthRoleAddRequest,
+  writeResponse: writeAuthRoleAddResponse,
+};
+
+/** Returns the permissions of a role. */
+export const AUTH_ROLE_GET: pb.ServerMethod<AuthRoleGetRequest, AuthRoleGetResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/RoleGet",
+  kind: "unary",
+  readRequest: readAuthRoleGetRequest,
+  writeResponse: writeAuthRoleGetResponse,
+};
+
+/** Returns the names of all roles. */
+export const AUTH_ROLE_LIST: pb.ServerMethod<AuthRoleListRequest, AuthRoleListResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/RoleList",
+  kind: "unary",
+  readRequest: readAuthRoleListRequest,
+  writeResponse: writeAuthRoleListResponse,
+};
+
+/** Deletes a role. */
+export const AUTH_ROLE_DELETE: pb.ServerMethod<AuthRoleDeleteRequest, AuthRoleDeleteResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/RoleDelete",
+  kind: "unary",
+  readRequest: readAuthRoleDeleteRequest,
+  writeResponse: writeAuthRoleDeleteResponse,
+};
+
+/** Grants a permission to a role. */
+export const AUTH_ROLE_GRANT_PERMISSION: pb.ServerMethod<AuthRoleGrantPermissionRequest, AuthRoleGrantPermissionResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/RoleGrantPermission",
+  kind: "unary",
+  readRequest: readAuthRoleGrantPermissionRequest,
+  writeResponse: writeAuthRoleGrantPermissionResponse,
+};
+
+/** Revokes a permission from a role. */
+export const AUTH_ROLE_REVOKE_PERMISSION: pb.ServerMethod<AuthRoleRevokePermissionRequest, AuthRoleRevokePermissionResponse, "unary"> = {
+  path: "/etcdserverpb.Auth/RoleRevokePermission",
+  kind: "unary",
+  readRequest: readAuthRoleRevokePermissionRequest,
+  writeResponse: writeAuthRoleRevokePermissionResponse,
 };
 
 /** Users, roles and permissions. */
 export const AUTH_METHODS: {
-  readonly AuthEnable: pb.ServerMethod<AuthEnableRequest, AuthEnableResponse, "unary">;
-  readonly AuthDisable: pb.ServerMethod<AuthDisableRequest, AuthDisableResponse, "unary">;
-  readonly AuthStatus: pb.ServerMethod<AuthStatusRequest, AuthStatusResponse, "unary">;
-  readonly Authenticate: pb.ServerMethod<AuthenticateRequest, AuthenticateResponse, "unary">;
-  readonly UserAdd: pb.ServerMethod<AuthUserAddRequest, AuthUserAddResponse, "unary">;
-  readonly UserGet: pb.ServerMethod<AuthUserGetRequest, AuthUserGetResponse, "unary">;
-  readonly UserList: pb.ServerMethod<AuthUserListRequest, AuthUserListResponse, "unary">;
-  readonly UserDelete: pb.ServerMethod<AuthUserDeleteRequest, AuthUserDeleteResponse, "unary">;
-  readonly UserChangePassword: pb.ServerMethod<AuthUserChangePasswordRequest, AuthUserChangePasswordResponse, "unary">;
-  readonly UserGrantRole: pb.ServerMethod<AuthUserGrantRoleRequest, AuthUserGrantRoleResponse, "unary">;
-  readonly UserRevokeRole: pb.ServerMethod<AuthUserRevokeRoleRequest, AuthUserRevokeRoleResponse, "unary">;
-  readonly RoleAdd: pb.ServerMethod<AuthRoleAddRequest, AuthRoleAddResponse, "unary">;
-  readonly RoleGet: pb.ServerMethod<AuthRoleGetRequest, AuthRoleGetResponse, "unary">;
-  readonly RoleList: pb.ServerMethod<AuthRoleListRequest, AuthRoleListResponse, "unary">;
-  readonly RoleDelete: pb.ServerMethod<AuthRoleDeleteRequest, AuthRoleDeleteResponse, "unary">;
-  readonly RoleGrantPermission: pb.ServerMethod<AuthRoleGrantPermissionRequest, AuthRoleGrantPermissionResponse, "unary">;
-  readonly RoleRevokePermission: pb.ServerMethod<AuthRoleRevokePermissionRequest, AuthRoleRevokePermissionResponse, "unary">;
+  readonly AuthEnable: typeof AUTH_AUTH_ENABLE;
+  readonly AuthDisable: typeof AUTH_AUTH_DISABLE;
+  readonly AuthStatus: typeof AUTH_AUTH_STATUS;
+  readonly Authenticate: typeof AUTH_AUTHENTICATE;
+  readonly UserAdd: typeof AUTH_USER_ADD;
+  readonly UserGet: typeof AUTH_USER_GET;
+  readonly UserList: typeof AUTH_USER_LIST;
+  readonly UserDelete: typeof AUTH_USER_DELETE;
+  readonly UserChangePassword: typeof AUTH_USER_CHANGE_PASSWORD;
+  readonly UserGrantRole: typeof AUTH_USER_GRANT_ROLE;
+  readonly UserRevokeRole: typeof AUTH_USER_REVOKE_ROLE;
+  readonly RoleAdd: typeof AUTH_ROLE_ADD;
+  readonly RoleGet: typeof AUTH_ROLE_GET;
+  readonly RoleList: typeof AUTH_ROLE_LIST;
+  readonly RoleDelete: typeof AUTH_ROLE_DELETE;
+  readonly RoleGrantPermission: typeof AUTH_ROLE_GRANT_PERMISSION;
+  readonly RoleRevokePermission: typeof AUTH_ROLE_REVOKE_PERMISSION;
 } = {
-  AuthEnable: {
-    path: "/etcdserverpb.Auth/AuthEnable",
-    kind: "unary",
-    readRequest: readAuthEnableRequest,
-    writeResponse: writeAuthEnableResponse,
-  },
-  AuthDisable: {
-    path: "/etcdserverpb.Auth/AuthDisable",
-    kind: "unary",
-    readRequest: readAuthDisableRequest,
-    writeResponse: writeAuthDisableResponse,
-  },
-  AuthStatus: {
-    path: "/etcdserverpb.Auth/AuthStatus",
-    kind: "unary",
-    readRequest: readAuthStatusRequest,
-    writeResponse: writeAuthStatusResponse,
-  },
-  Authenticate: {
-    path: "/etcdserverpb.Auth/Authenticate",
-    kind: "unary",
-    readRequest: readAuthenticateRequest,
-    writeResponse: writeAuthenticateResponse,
-  },
-  UserAdd: {
-    path: "/etcdserverpb.Auth/UserAdd",
-    kind: "unary",
-    readRequest: readAuthUserAddRequest,
-    writeResponse: writeAuthUserAddResponse,
-  },
-  UserGet: {
-    path: "/etcdserverpb.Auth/UserGet",
-    kind: "unary",
-    readRequest: readAuthUserGetRequest,
-    writeResponse: writeAuthUserGetResponse,
-  },
-  UserList: {
-    path: "/etcdserverpb.Auth/UserList",
-    kind: "unary",
-    readRequest: readAuthUserListRequest,
-    writeResponse: writeAuthUserListResponse,
-  },
-  UserDelete: {
-    path: "/etcdserverpb.Auth/UserDelete",
-    kind: "unary",
-    readRequest: readAuthUserDeleteRequest,
-    writeResponse: writeAuthUserDeleteResponse,
-  },
-  UserChangePassword: {
-    path: "/etcdserverpb.Auth/UserChangePassword",
-    kind: "unary",
-    readRequest: readAuthUserChangePasswordRequest,
-    writeResponse: writeAuthUserChangePasswordResponse,
-  },
-  UserGrantRole: {
-    path: "/etcdserverpb.Auth/UserGrantRole",
-    kind: "unary",
-    readRequest: readAuthUserGrantRoleRequest,
-    writeResponse: writeAuthUserGrantRoleResponse,
-  },
-  UserRevokeRole: {
-    path: "/etcdserverpb.Auth/UserRevokeRole",
-    kind: "unary",
-    readRequest: readAuthUserRevokeRoleRequest,
-    writeResponse: writeAuthUserRevokeRoleResponse,
-  },
-  RoleAdd: {
-    path: "/etcdserverpb.Auth/RoleAdd",
-    kind: "unary",
-    readRequest: readAuthRoleAddRequest,
-    writeResponse: writeAuthRoleAddResponse,
-  },
-  RoleGet: {
-    path: "/etcdserverpb.Auth/RoleGet",
-    kind: "unary",
-    readRequest: readAuthRoleGetRequest,
-    writeResponse: writeAuthRoleGetResponse,
-  },
-  RoleList: {
-    path: "/etcdserverpb.Auth/RoleList",
-    kind: "unary",
-    readRequest: readAuthRoleListRequest,
-    writeResponse: writeAuthRoleListResponse,
-  },
-  RoleDelete: {
-    path: "/etcdserverpb.Auth/RoleDelete",
-    kind: "unary",
-    readRequest: readAuthRoleDeleteRequest,
-    writeResponse: writeAuthRoleDeleteResponse,
-  },
-  RoleGrantPermission: {
-    path: "/etcdserverpb.Auth/RoleGrantPermission",
-    kind: "unary",
-    readRequest: readAuthRoleGrantPermissionRequest,
-    writeResponse: writeAuthRoleGrantPermissionResponse,
-  },
-  RoleRevokePermission: {
-    path: "/etcdserverpb.Auth/RoleRevokePermission",
-    kind: "unary",
-    readRequest: readAuthRoleRevokePermissionRequest,
-    writeResponse: writeAuthRoleRevokePermissionResponse,
-  },
+  AuthEnable: AUTH_AUTH_ENABLE,
+  AuthDisable: AUTH_AUTH_DISABLE,
+  AuthStatus: AUTH_AUTH_STATUS,
+  Authenticate: AUTH_AUTHENTICATE,
+  UserAdd: AUTH_USER_ADD,
+  UserGet: AUTH_USER_GET,
+  UserList: AUTH_USER_LIST,
+  UserDelete: AUTH_USER_DELETE,
+  UserChangePassword: AUTH_USER_CHANGE_PASSWORD,
+  UserGrantRole: AUTH_USER_GRANT_ROLE,
+  UserRevokeRole: AUTH_USER_REVOKE_ROLE,
+  RoleAdd: AUTH_ROLE_ADD,
+  RoleGet: AUTH_ROLE_GET,
+  RoleList: AUTH_ROLE_LIST,
+  RoleDelete: AUTH_ROLE_DELETE,
+  RoleGrantPermission: AUTH_ROLE_GRANT_PERMISSION,
+  RoleRevokePermission: AUTH_ROLE_REVOKE_PERMISSION,
 };
 
 /** Part of every response. */
@@ -5041,23 +5167,29 @@ export function writeRole(writer: pb.Writer, message: Role): void {
   }
 }
 
+/** Waits until the caller holds the lock. Returns immediately if its lease already holds it. */
+export const LOCK_LOCK: pb.ServerMethod<LockRequest, LockResponse, "unary"> = {
+  path: "/v3lockpb.Lock/Lock",
+  kind: "unary",
+  readRequest: readLockRequest,
+  writeResponse: writeLockResponse,
+};
+
+/** Releases the lock, or leaves the queue for it. */
+export const LOCK_UNLOCK: pb.ServerMethod<UnlockRequest, UnlockResponse, "unary"> = {
+  path: "/v3lockpb.Lock/Unlock",
+  kind: "unary",
+  readRequest: readUnlockRequest,
+  writeResponse: writeUnlockResponse,
+};
+
 /** Locks. */
 export const LOCK_METHODS: {
-  readonly Lock: pb.ServerMethod<LockRequest, LockResponse, "unary">;
-  readonly Unlock: pb.ServerMethod<UnlockRequest, UnlockResponse, "unary">;
+  readonly Lock: typeof LOCK_LOCK;
+  readonly Unlock: typeof LOCK_UNLOCK;
 } = {
-  Lock: {
-    path: "/v3lockpb.Lock/Lock",
-    kind: "unary",
-    readRequest: readLockRequest,
-    writeResponse: writeLockResponse,
-  },
-  Unlock: {
-    path: "/v3lockpb.Lock/Unlock",
-    kind: "unary",
-    readRequest: readUnlockRequest,
-    writeResponse: writeUnlockResponse,
-  },
+  Lock: LOCK_LOCK,
+  Unlock: LOCK_UNLOCK,
 };
 
 export interface LockRequest {
@@ -5186,44 +5318,59 @@ export function writeUnlockResponse(writer: pb.Writer, message: UnlockResponse):
   }
 }
 
+/** Waits until the caller is the leader. If it already is, only sets its value. */
+export const ELECTION_CAMPAIGN: pb.ServerMethod<CampaignRequest, CampaignResponse, "unary"> = {
+  path: "/v3electionpb.Election/Campaign",
+  kind: "unary",
+  readRequest: readCampaignRequest,
+  writeResponse: writeCampaignResponse,
+};
+
+/** Changes the value of the leader. */
+export const ELECTION_PROCLAIM: pb.ServerMethod<ProclaimRequest, ProclaimResponse, "unary"> = {
+  path: "/v3electionpb.Election/Proclaim",
+  kind: "unary",
+  readRequest: readProclaimRequest,
+  writeResponse: writeProclaimResponse,
+};
+
+/** Returns the leader and its value. */
+export const ELECTION_LEADER: pb.ServerMethod<LeaderRequest, LeaderResponse, "unary"> = {
+  path: "/v3electionpb.Election/Leader",
+  kind: "unary",
+  readRequest: readLeaderRequest,
+  writeResponse: writeLeaderResponse,
+};
+
+/** Returns the leader and its value, now and after every change. */
+export const ELECTION_OBSERVE: pb.ServerMethod<LeaderRequest, LeaderResponse, "stream"> = {
+  path: "/v3electionpb.Election/Observe",
+  kind: "stream",
+  readRequest: readLeaderRequest,
+  writeResponse: writeLeaderResponse,
+};
+
+/** Ends the leadership. The next candidate becomes the leader. */
+export const ELECTION_RESIGN: pb.ServerMethod<ResignRequest, ResignResponse, "unary"> = {
+  path: "/v3electionpb.Election/Resign",
+  kind: "unary",
+  readRequest: readResignRequest,
+  writeResponse: writeResignResponse,
+};
+
 /** Elections. */
 export const ELECTION_METHODS: {
-  readonly Campaign: pb.ServerMethod<CampaignRequest, CampaignResponse, "unary">;
-  readonly Proclaim: pb.ServerMethod<ProclaimRequest, ProclaimResponse, "unary">;
-  readonly Leader: pb.ServerMethod<LeaderRequest, LeaderResponse, "unary">;
-  readonly Observe: pb.ServerMethod<LeaderRequest, LeaderResponse, "stream">;
-  readonly Resign: pb.ServerMethod<ResignRequest, ResignResponse, "unary">;
+  readonly Campaign: typeof ELECTION_CAMPAIGN;
+  readonly Proclaim: typeof ELECTION_PROCLAIM;
+  readonly Leader: typeof ELECTION_LEADER;
+  readonly Observe: typeof ELECTION_OBSERVE;
+  readonly Resign: typeof ELECTION_RESIGN;
 } = {
-  Campaign: {
-    path: "/v3electionpb.Election/Campaign",
-    kind: "unary",
-    readRequest: readCampaignRequest,
-    writeResponse: writeCampaignResponse,
-  },
-  Proclaim: {
-    path: "/v3electionpb.Election/Proclaim",
-    kind: "unary",
-    readRequest: readProclaimRequest,
-    writeResponse: writeProclaimResponse,
-  },
-  Leader: {
-    path: "/v3electionpb.Election/Leader",
-    kind: "unary",
-    readRequest: readLeaderRequest,
-    writeResponse: writeLeaderResponse,
-  },
-  Observe: {
-    path: "/v3electionpb.Election/Observe",
-    kind: "stream",
-    readRequest: readLeaderRequest,
-    writeResponse: writeLeaderResponse,
-  },
-  Resign: {
-    path: "/v3electionpb.Election/Resign",
-    kind: "unary",
-    readRequest: readResignRequest,
-    writeResponse: writeResignResponse,
-  },
+  Campaign: ELECTION_CAMPAIGN,
+  Proclaim: ELECTION_PROCLAIM,
+  Leader: ELECTION_LEADER,
+  Observe: ELECTION_OBSERVE,
+  Resign: ELECTION_RESIGN,
 };
 
 export interface CampaignRequest {

@@ -6,253 +6,349 @@
 
 import * as pb from "../../base/protobuf.ts";
 
+/** Stores a value under a key. */
+export const KEY_VALUE_PUT: pb.ClientMethod<PutRequest, PutResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Put",
+  kind: "unary",
+  writeRequest: writePutRequest,
+  readResponse: readPutResponse,
+};
+
+/** Reads one key, at the current or an older revision. */
+export const KEY_VALUE_GET: pb.ClientMethod<GetRequest, GetResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Get",
+  kind: "unary",
+  writeRequest: writeGetRequest,
+  readResponse: readGetResponse,
+};
+
+/** Deletes a key, or all keys of a range in one revision. */
+export const KEY_VALUE_DELETE: pb.ClientMethod<DeleteRequest, DeleteResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Delete",
+  kind: "unary",
+  writeRequest: writeDeleteRequest,
+  readResponse: readDeleteResponse,
+};
+
+/** Reads a range in key order. Returns a stream of pages, all at the same revision. */
+export const KEY_VALUE_LIST: pb.ClientMethod<ListRequest, ListResponse, "stream"> = {
+  path: "/kvstore.v1.KeyValue/List",
+  kind: "stream",
+  writeRequest: writeListRequest,
+  readResponse: readListResponse,
+};
+
+/** Compares keys and then runs one of two lists of operations, atomically and in one revision. */
+export const KEY_VALUE_TRANSACT: pb.ClientMethod<TransactRequest, TransactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Transact",
+  kind: "unary",
+  writeRequest: writeTransactRequest,
+  readResponse: readTransactResponse,
+};
+
+/** Counts the keys in a range. */
+export const KEY_VALUE_COUNT: pb.ClientMethod<CountRequest, CountResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Count",
+  kind: "unary",
+  writeRequest: writeCountRequest,
+  readResponse: readCountResponse,
+};
+
+/** Watches keys and ranges. A stream can carry many watches. */
+export const KEY_VALUE_WATCH: pb.ClientMethod<WatchRequest, WatchResponse, "duplex"> = {
+  path: "/kvstore.v1.KeyValue/Watch",
+  kind: "duplex",
+  writeRequest: writeWatchRequest,
+  readResponse: readWatchResponse,
+};
+
+/** Runs many operations at the same time and returns their results in any order. The client library uses it for nearly everything. */
+export const KEY_VALUE_PIPELINE: pb.ClientMethod<PipelineRequest, PipelineResponse, "duplex"> = {
+  path: "/kvstore.v1.KeyValue/Pipeline",
+  kind: "duplex",
+  writeRequest: writePipelineRequest,
+  readResponse: readPipelineResponse,
+};
+
+/** Creates a lease. Its keys are deleted when it expires or is revoked. */
+export const KEY_VALUE_GRANT: pb.ClientMethod<GrantRequest, GrantResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Grant",
+  kind: "unary",
+  writeRequest: writeGrantRequest,
+  readResponse: readGrantResponse,
+};
+
+/** Ends a lease and deletes its keys in one revision. */
+export const KEY_VALUE_REVOKE: pb.ClientMethod<RevokeRequest, RevokeResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Revoke",
+  kind: "unary",
+  writeRequest: writeRevokeRequest,
+  readResponse: readRevokeResponse,
+};
+
+/** Renews leases. Returns one response for each request, in order. */
+export const KEY_VALUE_KEEP_ALIVE: pb.ClientMethod<KeepAliveRequest, KeepAliveResponse, "duplex"> = {
+  path: "/kvstore.v1.KeyValue/KeepAlive",
+  kind: "duplex",
+  writeRequest: writeKeepAliveRequest,
+  readResponse: readKeepAliveResponse,
+};
+
+/** Returns the remaining time of a lease or a key, and the keys of the lease. */
+export const KEY_VALUE_TIME_TO_LIVE: pb.ClientMethod<TimeToLiveRequest, TimeToLiveResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/TimeToLive",
+  kind: "unary",
+  writeRequest: writeTimeToLiveRequest,
+  readResponse: readTimeToLiveResponse,
+};
+
+/** Deletes the history before a revision. Current values stay. */
+export const KEY_VALUE_COMPACT: pb.ClientMethod<CompactRequest, CompactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Compact",
+  kind: "unary",
+  writeRequest: writeCompactRequest,
+  readResponse: readCompactResponse,
+};
+
+/** Loads a part of a backup, for `dkv restore`. Only for the role root. */
+export const KEY_VALUE_RESTORE: pb.ClientMethod<RestoreRequest, RestoreResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Restore",
+  kind: "unary",
+  writeRequest: writeRestoreRequest,
+  readResponse: readRestoreResponse,
+};
+
+/** Returns the keys and folders directly below a prefix, or searches below it. */
+export const KEY_VALUE_BROWSE: pb.ClientMethod<BrowseRequest, BrowseResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Browse",
+  kind: "unary",
+  writeRequest: writeBrowseRequest,
+  readResponse: readBrowseResponse,
+};
+
+/** Returns the locks and elections below a prefix, with their holders and waiters. */
+export const KEY_VALUE_LIST_LOCKS: pb.ClientMethod<ListLocksRequest, ListLocksResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/ListLocks",
+  kind: "unary",
+  writeRequest: writeListLocksRequest,
+  readResponse: readListLocksResponse,
+};
+
 /** Keys, values and leases. Followers forward writes to the leader and confirm reads with it. */
 export const KEY_VALUE_METHODS: {
-  readonly Put: pb.ClientMethod<PutRequest, PutResponse, "unary">;
-  readonly Get: pb.ClientMethod<GetRequest, GetResponse, "unary">;
-  readonly Delete: pb.ClientMethod<DeleteRequest, DeleteResponse, "unary">;
-  readonly List: pb.ClientMethod<ListRequest, ListResponse, "stream">;
-  readonly Transact: pb.ClientMethod<TransactRequest, TransactResponse, "unary">;
-  readonly Count: pb.ClientMethod<CountRequest, CountResponse, "unary">;
-  readonly Watch: pb.ClientMethod<WatchRequest, WatchResponse, "duplex">;
-  readonly Pipeline: pb.ClientMethod<PipelineRequest, PipelineResponse, "duplex">;
-  readonly Grant: pb.ClientMethod<GrantRequest, GrantResponse, "unary">;
-  readonly Revoke: pb.ClientMethod<RevokeRequest, RevokeResponse, "unary">;
-  readonly KeepAlive: pb.ClientMethod<KeepAliveRequest, KeepAliveResponse, "duplex">;
-  readonly TimeToLive: pb.ClientMethod<TimeToLiveRequest, TimeToLiveResponse, "unary">;
-  readonly Compact: pb.ClientMethod<CompactRequest, CompactResponse, "unary">;
-  readonly Restore: pb.ClientMethod<RestoreRequest, RestoreResponse, "unary">;
-  readonly Browse: pb.ClientMethod<BrowseRequest, BrowseResponse, "unary">;
-  readonly ListLocks: pb.ClientMethod<ListLocksRequest, ListLocksResponse, "unary">;
+  readonly Put: typeof KEY_VALUE_PUT;
+  readonly Get: typeof KEY_VALUE_GET;
+  readonly Delete: typeof KEY_VALUE_DELETE;
+  readonly List: typeof KEY_VALUE_LIST;
+  readonly Transact: typeof KEY_VALUE_TRANSACT;
+  readonly Count: typeof KEY_VALUE_COUNT;
+  readonly Watch: typeof KEY_VALUE_WATCH;
+  readonly Pipeline: typeof KEY_VALUE_PIPELINE;
+  readonly Grant: typeof KEY_VALUE_GRANT;
+  readonly Revoke: typeof KEY_VALUE_REVOKE;
+  readonly KeepAlive: typeof KEY_VALUE_KEEP_ALIVE;
+  readonly TimeToLive: typeof KEY_VALUE_TIME_TO_LIVE;
+  readonly Compact: typeof KEY_VALUE_COMPACT;
+  readonly Restore: typeof KEY_VALUE_RESTORE;
+  readonly Browse: typeof KEY_VALUE_BROWSE;
+  readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
 } = {
-  Put: {
-    path: "/kvstore.v1.KeyValue/Put",
-    kind: "unary",
-    writeRequest: writePutRequest,
-    readResponse: readPutResponse,
-  },
-  Get: {
-    path: "/kvstore.v1.KeyValue/Get",
-    kind: "unary",
-    writeRequest: writeGetRequest,
-    readResponse: readGetResponse,
-  },
-  Delete: {
-    path: "/kvstore.v1.KeyValue/Delete",
-    kind: "unary",
-    writeRequest: writeDeleteRequest,
-    readResponse: readDeleteResponse,
-  },
-  List: {
-    path: "/kvstore.v1.KeyValue/List",
-    kind: "stream",
-    writeRequest: writeListRequest,
-    readResponse: readListResponse,
-  },
-  Transact: {
-    path: "/kvstore.v1.KeyValue/Transact",
-    kind: "unary",
-    writeRequest: writeTransactRequest,
-    readResponse: readTransactResponse,
-  },
-  Count: {
-    path: "/kvstore.v1.KeyValue/Count",
-    kind: "unary",
-    writeRequest: writeCountRequest,
-    readResponse: readCountResponse,
-  },
-  Watch: {
-    path: "/kvstore.v1.KeyValue/Watch",
-    kind: "duplex",
-    writeRequest: writeWatchRequest,
-    readResponse: readWatchResponse,
-  },
-  Pipeline: {
-    path: "/kvstore.v1.KeyValue/Pipeline",
-    kind: "duplex",
-    writeRequest: writePipelineRequest,
-    readResponse: readPipelineResponse,
-  },
-  Grant: {
-    path: "/kvstore.v1.KeyValue/Grant",
-    kind: "unary",
-    writeRequest: writeGrantRequest,
-    readResponse: readGrantResponse,
-  },
-  Revoke: {
-    path: "/kvstore.v1.KeyValue/Revoke",
-    kind: "unary",
-    writeRequest: writeRevokeRequest,
-    readResponse: readRevokeResponse,
-  },
-  KeepAlive: {
-    path: "/kvstore.v1.KeyValue/KeepAlive",
-    kind: "duplex",
-    writeRequest: writeKeepAliveRequest,
-    readResponse: readKeepAliveResponse,
-  },
-  TimeToLive: {
-    path: "/kvstore.v1.KeyValue/TimeToLive",
-    kind: "unary",
-    writeRequest: writeTimeToLiveRequest,
-    readResponse: readTimeToLiveResponse,
-  },
-  Compact: {
-    path: "/kvstore.v1.KeyValue/Compact",
-    kind: "unary",
-    writeRequest: writeCompactRequest,
-    readResponse: readCompactResponse,
-  },
-  Restore: {
-    path: "/kvstore.v1.KeyValue/Restore",
-    kind: "unary",
-    writeRequest: writeRestoreRequest,
-    readResponse: readRestoreResponse,
-  },
-  Browse: {
-    path: "/kvstore.v1.KeyValue/Browse",
-    kind: "unary",
-    writeRequest: writeBrowseRequest,
-    readResponse: readBrowseResponse,
-  },
-  ListLocks: {
-    path: "/kvstore.v1.KeyValue/ListLocks",
-    kind: "unary",
-    writeRequest: writeListLocksRequest,
-    readResponse: readListLocksResponse,
-  },
+  Put: KEY_VALUE_PUT,
+  Get: KEY_VALUE_GET,
+  Delete: KEY_VALUE_DELETE,
+  List: KEY_VALUE_LIST,
+  Transact: KEY_VALUE_TRANSACT,
+  Count: KEY_VALUE_COUNT,
+  Watch: KEY_VALUE_WATCH,
+  Pipeline: KEY_VALUE_PIPELINE,
+  Grant: KEY_VALUE_GRANT,
+  Revoke: KEY_VALUE_REVOKE,
+  KeepAlive: KEY_VALUE_KEEP_ALIVE,
+  TimeToLive: KEY_VALUE_TIME_TO_LIVE,
+  Compact: KEY_VALUE_COMPACT,
+  Restore: KEY_VALUE_RESTORE,
+  Browse: KEY_VALUE_BROWSE,
+  ListLocks: KEY_VALUE_LIST_LOCKS,
+};
+
+/** Returns the revision that was current at a time. Fails with REVISION_COMPACTED if it is unknown. */
+export const HISTORY_LOCATE: pb.ClientMethod<LocateRequest, LocateResponse, "unary"> = {
+  path: "/kvstore.v1.History/Locate",
+  kind: "unary",
+  writeRequest: writeLocateRequest,
+  readResponse: readLocateResponse,
+};
+
+/** Returns the last revision that has put or deleted any key of a range. */
+export const HISTORY_LAST_CHANGE: pb.ClientMethod<LastChangeRequest, LastChangeResponse, "unary"> = {
+  path: "/kvstore.v1.History/LastChange",
+  kind: "unary",
+  writeRequest: writeLastChangeRequest,
+  readResponse: readLastChangeResponse,
+};
+
+/** Returns the puts and deletes of a key, the newest first. */
+export const HISTORY_VERSIONS: pb.ClientMethod<VersionsRequest, VersionsResponse, "unary"> = {
+  path: "/kvstore.v1.History/Versions",
+  kind: "unary",
+  writeRequest: writeVersionsRequest,
+  readResponse: readVersionsResponse,
+};
+
+/** Returns one page of the keys that differ between two revisions. */
+export const HISTORY_DIFF: pb.ClientMethod<DiffRequest, DiffResponse, "unary"> = {
+  path: "/kvstore.v1.History/Diff",
+  kind: "unary",
+  writeRequest: writeDiffRequest,
+  readResponse: readDiffResponse,
+};
+
+/** Undoes one page of such differences in one transaction. Repeating it has no effect. */
+export const HISTORY_REVERT: pb.ClientMethod<RevertRequest, RevertResponse, "unary"> = {
+  path: "/kvstore.v1.History/Revert",
+  kind: "unary",
+  writeRequest: writeRevertRequest,
+  readResponse: readRevertResponse,
 };
 
 /** The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the nodes. */
 export const HISTORY_METHODS: {
-  readonly Locate: pb.ClientMethod<LocateRequest, LocateResponse, "unary">;
-  readonly LastChange: pb.ClientMethod<LastChangeRequest, LastChangeResponse, "unary">;
-  readonly Versions: pb.ClientMethod<VersionsRequest, VersionsResponse, "unary">;
-  readonly Diff: pb.ClientMethod<DiffRequest, DiffResponse, "unary">;
-  readonly Revert: pb.ClientMethod<RevertRequest, RevertResponse, "unary">;
+  readonly Locate: typeof HISTORY_LOCATE;
+  readonly LastChange: typeof HISTORY_LAST_CHANGE;
+  readonly Versions: typeof HISTORY_VERSIONS;
+  readonly Diff: typeof HISTORY_DIFF;
+  readonly Revert: typeof HISTORY_REVERT;
 } = {
-  Locate: {
-    path: "/kvstore.v1.History/Locate",
-    kind: "unary",
-    writeRequest: writeLocateRequest,
-    readResponse: readLocateResponse,
-  },
-  LastChange: {
-    path: "/kvstore.v1.History/LastChange",
-    kind: "unary",
-    writeRequest: writeLastChangeRequest,
-    readResponse: readLastChangeResponse,
-  },
-  Versions: {
-    path: "/kvstore.v1.History/Versions",
-    kind: "unary",
-    writeRequest: writeVersionsRequest,
-    readResponse: readVersionsResponse,
-  },
-  Diff: {
-    path: "/kvstore.v1.History/Diff",
-    kind: "unary",
-    writeRequest: writeDiffRequest,
-    readResponse: readDiffResponse,
-  },
-  Revert: {
-    path: "/kvstore.v1.History/Revert",
-    kind: "unary",
-    writeRequest: writeRevertRequest,
-    readResponse: readRevertResponse,
-  },
+  Locate: HISTORY_LOCATE,
+  LastChange: HISTORY_LAST_CHANGE,
+  Versions: HISTORY_VERSIONS,
+  Diff: HISTORY_DIFF,
+  Revert: HISTORY_REVERT,
+};
+
+/** Returns a backup of all databases, users and roles, or their changes since an earlier backup. Only for the role root. */
+export const CLUSTER_BACKUP: pb.ClientMethod<BackupRequest, BackupResponse, "stream"> = {
+  path: "/kvstore.v1.Cluster/Backup",
+  kind: "stream",
+  writeRequest: writeBackupRequest,
+  readResponse: readBackupResponse,
+};
+
+/** Returns the state of the node that receives the request, or of the one in the metadata `dkv-node`. */
+export const CLUSTER_STATUS: pb.ClientMethod<StatusRequest, StatusResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Status",
+  kind: "unary",
+  writeRequest: writeStatusRequest,
+  readResponse: readStatusResponse,
+};
+
+/** Returns the recent requests and events of the same node. Only for the role root. */
+export const CLUSTER_ACTIVITY: pb.ClientMethod<ActivityRequest, ActivityResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Activity",
+  kind: "unary",
+  writeRequest: writeActivityRequest,
+  readResponse: readActivityResponse,
+};
+
+/** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
+export const CLUSTER_CHANGE_MEMBERS: pb.ClientMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/ChangeMembers",
+  kind: "unary",
+  writeRequest: writeChangeMembersRequest,
+  readResponse: readChangeMembersResponse,
+};
+
+/** Raises the cluster version to the newest one of the node's release, for good. Fails with UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root. */
+export const CLUSTER_FINALIZE_UPGRADE: pb.ClientMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/FinalizeUpgrade",
+  kind: "unary",
+  writeRequest: writeFinalizeUpgradeRequest,
+  readResponse: readFinalizeUpgradeResponse,
+};
+
+/** Makes another voter the leader of the database. The balancer may soon choose another one, except for `default`. */
+export const CLUSTER_TRANSFER_LEADERSHIP: pb.ClientMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/TransferLeadership",
+  kind: "unary",
+  writeRequest: writeTransferLeadershipRequest,
+  readResponse: readTransferLeadershipResponse,
 };
 
 /** The state of the cluster. */
 export const CLUSTER_METHODS: {
-  readonly Backup: pb.ClientMethod<BackupRequest, BackupResponse, "stream">;
-  readonly Status: pb.ClientMethod<StatusRequest, StatusResponse, "unary">;
-  readonly Activity: pb.ClientMethod<ActivityRequest, ActivityResponse, "unary">;
-  readonly ChangeMembers: pb.ClientMethod<ChangeMembersRequest, ChangeMembersResponse, "unary">;
-  readonly FinalizeUpgrade: pb.ClientMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary">;
-  readonly TransferLeadership: pb.ClientMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary">;
+  readonly Backup: typeof CLUSTER_BACKUP;
+  readonly Status: typeof CLUSTER_STATUS;
+  readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
+  readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
+  readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
 } = {
-  Backup: {
-    path: "/kvstore.v1.Cluster/Backup",
-    kind: "stream",
-    writeRequest: writeBackupRequest,
-    readResponse: readBackupResponse,
-  },
-  Status: {
-    path: "/kvstore.v1.Cluster/Status",
-    kind: "unary",
-    writeRequest: writeStatusRequest,
-    readResponse: readStatusResponse,
-  },
-  Activity: {
-    path: "/kvstore.v1.Cluster/Activity",
-    kind: "unary",
-    writeRequest: writeActivityRequest,
-    readResponse: readActivityResponse,
-  },
-  ChangeMembers: {
-    path: "/kvstore.v1.Cluster/ChangeMembers",
-    kind: "unary",
-    writeRequest: writeChangeMembersRequest,
-    readResponse: readChangeMembersResponse,
-  },
-  FinalizeUpgrade: {
-    path: "/kvstore.v1.Cluster/FinalizeUpgrade",
-    kind: "unary",
-    writeRequest: writeFinalizeUpgradeRequest,
-    readResponse: readFinalizeUpgradeResponse,
-  },
-  TransferLeadership: {
-    path: "/kvstore.v1.Cluster/TransferLeadership",
-    kind: "unary",
-    writeRequest: writeTransferLeadershipRequest,
-    readResponse: readTransferLeadershipResponse,
-  },
+  Backup: CLUSTER_BACKUP,
+  Status: CLUSTER_STATUS,
+  Activity: CLUSTER_ACTIVITY,
+  ChangeMembers: CLUSTER_CHANGE_MEMBERS,
+  FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
+  TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
+};
+
+/** Checks a password. Clients send the returned token as the metadata `token` of later calls. */
+export const USERS_LOG_IN: pb.ClientMethod<LogInRequest, LogInResponse, "unary"> = {
+  path: "/kvstore.v1.Users/LogIn",
+  kind: "unary",
+  writeRequest: writeLogInRequest,
+  readResponse: readLogInResponse,
+};
+
+/** Changes a user or a role, or enables or disables authentication. Only for the role root. */
+export const USERS_CHANGE_USERS: pb.ClientMethod<ChangeUsersRequest, ChangeUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ChangeUsers",
+  kind: "unary",
+  writeRequest: writeChangeUsersRequest,
+  readResponse: readChangeUsersResponse,
+};
+
+/** Returns users and roles. Only for the role root, except for one's own user. */
+export const USERS_LIST_USERS: pb.ClientMethod<ListUsersRequest, ListUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ListUsers",
+  kind: "unary",
+  writeRequest: writeListUsersRequest,
+  readResponse: readListUsersResponse,
 };
 
 /** Users, their roles and the permissions of the roles, as in etcd. */
 export const USERS_METHODS: {
-  readonly LogIn: pb.ClientMethod<LogInRequest, LogInResponse, "unary">;
-  readonly ChangeUsers: pb.ClientMethod<ChangeUsersRequest, ChangeUsersResponse, "unary">;
-  readonly ListUsers: pb.ClientMethod<ListUsersRequest, ListUsersResponse, "unary">;
+  readonly LogIn: typeof USERS_LOG_IN;
+  readonly ChangeUsers: typeof USERS_CHANGE_USERS;
+  readonly ListUsers: typeof USERS_LIST_USERS;
 } = {
-  LogIn: {
-    path: "/kvstore.v1.Users/LogIn",
-    kind: "unary",
-    writeRequest: writeLogInRequest,
-    readResponse: readLogInResponse,
-  },
-  ChangeUsers: {
-    path: "/kvstore.v1.Users/ChangeUsers",
-    kind: "unary",
-    writeRequest: writeChangeUsersRequest,
-    readResponse: readChangeUsersResponse,
-  },
-  ListUsers: {
-    path: "/kvstore.v1.Users/ListUsers",
-    kind: "unary",
-    writeRequest: writeListUsersRequest,
-    readResponse: readListUsersResponse,
-  },
+  LogIn: USERS_LOG_IN,
+  ChangeUsers: USERS_CHANGE_USERS,
+  ListUsers: USERS_LIST_USERS,
+};
+
+/** Returns all databases, and where they are. */
+export const DATABASES_LIST_DATABASES: pb.ClientMethod<ListDatabasesRequest, ListDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ListDatabases",
+  kind: "unary",
+  writeRequest: writeListDatabasesRequest,
+  readResponse: readListDatabasesResponse,
+};
+
+/** Creates, changes or deletes a database. Only for the role root. */
+export const DATABASES_CHANGE_DATABASES: pb.ClientMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ChangeDatabases",
+  kind: "unary",
+  writeRequest: writeChangeDatabasesRequest,
+  readResponse: readChangeDatabasesResponse,
 };
 
 /** Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue` choose one with the metadata `dkv-database`; without it, they use the database `default`. */
 export const DATABASES_METHODS: {
-  readonly ListDatabases: pb.ClientMethod<ListDatabasesRequest, ListDatabasesResponse, "unary">;
-  readonly ChangeDatabases: pb.ClientMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary">;
+  readonly ListDatabases: typeof DATABASES_LIST_DATABASES;
+  readonly ChangeDatabases: typeof DATABASES_CHANGE_DATABASES;
 } = {
-  ListDatabases: {
-    path: "/kvstore.v1.Databases/ListDatabases",
-    kind: "unary",
-    writeRequest: writeListDatabasesRequest,
-    readResponse: readListDatabasesResponse,
-  },
-  ChangeDatabases: {
-    path: "/kvstore.v1.Databases/ChangeDatabases",
-    kind: "unary",
-    writeRequest: writeChangeDatabasesRequest,
-    readResponse: readChangeDatabasesResponse,
-  },
+  ListDatabases: DATABASES_LIST_DATABASES,
+  ChangeDatabases: DATABASES_CHANGE_DATABASES,
 };
 
 /** Part of every response. */
@@ -611,8 +707,8 @@ export function writeRange(writer: pb.Writer, message: Range): void {
 }
 
 export interface PutRequest {
-  readonly key: Uint8Array;
-  readonly value: Uint8Array;
+  readonly key: string | Uint8Array;
+  readonly value: string | Uint8Array;
   /** The lease to attach the key to; 0 removes its lease or TTL. */
   readonly lease: bigint;
   /** Return the entry that was replaced. */
@@ -633,11 +729,11 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 18: {
-        $value = reader.copy();
+        $value = reader.textOrBytes();
         break;
       }
       case 24: {
@@ -666,10 +762,10 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
 
 export function writePutRequest(writer: pb.Writer, message: PutRequest): void {
   if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+    writer.textOrBytes(1, message.key);
   }
   if (message.value.length !== 0) {
-    writer.bytes(2, message.value);
+    writer.textOrBytes(2, message.value);
   }
   if (message.lease !== 0n) {
     writer.bigint(3, message.lease);
@@ -750,7 +846,7 @@ export function writePutResponse(writer: pb.Writer, message: PutResponse): void 
 }
 
 export interface GetRequest {
-  readonly key: Uint8Array;
+  readonly key: string | Uint8Array;
   /** The revision to read; 0 for the current one. */
   readonly revision: number;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
@@ -764,7 +860,7 @@ export function readGetRequest(reader: pb.Reader): GetRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 16: {
@@ -783,7 +879,7 @@ export function readGetRequest(reader: pb.Reader): GetRequest {
 
 export function writeGetRequest(writer: pb.Writer, message: GetRequest): void {
   if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+    writer.textOrBytes(1, message.key);
   }
   if (message.revision !== 0) {
     writer.int64(2, message.revision);
@@ -836,7 +932,7 @@ export function writeGetResponse(writer: pb.Writer, message: GetResponse): void 
 }
 
 export interface DeleteRequest {
-  readonly key?: Uint8Array | undefined;
+  readonly key?: string | Uint8Array | undefined;
   readonly range?: Range | undefined;
   /** Return the deleted entries. */
   readonly returnPrevious: boolean;
@@ -852,7 +948,7 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         $range = undefined;
         break;
       }
@@ -881,7 +977,7 @@ export function readDeleteRequest(reader: pb.Reader): DeleteRequest {
 
 export function writeDeleteRequest(writer: pb.Writer, message: DeleteRequest): void {
   if (message.key !== undefined) {
-    writer.bytes(1, message.key);
+    writer.textOrBytes(1, message.key);
   }
   if (message.range !== undefined) {
     const opened = writer.open(2, message.range.start.length + 2 + message.range.end.length + 2);
@@ -1191,16 +1287,16 @@ export function writeCountResponse(writer: pb.Writer, message: CountResponse): v
 
 /** Compares a property of a key. If the key doesn't exist, its version, revisions and lease are 0, and comparisons of its value are false. */
 export interface Compare {
-  readonly key: Uint8Array;
+  readonly key: string | Uint8Array;
   /** The required relation of the key to the target. */
   readonly relation: CompareRelation;
   readonly version?: number | undefined;
   readonly createRevision?: number | undefined;
   readonly modRevision?: number | undefined;
-  readonly value?: Uint8Array | undefined;
+  readonly value?: string | Uint8Array | undefined;
   readonly lease?: bigint | undefined;
   /** Compare all keys from `key` up to this exclusive end; empty for no upper bound. If there are none, the comparison is made with a key that doesn't exist. */
-  readonly end?: Uint8Array | undefined;
+  readonly end?: string | Uint8Array | undefined;
 }
 
 export function readCompare(reader: pb.Reader): Compare {
@@ -1215,7 +1311,7 @@ export function readCompare(reader: pb.Reader): Compare {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 16: {
@@ -1247,7 +1343,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 50: {
-        $value = reader.copy();
+        $value = reader.textOrBytes();
         $version = undefined;
         $createRevision = undefined;
         $modRevision = undefined;
@@ -1263,7 +1359,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 66: {
-        $end = reader.copy();
+        $end = reader.textOrBytes();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
@@ -1274,7 +1370,7 @@ export function readCompare(reader: pb.Reader): Compare {
 
 export function writeCompare(writer: pb.Writer, message: Compare): void {
   if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+    writer.textOrBytes(1, message.key);
   }
   if (message.relation !== "equal") {
     writer.int64(2, numberOfCompareRelation(message.relation));
@@ -1289,13 +1385,13 @@ export function writeCompare(writer: pb.Writer, message: Compare): void {
     writer.int64(5, message.modRevision);
   }
   if (message.value !== undefined) {
-    writer.bytes(6, message.value);
+    writer.textOrBytes(6, message.value);
   }
   if (message.lease !== undefined) {
     writer.bigint(7, message.lease);
   }
   if (message.end !== undefined) {
-    writer.bytes(8, message.end);
+    writer.textOrBytes(8, message.end);
   }
 }
 
@@ -1320,12 +1416,12 @@ export function numberOfCompareRelation(name: CompareRelation): number {
 
 /** Computes the new value of a key from its current one, so clients don't have to read it first. Otherwise it works like a put: it creates the key if necessary and increases its version, even if the value stays the same. If the current value is unsuitable, the whole transaction fails. */
 export interface ModifyRequest {
-  readonly key: Uint8Array;
+  readonly key: string | Uint8Array;
   readonly function: ModifyRequestFunction;
   /** Only for numbers. */
   readonly encoding: ModifyRequestEncoding;
   /** A number in that encoding, any bytes for APPEND and SET, or empty for KEEP. */
-  readonly operand: Uint8Array;
+  readonly operand: string | Uint8Array;
   /** The lease to attach the key to; 0 removes its lease or TTL, absent keeps them. */
   readonly lease?: bigint | undefined;
   /** Return the entry that was replaced. */
@@ -1345,7 +1441,7 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 16: {
@@ -1357,7 +1453,7 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
         break;
       }
       case 34: {
-        $operand = reader.copy();
+        $operand = reader.textOrBytes();
         break;
       }
       case 40: {
@@ -1380,7 +1476,7 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
 
 export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): void {
   if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+    writer.textOrBytes(1, message.key);
   }
   if (message.function !== "add") {
     writer.int64(2, numberOfModifyRequestFunction(message.function));
@@ -1389,7 +1485,7 @@ export function writeModifyRequest(writer: pb.Writer, message: ModifyRequest): v
     writer.int64(3, numberOfModifyRequestEncoding(message.encoding));
   }
   if (message.operand.length !== 0) {
-    writer.bytes(4, message.operand);
+    writer.textOrBytes(4, message.operand);
   }
   if (message.lease !== undefined) {
     writer.bigint(5, message.lease);
@@ -1520,9 +1616,9 @@ export function writeModifyResponse(writer: pb.Writer, message: ModifyResponse):
 /** Moves the value of a key to another key, with its lease or TTL. If the key doesn't exist, the whole transaction fails with KEY_NOT_FOUND. The user must be allowed to read `from`, and to write both keys. */
 export interface RenameRequest {
   /** The key to delete. */
-  readonly from: Uint8Array;
+  readonly from: string | Uint8Array;
   /** The key to put. An existing entry is replaced. */
-  readonly to: Uint8Array;
+  readonly to: string | Uint8Array;
 }
 
 export function readRenameRequest(reader: pb.Reader): RenameRequest {
@@ -1531,11 +1627,11 @@ export function readRenameRequest(reader: pb.Reader): RenameRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $from = reader.copy();
+        $from = reader.textOrBytes();
         break;
       }
       case 18: {
-        $to = reader.copy();
+        $to = reader.textOrBytes();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1546,10 +1642,10 @@ export function readRenameRequest(reader: pb.Reader): RenameRequest {
 
 export function writeRenameRequest(writer: pb.Writer, message: RenameRequest): void {
   if (message.from.length !== 0) {
-    writer.bytes(1, message.from);
+    writer.textOrBytes(1, message.from);
   }
   if (message.to.length !== 0) {
-    writer.bytes(2, message.to);
+    writer.textOrBytes(2, message.to);
   }
 }
 
@@ -1943,11 +2039,11 @@ function readOperation_put(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 18: {
-        $value = reader.copy();
+        $value = reader.textOrBytes();
         break;
       }
       case 24: {
@@ -1981,7 +2077,7 @@ function readOperation_get(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 16: {
@@ -2006,7 +2102,7 @@ function readOperation_delete(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         $range = undefined;
         break;
       }
@@ -2086,7 +2182,7 @@ function readOperation_modify(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 16: {
@@ -2098,7 +2194,7 @@ function readOperation_modify(reader: pb.Reader) {
         break;
       }
       case 34: {
-        $operand = reader.copy();
+        $operand = reader.textOrBytes();
         break;
       }
       case 40: {
@@ -2231,11 +2327,11 @@ function readOperation_rename(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $from = reader.copy();
+        $from = reader.textOrBytes();
         break;
       }
       case 18: {
-        $to = reader.copy();
+        $to = reader.textOrBytes();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3320,7 +3416,7 @@ export function writeError(writer: pb.Writer, message: Error): void {
 
 export interface PipelineRequest {
   /** The `client` of WriteId for all operations on this stream. */
-  readonly client: Uint8Array;
+  readonly client: string | Uint8Array;
   /** The `done_below` of WriteId. */
   readonly doneBelow: number;
   readonly operations: readonly (PipelineOperation)[];
@@ -3336,7 +3432,7 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $client = reader.copy();
+        $client = reader.textOrBytes();
         break;
       }
       case 16: {
@@ -3362,7 +3458,7 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
 
 export function writePipelineRequest(writer: pb.Writer, message: PipelineRequest): void {
   if (message.client.length !== 0) {
-    writer.bytes(1, message.client);
+    writer.textOrBytes(1, message.client);
   }
   if (message.doneBelow !== 0) {
     writer.int64(2, message.doneBelow);
@@ -3506,11 +3602,11 @@ function readPipelineOperation_put(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 18: {
-        $value = reader.copy();
+        $value = reader.textOrBytes();
         break;
       }
       case 24: {
@@ -3544,7 +3640,7 @@ function readPipelineOperation_get(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 16: {
@@ -3569,7 +3665,7 @@ function readPipelineOperation_delete(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         $range = undefined;
         break;
       }
@@ -4400,7 +4496,7 @@ export interface TimeToLiveRequest {
   /** Return the keys of the lease. */
   readonly withKeys: boolean;
   /** Instead of a lease: a key that is attached to one or has a TTL. */
-  readonly key: Uint8Array;
+  readonly key: string | Uint8Array;
 }
 
 export function readTimeToLiveRequest(reader: pb.Reader): TimeToLiveRequest {
@@ -4418,7 +4514,7 @@ export function readTimeToLiveRequest(reader: pb.Reader): TimeToLiveRequest {
         break;
       }
       case 26: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -4435,7 +4531,7 @@ export function writeTimeToLiveRequest(writer: pb.Writer, message: TimeToLiveReq
     writer.boolean(2, message.withKeys);
   }
   if (message.key.length !== 0) {
-    writer.bytes(3, message.key);
+    writer.textOrBytes(3, message.key);
   }
 }
 
@@ -4572,7 +4668,7 @@ export function writeCompactResponse(writer: pb.Writer, message: CompactResponse
 
 export interface RestoreRequest {
   /** Message RestoreStep of entry.proto, which may change between releases. */
-  readonly step: Uint8Array;
+  readonly step: string | Uint8Array;
 }
 
 export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
@@ -4580,7 +4676,7 @@ export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $step = reader.copy();
+        $step = reader.textOrBytes();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -4591,7 +4687,7 @@ export function readRestoreRequest(reader: pb.Reader): RestoreRequest {
 
 export function writeRestoreRequest(writer: pb.Writer, message: RestoreRequest): void {
   if (message.step.length !== 0) {
-    writer.bytes(1, message.step);
+    writer.textOrBytes(1, message.step);
   }
 }
 
@@ -4625,11 +4721,11 @@ export function writeRestoreResponse(writer: pb.Writer, message: RestoreResponse
 
 export interface BrowseRequest {
   /** Empty for the top level. */
-  readonly prefix: Uint8Array;
+  readonly prefix: string | Uint8Array;
   /** The `next` of the previous page. */
-  readonly start: Uint8Array;
+  readonly start: string | Uint8Array;
   /** Return no folders, but the keys at any depth that contain these bytes within 2 KiB after the prefix. */
-  readonly search: Uint8Array;
+  readonly search: string | Uint8Array;
   /** Read this node's state without asking the leader. It may be stale. Default: linearizable. */
   readonly serializable: boolean;
 }
@@ -4642,15 +4738,15 @@ export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $prefix = reader.copy();
+        $prefix = reader.textOrBytes();
         break;
       }
       case 18: {
-        $start = reader.copy();
+        $start = reader.textOrBytes();
         break;
       }
       case 26: {
-        $search = reader.copy();
+        $search = reader.textOrBytes();
         break;
       }
       case 32: {
@@ -4665,13 +4761,13 @@ export function readBrowseRequest(reader: pb.Reader): BrowseRequest {
 
 export function writeBrowseRequest(writer: pb.Writer, message: BrowseRequest): void {
   if (message.prefix.length !== 0) {
-    writer.bytes(1, message.prefix);
+    writer.textOrBytes(1, message.prefix);
   }
   if (message.start.length !== 0) {
-    writer.bytes(2, message.start);
+    writer.textOrBytes(2, message.start);
   }
   if (message.search.length !== 0) {
-    writer.bytes(3, message.search);
+    writer.textOrBytes(3, message.search);
   }
   if (message.serializable !== false) {
     writer.boolean(4, message.serializable);
@@ -4809,7 +4905,7 @@ export function writeTreeNode(writer: pb.Writer, message: TreeNode): void {
 
 export interface ListLocksRequest {
   /** Empty for all locks. */
-  readonly prefix: Uint8Array;
+  readonly prefix: string | Uint8Array;
 }
 
 export function readListLocksRequest(reader: pb.Reader): ListLocksRequest {
@@ -4817,7 +4913,7 @@ export function readListLocksRequest(reader: pb.Reader): ListLocksRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $prefix = reader.copy();
+        $prefix = reader.textOrBytes();
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -4828,7 +4924,7 @@ export function readListLocksRequest(reader: pb.Reader): ListLocksRequest {
 
 export function writeListLocksRequest(writer: pb.Writer, message: ListLocksRequest): void {
   if (message.prefix.length !== 0) {
-    writer.bytes(1, message.prefix);
+    writer.textOrBytes(1, message.prefix);
   }
 }
 
@@ -5134,7 +5230,7 @@ export function writeLastChangeResponse(writer: pb.Writer, message: LastChangeRe
 
 export interface VersionsRequest {
   /** It doesn't have to exist any more. */
-  readonly key: Uint8Array;
+  readonly key: string | Uint8Array;
   /** Begin with the version that was current at this revision; 0 for the newest. */
   readonly revision: number;
 }
@@ -5145,7 +5241,7 @@ export function readVersionsRequest(reader: pb.Reader): VersionsRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 10: {
-        $key = reader.copy();
+        $key = reader.textOrBytes();
         break;
       }
       case 16: {
@@ -5160,7 +5256,7 @@ export function readVersionsRequest(reader: pb.Reader): VersionsRequest {
 
 export function writeVersionsRequest(writer: pb.Writer, message: VersionsRequest): void {
   if (message.key.length !== 0) {
-    writer.bytes(1, message.key);
+    writer.textOrBytes(1, message.key);
   }
   if (message.revision !== 0) {
     writer.int64(2, message.revision);

@@ -6,30 +6,39 @@
 
 import * as pb from "../../base/protobuf.ts";
 
+/** Sends the dialer's messages for all groups. The replies only acknowledge them: the other node sends its messages on its own stream. */
+export const PEER_EXCHANGE: pb.ServerMethod<Frame, FrameReply, "duplex"> = {
+  path: "/kvstore.peer.v1.Peer/Exchange",
+  kind: "duplex",
+  readRequest: readFrame,
+  writeResponse: writeFrameReply,
+};
+
+/** Sends one snapshot, on its own connection, so that heartbeats don't wait for it. */
+export const PEER_INSTALL_SNAPSHOT: pb.ServerMethod<SnapshotChunk, SnapshotReply, "duplex"> = {
+  path: "/kvstore.peer.v1.Peer/InstallSnapshot",
+  kind: "duplex",
+  readRequest: readSnapshotChunk,
+  writeResponse: writeSnapshotReply,
+};
+
+/** Asks what the other node knows, before the asking node takes part in the cluster. The request has only `hello`. Without a `node_id`, it only asks who the other node is. */
+export const PEER_ASK: pb.ServerMethod<Frame, Report, "unary"> = {
+  path: "/kvstore.peer.v1.Peer/Ask",
+  kind: "unary",
+  readRequest: readFrame,
+  writeResponse: writeReport,
+};
+
 /** Every node serves it to the other nodes of its cluster, on the port for its clients. */
 export const PEER_METHODS: {
-  readonly Exchange: pb.ServerMethod<Frame, FrameReply, "duplex">;
-  readonly InstallSnapshot: pb.ServerMethod<SnapshotChunk, SnapshotReply, "duplex">;
-  readonly Ask: pb.ServerMethod<Frame, Report, "unary">;
+  readonly Exchange: typeof PEER_EXCHANGE;
+  readonly InstallSnapshot: typeof PEER_INSTALL_SNAPSHOT;
+  readonly Ask: typeof PEER_ASK;
 } = {
-  Exchange: {
-    path: "/kvstore.peer.v1.Peer/Exchange",
-    kind: "duplex",
-    readRequest: readFrame,
-    writeResponse: writeFrameReply,
-  },
-  InstallSnapshot: {
-    path: "/kvstore.peer.v1.Peer/InstallSnapshot",
-    kind: "duplex",
-    readRequest: readSnapshotChunk,
-    writeResponse: writeSnapshotReply,
-  },
-  Ask: {
-    path: "/kvstore.peer.v1.Peer/Ask",
-    kind: "unary",
-    readRequest: readFrame,
-    writeResponse: writeReport,
-  },
+  Exchange: PEER_EXCHANGE,
+  InstallSnapshot: PEER_INSTALL_SNAPSHOT,
+  Ask: PEER_ASK,
 };
 
 /** How a node introduces itself, at both ends of a connection. Every version must keep it as field 1 of `Frame`, `FrameReply` and `Report`, so that nodes of different releases can say why they refuse each other. */
