@@ -6,253 +6,349 @@
 
 import * as pb from "../../base/protobuf.ts";
 
+/** Stores a value under a key. */
+export const KEY_VALUE_PUT: pb.ServerMethod<PutRequest, PutResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Put",
+  kind: "unary",
+  readRequest: readPutRequest,
+  writeResponse: writePutResponse,
+};
+
+/** Reads one key, at the current or an older revision. */
+export const KEY_VALUE_GET: pb.ServerMethod<GetRequest, GetResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Get",
+  kind: "unary",
+  readRequest: readGetRequest,
+  writeResponse: writeGetResponse,
+};
+
+/** Deletes a key, or all keys of a range in one revision. */
+export const KEY_VALUE_DELETE: pb.ServerMethod<DeleteRequest, DeleteResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Delete",
+  kind: "unary",
+  readRequest: readDeleteRequest,
+  writeResponse: writeDeleteResponse,
+};
+
+/** Reads a range in key order. Returns a stream of pages, all at the same revision. */
+export const KEY_VALUE_LIST: pb.ServerMethod<ListRequest, ListResponse, "stream"> = {
+  path: "/kvstore.v1.KeyValue/List",
+  kind: "stream",
+  readRequest: readListRequest,
+  writeResponse: writeListResponse,
+};
+
+/** Compares keys and then runs one of two lists of operations, atomically and in one revision. */
+export const KEY_VALUE_TRANSACT: pb.ServerMethod<TransactRequest, TransactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Transact",
+  kind: "unary",
+  readRequest: readTransactRequest,
+  writeResponse: writeTransactResponse,
+};
+
+/** Counts the keys in a range. */
+export const KEY_VALUE_COUNT: pb.ServerMethod<CountRequest, CountResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Count",
+  kind: "unary",
+  readRequest: readCountRequest,
+  writeResponse: writeCountResponse,
+};
+
+/** Watches keys and ranges. A stream can carry many watches. */
+export const KEY_VALUE_WATCH: pb.ServerMethod<WatchRequest, WatchResponse, "duplex"> = {
+  path: "/kvstore.v1.KeyValue/Watch",
+  kind: "duplex",
+  readRequest: readWatchRequest,
+  writeResponse: writeWatchResponse,
+};
+
+/** Runs many operations at the same time and returns their results in any order. The client library uses it for nearly everything. */
+export const KEY_VALUE_PIPELINE: pb.ServerMethod<PipelineRequest, PipelineResponse, "duplex"> = {
+  path: "/kvstore.v1.KeyValue/Pipeline",
+  kind: "duplex",
+  readRequest: readPipelineRequest,
+  writeResponse: writePipelineResponse,
+};
+
+/** Creates a lease. Its keys are deleted when it expires or is revoked. */
+export const KEY_VALUE_GRANT: pb.ServerMethod<GrantRequest, GrantResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Grant",
+  kind: "unary",
+  readRequest: readGrantRequest,
+  writeResponse: writeGrantResponse,
+};
+
+/** Ends a lease and deletes its keys in one revision. */
+export const KEY_VALUE_REVOKE: pb.ServerMethod<RevokeRequest, RevokeResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Revoke",
+  kind: "unary",
+  readRequest: readRevokeRequest,
+  writeResponse: writeRevokeResponse,
+};
+
+/** Renews leases. Returns one response for each request, in order. */
+export const KEY_VALUE_KEEP_ALIVE: pb.ServerMethod<KeepAliveRequest, KeepAliveResponse, "duplex"> = {
+  path: "/kvstore.v1.KeyValue/KeepAlive",
+  kind: "duplex",
+  readRequest: readKeepAliveRequest,
+  writeResponse: writeKeepAliveResponse,
+};
+
+/** Returns the remaining time of a lease or a key, and the keys of the lease. */
+export const KEY_VALUE_TIME_TO_LIVE: pb.ServerMethod<TimeToLiveRequest, TimeToLiveResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/TimeToLive",
+  kind: "unary",
+  readRequest: readTimeToLiveRequest,
+  writeResponse: writeTimeToLiveResponse,
+};
+
+/** Deletes the history before a revision. Current values stay. */
+export const KEY_VALUE_COMPACT: pb.ServerMethod<CompactRequest, CompactResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Compact",
+  kind: "unary",
+  readRequest: readCompactRequest,
+  writeResponse: writeCompactResponse,
+};
+
+/** Loads a part of a backup, for `dkv restore`. Only for the role root. */
+export const KEY_VALUE_RESTORE: pb.ServerMethod<RestoreRequest, RestoreResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Restore",
+  kind: "unary",
+  readRequest: readRestoreRequest,
+  writeResponse: writeRestoreResponse,
+};
+
+/** Returns the keys and folders directly below a prefix, or searches below it. */
+export const KEY_VALUE_BROWSE: pb.ServerMethod<BrowseRequest, BrowseResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/Browse",
+  kind: "unary",
+  readRequest: readBrowseRequest,
+  writeResponse: writeBrowseResponse,
+};
+
+/** Returns the locks and elections below a prefix, with their holders and waiters. */
+export const KEY_VALUE_LIST_LOCKS: pb.ServerMethod<ListLocksRequest, ListLocksResponse, "unary"> = {
+  path: "/kvstore.v1.KeyValue/ListLocks",
+  kind: "unary",
+  readRequest: readListLocksRequest,
+  writeResponse: writeListLocksResponse,
+};
+
 /** Keys, values and leases. Followers forward writes to the leader and confirm reads with it. */
 export const KEY_VALUE_METHODS: {
-  readonly Put: pb.ServerMethod<PutRequest, PutResponse, "unary">;
-  readonly Get: pb.ServerMethod<GetRequest, GetResponse, "unary">;
-  readonly Delete: pb.ServerMethod<DeleteRequest, DeleteResponse, "unary">;
-  readonly List: pb.ServerMethod<ListRequest, ListResponse, "stream">;
-  readonly Transact: pb.ServerMethod<TransactRequest, TransactResponse, "unary">;
-  readonly Count: pb.ServerMethod<CountRequest, CountResponse, "unary">;
-  readonly Watch: pb.ServerMethod<WatchRequest, WatchResponse, "duplex">;
-  readonly Pipeline: pb.ServerMethod<PipelineRequest, PipelineResponse, "duplex">;
-  readonly Grant: pb.ServerMethod<GrantRequest, GrantResponse, "unary">;
-  readonly Revoke: pb.ServerMethod<RevokeRequest, RevokeResponse, "unary">;
-  readonly KeepAlive: pb.ServerMethod<KeepAliveRequest, KeepAliveResponse, "duplex">;
-  readonly TimeToLive: pb.ServerMethod<TimeToLiveRequest, TimeToLiveResponse, "unary">;
-  readonly Compact: pb.ServerMethod<CompactRequest, CompactResponse, "unary">;
-  readonly Restore: pb.ServerMethod<RestoreRequest, RestoreResponse, "unary">;
-  readonly Browse: pb.ServerMethod<BrowseRequest, BrowseResponse, "unary">;
-  readonly ListLocks: pb.ServerMethod<ListLocksRequest, ListLocksResponse, "unary">;
+  readonly Put: typeof KEY_VALUE_PUT;
+  readonly Get: typeof KEY_VALUE_GET;
+  readonly Delete: typeof KEY_VALUE_DELETE;
+  readonly List: typeof KEY_VALUE_LIST;
+  readonly Transact: typeof KEY_VALUE_TRANSACT;
+  readonly Count: typeof KEY_VALUE_COUNT;
+  readonly Watch: typeof KEY_VALUE_WATCH;
+  readonly Pipeline: typeof KEY_VALUE_PIPELINE;
+  readonly Grant: typeof KEY_VALUE_GRANT;
+  readonly Revoke: typeof KEY_VALUE_REVOKE;
+  readonly KeepAlive: typeof KEY_VALUE_KEEP_ALIVE;
+  readonly TimeToLive: typeof KEY_VALUE_TIME_TO_LIVE;
+  readonly Compact: typeof KEY_VALUE_COMPACT;
+  readonly Restore: typeof KEY_VALUE_RESTORE;
+  readonly Browse: typeof KEY_VALUE_BROWSE;
+  readonly ListLocks: typeof KEY_VALUE_LIST_LOCKS;
 } = {
-  Put: {
-    path: "/kvstore.v1.KeyValue/Put",
-    kind: "unary",
-    readRequest: readPutRequest,
-    writeResponse: writePutResponse,
-  },
-  Get: {
-    path: "/kvstore.v1.KeyValue/Get",
-    kind: "unary",
-    readRequest: readGetRequest,
-    writeResponse: writeGetResponse,
-  },
-  Delete: {
-    path: "/kvstore.v1.KeyValue/Delete",
-    kind: "unary",
-    readRequest: readDeleteRequest,
-    writeResponse: writeDeleteResponse,
-  },
-  List: {
-    path: "/kvstore.v1.KeyValue/List",
-    kind: "stream",
-    readRequest: readListRequest,
-    writeResponse: writeListResponse,
-  },
-  Transact: {
-    path: "/kvstore.v1.KeyValue/Transact",
-    kind: "unary",
-    readRequest: readTransactRequest,
-    writeResponse: writeTransactResponse,
-  },
-  Count: {
-    path: "/kvstore.v1.KeyValue/Count",
-    kind: "unary",
-    readRequest: readCountRequest,
-    writeResponse: writeCountResponse,
-  },
-  Watch: {
-    path: "/kvstore.v1.KeyValue/Watch",
-    kind: "duplex",
-    readRequest: readWatchRequest,
-    writeResponse: writeWatchResponse,
-  },
-  Pipeline: {
-    path: "/kvstore.v1.KeyValue/Pipeline",
-    kind: "duplex",
-    readRequest: readPipelineRequest,
-    writeResponse: writePipelineResponse,
-  },
-  Grant: {
-    path: "/kvstore.v1.KeyValue/Grant",
-    kind: "unary",
-    readRequest: readGrantRequest,
-    writeResponse: writeGrantResponse,
-  },
-  Revoke: {
-    path: "/kvstore.v1.KeyValue/Revoke",
-    kind: "unary",
-    readRequest: readRevokeRequest,
-    writeResponse: writeRevokeResponse,
-  },
-  KeepAlive: {
-    path: "/kvstore.v1.KeyValue/KeepAlive",
-    kind: "duplex",
-    readRequest: readKeepAliveRequest,
-    writeResponse: writeKeepAliveResponse,
-  },
-  TimeToLive: {
-    path: "/kvstore.v1.KeyValue/TimeToLive",
-    kind: "unary",
-    readRequest: readTimeToLiveRequest,
-    writeResponse: writeTimeToLiveResponse,
-  },
-  Compact: {
-    path: "/kvstore.v1.KeyValue/Compact",
-    kind: "unary",
-    readRequest: readCompactRequest,
-    writeResponse: writeCompactResponse,
-  },
-  Restore: {
-    path: "/kvstore.v1.KeyValue/Restore",
-    kind: "unary",
-    readRequest: readRestoreRequest,
-    writeResponse: writeRestoreResponse,
-  },
-  Browse: {
-    path: "/kvstore.v1.KeyValue/Browse",
-    kind: "unary",
-    readRequest: readBrowseRequest,
-    writeResponse: writeBrowseResponse,
-  },
-  ListLocks: {
-    path: "/kvstore.v1.KeyValue/ListLocks",
-    kind: "unary",
-    readRequest: readListLocksRequest,
-    writeResponse: writeListLocksResponse,
-  },
+  Put: KEY_VALUE_PUT,
+  Get: KEY_VALUE_GET,
+  Delete: KEY_VALUE_DELETE,
+  List: KEY_VALUE_LIST,
+  Transact: KEY_VALUE_TRANSACT,
+  Count: KEY_VALUE_COUNT,
+  Watch: KEY_VALUE_WATCH,
+  Pipeline: KEY_VALUE_PIPELINE,
+  Grant: KEY_VALUE_GRANT,
+  Revoke: KEY_VALUE_REVOKE,
+  KeepAlive: KEY_VALUE_KEEP_ALIVE,
+  TimeToLive: KEY_VALUE_TIME_TO_LIVE,
+  Compact: KEY_VALUE_COMPACT,
+  Restore: KEY_VALUE_RESTORE,
+  Browse: KEY_VALUE_BROWSE,
+  ListLocks: KEY_VALUE_LIST_LOCKS,
+};
+
+/** Returns the revision that was current at a time. Fails with REVISION_COMPACTED if it is unknown. */
+export const HISTORY_LOCATE: pb.ServerMethod<LocateRequest, LocateResponse, "unary"> = {
+  path: "/kvstore.v1.History/Locate",
+  kind: "unary",
+  readRequest: readLocateRequest,
+  writeResponse: writeLocateResponse,
+};
+
+/** Returns the last revision that has put or deleted any key of a range. */
+export const HISTORY_LAST_CHANGE: pb.ServerMethod<LastChangeRequest, LastChangeResponse, "unary"> = {
+  path: "/kvstore.v1.History/LastChange",
+  kind: "unary",
+  readRequest: readLastChangeRequest,
+  writeResponse: writeLastChangeResponse,
+};
+
+/** Returns the puts and deletes of a key, the newest first. */
+export const HISTORY_VERSIONS: pb.ServerMethod<VersionsRequest, VersionsResponse, "unary"> = {
+  path: "/kvstore.v1.History/Versions",
+  kind: "unary",
+  readRequest: readVersionsRequest,
+  writeResponse: writeVersionsResponse,
+};
+
+/** Returns one page of the keys that differ between two revisions. */
+export const HISTORY_DIFF: pb.ServerMethod<DiffRequest, DiffResponse, "unary"> = {
+  path: "/kvstore.v1.History/Diff",
+  kind: "unary",
+  readRequest: readDiffRequest,
+  writeResponse: writeDiffResponse,
+};
+
+/** Undoes one page of such differences in one transaction. Repeating it has no effect. */
+export const HISTORY_REVERT: pb.ServerMethod<RevertRequest, RevertResponse, "unary"> = {
+  path: "/kvstore.v1.History/Revert",
+  kind: "unary",
+  readRequest: readRevertRequest,
+  writeResponse: writeRevertResponse,
 };
 
 /** The retained history of a database or shard. Times are in Unix milliseconds, by the clocks of the nodes. */
 export const HISTORY_METHODS: {
-  readonly Locate: pb.ServerMethod<LocateRequest, LocateResponse, "unary">;
-  readonly LastChange: pb.ServerMethod<LastChangeRequest, LastChangeResponse, "unary">;
-  readonly Versions: pb.ServerMethod<VersionsRequest, VersionsResponse, "unary">;
-  readonly Diff: pb.ServerMethod<DiffRequest, DiffResponse, "unary">;
-  readonly Revert: pb.ServerMethod<RevertRequest, RevertResponse, "unary">;
+  readonly Locate: typeof HISTORY_LOCATE;
+  readonly LastChange: typeof HISTORY_LAST_CHANGE;
+  readonly Versions: typeof HISTORY_VERSIONS;
+  readonly Diff: typeof HISTORY_DIFF;
+  readonly Revert: typeof HISTORY_REVERT;
 } = {
-  Locate: {
-    path: "/kvstore.v1.History/Locate",
-    kind: "unary",
-    readRequest: readLocateRequest,
-    writeResponse: writeLocateResponse,
-  },
-  LastChange: {
-    path: "/kvstore.v1.History/LastChange",
-    kind: "unary",
-    readRequest: readLastChangeRequest,
-    writeResponse: writeLastChangeResponse,
-  },
-  Versions: {
-    path: "/kvstore.v1.History/Versions",
-    kind: "unary",
-    readRequest: readVersionsRequest,
-    writeResponse: writeVersionsResponse,
-  },
-  Diff: {
-    path: "/kvstore.v1.History/Diff",
-    kind: "unary",
-    readRequest: readDiffRequest,
-    writeResponse: writeDiffResponse,
-  },
-  Revert: {
-    path: "/kvstore.v1.History/Revert",
-    kind: "unary",
-    readRequest: readRevertRequest,
-    writeResponse: writeRevertResponse,
-  },
+  Locate: HISTORY_LOCATE,
+  LastChange: HISTORY_LAST_CHANGE,
+  Versions: HISTORY_VERSIONS,
+  Diff: HISTORY_DIFF,
+  Revert: HISTORY_REVERT,
+};
+
+/** Returns a backup of all databases, users and roles, or their changes since an earlier backup. Only for the role root. */
+export const CLUSTER_BACKUP: pb.ServerMethod<BackupRequest, BackupResponse, "stream"> = {
+  path: "/kvstore.v1.Cluster/Backup",
+  kind: "stream",
+  readRequest: readBackupRequest,
+  writeResponse: writeBackupResponse,
+};
+
+/** Returns the state of the node that receives the request, or of the one in the metadata `dkv-node`. */
+export const CLUSTER_STATUS: pb.ServerMethod<StatusRequest, StatusResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Status",
+  kind: "unary",
+  readRequest: readStatusRequest,
+  writeResponse: writeStatusResponse,
+};
+
+/** Returns the recent requests and events of the same node. Only for the role root. */
+export const CLUSTER_ACTIVITY: pb.ServerMethod<ActivityRequest, ActivityResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/Activity",
+  kind: "unary",
+  readRequest: readActivityRequest,
+  writeResponse: writeActivityResponse,
+};
+
+/** Adds, moves or removes a node. Only for the role root. Repeating a change has no effect. */
+export const CLUSTER_CHANGE_MEMBERS: pb.ServerMethod<ChangeMembersRequest, ChangeMembersResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/ChangeMembers",
+  kind: "unary",
+  readRequest: readChangeMembersRequest,
+  writeResponse: writeChangeMembersResponse,
+};
+
+/** Raises the cluster version to the newest one of the node's release, for good. Fails with UPGRADE_REQUIRED while a member is older or unreachable. Only for the role root. */
+export const CLUSTER_FINALIZE_UPGRADE: pb.ServerMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/FinalizeUpgrade",
+  kind: "unary",
+  readRequest: readFinalizeUpgradeRequest,
+  writeResponse: writeFinalizeUpgradeResponse,
+};
+
+/** Makes another voter the leader of the database. The balancer may soon choose another one, except for `default`. */
+export const CLUSTER_TRANSFER_LEADERSHIP: pb.ServerMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary"> = {
+  path: "/kvstore.v1.Cluster/TransferLeadership",
+  kind: "unary",
+  readRequest: readTransferLeadershipRequest,
+  writeResponse: writeTransferLeadershipResponse,
 };
 
 /** The state of the cluster. */
 export const CLUSTER_METHODS: {
-  readonly Backup: pb.ServerMethod<BackupRequest, BackupResponse, "stream">;
-  readonly Status: pb.ServerMethod<StatusRequest, StatusResponse, "unary">;
-  readonly Activity: pb.ServerMethod<ActivityRequest, ActivityResponse, "unary">;
-  readonly ChangeMembers: pb.ServerMethod<ChangeMembersRequest, ChangeMembersResponse, "unary">;
-  readonly FinalizeUpgrade: pb.ServerMethod<FinalizeUpgradeRequest, FinalizeUpgradeResponse, "unary">;
-  readonly TransferLeadership: pb.ServerMethod<TransferLeadershipRequest, TransferLeadershipResponse, "unary">;
+  readonly Backup: typeof CLUSTER_BACKUP;
+  readonly Status: typeof CLUSTER_STATUS;
+  readonly Activity: typeof CLUSTER_ACTIVITY;
+  readonly ChangeMembers: typeof CLUSTER_CHANGE_MEMBERS;
+  readonly FinalizeUpgrade: typeof CLUSTER_FINALIZE_UPGRADE;
+  readonly TransferLeadership: typeof CLUSTER_TRANSFER_LEADERSHIP;
 } = {
-  Backup: {
-    path: "/kvstore.v1.Cluster/Backup",
-    kind: "stream",
-    readRequest: readBackupRequest,
-    writeResponse: writeBackupResponse,
-  },
-  Status: {
-    path: "/kvstore.v1.Cluster/Status",
-    kind: "unary",
-    readRequest: readStatusRequest,
-    writeResponse: writeStatusResponse,
-  },
-  Activity: {
-    path: "/kvstore.v1.Cluster/Activity",
-    kind: "unary",
-    readRequest: readActivityRequest,
-    writeResponse: writeActivityResponse,
-  },
-  ChangeMembers: {
-    path: "/kvstore.v1.Cluster/ChangeMembers",
-    kind: "unary",
-    readRequest: readChangeMembersRequest,
-    writeResponse: writeChangeMembersResponse,
-  },
-  FinalizeUpgrade: {
-    path: "/kvstore.v1.Cluster/FinalizeUpgrade",
-    kind: "unary",
-    readRequest: readFinalizeUpgradeRequest,
-    writeResponse: writeFinalizeUpgradeResponse,
-  },
-  TransferLeadership: {
-    path: "/kvstore.v1.Cluster/TransferLeadership",
-    kind: "unary",
-    readRequest: readTransferLeadershipRequest,
-    writeResponse: writeTransferLeadershipResponse,
-  },
+  Backup: CLUSTER_BACKUP,
+  Status: CLUSTER_STATUS,
+  Activity: CLUSTER_ACTIVITY,
+  ChangeMembers: CLUSTER_CHANGE_MEMBERS,
+  FinalizeUpgrade: CLUSTER_FINALIZE_UPGRADE,
+  TransferLeadership: CLUSTER_TRANSFER_LEADERSHIP,
+};
+
+/** Checks a password. Clients send the returned token as the metadata `token` of later calls. */
+export const USERS_LOG_IN: pb.ServerMethod<LogInRequest, LogInResponse, "unary"> = {
+  path: "/kvstore.v1.Users/LogIn",
+  kind: "unary",
+  readRequest: readLogInRequest,
+  writeResponse: writeLogInResponse,
+};
+
+/** Changes a user or a role, or enables or disables authentication. Only for the role root. */
+export const USERS_CHANGE_USERS: pb.ServerMethod<ChangeUsersRequest, ChangeUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ChangeUsers",
+  kind: "unary",
+  readRequest: readChangeUsersRequest,
+  writeResponse: writeChangeUsersResponse,
+};
+
+/** Returns users and roles. Only for the role root, except for one's own user. */
+export const USERS_LIST_USERS: pb.ServerMethod<ListUsersRequest, ListUsersResponse, "unary"> = {
+  path: "/kvstore.v1.Users/ListUsers",
+  kind: "unary",
+  readRequest: readListUsersRequest,
+  writeResponse: writeListUsersResponse,
 };
 
 /** Users, their roles and the permissions of the roles, as in etcd. */
 export const USERS_METHODS: {
-  readonly LogIn: pb.ServerMethod<LogInRequest, LogInResponse, "unary">;
-  readonly ChangeUsers: pb.ServerMethod<ChangeUsersRequest, ChangeUsersResponse, "unary">;
-  readonly ListUsers: pb.ServerMethod<ListUsersRequest, ListUsersResponse, "unary">;
+  readonly LogIn: typeof USERS_LOG_IN;
+  readonly ChangeUsers: typeof USERS_CHANGE_USERS;
+  readonly ListUsers: typeof USERS_LIST_USERS;
 } = {
-  LogIn: {
-    path: "/kvstore.v1.Users/LogIn",
-    kind: "unary",
-    readRequest: readLogInRequest,
-    writeResponse: writeLogInResponse,
-  },
-  ChangeUsers: {
-    path: "/kvstore.v1.Users/ChangeUsers",
-    kind: "unary",
-    readRequest: readChangeUsersRequest,
-    writeResponse: writeChangeUsersResponse,
-  },
-  ListUsers: {
-    path: "/kvstore.v1.Users/ListUsers",
-    kind: "unary",
-    readRequest: readListUsersRequest,
-    writeResponse: writeListUsersResponse,
-  },
+  LogIn: USERS_LOG_IN,
+  ChangeUsers: USERS_CHANGE_USERS,
+  ListUsers: USERS_LIST_USERS,
+};
+
+/** Returns all databases, and where they are. */
+export const DATABASES_LIST_DATABASES: pb.ServerMethod<ListDatabasesRequest, ListDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ListDatabases",
+  kind: "unary",
+  readRequest: readListDatabasesRequest,
+  writeResponse: writeListDatabasesResponse,
+};
+
+/** Creates, changes or deletes a database. Only for the role root. */
+export const DATABASES_CHANGE_DATABASES: pb.ServerMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary"> = {
+  path: "/kvstore.v1.Databases/ChangeDatabases",
+  kind: "unary",
+  readRequest: readChangeDatabasesRequest,
+  writeResponse: writeChangeDatabasesResponse,
 };
 
 /** Databases: each is a key space with its own revisions, watches and leases. Calls of `KeyValue` choose one with the metadata `dkv-database`; without it, they use the database `default`. */
 export const DATABASES_METHODS: {
-  readonly ListDatabases: pb.ServerMethod<ListDatabasesRequest, ListDatabasesResponse, "unary">;
-  readonly ChangeDatabases: pb.ServerMethod<ChangeDatabasesRequest, ChangeDatabasesResponse, "unary">;
+  readonly ListDatabases: typeof DATABASES_LIST_DATABASES;
+  readonly ChangeDatabases: typeof DATABASES_CHANGE_DATABASES;
 } = {
-  ListDatabases: {
-    path: "/kvstore.v1.Databases/ListDatabases",
-    kind: "unary",
-    readRequest: readListDatabasesRequest,
-    writeResponse: writeListDatabasesResponse,
-  },
-  ChangeDatabases: {
-    path: "/kvstore.v1.Databases/ChangeDatabases",
-    kind: "unary",
-    readRequest: readChangeDatabasesRequest,
-    writeResponse: writeChangeDatabasesResponse,
-  },
+  ListDatabases: DATABASES_LIST_DATABASES,
+  ChangeDatabases: DATABASES_CHANGE_DATABASES,
 };
 
 /** Part of every response. */

@@ -26,6 +26,7 @@ const ARGUMENTS: Readonly<Record<string, readonly unknown[]>> = {
   increment: ["k"],
   expire: ["k", 5],
   ttl: ["k"],
+  rename: ["k", "l"],
   min: ["k", 1],
   max: ["k", 1],
   append: ["k", "v"],
