@@ -19,9 +19,12 @@ const LONGEST =
 /** Tests of real nodes wait for about half of their time: for elections, leases and disks. */
 const JOBS_PER_CORE = 2;
 const SLOWEST_SHOWN = 3;
+/** `deno test` names a test that has been running for this long. */
+const HANG_SECONDS = 240;
 /** `./tests/a_test.ts => name ... step ... ok (1m5s)` */
 const RESULT_REGEXP =
   /^\.\/(\S+) => (.*) \.\.\. (ok|ignored|FAILED|cancelled)\b.*?(?:\((?:(\d+)m)?(\d+)s\))?$/;
+const SUMMARY_REGEXP = /^(ok|FAILED) \| /;
 
 function testFiles(folder: string): string[] {
   return [...Deno.readDirSync(folder)].flatMap(({ name, isDirectory }) => {
@@ -61,20 +64,14 @@ async function report(output: ReadableStream<Uint8Array>): Promise<void> {
     const [, file, name = "", outcome, minutes = 0, seconds = 0] =
       text.match(RESULT_REGEXP) ?? [];
     showProgress("");
-    if (/^(ok|FAILED) \| /.test(text)) printNotes({ secondsByFile, ignored });
-    if (outcome !== "ok" && outcome !== "ignored") {
-      if (text !== "") console.log(line);
-    }
-    if (file === undefined || name.includes(" ... ") && outcome === "ok") {
-      continue;
-    }
+    if (SUMMARY_REGEXP.test(text)) printNotes({ secondsByFile, ignored });
     if (outcome === "ignored") {
       ignored.add(name.match(/\(ignored: (.*)\)/)?.[1] ?? name);
-    }
-    secondsByFile.set(
-      file,
-      (secondsByFile.get(file) ?? 0) + 60 * Number(minutes) + Number(seconds),
-    );
+    } else if (outcome !== "ok") console.log(line);
+    // The time of a test includes its steps.
+    if (file === undefined || name.includes(" ... ")) continue;
+    const before = secondsByFile.get(file) ?? 0;
+    secondsByFile.set(file, before + 60 * Number(minutes) + Number(seconds));
     showProgress(`${++count} tests, ${file}`);
   }
 }
@@ -107,7 +104,11 @@ async function main(): Promise<number> {
     String(JOBS_PER_CORE * navigator.hardwareConcurrency);
   const child = new Deno.Command("deno", {
     args: argumentsOf(Deno.args),
-    env: { DENO_JOBS: jobs, TESTS_SHARED_DIR: shared },
+    env: {
+      DENO_JOBS: jobs,
+      DENO_SLOW_TEST_TIMEOUT: String(HANG_SECONDS),
+      TESTS_SHARED_DIR: shared,
+    },
     stdin: "null",
     stdout: "piped",
   }).spawn();

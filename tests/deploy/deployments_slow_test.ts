@@ -331,7 +331,7 @@ machinesTest(
   async (machines) => {
     await using stack = new AsyncDisposableStack();
     const plane = await startWithKubeadm(machines, stack);
-    await machines.shell(`cp -r ${shellWord(ROOT)}deploy .
+    await machines.shell(`cp -r ${shellWord(ROOT)}config .
     kubectl() { command kubectl --kubeconfig ${
       shellWord(plane.kubeconfig)
     } --cache-dir cache --warnings-as-errors "$@"; }
