@@ -290,11 +290,6 @@ export class ReplicaStorage implements LogStorage {
     return this.rows.dirty || this.#journal.dirty;
   }
 
-  /** True if everything written to the log, the term and the vote are durable. */
-  get isSynced(): boolean {
-    return !this.#journal.dirty;
-  }
-
   /**
    * Makes log, term and vote durable in the background. `done` gets null, or the error that
    * {@linkcode ReplicaStorage.sync} would throw.

@@ -5,8 +5,8 @@
  * @module
  */
 
-import { Buffer } from "node:buffer";
 import { crc32 } from "node:zlib";
+import { fromLatin1, toLatin1 } from "../../base/latin1.ts";
 import type { CatalogueRow } from "../../store/catalogue.ts";
 import type { LeaseRow } from "../../store/leases.ts";
 import type { SessionRow } from "../../store/sessions.ts";
@@ -44,17 +44,6 @@ export type CatalogueColumns = [
   data: Uint8Array,
 ];
 
-/** Bytes as a string with one latin1 character for each, which sorts in the same order. */
-export function latin1(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
-    .toString("latin1");
-}
-
-/** Reverses {@linkcode latin1}. */
-export function latin1Bytes(text: string): Uint8Array {
-  return Buffer.from(text, "latin1");
-}
-
 /** Damage can change the type of a column, too. */
 export function isBlob(column: unknown): boolean {
   return column instanceof Uint8Array;
@@ -77,7 +66,7 @@ export function leaseOf(row: LeaseColumns, path: string): LeaseRow {
 }
 
 export function sessionColumns(row: SessionRow): SessionColumns {
-  const client = latin1Bytes(row.client);
+  const client = fromLatin1(row.client);
   return [client, crc32(row.data, crc32(client)), row.data];
 }
 
@@ -87,11 +76,11 @@ export function sessionOf(row: SessionColumns, path: string): SessionRow {
   if (![client, data].every(isBlob) || crc32(data, crc32(client)) !== crc) {
     throw corruptError(path, "a session row fails its checksum");
   }
-  return { client: latin1(client), data };
+  return { client: toLatin1(client), data };
 }
 
 export function userColumns({ kind, name, data }: UserRow): UserColumns {
-  const bytes = latin1Bytes(name);
+  const bytes = fromLatin1(name);
   return [kind, bytes, crc32(data, crc32(bytes, crc32(kind))), data];
 }
 
@@ -103,7 +92,7 @@ export function userOf(row: UserColumns, path: string): UserRow {
   if (!isSealed || (kind !== "user" && kind !== "role")) {
     throw corruptError(path, "the row of a user or role fails its checksum");
   }
-  return { kind, name: latin1(name), data };
+  return { kind, name: toLatin1(name), data };
 }
 
 export function catalogueColumns(

@@ -13,7 +13,6 @@ import {
   type CatalogueColumns,
   catalogueColumns,
   catalogueOf,
-  latin1Bytes,
   type LeaseColumns,
   leaseColumns,
   leaseOf,
@@ -39,6 +38,7 @@ import {
   type BlockRange,
   VersionTable,
 } from "./version_table.ts";
+import { fromLatin1 } from "../../base/latin1.ts";
 import { parentDirectory, syncDirectory } from "../../base/files.ts";
 import type { Configuration, SnapshotMeta } from "../../replicate/message.ts";
 import type { CatalogueRow } from "../../store/catalogue.ts";
@@ -206,7 +206,7 @@ export class SqliteRows implements Rows {
 
   removeSession(client: string): void {
     this.#sessions.delete(client);
-    this.#write(() => this.#sql.sessionRemove.run(latin1Bytes(client)));
+    this.#write(() => this.#sql.sessionRemove.run(fromLatin1(client)));
   }
 
   sessions(): SessionRow[] {
@@ -221,7 +221,7 @@ export class SqliteRows implements Rows {
   }
 
   removeUser({ kind, name }: Pick<UserRow, "kind" | "name">): void {
-    this.#write(() => this.#sql.userRemove.run(kind, latin1Bytes(name)));
+    this.#write(() => this.#sql.userRemove.run(kind, fromLatin1(name)));
     this.#timeline.add({ type: "removeRow", row: { kind, name } });
   }
 

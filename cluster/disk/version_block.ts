@@ -150,7 +150,7 @@ export function isIntact(
 }
 
 /** Moves through the versions of a verified block. */
-export class VersionCursor implements VersionView {
+class VersionCursor implements VersionView {
   position = 0;
   revision = 0;
   version = 0;

@@ -26,7 +26,7 @@ import { EMPTY_STATE, Store } from "../../store.ts";
 import { TRUSTED } from "../../store/caller.ts";
 import type { Request } from "../../store/command.ts";
 import type { UserChange } from "../../proto/generated/entry.ts";
-import { needs, tempDir } from "../harness/needs.ts";
+import { directoryTest, needs, tempDir } from "../harness/needs.ts";
 import { del, put, transact } from "../store/requests.ts";
 import { keysIn, keysOf, savedKeys } from "./contents.ts";
 
@@ -81,6 +81,16 @@ function encoded(frames: Iterable<Frame>, header: Partial<Header> = {}) {
   }, frames));
 }
 
+/** Adds a backup to the first file of this kind in an archive. */
+function append(
+  directory: string,
+  kind: "base" | "changes",
+  bytes: Uint8Array[],
+): void {
+  const path = archivePath(directory, { number: 1, kind });
+  Deno.writeFileSync(path, joinBytes(bytes), { append: true });
+}
+
 const expiring = (key: string, ttlMs: number) => ({ ...put(key), ttlMs });
 const key = fc.constantFrom(...KEYS);
 const lease = fc.constantFrom(1n, -2n);
@@ -110,12 +120,6 @@ needs(
         await using dir = await tempDir();
         // Each ends its blocks only when it is read, so their blocks overlap.
         using one = new Replica(), other = new Replica();
-        const append = (kind: "base" | "changes", bytes: Uint8Array[]) =>
-          Deno.writeFileSync(
-            archivePath(dir.path, { number: 1, kind }),
-            joinBytes(bytes),
-            { append: true },
-          );
         const { store } = one;
         const moments = [];
         let baseRevision = 0;
@@ -130,10 +134,11 @@ needs(
           }
           if (round === 0) {
             baseRevision = store.revision;
-            append("base", await encoded(fullSection(one)));
+            append(dir.path, "base", await encoded(fullSection(one)));
           } else {
             const frames = incrementalSection(round % 2 ? other : one, since);
             append(
+              dir.path,
               "changes",
               await encoded(frames, { round, isIncremental: true }),
             );
@@ -159,39 +164,32 @@ needs(
     ),
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "backup/open: a leader whose clock was ahead doesn't hide the writes after it",
-  async () => {
-    await using dir = await tempDir();
+  async (directory) => {
     using replica = new Replica();
-    const write = async (kind: "base" | "changes", bytes: Uint8Array[]) =>
-      await Deno.writeFile(
-        archivePath(dir.path, { number: 1, kind }),
-        joinBytes(bytes),
-      );
     replica.apply([put("a")]);
-    await write("base", await encoded(fullSection(replica)));
+    append(directory, "base", await encoded(fullSection(replica)));
     const since = replica.store.state;
     replica.apply([put("b")], { skewMs: 86_400_000 });
     replica.apply([put("c")]);
     const expected = replica.keysAt(0);
     replica.apply([put("d")]);
     const header = { round: 1, isIncremental: true };
-    await write(
+    append(
+      directory,
       "changes",
       await encoded(incrementalSection(replica, since), header),
     );
-    assertEquals(await savedKeys(dir.path, { atMs: 3 * ENTRY_MS }), {
+    assertEquals(await savedKeys(directory, { atMs: 3 * ENTRY_MS }), {
       default: expected,
     });
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "backup/section: has the state of its first step, whatever follows",
-  async () => {
+  async (directory) => {
     using replica = new Replica();
     const large = "x".repeat(300_000);
     replica.apply(KEYS.map((key) => ({ ...put(key, large), ttlMs: 5 })));
@@ -200,9 +198,8 @@ needs(
       replica.apply([expiring("e", 1000)]);
       return frame;
     });
-    await using dir = await tempDir();
-    Deno.writeFileSync(`${dir.path}/file`, joinBytes(await encoded(frames)));
-    assertEquals(await savedKeys(`${dir.path}/file`), { default: keys });
+    Deno.writeFileSync(`${directory}/file`, joinBytes(await encoded(frames)));
+    assertEquals(await savedKeys(`${directory}/file`), { default: keys });
   },
 );
 
@@ -343,26 +340,22 @@ Deno.test("backup/section: is void if a restore replaces the rows meanwhile", as
   assertEquals((await scanned(await encoded(frames))).sections, []);
 });
 
-needs(
-  ["read", "write"],
+directoryTest(
   "backup/archive: keeps many rounds as one section",
-  async () => {
-    await using dir = await tempDir();
+  async (directory) => {
     using replica = new Replica();
-    const write = (kind: "base" | "changes", bytes: Uint8Array[]) =>
-      Deno.writeFileSync(
-        archivePath(dir.path, { number: 1, kind }),
-        joinBytes(bytes),
-        { append: true },
-      );
-    write("base", await encoded(fullSection(replica)));
+    append(directory, "base", await encoded(fullSection(replica)));
     for (let round = 1; round <= 50; round++) {
       const frames = incrementalSection(replica, replica.store.state);
       replica.apply([put("a")]);
-      write("changes", await encoded(frames, { round, isIncremental: true }));
+      append(
+        directory,
+        "changes",
+        await encoded(frames, { round, isIncremental: true }),
+      );
     }
     assertEquals(
-      (await Archive.read(dir.path)).sections.get("default")?.length,
+      (await Archive.read(directory)).sections.get("default")?.length,
       2,
     );
   },

@@ -1,3 +1,4 @@
+import { DatabaseSync } from "node:sqlite";
 import { assert, assertEquals, assertStringIncludes } from "@std/assert";
 import { CheckpointThread } from "../../cluster/disk/checkpointer.ts";
 import type { DkvError } from "../../base/errors.ts";
@@ -5,8 +6,8 @@ import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { DiskReserve } from "../../cluster/disk/reserve.ts";
 import type { Checkpointer } from "../../cluster/disk/wal.ts";
 import { eventually } from "../harness/cluster.ts";
-import { has, needs, tempDir } from "../harness/needs.ts";
-import { commitRow, countOf } from "./sqlite_rows.ts";
+import { directoryTest, needs, tempDir } from "../harness/needs.ts";
+import { assertCommits, commitRow, countOf } from "./sqlite_rows.ts";
 import { mayMount, SmallDisks } from "../harness/small_disks.ts";
 
 const MIB = 1024 * 1024;
@@ -14,13 +15,15 @@ const threads: CheckpointThread[] = [];
 Deno.test.afterEach(() => threads.splice(0).forEach((thread) => thread.end()));
 
 /** A checkpointer, with the problems and losses that it has reported. */
-function observed(startWorker?: () => Worker) {
+function observed(workerScript?: string) {
+  const url = `data:text/javascript,${encodeURIComponent(workerScript ?? "")}`;
+  const startWorker = () => new Worker(url, { type: "module" });
   const problems: DkvError[] = [];
   const lost: string[] = [];
   const thread = new CheckpointThread({
     onProblem: (error) => problems.push(error),
     onLost: (reason) => lost.push(reason),
-    ...startWorker === undefined ? {} : { startWorker },
+    ...workerScript === undefined ? {} : { startWorker },
   });
   threads.push(thread);
   return { checkpointer: thread.forFile(), problems, lost };
@@ -47,44 +50,37 @@ async function idle(checkpointer: Checkpointer): Promise<void> {
 }
 
 /** The frames in a write-ahead log, and how many of them are in the file. */
-async function framesOf(path: string) {
-  const { DatabaseSync } = await import("node:sqlite");
-  const db = new DatabaseSync(path);
+function framesOf(path: string) {
+  using db = new DatabaseSync(path);
   const row = db.prepare("PRAGMA wal_checkpoint(NOOP)").get();
-  db.close();
+
   return row as { log: number; checkpointed: number };
 }
 
-needs(
-  ["read", "write"],
+directoryTest(
   "CheckpointThread: copies committed pages while a transaction is open",
-  async () => {
-    await using dir = await tempDir();
-    const path = `${dir.path}/group.db`;
+  async (directory) => {
+    const path = `${directory}/group.db`;
     const { checkpointer, problems } = observed();
     const rows = new SqliteRows({ path, checkpointer });
     commitUntilBegun(rows, checkpointer);
     await idle(checkpointer);
     assertEquals(checkpointer.state, "idle");
-    const { log, checkpointed } = await framesOf(path);
+    const { log, checkpointed } = framesOf(path);
     assert(checkpointed > 0, `${checkpointed} of ${log} frames`);
     assertEquals(log, checkpointed, "nothing was committed since");
     assertEquals(problems, []);
     const count = countOf(rows);
     rows.close();
     assertEquals(checkpointer.state, "absent");
-    const again = new SqliteRows({ path });
-    assertEquals(countOf(again), count);
-    again.close();
+    assertCommits(path, count);
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "CheckpointThread: a crash during a checkpoint loses no commit",
-  async () => {
-    await using dir = await tempDir();
-    const path = `${dir.path}/group.db`;
+  (directory) => {
+    const path = `${directory}/group.db`;
     const { checkpointer } = observed();
     const rows = new SqliteRows({ path, checkpointer });
     let working = 0;
@@ -93,18 +89,15 @@ needs(
     for (let copies = 0; copies < 2000; copies++) {
       if (working >= 5 && isAnew) break;
       commit(rows);
-      const copy = `${dir.path}/copy.db`;
+      const copy = `${directory}/copy.db`;
       // The files as a crash would leave them now. The worker only writes to the original.
       Deno.copyFileSync(path, copy);
       Deno.copyFileSync(`${path}-wal`, `${copy}-wal`);
       if (checkpointer.state === "working") working++;
-      const { log } = await framesOf(path);
+      const { log } = framesOf(path);
       isAnew ||= log < framesBefore;
       framesBefore = log;
-      const after = new SqliteRows({ path: copy });
-      assertEquals(countOf(after), countOf(rows));
-      after.verify();
-      after.abandon();
+      assertCommits(copy, countOf(rows));
     }
     assert(working >= 5, `${working} copies while the worker was running`);
     assert(isAnew, "the log never began anew");
@@ -112,49 +105,35 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "CheckpointThread: the disk can be closed during a checkpoint",
-  async () => {
-    await using dir = await tempDir();
+  (directory) => {
     for (const end of ["close", "abandon"] as const) {
-      const path = `${dir.path}/${end}.db`;
+      const path = `${directory}/${end}.db`;
       const { checkpointer, lost, problems } = observed();
-      const rows = new SqliteRows({
-        path,
-        checkpointer,
-      });
+      const rows = new SqliteRows({ path, checkpointer });
       commitUntilBegun(rows, checkpointer);
       // The worker has hardly started.
       const count = countOf(rows);
       rows[end]();
       assertEquals(checkpointer.state, "absent");
-      const again = new SqliteRows({ path });
-      assertEquals(countOf(again), count);
-      again.verify();
-      again.close();
+      assertCommits(path, count);
       assertEquals([lost, problems], [[], []]);
     }
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "CheckpointThread: settling and closing wait for the worker",
-  async () => {
-    await using dir = await tempDir();
-    const path = `${dir.path}/group.db`;
+  (directory) => {
+    const path = `${directory}/group.db`;
     const slow = `onmessage = ({ data: { path, state } }) => {
       Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 100);
       Deno.writeTextFileSync(path, "copied");
       Atomics.store(state, 0, 0);
       Atomics.notify(state, 0);
     };`;
-    const { checkpointer, lost } = observed(() =>
-      new Worker(`data:text/javascript,${encodeURIComponent(slow)}`, {
-        type: "module",
-      })
-    );
+    const { checkpointer, lost } = observed(slow);
     checkpointer.begin(path);
     checkpointer.settle();
     assertEquals(Deno.readTextFileSync(path), "copied");
@@ -166,16 +145,14 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "CheckpointThread: reports a damaged file; the next commit handles one that can't be opened",
-  async () => {
-    await using dir = await tempDir();
-    const damaged = `${dir.path}/damaged.db`;
+  async (directory) => {
+    const damaged = `${directory}/damaged.db`;
     Deno.writeFileSync(damaged, new Uint8Array(8192).fill(7));
     const cases = [
       { path: damaged, codes: ["DATA_CORRUPT"] },
-      { path: `${dir.path}/no-such-folder/group.db`, codes: [] },
+      { path: `${directory}/no-such-folder/group.db`, codes: [] },
     ];
     for (const { path, codes } of cases) {
       const { checkpointer, problems } = observed();
@@ -193,16 +170,12 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "CheckpointThread: commits make the checkpoints if the worker cannot run",
-  async () => {
-    await using dir = await tempDir();
-    const path = `${dir.path}/group.db`;
-    const { checkpointer, lost, problems } = observed(() =>
-      new Worker("data:text/javascript,throw new Error('no worker')", {
-        type: "module",
-      })
+  async (directory) => {
+    const path = `${directory}/group.db`;
+    const { checkpointer, lost, problems } = observed(
+      "throw new Error('no worker')",
     );
     const rows = new SqliteRows({ path, checkpointer });
     commitUntilBegun(rows, checkpointer);
@@ -216,12 +189,10 @@ needs(
   },
 );
 
-const name =
-  "CheckpointThread: reports a full disk, and recovers when it has space";
-if (has(["read", "write", "mount"]) && !mayMount()) {
-  Deno.test.ignore(`${name} (ignored: needs permission to mount)`, () => {});
-} else {
-  needs(["read", "write", "mount"], name, async () => {
+needs(
+  ["read", "write", "mount"],
+  "CheckpointThread: reports a full disk, and recovers when it has space",
+  async () => {
     await using dir = await tempDir();
     using disks = new SmallDisks(dir.path, { ids: ["a"], bytes: 24 * MIB });
     await Deno.mkdir(disks.dataDir("a"));
@@ -251,8 +222,7 @@ if (has(["read", "write", "mount"]) && !mayMount()) {
     assertEquals([checkpointer.state, problems], ["idle", []]);
     const count = countOf(rows);
     rows.close();
-    const again = new SqliteRows({ path });
-    assertEquals(countOf(again), count);
-    again.close();
-  });
-}
+    assertCommits(path, count);
+  },
+  { ignore: !mayMount() },
+);

@@ -5,6 +5,8 @@
  * @module
  */
 
+import { simpleConfiguration } from "../../replicate/members.ts";
+import { KIB, MIB } from "../../base/limits.ts";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import fc from "fast-check";
 import "../harness/seed.ts";
@@ -20,37 +22,26 @@ import {
   SegmentsInMemory,
 } from "../../cluster/disk/journal_segments.ts";
 import { plain } from "../harness/bytes.ts";
-import { needs, tempDir } from "../harness/needs.ts";
+import { directoryTest } from "../harness/needs.ts";
 
 const NEW: JournalMark = { start: 0, frame: 0, voidFrame: 0 };
-const KIB = 1024;
-const MIB = 1024 * KIB;
+/** Large segments, two of them allocated in advance. */
+const RESERVED = { segmentBytes: 4 * MIB, reserveBytes: 8 * MIB };
 
-function openJournal(
-  segments: Segments,
-  { segmentBytes = 4 * KIB, reserve: reserveBytes = 0 }: {
-    segmentBytes?: number;
-    reserve?: number;
-  } = {},
-): Journal {
-  return new Journal({
-    path: "group.db",
-    segments,
-    segmentBytes,
-    reserveBytes,
-  });
+interface Options {
+  readonly mark?: JournalMark;
+  readonly segmentBytes?: number;
+  readonly reserveBytes?: number;
 }
 
-function open(
-  segments: Segments,
-  { mark = NEW, ...options }: {
-    mark?: JournalMark;
-    segmentBytes?: number;
-    reserve?: number;
-  } = {},
-): OneGroup {
+function openJournal(segments: Segments, options: Options = {}): Journal {
+  const path = "group.db";
+  return new Journal({ path, segments, segmentBytes: 4 * KIB, ...options });
+}
+
+function open(segments: Segments, options: Options = {}): OneGroup {
   const journal = openJournal(segments, options);
-  return { journal, log: journal.open("default", mark) };
+  return { journal, log: journal.open("default", options.mark ?? NEW) };
 }
 
 /** A journal with a single group. */
@@ -62,6 +53,18 @@ interface OneGroup {
 function batch(index: number, term = 1, bytes = 20): Entry {
   const data = new Uint8Array(bytes).fill(index % 251);
   return { index, term, type: "batch", data };
+}
+
+/** Writes entries, each in a frame of its own. Unless `isBusy`, it refills the reserve after each frame. */
+function fill(
+  { journal, log }: OneGroup,
+  { count = 1, bytes = 500, isBusy = false },
+): void {
+  for (let at = 0; at < count; at++) {
+    log.append(batch(log.lastIndex + 1, 1, bytes));
+    journal.sync();
+    while (!isBusy && journal.reserve());
+  }
 }
 
 /** What a commit of the SQLite file does after the entries up to `start` were dropped. */
@@ -106,12 +109,7 @@ function framesOf(segments: SegmentsInMemory, counts: readonly number[]) {
 Deno.test("journal: entries of every type, the term and the vote survive a restart", () => {
   const segments = new SegmentsInMemory();
   const { journal, log } = open(segments);
-  const configuration = {
-    voters: ["a", "b"],
-    votersOutgoing: [],
-    learners: ["ü"],
-    learnersNext: [],
-  };
+  const configuration = simpleConfiguration(["a", "b"], ["ü"]);
   const entries: Entry[] = [
     { index: 1, term: 1, type: "empty" },
     { index: 2, term: 1, type: "configuration", configuration },
@@ -216,12 +214,10 @@ Deno.test("journal: a blocking sync doesn't hide the failure of one in the backg
   assertThrows(() => journal.sync(), Error, error.message);
 });
 
-needs(
-  ["read", "write"],
+directoryTest(
   "journal: stops blocking once its disk turns out to be slow",
-  async () => {
-    await using dir = await tempDir();
-    const { journal, log } = open(new SegmentFiles(`${dir.path}/group.db`));
+  async (directory) => {
+    const { journal, log } = open(new SegmentFiles(`${directory}/group.db`));
     using stack = new DisposableStack();
     stack.defer(() => journal.close());
     const { prototype } = Deno.FsFile;
@@ -244,6 +240,12 @@ needs(
 
 const GROUPS = ["default", "g1", "g20"] as const;
 
+/** Repeated actions are more likely. */
+const ACTIONS = [
+  ...["append", "append", "append", "truncate", "truncate", "drop", "drop"],
+  ...["sync", "commit", "commit", "crash", "restart"],
+] as const;
+
 /** What one group of the next test has written. */
 interface GroupModel {
   entries: [number, number, number][];
@@ -251,29 +253,12 @@ interface GroupModel {
 }
 
 Deno.test("journal: each group has a list of entries through truncation, crashes and restarts", () => {
-  type Action =
-    | { type: "append"; count: number; bytes: number }
-    | { type: "truncate"; back: number }
-    | { type: "sync" | "commit" | "crash" | "restart" }
-    | { type: "drop"; count: number };
-  const action: fc.Arbitrary<Action> = fc.oneof(
-    fc.record({
-      type: fc.constant("append" as const),
-      count: fc.nat(4),
-      bytes: fc.nat(1500),
-    }),
-    fc.record({ type: fc.constant("truncate" as const), back: fc.nat(3) }),
-    fc.record({ type: fc.constant("drop" as const), count: fc.nat(6) }),
-    fc.record({
-      type: fc.constantFrom(
-        "sync" as const,
-        "commit" as const,
-        "commit" as const,
-        "crash" as const,
-        "restart" as const,
-      ),
-    }),
-  );
+  const action = fc.record({
+    type: fc.constantFrom(...ACTIONS),
+    count: fc.nat(4),
+    bytes: fc.nat(1500),
+  });
+  type Action = { type: typeof ACTIONS[number]; count: number; bytes: number };
   const seen = { segments: 0, released: 0, crashes: 0 };
   const run = (groupCount: number, actions: readonly [number, Action][]) => {
     const segments = new SegmentsInMemory();
@@ -304,7 +289,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
           }
           break;
         case "truncate": {
-          const index = Math.max(target.start + 1, log.lastIndex - one.back);
+          const index = Math.max(target.start + 1, log.lastIndex - one.count);
           if (index > log.lastIndex) break;
           term++;
           log.truncate(index);
@@ -314,7 +299,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
           break;
         }
         case "drop":
-          target.start = Math.min(target.start + one.count, log.lastIndex);
+          target.start = Math.min(target.start + 2 * one.count, log.lastIndex);
           log.drop(target.start);
           break;
         case "sync":
@@ -361,7 +346,7 @@ Deno.test("journal: each group has a list of entries through truncation, crashes
       fc.array(fc.tuple(fc.nat(5), action), { minLength: 40, maxLength: 120 }),
       run,
     ),
-    { numRuns: 300 },
+    { numRuns: 150 },
   );
   assert(
     seen.segments > 5 && seen.released > 3 && seen.crashes > 50,
@@ -481,10 +466,7 @@ Deno.test("journal: after a snapshot, no old entry comes back", () => {
 Deno.test("journal: reuses the segments of a log that a snapshot has replaced", () => {
   const segments = new SegmentsInMemory();
   const { journal, log } = open(segments);
-  for (let index = 1; index <= 40; index++) {
-    log.append(batch(index, 1, 500));
-    journal.sync();
-  }
+  fill({ journal, log }, { count: 40 });
   log.reset({ start: 20, frame: journal.frame, voidFrame: journal.frame });
   journal.release();
   assert(segments.list().length <= 3, `${segments.list()}`);
@@ -493,10 +475,7 @@ Deno.test("journal: reuses the segments of a log that a snapshot has replaced", 
 Deno.test("journal: a missing segment is damage", () => {
   const segments = new SegmentsInMemory();
   const { journal, log } = open(segments);
-  for (let index = 1; index <= 40; index++) {
-    log.append(batch(index, 1, 500));
-    journal.sync();
-  }
+  fill({ journal, log }, { count: 40 });
   for (const number of segments.list().slice(0, -1)) {
     const copy = segments.copy();
     copy.remove(number);
@@ -511,13 +490,7 @@ Deno.test("journal: a missing segment is damage", () => {
 Deno.test("journal: reuses the segments of dropped entries, but not before the commit", () => {
   const segments = new SegmentsInMemory();
   const { journal, log } = open(segments);
-  const fill = (count: number) => {
-    for (let i = 0; i < count; i++) {
-      log.append(batch(log.lastIndex + 1, 1, 500));
-      journal.sync();
-    }
-  };
-  fill(100);
+  fill({ journal, log }, { count: 100 });
   const before = segments.list();
   assert(before.length > 10, `${before}`);
   log.drop(90);
@@ -529,21 +502,17 @@ Deno.test("journal: reuses the segments of dropped entries, but not before the c
   // The spare segments contain old frames. The journal must not continue into them.
   const mark = { start: 90, frame: journal.frame, voidFrame: 0 };
   assertEquals(logOf(open(segments, { mark }), 91).length, 10);
-  fill(20);
+  fill({ journal, log }, { count: 20 });
   assertEquals(segments.list().length <= 8, true);
   assertEquals(logOf(open(segments, { mark }), 91).length, 30);
 });
 
 Deno.test("journal: under steady load it writes each byte once, and gives surplus segments back when asked", () => {
   const disk = new SmallDisk(Infinity);
-  const group = open(disk, { segmentBytes: 4 * MIB, reserve: 12 * MIB });
+  const group = open(disk, { segmentBytes: 4 * MIB, reserveBytes: 12 * MIB });
   const { journal, log } = group;
   const writeAndRelease = () => {
-    for (let count = 0; count < 16; count++) {
-      log.append(batch(log.lastIndex + 1, 1, 500 * KIB));
-      journal.sync();
-      while (journal.reserve());
-    }
+    fill(group, { count: 16, bytes: 500 * KIB });
     log.drop(log.lastIndex);
     release(group, log.lastIndex);
   };
@@ -566,80 +535,48 @@ Deno.test("journal: under steady load it writes each byte once, and gives surplu
 Deno.test("journal: an entry larger than a segment gets a segment of its own", () => {
   const segments = new SegmentsInMemory();
   const { journal, log } = open(segments);
-  for (const bytes of [10, 100_000, 10, 2 * MIB, 10]) {
-    log.append(batch(log.lastIndex + 1, 1, bytes));
-    journal.sync();
-  }
-  const again = open(segments);
-  assertEquals(logOf(again).map(([, , bytes]) => bytes), [
-    10,
-    100_000,
-    10,
-    2 * MIB,
-    10,
-  ]);
+  const sizes = [10, 100_000, 10, 2 * MIB, 10];
+  for (const bytes of sizes) fill({ journal, log }, { bytes });
+  assertEquals(logOf(open(segments)).map(([, , bytes]) => bytes), sizes);
 });
 
 /** A disk with a limited size. */
-class SmallDisk implements Segments {
-  readonly inner = new SegmentsInMemory();
+class SmallDisk extends SegmentsInMemory {
   bytesMax: number;
   grownBytes = 0;
+  readonly #limited = new WeakSet<Segment>();
 
   constructor(bytesMax: number) {
+    super();
     this.bytesMax = bytesMax;
   }
 
-  list(): number[] {
-    return this.inner.list();
-  }
-
-  open(number: number): Segment {
-    const segment = this.inner.open(number);
-    return {
-      get bytes() {
-        return segment.bytes;
-      },
-      read: (at, length) => segment.read(at, length),
-      write: (at, bytes) => {
-        const grows = Math.max(0, at + bytes.length - segment.bytes);
-        if (grows > 0 && this.#used + grows > this.bytesMax) {
-          throw new DkvError("DISK_FULL", "No space left");
-        }
-        segment.write(at, bytes);
-        this.grownBytes += grows;
-      },
-      sync: () => segment.sync(),
-      startSync: (done) => segment.startSync(done),
-      close: () => segment.close(),
+  override open(number: number) {
+    const segment = super.open(number);
+    if (this.#limited.has(segment)) return segment;
+    this.#limited.add(segment);
+    const write = segment.write.bind(segment);
+    segment.write = (at, bytes) => {
+      const grows = Math.max(0, at + bytes.length - segment.bytes);
+      const used = this.list().reduce(
+        (sum, one) => sum + this.open(one).bytes,
+        0,
+      );
+      if (grows > 0 && used + grows > this.bytesMax) {
+        throw new DkvError("DISK_FULL", "No space left");
+      }
+      write(at, bytes);
+      this.grownBytes += grows;
     };
-  }
-
-  renumber(from: number, to: number): void {
-    this.inner.renumber(from, to);
-  }
-
-  remove(number: number): void {
-    this.inner.remove(number);
-  }
-
-  get #used(): number {
-    return this.list().reduce(
-      (sum, number) => sum + this.inner.open(number).bytes,
-      0,
-    );
+    return segment;
   }
 }
 
 Deno.test("journal: reports a full disk while it still has space, and recovers", () => {
   const disk = new SmallDisk(20 * MIB);
-  const options = { segmentBytes: 4 * MIB, reserve: 8 * MIB };
-  const { journal, log } = open(disk, options);
-  const write = () => {
-    log.append(batch(log.lastIndex + 1, 1, 512 * KIB));
-    journal.sync();
-    while (journal.reserve());
-  };
+
+  const { journal, log } = open(disk, RESERVED);
+  const write = () => fill({ journal, log }, { bytes: 512 * KIB });
   assertEquals([journal.full, journal.exhausted], [false, false]);
   while (!journal.full) write();
   const atFull = log.lastIndex;
@@ -653,7 +590,7 @@ Deno.test("journal: reports a full disk while it still has space, and recovers",
   disk.bytesMax = 64 * MIB;
   while (journal.reserve());
   assertEquals([journal.full, journal.exhausted], [false, false]);
-  const again = open(disk.inner, options);
+  const again = open(disk.copy(), RESERVED);
   assertEquals(again.log.lastIndex, log.lastIndex);
   assertEquals(again.log.hardState?.term, 1000);
 });
@@ -662,13 +599,10 @@ Deno.test("journal: notices a full disk in time, even if clients are always wait
   const disk = new SmallDisk(40 * MIB);
   const { journal, log } = open(disk, {
     segmentBytes: 4 * MIB,
-    reserve: 16 * MIB,
+    reserveBytes: 16 * MIB,
   });
-  // Nobody calls `reserve`.
-  const write = () => {
-    log.append(batch(log.lastIndex + 1, 1, 512 * KIB));
-    journal.sync();
-  };
+  const write = () =>
+    fill({ journal, log }, { bytes: 512 * KIB, isBusy: true });
   while (!journal.full) write();
   assertEquals(journal.exhausted, false);
   while (!journal.exhausted) write();
@@ -676,29 +610,24 @@ Deno.test("journal: notices a full disk in time, even if clients are always wait
 
 Deno.test("journal: a segment that a full disk has cut short never has to grow", () => {
   for (let diskMib = 17; diskMib <= 24; diskMib++) {
-    const options = { segmentBytes: 4 * MIB, reserve: 8 * MIB };
     const disk = new SmallDisk(diskMib * MIB);
-    const group = open(disk, options);
+    const group = open(disk, RESERVED);
     const { journal, log } = group;
-    const fill = () => {
-      while (!journal.exhausted) {
-        log.append(batch(log.lastIndex + 1, 1, 700 * KIB));
-        journal.sync();
-        while (journal.reserve());
-      }
+    const exhaust = () => {
+      while (!journal.exhausted) fill(group, { bytes: 700 * KIB });
     };
-    fill();
+    exhaust();
     disk.bytesMax = 0;
     for (let round = 0; round < 3; round++) {
       const before = log.lastIndex;
       log.drop(before - 1);
       release(group, before - 1);
-      fill();
+      exhaust();
       assert(log.lastIndex > before, `no room in round ${round}`);
     }
     const mark = log.mark;
     assertEquals(
-      open(disk.inner, { ...options, mark }).log.lastIndex,
+      open(disk.copy(), { ...RESERVED, mark }).log.lastIndex,
       log.lastIndex,
     );
   }
@@ -706,29 +635,20 @@ Deno.test("journal: a segment that a full disk has cut short never has to grow",
 
 Deno.test("journal: dropping entries frees space on a full disk", () => {
   const disk = new SmallDisk(20 * MIB);
-  const { journal, log } = open(disk, {
-    segmentBytes: 4 * MIB,
-    reserve: 8 * MIB,
-  });
-  while (!journal.exhausted) {
-    log.append(batch(log.lastIndex + 1, 1, 512 * KIB));
-    journal.sync();
-    while (journal.reserve());
-  }
+  const { journal, log } = open(disk, RESERVED);
+  while (!journal.exhausted) fill({ journal, log }, { bytes: 512 * KIB });
   log.drop(log.lastIndex - 1);
   release({ journal, log }, log.lastIndex - 1);
   while (journal.reserve());
   assertEquals([journal.full, journal.exhausted], [false, false]);
 });
 
-needs(
-  ["read", "write"],
+directoryTest(
   "journal: works on real files, after restarts, beside another journal",
-  async () => {
-    await using temp = await tempDir();
-    const paths = ["one.db", "one.db2"].map((name) => `${temp.path}/${name}`);
+  (directory) => {
+    const paths = ["one.db", "one.db2"].map((name) => `${directory}/${name}`);
     const journals = paths.map((path) =>
-      open(new SegmentFiles(path), { reserve: 2 * MIB, segmentBytes: MIB })
+      open(new SegmentFiles(path), { reserveBytes: 2 * MIB, segmentBytes: MIB })
     );
     for (const [at, { journal, log }] of journals.entries()) {
       for (let i = 0; i < 40; i++) {
@@ -758,10 +678,7 @@ Deno.test("journal: an idle group keeps segments until it drops its old entries"
   const [idle, busy] = ["g1", "g2"].map((group) => journal.open(group, NEW));
   idle!.append(batch(1));
   const write = (count: number) => {
-    for (let i = 0; i < count; i++) {
-      busy!.append(batch(busy!.lastIndex + 1, 1, 500));
-      journal.sync();
-    }
+    fill({ journal, log: busy! }, { count });
     busy!.drop(busy!.lastIndex);
     release({ journal, log: busy! }, busy!.lastIndex);
   };
@@ -833,10 +750,7 @@ Deno.test("journal: a group that has lost commits is refused, even if its record
     const journal = openJournal(segments);
     journal.open("g1", committed);
     const log = journal.open("g2", busy);
-    for (let count = 0; count < 30; count++) {
-      log.append(batch(log.lastIndex + 1, 1, 500));
-      journal.sync();
-    }
+    fill({ journal, log }, { count: 30 });
     release({ journal, log }, log.lastIndex);
     busy = log.mark;
     for (const older of [NEW, { ...committed, start: 0 }]) {

@@ -1,29 +1,38 @@
+import { NO_BYTES } from "../../base/protobuf.ts";
+import { simpleConfiguration } from "../../replicate/members.ts";
+import { backup, DatabaseSync } from "node:sqlite";
 import { assert, assertEquals, assertThrows } from "@std/assert";
 import { cpSync, existsSync } from "node:fs";
-import { crc32 } from "node:zlib";
+
 import { PAGE_BYTES } from "../../cluster/disk/schema.ts";
 import { metaOf, SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { AssertionError, DkvError } from "../../base/errors.ts";
 import type { Entry } from "../../replicate/message.ts";
 import { EMPTY_STATE, type VersionRow } from "../../store/rows.ts";
+import { plain } from "../harness/bytes.ts";
 import { breakDisks } from "../harness/broken_disk.ts";
 import { eventually } from "../harness/cluster.ts";
-import { needs, tempDir } from "../harness/needs.ts";
+import { directoryTest } from "../harness/needs.ts";
 import { TestStorage } from "./storage.ts";
 
-const BOOTSTRAP = {
-  voters: ["a", "b", "c"],
-  votersOutgoing: [],
-  learners: [],
-  learnersNext: [],
-};
+const BOOTSTRAP = simpleConfiguration(["a", "b", "c"]);
 
-function inMemory(): TestStorage {
-  return new TestStorage({ path: ":memory:", bootstrap: BOOTSTRAP });
+function open(path = ":memory:"): TestStorage {
+  return new TestStorage({ path, bootstrap: BOOTSTRAP });
+}
+
+/** Changes a closed file behind the back of the storage. */
+function alter(path: string, sql: string): void {
+  using db = new DatabaseSync(path);
+  db.exec(sql);
 }
 
 function batch(index: number, term = 1, text = `entry ${index}`): Entry {
   return { index, term, type: "batch", data: new TextEncoder().encode(text) };
+}
+
+function positionsOf(disk: TestStorage, from = 0, limit = 100): number[] {
+  return disk.rows.scanVersions(from, limit).map(({ position }) => position);
 }
 
 function versionRow(position: number, value = `value ${position}`): VersionRow {
@@ -41,7 +50,7 @@ function versionRow(position: number, value = `value ${position}`): VersionRow {
 }
 
 Deno.test("ReplicaStorage: keeps entries of every type, with their terms", () => {
-  const disk = inMemory();
+  const disk = open();
   const entries: Entry[] = [
     { index: 1, term: 1, type: "empty" },
     batch(2),
@@ -55,25 +64,12 @@ Deno.test("ReplicaStorage: keeps entries of every type, with their terms", () =>
   disk.appendEntries(entries, null);
   assertEquals([disk.firstIndex, disk.lastIndex], [1, 3]);
   assertEquals([0, 1, 2, 3].map((index) => disk.term(index)), [0, 1, 1, 2]);
-  const read = disk.entries(1, 4, Infinity);
-  assertEquals(read.map(({ type }) => type), [
-    "empty",
-    "batch",
-    "configuration",
-  ]);
-  assertEquals(
-    disk.entries(2, 4, 1).length,
-    1,
-    "at least one, however small the limit",
-  );
-  const [, second, third] = read;
-  assert(second?.type === "batch" && third?.type === "configuration");
-  assertEquals(new TextDecoder().decode(second.data), "entry 2");
-  assertEquals(third.configuration.learners, ["d"]);
+  assertEquals(plain(disk.entries(1, 4, Infinity)), plain(entries));
+  assertEquals(disk.entries(2, 4, 1).length, 1, "at least one entry");
 });
 
 Deno.test("ReplicaStorage: discards on reopen what was not committed", () => {
-  let disk = inMemory();
+  let disk = open();
   disk.appendEntries([batch(1)], null);
   disk.saveHardState({ term: 3, vote: "b", commit: 0 });
   disk.commit();
@@ -87,7 +83,7 @@ Deno.test("ReplicaStorage: discards on reopen what was not committed", () => {
 });
 
 Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and rows with a commit", () => {
-  let disk = inMemory();
+  let disk = open();
   const applied = (appliedIndex: number) => ({
     ...EMPTY_STATE,
     appliedIndex,
@@ -103,9 +99,9 @@ Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and row
   disk.dropEntries(1);
   disk.appendEntries([batch(3)], null);
   disk.saveHardState({ term: 2, vote: null, commit: 2 });
-  assert(!disk.isSynced);
+  assert(disk.journal.dirty);
   disk.sync();
-  assert(disk.isSynced && disk.dirty);
+  assert(!disk.journal.dirty && disk.dirty);
   for (let starts = 0; starts < 2; starts++) {
     disk = disk.restart();
     assertEquals(disk.hardState, { term: 2, vote: null, commit: 2 });
@@ -113,12 +109,7 @@ Deno.test("ReplicaStorage: makes log, term and vote durable with a sync, and row
     assertEquals([disk.firstIndex, disk.lastIndex], [1, 3]);
     assertEquals(disk.entries(1, 4, Infinity).length, 3);
     assertEquals(disk.storeState.appliedIndex, 1);
-    assertEquals(
-      disk.rows.scanVersions(0, 10).map(({ position }) => position),
-      [
-        1,
-      ],
-    );
+    assertEquals(positionsOf(disk), [1]);
     // This commit covers the frames that so far only the journal had.
     disk.saveStoreState({ ...applied(1), revision: 7 + starts });
     disk.commit();
@@ -163,23 +154,21 @@ Deno.test("ReplicaStorage: returns every appended version at once, and keeps all
       }
       return disk;
     };
-    const scanned = (disk: TestStorage) =>
-      disk.rows.scanVersions(0, 100).map(({ position }) => position);
-    assertEquals(scanned(fill(inMemory())), positions);
-    assertEquals(fill(inMemory()).rows.readVersion(count), versionRow(count));
-    const thinned = fill(inMemory());
+    assertEquals(positionsOf(fill(open())), positions);
+    assertEquals(fill(open()).rows.readVersion(count), versionRow(count));
+    const thinned = fill(open());
     thinned.rows.removeVersions([count]);
-    assertEquals(scanned(thinned), positions.slice(0, -1));
-    const committed = fill(inMemory());
+    assertEquals(positionsOf(thinned), positions.slice(0, -1));
+    const committed = fill(open());
     committed.commit();
     committed.rows.appendVersion(versionRow(count + 1));
     committed.rows.rollback();
-    assertEquals(scanned(committed), positions);
+    assertEquals(positionsOf(committed), positions);
   }
 });
 
 Deno.test("ReplicaStorage: truncates a conflicting tail, but never an applied entry", () => {
-  const disk = inMemory();
+  const disk = open();
   disk.appendEntries([batch(1), batch(2), batch(3)], null);
   disk.appendEntries([batch(2, 2, "other")], 2);
   assertEquals([disk.lastIndex, disk.term(2)], [2, 2]);
@@ -202,7 +191,7 @@ Deno.test("ReplicaStorage: truncates a conflicting tail, but never an applied en
 });
 
 Deno.test("ReplicaStorage: drops a prefix of the log and still returns the term before it", () => {
-  let disk = inMemory();
+  let disk = open();
   disk.appendEntries([batch(1), batch(2), batch(3, 2)], null);
   disk.saveStoreState({ ...EMPTY_STATE, appliedIndex: 2, appliedTerm: 1 });
   assertThrows(() => disk.dropEntries(3), AssertionError, "applied up to 2");
@@ -220,27 +209,15 @@ Deno.test("ReplicaStorage: drops a prefix of the log and still returns the term 
 });
 
 Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and all byte values", () => {
-  let disk = inMemory();
+  let disk = open();
   const rows = [1, 2, 3, 4, 5].map((position) => versionRow(position));
   for (const row of rows) disk.rows.appendVersion(row);
   disk.commit();
-  for (const row of rows) {
-    const read = disk.rows.readVersion(row.position);
-    assertEquals({ ...read, value: [...read.value] }, {
-      ...row,
-      value: [...row.value],
-    });
-  }
-  assertEquals(disk.rows.scanVersions(3, 2).map(({ position }) => position), [
-    3,
-    4,
-  ]);
+  const read = rows.map(({ position }) => disk.rows.readVersion(position));
+  assertEquals(plain(read), plain(rows));
+  assertEquals(positionsOf(disk, 3, 2), [3, 4]);
   disk.rows.removeVersions([2, 3]);
-  assertEquals(disk.rows.scanVersions(0, 9).map(({ position }) => position), [
-    1,
-    4,
-    5,
-  ]);
+  assertEquals(positionsOf(disk), [1, 4, 5]);
   assertThrows(
     () => disk.rows.readVersion(3),
     DkvError,
@@ -262,26 +239,18 @@ Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and a
   disk.rows.putSession("gone", () => data);
   disk.rows.removeSession("gone");
   data = new Uint8Array([1, 2]);
-  const [session] = disk.rows.sessions();
-  assertEquals([session?.client, [...session?.data ?? []]], ["\x00\xff", [
-    1,
-    2,
-  ]]);
+  assertEquals(disk.rows.sessions(), [{ client: "\x00\xff", data }]);
   disk.rows.putSession("\x00\xff", () => new Uint8Array([9]));
   disk = disk.restart();
   assertEquals(disk.rows.sessions(), []);
   data = new Uint8Array([3, 4]);
   disk.rows.putUser({ kind: "user", name: "\x00\xff", data });
-  disk.rows.putUser({
-    kind: "role",
-    name: "\x00\xff",
-    data: new Uint8Array(0),
-  });
+  disk.rows.putUser({ kind: "role", name: "\x00\xff", data: NO_BYTES });
   disk.rows.putUser({ kind: "role", name: "other", data });
   disk.rows.putUser({ kind: "role", name: "\x00\xff", data });
   disk.rows.removeUser({ kind: "role", name: "other" });
   assertEquals(
-    disk.rows.users().map((row) => ({ ...row, data: [...row.data] })),
+    plain(disk.rows.users()),
     [
       { kind: "role", name: "\x00\xff", data: [3, 4] },
       { kind: "user", name: "\x00\xff", data: [3, 4] },
@@ -294,7 +263,7 @@ Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and a
   data = new Uint8Array([5]);
   disk.rows.putCatalogueRow({ kind: "group", name: "g2", data });
   assertEquals(
-    disk.rows.catalogueRows().map((row) => ({ ...row, data: [...row.data] })),
+    plain(disk.rows.catalogueRows()),
     [
       { kind: "database", name: "g1", data: [3, 4] },
       { kind: "group", name: "g2", data: [5] },
@@ -302,23 +271,20 @@ Deno.test("ReplicaStorage: returns rows unchanged, including 63-bit leases and a
   );
 });
 
-needs(
-  ["read", "write"],
+directoryTest(
   "ReplicaStorage: keeps committed changes when the process dies",
-  async () => {
-    await using temp = await tempDir();
-    const directory = temp.path;
+  (directory) => {
     const path = `${directory}/group.db`;
-    const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
+    const disk = open(path);
     disk.appendEntries([batch(1)], null);
     disk.saveHardState({ term: 1, vote: "a", commit: 0 });
     disk.commit();
     disk.appendEntries([batch(2)], null);
     disk.abandon();
-    const again = new TestStorage({ path, bootstrap: BOOTSTRAP });
+    const again = open(path);
     assertEquals([again.lastIndex, again.hardState.vote], [1, "a"]);
     assertThrows(
-      () => new TestStorage({ path, bootstrap: BOOTSTRAP }),
+      () => open(path),
       DkvError,
       "in use by another process",
     );
@@ -328,7 +294,7 @@ needs(
 
 /** A storage whose journal has filled two segments, with entries that the next commit makes unnecessary. */
 function withDroppedEntries(path: string) {
-  const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
+  const disk = open(path);
   const data = new Uint8Array(1024 * 1024);
   for (let index = 1; index <= 10; index++) {
     disk.appendEntries([{ index, term: 1, type: "batch", data }], null);
@@ -339,12 +305,10 @@ function withDroppedEntries(path: string) {
   return { disk, isReleased: () => !existsSync(`${path}-log.1`) };
 }
 
-needs(
-  ["read", "write"],
+directoryTest(
   "ReplicaStorage: the journal keeps what a commit covers until its sync in the background has succeeded",
-  async () => {
-    await using temp = await tempDir();
-    const { disk, isReleased } = withDroppedEntries(`${temp.path}/group.db`);
+  async (directory) => {
+    const { disk, isReleased } = withDroppedEntries(`${directory}/group.db`);
     disk.commit({ inBackground: true });
     assertEquals([disk.rows.dirty, isReleased()], [false, false]);
     // A later sync may succeed although the first one has lost pages.
@@ -355,12 +319,10 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "ReplicaStorage: a power loss during the sync of a commit loses no entry",
-  async () => {
-    await using temp = await tempDir();
-    const live = `${temp.path}/live`;
+  async (directory) => {
+    const live = `${directory}/live`;
     Deno.mkdirSync(live);
     const { disk, isReleased } = withDroppedEntries(`${live}/group.db`);
     const walBytes = () => Deno.statSync(`${live}/group.db-wal`).size;
@@ -369,11 +331,11 @@ needs(
     // Nothing is awaited from here on, so the storage never learns that the sync has ended.
     const cuts = [syncedBytes, walBytes() - 1, walBytes()];
     const states = cuts.map((bytes) => {
-      const copy = `${temp.path}/${bytes}`;
+      const copy = `${directory}/${bytes}`;
       cpSync(live, copy, { recursive: true });
       Deno.truncateSync(`${copy}/group.db-wal`, bytes);
       const path = `${copy}/group.db`;
-      const again = new TestStorage({ path, bootstrap: BOOTSTRAP });
+      const again = open(path);
       const applied = again.storeState.appliedIndex;
       const logged = again.entries(applied + 1, 11, Infinity).length;
       again.close();
@@ -386,14 +348,12 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "ReplicaStorage: if the sync of a commit fails, the journal keeps everything, and no commit succeeds",
-  async () => {
-    await using temp = await tempDir();
+  async (directory) => {
     for (const inBackground of [true, false]) {
       const { disk, isReleased } = withDroppedEntries(
-        `${temp.path}/${inBackground}.db`,
+        `${directory}/${inBackground}.db`,
       );
       {
         using _ = breakDisks({ onlySyncs: true });
@@ -411,186 +371,91 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "ReplicaStorage: refuses a file with another format, and says what to do",
-  async () => {
-    await using temp = await tempDir();
-    const path = `${temp.path}/group.db`;
-    const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
+  (directory) => {
+    const path = `${directory}/group.db`;
+    const disk = open(path);
     disk.rows.appendVersion(versionRow(1));
     disk.close();
-    const { DatabaseSync } = await import("node:sqlite");
-    const db = new DatabaseSync(path);
-    db.exec("PRAGMA user_version=1");
-    db.close();
+    alter(path, "PRAGMA user_version=1");
     assertThrows(
-      () => new TestStorage({ path, bootstrap: BOOTSTRAP }),
+      () => open(path),
       DkvError,
       "has format 1, this version of dkv reads formats 4 to 5: export",
     );
   },
 );
 
-needs(
-  ["read", "write"],
-  "ReplicaStorage: opens a file from before there was a catalogue",
-  async () => {
-    await using temp = await tempDir();
-    const path = `${temp.path}/group.db`;
-    const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
-    disk.rows.appendVersion(versionRow(1));
-    disk.saveStoreState({ ...EMPTY_STATE, revision: 7 });
-    disk.close();
-    const { DatabaseSync } = await import("node:sqlite");
-    const db = new DatabaseSync(path);
-    db.exec(
-      "DROP TABLE catalogue; " +
-        "UPDATE state SET data = json_remove(data, '$.catalogueEpoch', '$.lastGroup')",
+/** A storage with two entries, and with a row in each table. */
+function filled(path: string): TestStorage {
+  const disk = open(path);
+  const data = Uint8Array.of(1);
+  disk.appendEntries([batch(1), batch(2)], null);
+  disk.saveHardState({ term: 9, vote: "a", commit: 2 });
+  disk.rows.appendVersion(versionRow(1));
+  disk.rows.putLease({ lease: 5n, ttlMs: 1000, deadlineMs: 2000 });
+  disk.rows.putSession("c", () => data);
+  disk.rows.putUser({ kind: "user", name: "u", data });
+  disk.rows.putCatalogueRow({ kind: "group", name: "g1", data });
+  const applied = { appliedIndex: 2, appliedTerm: 1, position: 1 };
+  disk.saveStoreState({ ...EMPTY_STATE, ...applied });
+  disk.saveConfiguration({ ...BOOTSTRAP, learners: ["d"] }, 2);
+  disk.commit();
+  return disk;
+}
+
+directoryTest("ReplicaStorage: detects every damaged row", (directory) => {
+  const damages = [
+    "UPDATE event SET value = x'00'",
+    "UPDATE event SET meta = x'00'",
+    "UPDATE event SET meta = CAST(meta || x'31' AS BLOB)",
+    "UPDATE event SET position = 2",
+    "UPDATE state SET data = replace(data, '9', '8') WHERE name = 'hard'",
+    "UPDATE state SET data = replace(data, '1', '3') WHERE name = 'store'",
+    "UPDATE lease SET deadline_ms = deadline_ms + 1",
+    "UPDATE session SET data = x'00'",
+    "UPDATE user SET data = x'00'",
+    "UPDATE user SET name = x'6b'",
+    "UPDATE user SET kind = 'role'",
+    "UPDATE catalogue SET data = x'00'",
+    "UPDATE catalogue SET name = 'g2'",
+    "UPDATE catalogue SET kind = 'database'",
+  ];
+  for (const [at, damage] of damages.entries()) {
+    const path = `${directory}/${at}.db`;
+    filled(path).close();
+    alter(path, damage);
+    const error = assertThrows(
+      () => verifyCopy(path),
+      DkvError,
+      "fails its checksum",
+      damage,
     );
-    for (const { name, data } of db.prepare("SELECT * FROM state").all()) {
-      db.prepare("UPDATE state SET crc = ? WHERE name = ?")
-        .run(crc32(String(data)), name!);
-    }
-    db.close();
-    const again = new TestStorage({ path, bootstrap: BOOTSTRAP });
-    assertEquals(again.rows.scanVersions(0, 9).length, 1);
-    assertEquals(again.storeState, { ...EMPTY_STATE, revision: 7 });
-    assertEquals(again.rows.catalogueRows(), []);
-    const data = new Uint8Array([1]);
-    again.rows.putCatalogueRow({ kind: "group", name: "g1", data });
-    again.close();
-  },
-);
+    assertEquals(error.code, "DATA_CORRUPT");
+  }
+});
 
-needs(
-  ["read", "write"],
-  "ReplicaStorage: detects every damaged row",
-  async () => {
-    await using temp = await tempDir();
-    const directory = temp.path;
-    const { DatabaseSync } = await import("node:sqlite");
-    const damages = [
-      "UPDATE event SET value = x'00'",
-      "UPDATE event SET meta = x'00'",
-      "UPDATE event SET position = 2",
-      "UPDATE state SET data = replace(data, '1', '2') WHERE name = 'hard'",
-      "UPDATE user SET data = x'00'",
-      "UPDATE user SET name = x'6b'",
-      "UPDATE user SET kind = 'role'",
-      "UPDATE catalogue SET data = x'00'",
-      "UPDATE catalogue SET name = 'g2'",
-      "UPDATE catalogue SET kind = 'database'",
-    ];
-    for (const [at, damage] of damages.entries()) {
-      const path = `${directory}/${at}.db`;
-      const disk = new TestStorage({ path, bootstrap: BOOTSTRAP });
-      disk.appendEntries([batch(1)], null);
-      disk.saveHardState({ term: 1, vote: null, commit: 1 });
-      disk.rows.appendVersion(versionRow(1));
-      disk.rows.appendVersion(versionRow(2));
-      const data = new Uint8Array([1]);
-      disk.rows.putUser({ kind: "user", name: "u", data });
-      disk.rows.putCatalogueRow({ kind: "group", name: "g1", data });
-      disk.close();
-      const db = new DatabaseSync(path);
-      db.exec(damage);
-      db.close();
-      const error = assertThrows(
-        () => {
-          const damaged = new TestStorage({ path, bootstrap: BOOTSTRAP });
-          try {
-            damaged.verify();
-            damaged.rows.scanVersions(0, 10);
-            damaged.rows.users();
-          } finally {
-            damaged.abandon();
-          }
-        },
-        DkvError,
-        "checksum",
-        damage,
-      );
-      assertEquals(error.code, "DATA_CORRUPT");
-    }
-  },
-);
-
-needs(
-  ["read", "write"],
+directoryTest(
   "ReplicaStorage: installs a snapshot and keeps its own term and vote",
-  async () => {
-    await using temp = await tempDir();
-    const directory = temp.path;
-    const { backup, DatabaseSync } = await import("node:sqlite");
-    const leader = new TestStorage({
-      path: `${directory}/leader.db`,
-      bootstrap: BOOTSTRAP,
-    });
-    leader.appendEntries([batch(1), batch(2)], null);
-    leader.saveHardState({ term: 9, vote: "a", commit: 2 });
-    leader.rows.appendVersion(versionRow(1));
-    leader.rows.putLease({
-      lease: 5n,
-      ttlMs: 1000,
-      deadlineMs: 2000,
-    });
-    leader.rows.putSession("c", () => Uint8Array.of(8, 1));
-    const data = Uint8Array.of(1);
-    leader.rows.putUser({ kind: "role", name: "r", data });
-    leader.rows.putCatalogueRow({ kind: "group", name: "g1", data });
-    leader.saveStoreState({
-      ...EMPTY_STATE,
-      appliedIndex: 2,
-      appliedTerm: 1,
-      revision: 1,
-      position: 1,
-    });
-    leader.saveConfiguration({ ...BOOTSTRAP, learners: ["d"] }, 2);
-    leader.commit();
-    const reader = new DatabaseSync(leader.path);
-    await backup(reader, `${directory}/copy.db`);
-    const damages = [
-      "UPDATE event SET value = x'00'",
-      "UPDATE event SET meta = CAST(meta || x'31' AS BLOB)",
-      "UPDATE lease SET deadline_ms = deadline_ms + 1",
-      "UPDATE session SET data = x'00'",
-      "UPDATE user SET data = x'00'",
-      "UPDATE catalogue SET data = x'00'",
-      "UPDATE state SET data = replace(data, '1', '3')",
-    ];
-    for (const damage of damages) {
-      const path = `${directory}/damaged.db`;
-      await backup(reader, path);
-      const damaged = new DatabaseSync(path);
-      damaged.exec(damage);
-      damaged.close();
-      const verify = () => verifyCopy(path);
-      assertThrows(verify, DkvError, "fails its checksum", damage);
-      Deno.removeSync(path);
+  async (directory) => {
+    const leader = filled(`${directory}/leader.db`);
+    {
+      using reader = new DatabaseSync(leader.path);
+      await backup(reader, `${directory}/copy.db`);
     }
-    reader.close();
     leader.close();
     const meta = verifyCopy(`${directory}/copy.db`);
-    assertEquals([meta.index, meta.term, meta.configuration.learners], [
-      2,
-      1,
-      ["d"],
-    ]);
+    const configuration = { ...BOOTSTRAP, learners: ["d"] };
+    assertEquals(meta, { index: 2, term: 1, configuration });
 
-    const follower = new TestStorage({
-      path: `${directory}/follower.db`,
-      bootstrap: BOOTSTRAP,
-    });
+    const follower = open(`${directory}/follower.db`);
     follower.appendEntries([batch(1, 1, "diverged")], null);
     follower.saveHardState({ term: 10, vote: "c", commit: 0 });
     follower.commit();
     assertThrows(
       () =>
-        follower.installSnapshot(`${directory}/copy.db`, {
-          ...meta,
-          index: 3,
-        }),
+        follower.installSnapshot(`${directory}/copy.db`, { ...meta, index: 3 }),
       DkvError,
       "but index 3 of term 1 was announced",
     );
@@ -606,21 +471,15 @@ needs(
     assertEquals(follower.rows.catalogueRows().map(({ name }) => name), ["g1"]);
     follower.appendEntries([batch(3, 10)], null);
     follower.close();
-    const again = new TestStorage({
-      path: `${directory}/follower.db`,
-      bootstrap: BOOTSTRAP,
-    });
-    assertEquals([again.firstIndex, again.lastIndex, again.hardState.vote], [
-      3,
-      3,
-      "c",
-    ]);
+    const again = open(`${directory}/follower.db`);
+    assertEquals([again.firstIndex, again.lastIndex], [3, 3]);
+    assertEquals(again.hardState.vote, "c");
     again.close();
   },
 );
 
 Deno.test("ReplicaStorage: copies the committed rows, and installs a copy with its own term and vote", () => {
-  const leader = inMemory();
+  const leader = open();
   leader.appendEntries([batch(1), batch(2, 2)], null);
   leader.rows.appendVersion(versionRow(1));
   leader.saveStoreState({ ...EMPTY_STATE, appliedIndex: 2, appliedTerm: 2 });
@@ -630,7 +489,7 @@ Deno.test("ReplicaStorage: copies the committed rows, and installs a copy with i
   const image = leader.copy();
   leader.appendEntries([batch(3, 2)], null);
 
-  let follower = inMemory();
+  let follower = open();
   follower.saveHardState({ term: 5, vote: "c", commit: 0 });
   const meta = { index: 2, term: 2, configuration: BOOTSTRAP };
   assertThrows(

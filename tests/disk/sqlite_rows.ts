@@ -4,7 +4,8 @@
  * @module
  */
 
-import type { SqliteRows } from "../../cluster/disk/sqlite.ts";
+import { assertEquals } from "@std/assert";
+import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import type { VersionRow } from "../../store/rows.ts";
 
 /** How often {@linkcode commitRow} has committed to the file, according to the file itself. */
@@ -33,4 +34,12 @@ export function commitRow(rows: SqliteRows, bytes: number): void {
   rows.appendVersion(versionAt(position, value));
   rows.save("store", position);
   rows.commit();
+}
+
+/** Opens a file again, and checks that it is intact and has `count` commits. */
+export function assertCommits(path: string, count: number): void {
+  const rows = new SqliteRows({ path });
+  assertEquals(countOf(rows), count);
+  rows.verify();
+  rows.abandon();
 }

@@ -27,6 +27,10 @@ export class TestStorage extends ReplicaStorage {
     this.#memory = memory;
   }
 
+  get journal(): Journal {
+    return this.#options.journal;
+  }
+
   /** For a storage in memory: opens what a crash leaves of it. */
   restart(): TestStorage {
     this.rows.rollback();

@@ -18,7 +18,7 @@ import {
   blockOf,
   blocksOf,
 } from "../../cluster/disk/version_block.ts";
-import { ReplicaStorage } from "../../cluster/disk/replica_storage.ts";
+
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import { DkvError } from "../../base/errors.ts";
 import type { VersionRow } from "../../store/rows.ts";
@@ -26,12 +26,6 @@ import { runs } from "../store/arbitrary.ts";
 import { versionAt } from "./sqlite_rows.ts";
 
 const PATH = "group.db";
-const BOOTSTRAP = {
-  voters: ["a"],
-  votersOutgoing: [],
-  learners: [],
-  learnersNext: [],
-};
 
 /** A put or a delete, without its position; `step` is the distance to the previous revision. */
 const anyChange = fc.record({
@@ -99,16 +93,13 @@ Deno.test("version block: returns all versions, and each one by its position", (
 });
 
 Deno.test("version block: is smaller than a quarter of a page, unless a single version is larger", () => {
-  const small = Array.from({ length: 100 }, (_, at): VersionRow => ({
-    position: at + 1,
-    revision: at + 2,
-    key: `key/${at}`,
-    type: "put",
-    createRevision: at + 2,
-    version: 1,
-    lease: 0n,
-    value: new Uint8Array(100),
-  }));
+  const small = Array.from(
+    { length: 100 },
+    (_, at) => ({
+      ...versionAt(at + 1, new Uint8Array(100)),
+      key: `key/${at}`,
+    }),
+  );
   const sizes = blocksOf(small).map(([, , , meta, value]) =>
     meta.length + value.length
   );
@@ -198,10 +189,7 @@ Deno.test("version block: reads the values of scattered, adjacent, large and buf
 Deno.test("version block: a disk returns the same versions as a list", () => {
   fc.assert(
     fc.property(fc.array(anyStep, { maxLength: 40 }), (steps) => {
-      const disk = new ReplicaStorage({
-        path: ":memory:",
-        bootstrap: BOOTSTRAP,
-      });
+      const rows = new SqliteRows({ path: ":memory:" });
       let held: VersionRow[] = [];
       let durable: VersionRow[] = [];
       let next = 1;
@@ -210,37 +198,31 @@ Deno.test("version block: a disk returns the same versions as a list", () => {
         const one = held[at % held.length];
         if (kind === "append") {
           for (let i = 0; i < count; i++, next++) {
-            const row: VersionRow = {
-              position: next,
-              revision: next + 1,
+            const row = {
+              ...versionAt(next, new Uint8Array(bytes).fill(next)),
               key: `k${at}`,
-              type: "put",
-              createRevision: next + 1,
-              version: 1,
-              lease: 0n,
-              value: new Uint8Array(bytes).fill(next),
             };
-            disk.rows.appendVersion(row);
+            rows.appendVersion(row);
             held.push(row);
           }
         } else if (kind === "commit") {
-          disk.commit();
+          rows.commit();
           [durable, durableNext] = [held.slice(), next];
         } else if (kind === "reopen") {
-          disk.rows.rollback();
+          rows.rollback();
           [held, next] = [durable.slice(), durableNext];
         } else if (kind === "scan") {
           const from = one?.position ?? at;
           assertEquals<unknown>(
-            disk.rows.scanVersions(from, count),
+            rows.scanVersions(from, count),
             held.filter(({ position }) => position >= from).slice(0, count)
               .map(metaOf),
           );
         } else if (one !== undefined && kind === "read") {
-          assertEquals(plain(disk.rows.readVersion(one.position)), plain(one));
+          assertEquals(plain(rows.readVersion(one.position)), plain(one));
           const some = held.slice(0, count).reverse();
           assertEquals(
-            disk.rows.readValues(some.map(({ position }) => position)).map(
+            rows.readValues(some.map(({ position }) => position)).map(
               String,
             ),
             some.map(({ value }) => String(value)),
@@ -248,21 +230,21 @@ Deno.test("version block: a disk returns the same versions as a list", () => {
         } else if (one !== undefined) {
           const gone = held.filter((_, i) => i % (1 + at % 4) === 0)
             .slice(0, count);
-          disk.rows.removeVersions(
+          rows.removeVersions(
             gone.map(({ position }) => position),
           );
           held = held.filter((row) => !gone.includes(row));
           assertThrows(
-            () => disk.rows.readVersion(gone[0]!.position),
+            () => rows.readVersion(gone[0]!.position),
             DkvError,
           );
         }
       }
       assertEquals<unknown>(
-        disk.rows.scanVersions(0, Infinity),
+        rows.scanVersions(0, Infinity),
         held.map(metaOf),
       );
-      disk.abandon();
+      rows.abandon();
     }),
     runs(60),
   );

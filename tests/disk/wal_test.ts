@@ -1,8 +1,9 @@
+import { DatabaseSync } from "node:sqlite";
 import { assert, assertEquals } from "@std/assert";
 import { SqliteRows } from "../../cluster/disk/sqlite.ts";
 import type { Checkpointer } from "../../cluster/disk/wal.ts";
-import { needs, tempDir } from "../harness/needs.ts";
-import { commitRow, countOf } from "./sqlite_rows.ts";
+import { directoryTest } from "../harness/needs.ts";
+import { assertCommits, commitRow, countOf } from "./sqlite_rows.ts";
 
 /** The limit of a log without a reserve. */
 const LIMIT_BYTES = 2 * 1024 * 1024;
@@ -37,23 +38,13 @@ class FakeCheckpointer implements Checkpointer {
 }
 
 /** A SQLite file that receives small commits. */
-class TestFile implements AsyncDisposable {
+class TestFile implements Disposable {
   readonly rows: SqliteRows;
   readonly path: string;
-  readonly #dir: AsyncDisposable;
-  #isClosed = false;
 
-  private constructor(
-    dir: { path: string } & AsyncDisposable,
-    checkpointer: Checkpointer,
-  ) {
-    this.#dir = dir;
-    this.path = `${dir.path}/group.db`;
-    this.rows = new SqliteRows({ path: this.path, checkpointer });
-  }
-
-  static async open(checkpointer: Checkpointer): Promise<TestFile> {
-    return new TestFile(await tempDir(), checkpointer);
+  constructor(path: string, checkpointer: Checkpointer) {
+    this.path = path;
+    this.rows = new SqliteRows({ path, checkpointer });
   }
 
   commit(): void {
@@ -78,32 +69,24 @@ class TestFile implements AsyncDisposable {
     return Deno.statSync(`${this.path}-wal`).size;
   }
 
-  close(): void {
-    this.#isClosed = true;
-    this.rows.close();
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    if (!this.#isClosed) this.rows.abandon();
-    await this.#dir[Symbol.asyncDispose]();
+  [Symbol.dispose](): void {
+    this.rows.abandon();
   }
 }
 
-needs(
-  ["read", "write"],
+directoryTest(
   "WriteAheadLog: leaves copying to the checkpointer, and restarts when everything is copied",
-  async () => {
-    const { DatabaseSync } = await import("node:sqlite");
+  (directory) => {
     const checkpointer = new FakeCheckpointer("working");
     /** Copies as the worker does, while the next transaction is open. */
     const copy = (path: string) => {
       if (checkpointer.state !== "working") return;
-      const db = new DatabaseSync(path);
+      using db = new DatabaseSync(path);
       db.exec("PRAGMA wal_checkpoint(PASSIVE)");
-      db.close();
+
       checkpointer.state = "idle";
     };
-    await using file = await TestFile.open(checkpointer);
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
     file.commitUntil("the checkpointer starts", () => checkpointer.begun > 0);
     assert(file.walBytes < LIMIT_BYTES / 3, `${file.walBytes} bytes`);
     assertEquals(checkpointer.settled, 0);
@@ -122,20 +105,16 @@ needs(
     assert(file.walBytes < most * 1.05, `${most}, ${file.walBytes}`);
     assert(checkpointer.begun > begun);
     const count = countOf(file.rows);
-    file.close();
-    const again = new SqliteRows({ path: file.path });
-    assertEquals(countOf(again), count);
-    again.verify();
-    again.close();
+    file.rows.close();
+    assertCommits(file.path, count);
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "WriteAheadLog: a commit waits for a checkpointer that is late, and copies the rest",
-  async () => {
+  (directory) => {
     const checkpointer = new FakeCheckpointer("working");
-    await using file = await TestFile.open(checkpointer);
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
     const { fileBytes } = file;
     file.commitUntil("a commit waits for the checkpointer", () => {
       if (checkpointer.settled === 0) assertEquals(file.fileBytes, fileBytes);
@@ -154,12 +133,11 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "WriteAheadLog: a commit makes the checkpoint that the checkpointer could not make",
-  async () => {
+  (directory) => {
     const checkpointer = new FakeCheckpointer("failed");
-    await using file = await TestFile.open(checkpointer);
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
     const { fileBytes } = file;
     file.commitUntil("the checkpointer starts", () => checkpointer.begun === 1);
     assertEquals(file.fileBytes, fileBytes);
@@ -169,12 +147,11 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "WriteAheadLog: commits make the checkpoints if the checkpointer is absent",
-  async () => {
+  (directory) => {
     const checkpointer = new FakeCheckpointer("absent");
-    await using file = await TestFile.open(checkpointer);
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
     const { fileBytes } = file;
     file.commitUntil(
       "a commit makes a checkpoint",
@@ -186,12 +163,11 @@ needs(
   },
 );
 
-needs(
-  ["read", "write"],
+directoryTest(
   "SqliteRows: waits for the checkpointer before a checkpoint, a replacement and closing",
-  async () => {
+  (directory) => {
     const checkpointer = new FakeCheckpointer("working");
-    await using file = await TestFile.open(checkpointer);
+    using file = new TestFile(`${directory}/file.db`, checkpointer);
     const { rows } = file;
     const begin = () => {
       const { begun } = checkpointer;
@@ -205,7 +181,10 @@ needs(
     rows.checkpoint();
     assertEquals(checkpointer.settled, settled + 1);
 
-    await using other = await TestFile.open(new FakeCheckpointer("idle"));
+    using other = new TestFile(
+      `${directory}/other.db`,
+      new FakeCheckpointer("idle"),
+    );
     other.commit();
     other.rows.toSingleFile();
     other.rows.abandon();
@@ -215,7 +194,7 @@ needs(
     assertEquals(countOf(rows), 1);
 
     begin();
-    file.close();
+    file.rows.close();
     assertEquals(checkpointer.state, "absent");
   },
 );

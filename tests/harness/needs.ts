@@ -123,6 +123,17 @@ export async function tempDir(): Promise<TempDir> {
   };
 }
 
+/** Registers a test that gets the path of a temporary directory. */
+export function directoryTest(
+  name: string,
+  fn: (directory: string) => void | Promise<void>,
+): void {
+  needs(["read", "write"], name, async () => {
+    await using dir = await tempDir();
+    await fn(dir.path);
+  });
+}
+
 function granted(need: Need): boolean {
   return descriptors(need).every((descriptor) =>
     Deno.permissions.querySync(descriptor).state === "granted"

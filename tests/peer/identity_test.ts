@@ -26,7 +26,7 @@ import {
 import { NodeProcess, type NodeSpec } from "../../cli/launch/launcher.ts";
 import { parseConfig } from "../../base/config.ts";
 import { clusterTest, eventually, TestCluster } from "../harness/cluster.ts";
-import { CLUSTER_NEEDS, needs, tempDir } from "../harness/needs.ts";
+import { CLUSTER_NEEDS, directoryTest, needs } from "../harness/needs.ts";
 
 function options(
   directory: string,
@@ -71,38 +71,29 @@ Deno.test("identity: a member id contains the id of its node", () => {
   assert(!isInvitedByAddress("node1/7f3a00112233"));
 });
 
-const DISK: readonly ["read", "write"] = ["read", "write"];
+directoryTest("identity: a directory keeps its identity", (root) => {
+  const directory = `${root}/a/b`;
+  const first = openIdentity(options(directory));
+  assertEquals(first.memberId, null);
+  assertMatch(first.incarnation, /^[0-9a-f]{32}$/);
+  assertEquals(openIdentity(options(directory)), first);
+  // Without data, the directory follows the configuration file.
+  const nodes = ["node1"];
+  const { founders, incarnation } = openIdentity(
+    options(directory, { founders: nodes }),
+  );
+  assertEquals([founders, incarnation], [nodes, first.incarnation]);
+  const member = bootstrap(directory);
+  assertEquals(member, { ...first, memberId: "node1", format: 3 });
+  assertEquals(openIdentity(options(directory)), member);
+  const other = openIdentity(options(`${root}/c`));
+  assertNotEquals(other.incarnation, first.incarnation);
+});
 
-needs(
-  DISK,
-  "identity: a directory keeps its identity",
-  async () => {
-    await using dir = await tempDir();
-    const directory = `${dir.path}/a/b`;
-    const first = openIdentity(options(directory));
-    assertEquals(first.memberId, null);
-    assertMatch(first.incarnation, /^[0-9a-f]{32}$/);
-    assertEquals(openIdentity(options(directory)), first);
-    // Without data, the directory follows the configuration file.
-    const nodes = ["node1"];
-    const { founders, incarnation } = openIdentity(
-      options(directory, { founders: nodes }),
-    );
-    assertEquals([founders, incarnation], [nodes, first.incarnation]);
-    const member = bootstrap(directory);
-    assertEquals(member, { ...first, memberId: "node1", format: 3 });
-    assertEquals(openIdentity(options(directory)), member);
-    const other = openIdentity(options(`${dir.path}/c`));
-    assertNotEquals(other.incarnation, first.incarnation);
-  },
-);
-
-needs(
-  DISK,
+directoryTest(
   "identity: other users of the machine can't read a data directory",
-  async () => {
-    await using dir = await tempDir();
-    const [created, existing] = [`${dir.path}/a/b`, `${dir.path}/c`];
+  (root) => {
+    const [created, existing] = [`${root}/a/b`, `${root}/c`];
     Deno.mkdirSync(existing, { mode: 0o755 });
     for (const directory of [created, existing]) {
       // The least strict one. It applies to the whole process, so only for a moment.
@@ -118,34 +109,30 @@ needs(
   },
 );
 
-needs(
-  DISK,
+directoryTest(
   "identity: a directory of another node is refused, naming both",
-  async () => {
-    await using dir = await tempDir();
-    bootstrap(dir.path);
+  (directory) => {
+    bootstrap(directory);
     const cases: [Partial<IdentityOptions>, string[]][] = [
       [{ nodeId: "node2" }, ["node1", "node2"]],
       [{ cluster: "other" }, ["test", "other"]],
     ];
     for (const [changes, says] of cases) {
-      assertRefuses(() => openIdentity(options(dir.path, changes)), {
+      assertRefuses(() => openIdentity(options(directory, changes)), {
         code: "IDENTITY_MISMATCH",
-        says: [dir.path, ...says],
+        says: [directory, ...says],
       });
     }
   },
 );
 
-needs(
-  DISK,
+directoryTest(
   "identity: a directory keeps its initial members when the configuration file lists more nodes",
-  async () => {
-    await using dir = await tempDir();
-    const path = `${dir.path}/identity.json`;
-    const first = bootstrap(dir.path);
+  (directory) => {
+    const path = `${directory}/identity.json`;
+    const first = bootstrap(directory);
     assertEquals(first.founders, ["node1", "node2"]);
-    const grown = options(dir.path, { founders: ["node3", "node2", "node1"] });
+    const grown = options(directory, { founders: ["node3", "node2", "node1"] });
     assertEquals(openIdentity(grown), first);
     const wrong = { ...first, founders: ["node1"] };
     Deno.writeTextFileSync(path, JSON.stringify(wrong));
@@ -156,25 +143,21 @@ needs(
   },
 );
 
-needs(
-  DISK,
+directoryTest(
   "identity: a node that joins gets a member id of its own, and keeps it",
-  async () => {
-    await using dir = await tempDir();
-    const identity = openIdentity(options(dir.path));
-    const first = becomeMember(dir.path, { identity, isInitialMember: false });
+  (directory) => {
+    const identity = openIdentity(options(directory));
+    const first = becomeMember(directory, { identity, isInitialMember: false });
     assertEquals(first.memberId, `node1/${first.incarnation.slice(0, 12)}`);
-    assertEquals(openIdentity(options(dir.path)), first);
+    assertEquals(openIdentity(options(directory)), first);
   },
 );
 
-needs(
-  DISK,
+directoryTest(
   "identity: a damaged file is refused and not overwritten",
-  async () => {
-    await using dir = await tempDir();
-    const path = `${dir.path}/identity.json`;
-    const identity = bootstrap(dir.path);
+  (directory) => {
+    const path = `${directory}/identity.json`;
+    const identity = bootstrap(directory);
     const damaged: [string, ErrorCode][] = [
       ["", "DATA_CORRUPT"],
       ["{", "DATA_CORRUPT"],
@@ -187,33 +170,31 @@ needs(
     ];
     for (const [text, code] of damaged) {
       Deno.writeTextFileSync(path, text);
-      assertRefuses(() => openIdentity(options(dir.path)), {
+      assertRefuses(() => openIdentity(options(directory)), {
         code,
-        says: [dir.path],
+        says: [directory],
       });
       assertEquals(Deno.readTextFileSync(path), text);
     }
     Deno.removeSync(path);
     for (const name of ["default.db", "default.db-log.12"]) {
-      Deno.writeTextFileSync(`${dir.path}/${name}`, "");
-      assertRefuses(() => openIdentity(options(dir.path)), {
+      Deno.writeTextFileSync(`${directory}/${name}`, "");
+      assertRefuses(() => openIdentity(options(directory)), {
         code: "DATA_CORRUPT",
-        says: [dir.path, `${name},`, "identity.json"],
+        says: [directory, `${name},`, "identity.json"],
       });
-      Deno.removeSync(`${dir.path}/${name}`);
+      Deno.removeSync(`${directory}/${name}`);
     }
   },
 );
 
-needs(
-  DISK,
+directoryTest(
   "identity: a retired directory is refused, with the reason",
-  async () => {
-    await using dir = await tempDir();
-    openIdentity(options(dir.path));
+  (directory) => {
+    openIdentity(options(directory));
     for (const code of ["DATA_CORRUPT", "MEMBERSHIP_REFUSED"] as const) {
-      retire(dir.path, new DkvError(code, "never again"));
-      assertRefuses(() => openIdentity(options(dir.path)), {
+      retire(directory, new DkvError(code, "never again"));
+      assertRefuses(() => openIdentity(options(directory)), {
         code,
         says: ["never again"],
       });
@@ -221,12 +202,10 @@ needs(
   },
 );
 
-needs(
-  DISK,
+directoryTest(
   "identity: a member with a new data directory is refused",
-  async () => {
-    await using dir = await tempDir();
-    const known = new KnownMembers(dir.path);
+  (directory) => {
+    const known = new KnownMembers(directory);
     const first = { incarnation: "aa", position: 3 };
     const other = { incarnation: "bb", position: 3 };
     assertEquals(known.refusalOf("node2", first), null);
@@ -235,7 +214,7 @@ needs(
     assertStringIncludes(known.refusalOf("node2", other) ?? "", "new data");
     assertEquals(known.refusalOf("node2/bb", other), null);
     // The same after a restart.
-    const again = new KnownMembers(dir.path);
+    const again = new KnownMembers(directory);
     assertEquals(again.refusalOf("node2", first), null);
     assertStringIncludes(again.refusalOf("node2", other) ?? "", "node2");
     // An older copy of the directory.
@@ -244,25 +223,25 @@ needs(
     assertStringIncludes(again.refusalOf("node2", first) ?? "", "older copy");
     assertEquals(again.positionOf("aa"), 5);
     again.save();
-    assertEquals(new KnownMembers(dir.path).positionOf("aa"), 5);
+    assertEquals(new KnownMembers(directory).positionOf("aa"), 5);
     again.bootstrap(new Map([["node1", "dd"], ["node2", "ee"]]));
-    assertEquals([...new KnownMembers(dir.path).founders], [
+    assertEquals([...new KnownMembers(directory).founders], [
       ["node1", "dd"],
       ["node2", "ee"],
     ]);
     // Older versions saved the incarnation itself.
     for (const text of ['{"node2":"aa"}', '{"node2":{"incarnation":"aa"}}']) {
-      Deno.writeTextFileSync(`${dir.path}/peers.json`, text);
-      const old = new KnownMembers(dir.path);
+      Deno.writeTextFileSync(`${directory}/peers.json`, text);
+      const old = new KnownMembers(directory);
       const digest = { incarnation: digestOf("aa"), position: 0 };
       assertEquals(old.refusalOf("node2", digest), null);
       assertStringIncludes(old.refusalOf("node2", first) ?? "", "new data");
     }
     for (const text of ["", "[]", "null", '{"node2":1}', '{"node2":""}']) {
-      Deno.writeTextFileSync(`${dir.path}/peers.json`, text);
-      assertRefuses(() => new KnownMembers(dir.path), {
+      Deno.writeTextFileSync(`${directory}/peers.json`, text);
+      assertRefuses(() => new KnownMembers(directory), {
         code: "DATA_CORRUPT",
-        says: [`${dir.path}/peers.json`],
+        says: [`${directory}/peers.json`],
       });
     }
   },
