@@ -29,7 +29,8 @@ import type { ProxiedCall } from "./service/server/proxy.ts";
 import { GrpcServer } from "./service/server/server.ts";
 import { BackupService } from "./service/backup_service.ts";
 import { ReplicaReader } from "./service/replica_reader.ts";
-import { relayBackup } from "./service/grpc/backup.ts";
+import type { StatusResponse } from "./proto/generated/kvstore.ts";
+import { relayBackup } from "./service/grpc/cluster.ts";
 import { GrpcServices } from "./service/grpc/services.ts";
 import { Bootstrap, type FinalDecision } from "./cluster/bootstrap.ts";
 import { DatabaseRouter, type ProxyTarget } from "./service/database_router.ts";
@@ -251,7 +252,7 @@ export class Node {
   #status(
     host: NodeHost<Peers>,
     identity: MemberIdentity,
-  ): Record<string, unknown> {
+  ) {
     return statusOf({
       config: this.#options.config,
       identity,
@@ -671,7 +672,7 @@ function checkAbsent(config: Config, absent: readonly string[]): void {
 async function databaseStatus(
   name: string,
   { router, host }: { router: DatabaseRouter; host: NodeHost<Peers> },
-): Promise<Record<string, unknown>> {
+): Promise<Partial<Omit<StatusResponse, "header">>> {
   await router.learnOf(name);
   const shards = router.shardsOf(name);
   // The client then asks for the leader of each shard.

@@ -53,6 +53,10 @@ export function statusOf(parts: StatusParts) {
     diskWarning: parts.diskWarning,
     weakestShard: parts.weakest?.name ?? "",
     spareReplicas: parts.weakest?.spareReplicas ?? 0,
+    // These fields describe another database than `default`.
+    shards: 0,
+    proxies: false,
+    database: "",
   };
 }
 

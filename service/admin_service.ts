@@ -15,12 +15,13 @@ import type {
   NewDatabase,
   RestoreStep,
 } from "../proto/generated/entry.ts";
-import {
-  type Database,
-  DEFAULT,
-  type GroupPlacement,
-} from "../store/catalogue.ts";
-import type { Quota } from "../proto/generated/kvstore.ts";
+import { DEFAULT, type GroupPlacement } from "../store/catalogue.ts";
+import type {
+  ChangeDatabasesRequest,
+  CreateDatabase,
+  ListDatabasesResponse,
+  Shard,
+} from "../proto/generated/kvstore.ts";
 import {
   PasswordHasher,
   type PlainUserChange,
@@ -70,37 +71,6 @@ type MemberChange =
   | { readonly type: "add"; readonly address: string; readonly hold: boolean }
   | { readonly type: "move"; readonly address: string }
   | { readonly type: "promote" | "remove" };
-
-/** A new database. */
-export interface DatabaseOptions {
-  /** Null for a database without shard keys, which has all data in one group. */
-  readonly shards: number | null;
-  /** Copies of the data; 0 for the default. */
-  readonly replicas: number;
-  readonly quota: Quota;
-}
-
-/** A shard of a database, or all of it, and where it is. */
-export interface ShardInfo extends GroupHealth {
-  readonly group: string;
-  /** Nodes. */
-  readonly replicas: readonly string[];
-  /** Nodes that keep their replica until the move is complete. */
-  readonly leaving: readonly string[];
-  readonly isMoving: boolean;
-  /** A node; empty if none leads, or if this node doesn't know. */
-  readonly leader: string;
-  /** What the group needs on the node of its leader, estimated, in percent of a CPU core. */
-  readonly loadPercent: number;
-  /** The size of one replica. */
-  readonly bytes: number;
-}
-
-export interface DatabaseInfo extends Pick<Database, "name" | "isSharded"> {
-  readonly quota: Quota;
-  /** Empty for `default`, which every node has. */
-  readonly shards: readonly ShardInfo[];
-}
 
 export interface AdminServiceOptions
   extends Pick<AdmissionOptions, "isExposed">, MembershipOptions {
@@ -376,9 +346,7 @@ export class AdminService {
 
   async listDatabases(
     options: CallOptions,
-  ): Promise<
-    { databases: DatabaseInfo[]; drainingNodes: string[]; restoring: string[] }
-  > {
+  ): Promise<ListDatabasesResponse> {
     await this.#admission.checkNow(LIST, options);
     const { catalogue, restoring } = this.#group.store;
     const loads = new Map(
@@ -406,26 +374,65 @@ export class AdminService {
     return { databases, drainingNodes, restoring };
   }
 
-  /** Resolves when the database exists. Its groups then elect their leaders. */
-  async createDatabase(
-    name: string,
-    { shards, replicas, quota }: DatabaseOptions,
+  /**
+   * Resolves when the catalogue has changed. The groups of a new database then elect their leaders.
+   *
+   * @throws {DkvError} the errors of `store/catalogue.ts`; MEMBERSHIP_REFUSED if a node to drain isn't a member
+   */
+  async changeDatabases(
+    request: ChangeDatabasesRequest,
     options: CallOptions,
   ): Promise<void> {
-    this.#checkLayout({ shards, replicas });
-    const wanted = replicas === 0 ? REPLICAS : replicas;
-    await this.#changeCatalogue(
-      `create database ${printable(name)}`,
-      options,
-      () => ({
-        type: "createDatabase",
-        name,
-        isSharded: shards !== null,
-        replicas: wanted,
-        shards: this.#place(shards ?? 1, wanted),
-        quota,
-      }),
-    );
+    const change = (
+      action: string,
+      name: string,
+      plan: () => CatalogueChange,
+    ) => this.#changeCatalogue(`${action} ${printable(name)}`, options, plan);
+    switch (request.type) {
+      case "create":
+        this.#checkLayout({ ...request, shards: request.shards || 1 });
+        return await change(
+          "create database",
+          request.name,
+          () => this.#creation(request),
+        );
+      case "delete": {
+        const { value: name } = request;
+        return await change(
+          "delete database",
+          name,
+          () => ({ type: "deleteDatabase", name }),
+        );
+      }
+      case "setQuota":
+        return await change(
+          "change the quota of database",
+          request.name,
+          () => request,
+        );
+      case "drain": {
+        const { node, isDraining } = request;
+        return await change(
+          isDraining ? "drain node" : "use node",
+          node,
+          () => {
+            if (isDraining) this.#checkMember(node);
+            return { ...request, type: "drainNode" };
+          },
+        );
+      }
+    }
+  }
+
+  #creation(
+    { name, shards, replicas, quota }: CreateDatabase,
+  ): CatalogueChange {
+    replicas ||= REPLICAS;
+    const layout = {
+      isSharded: shards > 0,
+      shards: this.#place(shards || 1, replicas),
+    };
+    return { type: "createDatabase", name, replicas, quota, ...layout };
   }
 
   /**
@@ -498,40 +505,6 @@ export class AdminService {
     });
   }
 
-  async deleteDatabase(name: string, options: CallOptions): Promise<void> {
-    const change = { type: "deleteDatabase", name } as const;
-    const action = `delete database ${printable(name)}`;
-    await this.#changeCatalogue(action, options, () => change);
-  }
-
-  async setQuota(
-    name: string,
-    quota: Quota,
-    options: CallOptions,
-  ): Promise<void> {
-    const change = { type: "setQuota", name, quota } as const;
-    const action = `change the quota of database ${printable(name)}`;
-    await this.#changeCatalogue(action, options, () => change);
-  }
-
-  /**
-   * Moves all replicas away from a node, or ends that. `default` stays on every node.
-   *
-   * @throws {DkvError} MEMBERSHIP_REFUSED if the node to drain isn't a member.
-   */
-  async drain(
-    node: string,
-    isDraining: boolean,
-    options: CallOptions,
-  ): Promise<void> {
-    const change = { type: "drainNode", node, isDraining } as const;
-    const action = `${isDraining ? "drain" : "use"} node ${printable(node)}`;
-    await this.#changeCatalogue(action, options, () => {
-      if (isDraining) this.#checkMember(node);
-      return change;
-    });
-  }
-
   #checkMember(node: string): void {
     const { nodes } = this.#options.state();
     if (nodes.some(({ host }) => nodeOfMember(host) === node)) return;
@@ -546,9 +519,11 @@ export class AdminService {
    *
    * @throws {DkvError} DATABASE_INVALID
    */
-  #checkLayout({ shards, replicas }: Omit<DatabaseOptions, "quota">): void {
+  #checkLayout(
+    { shards, replicas }: Pick<CreateDatabase, "shards" | "replicas">,
+  ): void {
     const { shardsMax, replicasMax } = LIMITS;
-    if (shards !== null && (shards < 1 || shards > shardsMax)) {
+    if (shards < 1 || shards > shardsMax) {
       const text = `A database has 1 to ${shardsMax} shards, not ${shards}`;
       throw new DkvError("DATABASE_INVALID", text);
     }
@@ -604,7 +579,7 @@ export class AdminService {
 function shardInfo(
   { id, replicas, former }: GroupPlacement,
   { load, health }: { load: BalancerGroup | undefined; health: GroupHealth },
-): ShardInfo {
+): Shard {
   const { leader = null, leaderLoad = 0, bytes = 0 } = load ?? {};
   return {
     group: id,

@@ -9,6 +9,7 @@ import { TokenBucket } from "../base/token_bucket.ts";
 import { DkvError } from "../base/errors.ts";
 import { type Caller, isUnverified } from "../store/caller.ts";
 import type { PlainUserChange } from "./passwords.ts";
+import { fromName } from "./names.ts";
 import type { CallOptions } from "./admission.ts";
 import { printable } from "../store/operations/validate.ts";
 
@@ -67,10 +68,7 @@ export class Audit {
 
 function nameOf(caller: Caller): string {
   if (isUnverified(caller)) return "anonymous";
-  if (caller.type !== "user") return caller.type;
-  return new TextDecoder().decode(
-    Uint8Array.from(caller.name, (unit) => unit.charCodeAt(0)),
-  );
+  return caller.type === "user" ? fromName(caller.name) : caller.type;
 }
 
 /** Describes a change without its secrets. */

@@ -10,6 +10,17 @@
  * @module
  */
 
+import type {
+  DiffRequest,
+  KeyVersion,
+  LastChangeRequest,
+  LastChangeResponse,
+  LocateResponse,
+  RevertRequest,
+  RevertResponse,
+  VersionsRequest,
+  VersionsResponse,
+} from "../proto/generated/kvstore.ts";
 import { DkvError, hasCode } from "../base/errors.ts";
 import type { Steps } from "../base/scheduler.ts";
 import type { Group } from "../cluster/group/group.ts";
@@ -20,42 +31,16 @@ import {
   type Difference,
   differenceBytes,
   type DiffPage,
-  type DiffQuery,
   isSame,
   lastChange,
   mayRevert,
-  type Version,
   versionsOf,
 } from "../store/history.ts";
-import { type Key, type KeyRange, rangeOf } from "../store/range.ts";
+import { rangeOf } from "../store/range.ts";
 import { PAGE_BYTES } from "../store/range_read.ts";
 import { entryBytes } from "../store/result.ts";
 import type { CallOptions } from "./admission.ts";
 import type { KeyValueService } from "./key_value_service.ts";
-
-/** Times are in Unix milliseconds. */
-export interface Moment {
-  /** The one that was current at the requested time. */
-  readonly revision: number;
-  /** The first time that can be requested; 0 if there is none. */
-  readonly oldestMs: number;
-  readonly nowMs: number;
-}
-
-export interface VersionPage {
-  /** `timeMs` is 0 if it is no longer known. */
-  readonly versions: (Version & { readonly timeMs: number })[];
-  /** True if there are older ones. */
-  readonly more: boolean;
-}
-
-/** How many keys of a page were reverted, had changed since `toRevision`, and must not be reverted. */
-export interface RevertPage {
-  readonly reverted: number;
-  readonly conflicts: number;
-  readonly skipped: number;
-  readonly next: Key;
-}
 
 const PAGE_KEYS = 100;
 /** Finding the time of a version takes about a millisecond. */
@@ -70,7 +55,7 @@ export function locate(
   service: KeyValueService,
   timeMs: number,
   options: CallOptions,
-): Promise<Moment> {
+): Promise<LocateResponse> {
   return service.inspect(
     { type: "inspect" },
     { ...options, bytesOf: () => 0 },
@@ -82,7 +67,7 @@ export function locate(
 function* locateSteps(
   group: Group,
   { timeMs, database }: { timeMs: number; database: string },
-): Steps<Moment> {
+): Steps<LocateResponse> {
   const { store, wallMs: nowMs } = group;
   const { after: first } = group.timeline(({ revision, wallTimeMs }) =>
     revision >= store.compactRevision && wallTimeMs > 0
@@ -117,9 +102,9 @@ function timeOf(group: Group, revision: number): number {
 /** See {@linkcode lastChange}. `timeMs` is 0 if it is no longer known. */
 export function findLastChange(
   service: KeyValueService,
-  query: { range: KeyRange; revision: number },
+  query: LastChangeRequest,
   options: CallOptions,
-): Promise<{ revision: number; timeMs: number }> {
+): Promise<LastChangeResponse> {
   checkRevision(query.revision);
   const access = { type: "read", range: query.range } as const;
   return service.inspect(
@@ -135,9 +120,9 @@ export function findLastChange(
 /** A page of the versions of a key, the newest first. `revision` 0 begins with the current one. */
 export function versions(
   service: KeyValueService,
-  query: { key: Key; revision: number },
+  query: VersionsRequest,
   options: CallOptions,
-): Promise<VersionPage> {
+): Promise<VersionsResponse> {
   checkRevision(query.revision);
   const access = { type: "read", range: rangeOf(query.key) } as const;
   return service.inspect(
@@ -149,9 +134,9 @@ export function versions(
 
 function* versionSteps(
   group: Group,
-  query: { key: Key; revision: number },
-): Steps<VersionPage> {
-  const versions: VersionPage["versions"] = [];
+  query: VersionsRequest,
+): Steps<VersionsResponse> {
+  const versions: KeyVersion[] = [];
   for (const version of versionsOf(() => group.store, query)) {
     const isFull = versions.length === PAGE_KEYS ||
       versionBytes({ versions }) >= PAGE_BYTES;
@@ -162,7 +147,9 @@ function* versionSteps(
   return { versions, more: false };
 }
 
-function versionBytes({ versions }: Pick<VersionPage, "versions">): number {
+function versionBytes(
+  { versions }: Pick<VersionsResponse, "versions">,
+): number {
   return versions.reduce(
     (sum, { entry }) => sum + (entry ? entryBytes(entry) : 0),
     0,
@@ -172,7 +159,7 @@ function versionBytes({ versions }: Pick<VersionPage, "versions">): number {
 /** @throws {DkvError} REVISION_COMPACTED, REVISION_FUTURE, PERMISSION_DENIED */
 export function differences(
   service: KeyValueService,
-  { countOnly, ...query }: Omit<DiffQuery, "limit"> & { countOnly: boolean },
+  { countOnly, ...query }: DiffRequest,
   options: CallOptions,
 ): Promise<DiffPage> {
   checkRevision(query.fromRevision);
@@ -197,9 +184,9 @@ export function differences(
  */
 export async function revert(
   service: KeyValueService,
-  query: Omit<DiffQuery, "limit">,
+  query: RevertRequest,
   options: CallOptions,
-): Promise<RevertPage> {
+): Promise<RevertResponse> {
   const page = await differences(
     service,
     { ...query, countOnly: false },

@@ -1,22 +1,24 @@
 /**
  * The messages of `Cluster.Backup` in `proto/kvstore.proto`, as the command line and other nodes send
- * and receive them. The client library has no use for them, so they are not in its schema.
+ * and receive them.
  *
  * @module
  */
 
 import type { Pieces } from "../../base/bytes.ts";
-import { Reader, Writer } from "../../base/protobuf.ts";
+import { encode, Reader } from "../../base/protobuf.ts";
+import {
+  type BackupRequest as RequestMessage,
+  readBackupResponse,
+  writeBackupRequest,
+} from "../../proto/generated/kvstore.ts";
 import { ORIGIN } from "../disk/timeline_block.ts";
 import type { GroupId } from "../../store/catalogue.ts";
 import type { Cursor } from "./section.ts";
 
-/** Message BackupRequest. */
-export interface BackupRequest {
+/** The request, with its cursors by group. */
+export interface BackupRequest extends Omit<RequestMessage, "cursors"> {
   readonly cursors: ReadonlyMap<GroupId, Cursor>;
-  readonly clusterId: string;
-  readonly round: number;
-  readonly group: GroupId;
 }
 
 /** Asks for everything. */
@@ -35,37 +37,22 @@ export function cursorOf(
   return cursors.size === 0 ? undefined : cursors.get(group) ?? ORIGIN;
 }
 
-const writer = new Writer();
-
 export function encodeBackupRequest(request: BackupRequest): Uint8Array {
-  writer.reset();
-  for (const [group, { appliedIndex, position, revision }] of request.cursors) {
-    const opened = writer.open(1);
-    writer.string(1, group);
-    writer.int64(2, appliedIndex);
-    writer.int64(3, position);
-    writer.int64(4, revision);
-    writer.close(opened);
-  }
-  writer.nonempty(2, request.clusterId);
-  writer.nonzero(3, request.round);
-  writer.nonempty(4, request.group);
-  return writer.finish();
+  const cursors = Array.from(
+    request.cursors,
+    ([group, one]) => ({ ...one, group }),
+  );
+  return encode(writeBackupRequest, { ...request, cursors });
 }
 
-/** In pieces, so that the data isn't copied. */
-export function encodeBackupResponse({ data }: { data: Uint8Array }): Pieces {
-  writer.reset();
-  writer.head(1, data.length);
-  return [writer.finish(), data];
+/** A `BackupResponse` in pieces, so that the data isn't copied. */
+export function encodeBackupResponse(data: Uint8Array): Pieces {
+  return [encode((writer, bytes) => writer.head(1, bytes), data.length), data];
 }
 
-/** The `data` of a BackupResponse, as a view. */
+/** The `data` of a `BackupResponse`, as a view. */
 export function decodeBackupResponse(message: Uint8Array): Uint8Array {
-  const reader = new Reader(message, "The node's response", "INTERNAL");
-  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
-    if (tag === (1 << 3 | 2)) return reader.bytes();
-    reader.skip(tag);
-  }
-  throw reader.malformed("it has no data");
+  return readBackupResponse(
+    new Reader(message, "The node's response", "INTERNAL"),
+  ).data;
 }

@@ -54,7 +54,7 @@ const KVSTORE: Target = {
     ["int64", /\.(id|watchId)$/, "wide"],
     ["int64", /evision/, "revision"],
   ],
-  required: /^(?!Delete|CreateWatch)\w+\.(range|quota|permission)$/,
+  required: /^(?!Delete|CreateWatch)\w+\.(range|quota)$/,
   optional: /\.(header|writeId)$/,
 };
 

@@ -10,7 +10,7 @@ import * as etcd from "../../proto/generated/etcd.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
 import type { Permission } from "../../store/command.ts";
 import type { PlainUserChange } from "../passwords.ts";
-import { fromName, toName } from "../grpc/convert.ts";
+import { fromName, toName } from "../names.ts";
 import {
   clusterContext,
   serve,

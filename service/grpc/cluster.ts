@@ -1,5 +1,5 @@
 /**
- * `Cluster.ChangeMembers` (`proto/kvstore.proto`), which `dkv member` calls.
+ * dkv's services `Cluster` and `Databases` (`proto/kvstore.proto`).
  *
  * @module
  */
@@ -15,22 +15,113 @@ import { isName, LIMITS } from "../../base/limits.ts";
 import { afterChange } from "../../base/outcome.ts";
 import { printable } from "../../store/operations/validate.ts";
 import type { CallOptions } from "../admission.ts";
-import type { Context } from "../server/handler.ts";
+import { NO_BYTES, Reader } from "../../base/protobuf.ts";
+import {
+  type BackupRequest,
+  decodeBackupResponse,
+  encodeBackupRequest,
+  encodeBackupResponse,
+} from "../../cluster/backup/request.ts";
+import {
+  type ChangeMembersRequest,
+  type ChangeMembersResponse,
+  CLUSTER_METHODS,
+  type DATABASES_METHODS,
+  readStatusResponse,
+} from "../../proto/generated/kvstore.ts";
+import { DEFAULT } from "../../store/catalogue.ts";
+import type { Context, HandlersOf } from "../server/handler.ts";
+import type { CallProxy, OwnCall } from "../server/proxy.ts";
 
-/** Exactly one of `add`, `move` and `remove` is set. */
-interface WireChange {
-  readonly nodeId: string;
-  readonly add?: string;
-  readonly move?: string;
-  readonly remove?: boolean;
+type Handlers = HandlersOf<typeof CLUSTER_METHODS, Context>;
+
+const { header: _, ...EMPTY_STATUS } = readStatusResponse(new Reader(NO_BYTES));
+
+/** The handlers that serve the whole cluster, whichever database the client uses. */
+export const CLUSTER: Omit<Handlers, keyof typeof LEADERSHIP> = {
+  /** Clients look for the leader before they log in, so clients without permissions get a part of the status. */
+  async Status(
+    _request,
+    { admin, service, status, header },
+    { caller, reader: { database: name, credentials } },
+  ) {
+    const all = await status(name);
+    const mayUse = admin.authentication.mayUse(credentials, name ?? DEFAULT);
+    if (mayUse && service.isAllowed({ type: "look" }, caller)) {
+      return { ...all, header: { ...header(), revision: all.revision } };
+    }
+    // `notReady` and `warning` need no login, because `/readyz` shows them to everyone.
+    const { role, leader, notReady, warning, shards, proxies, database } = all;
+    return {
+      ...EMPTY_STATUS,
+      role,
+      leader,
+      notReady,
+      warning,
+      shards,
+      proxies,
+      database,
+    };
+  },
+
+  async Activity({ sinceMs }, { admin, activity }, options) {
+    await admin.authorize("see the activity of nodes", options);
+    return activity(sinceMs);
+  },
+
+  async *Backup(request, { backups }, call) {
+    const cursors = new Map(request.cursors.map((one) => [one.group, one]));
+    for await (const data of backups.read({ ...request, cursors }, call)) {
+      yield { encoded: encodeBackupResponse(data) };
+    }
+  },
+
+  ChangeMembers: changeMembers,
+
+  async FinalizeUpgrade(_request, { admin }, options) {
+    await admin.finalizeUpgrade(options);
+    return {};
+  },
+};
+
+/** The handler that serves the client's database. */
+export const LEADERSHIP: Pick<Handlers, "TransferLeadership"> = {
+  async TransferLeadership({ nodeId }, { service }, options) {
+    return { leader: await service.transferLeadership(nodeId, options) };
+  },
+};
+
+export const DATABASES: HandlersOf<typeof DATABASES_METHODS, Context> = {
+  ListDatabases: (_request, { admin }, options) => admin.listDatabases(options),
+
+  async ChangeDatabases(request, { admin }, options) {
+    await admin.changeDatabases(request, options);
+    return {};
+  },
+};
+
+/**
+ * Calls `Backup` on a node that has a replica which this node lacks.
+ *
+ * @throws {DkvError} the error of the other node, or UNREACHABLE
+ */
+export async function* relayBackup(
+  proxy: CallProxy,
+  { request, ...call }: Omit<OwnCall, "message"> & { request: BackupRequest },
+): AsyncGenerator<Uint8Array> {
+  const message = encodeBackupRequest(request);
+  const { path } = CLUSTER_METHODS.Backup;
+  for await (const response of proxy.stream(path, { ...call, message })) {
+    yield decodeBackupResponse(response);
+  }
 }
 
 /** Changes one member, and responds with the configuration that a new node needs. */
-export async function changeMembers(
-  { nodeId, add, move, remove }: WireChange,
+async function changeMembers(
+  { nodeId, add, move, remove }: ChangeMembersRequest,
   { admin, config, nodeId: ownId }: Context,
   options: CallOptions,
-) {
+): Promise<ChangeMembersResponse> {
   if (add !== undefined) {
     checkId(nodeId);
     const change = { type: "add", address: add, hold: false } as const;
@@ -39,7 +130,7 @@ export async function changeMembers(
     await admin.changeMember(nodeId, { type: "move", address: move }, options);
   } else if (remove) {
     await admin.changeMember(nodeId, { type: "remove" }, options);
-    return {};
+    return { nodeOptions: [], httpPort: 0, httpHosts: [] };
   } else throw new DkvError("MALFORMED", "The request changes nothing");
   const members = await afterChange(
     admin.members({ ...options, serializable: true }),

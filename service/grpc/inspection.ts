@@ -5,137 +5,61 @@
  * @module
  */
 
-import type { Buffer } from "node:buffer";
 import * as history from "../history_service.ts";
 import { browse, findLocks, rangeBelow } from "../../store/browse.ts";
 import { mayRevert } from "../../store/history.ts";
-import {
-  fromKey,
-  fromLease,
-  fromOptionalEntry,
-  toInteger,
-  toKey,
-  toRange,
-  type WireInteger,
-  type WireList,
-} from "./convert.ts";
-import type { Context, Handlers } from "../server/handler.ts";
-
-interface WireBrowse {
-  readonly prefix: Buffer;
-  readonly start: Buffer;
-  readonly search: Buffer;
-  readonly serializable: boolean;
-}
-
-interface WireDiff extends Pick<WireList, "range"> {
-  readonly fromRevision: WireInteger;
-  readonly toRevision: WireInteger;
-  readonly countOnly: boolean;
-}
+import type {
+  HISTORY_METHODS,
+  KEY_VALUE_METHODS,
+} from "../../proto/generated/kvstore.ts";
+import type { Context, HandlersOf } from "../server/handler.ts";
+import { checkRange } from "./requests.ts";
 
 /** A part of the handlers of `kvstore.v1.KeyValue`. */
-export const BROWSING: Handlers<Context> = {
-  async Browse(wire: WireBrowse, { service }, options) {
-    const [prefix = "", start = "", search = ""] = [
-      wire.prefix,
-      wire.start,
-      wire.search,
-    ].map(toKey);
-    const { nodes, next } = await service.inspect(
-      { type: "read", range: rangeBelow(prefix) },
-      { ...options, serializable: wire.serializable, bytesOf: () => 0 },
-      (group) => browse(() => group.store, { prefix, start, search }),
-    );
-    return {
-      nodes: nodes.map((one) => ({
-        ...one,
-        key: fromKey(one.key),
-        lease: fromLease(one.lease),
-      })),
-      next: fromKey(next),
-    };
-  },
+export const BROWSING: HandlersOf<
+  Pick<typeof KEY_VALUE_METHODS, "Browse" | "ListLocks">,
+  Context
+> = {
+  Browse: ({ serializable, ...query }, { service }, options) =>
+    service.inspect(
+      { type: "read", range: rangeBelow(query.prefix) },
+      { ...options, serializable, bytesOf: () => 0 },
+      (group) => browse(() => group.store, query),
+    ),
 
-  async ListLocks(wire: { prefix: Buffer }, { service }, options) {
-    const prefix = toKey(wire.prefix);
-    const { locks, more } = await service.inspect(
+  ListLocks: ({ prefix }, { service }, options) =>
+    service.inspect(
       { type: "read", range: rangeBelow(prefix) },
       { ...options, bytesOf: () => 0 },
       (group) => findLocks(() => group.store, prefix),
-    );
-    return {
-      locks: locks.map(({ name, candidates }) => ({
-        name: fromKey(name),
-        candidates: candidates.map((one) => ({
-          ...one,
-          lease: fromLease(one.lease),
-        })),
-      })),
-      more,
-    };
-  },
+    ),
 };
 
 /** The handlers of `kvstore.v1.History`. */
-export const HISTORY: Handlers<Context> = {
-  async Locate(wire: { timeMs: WireInteger }, { service }, options) {
-    const timeMs = toInteger(wire.timeMs, "time_ms");
-    return { ...await history.locate(service, timeMs, options) };
+export const HISTORY: HandlersOf<typeof HISTORY_METHODS, Context> = {
+  Locate: ({ timeMs }, { service }, options) =>
+    history.locate(service, timeMs, options),
+
+  LastChange(request, { service }, options) {
+    checkRange(request.range);
+    return history.findLastChange(service, request, options);
   },
 
-  LastChange(wire: Pick<WireList, "range" | "revision">, { service }, options) {
-    const query = {
-      range: toRange(wire.range),
-      revision: toInteger(wire.revision, "revision"),
-    };
-    return history.findLastChange(service, query, options);
+  Versions: (request, { service }, options) =>
+    history.versions(service, request, options),
+
+  async Diff(request, { service }, options) {
+    checkRange(request.range);
+    const page = await history.differences(service, request, options);
+    const differences = page.differences.map((one) => ({
+      ...one,
+      mayRevert: mayRevert(one, service.wallMs),
+    }));
+    return { ...page, ...page.counts, differences };
   },
 
-  async Versions(
-    wire: { key: Buffer; revision: WireInteger },
-    { service },
-    options,
-  ) {
-    const query = {
-      key: toKey(wire.key),
-      revision: toInteger(wire.revision, "revision"),
-    };
-    const { versions, more } = await history.versions(service, query, options);
-    return {
-      versions: versions.map((one) => ({
-        ...one,
-        entry: fromOptionalEntry(one.entry),
-      })),
-      more,
-    };
-  },
-
-  async Diff(wire: WireDiff, { service }, options) {
-    const query = { ...toDiff(wire), countOnly: wire.countOnly };
-    const page = await history.differences(service, query, options);
-    return {
-      ...page.counts,
-      toRevision: page.toRevision,
-      next: fromKey(page.next),
-      differences: page.differences.map((one) => ({
-        from: fromOptionalEntry(one.from),
-        to: fromOptionalEntry(one.to),
-        mayRevert: mayRevert(one, service.wallMs),
-      })),
-    };
-  },
-
-  async Revert(wire: WireDiff, { service }, options) {
-    const page = await history.revert(service, toDiff(wire), options);
-    return { ...page, next: fromKey(page.next) };
+  Revert(request, { service }, options) {
+    checkRange(request.range);
+    return history.revert(service, request, options);
   },
 };
-
-function toDiff(wire: WireDiff) {
-  return {
-    range: toRange(wire.range),
-    fromRevision: toInteger(wire.fromRevision, "from_revision"),
-    toRevision: toInteger(wire.toRevision, "to_revision"),
-  };
-}

@@ -46,15 +46,13 @@ export function loadProtos(
  */
 export function bind(
   loaded: PackageDefinition[string] | grpc.ServiceDefinition | undefined,
-  handlers: Readonly<Record<string, Served | Served["run"]>>,
+  handlers: Readonly<Record<string, Served>>,
 ) {
   const definition = { ...loaded as grpc.ServiceDefinition };
   const implementation: grpc.UntypedServiceImplementation = {};
   for (const [name, served] of Object.entries(handlers)) {
-    const run = "run" in served ? served.run : served;
     // The types of grpc-js describe its own calls, of which `ServerCall` has only a part.
-    implementation[name] = run as unknown as grpc.UntypedHandleCall;
-    if (!("run" in served)) continue;
+    implementation[name] = served.run as unknown as grpc.UntypedHandleCall;
     definition[name] = { ...definition[name]!, ...codecsOf(served.method) };
   }
   return { definition, implementation };

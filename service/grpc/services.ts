@@ -1,37 +1,40 @@
 /**
- * dkv's own gRPC services (`proto/kvstore.proto`). Each handler converts the request, calls
- * `service/key_value_service.ts`, which implements the operation, and converts the result.
+ * dkv's own gRPC services (`proto/kvstore.proto`): joins their handlers, and adds health checks and reflection.
  *
  * @module
  */
 
 import type * as grpc from "@grpc/grpc-js";
 import type { PackageDefinition } from "@grpc/proto-loader";
-import { InvalidRequest, toStatus, type Wire } from "../server/call.ts";
+import { InvalidRequest, toStatus } from "../server/call.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { toInteger, type WireInteger } from "./convert.ts";
+
 import {
   clusterContext,
   type Context,
   contextsByService,
   type GrpcOptions,
+  serve,
   type Served,
-  streamHandler,
   toError,
-  unaryHandler,
-  unaryHandlers,
 } from "../server/handler.ts";
-import { encodeBackupResponse } from "../../cluster/backup/request.ts";
-import { serveBackup } from "./backup.ts";
+
 import { Health } from "./health.ts";
 import { keyValueHandlers } from "./key_value.ts";
 import type protobuf from "protobufjs";
 import type { Histogram, MetricsText } from "../../base/metrics.ts";
 import type { KeyValueService } from "../key_value_service.ts";
-import type { CallOptions } from "../admission.ts";
+
 import { bind, checkedDefinition, loadProtos } from "./proto.ts";
-import { DATABASES } from "./databases.ts";
-import { changeMembers } from "./members.ts";
+import { CLUSTER, DATABASES, LEADERSHIP } from "./cluster.ts";
+import {
+  CLUSTER_METHODS,
+  DATABASES_METHODS,
+  HISTORY_METHODS,
+  KEY_VALUE_METHODS,
+  USERS_METHODS,
+} from "../../proto/generated/kvstore.ts";
+
 import { BROWSING, HISTORY } from "./inspection.ts";
 import { USERS } from "./users.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
@@ -78,7 +81,7 @@ export class GrpcServices {
     for (const [name, handlers] of Object.entries(this.#handlers())) {
       const loaded = this.#definition[`kvstore.v1.${name}`];
       const { definition, implementation } = bind(
-        withFastCodecs(loaded as grpc.ServiceDefinition),
+        loaded,
         handlers,
       );
       const checked = checkedDefinition(
@@ -101,7 +104,7 @@ export class GrpcServices {
     return this.#protos.root;
   }
 
-  /** Those of the operations in pipelines. */
+  /** The durations of the operations in pipelines. */
   get durations(): Histogram[] {
     return this.#context.operations.durations;
   }
@@ -115,100 +118,23 @@ export class GrpcServices {
     this.#health.isServing = serving;
   }
 
-  #handlers(): Record<string, Record<string, Served | Served["run"]>> {
+  #handlers(): Record<string, Record<string, Served>> {
     const context = this.#context;
     const whole = clusterContext(context);
     return {
       KeyValue: {
         ...keyValueHandlers(context),
-        ...unaryHandlers(context, BROWSING),
+        ...serve(KEY_VALUE_METHODS, context, BROWSING),
       },
-      History: unaryHandlers(context, HISTORY),
+      History: serve(HISTORY_METHODS, context, HISTORY),
       Cluster: {
-        Activity: unaryHandler(whole, activity),
-        ChangeMembers: unaryHandler(whole, changeMembers),
-        Backup: streamHandler(whole, serveBackup),
-        Status: statusHandler(whole),
-        FinalizeUpgrade: unaryHandler(whole, finalizeUpgrade),
-        TransferLeadership: unaryHandler(context, transferLeadership),
+        ...serve(CLUSTER_METHODS, whole, CLUSTER),
+        ...serve(CLUSTER_METHODS, context, LEADERSHIP),
       },
-      Users: unaryHandlers(whole, USERS),
-      Databases: unaryHandlers(whole, DATABASES),
+      Users: serve(USERS_METHODS, whole, USERS),
+      Databases: serve(DATABASES_METHODS, whole, DATABASES),
     };
   }
-}
-
-// ------------------------------------------------------------------ unary handlers
-
-/**
- * Serves the status of the node, with its replica of the database that the client uses. Clients look for
- * the leader before they log in, so those without permissions get a part of it.
- */
-function statusHandler(context: Context): Served["run"] {
-  return (call, callback) => {
-    const { database: name, credentials } = call;
-    const handler = unaryHandler(
-      context,
-      async (_wire, { service, status, header }, { caller }) => {
-        const all = await status(name);
-        const mayUse = credentials === undefined ||
-          context.admin.authentication.mayUse(credentials, name ?? DEFAULT);
-        if (mayUse && service.isAllowed({ type: "look" }, caller)) {
-          return { ...all, header: { ...header(), revision: all["revision"] } };
-        }
-        // `notReady` and `warning` need no login, because `/readyz` shows them to everyone.
-        const { role, leader, notReady, warning } = all;
-        const { shards, proxies, database } = all;
-        return { role, leader, notReady, warning, shards, proxies, database };
-      },
-    );
-    return handler(call, callback);
-  };
-}
-
-async function activity(
-  wire: { sinceMs: WireInteger },
-  { admin, activity }: Context,
-  options: CallOptions,
-) {
-  await admin.authorize("see the activity of nodes", options);
-  return activity(toInteger(wire.sinceMs, "since_ms"));
-}
-
-async function finalizeUpgrade(
-  _wire: Wire,
-  { admin }: Context,
-  options: CallOptions,
-) {
-  await admin.finalizeUpgrade(options);
-  return {};
-}
-
-async function transferLeadership(
-  wire: { nodeId: string },
-  { service }: Context,
-  options: CallOptions,
-) {
-  return {
-    leader: await service.transferLeadership(wire.nodeId, options),
-  };
-}
-
-// ------------------------------------------------------------------ fast codecs
-
-/** The same service, with hand-written codecs for the most frequent messages. */
-function withFastCodecs(
-  definition: grpc.ServiceDefinition,
-): grpc.ServiceDefinition {
-  const { Backup } = definition;
-  if (Backup) {
-    // The server also takes pieces, which the types of grpc-js don't know.
-    const responseSerialize = encodeBackupResponse as unknown as grpc.serialize<
-      Wire
-    >;
-    return { ...definition, Backup: { ...Backup, responseSerialize } };
-  }
-  return definition;
 }
 
 // ------------------------------------------------------------------ reflection

@@ -6,96 +6,38 @@
 
 import { DkvError } from "../../base/errors.ts";
 import { createAccessToken } from "../authentication.ts";
-import { keyAfter } from "../../store/range.ts";
+import { isOneKey, keyAfter } from "../../store/range.ts";
 import type { CallOptions } from "../admission.ts";
 import { DEFAULT } from "../../store/catalogue.ts";
-import type { Permission } from "../../store/command.ts";
+import type { Permission } from "../../proto/generated/entry.ts";
+import type * as api from "../../proto/generated/kvstore.ts";
 import type { PlainUserChange } from "../passwords.ts";
 import type { UserDirectory } from "../../store/users.ts";
-import {
-  fromKey,
-  fromName,
-  toName,
-  toRange,
-  type WireRange,
-} from "./convert.ts";
-import type { Context, Handlers } from "../server/handler.ts";
+import { fromName, toName } from "../names.ts";
+import type { Context, HandlersOf } from "../server/handler.ts";
 import type { AdminService } from "../admin_service.ts";
-
-interface WirePermission {
-  /** The name of the enum value; a number if it is unknown. */
-  readonly access: string | number;
-  readonly range: WireRange | null;
-  /** Empty for `default`. */
-  readonly database: string;
-}
-
-interface WireMembership {
-  readonly user: string;
-  readonly role: string;
-}
-
-interface WireAddUser {
-  readonly user: string;
-  /** Absent if the user has none. */
-  readonly password?: string;
-  /** Empty for `default`. */
-  readonly database: string;
-}
-
-interface WireAddTokenUser {
-  readonly user: string;
-  readonly database: string;
-  readonly isReadOnly: boolean;
-}
-
-interface WireRolePermission {
-  readonly role: string;
-  readonly permission: WirePermission | null;
-}
-
-/** Exactly one member is set. */
-interface WireChange {
-  readonly addUser?: WireAddUser;
-  readonly setPassword?: WireAddUser;
-  readonly deleteUser?: string;
-  readonly grantRole?: WireMembership;
-  readonly revokeRole?: WireMembership;
-  readonly addRole?: string;
-  readonly deleteRole?: string;
-  readonly grantPermission?: WireRolePermission;
-  readonly revokePermission?: WireRolePermission;
-  readonly enableAuth?: boolean;
-  readonly disableAuth?: boolean;
-  readonly addTokenUser?: WireAddTokenUser;
-}
+import { checkRange } from "./requests.ts";
 
 const CHANGE_USERS = { type: "administer", action: "change users" } as const;
 /** As in etcd. */
 const NO_UPPER_BOUND = "\0";
-const ACCESSES = {
-  READ: "read",
-  WRITE: "write",
-  READ_WRITE: "readWrite",
-} as const;
 
 /** The handlers of `kvstore.v1.Users`. */
-export const USERS: Handlers<Context> = {
-  async LogIn(
-    { user, password }: { user: string; password: string },
-    { admin },
-    { reader },
-  ) {
-    const login = { name: toName(user), password, reader };
-    const { token } = await admin.authentication.logIn(login);
+export const USERS: HandlersOf<typeof api.USERS_METHODS, Context> = {
+  async LogIn({ user: name, password }, { admin }, { reader }) {
+    const { token } = await admin.authentication.logIn({
+      name,
+      password,
+      reader,
+    });
     return { token };
   },
 
-  async ChangeUsers(wire: WireChange, { admin, isSecure }, options) {
-    if (wire.addTokenUser) {
-      return await addTokenUser(wire.addTokenUser, admin, options);
+  async ChangeUsers(request, { admin, isSecure }, options) {
+    if (request.type === "addTokenUser") {
+      return await addTokenUser(request, admin, options);
     }
-    const change = toChange(wire);
+    const change = toChange(request);
     if (change.type === "setPassword") {
       const users = await admin.users(CHANGE_USERS, options);
       const { user } = change;
@@ -114,38 +56,22 @@ export const USERS: Handlers<Context> = {
       checkRootPassword(await admin.users(CHANGE_USERS, options));
     }
     await admin.changeUsers(change, options);
-    return {};
+    return { token: "" };
   },
 
-  async ListUsers({ user }: { user: string }, { admin }, options) {
-    const name = toName(user);
+  async ListUsers({ user }, { admin }, options) {
     const access = user === ""
       ? { type: "administer", action: "list users" } as const
-      : { type: "readUser", user: name } as const;
+      : { type: "readUser", user } as const;
     const directory = await admin.users(access, options);
-    const names = user === "" ? directory.userNames() : [name];
-    const users = names.map((name) => {
-      const roles = directory.rolesOf(name);
-      if (roles === null) {
-        throw new DkvError("USER_NOT_FOUND", `User not found: ${user}`);
-      }
-      const hasPassword = directory.passwordOf(name) !== null;
-      const token = directory.tokenOf(name);
-      return { name, roles, hasPassword, token };
-    });
-    const roles = user === "" ? directory.roleNames() : users[0]!.roles;
+    const names = user === "" ? directory.userNames() : [user];
+    const users = names.map((name) => describeUser(name, directory));
+    const roles = user === ""
+      ? directory.roleNames()
+      : directory.rolesOf(user)!;
     return {
       isAuthEnabled: directory.tokenSecret !== "",
-      users: users.map(({ name, roles, hasPassword, token }) => ({
-        name: fromName(name),
-        hasPassword,
-        roles: roles.map(fromName),
-        database: directory.databaseOf(name) ?? DEFAULT,
-        ...(token !== null && {
-          denoKvDatabase: fromName(token.database),
-          isReadOnly: token.isReadOnly,
-        }),
-      })),
+      users,
       roles: roles.map((role) => ({
         name: fromName(role),
         permissions: (directory.permissionsOf(role) ?? []).map(fromPermission),
@@ -153,6 +79,25 @@ export const USERS: Handlers<Context> = {
     };
   },
 };
+
+function describeUser(
+  name: string,
+  directory: UserDirectory,
+): api.ListUsersResponseUser {
+  const roles = directory.rolesOf(name);
+  if (roles === null) {
+    throw new DkvError("USER_NOT_FOUND", `User not found: ${fromName(name)}`);
+  }
+  const token = directory.tokenOf(name);
+  return {
+    name: fromName(name),
+    hasPassword: directory.passwordOf(name) !== null,
+    roles: roles.map(fromName),
+    database: directory.databaseOf(name) ?? DEFAULT,
+    denoKvDatabase: token?.database ?? "",
+    isReadOnly: token?.isReadOnly ?? false,
+  };
+}
 
 /** Without certificates, nobody could log in any more if root had no password. etcd allows that. */
 function checkRootPassword(users: UserDirectory): void {
@@ -166,105 +111,78 @@ function checkRootPassword(users: UserDirectory): void {
 }
 
 async function addTokenUser(
-  wire: WireAddTokenUser,
+  { user, database, isReadOnly }: api.ChangeUsersRequestAddTokenUser,
   admin: AdminService,
   options: CallOptions,
 ) {
   // Only administrators learn which databases exist.
   await admin.users(CHANGE_USERS, options);
-  const { database, isReadOnly } = wire;
+
   admin.checkDenoKvDatabase(database);
   const isInCatalogue = database !== DEFAULT;
-  const user = toName(wire.user);
+
   const { token, tokenDigest } = createAccessToken(user);
   const access = { database, isReadOnly, isInCatalogue, tokenDigest };
   await admin.changeUsers({ type: "addTokenUser", user, access }, options);
   return { token };
 }
 
-function toChange(wire: WireChange): PlainUserChange {
-  if (wire.addUser) {
-    const { database } = wire.addUser;
-    const password = toNewPassword(wire.addUser);
-    return { type: "addUser", ...password, ...toDatabase(database) };
-  }
-  if (wire.setPassword) {
-    if (wire.setPassword.database !== "") {
-      throw new DkvError(
-        "MALFORMED",
-        "set_password can't change the database of a user",
-      );
+function toChange(
+  request: Exclude<api.ChangeUsersRequest, { type: "addTokenUser" }>,
+): PlainUserChange {
+  const { type } = request;
+  switch (type) {
+    case "grantRole":
+    case "revokeRole":
+      return request;
+    case "addUser":
+    case "setPassword": {
+      const { user, password = null, database } = request;
+      if (type === "setPassword" && database !== "") {
+        throw new DkvError(
+          "MALFORMED",
+          "set_password can't change the database of a user",
+        );
+      }
+      return { type, user, password, database: toDatabase(database) };
     }
-    return { type: "setPassword", ...toNewPassword(wire.setPassword) };
+    case "deleteUser":
+      return { type, user: request.value };
+    case "addRole":
+    case "deleteRole":
+      return { type, role: request.value };
+    case "grantPermission":
+      return { ...request, permission: toPermission(request.permission) };
+    case "revokePermission":
+      return { type, role: request.role, ...toPermission(request.permission) };
+    case "enableAuth":
+    case "disableAuth":
+      if (request.value) {
+        return type === "enableAuth" ? { type, addRoot: true } : { type };
+      }
+      throw new DkvError("MALFORMED", "The request changes nothing");
   }
-  if (wire.deleteUser !== undefined) {
-    return { type: "deleteUser", user: toName(wire.deleteUser) };
-  }
-  if (wire.grantRole) return { type: "grantRole", ...toPair(wire.grantRole) };
-  if (wire.revokeRole) {
-    return { type: "revokeRole", ...toPair(wire.revokeRole) };
-  }
-  if (wire.addRole !== undefined) {
-    return { type: "addRole", role: toName(wire.addRole) };
-  }
-  if (wire.deleteRole !== undefined) {
-    return { type: "deleteRole", role: toName(wire.deleteRole) };
-  }
-  if (wire.grantPermission) {
-    const { role, permission } = wire.grantPermission;
-    return {
-      type: "grantPermission",
-      role: toName(role),
-      permission: toPermission(permission),
-    };
-  }
-  if (wire.revokePermission) {
-    const { role, permission } = wire.revokePermission;
-    const { access: _, ...range } = toPermission(permission);
-    return { type: "revokePermission", role: toName(role), ...range };
-  }
-  if (wire.enableAuth) return { type: "enableAuth", addRoot: true };
-  if (wire.disableAuth) return { type: "disableAuth" };
-  throw new DkvError("MALFORMED", "The request changes nothing");
 }
 
-function toNewPassword({ user, password = null }: {
-  readonly user: string;
-  readonly password?: string | null;
-}) {
-  return { user: toName(user), password };
-}
-
-function toPair({ user, role }: WireMembership) {
-  return { user: toName(user), role: toName(role) };
-}
-
-function toPermission(wire: WirePermission | null): Permission {
-  const access = ACCESSES[wire?.access as keyof typeof ACCESSES];
-  if (access === undefined) {
-    const text = `Unknown access of a permission: ${wire?.access}`;
-    throw new DkvError("MALFORMED", text);
+/** The store keeps ranges as etcd does, so that etcd's API can return them as they were granted. */
+function toPermission(permission: api.Permission | null): Permission {
+  if (permission === null) {
+    throw new DkvError("MALFORMED", "The request has no permission");
   }
-  const { start, end } = toRange(wire?.range);
-  const isOneKey = end === keyAfter(start);
-  const rangeEnd = isOneKey ? "" : end ?? NO_UPPER_BOUND;
-  return { access, key: start, rangeEnd, ...toDatabase(wire!.database) };
+  const { access, range, database } = permission;
+  const { start: key, end } = checkRange(range);
+  const rangeEnd = isOneKey(range) ? "" : end ?? NO_UPPER_BOUND;
+  return { access, key, rangeEnd, database: toDatabase(database) };
 }
 
-/** An absent field stands for `default`. */
-function toDatabase(name: string): { database?: string } {
-  return name === "" || name === DEFAULT ? {} : { database: toName(name) };
+/** Undefined stands for `default`. */
+function toDatabase(name: string): string | undefined {
+  return name === "" || name === DEFAULT ? undefined : toName(name);
 }
 
 function fromPermission(
   { access, key, rangeEnd, database = DEFAULT }: Permission,
-) {
-  const end = rangeEnd === ""
-    ? keyAfter(key)
-    : rangeEnd === NO_UPPER_BOUND
-    ? ""
-    : rangeEnd;
-  const name = Object.entries(ACCESSES).find(([, one]) => one === access)?.[0];
-  const range = { start: fromKey(key), end: fromKey(end) };
-  return { access: name, range, database };
+): api.Permission {
+  const end = rangeEnd === NO_UPPER_BOUND ? null : rangeEnd || keyAfter(key);
+  return { access, range: { start: key, end }, database };
 }

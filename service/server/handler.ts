@@ -28,7 +28,10 @@ import {
 } from "./call.ts";
 import type { Config, Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
-import { toInteger, type WireInteger } from "../grpc/convert.ts";
+import type {
+  ActivityResponse,
+  StatusResponse,
+} from "../../proto/generated/kvstore.ts";
 import { AssertionError, DkvError, hasCode } from "../../base/errors.ts";
 import type { CallOptions } from "../admission.ts";
 import type { MethodKind, ServerMethod } from "../../base/protobuf.ts";
@@ -62,9 +65,10 @@ export interface GrpcOptions extends ApiOptions {
   config: Config;
   settings: Settings;
   /** With a database, `role` and `leader` refer to the database's group. */
-  status(database?: string): Promise<Record<string, unknown>>;
-  /** The fields of an `ActivityResponse`. */
-  activity(sinceMs: number): Record<string, unknown>;
+  status(
+    database?: string,
+  ): Promise<Omit<StatusResponse, "header"> & { revision: number }>;
+  activity(sinceMs: number): ActivityResponse;
 }
 
 /** A `Header` message. */
@@ -264,7 +268,7 @@ export function requiresLeader(call: Pick<DuplexStream, "header">): boolean {
   return call.header(REQUIRE_LEADER_HEADER) === "true";
 }
 
-export function unaryHandler<Request, C extends UnaryContext>(
+function unaryHandler<Request, C extends UnaryContext>(
   context: C,
   handler: UnaryHandler<Request, object, C>,
 ): Served["run"] {
@@ -292,25 +296,7 @@ export function unaryHandler<Request, C extends UnaryContext>(
   };
 }
 
-/** The unary handlers of a service, by the names of its methods. */
-export type Handlers<C extends UnaryContext> = Record<
-  string,
-  UnaryHandler<Wire, object, C>
->;
-
-/** Adapts the unary handlers of one service to the signature that grpc-js calls. */
-export function unaryHandlers<C extends UnaryContext>(
-  context: C,
-  handlers: Handlers<C>,
-): Record<string, Served["run"]> {
-  return Object.fromEntries(
-    Object.entries(handlers).map((
-      [name, handler],
-    ) => [name, unaryHandler(context, handler)]),
-  );
-}
-
-export function streamHandler<Request, C extends UnaryContext>(
+function streamHandler<Request, C extends UnaryContext>(
   context: C,
   respond: StreamHandler<Request, object, C>,
 ): Served["run"] {
@@ -350,7 +336,7 @@ export function signalOf(
   return controller.signal;
 }
 
-export function duplexHandler<C extends UnaryContext>(
+function duplexHandler<C extends UnaryContext>(
   context: C,
   handler: DuplexHandler<unknown, unknown, C>,
 ): Served["run"] {
@@ -366,16 +352,6 @@ export function duplexHandler<C extends UnaryContext>(
     } catch (error) {
       call.emit("error", context.toStatus(error));
     }
-  };
-}
-
-/** The options that all read requests have in common. */
-export function toReadOptions(
-  wire: { revision: WireInteger; serializable: boolean },
-): { revision: number; serializable: boolean } {
-  return {
-    revision: toInteger(wire.revision, "revision"),
-    serializable: wire.serializable,
   };
 }
 

@@ -10,14 +10,24 @@ Deno.test("admin_service: only members can be drained", async () => {
   const { admin, group } = startSingle({
     state: () => ({ nodes: [{ host: "n1/1" }] }) as unknown as ClusterState,
   });
-  await admin.drain("n1", true, CALL);
+  await admin.changeDatabases(
+    { type: "drain", node: "n1", isDraining: true },
+    CALL,
+  );
   const error = await assertRejects(
-    () => admin.drain("n9", true, CALL),
+    () =>
+      admin.changeDatabases(
+        { type: "drain", node: "n9", isDraining: true },
+        CALL,
+      ),
     DkvError,
   );
   assertEquals(error.code, "MEMBERSHIP_REFUSED");
   // It may have been removed since then.
-  await admin.drain("n9", false, CALL);
+  await admin.changeDatabases(
+    { type: "drain", node: "n9", isDraining: false },
+    CALL,
+  );
   assertEquals(group.store.catalogue.drainingNodes(), ["n1"]);
 });
 
@@ -41,6 +51,12 @@ Deno.test("admin_service: a database is placed again if a removal overtakes its 
   await admin.members({ ...CALL, serializable: false });
   assertEquals(group.configuration.learners, ["n2"]);
   const quota = { bytes: 0, keys: 0, requestsPerSecond: 0 };
-  await admin.createDatabase("d", { shards: null, replicas: 1, quota }, CALL);
+  await admin.changeDatabases({
+    type: "create",
+    name: "d",
+    shards: 0,
+    replicas: 1,
+    quota,
+  }, CALL);
   assertEquals(group.store.catalogue.group("g1")?.replicas[0]?.host, "n1");
 });
