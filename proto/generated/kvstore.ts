@@ -6841,7 +6841,6 @@ function readChangeUsersRequest_grantPermission(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  $permission ??= reader.absent(readPermission);
   return { type: "grantPermission" as const, role: $role, permission: $permission };
 }
 
@@ -6863,7 +6862,6 @@ function readChangeUsersRequest_revokePermission(reader: pb.Reader) {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  $permission ??= reader.absent(readPermission);
   return { type: "revokePermission" as const, role: $role, permission: $permission };
 }
 
@@ -7024,7 +7022,7 @@ export interface ChangeUsersRequestRolePermission {
   /** The name of the role. */
   readonly role: string;
   /** What the role allows. */
-  readonly permission: Permission;
+  readonly permission: Permission | null;
 }
 
 export function readChangeUsersRequestRolePermission(reader: pb.Reader): ChangeUsersRequestRolePermission {
@@ -7045,7 +7043,6 @@ export function readChangeUsersRequestRolePermission(reader: pb.Reader): ChangeU
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  $permission ??= reader.absent(readPermission);
   return { role: $role, permission: $permission };
 }
 

@@ -382,7 +382,7 @@ directoryTest(
     assertThrows(
       () => open(path),
       DkvError,
-      "has format 1, this version of dkv reads formats 4 to 5: export",
+      "Nothing was changed. Run dkv backup",
     );
   },
 );
