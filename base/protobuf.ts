@@ -539,21 +539,18 @@ export class Reader {
     return read(this);
   }
 
-  /** Reads an int64 or enum, or an element of a packed field of them. */
-  int64(): number {
+  /** Reads an int64 or enum, or an element of a packed field of them. Errors have the `name` of the field. */
+  int64(name = "number"): number {
     const value = this.wide();
     if (typeof value === "number") return value;
-    throw this.malformed(`number ${value} is out of range`);
+    throw this.malformed(outOfRange(name, value));
   }
 
   /** Like {@linkcode Reader.int64}, but throws REVISION_INVALID for a number that is out of range. */
-  revision(): number {
+  revision(name: string): number {
     const value = this.wide();
     if (typeof value === "number") return value;
-    throw new DkvError(
-      "REVISION_INVALID",
-      `A revision is out of range: ${value}, at most ${Number.MAX_SAFE_INTEGER}`,
-    );
+    throw new DkvError("REVISION_INVALID", outOfRange(name, value));
   }
 
   /** Reads any int64, and clamps it to the safe integers. So a number above all revisions stays above them. */
@@ -585,10 +582,10 @@ export class Reader {
   }
 
   /** Like {@linkcode Reader.int64}, but refuses negative numbers. */
-  uint64(): number {
-    const value = this.int64();
+  uint64(name = "number"): number {
+    const value = this.int64(name);
     if (value < 0) {
-      throw this.malformed(`number ${value} is negative`);
+      throw this.malformed(`${name} ${value} is negative`);
     }
     return value;
   }
@@ -794,6 +791,10 @@ export class Reader {
     const value = this.bigint();
     return Number.isSafeInteger(Number(value)) ? Number(value) : value;
   }
+}
+
+function outOfRange(name: string, value: bigint): string {
+  return `${name} is out of range: ${value}, at most ${Number.MAX_SAFE_INTEGER}`;
 }
 
 function tooMany(place: string, max: number): DkvError {

@@ -132,11 +132,6 @@ export interface Change {
   readonly revision: number;
 }
 
-/** The entry after a put. */
-export function entryAfter(event: WatchEvent): StoredEntry {
-  return entryWith(event, event.value);
-}
-
 export class Mvcc {
   readonly #rows: VersionRows;
   #keys: KeyIndex;

@@ -268,7 +268,7 @@ export function readHeader(reader: pb.Reader): Header {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 18: {
@@ -422,15 +422,15 @@ export function readEntry(reader: pb.Reader): Entry {
         break;
       }
       case 24: {
-        $createRevision = reader.int64();
+        $createRevision = reader.int64("createRevision");
         break;
       }
       case 32: {
-        $modRevision = reader.int64();
+        $modRevision = reader.int64("modRevision");
         break;
       }
       case 40: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 48: {
@@ -626,11 +626,11 @@ export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -707,7 +707,7 @@ export function readListResponse(reader: pb.Reader): ListResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -767,7 +767,7 @@ export function readCountResponse(reader: pb.Reader): CountResponse {
         break;
       }
       case 16: {
-        $count = reader.int64();
+        $count = reader.int64("count");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1137,7 +1137,7 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  if ($result === null) throw reader.malformed("OperationResult has no known result");
+  if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
   return $result;
 }
 
@@ -1155,11 +1155,11 @@ function readOperationResult_put(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -1211,11 +1211,11 @@ function readOperationResult_delete(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -1245,7 +1245,7 @@ function readOperationResult_list(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -1280,11 +1280,11 @@ function readOperationResult_modify(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -1311,7 +1311,7 @@ function readOperationResult_range(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -1326,7 +1326,7 @@ function readOperationResult_range(reader: pb.Reader) {
         break;
       }
       case 40: {
-        $count = reader.int64();
+        $count = reader.int64("count");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3, 4, 5]);
@@ -1349,7 +1349,7 @@ function readOperationResult_transact(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -1375,11 +1375,11 @@ function readOperationResult_rename(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3]);
@@ -1451,7 +1451,7 @@ export function readTransactResponse(reader: pb.Reader): TransactResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -1568,11 +1568,11 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
         break;
       }
       case 24: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 32: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 40: {
@@ -1685,7 +1685,7 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1729,15 +1729,15 @@ export function readLocateResponse(reader: pb.Reader): LocateResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $oldestMs = reader.int64();
+        $oldestMs = reader.int64("oldestMs");
         break;
       }
       case 32: {
-        $nowMs = reader.int64();
+        $nowMs = reader.int64("nowMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1785,11 +1785,11 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -1868,11 +1868,11 @@ export function readKeyVersion(reader: pb.Reader): KeyVersion {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 16: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 26: {
@@ -1959,19 +1959,19 @@ export function readDiffResponse(reader: pb.Reader): DiffResponse {
         break;
       }
       case 32: {
-        $toRevision = reader.int64();
+        $toRevision = reader.int64("toRevision");
         break;
       }
       case 40: {
-        $created = reader.int64();
+        $created = reader.int64("created");
         break;
       }
       case 48: {
-        $changed = reader.int64();
+        $changed = reader.int64("changed");
         break;
       }
       case 56: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
@@ -2068,15 +2068,15 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
         break;
       }
       case 16: {
-        $reverted = reader.int64();
+        $reverted = reader.int64("reverted");
         break;
       }
       case 24: {
-        $conflicts = reader.int64();
+        $conflicts = reader.int64("conflicts");
         break;
       }
       case 32: {
-        $skipped = reader.int64();
+        $skipped = reader.int64("skipped");
         break;
       }
       case 42: {
@@ -2160,19 +2160,19 @@ export function readActivitySample(reader: pb.Reader): ActivitySample {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 16: {
-        $requestsPerSecond = reader.int64();
+        $requestsPerSecond = reader.int64("requestsPerSecond");
         break;
       }
       case 24: {
-        $medianUs = reader.int64();
+        $medianUs = reader.int64("medianUs");
         break;
       }
       case 32: {
-        $slowUs = reader.int64();
+        $slowUs = reader.int64("slowUs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -2198,7 +2198,7 @@ export function readActivityEvent(reader: pb.Reader): ActivityEvent {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 18: {
@@ -2334,27 +2334,27 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 40: {
-        $term = reader.int64();
+        $term = reader.int64("term");
         break;
       }
       case 48: {
-        $commitIndex = reader.int64();
+        $commitIndex = reader.int64("commitIndex");
         break;
       }
       case 56: {
-        $appliedIndex = reader.int64();
+        $appliedIndex = reader.int64("appliedIndex");
         break;
       }
       case 64: {
-        $firstIndex = reader.int64();
+        $firstIndex = reader.int64("firstIndex");
         break;
       }
       case 72: {
-        $lastIndex = reader.int64();
+        $lastIndex = reader.int64("lastIndex");
         break;
       }
       case 80: {
-        $compactRevision = reader.int64();
+        $compactRevision = reader.int64("compactRevision");
         break;
       }
       case 90: {
@@ -2362,11 +2362,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 96: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 104: {
-        $diskBytes = reader.int64();
+        $diskBytes = reader.int64("diskBytes");
         break;
       }
       case 114: {
@@ -2374,11 +2374,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 320: {
-        $clusterVersion = reader.int64();
+        $clusterVersion = reader.int64("clusterVersion");
         break;
       }
       case 328: {
-        $clusterVersionMax = reader.int64();
+        $clusterVersionMax = reader.int64("clusterVersionMax");
         break;
       }
       case 122: {
@@ -2389,7 +2389,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 128: {
-        $uptimeMs = reader.int64();
+        $uptimeMs = reader.int64("uptimeMs");
         break;
       }
       case 138: {
@@ -2409,7 +2409,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 168: {
-        $shards = reader.int64();
+        $shards = reader.int64("shards");
         break;
       }
       case 178: {
@@ -2417,7 +2417,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 184: {
-        $spareReplicas = reader.int64();
+        $spareReplicas = reader.int64("spareReplicas");
         break;
       }
       case 240: {
@@ -2500,7 +2500,7 @@ export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersRespo
         break;
       }
       case 24: {
-        $httpPort = reader.int64();
+        $httpPort = reader.int64("httpPort");
         break;
       }
       case 34: {
@@ -2559,7 +2559,7 @@ export function readMember(reader: pb.Reader): Member {
         break;
       }
       case 40: {
-        $matchIndex = reader.int64();
+        $matchIndex = reader.int64("matchIndex");
         break;
       }
       case 50: {
@@ -3066,15 +3066,15 @@ export function readQuota(reader: pb.Reader): Quota {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 16: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 24: {
-        $requestsPerSecond = reader.int64();
+        $requestsPerSecond = reader.int64("requestsPerSecond");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -3245,11 +3245,11 @@ export function readShard(reader: pb.Reader): Shard {
         break;
       }
       case 40: {
-        $loadPercent = reader.int64();
+        $loadPercent = reader.int64("loadPercent");
         break;
       }
       case 48: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 58: {
@@ -3429,11 +3429,11 @@ export function readResponseHeader(reader: pb.Reader): ResponseHeader {
         break;
       }
       case 24: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 32: {
-        $raftTerm = reader.uint64();
+        $raftTerm = reader.uint64("raftTerm");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -3581,7 +3581,7 @@ export function readEtcdserverpbWatchResponse(reader: pb.Reader): EtcdserverpbWa
         break;
       }
       case 16: {
-        $watchId = reader.int64();
+        $watchId = reader.int64("watchId");
         break;
       }
       case 24: {
@@ -3593,7 +3593,7 @@ export function readEtcdserverpbWatchResponse(reader: pb.Reader): EtcdserverpbWa
         break;
       }
       case 40: {
-        $compactRevision = reader.int64();
+        $compactRevision = reader.int64("compactRevision");
         break;
       }
       case 50: {
@@ -3648,15 +3648,15 @@ export function readMvccpbKeyValue(reader: pb.Reader): MvccpbKeyValue {
         break;
       }
       case 16: {
-        $createRevision = reader.int64();
+        $createRevision = reader.int64("createRevision");
         break;
       }
       case 24: {
-        $modRevision = reader.int64();
+        $modRevision = reader.int64("modRevision");
         break;
       }
       case 32: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 42: {

@@ -27,7 +27,7 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 18: {
@@ -38,11 +38,11 @@ export function readCommandBatch(reader: pb.Reader): CommandBatch {
         break;
       }
       case 24: {
-        $clusterVersion = reader.int64();
+        $clusterVersion = reader.int64("clusterVersion");
         break;
       }
       case 32: {
-        $wallTimeMs = reader.int64();
+        $wallTimeMs = reader.int64("wallTimeMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -94,11 +94,11 @@ export function readCommand(reader: pb.Reader): Command {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $origin = reader.int64();
+        $origin = reader.int64("origin");
         break;
       }
       case 16: {
-        $id = reader.int64();
+        $id = reader.int64("id");
         break;
       }
       case 26: {
@@ -199,7 +199,7 @@ export function readCommand(reader: pb.Reader): Command {
     }
   }
   $caller ??= reader.absent(readCaller);
-  if ($request === null) throw reader.malformed("Command has no known request");
+  if ($request === null) throw reader.malformed("Command is empty, or has an unknown request");
   return { origin: $origin, id: $id, writeId: $writeId, caller: $caller, deferReads: $deferReads, request: $request };
 }
 
@@ -337,7 +337,7 @@ function readCommand_put(reader: pb.Reader) {
         break;
       }
       case 48: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
@@ -427,7 +427,7 @@ function readCommand_grant(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       case 16: {
@@ -481,7 +481,7 @@ function readCommand_compact(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 16: {
@@ -632,7 +632,7 @@ export function readCaller(reader: pb.Reader): Caller {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  if ($caller === null) throw reader.malformed("Caller has no known caller");
+  if ($caller === null) throw reader.malformed("Caller is empty, or has an unknown caller");
   return $caller;
 }
 
@@ -678,7 +678,7 @@ function readCaller_user(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $credential = reader.int64();
+        $credential = reader.int64("credential");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -730,7 +730,7 @@ export function readLogin(reader: pb.Reader): Login {
         break;
       }
       case 16: {
-        $credential = reader.int64();
+        $credential = reader.int64("credential");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -947,7 +947,7 @@ export function readMutation(reader: pb.Reader): Mutation {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
     }
   }
-  if ($mutation === null) throw reader.malformed("Mutation has no known mutation");
+  if ($mutation === null) throw reader.malformed("Mutation is empty, or has an unknown mutation");
   return $mutation;
 }
 
@@ -1009,7 +1009,7 @@ function readMutation_set(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $expireAtMs = reader.int64();
+        $expireAtMs = reader.int64("expireAtMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -1036,7 +1036,7 @@ function readMutation_setSuffixed(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $expireAtMs = reader.int64();
+        $expireAtMs = reader.int64("expireAtMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -1222,7 +1222,7 @@ export function readSetMutation(reader: pb.Reader): SetMutation {
         break;
       }
       case 24: {
-        $expireAtMs = reader.int64();
+        $expireAtMs = reader.int64("expireAtMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -1497,7 +1497,7 @@ export function readUserChange(reader: pb.Reader): UserChange {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
     }
   }
-  if ($change === null) throw reader.malformed("UserChange has no known change");
+  if ($change === null) throw reader.malformed("UserChange is empty, or has an unknown change");
   return $change;
 }
 
@@ -2308,7 +2308,7 @@ export function readCatalogueChange(reader: pb.Reader): CatalogueChange {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  if ($change === null) throw reader.malformed("CatalogueChange has no known change");
+  if ($change === null) throw reader.malformed("CatalogueChange is empty, or has an unknown change");
   return $change;
 }
 
@@ -2376,7 +2376,7 @@ function readCatalogueChange_createDatabase(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $replicas = reader.int64();
+        $replicas = reader.int64("replicas");
         break;
       }
       case 34: {
@@ -2470,7 +2470,7 @@ function readCatalogueChange_placeGroup(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $epoch = reader.int64();
+        $epoch = reader.int64("epoch");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -2495,7 +2495,7 @@ function readCatalogueChange_settleGroup(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $epoch = reader.int64();
+        $epoch = reader.int64("epoch");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -2554,7 +2554,7 @@ export function readNewDatabase(reader: pb.Reader): NewDatabase {
         break;
       }
       case 24: {
-        $replicas = reader.int64();
+        $replicas = reader.int64("replicas");
         break;
       }
       case 34: {
@@ -2651,7 +2651,7 @@ export function readPlaceGroup(reader: pb.Reader): PlaceGroup {
         break;
       }
       case 24: {
-        $epoch = reader.int64();
+        $epoch = reader.int64("epoch");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -2698,7 +2698,7 @@ export function readSettleGroup(reader: pb.Reader): SettleGroup {
         break;
       }
       case 24: {
-        $epoch = reader.int64();
+        $epoch = reader.int64("epoch");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -2880,7 +2880,7 @@ export function readRestoreStep(reader: pb.Reader): RestoreStep {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  if ($step === null) throw reader.malformed("RestoreStep has no known step");
+  if ($step === null) throw reader.malformed("RestoreStep is empty, or has an unknown step");
   return $step;
 }
 
@@ -2930,7 +2930,7 @@ function readRestoreStep_begin(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -2958,7 +2958,7 @@ function readRestoreStep_load(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $block = reader.int64();
+        $block = reader.int64("block");
         break;
       }
       case 26: {
@@ -3009,7 +3009,7 @@ function readRestoreStep_commit(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $blocks = reader.int64();
+        $blocks = reader.int64("blocks");
         break;
       }
       case 26: {
@@ -3070,7 +3070,7 @@ export function readRestoreBegin(reader: pb.Reader): RestoreBegin {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -3124,7 +3124,7 @@ export function readRestoreLoad(reader: pb.Reader): RestoreLoad {
         break;
       }
       case 16: {
-        $block = reader.int64();
+        $block = reader.int64("block");
         break;
       }
       case 26: {
@@ -3182,11 +3182,11 @@ export function readRestoredLease(reader: pb.Reader): RestoredLease {
         break;
       }
       case 16: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       case 24: {
-        $remainingMs = reader.int64();
+        $remainingMs = reader.int64("remainingMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -3330,7 +3330,7 @@ export function readRestoreCommit(reader: pb.Reader): RestoreCommit {
         break;
       }
       case 16: {
-        $blocks = reader.int64();
+        $blocks = reader.int64("blocks");
         break;
       }
       case 26: {
@@ -3434,7 +3434,7 @@ export function readUser(reader: pb.Reader): User {
         break;
       }
       case 24: {
-        $credential = reader.int64();
+        $credential = reader.int64("credential");
         break;
       }
       case 34: {
@@ -3545,7 +3545,7 @@ export function readDatabase(reader: pb.Reader): Database {
         break;
       }
       case 32: {
-        $replicas = reader.int64();
+        $replicas = reader.int64("replicas");
         break;
       }
       case 42: {
@@ -3637,7 +3637,7 @@ export function readGroupPlacement(reader: pb.Reader): GroupPlacement {
         break;
       }
       case 40: {
-        $epoch = reader.int64();
+        $epoch = reader.int64("epoch");
         break;
       }
       case 50: {
@@ -3736,19 +3736,19 @@ export function readSession(reader: pb.Reader): Session {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $doneBelow = reader.int64();
+        $doneBelow = reader.int64("doneBelow");
         break;
       }
       case 16: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 24: {
-        $index = reader.int64();
+        $index = reader.int64("index");
         break;
       }
       case 32: {
-        $offset = reader.int64();
+        $offset = reader.int64("offset");
         break;
       }
       case 42: {
@@ -3798,7 +3798,7 @@ export function readStoredResult(reader: pb.Reader): StoredResult {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $sequence = reader.int64();
+        $sequence = reader.int64("sequence");
         break;
       }
       case 18: {
@@ -3883,7 +3883,7 @@ export function readResult(reader: pb.Reader): Result {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  if ($result === null) throw reader.malformed("Result has no known result");
+  if ($result === null) throw reader.malformed("Result is empty, or has an unknown result");
   return $result;
 }
 
@@ -3954,11 +3954,11 @@ function readResult_put(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -3987,11 +3987,11 @@ function readResult_delete(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -4021,7 +4021,7 @@ function readResult_transact(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -4058,7 +4058,7 @@ function readResult_lease(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -4073,11 +4073,11 @@ function readResult_revoked(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 16: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4120,19 +4120,19 @@ function readResult_atomicWrite(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 16: {
         reader.countElement($failedChecks);
-        $failedChecks.push(reader.int64());
+        $failedChecks.push(reader.int64("failedChecks"));
         break;
       }
       case 18: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($failedChecks);
-          $failedChecks.push(reader.int64());
+          $failedChecks.push(reader.int64("failedChecks"));
         }
         reader.leave(outer);
         break;
@@ -4157,11 +4157,11 @@ export function readRevokedResult(reader: pb.Reader): RevokedResult {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 16: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4193,19 +4193,19 @@ export function readAtomicWriteResult(reader: pb.Reader): AtomicWriteResult {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 16: {
         reader.countElement($failedChecks);
-        $failedChecks.push(reader.int64());
+        $failedChecks.push(reader.int64("failedChecks"));
         break;
       }
       case 18: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($failedChecks);
-          $failedChecks.push(reader.int64());
+          $failedChecks.push(reader.int64("failedChecks"));
         }
         reader.leave(outer);
         break;

@@ -488,7 +488,7 @@ export function readResponseHeader(reader: pb.Reader): ResponseHeader {
         break;
       }
       case 32: {
-        $raftTerm = reader.uint64();
+        $raftTerm = reader.uint64("raftTerm");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1834,7 +1834,7 @@ export function readHashKVResponse(reader: pb.Reader): HashKVResponse {
         break;
       }
       case 16: {
-        $hash = reader.uint64();
+        $hash = reader.uint64("hash");
         break;
       }
       case 24: {
@@ -1886,7 +1886,7 @@ export function readHashResponse(reader: pb.Reader): HashResponse {
         break;
       }
       case 16: {
-        $hash = reader.uint64();
+        $hash = reader.uint64("hash");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1945,7 +1945,7 @@ export function readSnapshotResponse(reader: pb.Reader): SnapshotResponse {
         break;
       }
       case 16: {
-        $remainingBytes = reader.uint64();
+        $remainingBytes = reader.uint64("remainingBytes");
         break;
       }
       case 26: {
@@ -3657,15 +3657,15 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 40: {
-        $raftIndex = reader.uint64();
+        $raftIndex = reader.uint64("raftIndex");
         break;
       }
       case 48: {
-        $raftTerm = reader.uint64();
+        $raftTerm = reader.uint64("raftTerm");
         break;
       }
       case 56: {
-        $raftAppliedIndex = reader.uint64();
+        $raftAppliedIndex = reader.uint64("raftAppliedIndex");
         break;
       }
       case 66: {
@@ -4356,7 +4356,7 @@ export function readAuthStatusResponse(reader: pb.Reader): AuthStatusResponse {
         break;
       }
       case 24: {
-        $authRevision = reader.uint64();
+        $authRevision = reader.uint64("authRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);

@@ -33,11 +33,11 @@ export function readKeyValue(reader: pb.Reader): KeyValue {
         break;
       }
       case 16: {
-        $createRevision = reader.int64();
+        $createRevision = reader.int64("createRevision");
         break;
       }
       case 32: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 42: {
@@ -93,11 +93,11 @@ export function readLease(reader: pb.Reader): Lease {
         break;
       }
       case 16: {
-        $ttlSeconds = reader.int64();
+        $ttlSeconds = reader.int64("ttlSeconds");
         break;
       }
       case 24: {
-        $remainingSeconds = reader.int64();
+        $remainingSeconds = reader.int64("remainingSeconds");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);

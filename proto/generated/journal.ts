@@ -77,7 +77,7 @@ export function readJournalRecord(reader: pb.Reader): JournalRecord {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  if ($change === null) throw reader.malformed("JournalRecord has no known change");
+  if ($change === null) throw reader.malformed("JournalRecord is empty, or has an unknown change");
   $change.group = $group;
   return $change;
 }
@@ -121,7 +121,7 @@ function readJournalRecord_state(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $term = reader.uint64();
+        $term = reader.uint64("term");
         break;
       }
       case 18: {
@@ -129,7 +129,7 @@ function readJournalRecord_state(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $commit = reader.uint64();
+        $commit = reader.uint64("commit");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -143,7 +143,7 @@ function readJournalRecord_truncate(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -175,11 +175,11 @@ function readJournalRecord_lastUse(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $frame = reader.uint64();
+        $frame = reader.uint64("frame");
         break;
       }
       case 16: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -205,7 +205,7 @@ export function readState(reader: pb.Reader): State {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $term = reader.uint64();
+        $term = reader.uint64("term");
         break;
       }
       case 18: {
@@ -213,7 +213,7 @@ export function readState(reader: pb.Reader): State {
         break;
       }
       case 24: {
-        $commit = reader.uint64();
+        $commit = reader.uint64("commit");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -245,7 +245,7 @@ export function readTruncate(reader: pb.Reader): Truncate {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -305,11 +305,11 @@ export function readSegmentUse(reader: pb.Reader): SegmentUse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $frame = reader.uint64();
+        $frame = reader.uint64("frame");
         break;
       }
       case 16: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);

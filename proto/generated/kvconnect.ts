@@ -123,7 +123,7 @@ export function readReadRange(reader: pb.Reader): ReadRange {
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -439,7 +439,7 @@ export function readMutation(reader: pb.Reader): Mutation {
         break;
       }
       case 32: {
-        $expireAtMs = reader.int64();
+        $expireAtMs = reader.int64("expireAtMs");
         break;
       }
       case 42: {
@@ -574,14 +574,14 @@ export function readAtomicWriteOutput(reader: pb.Reader): AtomicWriteOutput {
       }
       case 32: {
         reader.countElement($failedChecks);
-        $failedChecks.push(reader.uint64());
+        $failedChecks.push(reader.uint64("failedChecks"));
         break;
       }
       case 34: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($failedChecks);
-          $failedChecks.push(reader.uint64());
+          $failedChecks.push(reader.uint64("failedChecks"));
         }
         reader.leave(outer);
         break;
@@ -632,7 +632,7 @@ export function readEnqueue(reader: pb.Reader): Enqueue {
         break;
       }
       case 16: {
-        $deadlineMs = reader.int64();
+        $deadlineMs = reader.int64("deadlineMs");
         break;
       }
       case 26: {
@@ -642,14 +642,14 @@ export function readEnqueue(reader: pb.Reader): Enqueue {
       }
       case 32: {
         reader.countElement($backoffSchedule);
-        $backoffSchedule.push(reader.uint64());
+        $backoffSchedule.push(reader.uint64("backoffSchedule"));
         break;
       }
       case 34: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($backoffSchedule);
-          $backoffSchedule.push(reader.uint64());
+          $backoffSchedule.push(reader.uint64("backoffSchedule"));
         }
         reader.leave(outer);
         break;

@@ -368,7 +368,7 @@ export function readHeader(reader: pb.Reader): Header {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 18: {
@@ -421,15 +421,15 @@ export function readWriteId(reader: pb.Reader): WriteId {
         break;
       }
       case 16: {
-        $sequence = reader.int64();
+        $sequence = reader.int64("sequence");
         break;
       }
       case 24: {
-        $doneBelow = reader.int64();
+        $doneBelow = reader.int64("doneBelow");
         break;
       }
       case 32: {
-        $after = reader.int64();
+        $after = reader.int64("after");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -484,7 +484,7 @@ export function readBackupRequest(reader: pb.Reader): BackupRequest {
         break;
       }
       case 24: {
-        $round = reader.int64();
+        $round = reader.int64("round");
         break;
       }
       case 34: {
@@ -538,15 +538,15 @@ export function readBackupCursor(reader: pb.Reader): BackupCursor {
         break;
       }
       case 16: {
-        $appliedIndex = reader.int64();
+        $appliedIndex = reader.int64("appliedIndex");
         break;
       }
       case 24: {
-        $position = reader.int64();
+        $position = reader.int64("position");
         break;
       }
       case 32: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -628,15 +628,15 @@ export function readEntry(reader: pb.Reader): Entry {
         break;
       }
       case 24: {
-        $createRevision = reader.int64();
+        $createRevision = reader.int64("createRevision");
         break;
       }
       case 32: {
-        $modRevision = reader.int64();
+        $modRevision = reader.int64("modRevision");
         break;
       }
       case 40: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 48: {
@@ -751,7 +751,7 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
         break;
       }
       case 48: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
@@ -807,11 +807,11 @@ export function readPutResponse(reader: pb.Reader): PutResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -864,7 +864,7 @@ export function readGetRequest(reader: pb.Reader): GetRequest {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -1018,11 +1018,11 @@ export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -1087,11 +1087,11 @@ export function readListRequest(reader: pb.Reader): ListRequest {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -1160,7 +1160,7 @@ export function readListResponse(reader: pb.Reader): ListResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -1220,7 +1220,7 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -1265,7 +1265,7 @@ export function readCountResponse(reader: pb.Reader): CountResponse {
         break;
       }
       case 16: {
-        $count = reader.int64();
+        $count = reader.int64("count");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1319,7 +1319,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         $createRevision = undefined;
         $modRevision = undefined;
         $value = undefined;
@@ -1327,7 +1327,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 32: {
-        $createRevision = reader.int64();
+        $createRevision = reader.int64("createRevision");
         $version = undefined;
         $modRevision = undefined;
         $value = undefined;
@@ -1335,7 +1335,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 40: {
-        $modRevision = reader.int64();
+        $modRevision = reader.int64("modRevision");
         $version = undefined;
         $createRevision = undefined;
         $value = undefined;
@@ -1465,7 +1465,7 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
         break;
       }
       case 56: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
@@ -1568,11 +1568,11 @@ export function readModifyResponse(reader: pb.Reader): ModifyResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -1662,11 +1662,11 @@ export function readRenameResponse(reader: pb.Reader): RenameResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3]);
@@ -1731,11 +1731,11 @@ export function readRangeRequest(reader: pb.Reader): RangeRequest {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -1755,19 +1755,19 @@ export function readRangeRequest(reader: pb.Reader): RangeRequest {
         break;
       }
       case 64: {
-        $modRevisionMin = reader.int64();
+        $modRevisionMin = reader.int64("modRevisionMin");
         break;
       }
       case 72: {
-        $modRevisionMax = reader.int64();
+        $modRevisionMax = reader.int64("modRevisionMax");
         break;
       }
       case 80: {
-        $createRevisionMin = reader.int64();
+        $createRevisionMin = reader.int64("createRevisionMin");
         break;
       }
       case 88: {
-        $createRevisionMax = reader.int64();
+        $createRevisionMax = reader.int64("createRevisionMax");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
@@ -1873,7 +1873,7 @@ export function readRangeResponse(reader: pb.Reader): RangeResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -1888,7 +1888,7 @@ export function readRangeResponse(reader: pb.Reader): RangeResponse {
         break;
       }
       case 40: {
-        $count = reader.int64();
+        $count = reader.int64("count");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3, 4, 5]);
@@ -1972,7 +1972,7 @@ export function readOperation(reader: pb.Reader): Operation {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  if ($operation === null) throw reader.malformed("Operation has no known operation");
+  if ($operation === null) throw reader.malformed("Operation is empty, or has an unknown operation");
   return $operation;
 }
 
@@ -2061,7 +2061,7 @@ function readOperation_put(reader: pb.Reader) {
         break;
       }
       case 48: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
@@ -2081,7 +2081,7 @@ function readOperation_get(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -2145,11 +2145,11 @@ function readOperation_list(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -2206,7 +2206,7 @@ function readOperation_modify(reader: pb.Reader) {
         break;
       }
       case 56: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
@@ -2236,11 +2236,11 @@ function readOperation_range(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -2260,19 +2260,19 @@ function readOperation_range(reader: pb.Reader) {
         break;
       }
       case 64: {
-        $modRevisionMin = reader.int64();
+        $modRevisionMin = reader.int64("modRevisionMin");
         break;
       }
       case 72: {
-        $modRevisionMax = reader.int64();
+        $modRevisionMax = reader.int64("modRevisionMax");
         break;
       }
       case 80: {
-        $createRevisionMin = reader.int64();
+        $createRevisionMin = reader.int64("createRevisionMin");
         break;
       }
       case 88: {
-        $createRevisionMax = reader.int64();
+        $createRevisionMax = reader.int64("createRevisionMax");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
@@ -2397,7 +2397,7 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  if ($result === null) throw reader.malformed("OperationResult has no known result");
+  if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
   return $result;
 }
 
@@ -2468,11 +2468,11 @@ function readOperationResult_put(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -2524,11 +2524,11 @@ function readOperationResult_delete(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -2558,7 +2558,7 @@ function readOperationResult_list(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -2593,11 +2593,11 @@ function readOperationResult_modify(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -2624,7 +2624,7 @@ function readOperationResult_range(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 26: {
@@ -2639,7 +2639,7 @@ function readOperationResult_range(reader: pb.Reader) {
         break;
       }
       case 40: {
-        $count = reader.int64();
+        $count = reader.int64("count");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3, 4, 5]);
@@ -2662,7 +2662,7 @@ function readOperationResult_transact(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -2688,11 +2688,11 @@ function readOperationResult_rename(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3]);
@@ -2798,7 +2798,7 @@ export function readTransactResponse(reader: pb.Reader): TransactResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -2858,7 +2858,7 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  if ($request === null) throw reader.malformed("WatchRequest has no known request");
+  if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
   return $request;
 }
 
@@ -2890,7 +2890,7 @@ function readWatchRequest_create(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $watchId = reader.int64();
+        $watchId = reader.int64("watchId");
         break;
       }
       case 18: {
@@ -2906,7 +2906,7 @@ function readWatchRequest_create(reader: pb.Reader) {
         break;
       }
       case 32: {
-        $fromRevision = reader.int64();
+        $fromRevision = reader.int64("fromRevision");
         break;
       }
       case 40: {
@@ -2932,7 +2932,7 @@ function readWatchRequest_cancel(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $watchId = reader.int64();
+        $watchId = reader.int64("watchId");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -2967,7 +2967,7 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $watchId = reader.int64();
+        $watchId = reader.int64("watchId");
         break;
       }
       case 18: {
@@ -2983,7 +2983,7 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
         break;
       }
       case 32: {
-        $fromRevision = reader.int64();
+        $fromRevision = reader.int64("fromRevision");
         break;
       }
       case 40: {
@@ -3039,7 +3039,7 @@ export function readCancelWatch(reader: pb.Reader): CancelWatch {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $watchId = reader.int64();
+        $watchId = reader.int64("watchId");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -3142,7 +3142,7 @@ export function readWatchResponse(reader: pb.Reader): WatchResponse {
         break;
       }
       case 16: {
-        $watchId = reader.int64();
+        $watchId = reader.int64("watchId");
         break;
       }
       case 26: {
@@ -3207,7 +3207,7 @@ function readWatchResponse_created(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $fromRevision = reader.int64();
+        $fromRevision = reader.int64("fromRevision");
         break;
       }
       case 18: {
@@ -3233,7 +3233,7 @@ function readWatchResponse_events(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $throughRevision = reader.int64();
+        $throughRevision = reader.int64("throughRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3254,7 +3254,7 @@ function readWatchResponse_cancelled(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $compactRevision = reader.int64();
+        $compactRevision = reader.int64("compactRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3277,7 +3277,7 @@ export function readWatchCreated(reader: pb.Reader): WatchCreated {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $fromRevision = reader.int64();
+        $fromRevision = reader.int64("fromRevision");
         break;
       }
       case 18: {
@@ -3319,7 +3319,7 @@ export function readWatchEvents(reader: pb.Reader): WatchEvents {
         break;
       }
       case 16: {
-        $throughRevision = reader.int64();
+        $throughRevision = reader.int64("throughRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3359,7 +3359,7 @@ export function readWatchCancelled(reader: pb.Reader): WatchCancelled {
         break;
       }
       case 16: {
-        $compactRevision = reader.int64();
+        $compactRevision = reader.int64("compactRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3436,7 +3436,7 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
         break;
       }
       case 16: {
-        $doneBelow = reader.int64();
+        $doneBelow = reader.int64("doneBelow");
         break;
       }
       case 26: {
@@ -3494,15 +3494,15 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.int64();
+        $id = reader.int64("id");
         break;
       }
       case 16: {
-        $sequence = reader.int64();
+        $sequence = reader.int64("sequence");
         break;
       }
       case 24: {
-        $timeoutMs = reader.int64();
+        $timeoutMs = reader.int64("timeoutMs");
         break;
       }
       case 34: {
@@ -3536,7 +3536,7 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         break;
       }
       case 64: {
-        $after = reader.int64();
+        $after = reader.int64("after");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 8]);
@@ -3624,7 +3624,7 @@ function readPipelineOperation_put(reader: pb.Reader) {
         break;
       }
       case 48: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
@@ -3644,7 +3644,7 @@ function readPipelineOperation_get(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -3893,7 +3893,7 @@ export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
         break;
       }
       case 40: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
@@ -3933,7 +3933,7 @@ export function readAtomicWriteResponse(reader: pb.Reader): AtomicWriteResponse 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -4011,7 +4011,7 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.int64();
+        $id = reader.int64("id");
         break;
       }
       case 18: {
@@ -4053,7 +4053,7 @@ export function readPipelineResult(reader: pb.Reader): PipelineResult {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
     }
   }
-  if ($result === null) throw reader.malformed("PipelineResult has no known result");
+  if ($result === null) throw reader.malformed("PipelineResult is empty, or has an unknown result");
   return { id: $id, result: $result };
 }
 
@@ -4134,11 +4134,11 @@ function readPipelineResult_put(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -4190,11 +4190,11 @@ function readPipelineResult_delete(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -4224,7 +4224,7 @@ function readPipelineResult_transact(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -4250,7 +4250,7 @@ function readPipelineResult_atomicWrite(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
@@ -4276,7 +4276,7 @@ export function readGrantRequest(reader: pb.Reader): GrantRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       case 16: {
@@ -4321,7 +4321,7 @@ export function readGrantResponse(reader: pb.Reader): GrantResponse {
         break;
       }
       case 24: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -4386,7 +4386,7 @@ export function readRevokeResponse(reader: pb.Reader): RevokeResponse {
         break;
       }
       case 16: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4457,7 +4457,7 @@ export function readKeepAliveResponse(reader: pb.Reader): KeepAliveResponse {
         break;
       }
       case 24: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       case 34: {
@@ -4565,11 +4565,11 @@ export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
         break;
       }
       case 24: {
-        $grantedTtlMs = reader.int64();
+        $grantedTtlMs = reader.int64("grantedTtlMs");
         break;
       }
       case 32: {
-        $remainingMs = reader.int64();
+        $remainingMs = reader.int64("remainingMs");
         break;
       }
       case 42: {
@@ -4616,7 +4616,7 @@ export function readCompactRequest(reader: pb.Reader): CompactRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 16: {
@@ -4861,11 +4861,11 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
         break;
       }
       case 24: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 32: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 40: {
@@ -5040,7 +5040,7 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -5068,7 +5068,7 @@ export function readLocateRequest(reader: pb.Reader): LocateRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -5107,15 +5107,15 @@ export function readLocateResponse(reader: pb.Reader): LocateResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $oldestMs = reader.int64();
+        $oldestMs = reader.int64("oldestMs");
         break;
       }
       case 32: {
-        $nowMs = reader.int64();
+        $nowMs = reader.int64("nowMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -5160,7 +5160,7 @@ export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -5201,11 +5201,11 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 24: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -5245,7 +5245,7 @@ export function readVersionsRequest(reader: pb.Reader): VersionsRequest {
         break;
       }
       case 16: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -5333,11 +5333,11 @@ export function readKeyVersion(reader: pb.Reader): KeyVersion {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.int64();
+        $revision = reader.int64("revision");
         break;
       }
       case 16: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 26: {
@@ -5391,11 +5391,11 @@ export function readDiffRequest(reader: pb.Reader): DiffRequest {
         break;
       }
       case 16: {
-        $fromRevision = reader.int64();
+        $fromRevision = reader.int64("fromRevision");
         break;
       }
       case 24: {
-        $toRevision = reader.int64();
+        $toRevision = reader.int64("toRevision");
         break;
       }
       case 32: {
@@ -5469,19 +5469,19 @@ export function readDiffResponse(reader: pb.Reader): DiffResponse {
         break;
       }
       case 32: {
-        $toRevision = reader.int64();
+        $toRevision = reader.int64("toRevision");
         break;
       }
       case 40: {
-        $created = reader.int64();
+        $created = reader.int64("created");
         break;
       }
       case 48: {
-        $changed = reader.int64();
+        $changed = reader.int64("changed");
         break;
       }
       case 56: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
@@ -5594,11 +5594,11 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
         break;
       }
       case 16: {
-        $fromRevision = reader.int64();
+        $fromRevision = reader.int64("fromRevision");
         break;
       }
       case 24: {
-        $toRevision = reader.int64();
+        $toRevision = reader.int64("toRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -5648,15 +5648,15 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
         break;
       }
       case 16: {
-        $reverted = reader.int64();
+        $reverted = reader.int64("reverted");
         break;
       }
       case 24: {
-        $conflicts = reader.int64();
+        $conflicts = reader.int64("conflicts");
         break;
       }
       case 32: {
-        $skipped = reader.int64();
+        $skipped = reader.int64("skipped");
         break;
       }
       case 42: {
@@ -5699,7 +5699,7 @@ export function readActivityRequest(reader: pb.Reader): ActivityRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $sinceMs = reader.int64();
+        $sinceMs = reader.int64("sinceMs");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -5792,19 +5792,19 @@ export function readActivitySample(reader: pb.Reader): ActivitySample {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 16: {
-        $requestsPerSecond = reader.int64();
+        $requestsPerSecond = reader.int64("requestsPerSecond");
         break;
       }
       case 24: {
-        $medianUs = reader.int64();
+        $medianUs = reader.int64("medianUs");
         break;
       }
       case 32: {
-        $slowUs = reader.int64();
+        $slowUs = reader.int64("slowUs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -5845,7 +5845,7 @@ export function readActivityEvent(reader: pb.Reader): ActivityEvent {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 18: {
@@ -6002,27 +6002,27 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 40: {
-        $term = reader.int64();
+        $term = reader.int64("term");
         break;
       }
       case 48: {
-        $commitIndex = reader.int64();
+        $commitIndex = reader.int64("commitIndex");
         break;
       }
       case 56: {
-        $appliedIndex = reader.int64();
+        $appliedIndex = reader.int64("appliedIndex");
         break;
       }
       case 64: {
-        $firstIndex = reader.int64();
+        $firstIndex = reader.int64("firstIndex");
         break;
       }
       case 72: {
-        $lastIndex = reader.int64();
+        $lastIndex = reader.int64("lastIndex");
         break;
       }
       case 80: {
-        $compactRevision = reader.int64();
+        $compactRevision = reader.int64("compactRevision");
         break;
       }
       case 90: {
@@ -6030,11 +6030,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 96: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 104: {
-        $diskBytes = reader.int64();
+        $diskBytes = reader.int64("diskBytes");
         break;
       }
       case 114: {
@@ -6042,11 +6042,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 320: {
-        $clusterVersion = reader.int64();
+        $clusterVersion = reader.int64("clusterVersion");
         break;
       }
       case 328: {
-        $clusterVersionMax = reader.int64();
+        $clusterVersionMax = reader.int64("clusterVersionMax");
         break;
       }
       case 122: {
@@ -6057,7 +6057,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 128: {
-        $uptimeMs = reader.int64();
+        $uptimeMs = reader.int64("uptimeMs");
         break;
       }
       case 138: {
@@ -6077,7 +6077,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 168: {
-        $shards = reader.int64();
+        $shards = reader.int64("shards");
         break;
       }
       case 178: {
@@ -6085,7 +6085,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 184: {
-        $spareReplicas = reader.int64();
+        $spareReplicas = reader.int64("spareReplicas");
         break;
       }
       case 240: {
@@ -6297,7 +6297,7 @@ export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersRespo
         break;
       }
       case 24: {
-        $httpPort = reader.int64();
+        $httpPort = reader.int64("httpPort");
         break;
       }
       case 34: {
@@ -6373,7 +6373,7 @@ export function readMember(reader: pb.Reader): Member {
         break;
       }
       case 40: {
-        $matchIndex = reader.int64();
+        $matchIndex = reader.int64("matchIndex");
         break;
       }
       case 50: {
@@ -6665,7 +6665,7 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
     }
   }
-  if ($change === null) throw reader.malformed("ChangeUsersRequest has no known change");
+  if ($change === null) throw reader.malformed("ChangeUsersRequest is empty, or has an unknown change");
   return $change;
 }
 
@@ -7393,15 +7393,15 @@ export function readQuota(reader: pb.Reader): Quota {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 16: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 24: {
-        $requestsPerSecond = reader.int64();
+        $requestsPerSecond = reader.int64("requestsPerSecond");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -7619,11 +7619,11 @@ export function readShard(reader: pb.Reader): Shard {
         break;
       }
       case 40: {
-        $loadPercent = reader.int64();
+        $loadPercent = reader.int64("loadPercent");
         break;
       }
       case 48: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 58: {
@@ -7708,7 +7708,7 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  if ($change === null) throw reader.malformed("ChangeDatabasesRequest has no known change");
+  if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
   return $change;
 }
 
@@ -7751,11 +7751,11 @@ function readChangeDatabasesRequest_create(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $shards = reader.int64();
+        $shards = reader.int64("shards");
         break;
       }
       case 24: {
-        $replicas = reader.int64();
+        $replicas = reader.int64("replicas");
         break;
       }
       case 34: {
@@ -7862,11 +7862,11 @@ export function readCreateDatabase(reader: pb.Reader): CreateDatabase {
         break;
       }
       case 16: {
-        $shards = reader.int64();
+        $shards = reader.int64("shards");
         break;
       }
       case 24: {
-        $replicas = reader.int64();
+        $replicas = reader.int64("replicas");
         break;
       }
       case 34: {

@@ -85,7 +85,7 @@ export function readHello(reader: pb.Reader): Hello {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $protocolVersion = reader.uint64();
+        $protocolVersion = reader.uint64("protocolVersion");
         break;
       }
       case 18: {
@@ -125,11 +125,11 @@ export function readHello(reader: pb.Reader): Hello {
         break;
       }
       case 80: {
-        $position = reader.uint64();
+        $position = reader.uint64("position");
         break;
       }
       case 88: {
-        $protocolVersionMax = reader.uint64();
+        $protocolVersionMax = reader.uint64("protocolVersionMax");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
@@ -211,7 +211,7 @@ export function readFrame(reader: pb.Reader): Frame {
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  if ($content === null) throw reader.malformed("Frame has no known content");
+  if ($content === null) throw reader.malformed("Frame is empty, or has an unknown content");
   return $content;
 }
 
@@ -260,7 +260,7 @@ function readFrame_hello(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $protocolVersion = reader.uint64();
+        $protocolVersion = reader.uint64("protocolVersion");
         break;
       }
       case 18: {
@@ -300,11 +300,11 @@ function readFrame_hello(reader: pb.Reader) {
         break;
       }
       case 80: {
-        $position = reader.uint64();
+        $position = reader.uint64("position");
         break;
       }
       case 88: {
-        $protocolVersionMax = reader.uint64();
+        $protocolVersionMax = reader.uint64("protocolVersionMax");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
@@ -328,15 +328,15 @@ function readFrame_messages(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $position = reader.uint64();
+        $position = reader.uint64("position");
         break;
       }
       case 24: {
-        $clusterVersion = reader.uint64();
+        $clusterVersion = reader.uint64("clusterVersion");
         break;
       }
       case 32: {
-        $wallMs = reader.uint64();
+        $wallMs = reader.uint64("wallMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -395,15 +395,15 @@ export function readMessages(reader: pb.Reader): Messages {
         break;
       }
       case 16: {
-        $position = reader.uint64();
+        $position = reader.uint64("position");
         break;
       }
       case 24: {
-        $clusterVersion = reader.uint64();
+        $clusterVersion = reader.uint64("clusterVersion");
         break;
       }
       case 32: {
-        $wallMs = reader.uint64();
+        $wallMs = reader.uint64("wallMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -521,11 +521,11 @@ export function readReport(reader: pb.Reader): Report {
         break;
       }
       case 32: {
-        $configurationIndex = reader.uint64();
+        $configurationIndex = reader.uint64("configurationIndex");
         break;
       }
       case 40: {
-        $position = reader.uint64();
+        $position = reader.uint64("position");
         break;
       }
       case 48: {
@@ -678,7 +678,7 @@ export function readFrameReply(reader: pb.Reader): FrameReply {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  if ($content === null) throw reader.malformed("FrameReply has no known content");
+  if ($content === null) throw reader.malformed("FrameReply is empty, or has an unknown content");
   return $content;
 }
 
@@ -715,7 +715,7 @@ function readFrameReply_welcome(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $protocolVersion = reader.uint64();
+        $protocolVersion = reader.uint64("protocolVersion");
         break;
       }
       case 18: {
@@ -755,11 +755,11 @@ function readFrameReply_welcome(reader: pb.Reader) {
         break;
       }
       case 80: {
-        $position = reader.uint64();
+        $position = reader.uint64("position");
         break;
       }
       case 88: {
-        $protocolVersionMax = reader.uint64();
+        $protocolVersionMax = reader.uint64("protocolVersionMax");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
@@ -773,7 +773,7 @@ function readFrameReply_acknowledge(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $bytes = reader.uint64();
+        $bytes = reader.uint64("bytes");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -793,7 +793,7 @@ export function readAcknowledgement(reader: pb.Reader): Acknowledgement {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $bytes = reader.uint64();
+        $bytes = reader.uint64("bytes");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -827,7 +827,7 @@ export function readMessage(reader: pb.Reader): Message {
         break;
       }
       case 24: {
-        $term = reader.uint64();
+        $term = reader.uint64("term");
         break;
       }
       case 34: {
@@ -947,7 +947,7 @@ export function readMessage(reader: pb.Reader): Message {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21, 22]);
     }
   }
-  if ($body === null) throw reader.malformed("Message has no known body");
+  if ($body === null) throw reader.malformed("Message is empty, or has an unknown body");
   $body.from = $from;
   $body.to = $to;
   $body.term = $term;
@@ -1090,11 +1090,11 @@ function readMessage_append(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $previousIndex = reader.uint64();
+        $previousIndex = reader.uint64("previousIndex");
         break;
       }
       case 16: {
-        $previousTerm = reader.uint64();
+        $previousTerm = reader.uint64("previousTerm");
         break;
       }
       case 26: {
@@ -1105,7 +1105,7 @@ function readMessage_append(reader: pb.Reader) {
         break;
       }
       case 32: {
-        $commit = reader.uint64();
+        $commit = reader.uint64("commit");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1120,7 +1120,7 @@ function readMessage_appendReply(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       case 16: {
@@ -1141,19 +1141,19 @@ function readMessage_appendReject(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       case 16: {
-        $hintIndex = reader.uint64();
+        $hintIndex = reader.uint64("hintIndex");
         break;
       }
       case 24: {
-        $hintTerm = reader.uint64();
+        $hintTerm = reader.uint64("hintTerm");
         break;
       }
       case 32: {
-        $lastIndex = reader.uint64();
+        $lastIndex = reader.uint64("lastIndex");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1168,11 +1168,11 @@ function readMessage_heartbeat(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $commit = reader.uint64();
+        $commit = reader.uint64("commit");
         break;
       }
       case 16: {
-        $readRound = reader.uint64();
+        $readRound = reader.uint64("readRound");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1188,7 +1188,7 @@ function readMessage_heartbeatReply(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $readRound = reader.uint64();
+        $readRound = reader.uint64("readRound");
         break;
       }
       case 16: {
@@ -1217,11 +1217,11 @@ function readMessage_vote(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $lastIndex = reader.uint64();
+        $lastIndex = reader.uint64("lastIndex");
         break;
       }
       case 24: {
-        $lastTerm = reader.uint64();
+        $lastTerm = reader.uint64("lastTerm");
         break;
       }
       case 32: {
@@ -1267,7 +1267,7 @@ function readMessage_readIndex(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -1282,11 +1282,11 @@ function readMessage_readIndexReply(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       case 16: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1319,11 +1319,11 @@ function readMessage_forward(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $origin = reader.uint64();
+        $origin = reader.uint64("origin");
         break;
       }
       case 16: {
-        $settledBelow = reader.uint64();
+        $settledBelow = reader.uint64("settledBelow");
         break;
       }
       case 26: {
@@ -1346,19 +1346,19 @@ function readMessage_forwardRefused(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $origin = reader.uint64();
+        $origin = reader.uint64("origin");
         break;
       }
       case 16: {
         reader.countElement($ids);
-        $ids.push(reader.uint64());
+        $ids.push(reader.uint64("ids"));
         break;
       }
       case 18: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($ids);
-          $ids.push(reader.uint64());
+          $ids.push(reader.uint64("ids"));
         }
         reader.leave(outer);
         break;
@@ -1399,7 +1399,7 @@ function readMessage_configure(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1416,7 +1416,7 @@ function readMessage_configureRefused(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       case 18: {
@@ -1439,11 +1439,11 @@ function readMessage_stateHash(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       case 16: {
-        $hash = reader.uint64();
+        $hash = reader.uint64("hash");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1457,7 +1457,7 @@ function readMessage_sleep(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -1485,7 +1485,7 @@ function readMessage_load(reader: pb.Reader) {
         break;
       }
       case 24: {
-        $epoch = reader.uint64();
+        $epoch = reader.uint64("epoch");
         break;
       }
       case 34: {
@@ -1519,11 +1519,11 @@ export function readAppend(reader: pb.Reader): Append {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $previousIndex = reader.uint64();
+        $previousIndex = reader.uint64("previousIndex");
         break;
       }
       case 16: {
-        $previousTerm = reader.uint64();
+        $previousTerm = reader.uint64("previousTerm");
         break;
       }
       case 26: {
@@ -1534,7 +1534,7 @@ export function readAppend(reader: pb.Reader): Append {
         break;
       }
       case 32: {
-        $commit = reader.uint64();
+        $commit = reader.uint64("commit");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1574,7 +1574,7 @@ export function readAppendReply(reader: pb.Reader): AppendReply {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       case 16: {
@@ -1616,19 +1616,19 @@ export function readAppendReject(reader: pb.Reader): AppendReject {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       case 16: {
-        $hintIndex = reader.uint64();
+        $hintIndex = reader.uint64("hintIndex");
         break;
       }
       case 24: {
-        $hintTerm = reader.uint64();
+        $hintTerm = reader.uint64("hintTerm");
         break;
       }
       case 32: {
-        $lastIndex = reader.uint64();
+        $lastIndex = reader.uint64("lastIndex");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -1666,11 +1666,11 @@ export function readHeartbeat(reader: pb.Reader): Heartbeat {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $commit = reader.uint64();
+        $commit = reader.uint64("commit");
         break;
       }
       case 16: {
-        $readRound = reader.uint64();
+        $readRound = reader.uint64("readRound");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1705,7 +1705,7 @@ export function readHeartbeatReply(reader: pb.Reader): HeartbeatReply {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $readRound = reader.uint64();
+        $readRound = reader.uint64("readRound");
         break;
       }
       case 16: {
@@ -1758,11 +1758,11 @@ export function readVote(reader: pb.Reader): Vote {
         break;
       }
       case 16: {
-        $lastIndex = reader.uint64();
+        $lastIndex = reader.uint64("lastIndex");
         break;
       }
       case 24: {
-        $lastTerm = reader.uint64();
+        $lastTerm = reader.uint64("lastTerm");
         break;
       }
       case 32: {
@@ -1853,7 +1853,7 @@ export function readReadIndex(reader: pb.Reader): ReadIndex {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -1882,11 +1882,11 @@ export function readReadIndexReply(reader: pb.Reader): ReadIndexReply {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       case 16: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1952,11 +1952,11 @@ export function readSnapshotMeta(reader: pb.Reader): SnapshotMeta {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       case 16: {
-        $term = reader.uint64();
+        $term = reader.uint64("term");
         break;
       }
       case 26: {
@@ -2003,11 +2003,11 @@ export function readForward(reader: pb.Reader): Forward {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $origin = reader.uint64();
+        $origin = reader.uint64("origin");
         break;
       }
       case 16: {
-        $settledBelow = reader.uint64();
+        $settledBelow = reader.uint64("settledBelow");
         break;
       }
       case 26: {
@@ -2051,7 +2051,7 @@ export function readForwardedCommand(reader: pb.Reader): ForwardedCommand {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       case 18: {
@@ -2090,19 +2090,19 @@ export function readForwardRefused(reader: pb.Reader): ForwardRefused {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $origin = reader.uint64();
+        $origin = reader.uint64("origin");
         break;
       }
       case 16: {
         reader.countElement($ids);
-        $ids.push(reader.uint64());
+        $ids.push(reader.uint64("ids"));
         break;
       }
       case 18: {
         const outer = reader.enter();
         while (reader.more) {
           reader.countElement($ids);
-          $ids.push(reader.uint64());
+          $ids.push(reader.uint64("ids"));
         }
         reader.leave(outer);
         break;
@@ -2197,7 +2197,7 @@ export function readConfigure(reader: pb.Reader): Configure {
         break;
       }
       case 16: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -2333,7 +2333,7 @@ export function readConfigureRefused(reader: pb.Reader): ConfigureRefused {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $id = reader.uint64();
+        $id = reader.uint64("id");
         break;
       }
       case 18: {
@@ -2393,7 +2393,7 @@ export function readLoad(reader: pb.Reader): Load {
         break;
       }
       case 24: {
-        $epoch = reader.uint64();
+        $epoch = reader.uint64("epoch");
         break;
       }
       case 34: {
@@ -2451,11 +2451,11 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         break;
       }
       case 16: {
-        $writes = reader.uint64();
+        $writes = reader.uint64("writes");
         break;
       }
       case 24: {
-        $bytes = reader.uint64();
+        $bytes = reader.uint64("bytes");
         break;
       }
       case 34: {
@@ -2464,7 +2464,7 @@ export function readGroupLoad(reader: pb.Reader): GroupLoad {
         break;
       }
       case 40: {
-        $reads = reader.uint64();
+        $reads = reader.uint64("reads");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
@@ -2502,7 +2502,7 @@ export function readSleep(reader: pb.Reader): Sleep {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -2531,11 +2531,11 @@ export function readStateHash(reader: pb.Reader): StateHash {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       case 16: {
-        $hash = reader.uint64();
+        $hash = reader.uint64("hash");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -2609,11 +2609,11 @@ export function readEntry(reader: pb.Reader): Entry {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $index = reader.uint64();
+        $index = reader.uint64("index");
         break;
       }
       case 16: {
-        $term = reader.uint64();
+        $term = reader.uint64("term");
         break;
       }
       case 26: {
@@ -2637,7 +2637,7 @@ export function readEntry(reader: pb.Reader): Entry {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
     }
   }
-  if ($payload === null) throw reader.malformed("Entry has no known payload");
+  if ($payload === null) throw reader.malformed("Entry is empty, or has an unknown payload");
   $payload.index = $index;
   $payload.term = $term;
   return $payload;
@@ -2903,7 +2903,7 @@ export function readSnapshotChunk(reader: pb.Reader): SnapshotChunk {
       default: reader.skipUnknown(tag, [1, 2, 3]);
     }
   }
-  if ($content === null) throw reader.malformed("SnapshotChunk has no known content");
+  if ($content === null) throw reader.malformed("SnapshotChunk is empty, or has an unknown content");
   return $content;
 }
 
@@ -2954,7 +2954,7 @@ function readSnapshotChunk_header(reader: pb.Reader) {
         break;
       }
       case 32: {
-        $bytes = reader.uint64();
+        $bytes = reader.uint64("bytes");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -2971,7 +2971,7 @@ function readSnapshotChunk_data(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $offset = reader.uint64();
+        $offset = reader.uint64("offset");
         break;
       }
       case 18: {
@@ -3012,7 +3012,7 @@ export function readSnapshotData(reader: pb.Reader): SnapshotData {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $offset = reader.uint64();
+        $offset = reader.uint64("offset");
         break;
       }
       case 18: {
@@ -3096,7 +3096,7 @@ export function readSnapshotHeader(reader: pb.Reader): SnapshotHeader {
         break;
       }
       case 32: {
-        $bytes = reader.uint64();
+        $bytes = reader.uint64("bytes");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -3148,7 +3148,7 @@ export function readSnapshotReply(reader: pb.Reader): SnapshotReply {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  if ($content === null) throw reader.malformed("SnapshotReply has no known content");
+  if ($content === null) throw reader.malformed("SnapshotReply is empty, or has an unknown content");
   return $content;
 }
 
@@ -3185,7 +3185,7 @@ function readSnapshotReply_welcome(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $protocolVersion = reader.uint64();
+        $protocolVersion = reader.uint64("protocolVersion");
         break;
       }
       case 18: {
@@ -3225,11 +3225,11 @@ function readSnapshotReply_welcome(reader: pb.Reader) {
         break;
       }
       case 80: {
-        $position = reader.uint64();
+        $position = reader.uint64("position");
         break;
       }
       case 88: {
-        $protocolVersionMax = reader.uint64();
+        $protocolVersionMax = reader.uint64("protocolVersionMax");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 14, 10, 11]);
@@ -3244,7 +3244,7 @@ function readSnapshotReply_written(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $bytes = reader.uint64();
+        $bytes = reader.uint64("bytes");
         break;
       }
       case 16: {
@@ -3271,7 +3271,7 @@ export function readSnapshotProgress(reader: pb.Reader): SnapshotProgress {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $bytes = reader.uint64();
+        $bytes = reader.uint64("bytes");
         break;
       }
       case 16: {

@@ -141,7 +141,9 @@ function declaration(
 function requirement(property: Property, schema: Schema): string {
   const local = localOf(property);
   if (property instanceof protobuf.OneOf) {
-    const reason = `${property.parent!.name} has no known ${property.name}`;
+    const reason = `${
+      property.parent!.name
+    } is empty, or has an unknown ${property.name}`;
     return `if (${local} === null) throw reader.malformed("${reason}");`;
   }
   const read = schema.nameOf(property.resolvedType!, "read");
@@ -178,7 +180,9 @@ function readCases(field: protobuf.Field, schema: Schema): string[] {
 function assignmentsOf(field: protobuf.Field, schema: Schema): string[] {
   const kind = schema.kindOf(field);
   const value = typeof kind === "string"
-    ? `reader.${kind}()`
+    ? `reader.${kind}(${
+      /^(u?int64|revision)$/.test(kind) ? `"${field.name}"` : ""
+    })`
     : `${schema.nameOf(kind, "read")}(reader)`;
   const local = localOf(field);
   if (field.repeated) {

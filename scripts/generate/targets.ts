@@ -52,6 +52,8 @@ const KVSTORE: Target = {
     ["string", /^Membership\./, "latin1"],
     ["int64", /\.lease$/, "bigint"],
     ["int64", /\.(id|watchId)$/, "wide"],
+    // An invalid revision must end only its own watch, not the stream.
+    ["int64", /^CreateWatch\.fromRevision$/, "wide"],
     ["int64", /evision/, "revision"],
   ],
   required: /^(?!Delete|CreateWatch)\w+\.(range|quota)$/,

@@ -16,7 +16,7 @@ import type {
   WatchRequest,
   WatchResponse,
 } from "../../proto/generated/kvstore.ts";
-import { checkTarget } from "../../store/operations/validate.ts";
+import { checkRevision, checkTarget } from "../../store/operations/validate.ts";
 import { targetOf } from "../../store/range.ts";
 import { checkRange } from "./requests.ts";
 import { DkvError } from "../../base/errors.ts";
@@ -93,6 +93,7 @@ class WatchStream {
     const { service } = this.#context;
     const { watchId, fromRevision, withPrevious, noPuts, noDeletes } = request;
     checkTarget(request);
+    checkRevision(fromRevision);
     const range = checkRange(targetOf(request));
     const caller = this.#caller;
     const options = { caller, range, fromRevision, timeoutMs: null };

@@ -44,7 +44,9 @@ export function checkSizes(footprint: Footprint, bytesMax: number): void {
   });
 }
 
-export function checkRevision(revision: number): void {
+export function checkRevision(
+  revision: number | bigint,
+): asserts revision is number {
   if (!Number.isSafeInteger(revision) || revision < 0) {
     throw new DkvError(
       "REVISION_INVALID",

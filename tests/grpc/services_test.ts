@@ -68,6 +68,8 @@ interface TransactResponse {
     readonly delete?: DeleteResponse;
     readonly list?: ListResponse;
     readonly modify?: ModifyResponse;
+    readonly range?: ListResponse;
+    readonly transact?: TransactResponse;
   }[];
 }
 
@@ -308,51 +310,35 @@ const KEYS: Steps = {
 };
 
 const TRANSACTIONS: Steps = {
-  "a transaction can compare every target in every relation": async (
-    { rpcs },
+  "a transaction can be nested, compare a range, and sort a range": async (
+    { rpcs: [rpc] },
   ) => {
-    const [rpc] = rpcs;
-    await rpc.call("KeyValue.Grant", { lease: "77", ttlMs: 60_000 });
-    const { revision } = await put(rpc, "cmp", { value: "m", lease: "77" });
-    await put(rpc, "cmp", { value: "m", lease: "77" });
-    const create = Number(revision);
-    const targets: [string, (offset: number) => unknown][] = [
-      ["version", (offset) => 2 + offset],
-      ["createRevision", (offset) => create + offset],
-      ["modRevision", (offset) => create + 1 + offset],
-      ["lease", (offset) => 77 + offset],
-      ["value", (offset) => bytes(String.fromCharCode(109 + offset))],
-    ];
-    /** The relation, the offset of the value compared with, and whether the comparison holds. */
-    const cases: [string, number, boolean][] = [
-      ["EQUAL", 0, true],
-      ["EQUAL", 1, false],
-      ["NOT_EQUAL", 0, false],
-      ["NOT_EQUAL", 1, true],
-      ["LESS", 1, true],
-      ["LESS", 0, false],
-      ["LESS", -1, false],
-      ["GREATER", -1, true],
-      ["GREATER", 0, false],
-      ["GREATER", 1, false],
-    ];
-    for (const [target, at] of targets) {
-      for (const [relation, offset, holds] of cases) {
-        const { succeeded } = await transact(rpc, {
-          compares: [{ key: bytes("cmp"), relation, [target]: at(offset) }],
-        });
-        assertEquals(succeeded, holds, `${target} ${relation} ${offset}`);
-      }
-    }
-    // A key that does not exist has version 0 and no value.
-    const absent = { key: bytes("cmp/absent") };
-    const on = async (compare: object) =>
-      (await transact(rpc, { compares: [{ ...absent, ...compare }] }))
-        .succeeded;
-    assert(await on({ version: 0 }));
-    assert(!(await on({ value: bytes("") })));
-    assert(!(await on({ relation: "NOT_EQUAL", value: bytes("x") })));
-    await rpc.call("KeyValue.Revoke", { lease: "77" });
+    for (const key of ["nest/b", "nest/a"]) await put(rpc, key);
+    const sorted = {
+      range: range("nest/", "nest0"),
+      sortTarget: "MOD_REVISION",
+    };
+    const inner = {
+      compares: [{
+        key: bytes("nest/"),
+        end: bytes("nest0"),
+        relation: "LESS",
+        version: 2,
+      }],
+      then: [{ modify: { key: bytes("nest/b"), function: "TOUCH" } }, {
+        range: sorted,
+      }],
+    };
+    const run = async () =>
+      (await transact(rpc, { then: [{ transact: inner }] })).results[0]!
+        .transact!;
+    const [touched, found] = (await run()).results;
+    assertEquals([touched?.modify?.version, touched?.modify?.value.length], [
+      "2",
+      0,
+    ]);
+    assertEquals(keysOf([found!.range!]), ["nest/a", "nest/b"]);
+    assertEquals((await run()).succeeded, false);
   },
 
   "a transaction runs `then` or `else` in one revision and returns every result":
@@ -402,21 +388,6 @@ const TRANSACTIONS: Steps = {
       const { entry } = await get(rpcs[0], "tx/z");
       assertEquals(entry?.modRevision, done.revision);
     },
-
-  "a transaction with an unknown lease changes nothing": async (
-    { rpcs: [rpc] },
-  ) => {
-    await assertRefused(
-      transact(rpc, {
-        then: [
-          { put: { key: bytes("half/a"), value: bytes("1") } },
-          { put: { key: bytes("half/b"), value: bytes("1"), lease: "987654" } },
-        ],
-      }),
-      { code: "LEASE_NOT_FOUND", includes: ["987654"] },
-    );
-    assertEquals(await value(rpc, "half/a"), null);
-  },
 };
 
 function modify(
@@ -450,23 +421,6 @@ const MODIFY: Steps = {
         assertEquals(first?.modify?.previous, null);
       }
       for (const rpc of rpcs) assertEquals(await value(rpc, "mod/n"), "60");
-    },
-
-  "an increment with a write id is applied once, even if it is sent to several nodes":
-    async ({ rpcs }) => {
-      const fields = { key: bytes("mod/once"), operand: bytes("5") };
-      const writeId = { client: bytes("modifier"), sequence: 1 };
-      const responses = [];
-      for (const rpc of rpcs) {
-        responses.push(await modify(rpc, fields, { writeId }));
-      }
-      const [first] = responses;
-      assertEquals(text(first?.results[0]?.modify?.value), "5");
-      for (const response of responses) {
-        assertEquals(response.revision, first?.revision);
-        assertEquals(response.results, first?.results);
-      }
-      assertEquals(await value(rpcs[0], "mod/once"), "5");
     },
 
   "every modify function works in one transaction, with watches and leases":

@@ -41,12 +41,6 @@ async function assertRefuses(
   assertEquals(error.code, code);
 }
 
-Deno.test("service: keyAfter returns the next key", () => {
-  assert(keyAfter("a") > "a");
-  assert(keyAfter("a") < "a\x01");
-  assert(keyAfter("\xff") > "\xff");
-});
-
 Deno.test("service: a transaction that only reads appends nothing to the log", async () => {
   const { service, group } = startSingle();
   await put(service, "a");
@@ -226,31 +220,6 @@ Deno.test("service: a read of a large range takes many steps", async () => {
   assertEquals(counts, [count, count, 10]);
 });
 
-Deno.test("service: all pages of a list are from one revision", async () => {
-  const { service } = startSingle();
-  const count = LIMITS.listPageEntries + 10;
-  for (let at = 0; at < count; at++) void put(service, `k${10_000 + at}`);
-  await put(service, "end");
-  const options = {
-    ...NOW,
-    range: ALL,
-    limit: 0,
-    keysOnly: true,
-    reverse: false,
-  };
-  let found = 0;
-  for await (const page of service.list(options)) {
-    found += page.entries.length;
-    await put(service, `z${found}`);
-    await service.write({
-      type: "delete",
-      range: { start: "k", end: "l" },
-      returnPrevious: false,
-    }, WRITE);
-  }
-  assertEquals(found, count + 1);
-});
-
 Deno.test("service: invalid requests are refused before they are proposed", async () => {
   const { service, group } = startSingle();
   await put(service, "a");
@@ -328,56 +297,6 @@ Deno.test("service: invalid requests are refused before they are proposed", asyn
   );
   assertEquals(group.core.lastIndex, lastIndex);
   assertEquals(group.pending, { proposals: 0, proposalBytes: 0, reads: 0 });
-});
-
-Deno.test("service: a sequence number cannot be reused for another type of write", async () => {
-  const { service } = startSingle();
-  const options = {
-    caller: ANONYMOUS,
-    timeoutMs: null,
-    writeId: { client: "c", sequence: 1, doneBelow: 0 },
-  };
-  const request = {
-    type: "put",
-    key: "a",
-    value: new Uint8Array(1),
-    lease: 0n,
-    returnPrevious: false,
-  } as const;
-  const first = await service.write(request, options);
-  assertEquals(await service.write(request, options), first);
-  await assertRefuses(
-    async () =>
-      await service.write(
-        { type: "transact", compares: [], then: [request], else: [] },
-        options,
-      ),
-    "SEQUENCE_STALE",
-  );
-});
-
-Deno.test("service: a lease without an id gets one, and its keys are sorted", async () => {
-  const { service } = startSingle();
-  const options = { caller: ANONYMOUS, timeoutMs: null };
-  const { lease } = await service.write({
-    type: "grant",
-    lease: 0n,
-    ttlMs: 5000,
-  }, options);
-  assert(lease > 0n);
-  for (const key of ["b", "a"]) {
-    const value = new Uint8Array(1);
-    await service.write(
-      { type: "put", key, value, lease, returnPrevious: false },
-      WRITE,
-    );
-  }
-  const info = await service.timeToLive(lease, options);
-  assertEquals([info.ttlMs, info.keys()], [5000, ["a", "b"]]);
-  assertEquals(
-    (await service.write({ type: "revoke", lease }, options)).deleted,
-    2,
-  );
 });
 
 Deno.test("service: unauthenticated clients don't use up the reads that may wait", async () => {

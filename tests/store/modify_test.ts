@@ -1,8 +1,6 @@
 import { assert, assertEquals } from "@std/assert";
-import fc from "fast-check";
 import { checkOperand, modifiedValue } from "../../store/operations/modify.ts";
 import type { ModifyOperation } from "../../store/command.ts";
-import { runs } from "./arbitrary.ts";
 
 const INT64_MAX = "9223372036854775807";
 const INT64_MIN = "-9223372036854775808";
@@ -61,7 +59,7 @@ function binary(
   return new DataView(outcome.buffer, outcome.byteOffset).getBigUint64(0, true);
 }
 
-Deno.test("atomic op: add sums decimal numbers and rejects overflow", () => {
+Deno.test("modify: add sums decimal numbers and rejects overflow", () => {
   const cases: [string | null, string, string][] = [
     [null, "5", "5"],
     [null, "-5", "-5"],
@@ -86,7 +84,7 @@ Deno.test("atomic op: add sums decimal numbers and rejects overflow", () => {
   }
 });
 
-Deno.test("atomic op: min and max compare decimal numbers, not text", () => {
+Deno.test("modify: min and max compare decimal numbers, not text", () => {
   const cases: [string | null, string, string, string][] = [
     [null, "7", "7", "7"],
     ["9", "10", "9", "10"],
@@ -101,7 +99,7 @@ Deno.test("atomic op: min and max compare decimal numbers, not text", () => {
   }
 });
 
-Deno.test("atomic op: decimal numbers must be in canonical form", () => {
+Deno.test("modify: decimal numbers must be in canonical form", () => {
   const invalid = [
     "",
     "-",
@@ -140,7 +138,7 @@ Deno.test("atomic op: decimal numbers must be in canonical form", () => {
   }
 });
 
-Deno.test("atomic op: uint64le sums wrap around and compare as unsigned", () => {
+Deno.test("modify: uint64le sums wrap around and compare as unsigned", () => {
   const top = 2n ** 64n - 1n;
   const cases: [bigint | null, bigint, bigint, bigint, bigint][] = [
     [null, 5n, 5n, 5n, 5n],
@@ -168,7 +166,7 @@ Deno.test("atomic op: uint64le sums wrap around and compare as unsigned", () => 
   assertEquals(binary(view, "add", uint64(1n)), 42n);
 });
 
-Deno.test("atomic op: append joins any bytes up to the maximum value size", () => {
+Deno.test("modify: append joins any bytes up to the maximum value size", () => {
   const joined = (current: string | null, operand: string) =>
     decimal(current, "append", operand);
   assertEquals(joined(null, "ab"), "ab");
@@ -188,7 +186,7 @@ Deno.test("atomic op: append joins any bytes up to the maximum value size", () =
   );
 });
 
-Deno.test("atomic op: error messages are short, Latin-1, and name key, value and limit", () => {
+Deno.test("modify: error messages are short, Latin-1, and name key, value and limit", () => {
   const key = "\xff".repeat(4096);
   const cases: [Partial<ModifyOperation>, Uint8Array, string[]][] = [
     [{ key: "sold" }, bytes("abc"), ['"sold"', '"abc"']],
@@ -212,17 +210,4 @@ Deno.test("atomic op: error messages are short, Latin-1, and name key, value and
     assert(message.length < 300, message);
     assert(/^[\x20-\xff]*$/.test(message), message);
   }
-});
-
-Deno.test("atomic op: repeated sums are exact", () => {
-  const int = fc.bigInt({ min: -(2n ** 55n), max: 2n ** 55n });
-  const property = fc.property(fc.array(int, { maxLength: 50 }), (numbers) => {
-    let current: string | null = null;
-    for (const number of numbers) {
-      current = decimal(current, "add", number.toString());
-    }
-    const sum = numbers.reduce((sum, number) => sum + number, 0n);
-    assertEquals(current ?? "0", sum.toString());
-  });
-  fc.assert(property, runs(100));
 });

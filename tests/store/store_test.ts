@@ -1,3 +1,5 @@
+/** What `model_test.ts` doesn't check: limits, sessions, the digest, and invalid input. */
+
 import {
   assert,
   assertEquals,
@@ -7,7 +9,6 @@ import {
 import type {
   KeyRange,
   ModifyOperation,
-  Operation,
   Request,
   WriteId,
 } from "../../store/command.ts";
@@ -91,42 +92,6 @@ function write(client: string, sequence: number, doneBelow = 0): WriteId {
   return { client, sequence, doneBelow };
 }
 
-Deno.test("store: each change gets the next revision, but not a delete without effect", () => {
-  const test = new TestStore();
-  assertEquals(test.store.revision, 0);
-  assertEquals(test.do(put("a")), {
-    type: "put",
-    revision: 1,
-    version: 1,
-    previous: null,
-  });
-  assertEquals(test.do(put("a")), {
-    type: "put",
-    revision: 2,
-    version: 2,
-    previous: null,
-  });
-  assertEquals(test.do(del("b")), {
-    type: "delete",
-    revision: 2,
-    deleted: 0,
-    previous: [],
-  });
-  assertEquals(test.do(del("a")), {
-    type: "delete",
-    revision: 3,
-    deleted: 1,
-    previous: [],
-  });
-  assertEquals(test.do(put("a")), {
-    type: "put",
-    revision: 4,
-    version: 1,
-    previous: null,
-  });
-  assertEquals(test.store.get("a", 0)!.createRevision, 4);
-});
-
 Deno.test("store: an empty store is at revision 1, as in etcd", () => {
   const { store } = emptyStore();
   assertEquals(store.revision, 1);
@@ -189,27 +154,6 @@ Deno.test("store: reads at invalid, future and compacted revisions fail with dif
   }
 });
 
-Deno.test("store: compaction to an invalid, future or compacted revision fails", () => {
-  const test = new TestStore();
-  test.apply(put("a"), put("a"), put("a"));
-  const expected: [number, string][] = [
-    [0, "REVISION_INVALID"],
-    [-3, "REVISION_INVALID"],
-    [4, "REVISION_FUTURE"],
-    [2, "ok"],
-    [2, "REVISION_COMPACTED"],
-    [1, "REVISION_COMPACTED"],
-    [3, "ok"],
-  ];
-  for (const [revision, code] of expected) {
-    assertEquals(
-      outcome(test.do({ type: "compact", revision, raise: false })),
-      code,
-      `compact ${revision}`,
-    );
-  }
-});
-
 Deno.test("store: compaction can continue from the revisions of another cluster", () => {
   const test = new TestStore();
   test.apply(put("a"));
@@ -222,6 +166,10 @@ Deno.test("store: compaction can continue from the revisions of another cluster"
   assertEquals(test.store.get("a", 0)?.createRevision, 1);
   // A watch of the other cluster is told that it has missed changes.
   assertEquals(codeOf(() => test.store.get("a", 3)), "REVISION_COMPACTED");
+  assertEquals(compact(2 ** 50), "ok");
+  test.do([write("c", 1), put("a")]);
+  test.reload();
+  assertEquals(test.store.revision, 2 ** 50 + 1);
 });
 
 Deno.test("store: listing only keys reads no values", () => {
@@ -269,201 +217,6 @@ Deno.test("store: pages of a list respect the maximum size and are complete toge
   }
   const page = test.store.list(ALL, { ...LIST, reverse: true, bytesMax: 1 });
   assertEquals([page.entries.length, page.more], [1, true]);
-});
-
-Deno.test("store: a transaction whose last operation fails changes nothing", () => {
-  const test = new TestStore();
-  test.do(put("a", "old"));
-  const before = test.store.state;
-  const result = test.do({
-    type: "transact",
-    compares: [],
-    then: [put("a", "new"), del("b"), put("c", "v", 99n)],
-    else: [],
-  });
-  assertEquals(outcome(result), "LEASE_NOT_FOUND");
-  assertEquals(test.store.revision, before.revision);
-  assertEquals(test.store.get("a", 0)!.value, bytes("old"));
-});
-
-Deno.test("store: a transaction must not write a key twice, in either branch", () => {
-  const test = new TestStore();
-  const range: Operation = {
-    type: "delete",
-    range: { start: "a", end: null },
-    returnPrevious: false,
-  };
-  const bad: Operation[][] = [
-    [put("a"), put("b"), put("a")],
-    [put("a"), del("a")],
-    [range, put("b")],
-    [atomic("a", "1"), atomic("a", "1")],
-    [put("a"), atomic("a", "1")],
-    [atomic("a", "1"), put("b"), del("a")],
-    [range, atomic("b", "1")],
-  ];
-  for (const operations of bad) {
-    for (const branch of ["then", "else"] as const) {
-      const request = {
-        type: "transact",
-        compares: [],
-        then: [],
-        else: [],
-      } as const;
-      const result = test.do({ ...request, [branch]: operations });
-      assertEquals(outcome(result), "DUPLICATE_KEY");
-    }
-  }
-  const result = test.do({
-    type: "transact",
-    compares: [],
-    then: [range, del("b")],
-    else: [],
-  });
-  assertEquals(outcome(result), "ok");
-});
-
-Deno.test("store: an atomic operation creates a version and returns it", () => {
-  const test = new TestStore();
-  const entry = {
-    key: "n",
-    value: bytes("1"),
-    createRevision: 1,
-    modRevision: 1,
-    version: 1,
-    lease: 0n,
-  };
-  const request = transact(atomic("n", "1", { returnPrevious: true }));
-  const { results, events } = test.apply(request);
-  const answer = { type: "transact", succeeded: true } as const;
-  assertEquals(results[0]!.result, {
-    ...answer,
-    revision: 1,
-    results: [{
-      type: "modify",
-      revision: 1,
-      version: 1,
-      value: bytes("1"),
-      previous: null,
-    }],
-  });
-  assertEquals(events, [
-    { ...entry, type: "put", previousPosition: 0, previous: null },
-  ]);
-  const second = { ...entry, value: bytes("2"), modRevision: 2, version: 2 };
-  assertEquals(test.do(request), {
-    ...answer,
-    revision: 2,
-    results: [{
-      type: "modify",
-      revision: 2,
-      version: 2,
-      value: bytes("2"),
-      previous: entry,
-    }],
-  });
-  // It creates a version even if the value stays the same.
-  const third = test.do(transact(atomic("n", "2", { function: "max" })));
-  assertEquals(third.type === "transact" && third.revision, 3);
-  assertEquals(test.store.get("n", 0)!.version, 3);
-  test.reload();
-  assertEquals(test.store.get("n", 1), entry);
-  assertEquals(test.store.get("n", 2), second);
-});
-
-Deno.test("store: atomic operations can be combined with others in a transaction", () => {
-  const test = new TestStore();
-  test.do(put("seats", "2"));
-  const sell = (buyer: string): Request => ({
-    type: "transact",
-    compares: [{
-      key: "seats",
-      relation: "notEqual",
-      value: bytes("0"),
-    }],
-    then: [
-      atomic("seats", "-1"),
-      atomic("buyers", `${buyer} `, { function: "append" }),
-      { type: "get", key: "seats", ...CURRENT },
-    ],
-    else: [{ type: "get", key: "buyers", ...CURRENT }],
-  });
-  const values = ["ann", "ben", "cat"].map((buyer) => {
-    const result = test.do(sell(buyer));
-    assert(result.type === "transact", outcome(result));
-    return result.results.map((one) => {
-      const entry = one.type === "get"
-        ? one.entry
-        : "value" in one
-        ? one
-        : null;
-      return String.fromCharCode(...entry?.value ?? []);
-    });
-  });
-  assertEquals(values, [
-    ["1", "ann ", "1"],
-    ["0", "ann ben ", "0"],
-    ["ann ben "],
-  ]);
-  assertEquals(test.store.revision, 3, "one revision per sale");
-});
-
-Deno.test("store: a transaction changes nothing if an atomic operation fails", () => {
-  const test = new TestStore();
-  test.apply(put("text", "abc"), put("max", `${2n ** 63n - 1n}`));
-  const { hash: _, ...before } = test.store.state;
-  const bad: [ModifyOperation, string][] = [
-    [atomic("text", "1"), "VALUE_INVALID"],
-    [atomic("max", "1"), "VALUE_INVALID"],
-    [
-      atomic("text", "12345678", { encoding: "uint64le" }),
-      "VALUE_INVALID",
-    ],
-  ];
-  for (const [operation, code] of bad) {
-    const result = test.do(transact(put("a"), atomic("n", "1"), operation));
-    assertEquals(outcome(result), code);
-  }
-  const { hash: __, ...after } = test.store.state;
-  assertEquals({ ...after, appliedIndex: 0 }, { ...before, appliedIndex: 0 });
-  // A branch that doesn't run is not checked.
-  const asked = {
-    type: "transact",
-    compares: [{
-      key: "text",
-      relation: "equal",
-      version: 0,
-    }],
-    then: [atomic("text", "1")],
-    else: [],
-  } as const;
-  assertEquals(outcome(test.do(asked)), "ok");
-});
-
-Deno.test("store: an atomic operation keeps, replaces or removes the lease of the key", () => {
-  const test = new TestStore();
-  for (const lease of [1n, 2n]) {
-    test.do({ type: "grant", lease, ttlMs: 1000 });
-  }
-  const keysOf = () => [test.store.leaseKeys(1n), test.store.leaseKeys(2n)];
-  test.do(transact(atomic("n", "1")));
-  assertEquals(keysOf(), [[], []]);
-  test.do(transact(atomic("n", "1", { lease: 1n })));
-  assertEquals(keysOf(), [["n"], []]);
-  test.do(transact(atomic("n", "1")));
-  assertEquals(keysOf(), [["n"], []]);
-  assertEquals(test.store.get("n", 0)!.lease, 1n);
-  test.do(transact(atomic("n", "1", { lease: 2n })));
-  assertEquals(keysOf(), [[], ["n"]]);
-  test.do(transact(atomic("n", "1", { lease: 0n })));
-  assertEquals(keysOf(), [[], []]);
-  test.do(transact(atomic("n", "1", { lease: 1n })));
-  test.do({ type: "revoke", lease: 1n });
-  assertEquals(test.store.get("n", 0), null);
-  // After a delete the key starts again with the operand and without a lease.
-  test.do(transact(atomic("n", "7")));
-  const entry = test.store.get("n", 0)!;
-  assertEquals([entry.value, entry.version, entry.lease], [bytes("7"), 1, 0n]);
 });
 
 Deno.test("store: the sizes of a computed value and of all computed values in a transaction are limited", () => {
@@ -720,35 +473,6 @@ Deno.test("store: at most 2000 leases expire with one log entry", () => {
   assertEquals(test.apply().events.length, 300);
 });
 
-Deno.test("store: a put with another lease or a delete detaches a key from its lease", () => {
-  const test = new TestStore();
-  test.apply({ type: "grant", lease: 1n, ttlMs: 10 }, {
-    type: "grant",
-    lease: 2n,
-    ttlMs: 10,
-  });
-  test.apply(
-    put("a", "v", 1n),
-    put("b", "v", 1n),
-    put("c", "v", 1n),
-    put("d", "v", 1n),
-  );
-  test.apply(put("a", "v", 2n), put("b"), del("c"));
-  test.reload();
-  assertEquals([test.store.leaseKeys(1n), test.store.leaseKeys(2n)], [["d"], [
-    "a",
-  ]]);
-  assertEquals(test.do({ type: "revoke", lease: 1n }), {
-    type: "revoked",
-    revision: 8,
-    deleted: 1,
-  });
-  assertEquals(test.store.list(ALL, LIST).entries.map((entry) => entry.key), [
-    "a",
-    "b",
-  ]);
-});
-
 Deno.test("store: chosen lease ids are positive, unique and the same on all replicas", () => {
   const grant: Request = { type: "grant", lease: 0n, ttlMs: 10 };
   const ids = [new TestStore(), new TestStore()].map((test) =>
@@ -828,19 +552,14 @@ Deno.test("store: a retried write is applied once and returns the first result",
   assertEquals(test.store.revision, revision);
 });
 
-Deno.test("store: a retry in the same log entry is recognized", () => {
+Deno.test("store: a retry in the same log entry is recognized, by its client", () => {
   const test = new TestStore();
   const { results } = test.apply([write("c", 1), put("a")], [
     write("c", 1),
     put("a"),
   ]);
   assertEquals(results[0]!.result, results[1]!.result);
-  assertEquals(test.store.revision, 1);
-});
-
-Deno.test("store: clients have separate sequence numbers", () => {
-  const test = new TestStore();
-  test.apply([write("c", 1), put("a")], [write("d", 1), put("a")]);
+  test.apply([write("d", 1), put("a")]);
   assertEquals(test.store.revision, 2);
 });
 
@@ -998,32 +717,6 @@ Deno.test("store: clients can end their sessions", () => {
   }
 });
 
-Deno.test("store: removes deletes before the compact revision, but not one at it", () => {
-  const test = new TestStore();
-  test.apply(put("a"), put("b"), del("a"), del("b"), put("c"));
-  test.do({ type: "compact", revision: 4, raise: false });
-  while (test.store.removeCompacted(1)) test.reload();
-  const history = (fromRevision: number) =>
-    test.store.history({
-      fromRevision,
-      fromPosition: 0,
-      range: ALL,
-      withPrevious: true,
-      noPuts: false,
-      noDeletes: false,
-      eventsMax: 100,
-      bytesMax: Infinity,
-      rowsMax: 100,
-    }).events.map((event) => [event.type, event.key, event.modRevision]);
-  assertEquals(history(4), [["delete", "b", 4], ["put", "c", 5]]);
-  assertEquals(test.rows.size, 2);
-  test.do({ type: "compact", revision: 5, raise: false });
-  while (test.store.removeCompacted(1)) test.reload();
-  assertEquals(history(5), [["put", "c", 5]]);
-  assertEquals(test.rows.size, 1);
-  assertEquals(test.store.revision, 5, "the revision never decreases");
-});
-
 Deno.test("store: removing the history of a single key takes linear time", () => {
   const test = new TestStore();
   const versions = 50_000;
@@ -1037,44 +730,6 @@ Deno.test("store: removing the history of a single key takes linear time", () =>
   assertEquals(test.rows.size, 1);
   // About 250 ms are expected. Quadratic time would be 6 s and more.
   assert(elapsedMs < 3000, `${elapsedMs} ms`);
-});
-
-Deno.test("store: results don't depend on whether compacted rows were already removed", () => {
-  const [removed, kept] = [new TestStore(), new TestStore()];
-  for (const test of [removed, kept]) {
-    test.apply(put("a"), del("a"), put("b"), put("b"), put("c"));
-    test.do({ type: "compact", revision: 5, raise: false });
-  }
-  while (removed.store.removeCompacted(10));
-  assertNotEquals(removed.rows.size, kept.rows.size);
-  const request: Request = {
-    type: "transact",
-    compares: [{
-      key: "a",
-      relation: "equal",
-      version: 0,
-    }],
-    then: [
-      {
-        type: "put",
-        key: "a",
-        value: bytes("n"),
-        lease: 0n,
-        returnPrevious: true,
-      },
-      {
-        type: "list",
-        ...CURRENT,
-        range: ALL,
-        limit: 0,
-        keysOnly: false,
-        reverse: false,
-      },
-    ],
-    else: [],
-  };
-  assertEquals(removed.do(request), kept.do(request));
-  assertEquals(removed.store.state.hash, kept.store.state.hash);
 });
 
 Deno.test("store: apply throws disk errors instead of returning them as results", () => {
@@ -1096,19 +751,6 @@ Deno.test("store: log entries must be applied in order", () => {
       AssertionError,
     );
   }
-});
-
-Deno.test("store: clients can still write after the highest possible raise", () => {
-  const test = new TestStore();
-  const raise = (revision: number) =>
-    outcome(test.do({ type: "compact", revision, raise: true }));
-  assertEquals(raise(2 ** 50 + 1), "REVISION_INVALID");
-  raise(2 ** 50);
-  const writeId = { client: "c1", sequence: 1, doneBelow: 1 };
-  test.do([writeId, put("a", "v")]);
-  assertEquals(test.store.revision, 2 ** 50 + 1);
-  test.reload();
-  assertEquals(test.store.revision, 2 ** 50 + 1);
 });
 
 Deno.test("store: a transaction can't compare the values of very many keys", () => {

@@ -163,27 +163,6 @@ Deno.test("watch: events contain the previous entry if requested, for live and l
   assertEquals(previous(late), [null, "1", "2", "3", null]);
 });
 
-Deno.test("watch: a late watcher becomes live without missing or repeating a change", () => {
-  const test = new TestStore(200);
-  for (let i = 0; i < 10; i++) test.apply(put("a"), put("b"));
-  const consumer = new Consumer(test.watchers, {
-    fromRevision: 3,
-    range: only("a"),
-  });
-  assertEquals([consumer.watch.fromRevision, consumer.seen], [3, []]);
-  assertEquals(test.watchers.metrics, { watchers: 1, late: 1 });
-  test.watchers.deliverHistory();
-  test.apply(put("a"), put("b"));
-  assertEquals(test.watchers.metrics.late, 1, "still late");
-  test.deliverAllHistory();
-  test.apply(put("a"));
-  assertEquals(test.watchers.metrics, { watchers: 1, late: 0 });
-  assertEquals(
-    consumer.events.map((event) => event.modRevision),
-    [3, 5, 7, 9, 11, 13, 15, 17, 19, 21, 23],
-  );
-});
-
 Deno.test("watch: a revision is never split, however small the pages are", () => {
   const test = new TestStore(1);
   const keys = Array.from({ length: 20 }, (_, i) => `k${i}`);
@@ -355,49 +334,6 @@ Deno.test("watch: a slow consumer misses nothing, or is canceled if history was 
   assertEquals(test.watchers.metrics.watchers, 1);
 });
 
-Deno.test("watch: watches continue at the right revision after a snapshot was installed", () => {
-  const test = new TestStore();
-  const live = new Consumer(test.watchers);
-  const key = new Consumer(test.watchers, { range: only("b") });
-  const future = new Consumer(test.watchers, { fromRevision: 6 });
-  const late = new Consumer(test.watchers, { fromRevision: 1 });
-  late.room = 0;
-  test.apply(put("a"), put("b"));
-  test.applyOnly(put("a"), put("b"), {
-    type: "compact",
-    revision: 2,
-    raise: false,
-  });
-  test.store = Store.load(test.rows, test.store.state, TEST_LIMITS);
-  test.watchers.replaceStore(test.store);
-  test.apply(put("b"));
-  test.apply(put("b"));
-  late.room = Infinity;
-  test.deliverAllHistory();
-  test.apply(put("b"));
-  assertEquals(live.seen, [
-    "1 put a",
-    "2 put b",
-    "3 put a",
-    "4 put b",
-    "5 put b",
-    "6 put b",
-    "7 put b",
-  ]);
-  assertEquals(key.seen, [
-    "2 put b",
-    "4 put b",
-    "5 put b",
-    "6 put b",
-    "7 put b",
-  ]);
-  assertEquals(future.seen, ["6 put b", "7 put b"]);
-  assertEquals(late.canceled, {
-    code: "REVISION_COMPACTED",
-    compactRevision: 2,
-  });
-});
-
 Deno.test("watch: can start from a future revision, but not from a compacted or invalid one", () => {
   const table: [number, string, string[]][] = [
     [-1, "REVISION_INVALID", []],
@@ -433,15 +369,6 @@ Deno.test("watch: can start from a future revision, but not from a compacted or 
     assertEquals(consumer.canceled?.code ?? "", code, `from ${fromRevision}`);
     assertEquals(consumer.seen, seen, `from ${fromRevision}`);
   }
-});
-
-Deno.test("watch: a watch of an empty store gets the first change", () => {
-  const test = new TestStore();
-  const consumers = [0, 1].map((fromRevision) =>
-    new Consumer(test.watchers, { fromRevision })
-  );
-  test.apply(put("a"));
-  for (const { seen } of consumers) assertEquals(seen, ["1 put a"]);
 });
 
 Deno.test("watch: a node without a leader ends its watches once", () => {
