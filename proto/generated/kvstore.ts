@@ -368,7 +368,7 @@ export function readHeader(reader: pb.Reader): Header {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 18: {
@@ -421,15 +421,15 @@ export function readWriteId(reader: pb.Reader): WriteId {
         break;
       }
       case 16: {
-        $sequence = reader.int64();
+        $sequence = reader.int64("sequence");
         break;
       }
       case 24: {
-        $doneBelow = reader.int64();
+        $doneBelow = reader.int64("doneBelow");
         break;
       }
       case 32: {
-        $after = reader.int64();
+        $after = reader.int64("after");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -484,7 +484,7 @@ export function readBackupRequest(reader: pb.Reader): BackupRequest {
         break;
       }
       case 24: {
-        $round = reader.int64();
+        $round = reader.int64("round");
         break;
       }
       case 34: {
@@ -538,15 +538,15 @@ export function readBackupCursor(reader: pb.Reader): BackupCursor {
         break;
       }
       case 16: {
-        $appliedIndex = reader.int64();
+        $appliedIndex = reader.int64("appliedIndex");
         break;
       }
       case 24: {
-        $position = reader.int64();
+        $position = reader.int64("position");
         break;
       }
       case 32: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -628,15 +628,15 @@ export function readEntry(reader: pb.Reader): Entry {
         break;
       }
       case 24: {
-        $createRevision = reader.revision();
+        $createRevision = reader.revision("createRevision");
         break;
       }
       case 32: {
-        $modRevision = reader.revision();
+        $modRevision = reader.revision("modRevision");
         break;
       }
       case 40: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 48: {
@@ -751,7 +751,7 @@ export function readPutRequest(reader: pb.Reader): PutRequest {
         break;
       }
       case 48: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
@@ -807,11 +807,11 @@ export function readPutResponse(reader: pb.Reader): PutResponse {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -864,7 +864,7 @@ export function readGetRequest(reader: pb.Reader): GetRequest {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -1018,11 +1018,11 @@ export function readDeleteResponse(reader: pb.Reader): DeleteResponse {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -1087,11 +1087,11 @@ export function readListRequest(reader: pb.Reader): ListRequest {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -1160,7 +1160,7 @@ export function readListResponse(reader: pb.Reader): ListResponse {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 26: {
@@ -1220,7 +1220,7 @@ export function readCountRequest(reader: pb.Reader): CountRequest {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -1266,7 +1266,7 @@ export function readCountResponse(reader: pb.Reader): CountResponse {
         break;
       }
       case 16: {
-        $count = reader.int64();
+        $count = reader.int64("count");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -1320,7 +1320,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         $createRevision = undefined;
         $modRevision = undefined;
         $value = undefined;
@@ -1328,7 +1328,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 32: {
-        $createRevision = reader.revision();
+        $createRevision = reader.revision("createRevision");
         $version = undefined;
         $modRevision = undefined;
         $value = undefined;
@@ -1336,7 +1336,7 @@ export function readCompare(reader: pb.Reader): Compare {
         break;
       }
       case 40: {
-        $modRevision = reader.revision();
+        $modRevision = reader.revision("modRevision");
         $version = undefined;
         $createRevision = undefined;
         $value = undefined;
@@ -1466,7 +1466,7 @@ export function readModifyRequest(reader: pb.Reader): ModifyRequest {
         break;
       }
       case 56: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
@@ -1569,11 +1569,11 @@ export function readModifyResponse(reader: pb.Reader): ModifyResponse {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -1663,11 +1663,11 @@ export function readRenameResponse(reader: pb.Reader): RenameResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3]);
@@ -1732,11 +1732,11 @@ export function readRangeRequest(reader: pb.Reader): RangeRequest {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -1756,19 +1756,19 @@ export function readRangeRequest(reader: pb.Reader): RangeRequest {
         break;
       }
       case 64: {
-        $modRevisionMin = reader.revision();
+        $modRevisionMin = reader.revision("modRevisionMin");
         break;
       }
       case 72: {
-        $modRevisionMax = reader.revision();
+        $modRevisionMax = reader.revision("modRevisionMax");
         break;
       }
       case 80: {
-        $createRevisionMin = reader.revision();
+        $createRevisionMin = reader.revision("createRevisionMin");
         break;
       }
       case 88: {
-        $createRevisionMax = reader.revision();
+        $createRevisionMax = reader.revision("createRevisionMax");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
@@ -1875,7 +1875,7 @@ export function readRangeResponse(reader: pb.Reader): RangeResponse {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 26: {
@@ -1890,7 +1890,7 @@ export function readRangeResponse(reader: pb.Reader): RangeResponse {
         break;
       }
       case 40: {
-        $count = reader.int64();
+        $count = reader.int64("count");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3, 4, 5]);
@@ -1974,7 +1974,7 @@ export function readOperation(reader: pb.Reader): Operation {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  if ($operation === null) throw reader.malformed("Operation has no known operation");
+  if ($operation === null) throw reader.malformed("Operation is empty, or has an unknown operation");
   return $operation;
 }
 
@@ -2063,7 +2063,7 @@ function readOperation_put(reader: pb.Reader) {
         break;
       }
       case 48: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
@@ -2083,7 +2083,7 @@ function readOperation_get(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -2147,11 +2147,11 @@ function readOperation_list(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -2208,7 +2208,7 @@ function readOperation_modify(reader: pb.Reader) {
         break;
       }
       case 56: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
@@ -2238,11 +2238,11 @@ function readOperation_range(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $limit = reader.int64();
+        $limit = reader.int64("limit");
         break;
       }
       case 32: {
@@ -2262,19 +2262,19 @@ function readOperation_range(reader: pb.Reader) {
         break;
       }
       case 64: {
-        $modRevisionMin = reader.revision();
+        $modRevisionMin = reader.revision("modRevisionMin");
         break;
       }
       case 72: {
-        $modRevisionMax = reader.revision();
+        $modRevisionMax = reader.revision("modRevisionMax");
         break;
       }
       case 80: {
-        $createRevisionMin = reader.revision();
+        $createRevisionMin = reader.revision("createRevisionMin");
         break;
       }
       case 88: {
-        $createRevisionMax = reader.revision();
+        $createRevisionMax = reader.revision("createRevisionMax");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11]);
@@ -2400,7 +2400,7 @@ export function readOperationResult(reader: pb.Reader): OperationResult {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8]);
     }
   }
-  if ($result === null) throw reader.malformed("OperationResult has no known result");
+  if ($result === null) throw reader.malformed("OperationResult is empty, or has an unknown result");
   return $result;
 }
 
@@ -2471,11 +2471,11 @@ function readOperationResult_put(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -2527,11 +2527,11 @@ function readOperationResult_delete(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -2561,7 +2561,7 @@ function readOperationResult_list(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 26: {
@@ -2596,11 +2596,11 @@ function readOperationResult_modify(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -2627,7 +2627,7 @@ function readOperationResult_range(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 26: {
@@ -2642,7 +2642,7 @@ function readOperationResult_range(reader: pb.Reader) {
         break;
       }
       case 40: {
-        $count = reader.int64();
+        $count = reader.int64("count");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3, 4, 5]);
@@ -2665,7 +2665,7 @@ function readOperationResult_transact(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -2691,11 +2691,11 @@ function readOperationResult_rename(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       default: reader.skipUnknown(tag, [2, 3]);
@@ -2801,7 +2801,7 @@ export function readTransactResponse(reader: pb.Reader): TransactResponse {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -2861,7 +2861,7 @@ export function readWatchRequest(reader: pb.Reader): WatchRequest {
       default: reader.skipUnknown(tag, [1, 2]);
     }
   }
-  if ($request === null) throw reader.malformed("WatchRequest has no known request");
+  if ($request === null) throw reader.malformed("WatchRequest is empty, or has an unknown request");
   return $request;
 }
 
@@ -2909,7 +2909,7 @@ function readWatchRequest_create(reader: pb.Reader) {
         break;
       }
       case 32: {
-        $fromRevision = reader.revision();
+        $fromRevision = reader.wide();
         break;
       }
       case 40: {
@@ -2950,7 +2950,7 @@ export interface CreateWatch {
   readonly key?: string | undefined;
   readonly range?: Range | undefined;
   /** The revision of the first changes to deliver; 0 for new changes only. */
-  readonly fromRevision: number;
+  readonly fromRevision: number | bigint;
   /** Deliver the previous entry with each change. */
   readonly withPrevious: boolean;
   /** Don't deliver puts. */
@@ -2986,7 +2986,7 @@ export function readCreateWatch(reader: pb.Reader): CreateWatch {
         break;
       }
       case 32: {
-        $fromRevision = reader.revision();
+        $fromRevision = reader.wide();
         break;
       }
       case 40: {
@@ -3020,7 +3020,7 @@ export function writeCreateWatch(writer: pb.Writer, message: CreateWatch): void 
     writer.close(opened);
   }
   if (message.fromRevision !== 0) {
-    writer.int64(4, message.fromRevision);
+    writer.wide(4, message.fromRevision);
   }
   if (message.withPrevious !== false) {
     writer.boolean(5, message.withPrevious);
@@ -3208,7 +3208,7 @@ function readWatchResponse_created(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $fromRevision = reader.revision();
+        $fromRevision = reader.revision("fromRevision");
         break;
       }
       case 18: {
@@ -3234,7 +3234,7 @@ function readWatchResponse_events(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $throughRevision = reader.revision();
+        $throughRevision = reader.revision("throughRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3255,7 +3255,7 @@ function readWatchResponse_cancelled(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $compactRevision = reader.revision();
+        $compactRevision = reader.revision("compactRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3278,7 +3278,7 @@ export function readWatchCreated(reader: pb.Reader): WatchCreated {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $fromRevision = reader.revision();
+        $fromRevision = reader.revision("fromRevision");
         break;
       }
       case 18: {
@@ -3320,7 +3320,7 @@ export function readWatchEvents(reader: pb.Reader): WatchEvents {
         break;
       }
       case 16: {
-        $throughRevision = reader.revision();
+        $throughRevision = reader.revision("throughRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3360,7 +3360,7 @@ export function readWatchCancelled(reader: pb.Reader): WatchCancelled {
         break;
       }
       case 16: {
-        $compactRevision = reader.revision();
+        $compactRevision = reader.revision("compactRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -3437,7 +3437,7 @@ export function readPipelineRequest(reader: pb.Reader): PipelineRequest {
         break;
       }
       case 16: {
-        $doneBelow = reader.int64();
+        $doneBelow = reader.int64("doneBelow");
         break;
       }
       case 26: {
@@ -3499,11 +3499,11 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         break;
       }
       case 16: {
-        $sequence = reader.int64();
+        $sequence = reader.int64("sequence");
         break;
       }
       case 24: {
-        $timeoutMs = reader.int64();
+        $timeoutMs = reader.int64("timeoutMs");
         break;
       }
       case 34: {
@@ -3537,7 +3537,7 @@ export function readPipelineOperation(reader: pb.Reader): PipelineOperation {
         break;
       }
       case 64: {
-        $after = reader.int64();
+        $after = reader.int64("after");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 9, 8]);
@@ -3625,7 +3625,7 @@ function readPipelineOperation_put(reader: pb.Reader) {
         break;
       }
       case 48: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6]);
@@ -3645,7 +3645,7 @@ function readPipelineOperation_get(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -3894,7 +3894,7 @@ export function readAtomicMutation(reader: pb.Reader): AtomicMutation {
         break;
       }
       case 40: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5]);
@@ -3934,7 +3934,7 @@ export function readAtomicWriteResponse(reader: pb.Reader): AtomicWriteResponse 
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -4133,11 +4133,11 @@ function readPipelineResult_put(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $version = reader.int64();
+        $version = reader.int64("version");
         break;
       }
       case 34: {
@@ -4189,11 +4189,11 @@ function readPipelineResult_delete(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       case 34: {
@@ -4223,7 +4223,7 @@ function readPipelineResult_transact(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -4249,7 +4249,7 @@ function readPipelineResult_atomicWrite(reader: pb.Reader) {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
@@ -4275,7 +4275,7 @@ export function readGrantRequest(reader: pb.Reader): GrantRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       case 16: {
@@ -4320,7 +4320,7 @@ export function readGrantResponse(reader: pb.Reader): GrantResponse {
         break;
       }
       case 24: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -4385,7 +4385,7 @@ export function readRevokeResponse(reader: pb.Reader): RevokeResponse {
         break;
       }
       case 16: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -4456,7 +4456,7 @@ export function readKeepAliveResponse(reader: pb.Reader): KeepAliveResponse {
         break;
       }
       case 24: {
-        $ttlMs = reader.int64();
+        $ttlMs = reader.int64("ttlMs");
         break;
       }
       case 34: {
@@ -4564,11 +4564,11 @@ export function readTimeToLiveResponse(reader: pb.Reader): TimeToLiveResponse {
         break;
       }
       case 24: {
-        $grantedTtlMs = reader.int64();
+        $grantedTtlMs = reader.int64("grantedTtlMs");
         break;
       }
       case 32: {
-        $remainingMs = reader.int64();
+        $remainingMs = reader.int64("remainingMs");
         break;
       }
       case 42: {
@@ -4615,7 +4615,7 @@ export function readCompactRequest(reader: pb.Reader): CompactRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 16: {
@@ -4860,11 +4860,11 @@ export function readTreeNode(reader: pb.Reader): TreeNode {
         break;
       }
       case 24: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 32: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 40: {
@@ -5039,7 +5039,7 @@ export function readLockCandidate(reader: pb.Reader): LockCandidate {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -5067,7 +5067,7 @@ export function readLocateRequest(reader: pb.Reader): LocateRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -5106,15 +5106,15 @@ export function readLocateResponse(reader: pb.Reader): LocateResponse {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $oldestMs = reader.int64();
+        $oldestMs = reader.int64("oldestMs");
         break;
       }
       case 32: {
-        $nowMs = reader.int64();
+        $nowMs = reader.int64("nowMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -5159,7 +5159,7 @@ export function readLastChangeRequest(reader: pb.Reader): LastChangeRequest {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -5201,11 +5201,11 @@ export function readLastChangeResponse(reader: pb.Reader): LastChangeResponse {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 24: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -5245,7 +5245,7 @@ export function readVersionsRequest(reader: pb.Reader): VersionsRequest {
         break;
       }
       case 16: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2]);
@@ -5333,11 +5333,11 @@ export function readKeyVersion(reader: pb.Reader): KeyVersion {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $revision = reader.revision();
+        $revision = reader.revision("revision");
         break;
       }
       case 16: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 26: {
@@ -5391,11 +5391,11 @@ export function readDiffRequest(reader: pb.Reader): DiffRequest {
         break;
       }
       case 16: {
-        $fromRevision = reader.revision();
+        $fromRevision = reader.revision("fromRevision");
         break;
       }
       case 24: {
-        $toRevision = reader.revision();
+        $toRevision = reader.revision("toRevision");
         break;
       }
       case 32: {
@@ -5470,19 +5470,19 @@ export function readDiffResponse(reader: pb.Reader): DiffResponse {
         break;
       }
       case 32: {
-        $toRevision = reader.revision();
+        $toRevision = reader.revision("toRevision");
         break;
       }
       case 40: {
-        $created = reader.int64();
+        $created = reader.int64("created");
         break;
       }
       case 48: {
-        $changed = reader.int64();
+        $changed = reader.int64("changed");
         break;
       }
       case 56: {
-        $deleted = reader.int64();
+        $deleted = reader.int64("deleted");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7]);
@@ -5595,11 +5595,11 @@ export function readRevertRequest(reader: pb.Reader): RevertRequest {
         break;
       }
       case 16: {
-        $fromRevision = reader.revision();
+        $fromRevision = reader.revision("fromRevision");
         break;
       }
       case 24: {
-        $toRevision = reader.revision();
+        $toRevision = reader.revision("toRevision");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -5650,15 +5650,15 @@ export function readRevertResponse(reader: pb.Reader): RevertResponse {
         break;
       }
       case 16: {
-        $reverted = reader.int64();
+        $reverted = reader.int64("reverted");
         break;
       }
       case 24: {
-        $conflicts = reader.int64();
+        $conflicts = reader.int64("conflicts");
         break;
       }
       case 32: {
-        $skipped = reader.int64();
+        $skipped = reader.int64("skipped");
         break;
       }
       case 42: {
@@ -5701,7 +5701,7 @@ export function readActivityRequest(reader: pb.Reader): ActivityRequest {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $sinceMs = reader.int64();
+        $sinceMs = reader.int64("sinceMs");
         break;
       }
       default: reader.skipUnknown(tag, [1]);
@@ -5794,19 +5794,19 @@ export function readActivitySample(reader: pb.Reader): ActivitySample {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 16: {
-        $requestsPerSecond = reader.int64();
+        $requestsPerSecond = reader.int64("requestsPerSecond");
         break;
       }
       case 24: {
-        $medianUs = reader.int64();
+        $medianUs = reader.int64("medianUs");
         break;
       }
       case 32: {
-        $slowUs = reader.int64();
+        $slowUs = reader.int64("slowUs");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
@@ -5847,7 +5847,7 @@ export function readActivityEvent(reader: pb.Reader): ActivityEvent {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $timeMs = reader.int64();
+        $timeMs = reader.int64("timeMs");
         break;
       }
       case 18: {
@@ -6004,27 +6004,27 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 40: {
-        $term = reader.int64();
+        $term = reader.int64("term");
         break;
       }
       case 48: {
-        $commitIndex = reader.int64();
+        $commitIndex = reader.int64("commitIndex");
         break;
       }
       case 56: {
-        $appliedIndex = reader.int64();
+        $appliedIndex = reader.int64("appliedIndex");
         break;
       }
       case 64: {
-        $firstIndex = reader.int64();
+        $firstIndex = reader.int64("firstIndex");
         break;
       }
       case 72: {
-        $lastIndex = reader.int64();
+        $lastIndex = reader.int64("lastIndex");
         break;
       }
       case 80: {
-        $compactRevision = reader.revision();
+        $compactRevision = reader.revision("compactRevision");
         break;
       }
       case 90: {
@@ -6032,11 +6032,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 96: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 104: {
-        $diskBytes = reader.int64();
+        $diskBytes = reader.int64("diskBytes");
         break;
       }
       case 114: {
@@ -6044,11 +6044,11 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 320: {
-        $clusterVersion = reader.int64();
+        $clusterVersion = reader.int64("clusterVersion");
         break;
       }
       case 328: {
-        $clusterVersionMax = reader.int64();
+        $clusterVersionMax = reader.int64("clusterVersionMax");
         break;
       }
       case 122: {
@@ -6059,7 +6059,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 128: {
-        $uptimeMs = reader.int64();
+        $uptimeMs = reader.int64("uptimeMs");
         break;
       }
       case 138: {
@@ -6079,7 +6079,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 168: {
-        $shards = reader.int64();
+        $shards = reader.int64("shards");
         break;
       }
       case 178: {
@@ -6087,7 +6087,7 @@ export function readStatusResponse(reader: pb.Reader): StatusResponse {
         break;
       }
       case 184: {
-        $spareReplicas = reader.int64();
+        $spareReplicas = reader.int64("spareReplicas");
         break;
       }
       case 240: {
@@ -6298,7 +6298,7 @@ export function readChangeMembersResponse(reader: pb.Reader): ChangeMembersRespo
         break;
       }
       case 24: {
-        $httpPort = reader.int64();
+        $httpPort = reader.int64("httpPort");
         break;
       }
       case 34: {
@@ -6374,7 +6374,7 @@ export function readMember(reader: pb.Reader): Member {
         break;
       }
       case 40: {
-        $matchIndex = reader.int64();
+        $matchIndex = reader.int64("matchIndex");
         break;
       }
       case 50: {
@@ -6666,7 +6666,7 @@ export function readChangeUsersRequest(reader: pb.Reader): ChangeUsersRequest {
       default: reader.skipUnknown(tag, [1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12]);
     }
   }
-  if ($change === null) throw reader.malformed("ChangeUsersRequest has no known change");
+  if ($change === null) throw reader.malformed("ChangeUsersRequest is empty, or has an unknown change");
   return $change;
 }
 
@@ -7394,15 +7394,15 @@ export function readQuota(reader: pb.Reader): Quota {
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     switch (tag) {
       case 8: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 16: {
-        $keys = reader.int64();
+        $keys = reader.int64("keys");
         break;
       }
       case 24: {
-        $requestsPerSecond = reader.int64();
+        $requestsPerSecond = reader.int64("requestsPerSecond");
         break;
       }
       default: reader.skipUnknown(tag, [1, 2, 3]);
@@ -7620,11 +7620,11 @@ export function readShard(reader: pb.Reader): Shard {
         break;
       }
       case 40: {
-        $loadPercent = reader.int64();
+        $loadPercent = reader.int64("loadPercent");
         break;
       }
       case 48: {
-        $bytes = reader.int64();
+        $bytes = reader.int64("bytes");
         break;
       }
       case 58: {
@@ -7709,7 +7709,7 @@ export function readChangeDatabasesRequest(reader: pb.Reader): ChangeDatabasesRe
       default: reader.skipUnknown(tag, [1, 2, 3, 4]);
     }
   }
-  if ($change === null) throw reader.malformed("ChangeDatabasesRequest has no known change");
+  if ($change === null) throw reader.malformed("ChangeDatabasesRequest is empty, or has an unknown change");
   return $change;
 }
 
@@ -7752,11 +7752,11 @@ function readChangeDatabasesRequest_create(reader: pb.Reader) {
         break;
       }
       case 16: {
-        $shards = reader.int64();
+        $shards = reader.int64("shards");
         break;
       }
       case 24: {
-        $replicas = reader.int64();
+        $replicas = reader.int64("replicas");
         break;
       }
       case 34: {
@@ -7865,11 +7865,11 @@ export function readCreateDatabase(reader: pb.Reader): CreateDatabase {
         break;
       }
       case 16: {
-        $shards = reader.int64();
+        $shards = reader.int64("shards");
         break;
       }
       case 24: {
-        $replicas = reader.int64();
+        $replicas = reader.int64("replicas");
         break;
       }
       case 34: {
