@@ -71,12 +71,15 @@ export async function provideCertificate(
   const path = own === undefined
     ? DEFAULT_CERTIFICATES
     : parentDirectory(own.replace(/\/+$/, ""));
-  const read = (name: string) => readIfExists(`${path}/${name}`)?.text ?? null;
-  if (!existsSync(`${path}/${CA_KEY}`) || read(`${CA}/ca.crt`) !== tls.ca) {
+
+  if (
+    !existsSync(`${path}/${CA_KEY}`) ||
+    readIfExists(`${path}/${CA}/ca.crt`)?.text !== tls.ca
+  ) {
     return `It needs a certificate from your CA. If dkv has created the CA, run there: dkv certs node ${id} --hosts ${hosts}`;
   }
-  const pem = read(`${id}/node.crt`);
-  const old = pem === null ? null : new X509Certificate(pem);
+  const file = readIfExists(`${path}/${id}/node.crt`);
+  const old = file && new X509Certificate(file.text);
   const fits = old !== null && Date.parse(old.validTo) > Date.now() &&
     hosts.every((host) =>
       isIpAddress(host) ? old.checkIP(host) : old.checkHost(host)
@@ -136,10 +139,7 @@ export class CertificateFolder {
   }
 
   /** Creates or replaces the certificate of a node or a user. */
-  async add(
-    owner: Owner,
-    name = folderOf(owner),
-  ): Promise<void> {
+  async add(owner: Owner, name = folderOf(owner)): Promise<void> {
     if (!/^[\w.@-]+$/.test(name) || name === CA || name.startsWith(".")) {
       throw new UsageError(`${name} cannot be the name of a folder`);
     }
@@ -174,11 +174,8 @@ export class CertificateFolder {
    */
   async renewAuthority(): Promise<void> {
     const [current = ""] = this.#authorities();
-    const cluster = new X509Certificate(current).subject.replace(
-      /^CN=(dkv )?/,
-      "",
-    );
-    const authority = await createAuthority(cluster);
+    const { subject } = new X509Certificate(current);
+    const authority = await createAuthority(subject.replace(/^CN=(dkv )?/, ""));
     const both = { "ca.crt": authority.certificate + current };
     this.#write(CA, { ...both, "ca.key": authority.key });
     for (const name of this.#names()) this.#write(name, both);
@@ -222,9 +219,10 @@ export class CertificateFolder {
     const certificate = this.#certificateOf(name);
     const { nodeId, user } = namesOf(certificate);
     if (nodeId === null) return { type: "user", name: user ?? name };
-    const hosts = (certificate.subjectAltName ?? "").split(", ").flatMap((
-      text,
-    ) => /^(?:DNS|IP Address):(.+)$/.exec(text)?.[1] ?? []);
+    const names = certificate.subjectAltName?.split(", ") ?? [];
+    const hosts = names.flatMap((name) =>
+      /^(?:DNS|IP Address):(.+)$/.exec(name)?.[1] ?? []
+    );
     return { type: "node", id: nodeId, hosts };
   }
 
@@ -265,15 +263,12 @@ export class CertificateFolder {
   }
 
   #read(path: string): string {
-    try {
-      return Deno.readTextFileSync(`${this.path}/${path}`);
-    } catch (error) {
-      if (!(error instanceof Deno.errors.NotFound)) throw error;
-      const advice = path === CA_KEY && this.#has(`${CA}/ca.crt`)
-        ? "Copy it back, or create a new CA with: dkv certs renew --ca"
-        : "Create certificates with: dkv certs init";
-      throw new CommandError(`${this.path}/${path} does not exist. ${advice}`);
-    }
+    const file = readIfExists(`${this.path}/${path}`);
+    if (file !== null) return file.text;
+    const advice = path === CA_KEY && this.#has(`${CA}/ca.crt`)
+      ? "Copy it back, or create a new CA with: dkv certs renew --ca"
+      : "Create certificates with: dkv certs init";
+    throw new CommandError(`${this.path}/${path} does not exist. ${advice}`);
   }
 
   #write(name: string, files: Readonly<Record<string, string>>): void {

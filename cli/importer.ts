@@ -14,6 +14,7 @@
  * @module
  */
 
+import { toLatin1 } from "../base/latin1.ts";
 import { KIB, LIMITS } from "../base/limits.ts";
 import { allWrites } from "../base/outcome.ts";
 import type { Client, PutOperation } from "../client/client.ts";
@@ -31,21 +32,24 @@ const SAVE_MS = 1000;
 const READ_BYTES = 256 * KIB;
 
 /** The content of FILE.progress. */
-interface Progress {
+interface Progress extends FileVersion {
   /** All lines up to this line are imported. */
   readonly line: number;
-  /** Size and modification time show whether FILE has changed since. */
-  readonly bytes: number;
-  readonly modifiedMs: number;
   /** Where the lines went. */
   readonly target: string | undefined;
+}
+
+/** Size and modification time show whether a file has changed. */
+interface FileVersion {
+  readonly bytes: number;
+  readonly modifiedMs: number;
 }
 
 /** The file or stream to import, and the progress made. */
 export class Source {
   readonly #path: string;
   /** Null for standard input. */
-  readonly #file: { bytes: number; modifiedMs: number } | null;
+  readonly #file: FileVersion | null;
   /** The number of lines at the beginning that are not imported. */
   readonly #skipped: number;
   /** All lines up to this line are imported; 0 if none are. */
@@ -60,7 +64,7 @@ export class Source {
 
   private constructor(
     path: string,
-    file: { bytes: number; modifiedMs: number } | null,
+    file: FileVersion | null,
     skipped: number,
   ) {
     this.#path = path;
@@ -167,9 +171,7 @@ export class Source {
     }
   }
 
-  /**
-   * Records that all lines up to this line are imported, and saves the progress from time to time.
-   */
+  /** Records that all lines up to this line are imported, and saves the progress from time to time. */
   async done(line: number): Promise<void> {
     this.doneLine = line;
     if (performance.now() - this.#savedMs < SAVE_MS) return;
@@ -231,13 +233,10 @@ async function readProgress(path: string): Promise<Progress> {
   throw new CommandError(`Nothing to resume: ${name} is invalid`);
 }
 
-async function* chunksOf(
-  file: Deno.FsFile,
-): AsyncGenerator<Uint8Array, void, undefined> {
+/** Reads larger chunks than `file.readable`, into one buffer. */
+async function* chunksOf(file: Deno.FsFile): AsyncGenerator<Uint8Array> {
   const buffer = new Uint8Array(READ_BYTES);
-  while (true) {
-    const count = await file.read(buffer);
-    if (count === null) return;
+  for (let count; (count = await file.read(buffer)) !== null;) {
     yield buffer.subarray(0, count);
   }
 }
@@ -284,7 +283,8 @@ export class BatchWriter implements AsyncDisposable {
     const { key, value, expiresAtMs = Infinity } = record;
     const ttlMs = expiresAtMs - Date.now();
     if (ttlMs <= 0) return;
-    const name = Buffer.from(key).toString("latin1");
+    const expiry = ttlMs < Infinity && { ttlMs };
+    const name = toLatin1(key);
     const bytes = key.length + value.length;
     const isFull = this.#puts.length >= LIMITS.transactionOperationsMax ||
       this.#bytes + bytes > BATCH_BYTES && this.#puts.length > 0 ||
@@ -292,12 +292,7 @@ export class BatchWriter implements AsyncDisposable {
     if (isFull || this.#busy.has(name)) {
       return this.#makeRoom(name).then(() => this.add(record, line));
     }
-    this.#puts.push({
-      type: "put",
-      key,
-      value,
-      ...ttlMs < Infinity && { ttlMs },
-    });
+    this.#puts.push({ type: "put", key, value, ...expiry });
     this.#keys.add(name);
     this.#bytes += bytes;
     this.#line = line;
@@ -313,11 +308,10 @@ export class BatchWriter implements AsyncDisposable {
 
   /** After a failure: waits for the transactions in flight and saves the progress. */
   async [Symbol.asyncDispose](): Promise<void> {
-    while (this.#inFlight.length > 0) {
-      const batch = this.#inFlight.shift();
+    for (const { line, settled } of this.#inFlight) {
       // When resumed, the import repeats everything from the first failed transaction on.
-      if (await batch?.settled !== null) this.#inFlight.length = 0;
-      else if (batch !== undefined) this.#source.doneLine = batch.line;
+      if (await settled !== null) break;
+      this.#source.doneLine = line;
     }
     await this.#source.save();
   }
@@ -340,10 +334,7 @@ export class BatchWriter implements AsyncDisposable {
         ),
       )
       : this.#client.transact({ then: this.#puts });
-    const settled = writes.then(
-      () => null,
-      (error: unknown) => ({ error }),
-    );
+    const settled = writes.then(() => null, (error: unknown) => ({ error }));
     this.#inFlight.push({ line: this.#line, keys, settled });
     this.#puts = [];
     this.#keys = new Set();

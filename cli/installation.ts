@@ -11,6 +11,7 @@
  * @module
  */
 
+import { existsSync } from "node:fs";
 import { assert, DkvError } from "../base/errors.ts";
 import { parentDirectory } from "../base/files.ts";
 import { readVariable } from "./terminal.ts";
@@ -51,7 +52,7 @@ export function mayRunDeno(): boolean {
   return state === "granted" && !Deno.build.standalone;
 }
 
-/** The program that runs dkv: the running one, unless only the `deno` in PATH is permitted. */
+/** The program that runs dkv: the running program, unless only the `deno` in PATH is permitted. */
 export function executable(): string {
   const { state } = Deno.permissions.querySync({ name: "run" });
   return state === "granted" ? Deno.execPath() : "deno";
@@ -80,7 +81,7 @@ export async function fetchPackages(checkout?: string): Promise<void> {
 
 /**
  * Deno's error in one line. The first cause, which Deno prints below it as `0: …`, contains all
- * others.
+ * other causes.
  */
 function reasonOf(output: string): string {
   const [, error = output] = output.match(/^error: (.*)$/m) ?? [];
@@ -124,17 +125,10 @@ function packageCache(): string {
 
 /**
  * The configuration file that programs use by default: `config/nodes.json` in the current directory.
- * The package and the binary have one of their own for projects without that file.
+ * The package and the binary have their own copy for projects without that file.
  */
 export function defaultConfig(): string {
-  if (IS_CHECKOUT) return CONFIG;
-  try {
-    Deno.statSync(CONFIG);
-    return CONFIG;
-  } catch (error) {
-    if (error instanceof Deno.errors.NotFound) return pathOf(CONFIG);
-    throw error;
-  }
+  return IS_CHECKOUT || existsSync(CONFIG) ? CONFIG : pathOf(CONFIG);
 }
 
 /** A directory for temporary files. The folder of the package may be read-only. */
@@ -163,15 +157,10 @@ function pathOf(name: string): string {
   return decodeURIComponent(new URL(`../${name}`, import.meta.url).pathname);
 }
 
-// ------------------------------------------------------------------ certificates
-// Finds the certificate of a node: in `certs/ID` beside its data directory.
-//
-// ```text
-//   data/node1/         the data of node1
-//   data/certs/node1/   its certificate
-// ```
-
-/** Null if the node has none, and so no TLS. */
+/**
+ * The folder with the certificate of a node: `data/certs/node1` for the data in `data/node1`. Null if the node
+ * has no certificate, and so no TLS.
+ */
 export function certificatesBeside(dataDir: string, id: string): string | null {
   const folder = `${parentDirectory(dataDir)}/certs/${id}`;
   try {

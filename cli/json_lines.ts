@@ -7,8 +7,8 @@
  *     {"key":"code","value":"42","expiresAt":"2026-12-25T10:15:00.000Z"}
  *     {"keyBase64":"/wA=","valueBase64":"AAEC"}
  *
- * The first line of an export is the revision of the cluster. Bytes that aren't UTF-8 are encoded as base64, in a field with another name, so that an import
- * restores exactly what was exported.
+ * The first line of an export is a revision that the cluster had reached. Bytes that aren't UTF-8 are encoded
+ * as base64, in a field with another name, so that an import restores exactly what was exported.
  *
  * @module
  */
@@ -26,14 +26,13 @@ export const LINE_BYTES_MAX = 6 * LIMITS.commandBytesMax +
   64 * KIB;
 
 const encoder = new TextEncoder();
-const strict = new TextDecoder("utf-8", { fatal: true, ignoreBOM: true });
 
 /** A key and its value. */
 export interface KeyValueRecord {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   /** Unix time; absent for never. */
-  readonly expiresAtMs?: number;
+  readonly expiresAtMs?: number | undefined;
 }
 
 /** Consecutive lines of a file. */
@@ -93,11 +92,6 @@ export function formatRecord(
   return `${JSON.stringify(record)}\n`;
 }
 
-/** The revision that the exported cluster had reached, at least. */
-export interface RevisionRecord {
-  readonly revision: number;
-}
-
 /**
  * Parses a line of an export; null if it is empty. Unknown fields are ignored, so that the output
  * of `dkv list --json` can be imported too.
@@ -106,7 +100,7 @@ export interface RevisionRecord {
  */
 export function parseRecord(
   line: string,
-): KeyValueRecord | RevisionRecord | null {
+): KeyValueRecord | { revision: number } | null {
   if (line.trim() === "") return null;
   let fields: unknown;
   try {
@@ -125,8 +119,12 @@ export function parseRecord(
   const key = bytesOf(fields as Record<string, unknown>, "key");
   const value = bytesOf(fields as Record<string, unknown>, "value");
   if (key.length === 0) throw new CommandError("key is empty");
-  checkLength("key", key.length, LIMITS.commandBytesMax);
-  checkLength("value", value.length, LIMITS.commandBytesMax);
+  for (const [name, { length }] of Object.entries({ key, value })) {
+    if (length <= LIMITS.commandBytesMax) continue;
+    throw new CommandError(
+      `${name} is too large: ${length} bytes, at most ${LIMITS.commandBytesMax}`,
+    );
+  }
   if (!("expiresAt" in fields)) return { key, value };
   const expiresAtMs = typeof fields.expiresAt === "string"
     ? Date.parse(fields.expiresAt)
@@ -135,13 +133,6 @@ export function parseRecord(
     throw new CommandError("expiresAt is not a time");
   }
   return { key, value, expiresAtMs };
-}
-
-function checkLength(name: string, length: number, max: number): void {
-  if (length <= max) return;
-  throw new CommandError(
-    `${name} is too large: ${length} bytes, at most ${max}`,
-  );
 }
 
 function bytesOf(fields: Record<string, unknown>, name: string): Uint8Array {
@@ -204,18 +195,11 @@ export async function* readLines(
 
 function decode(pieces: readonly Uint8Array[], first: number): string[] {
   const bytes = Buffer.concat(pieces);
-  try {
-    return strict.decode(bytes).split("\n");
-  } catch {
-    let line = first;
-    let start = 0;
-    // A newline byte is never part of another UTF-8 character, so lines can be checked one by one.
-    for (let at = 0; at <= bytes.length; at++) {
-      if (at < bytes.length && bytes[at] !== 0x0a) continue;
-      if (decodeUtf8(bytes.subarray(start, at)) === null) break;
-      start = at + 1;
-      line++;
-    }
-    throw new CommandError(`${line}: not UTF-8`);
-  }
+  const text = decodeUtf8(bytes);
+  if (text !== null) return text.split("\n");
+  // A newline byte is never part of another UTF-8 character, so lines can be checked one by one.
+  const at = bytes.toString("latin1").split("\n").findIndex((line) =>
+    decodeUtf8(Buffer.from(line, "latin1")) === null
+  );
+  throw new CommandError(`${first + at}: not UTF-8`);
 }

@@ -29,21 +29,11 @@ import {
 /** The exit code of the commands that run nodes, after any error. */
 const LAUNCH_FAILED = 1;
 
-/** Runs a command line as the whole work of this process, and returns the exit code. */
+/** Runs a command line, prints an error if there is one, and returns the exit code. */
 export async function main(args: readonly string[]): Promise<number> {
   configureColors();
   stopWithParent();
-  return await execute(args, {
-    out: new Output(Deno.stdout),
-    onStart: dropPermissions,
-  });
-}
-
-/** Runs a command line, prints an error if there is one, and returns the exit code. */
-export async function execute(
-  args: readonly string[],
-  { out, onStart }: { out: Output; onStart?: (command: Command) => void },
-): Promise<number> {
+  const out = new Output(Deno.stdout);
   let name = "";
   try {
     const parsed = parseArguments(withoutTaskDashes(args), COMMANDS);
@@ -58,7 +48,7 @@ export async function execute(
       note(generalHelp(COMMANDS));
       code = EXIT.usage;
     } else {
-      onStart?.(command);
+      dropPermissions(command);
       code = await run(command, new Invocation(parsed, { command, out }));
     }
     await out.flush();

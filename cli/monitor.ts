@@ -5,7 +5,12 @@
  */
 
 import { DkvError, type ErrorCode } from "../base/errors.ts";
-import type { Client, ConnectOptions, DatabaseList } from "../client/client.ts";
+import type {
+  Client,
+  ConnectOptions,
+  DatabaseList,
+  NodeStatus,
+} from "../client/client.ts";
 import {
   hasReason,
   isLimited,
@@ -80,10 +85,8 @@ export function majorityText(rows: readonly Row[]): string | null {
   if (rows.some((row) => hasReason(row) || row.isStalled)) return null;
   if (statuses.some(({ leader }) => leader !== "")) return null;
   const voters = newest.members.filter(({ suffrage }) => suffrage === "voter");
-  const running =
-    voters.filter((voter) =>
-      statuses.some(({ nodeId }) => nodeId === voter.nodeId)
-    ).length;
+  const ids = statuses.map(({ nodeId }) => nodeId);
+  const running = voters.filter(({ nodeId }) => ids.includes(nodeId)).length;
   const majority = Math.floor(voters.length / 2) + 1;
   if (running >= majority) return null;
   const verb = running === 1 ? "is" : "are";
@@ -93,7 +96,7 @@ export function majorityText(rows: readonly Row[]): string | null {
 
 /**
  * Polls the status of all members over connections that stay open. Each node gets one attempt
- * without retries, so that a dead one doesn't delay the table.
+ * without retries, so that a dead node doesn't delay the table.
  */
 export class Monitor implements AsyncDisposable {
   /** The addresses that the user has given, then the addresses that members have reported. */
@@ -158,19 +161,14 @@ export class Monitor implements AsyncDisposable {
       );
     }
     const client = this.#client;
-    return await Promise.all(addresses.map(async (address) => {
-      try {
-        return { address, status: await client.status(address, { timeoutMs }) };
-      } catch (error) {
-        return await failureOf(address, error);
-      }
-    }));
+    return await Promise.all(
+      addresses.map((address) =>
+        rowOf(address, client.status(address, { timeoutMs }))
+      ),
+    );
   }
 
-  /**
-   * Finds members that haven't been polled yet. Compares ids, because a node may have two
-   * addresses.
-   */
+  /** Finds members that haven't been polled yet. Compares ids, because a node may have two addresses. */
   #discover(rows: readonly Row[]): string[] {
     const ids = new Set(rows.map(({ status }) => status?.nodeId));
     const members = rows.flatMap(({ status }) => status?.members ?? []);
@@ -197,14 +195,15 @@ async function rowWithoutLogin(
   const connections = new Connections([address], {
     tls: typeof tls === "object" ? tls : null,
   });
-  try {
-    const endpoint = new Endpoint(connections.all[0]!);
-    return { address, status: await endpoint.status({ timeoutMs }) };
-  } catch (error) {
-    return await failureOf(address, error);
-  } finally {
-    connections.close();
-  }
+  const status = new Endpoint(connections.all[0]!).status({ timeoutMs });
+  return await rowOf(address, status).finally(() => connections.close());
+}
+
+function rowOf(address: string, asked: Promise<NodeStatus>): Promise<Row> {
+  return asked.then(
+    (status) => ({ address, status }),
+    (error) => failureOf(address, error),
+  );
 }
 
 /** The row of a node without a status. A node that waits for other nodes gives the reason. */

@@ -7,7 +7,8 @@
 
 import { formatCount, formatDuration } from "../base/text.ts";
 import { bold, setColorEnabled } from "@std/fmt/colors";
-import { after } from "../base/timer.ts";
+import { TIMER_MS_MAX } from "../base/timer.ts";
+import { setTimeout as delay } from "node:timers/promises";
 
 const BUFFER_BYTES = 64 * 1024;
 /** The progress bar is redrawn at most this often. */
@@ -22,10 +23,7 @@ const COLOR_REGEXP = /\x1b\[[0-9;]*m/g;
 const encoder = new TextEncoder();
 
 /** The part of `Deno.stdout` that {@linkcode Output} uses. */
-export interface Sink {
-  write(bytes: Uint8Array): Promise<number>;
-  isTerminal(): boolean;
-}
+type Sink = Pick<typeof Deno.stdout, "write" | "isTerminal">;
 
 /** Buffered output: few large writes instead of many small ones. */
 export class Output {
@@ -125,9 +123,7 @@ export function oneLine(text: string): string {
 }
 
 /** The part of `Deno.stderr` that {@linkcode ProgressBar} uses. */
-export interface Screen {
-  writeSync(bytes: Uint8Array): number;
-}
+type Screen = Pick<typeof Deno.stderr, "writeSync">;
 
 /** Options of {@linkcode ProgressBar}. */
 export interface ProgressBarOptions {
@@ -143,6 +139,12 @@ function defaultScreen(): Screen | null {
   return Deno.stderr.isTerminal() && !isDumbTerminal() ? Deno.stderr : null;
 }
 
+interface Progress {
+  readonly timeMs: number;
+  readonly records: number;
+  readonly fraction: number | null;
+}
+
 /**
  * Shows progress on one line of the terminal, or nothing if there is no terminal:
  *
@@ -155,7 +157,7 @@ export class ProgressBar {
   readonly #startMs: number;
   #drawnMs = -Infinity;
   /** Progress during the last {@linkcode RATE_MS}, oldest first. */
-  #samples: { timeMs: number; records: number; fraction: number }[] = [];
+  readonly #samples: Progress[] = [];
 
   constructor(
     label: string,
@@ -173,11 +175,12 @@ export class ProgressBar {
     const now = this.#now();
     if (this.#screen === null || now - this.#drawnMs < REDRAW_MS) return;
     this.#drawnMs = now;
-    this.#samples.push({ timeMs: now, records, fraction: fraction ?? 0 });
+    const latest = { timeMs: now, records, fraction };
+    this.#samples.push(latest);
     while ((this.#samples[1]?.timeMs ?? now) < now - RATE_MS) {
       this.#samples.shift();
     }
-    this.#draw(this.#text({ now, records, fraction }));
+    this.#draw(this.#text(this.#samples[0] ?? latest, latest));
   }
 
   /** Clears the line. Returns the seconds since the start. */
@@ -186,22 +189,13 @@ export class ProgressBar {
     return (this.#now() - this.#startMs) / 1000;
   }
 
-  #text(
-    { now, records, fraction }: {
-      now: number;
-      records: number;
-      fraction: number | null;
-    },
-  ): string {
-    const [first] = this.#samples;
-    const seconds = (now - (first?.timeMs ?? now)) / 1000;
-    const perSecond = seconds > 0
-      ? (records - (first?.records ?? 0)) / seconds
-      : 0;
+  #text(first: Progress, { timeMs, records, fraction }: Progress): string {
+    const seconds = (timeMs - first.timeMs) / 1000;
+    const perSecond = seconds > 0 ? (records - first.records) / seconds : 0;
     const parts = [`${formatCount(records)} records`];
     if (perSecond > 0) parts.push(`${formatCount(perSecond)}/s`);
     if (fraction === null) return `${this.#label}  ${parts.join("  ")}`;
-    const gained = fraction - (first?.fraction ?? 0);
+    const gained = fraction - (first.fraction ?? 0);
     if (gained > 0) {
       const leftSeconds = (1 - fraction) * seconds / gained;
       parts.push(`${formatDuration(leftSeconds)} left`);
@@ -247,16 +241,19 @@ export class StopSignals implements Disposable {
   /** The first signal that was received; null if there was none. */
   received: Deno.Signal | null = null;
   readonly #controller = new AbortController();
-  readonly #listeners: readonly (readonly [Deno.Signal, () => void])[];
+  readonly #listening = new DisposableStack();
   #callback: (signal: Deno.Signal) => void = () => {};
 
   constructor() {
-    const signals: readonly Deno.Signal[] = ["SIGINT", "SIGTERM"];
-    this.#listeners = signals.map((signal) => {
-      const listener = () => this.#receive(signal);
+    for (const signal of ["SIGINT", "SIGTERM"] as const) {
+      const listener = () => {
+        this.received ??= signal;
+        this.#controller.abort(new StoppedError(signal));
+        this.#callback(signal);
+      };
       Deno.addSignalListener(signal, listener);
-      return [signal, listener] as const;
-    });
+      this.#listening.defer(() => Deno.removeSignalListener(signal, listener));
+    }
   }
 
   /** Aborted by the first signal, with a {@linkcode StoppedError} as the reason. */
@@ -264,39 +261,19 @@ export class StopSignals implements Disposable {
     return this.#controller.signal;
   }
 
-  /**
-   * Calls `callback` for every signal from now on, and immediately if one has already been
-   * received.
-   */
+  /** Calls `callback` for every signal from now on, and immediately if a signal has already been received. */
   onSignal(callback: (signal: Deno.Signal) => void): void {
     this.#callback = callback;
     if (this.received !== null) callback(this.received);
   }
 
   /** Resolves after `ms` milliseconds, or as soon as a signal is received. */
-  sleep(ms: number): Promise<void> {
-    const { promise, resolve } = Promise.withResolvers<void>();
-    const timer = after(ms, resolve);
-    const wake = () => {
-      clearTimeout(timer);
-      resolve();
-    };
-    if (this.abortSignal.aborted) wake();
-    this.abortSignal.addEventListener("abort", wake);
-    return promise.finally(() =>
-      this.abortSignal.removeEventListener("abort", wake)
-    );
+  async sleep(ms: number): Promise<void> {
+    const options = { signal: this.abortSignal };
+    await delay(Math.min(ms, TIMER_MS_MAX), null, options).catch(() => {});
   }
 
   [Symbol.dispose](): void {
-    for (const [signal, listener] of this.#listeners) {
-      Deno.removeSignalListener(signal, listener);
-    }
-  }
-
-  #receive(signal: Deno.Signal): void {
-    this.received ??= signal;
-    this.#controller.abort(new StoppedError(signal));
-    this.#callback(signal);
+    this.#listening.dispose();
   }
 }

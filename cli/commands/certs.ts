@@ -38,20 +38,15 @@ const ACTIONS: Actions<Action> = {
     const { configOf } = await import("../launch/node_config.ts");
     await folder.init(configOf(cli), cli.flags.kubeadm);
   }],
-  node: [
-    ["ID"],
-    (folder, { positionals: [, id = ""], flags }) =>
-      folder.addNode(id, flags.hosts?.split(",") ?? []),
-  ],
-  client: [
-    ["NAME"],
-    (folder, { positionals: [, name = ""] }) =>
-      folder.add({ type: "user", name }),
-  ],
-  renew: [
-    [],
-    (folder, { flags }) => flags.ca ? folder.renewAuthority() : folder.renew(),
-  ],
+  node: [["ID"], (folder, { positionals: [, id = ""], flags }) => {
+    return folder.addNode(id, flags.hosts?.split(",") ?? []);
+  }],
+  client: [["NAME"], (folder, { positionals: [, name = ""] }) => {
+    return folder.add({ type: "user", name });
+  }],
+  renew: [[], (folder, { flags }) => {
+    return flags.ca ? folder.renewAuthority() : folder.renew();
+  }],
   "drop-old-ca": [[], (folder) => folder.dropOldAuthority()],
   show: [[], show],
 };

@@ -45,14 +45,11 @@ type Values = ValuesOf<typeof FLAGS>;
 type Action = (client: Client, name: string, flags: Values) => Promise<unknown>;
 
 const ACTIONS: Actions<Action> = {
-  create: [
-    ["NAME"],
-    ({ databases }, name, { shards, replicas, ...flags }) =>
-      databases.create(
-        name,
-        defined({ shards, replicas, quota: quotaOf(flags) }),
-      ),
-  ],
+  create: [["NAME"], ({ databases }, name, flags) => {
+    const { shards, replicas } = flags;
+    const quota = quotaOf(flags);
+    return databases.create(name, defined({ shards, replicas, quota }));
+  }],
   quota: [["NAME"], async ({ databases }, name, flags) => {
     const changed = quotaOf(flags);
     if (Object.keys(changed).length === 0) {
@@ -186,9 +183,8 @@ function databaseTable(databases: readonly DatabaseInfo[]): string[] {
     String(shards.filter(({ isMoving }) => isMoving).length),
     quotaText(quota),
   ]);
-  return table([
-    ...["DATABASE", "SHARDS", "NODES", "LOAD", "SIZE", "MOVING", "QUOTA"],
-  ], rows);
+  const headings = "DATABASE SHARDS NODES LOAD SIZE MOVING QUOTA".split(" ");
+  return table(headings, rows);
 }
 
 function shardsText(shards: DatabaseInfo["shards"]): string {
@@ -202,14 +198,10 @@ function sum(numbers: readonly number[]): number {
 
 /** `node1, node2`. With the number of shards on each node, unless all nodes have all of them. */
 function nodesText(shards: DatabaseInfo["shards"]): string {
-  const counts = new Map<string, number>();
-  for (const node of shards.flatMap(({ nodes }) => nodes)) {
-    counts.set(node, (counts.get(node) ?? 0) + 1);
-  }
-  return [...counts].sort(([a], [b]) => a < b ? -1 : 1)
-    .map(([node, count]) =>
-      count === shards.length ? node : `${node} (${count})`
-    ).join(", ");
+  const all = shards.flatMap(({ nodes }) => nodes).sort();
+  return [...Map.groupBy(all, (node) => node)].map(([node, { length }]) =>
+    length === shards.length ? node : `${node} (${length})`
+  ).join(", ");
 }
 
 function quotaText({ bytes, keys, requestsPerSecond }: Required<Quota>) {
@@ -228,7 +220,7 @@ function find({ databases }: DatabaseList, name: string): DatabaseInfo {
 }
 
 /** The limits that the flags set. */
-function quotaOf(flags: Omit<Values, "shards" | "replicas">): Quota {
+function quotaOf(flags: Values): Quota {
   return defined({
     bytes: flags["max-bytes"],
     keys: flags["max-keys"],

@@ -36,6 +36,9 @@ const LATER_REVISIONS = 1_000_000_000;
 /** How many expiry times an export asks for at once. */
 const TTL_CALLS_MAX = 32;
 
+const LEASES_LEFT_OUT =
+  "dkv: without a majority, the expiry times of leases are not exported. dkv backup --data keeps them";
+
 const PATIENT_FLAGS = { ...DATABASE_FLAGS, timeout: timeoutFlag(TIMEOUT_MS) };
 const { json: _, ...EXPORT_FLAGS } = PATIENT_FLAGS;
 
@@ -65,15 +68,13 @@ const exportRecords = command({
     const keys = listedKeys(cli);
     const isAll = "prefix" in keys && keys.prefix === "";
     await using client = await connect(cli, { timeoutMs: TIMEOUT_MS });
-    const stores = await mapShards(
-      { client, cli, timeoutMs: TIMEOUT_MS },
-      async (one) => {
-        const status = await one.status();
-        if (serializable) return status;
-        // The node may be behind, or have no replica.
-        return { ...status, revision: (await one.transact({})).revision };
-      },
-    );
+    const shards = { cli, client, timeoutMs: TIMEOUT_MS };
+    const stores = await mapShards(shards, async (one) => {
+      const status = await one.status();
+      if (serializable) return status;
+      // The node may be behind, or have no replica.
+      return { ...status, revision: (await one.transact({})).revision };
+    });
     const current = Math.max(...stores.map(({ revision }) => revision));
     const count = stores.reduce((sum, { keys }) => sum + keys, 0);
     const total = isAll ? count : null;
@@ -102,29 +103,22 @@ async function* recordsOf(
   options: ListOptions,
 ): AsyncGenerator<KeyValueRecord> {
   let hasMajority = true;
-  const recordOf = async (
-    { keyBytes: key, value, lease, expiresAtMs }: Entry,
-  ) => {
-    if (expiresAtMs !== null) return { key, value, expiresAtMs };
-    if (lease === 0n || !hasMajority) return { key, value };
+  const expiryOf = async ({ keyBytes, lease, expiresAtMs }: Entry) => {
+    if (expiresAtMs !== null) return expiresAtMs;
+    if (lease === 0n || !hasMajority) return undefined;
     try {
-      const leftMs =
-        await client.ttl(key, options.serializable ? BRIEFLY : {}) ?? 0;
-      return {
-        key,
-        value,
-        ...leftMs < Infinity && { expiresAtMs: Date.now() + leftMs },
-      };
+      const patience = options.serializable ? BRIEFLY : {};
+      const leftMs = await client.ttl(keyBytes, patience) ?? 0;
+      return leftMs < Infinity ? Date.now() + leftMs : undefined;
     } catch (error) {
       if (!options.serializable) throw error;
-      if (hasMajority) {
-        note(
-          "dkv: without a majority, the expiry times of leases are not exported. dkv backup --data keeps them",
-        );
-      }
+      if (hasMajority) note(LEASES_LEFT_OUT);
       hasMajority = false;
-      return { key, value };
     }
+  };
+  const recordOf = async (entry: Entry) => {
+    const expiresAtMs = await expiryOf(entry);
+    return { key: entry.keyBytes, value: entry.value, expiresAtMs };
   };
   const entries: Entry[] = [];
   const take = () => Promise.all(entries.splice(0).map(recordOf));
@@ -139,18 +133,14 @@ async function* recordsOf(
 async function noteOtherDatabases(client: Client): Promise<void> {
   const own = (await client.status()).database || "default";
   // Listing them needs a majority and the role root.
-  const others = await client.databases.list(BRIEFLY).then(
-    ({ databases }) =>
-      databases.map(({ name }) => name).filter((name) => name !== own).join(
-        ", ",
-      ),
-    () => "any other databases",
+  const list = await client.databases.list(BRIEFLY).catch(() => null);
+  const names = list?.databases.map(({ name }) => name);
+  const others = names?.filter((name) => name !== own).join(", ");
+  if (others === "") return;
+  const omitted = others ?? "any other databases";
+  note(
+    `dkv: this export of ${own} leaves out ${omitted}. dkv backup saves everything`,
   );
-  if (others !== "") {
-    note(
-      `dkv: this export of ${own} leaves out ${others}. dkv backup saves everything`,
-    );
-  }
 }
 
 /**
@@ -172,10 +162,7 @@ async function writeTo(
   if (path === undefined || path === "-") return await write(out);
   const partial = `${path}.partial`;
   using file = await Deno.create(partial);
-  const target = new Output({
-    write: (bytes) => file.write(bytes),
-    isTerminal: () => false,
-  });
+  const target = new Output(file);
   try {
     await write(target);
     await target.flush();

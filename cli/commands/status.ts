@@ -137,14 +137,10 @@ function exitCodeFor(cli: Invocation, rows: readonly Row[]): number {
 /** @throws {DkvError} AUTH_REQUIRED if the nodes don't tell this client. */
 function mayStopNode(rows: readonly Row[]): boolean {
   const statuses = rows.flatMap(({ status }) => status ?? []);
-  if (
-    statuses.every(isLimited) &&
-    statuses.some(({ notReady }) => notReady === "")
-  ) {
-    throw new DkvError(
-      "AUTH_REQUIRED",
-      "Log in to see whether a node may be stopped",
-    );
+  const isReady = statuses.some(({ notReady }) => notReady === "");
+  if (isReady && statuses.every(isLimited)) {
+    const text = "Log in to see whether a node may be stopped";
+    throw new DkvError("AUTH_REQUIRED", text);
   }
   return summaryOf(rows)?.mayStopNode ?? false;
 }
@@ -184,14 +180,13 @@ async function show(
   if (databases !== null) await out.line(`\n${databases.join("\n")}`);
 }
 
-/** The highest known log index. A node's lag is its distance from it. */
+/** The highest known log index. A node's lag is its distance from this index. */
 function newestIndex(rows: readonly Row[]): number {
-  return Math.max(
-    0,
-    ...rows.map(({ status }) =>
-      Math.max(status?.commitIndex ?? 0, status?.appliedIndex ?? 0)
-    ),
-  );
+  const statuses = rows.flatMap(({ status }) => status ?? []);
+  const indexes = statuses.flatMap((
+    one,
+  ) => [one.commitIndex, one.appliedIndex]);
+  return Math.max(0, ...indexes);
 }
 
 /** These columns fit in a terminal of 80 characters. `--json` prints everything. */
@@ -200,42 +195,32 @@ const HEADINGS = "NODE ADDRESS ROLE LAG REVISION KEYS SIZE VERSION".split(" ");
 /** Formats the summary and the table. Adds advice about a missing majority and certificates. */
 export function statusTable(rows: readonly Row[]): string[] {
   const newest = newestIndex(rows);
+  const statuses = rows.flatMap(({ status }) => status ?? []);
   // Other members know the id of an unreachable node.
-  const ids = new Map(
-    rows.flatMap(({ status }) => status?.members ?? [])
-      .map(({ address, nodeId }) => [address, nodeId]),
-  );
+  const members = statuses.flatMap(({ members }) => members);
   const cells = rows.map((row) => {
     const { address, status } = row;
-    return status === undefined
-      ? [ids.get(address) ?? "?", address, failureText(row)]
-      : isLimited(status)
-      ? [status.nodeId, address, status.role]
-      : [
-        status.nodeId,
-        address,
-        status.role,
-        String(newest - status.appliedIndex),
-        String(status.revision),
-        String(status.keys),
-        format(status.diskBytes, { binary: true }),
-        status.version,
-      ];
+    if (status === undefined) {
+      const member = members.findLast((one) => one.address === address);
+      return [member?.nodeId ?? "?", address, failureText(row)];
+    }
+    const { nodeId, role, appliedIndex, revision, keys, version } = status;
+    if (isLimited(status)) return [nodeId, address, role];
+    const numbers = [newest - appliedIndex, revision, keys].map(String);
+    const size = format(status.diskBytes, { binary: true });
+    return [nodeId, address, role, ...numbers, size, version];
   });
   const majority = majorityText(rows);
   const upgrade = upgradeOf(rows);
   return [
     ...summaryLine(rows),
     ...table(HEADINGS, cells, paint),
-    ...rows.flatMap(({ status }) =>
-      status?.diskWarning
-        ? yellow(`${status.nodeId}: ${status.diskWarning}`)
-        : []
+    ...statuses.filter(({ diskWarning }) => diskWarning).map((one) =>
+      yellow(`${one.nodeId}: ${one.diskWarning}`)
     ),
     ...majority === null ? [] : [majority],
     ...upgrade.isPending ? [yellow(upgrade.summary)] : [],
-    ...rows.flatMap(({ status }) => status?.certificateWarning || [])
-      .map(yellow),
+    ...statuses.flatMap((one) => one.certificateWarning || []).map(yellow),
   ];
 }
 

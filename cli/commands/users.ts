@@ -4,6 +4,7 @@
  * @module
  */
 
+import { toLatin1 } from "../../base/latin1.ts";
 import { afterChange } from "../../base/outcome.ts";
 import { printable } from "../../base/text.ts";
 import type { Keys } from "../../client/client.ts";
@@ -123,18 +124,14 @@ function keysOf(cli: Invocation<typeof ROLE_FLAGS>): Keys {
 
 /** `orders/…` for a prefix, `a` for a single key, otherwise the bounds. */
 function rangeText({ start, end }: Permission): string {
-  const isKey = end.length === start.length + 1 && end.at(-1) === 0 &&
-    start.every((byte, at) => byte === end[at]);
-  if (isKey) return printable(start);
-  const last = start.length - 1;
-  const isPrefix = end.length === start.length && last >= 0 &&
-    end[last] === start[last]! + 1 &&
-    start.subarray(0, last).every((byte, at) => byte === end[at]);
-  if (isPrefix) return `${printable(start)}…`;
-  if (start.length === 0 && end.length === 0) return "all";
-  return `${printable(start)} to ${
-    end.length === 0 ? "the end" : printable(end)
-  }`;
+  const [from, to] = [toLatin1(start), toLatin1(end)];
+  if (to === `${from}\0`) return printable(start);
+  const last = start.at(-1);
+  const afterPrefix = last !== undefined &&
+    from.slice(0, -1) + String.fromCharCode(last + 1);
+  if (to === afterPrefix) return `${printable(start)}…`;
+  if (from === "" && to === "") return "all";
+  return `${printable(start)} to ${printable(end) || "the end"}`;
 }
 
 // ------------------------------------------------------------------ users
@@ -200,9 +197,10 @@ const user = command({
   flags: USER_FLAGS,
   run: (cli) =>
     changeOrList(cli, USER_ACTIONS, ({ users }) => {
-      const rows = users.map((
-        one,
-      ) => [one.name, loginOf(one), usedBy(one), one.roles.join(", ")]);
+      const rows = users.map((user) => {
+        const { name, roles } = user;
+        return [name, loginOf(user), usedBy(user), roles.join(", ")];
+      });
       const headings = ["USER", "LOGIN", "DATABASE", "ROLES"];
       return cli.print(users, table(headings, rows));
     }),

@@ -5,16 +5,7 @@
  * @module
  */
 
-import {
-  blue,
-  bold,
-  cyan,
-  dim,
-  green,
-  magenta,
-  red,
-  yellow,
-} from "@std/fmt/colors";
+import * as colors from "@std/fmt/colors";
 import { type Config, readConfig } from "../../base/config.ts";
 import { DkvError } from "../../base/errors.ts";
 import { DEFAULT_ENDPOINTS } from "../../client/addresses.ts";
@@ -31,7 +22,8 @@ import { localConfig } from "./local_cluster.ts";
 
 const DEFAULT_DATA = "data";
 
-const COLORS = [cyan, magenta, yellow, blue, green];
+const { bold, dim, green, red, yellow } = colors;
+const COLORS = [colors.cyan, colors.magenta, yellow, colors.blue, green];
 
 /**
  * Ctrl-C arrives more than once: the terminal sends it to all processes, and `deno task` and npx
@@ -62,7 +54,7 @@ export async function runCluster(
 /** Stays open, because the lock on it lasts until the file is closed. */
 let directory: Deno.FsFile | undefined;
 
-/** Locks the data directory, so that a second cluster on it fails with one clear message. */
+/** Locks the data directory, so that a second cluster in it fails with one clear message. */
 function lockDirectory(data: string): void {
   try {
     Deno.mkdirSync(data, { recursive: true, mode: 0o700 });
@@ -165,20 +157,9 @@ function formatLine(line: string): string {
   const { time = "", level = "", rest = line } =
     line.match(LINE_REGEXP)?.groups ?? {};
   if (time === "") return line;
-  const clock = dim(localTime(new Date(time)));
-  switch (level) {
-    case "error":
-      return `${clock} ${red(rest)}`;
-    case "warn":
-      return `${clock} ${yellow(rest)}`;
-    default:
-      return `${clock} ${rest}`;
-  }
-}
-
-function localTime(time: Date): string {
-  return [time.getHours(), time.getMinutes(), time.getSeconds()]
-    .map((part) => String(part).padStart(2, "0")).join(":");
+  const clock = dim(new Date(time).toTimeString().slice(0, 8));
+  const paint = level === "error" ? red : level === "warn" ? yellow : String;
+  return `${clock} ${paint(rest)}`;
 }
 
 /** Reports when all nodes are listening, and each new leader of the database `default`. */
@@ -186,36 +167,31 @@ function createAnnouncer(
   config: Config,
   data: string,
 ): (node: NodeProcess, line: string) => void {
-  const { id = "", http } = config.nodes.find(({ http }) => http !== null) ??
-    {};
-  const scheme = http && certificatesBeside(`${data}/${id}`, id)
-    ? "https"
-    : "http";
-  const consoleUrl = http ? `${scheme}://${http.address}/` : null;
+  const web = config.nodes.find(({ http }) => http !== null);
   const addresses = config.nodes.map(({ address }) => address).join(",");
   const endpoints = addresses.startsWith(DEFAULT_ENDPOINTS)
     ? ""
     : ` --endpoints ${addresses}`;
   const listening = new Set<string>();
-  let leader = "";
+  let isFirstLeader = true;
   return ({ id, pid }, line) => {
-    if (line.includes(LISTENING)) {
-      listening.add(id);
-      if (listening.size === config.nodes.length) {
-        print("all nodes are listening");
-      }
-    }
+    if (
+      line.includes(LISTENING) && listening.add(id).size === config.nodes.length
+    ) print("all nodes are listening");
     // Other databases have leaders of their own, and their lines end with `group=ID`.
     if (!line.includes(BECAME_LEADER) || line.includes(" group=")) return;
-    const isFirst = leader === "";
-    leader = id;
+
     print(green(`${bold(id)} is the leader (process ${pid})`));
-    if (isFirst) {
-      if (consoleUrl !== null) print(`the console is at ${bold(consoleUrl)}`);
-      print("in another terminal, try:");
-      for (const command of ["put greeting hello", "get greeting", "status"]) {
-        print(`  ${typed(command + endpoints)}`);
-      }
+    if (!isFirstLeader) return;
+    isFirstLeader = false;
+    if (web?.http) {
+      const hasTls = certificatesBeside(`${data}/${web.id}`, web.id) !== null;
+      const url = `${hasTls ? "https" : "http"}://${web.http.address}/`;
+      print(`the console is at ${bold(url)}`);
+    }
+    print("in another terminal, try:");
+    for (const command of ["put greeting hello", "get greeting", "status"]) {
+      print(`  ${typed(command + endpoints)}`);
     }
   };
 }
@@ -232,7 +208,7 @@ function exitNotice(
 ): string {
   const running = nodes.filter((node) => node.exit === null).length;
   const majority = Math.floor(nodes.length / 2) + 1;
-  // Of more nodes, not all may vote.
+  // With more than three nodes, not all of them may vote.
   const state = nodes.length > 3
     ? `see ${typed("status")}`
     : running >= majority
