@@ -1,6 +1,6 @@
-/** Parsing of the command line, and the messages for mistakes. */
+/** Parsing of the command line. `main_test.ts` has the messages for mistakes. */
 
-import { assertEquals, assertMatch, assertThrows } from "@std/assert";
+import { assertEquals, assertThrows } from "@std/assert";
 import { parseArguments } from "../../cli/arguments.ts";
 import { COMMANDS } from "../../cli/commands/all.ts";
 import { UsageError } from "../../cli/exit.ts";
@@ -28,27 +28,6 @@ Deno.test("arguments: positionals, options, and everything after --", () => {
       COMMANDS,
     );
     assertEquals([given.get("prefix"), positionals], [[value], []]);
-  }
-});
-
-Deno.test("arguments: an error suggests the right command or option", () => {
-  const wrong: [string, RegExp][] = [
-    ["gte a", /Unknown command gte; did you mean get\?/],
-    ["satus", /did you mean status\?/],
-    ["transfer", /did you mean transfer-leader\?/],
-    ["ls", /did you mean list\?/],
-    ["x", /Unknown command x$/],
-    ["frobnicate", /Unknown command frobnicate$/],
-    ["constructor", /Unknown command constructor$/],
-    ["list --limt 3", /no option --limt; did you mean --limit\?/],
-    ["list --key", /did you mean --keys-only\?/],
-    ["put a -5", /Unknown option -5; write -- before a value/],
-    ["get a --without", /get has no option --without$/],
-    ["get a --limit 5", /get has no option --limit$/],
-  ];
-  for (const [line, message] of wrong) {
-    const error = assertThrows(() => parse(line), UsageError);
-    assertMatch(error.message, message, line);
   }
 });
 

@@ -24,7 +24,7 @@ import { tempDir } from "../harness/needs.ts";
 /** Examples that run until Ctrl-C. `locks_test.ts` tests such commands. */
 const ENDLESS: readonly string[] = ["dkv elect team/lead worker-7"];
 
-/** Examples that need several nodes. `main_test.ts` tests them. */
+/** Examples that need several nodes. `status_test.ts` tests them. */
 const SEVERAL_NODES: readonly string[] = ["dkv transfer-leader"];
 
 /** Examples that delete what others need. */
@@ -104,7 +104,10 @@ for (const shell of ["bash", "zsh", "fish"]) {
   terminalTest(`cli: ${shell} accepts its completion script`, async () => {
     await using dir = await tempDir();
     const path = `${dir.path}/completions`;
-    Deno.writeTextFileSync(path, (await run(["completions", shell])).out);
+    Deno.writeTextFileSync(
+      path,
+      (await run(["completions", shell], { inProcess: true })).out,
+    );
     assertEquals(
       await inTerminal(`${shell} -n ${shellWord(path)}`),
       { code: 0, screen: "" },
@@ -192,25 +195,6 @@ async function interruptNode(cluster: TestCluster): Promise<void> {
   assertEquals(code, 0, screen);
   assertMatch(screen, /stopped[^\n]*\n$/);
 }
-
-terminalTest("cli: transfer-leader in a terminal", async () => {
-  await using cluster = await TestCluster.start({
-    settings: { electionTicksMin: 50, requestTimeoutMs: 10_000 },
-  });
-  const [target = ""] = await cluster.followers();
-  const move = `dkv transfer-leader ${target}`;
-  const moved = await openTerminal(cluster, "transfer", move).end();
-  assertEquals(moved, { code: 0, screen: `${target} is the leader\n` });
-  assertEquals(await cluster.leader(), target);
-  const refused = await openTerminal(
-    cluster,
-    "unknown",
-    "dkv transfer-leader node9",
-  )
-    .end();
-  assertEquals(refused.code, 4);
-  assertMatch(refused.screen, /^dkv: [^\n]*\(MEMBERSHIP_REFUSED\)\n$/);
-});
 
 // deno-lint-ignore no-control-regex -- bold on and off
 const BOLD_REGEXP = /\x1b\[(1|22)m/g;

@@ -5,53 +5,47 @@ import {
   assertGreater,
   assertLess,
   assertMatch,
-  assertStringIncludes,
 } from "@std/assert";
-import { connect } from "../../client/client.ts";
 import {
   clusterTest,
   eventually,
+  ONE_NODE,
   type TestCluster,
 } from "../harness/cluster.ts";
-import { endpoints, run, runOn, start } from "../harness/dkv.ts";
 import { Proxy } from "../harness/proxy.ts";
+import { CommandLine } from "./command_line.ts";
 
-clusterTest(
-  "cli: export and import",
-  { nodes: 1 },
-  async (cluster) => {
-    await invalidLines(cluster);
-    await roundTrip(cluster);
-    await sharded(cluster);
-    await interrupted(cluster);
-    await repeated(cluster);
-  },
-);
+clusterTest("cli: export and import", ONE_NODE, async (cluster) => {
+  for (
+    const step of [invalidLines, roundTrip, sharded, interrupted, repeated]
+  ) {
+    await step(new CommandLine(cluster), cluster);
+  }
+});
 
-async function invalidLines(cluster: TestCluster): Promise<void> {
-  const env = endpoints(cluster);
-  const path = cluster.path("bad.jsonl");
-  const good = '{"key":"a","value":"1"}';
-  Deno.writeTextFileSync(path, `${good}\n${good}\n{"key":"b"}\n${good}\n`);
-  const refused = await runOn(cluster, "import", path);
-  assertEquals([refused.code, refused.out], [4, ""]);
-  assertEquals(refused.err, `dkv: ${path}:3: value is missing\n`);
-  // Nothing was imported, not even the valid lines.
-  assertEquals((await runOn(cluster, "list")).code, 1);
-
-  // From a pipe, the lines before the invalid one are imported. The error shows how to continue.
-  const input = `${good}\n`.repeat(200) + "{\n";
-  const piped = await run(["import", "-"], { env, input });
-  assertEquals(piped.code, 4);
-  assertStringIncludes(piped.err, "line 201: not JSON");
-  const [, line] = piped.err.match(/--skip-lines (\d+)/) ?? [];
-  assertGreater(Number(line), 0);
-  assertLess(Number(line), 201);
+/** Writes a file of the cluster's directory, and returns its path in quotes. */
+function fileOf(cluster: TestCluster, lines: readonly string[]): string {
+  const path = cluster.path(`${crypto.randomUUID()}.jsonl`);
+  Deno.writeTextFileSync(path, `${lines.join("\n")}\n`);
+  return `'${path}'`;
 }
 
-async function roundTrip(cluster: TestCluster): Promise<void> {
-  const on = (...args: string[]) => runOn(cluster, ...args);
-  const env = endpoints(cluster);
+async function invalidLines(dkv: CommandLine, cluster: TestCluster) {
+  const good = '{"key":"a","value":"1"}';
+  const file = fileOf(cluster, [good, good, '{"key":"b"}', good]);
+  await dkv.exits(`import ${file}`, 4, /^dkv: \S+:3: value is missing\n$/);
+  // Nothing was imported, not even the valid lines.
+  await dkv.exits("list", 1, "");
+  // From a pipe, the lines before the invalid line are imported. The error shows how to continue.
+  await dkv.with({ input: `${good}\n`.repeat(200) + "{\n" })
+    .exits(
+      "import -",
+      4,
+      /--skip-lines (1?\d?[1-9]|[1-9]0|1\d0|200)\n.*line 201: not JSON/,
+    );
+}
+
+async function roundTrip(dkv: CommandLine, cluster: TestCluster) {
   const path = cluster.path("records.jsonl");
   const lines = [
     '{"key":"a","value":"text"}',
@@ -61,173 +55,112 @@ async function roundTrip(cluster: TestCluster): Promise<void> {
     '{"key":"ключ","value":"値 😀"}',
   ];
   const input = `\n${lines.join("\n")}\n\n{"key":"a","value":"later"}`;
-  const first = await run(["import", "-"], { env, input });
-  assertEquals([first.code, first.err], [0, ""]);
-  assertMatch(first.out, /^6 records imported in /);
-  const before = await cluster.status("node1");
-  const exported = await on("export", "--file", path);
-  assertEquals([exported.code, exported.out], [0, ""]);
-  assertMatch(exported.err, /^5 records exported in /);
+  await dkv.with({ input }).prints("import -", /^6 records imported in /);
+  const before = (await cluster.status("node1")).header.revision;
+  await dkv.exits(`export --file '${path}'`, 0, /^5 records exported in /);
   const text = Deno.readTextFileSync(path);
   // The last of two lines for the same key wins.
   const wanted = lines.map((line) => line.replace('"text"', '"later"'));
   const [revision, ...records] = text.trim().split("\n");
-  assertEquals(revision, `{"revision":${before.header.revision}}`);
+  assertEquals(revision, `{"revision":${before}}`);
   assertEquals(records.sort(), wanted.sort());
 
-  await on("del", "--from", "\u0001");
-  assertEquals((await on("list")).code, 1);
-  assertEquals((await on("import", path, "--json")).code, 0);
+  await dkv.prints("del --from \u0001", /^5 keys deleted/);
+  await dkv.prints(`import '${path}'`);
   const { header } = await cluster.status("node1");
   // So no fencing token from before recurs.
-  assertGreater(header.revision, before.header.revision + 1_000_000_000);
-  const [all, part, nothing, listed] = await Promise.all([
-    on("export"),
-    on("export", "a"),
-    on("export", "missing/"),
-    on("list", "--json"),
-  ]);
+  assertGreater(header.revision, before + 1_000_000_000);
   const current = `{"revision":${header.revision}}`;
-  assertEquals(all.out, text.replace(revision!, current));
+  assertEquals((await dkv.run("export")).out, text.replace(revision!, current));
+  const part = await dkv.run("export a");
   assertEquals(part.out, `${current}\n{"key":"a","value":"later"}\n`);
-  assertEquals(nothing.code, 1);
+  await dkv.exits("export missing/", 1, /^0 records/);
   // The output of `list --json` can be imported as well.
-  const again = await run(["import", "-"], { env, input: listed.out });
-  assertEquals([again.code, again.err], [0, ""]);
+  await dkv.with({ input: await dkv.prints("list --json") }).prints("import -");
   const left = [...Deno.readDirSync(cluster.path("."))].map(({ name }) => name);
   assertEquals(left.filter((name) => /progress|partial/.test(name)), []);
 }
 
 /** A sharded database that was deleted by mistake. */
-async function sharded(cluster: TestCluster): Promise<void> {
-  const on = async (...args: string[]) => {
-    const { code, out, err } = await runOn(cluster, ...args);
-    assertEquals(code, 0, err);
-    return out;
-  };
-  const database = ["--database", "events"];
-  const path = cluster.path("events.jsonl");
+async function sharded(dkv: CommandLine, cluster: TestCluster) {
+  const events = dkv.with({ env: { DKV_DATABASE: "events" } });
+  const orders = dkv.with({ env: { DKV_DATABASE: "orders" } });
   const lines = Array.from(
     { length: 300 },
     (_, at) => JSON.stringify({ key: `user${at % 50}/${at}`, value: `${at}` }),
   );
-  Deno.writeTextFileSync(path, `${lines.join("\n")}\n`);
-  await on("database", "create", "events", "--shards", "3");
-  await on("import", path, ...database);
-  const listed = await on("list", ...database);
-  assertEquals(listed.trim().split("\n").length, 300);
-  await on("export", "--file", path, ...database);
-  await on("database", "del", "events", "--yes");
-  await on("database", "create", "events", "--shards", "2");
-  await on("import", path, ...database);
-  assertEquals(await on("list", ...database), listed);
-  const put = await on("put", "a", "1", ...database, "--json");
+  const file = fileOf(cluster, lines);
+  await dkv.prints("database create events --shards 3");
+  await events.prints(`import ${file}`);
+  const listed = await events.prints("list", /^(.*\n){300}$/);
+  await events.exits(`export --file ${file}`, 0, /^300 records/);
+  await dkv.prints("database del events --yes");
+  await dkv.prints("database create events --shards 2");
+  await events.prints(`import ${file}`);
+  await events.prints("list", listed);
   // So no fencing token from before recurs.
-  assertGreater(JSON.parse(put).revision, 1_000_000_000);
-  Deno.writeTextFileSync(path, `{"revision":5000000000}\n${lines[0]}\n`);
-  await on("database", "create", "orders");
-  await on("import", path, "--database", "orders");
-  for (const options of [[], ["--serializable"]]) {
-    const exported = await on("export", "--database", "orders", ...options);
-    assertStringIncludes(exported, '{"revision":6000000001}');
+  assertGreater((await events.json("put a 1"))[0].revision, 1_000_000_000);
+  await dkv.prints("database create orders");
+  const input = `{"revision":5000000000}\n${lines[0]}\n`;
+  await orders.with({ input }).prints("import -");
+  for (const line of ["export", "export --serializable"]) {
+    assertMatch((await orders.run(line)).out, /^{"revision":6000000001}/);
   }
 
-  const ann = ["--prefix", "ann/", ...database];
-  const lease = (await on("lease", "grant", "60s", ...ann)).trim();
-  await on("put", "ann/online", "yes", "--lease", lease, ...database);
-  await on("put", "ann/code", "4711", "--ttl", "1h", ...database);
-  const exported = await runOn(cluster, "export", "--file", path, ...database);
-  assertStringIncludes(exported.err, "default, orders");
-  await on("import", path, "--database", "orders");
-  await using orders = await connect(cluster.addresses, { database: "orders" });
-  const minutes = async (key: string) =>
-    Math.ceil((await orders.ttl(key))! / 60_000);
-  assertEquals(
-    await Promise.all(["ann/online", "ann/code", "a"].map(minutes)),
-    [1, 60, Infinity],
-  );
-  await on("lease", "revoke", lease, ...ann);
-  assertEquals(
-    (await runOn(cluster, "get", "ann/online", ...database)).code,
-    1,
-  );
-  const { err } = await runOn(cluster, "lease", "grant", "60s", ...database);
-  assertStringIncludes(err, "--prefix ann/");
-  assertEquals(
-    await on("compact", ...database),
-    "old versions deleted in 2 shards\n",
-  );
+  const [{ lease }] = await events.json("lease grant 60s --prefix ann/");
+  await events.prints(`put ann/online yes --lease ${lease}`);
+  await events.prints("put ann/code 4711 --ttl 1h");
+  await events.exits(`export --file ${file}`, 0, /leaves out default, orders/);
+  await orders.prints(`import ${file}`);
+  await orders.prints("ttl ann/online", /^[1-5]?\d{4} ms left\n$/);
+  await orders.prints("ttl ann/code", /^35\d{5} ms left\n$/);
+  await orders.prints("ttl a", "does not expire\n");
+  await events.prints(`lease revoke ${lease} --prefix ann/`);
+  await events.exits("get ann/online", 1, /not found/);
+  await events.exits("lease grant 60s", 2, /--prefix ann\//);
+  await events.prints("compact", "old versions deleted in 2 shards\n");
 }
 
-async function interrupted(cluster: TestCluster): Promise<void> {
-  const env = endpoints(cluster);
-  const path = cluster.path("many.jsonl");
+async function interrupted(dkv: CommandLine, cluster: TestCluster) {
   const count = 20_000;
   const value = "x".repeat(300);
-  const records = Array.from(
-    { length: count },
-    (_, at) => JSON.stringify({ key: `many/${at}`, value }),
+  const file = fileOf(
+    cluster,
+    Array.from(
+      { length: count },
+      (_, at) => JSON.stringify({ key: `many/${at}`, value }),
+    ),
   );
-  Deno.writeTextFileSync(path, `${records.join("\n")}\n`);
-  const early = await run(["import", path, "--resume"], { env });
-  assertEquals([early.code, early.out], [4, ""]);
-  assertStringIncludes(early.err, "Nothing to resume: ");
-
-  const { keys: before } = await cluster.status("node1");
+  const resume = `import ${file} --resume`;
+  await dkv.exits(resume, 4, /Nothing to resume: /);
+  const keys = async () => (await cluster.status("node1")).keys;
+  const before = await keys();
   // The proxy runs in this process, so the import can't finish while the test stalls.
   await using proxy = new Proxy(cluster.address("node1"));
   proxy.delay(10, "forward");
-  const importing = start(["import", path], {
-    env: { ...env, DKV_ENDPOINTS: proxy.address },
-  });
-  const ended = importing.output();
-  await eventually("the first record", async () => {
-    const { keys } = await cluster.status("node1");
-    return keys > before;
-  });
-  importing.kill("SIGINT");
-  const { code, stderr } = await ended;
-  const err = new TextDecoder().decode(stderr);
+  const importing = dkv.start(`import ${file} --endpoints ${proxy.address}`);
+  await eventually("the first record", async () => await keys() > before);
+  const { code, err } = await importing.end("SIGINT");
   assertEquals(code, 130, err);
-  const [, upTo = ""] = err.match(/up to line (\d+), .* --resume\n$/) ?? [];
-  assertGreater(Number(upTo), 0);
-  assertLess(Number(upTo), count);
+  const upTo = Number(err.match(/up to line (\d+), .* --resume\n$/)?.[1]);
+  assertGreater(upTo, 0);
+  assertLess(upTo, count);
 
-  await runOn(cluster, "database", "create", "other");
-  const elsewhere = await runOn(
-    cluster,
-    "import",
-    path,
-    "--resume",
-    "--database=other",
-  );
-  assertMatch(elsewhere.err, /was imported into database default/);
-  assertEquals((await runOn(cluster, "list", "--database=other")).out, "");
-
-  const rest = await run(["import", path, "--resume", "--json"], { env });
-  assertEquals([rest.code, rest.err], [0, ""]);
-  assertEquals(JSON.parse(rest.out).records, count - Number(upTo));
-  assertEquals((await cluster.status("node1")).keys, before + count);
-  assertEquals((await run(["import", path, "--resume"], { env })).code, 4);
+  await dkv.prints("database create other");
+  await dkv.exits(`${resume} --database other`, 4, /into database default/);
+  await dkv.exits("list --database other", 1, "");
+  assertEquals((await dkv.json(resume))[0].records, count - upTo);
+  assertEquals(await keys(), before + count);
+  await dkv.exits(resume, 4, /Nothing to resume: /);
 }
 
 /** The first attempt raises the revision, and then fails before it has written a key. */
-async function repeated(cluster: TestCluster): Promise<void> {
-  const path = cluster.path("repeated.jsonl");
-  await using kv = await connect(cluster.addresses, { timeoutMs: 30_000 });
-  await Promise.all(["again/a", "again/b"].map((key) => kv.put(key, "1")));
-  const exported = await runOn(cluster, "export", "again/");
-  Deno.writeTextFileSync(path, exported.out);
-  await kv.databases.create("again");
-  await kv.databases.setQuota("again", { keys: 1 });
-  const refused = await runOn(cluster, "import", path, "--database=again");
-  assertMatch(refused.err, /may be imported[^]*QUOTA_EXCEEDED/);
-  await kv.databases.setQuota("again", {});
-  const { code, err } = await runOn(
-    cluster,
-    "import",
-    path,
-    "--database=again",
-  );
-  assertEquals(code, 0, err);
+async function repeated(dkv: CommandLine, cluster: TestCluster) {
+  for (const key of ["again/a", "again/b"]) await dkv.prints(`put ${key} 1`);
+  const file = fileOf(cluster, [(await dkv.run("export again/")).out]);
+  const line = `import ${file} --database again`;
+  await dkv.prints("database create again --max-keys 1");
+  await dkv.exits(line, 4, /may be imported[^]*QUOTA_EXCEEDED/);
+  await dkv.prints("database quota again --max-keys 0");
+  await dkv.prints(line);
 }

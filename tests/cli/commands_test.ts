@@ -1,0 +1,160 @@
+/** The commands for keys, transactions, databases and measurements, on one node. */
+
+import { assert, assertEquals, assertMatch } from "@std/assert";
+import {
+  clusterTest,
+  eventually,
+  ONE_NODE,
+  type TestCluster,
+} from "../harness/cluster.ts";
+import { endpoints, ROOT, runRaw } from "../harness/dkv.ts";
+import { CommandLine, jsonLines } from "./command_line.ts";
+
+clusterTest(
+  "cli: bench, keys, watches, transactions and databases",
+  ONE_NODE,
+  async (cluster) => {
+    const dkv = new CommandLine(cluster);
+    await reads(dkv);
+    await bytes(dkv, cluster);
+    await changes(dkv);
+    await transactions(dkv);
+    await bench(dkv);
+    await databases(dkv);
+  },
+);
+
+async function reads(dkv: CommandLine): Promise<void> {
+  await dkv.prints("put user/1 ann", /^revision \d+, version 1\n$/);
+  const [{ revision, version }] = await dkv.json("put user/2 5");
+  assertEquals(version, 1);
+  await dkv.prints("put user/3 -- -");
+  // A pipe receives the value without a newline.
+  await dkv.prints("get user/1", "ann");
+  // `deno task dkv -- get …` passes on the first `--`. The value 5 stays a string.
+  await dkv.prints("-- get user/2 --json", /^{"key":"user\/2","value":"5",/);
+  const past = `--revision ${revision - 1} --serializable`;
+  await dkv.prints(`get user/1 ${past}`, "ann");
+  await dkv.exits(`get user/2 ${past}`, 1, "dkv: Key not found: user/2\n");
+  await dkv.exits("get k --revision 999999", 4, /\(REVISION_FUTURE\)\n$/);
+  await dkv.prints("list user/", "user/1\tann\nuser/2\t5\nuser/3\t-\n");
+  await dkv.prints("list --keys-only --limit 1", "user/1\n");
+  const range = "--from t --to user/3 --reverse";
+  await dkv.prints(`list --keys-only ${range}`, "user/2\nuser/1\n");
+}
+
+async function bytes(dkv: CommandLine, cluster: TestCluster): Promise<void> {
+  const input = Uint8Array.from({ length: 256 }, (_, at) => at);
+  await dkv.with({ input, inProcess: false }).prints("put raw -");
+  const env = endpoints(cluster);
+  assertEquals((await runRaw(["get", "raw"], { env })).out, input);
+  const [{ value, valueBase64 }] = await dkv.json("get raw");
+  assertEquals(valueBase64, btoa(String.fromCharCode(...input)));
+  assertEquals(value, undefined);
+  await dkv.prints(`put file --file '${ROOT}LICENSE'`);
+  await dkv.prints("get file", Deno.readTextFileSync(`${ROOT}LICENSE`));
+  await dkv.exits("put k --file no/file", 4, "dkv: File not found: no/file\n");
+}
+
+async function changes(dkv: CommandLine): Promise<void> {
+  assertEquals((await dkv.json("incr visits 41"))[0].value, "41");
+  await dkv.prints("incr visits", "42\n");
+  await dkv.exits("incr user/3", 4, /VALUE_INVALID/);
+  await dkv.prints("del user/1", /^1 key deleted/);
+  const nothing = await dkv.run("del user/1");
+  assertEquals([nothing.code, nothing.err], [1, ""]);
+  const err =
+    "dkv: There is no key user/. For all keys that start with it, use --prefix user/\n";
+  assertEquals(await dkv.run("del user/"), { ...nothing, err });
+  const watching = dkv.start("watch user/");
+  await watching.err.until(/\n/);
+  assertEquals(await watching.end("SIGINT"), { code: 0, out: "", err });
+  // Without KEY, or with an empty prefix, it prints changes of all keys.
+  const watch = "watch --revision 1 --limit 3";
+  const all = await dkv.prints(watch, /^(\d+\tput\t.*\n){3}$/);
+  await dkv.prints(`${watch} --prefix ''`, all);
+  assertEquals((await dkv.json("del --prefix user/"))[0].deleted, 2);
+}
+
+async function transactions(dkv: CommandLine): Promise<void> {
+  const watching = dkv.json("watch --prefix seat/ --revision 1 --limit 2");
+  const book =
+    `txn --if missing(seat/12A) --then 'put seat/12A "ann lee"' --else 'get seat/12A'`;
+  await dkv.prints(book, /^done, revision \d+\nput: version 1\n$/);
+  const taken = await dkv.run(book);
+  assertEquals([taken.code, taken.err], [1, ""]);
+  assertMatch(taken.out, /^condition not met, revision \d+\nget: ann lee\n$/);
+  const input = `# ann lee cancels
+    if value(seat/12A) = "ann lee"
+    if version(seat/12A) = 1
+    then del seat/12A
+
+    then add seats/free 1
+    then list seats/`;
+  const [{ succeeded, results }] = await dkv.with({ input }).json("txn -");
+  const [del, add, list] = results;
+  assert(succeeded);
+  assertEquals(del, { type: "del", deleted: 1 });
+  assertEquals(add, { type: "modify", version: 1, value: "1" });
+  assertEquals([list.type, list.entries[0].key], ["list", "seats/free"]);
+  const wrong = dkv.with({ input: "then get a\nfi b" });
+  await wrong.exits("txn -", 2, /line 2: a line must start with if/);
+  assertEquals(
+    (await watching).map(({ type, key, value }) => [type, key, value]),
+    [
+      ["put", "seat/12A", "ann lee"],
+      ["delete", "seat/12A", undefined],
+    ],
+  );
+}
+
+async function bench(dkv: CommandLine): Promise<void> {
+  const short = "bench --clients 4 --seconds 0.1";
+  await dkv.prints(
+    short,
+    /^OPERATION +PER SECOND +P50 MS +P99 MS +MAX MS\nput( +[\d.,]*[1-9][\d.,]*){4}\nget( +[\d.,]*[1-9][\d.,]*){4}\n$/,
+  );
+  const rows = jsonLines(await dkv.prints(`${short} --value-bytes 7 --json`));
+  assertEquals(rows.map(({ operation }) => operation), ["put", "get"]);
+  for (const { count, failed, perSecond, p50Ms, p99Ms, maxMs } of rows) {
+    assert(count > 0 && perSecond > 0 && failed === 0);
+    assert(0 < p50Ms && p50Ms <= p99Ms && p99Ms <= maxMs);
+  }
+  // The keys are deleted at the end.
+  await dkv.exits("list bench/", 1, "");
+}
+
+async function databases(dkv: CommandLine): Promise<void> {
+  await dkv.prints("database create orders --max-keys 5", "");
+  await dkv.prints("database create events --shards 3 --replicas 1", "");
+  await dkv.prints("put a 1 --database orders", "revision 2, version 1\n");
+  await dkv.exits("database create orders", 4, /orders.*\(DATABASE_EXISTS\)/);
+  await dkv.exits("get a --database order", 4, /order.*DATABASE_NOT_FOUND/);
+  await dkv.exits("database remove a", 2, /takes list, create, .* not remove/);
+  await dkv.exits("database create", 2, /database create takes NAME/);
+  const orders = dkv.with({ env: { DKV_DATABASE: "orders" } });
+  await orders.prints("get a", "1");
+  await orders.exits("get a --database default", 1, /Key not found/);
+  await dkv.exits("member drain node1", 4, /its replicas of events, orders/);
+  await dkv.prints("database quota orders --max-bytes 2048", "");
+
+  const shards = await eventually("the reports of the leaders", async () => {
+    const text = await dkv.prints("database list events");
+    return !text.includes("none") && text;
+  });
+  assertMatch(shards, /^SHARD +LEADER +NODES +LOAD +SIZE +STATE\n/);
+  assertMatch(shards, /^2 +node1 +node1 +\d+ % +[\d.]+ (?:ki)?B$/m);
+  const events = /^events +3 +node1 +\d+ % +[\d.]+ (?:ki)?B +0$/m;
+  await dkv.prints("status", events);
+  const all = await dkv.prints("database", events);
+  assertMatch(all, /^DATABASE +SHARDS +NODES +LOAD +SIZE +MOVING +QUOTA\n/);
+  assertMatch(all, /^default +1 +all +0$/m);
+  assertMatch(all, /^orders +1 +node1 +\d+ % .*B +0 +2 kiB, 5 keys$/m);
+  assertMatch(all, /^node1 is draining: .* left: 4, none of them moving yet$/m);
+  assertEquals((await dkv.json("database list"))[0].databases.length, 3);
+  await dkv.prints("user list", await dkv.prints("user"));
+  await dkv.prints("member drain node1 --undo");
+  await dkv.exits("database del orders", 2, /all keys of the database orders/);
+  await dkv.prints("database del orders --yes", "");
+  await orders.exits("get a", 4, /DATABASE_NOT_FOUND/);
+}
