@@ -226,7 +226,7 @@ Deno.test("Reader says what is malformed", () => {
     [
       [8, ...TOO_LARGE],
       (reader) => reader.int64(),
-      "number 9007199254740992 is out of range",
+      "out of range: 9007199254740992",
     ],
     [[9, 1, 2], (reader) => reader.sfixed64(), "8 bytes expected, 2 left"],
     [[11], (reader) => reader.skip(11), "unexpected field 1 of wire type 3"],

@@ -154,7 +154,8 @@ async function methodsOf(
   format: Options,
 ): Promise<ReadonlyMap<string, Method>> {
   const { loadSync } = await import("@grpc/proto-loader");
-  return loaded.getOrInsertComputed(JSON.stringify([protos, format]), () => {
+  const key = [protos, format.keepCase, format.longs?.name].join();
+  return loaded.getOrInsertComputed(key, () => {
     const definitions = loadSync(
       protos.map((proto) => `${ROOT}proto/${proto}`),
       { longs: String, enums: String, defaults: true, oneofs: true, ...format },
