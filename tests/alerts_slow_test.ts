@@ -14,11 +14,11 @@ import {
 import { createDatabase } from "./harness/kinds.ts";
 import { diverge } from "./harness/diverge.ts";
 import { bytes } from "./harness/load.ts";
-import { needs, ROOT, tempDir } from "./harness/needs.ts";
-import { programTest } from "./harness/programs.ts";
+import { needs, ROOT } from "./harness/needs.ts";
+import { missingProgram, programTest } from "./harness/programs.ts";
 import { alertsIn, firing, type Scrape, scrape } from "./harness/prometheus.ts";
 import { Rpc } from "./harness/rpc.ts";
-import { mayMount, SmallDisks } from "./harness/small_disks.ts";
+import { smallDisksTest } from "./harness/small_disks.ts";
 
 const RULES = `${ROOT}config/alerts.yml`;
 const MIB = 1024 * 1024;
@@ -285,15 +285,11 @@ programTest(["promtool"], "alerts: fire if a node is slow", async () => {
   assertFired(await alertsOf(cluster, load), "a slow disk");
 });
 
-if (mayMount()) {
-  programTest(["promtool"], "alerts: fire if a disk fills up", async () => {
-    await using dir = await tempDir();
-    const ids = ["node1"];
-    using disks = new SmallDisks(dir.path, { ids, bytes: 160 * MIB });
-    await using cluster = await TestCluster.start({
-      nodes: 1,
-      dataDir: (id) => disks.dataDir(id),
-    });
+if (missingProgram("promtool") === null) {
+  smallDisksTest("alerts: fire if a disk fills up", {
+    nodes: 1,
+    diskBytes: 160 * MIB,
+  }, async (cluster, disks) => {
     const load = { id: "node1", count: 20, valueBytes: MIB };
     await write(cluster, load);
     const available = () => cluster.metric("node1", "dkv_disk_available_bytes");

@@ -7,13 +7,12 @@ import {
   assertStringIncludes,
 } from "@std/assert";
 import { DkvError } from "../../base/errors.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import { eventually, type TestCluster } from "../harness/cluster.ts";
 import { GatewayClient } from "../etcd/gateway_client.ts";
 import { runOn } from "../harness/dkv.ts";
 import { bytes } from "../harness/load.ts";
-import { CLUSTER_NEEDS, has, needs, tempDir } from "../harness/needs.ts";
 import { Refusal, Rpc } from "../harness/rpc.ts";
-import { mayMount, SmallDisks } from "../harness/small_disks.ts";
+import { type SmallDisks, smallDisksTest } from "../harness/small_disks.ts";
 import { connect, Users } from "../../mod.ts";
 
 const MIB = 1024 * 1024;
@@ -23,50 +22,10 @@ const DISK_BYTES = 160 * MIB;
 const FREE_BYTES = 8 * MIB;
 
 /** A cluster in which each node has a small file system of its own. */
-class SmallCluster implements AsyncDisposable {
+interface SmallCluster {
   readonly cluster: TestCluster;
   readonly disks: SmallDisks;
-  readonly rpcs: ReadonlyMap<string, Rpc>;
-
-  private constructor(
-    cluster: TestCluster,
-    { disks, rpcs }: { disks: SmallDisks; rpcs: ReadonlyMap<string, Rpc> },
-  ) {
-    this.cluster = cluster;
-    this.disks = disks;
-    this.rpcs = rpcs;
-  }
-
-  static async start(directory: string): Promise<SmallCluster> {
-    const ids = ["node1", "node2", "node3"];
-    const disks = new SmallDisks(directory, { ids, bytes: DISK_BYTES });
-    try {
-      const cluster = await TestCluster.start({
-        dataDir: (id) => disks.dataDir(id),
-      });
-      const rpcs = await Promise.all(
-        ids.map(async (id) =>
-          [id, await Rpc.open(cluster.address(id))] as const
-        ),
-      );
-      return new SmallCluster(cluster, { disks, rpcs: new Map(rpcs) });
-    } catch (error) {
-      disks[Symbol.dispose]();
-      throw error;
-    }
-  }
-
-  rpc(id: string): Rpc {
-    const rpc = this.rpcs.get(id);
-    assert(rpc !== undefined, id);
-    return rpc;
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    for (const rpc of this.rpcs.values()) rpc[Symbol.dispose]();
-    await this.cluster[Symbol.asyncDispose]();
-    this.disks[Symbol.dispose]();
-  }
+  rpc(id: string): Rpc;
 }
 
 /** Writes until the cluster refuses a write, and returns the refusal; null if it refused none. */
@@ -238,14 +197,10 @@ async function allFullAfterStart(small: SmallCluster): Promise<void> {
 }
 
 /** With TLS and users: a user who may free space can log in and do so. */
-async function fullWithUsers(directory: string): Promise<void> {
-  const ids = ["node1"];
-  using disks = new SmallDisks(directory, { ids, bytes: DISK_BYTES });
-  await using cluster = await TestCluster.start({
-    nodes: 1,
-    secure: true,
-    dataDir: (id) => disks.dataDir(id),
-  });
+async function fullWithUsers(
+  cluster: TestCluster,
+  disks: SmallDisks,
+): Promise<void> {
   const { tls } = cluster;
   const timeoutMs = 30_000; // Hashing passwords is slow on a busy machine.
   await using root = await connect(cluster.addresses, { tls, timeoutMs });
@@ -278,49 +233,35 @@ async function fullWithUsers(directory: string): Promise<void> {
   );
 }
 
-const name =
-  "full disk: writes are refused, everything else works, and the node recovers";
-// Determined at registration, because a running test cannot be ignored.
-if (has([...CLUSTER_NEEDS, "mount"]) && !mayMount()) {
-  Deno.test.ignore(`${name} (ignored: needs permission to mount)`, () => {});
-} else {
-  needs([...CLUSTER_NEEDS, "mount"], name, async (test) => {
-    await using dir = await tempDir();
-    await using small = await SmallCluster.start(dir.path);
-    // The first two need nodes with much more space than the full ones. So they come before the steps
-    // that fill every disk with data.
-    const steps = {
-      "on the leader alone": oneFull,
-      "on both followers": followersFull,
-      "on every node, because of the data": fullOfData,
-      "on every node": allFull,
-      "on every node, right after a start": allFullAfterStart,
-    };
-    for (const [step, run] of Object.entries(steps)) {
-      const passed = await test.step({
-        name: step,
-        fn: () => run(small),
-      });
-      if (!passed) throw new Error(small.cluster.output());
+smallDisksTest(
+  "full disk: writes are refused, everything else works, and the node recovers",
+  { diskBytes: DISK_BYTES },
+  async (cluster, disks) => {
+    using stack = new DisposableStack();
+    const rpcs = new Map<string, Rpc>();
+    for (const id of cluster.ids) {
+      rpcs.set(id, stack.use(await Rpc.open(cluster.address(id))));
     }
-  });
-  needs(
-    [...CLUSTER_NEEDS, "mount"],
-    "full disk: with TLS, users can log in and delete keys, and roles can be revoked",
-    async () => {
-      await using dir = await tempDir();
-      await fullWithUsers(dir.path);
-    },
-  );
-}
+    const small = { cluster, disks, rpc: (id: string) => rpcs.get(id)! };
+    // These two need nodes with much more space than the full nodes, so they come before data fills every disk.
+    await oneFull(small);
+    await followersFull(small);
+    await fullOfData(small);
+    await allFull(small);
+    await allFullAfterStart(small);
+  },
+);
 
-needs(
-  [...CLUSTER_NEEDS, "mount"],
+smallDisksTest(
+  "full disk: with TLS, users can log in and delete keys, and roles can be revoked",
+  { nodes: 1, secure: true, diskBytes: DISK_BYTES },
+  fullWithUsers,
+);
+
+smallDisksTest(
   "full disk: a node without space for its shards keeps running, also after a restart",
-  async () => {
-    await using dir = await tempDir();
-    await using small = await SmallCluster.start(dir.path);
-    const { cluster, disks } = small;
+  { diskBytes: DISK_BYTES },
+  async (cluster, disks) => {
     const options = { timeoutMs: 30_000 };
     await using admin = await connect(cluster.addresses, options);
     await admin.databases.create("old", { shards: 4 });
@@ -353,22 +294,12 @@ needs(
       );
     }
   },
-  { ignore: !mayMount() },
 );
 
-needs(
-  [...CLUSTER_NEEDS, "mount"],
+smallDisksTest(
   "full disk: 64 shards share one reserve, and deleting their data makes space for others",
-  async () => {
-    await using dir = await tempDir();
-    using disks = new SmallDisks(dir.path, {
-      ids: ["node1"],
-      bytes: 200 * MIB,
-    });
-    await using cluster = await TestCluster.start({
-      nodes: 1,
-      dataDir: (id) => disks.dataDir(id),
-    });
+  { nodes: 1, diskBytes: 200 * MIB },
+  async (cluster, disks) => {
     const options = { timeoutMs: 30_000 };
     await using admin = await connect(cluster.addresses, options);
     await admin.databases.create("events", { shards: 64 });
@@ -397,5 +328,4 @@ needs(
     assertStringIncludes(compacted.out, "in 64 shards");
     await eventually("default accepts writes", () => admin.put("a", value));
   },
-  { ignore: !mayMount() },
 );

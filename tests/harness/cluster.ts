@@ -610,7 +610,7 @@ export class TestCluster extends ClusterLauncher implements AsyncDisposable {
 }
 
 /** Adds the nodes' output to the error message, because `deno test --quiet` prints nothing else. */
-function withOutput(error: unknown, cluster: TestCluster): Error {
+export function withOutput(error: unknown, cluster: TestCluster): Error {
   const message = error instanceof Error ? error.message : String(error);
   return new Error(`${message}\n${cluster.output()}`, { cause: error });
 }

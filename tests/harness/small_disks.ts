@@ -14,7 +14,8 @@
 import { assert } from "@std/assert";
 import { statfsSync } from "node:fs";
 import { isNoSpace } from "../../base/files.ts";
-import { has } from "./needs.ts";
+import { TestCluster, type TestClusterOptions, withOutput } from "./cluster.ts";
+import { CLUSTER_NEEDS, has, needs, tempDir } from "./needs.ts";
 
 const MIB = 1024 * 1024;
 
@@ -45,6 +46,37 @@ export function mayMount(): boolean {
   } finally {
     Deno.removeSync(path);
   }
+}
+
+/** Registers a test with a cluster whose nodes have disks of `diskBytes`. It is ignored if mounting fails. */
+export function smallDisksTest(
+  name: string,
+  { diskBytes, ...options }: TestClusterOptions & {
+    readonly diskBytes: number;
+  },
+  fn: (cluster: TestCluster, disks: SmallDisks) => Promise<void>,
+): void {
+  if (!mayMount()) {
+    return Deno.test.ignore(
+      `${name} (ignored: needs permission to mount)`,
+      () => {},
+    );
+  }
+  needs(CLUSTER_NEEDS, name, async () => {
+    await using dir = await tempDir();
+    const ids = Array.from(
+      { length: options.nodes ?? 3 },
+      (_, at) => `node${at + 1}`,
+    );
+    using disks = new SmallDisks(dir.path, { ids, bytes: diskBytes });
+    await using cluster = await TestCluster.start({
+      ...options,
+      dataDir: (id) => disks.dataDir(id),
+    });
+    await fn(cluster, disks).catch((error) => {
+      throw withOutput(error, cluster);
+    });
+  });
 }
 
 export class SmallDisks implements Disposable {

@@ -3,11 +3,11 @@
 import { assertEquals } from "@std/assert";
 import { hasCode } from "../../base/errors.ts";
 import { connect } from "../../client/client.ts";
-import { eventually, TestCluster } from "../harness/cluster.ts";
+import { eventually, type TestCluster } from "../harness/cluster.ts";
 import { diverge } from "../harness/diverge.ts";
-import { CLUSTER_NEEDS, needs, ROOT, tempDir } from "../harness/needs.ts";
+import { ROOT } from "../harness/needs.ts";
 import { fill, OperationsPage, operationsTest } from "../harness/operations.ts";
-import { mayMount, SmallDisks } from "../harness/small_disks.ts";
+import { smallDisksTest } from "../harness/small_disks.ts";
 
 const MIB = 1024 * 1024;
 
@@ -70,23 +70,10 @@ operationsTest(
   },
 );
 
-const isMountable = mayMount();
-needs(
-  [...CLUSTER_NEEDS, "mount"],
-  `operations: deleting keys frees a full disk${
-    isMountable ? "" : " (ignored: needs root to mount)"
-  }`,
-  async () => {
-    await using dir = await tempDir();
-    using disks = new SmallDisks(dir.path, {
-      ids: ["node1"],
-      bytes: 400 * MIB,
-    });
-    await using cluster = await TestCluster.start({
-      nodes: 1,
-      secure: true,
-      dataDir: (id) => disks.dataDir(id),
-    });
+smallDisksTest(
+  "operations: deleting keys frees a full disk",
+  { nodes: 1, secure: true, diskBytes: 400 * MIB },
+  async (cluster, disks) => {
     await fill(cluster);
     await using kv = await connectToEvents(cluster);
     const value = new Uint8Array(MIB / 2).fill(1);
@@ -104,5 +91,4 @@ needs(
     await new OperationsPage(cluster).section("A disk is full").rest();
     await eventually("the node accepts writes", put);
   },
-  { ignore: !isMountable },
 );
