@@ -238,11 +238,6 @@ export class Writer {
     this.bytes(field, encoder.encode(value));
   }
 
-  /** Like {@linkcode Writer.string}, but leaves out "", the default of proto3. */
-  nonempty(field: number, value: string): void {
-    if (value !== "") this.string(field, value);
-  }
-
   /** Begins a nested message whose body of `length` bytes is sent separately. */
   head(field: number, length: number): void {
     this.#reserve(20);

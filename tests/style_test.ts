@@ -139,9 +139,7 @@ const BARE_FIELDS: Readonly<Record<string, number>> = {
 };
 
 /** Where `any` stands for what a library's types cannot say. */
-const ANY_ALLOWED: readonly string[] = [
-  "service/server/call.ts",
-];
+const ANY_ALLOWED: readonly string[] = ["tests/events/calls.ts"];
 
 /** Limits that the store and the watchers get with the whole table, not by name. */
 const LIMITS_HANDED_ON: readonly string[] = [

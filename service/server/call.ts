@@ -74,16 +74,13 @@ export const DATABASE_HEADER = "dkv-database";
 /** The metadata with the id of the node whose `Status` or `Activity` is wanted. A browser reaches only one node. */
 export const NODE_HEADER = "dkv-node";
 
-// deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
-export type Wire = any;
-
 /** A response that its handler has encoded, because it is too large to encode at once. */
 export interface EncodedResponse {
   readonly encoded: Uint8Array | Encoded;
 }
 
 /** A call with a stream of responses, as its handler sees it. `ServerCall` describes the members. */
-export interface DuplexStream<Request = Wire, Response = Wire> {
+export interface DuplexStream<Request = unknown, Response = unknown> {
   readonly cancelled: boolean;
   readonly writableNeedDrain: boolean;
   header(name: string): string | undefined;

@@ -24,7 +24,6 @@ import {
   type EncodedResponse,
   InvalidRequest,
   REQUIRE_LEADER_HEADER,
-  type Wire,
 } from "./call.ts";
 import type { Config, Settings } from "../../base/config.ts";
 import { LIMITS } from "../../base/limits.ts";
@@ -359,7 +358,7 @@ function duplexHandler<C extends UnaryContext>(
  * Sends the responses of a stream at the pace of the client: after `write`, check `hasRoom` before
  * you create the next response.
  */
-export class ResponseWriter<Response = Wire> {
+export class ResponseWriter<Response = unknown> {
   readonly #call: DuplexStream<unknown, Response>;
   readonly #onRoom: () => void;
   readonly #unsentBytes: Budget | undefined;

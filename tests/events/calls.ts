@@ -6,13 +6,16 @@
 
 import { assert, assertEquals } from "@std/assert";
 import type { Client } from "../../client/client.ts";
-import type { Wire } from "../../service/server/call.ts";
+
 import { lastLine, start } from "../denokv/process.ts";
 import { GatewayClient } from "../etcd/gateway_client.ts";
 import { eventually } from "../harness/cluster.ts";
 import type { GrpcClient } from "../harness/grpc_client.ts";
 import { bytes } from "../harness/load.ts";
 import { Duplex, ResponseStream } from "../harness/rpc.ts";
+
+// deno-lint-ignore no-explicit-any -- proto-loader decodes messages into untyped objects
+export type Wire = any;
 
 /** Longer than any event, for timeouts and leases. */
 export const LONG_MS = 60_000;

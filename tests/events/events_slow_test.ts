@@ -4,7 +4,7 @@ import { assert, assertEquals, assertMatch, assertRejects } from "@std/assert";
 import { withTimeout } from "../../base/timer.ts";
 import { type Client, connect } from "../../client/client.ts";
 import { Users } from "../../client/users.ts";
-import type { Wire } from "../../service/server/call.ts";
+import type { Wire } from "./calls.ts";
 import {
   clusterTest,
   eventually,
