@@ -5,7 +5,6 @@
  * @module
  */
 
-import type { Wire } from "../../service/server/call.ts";
 import { eventually } from "../../tests/harness/cluster.ts";
 import { ETCD_API, GrpcClient } from "../../tests/harness/grpc_client.ts";
 import { bytes } from "../../tests/harness/load.ts";
@@ -26,7 +25,10 @@ class Keys extends DisposableStack {
     this.#client = client;
   }
 
-  call(method: string, request: object): Promise<Wire> {
+  call(
+    method: string,
+    request: object,
+  ): Promise<{ header: { revision: string } }> {
     return this.#client.unary(`KV.${method}`, request);
   }
 

@@ -50,7 +50,7 @@ function write(values: Values, guesses: readonly number[]): void {
   writer.bool(3, values.flag);
   writer.sfixed64(4, values.fixed);
   writer.bytes(5, values.data);
-  writer.nonempty(6, values.text);
+  if (values.text !== "") writer.string(6, values.text);
   const [guess, ...others] = guesses;
   if (guess !== undefined) {
     const nested = writer.open(7, guess);

@@ -128,8 +128,8 @@ export class CatalogueModel {
     const next = this.epoch + 1;
     switch (change.type) {
       case "createDatabase": {
-        const { name, isSharded, replicas, quota } = change;
-        const hosts = change.shards.map(({ hosts }) => hosts);
+        const { name, isSharded, replicas, shards, quota } = change;
+        const hosts = shards.map(({ hosts }) => hosts);
         if (!NAME.test(name)) return "DATABASE_INVALID";
         if (this.#databases.has(name)) return "DATABASE_EXISTS";
         if (hosts.length === 0 || hosts.length > (isSharded ? shardsMax : 1)) {
@@ -137,11 +137,9 @@ export class CatalogueModel {
         }
         if (replicas < 1 || replicas > replicasMax) return "DATABASE_INVALID";
         if (isNegative(quota)) return "DATABASE_INVALID";
-        if (
-          !hosts.every((one) => this.#isPossible(one) && this.#areMembers(one))
-        ) {
-          return "MEMBERSHIP_REFUSED";
-        }
+        const isPossible = (one: readonly string[]) =>
+          this.#isPossible(one) && this.#areMembers(one);
+        if (!hosts.every(isPossible)) return "MEMBERSHIP_REFUSED";
         if (this.#databases.size === databasesMax) return "DATABASE_LIMIT";
         if (this.#groups.size + hosts.length > groupsMax) {
           return "DATABASE_LIMIT";
