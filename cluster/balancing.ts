@@ -135,7 +135,6 @@ export class Balancing {
     { from, groups, isDiskFull, epoch, notVoting }: Message & { type: "load" },
   ): void {
     const { main } = this.#options;
-    // Until the catalogue first changes, no group depends on the reports.
     this.redundancy.receive(from, { epoch, notVoting: new Set(notVoting) });
     if (isDiskFull) this.#fullDisks.add(from);
     else this.#fullDisks.delete(from);
