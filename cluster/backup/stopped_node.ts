@@ -14,6 +14,7 @@ import { NodeDamageError } from "../disk/errors.ts";
 import { Journal } from "../disk/journal.ts";
 import { SegmentFiles } from "../disk/journal_segments.ts";
 import { ReplicaStorage } from "../disk/replica_storage.ts";
+import { checkFileFormat } from "../disk/schema.ts";
 import { SqliteRows } from "../disk/sqlite.ts";
 import type { SettingRow } from "../disk/timeline_block.ts";
 import { simpleConfiguration } from "../../replicate/members.ts";
@@ -65,6 +66,10 @@ export class StoppedNode implements Disposable {
       throw new DkvError("CONFIG_INVALID", text);
     }
     checkDirectoryFormat(path, identity?.format);
+    // The files decide if the identity is lost. The journal of an older release can't be decoded.
+    for (const group of this.groups) {
+      checkFileFormat(`${path}/${group}.db`, { readsWal: false });
+    }
     this.host = identity?.memberId ?? "";
     // No directory belongs to the member "?", so unknown founders never make up a majority.
     this.#bootstrap = simpleConfiguration(identity?.founders ?? ["?"], []);

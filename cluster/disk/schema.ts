@@ -88,10 +88,11 @@ export function imageOf(db: DatabaseSync): Uint8Array {
 
 /**
  * Checks the format of a file without changing it. Damage is left for {@linkcode openDatabase} to find.
+ * With `readsWal`, SQLite may create a file next to it.
  *
  * @throws {DkvError} FORMAT_UNSUPPORTED
  */
-export function checkFileFormat(path: string): void {
+export function checkFileFormat(path: string, { readsWal = true } = {}): void {
   const header = new Uint8Array(HEADER.versionOffset + 4);
   {
     using file = Deno.openSync(path);
@@ -100,7 +101,7 @@ export function checkFileFormat(path: string): void {
   if (!String.fromCharCode(...header).startsWith(HEADER.magic)) return;
   let format = new DataView(header.buffer).getUint32(HEADER.versionOffset);
   // After a crash, the newest header may be in the write-ahead log.
-  if (fileBytes(`${path}-wal`) > 0) {
+  if (readsWal && fileBytes(`${path}-wal`) > 0) {
     try {
       using db = new DatabaseSync(path, { readOnly: true });
       format = pragmaOf(db, "user_version") >>> 0;
