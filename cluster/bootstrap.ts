@@ -8,7 +8,11 @@
 import type { Clock } from "../base/clock.ts";
 import { type Config, nodeOf } from "../base/config.ts";
 import { DkvError } from "../base/errors.ts";
-import { RELEASE } from "../base/version.ts";
+import {
+  CLUSTER_VERSION_MIN,
+  RELEASE,
+  RESTORE_ADVICE,
+} from "../base/version.ts";
 import { clusterVersionsOf, protocolVersionsAt } from "./peer/frame.ts";
 import type { Hello, Report } from "../proto/generated/peer.ts";
 import { withDigest } from "./peer/handshake.ts";
@@ -374,6 +378,9 @@ function answerOf(
   }
   const { fingerprint, memberId, incarnation } = hello;
   const { current, max } = clusterVersionsOf(hello);
+  if (max < CLUSTER_VERSION_MIN) {
+    return `it runs dkv ${hello.softwareVersion}, which is too old. ${RESTORE_ADVICE}`;
+  }
   const clusterVersion = memberId === "" ? max : current;
   return {
     ...report,
