@@ -266,7 +266,7 @@ export const MUTANTS: readonly Mutant[] = [
   {
     name: "unchecked-frames",
     options: "--groups 1 --only damage",
-    seed: 23,
+    seed: 45,
     what: "checksums of the journal are not verified",
     file: "cluster/disk/journal_frame.ts",
     find: "if (crc !== buffer.readUInt32LE(at)) return null;",
